@@ -8,15 +8,24 @@ package struct RootPatchCache: Sendable {
     package var keyspace: UInt32
     package var from: Digest
     package var to: Digest
-    /// Whether the patch is for receivers that decode dense frames. A patch without such frames serves the others too.
-    package var allowsDense: Bool
+    /// What the patch's receivers decode. A patch that needs less serves other receivers too.
+    package var abilities: PatchAbilities
+    /// Identifies the paths that the patch leaves out; `nil` for a whole patch.
+    package private(set) var omitted: Digest?
 
-    package init(keyspace: UInt32, from: Digest, to: Digest, allowsDense: Bool = true) {
-      (self.keyspace, self.from, self.to, self.allowsDense) = (keyspace, from, to, allowsDense)
+    package init(
+      keyspace: UInt32, from: Digest, to: Digest, abilities: PatchAbilities = .all,
+      omitting paths: Set<[UInt8]> = []
+    ) {
+      (self.keyspace, self.from, self.to, self.abilities) = (keyspace, from, to, abilities)
+      guard !paths.isEmpty else { return }
+      omitted = SHA256.digest(paths.sorted { KeyOrder.precedes($0, $1) }.flatMap { $0 + [0] })
     }
 
-    package func allowingDense(_ allows: Bool) -> Key {
-      Key(keyspace: keyspace, from: from, to: to, allowsDense: allows)
+    package func with(_ abilities: PatchAbilities) -> Key {
+      var key = self
+      key.abilities = abilities
+      return key
     }
   }
 
@@ -31,8 +40,9 @@ package struct RootPatchCache: Sendable {
 
     var isGone: Bool { patch?.file?.exists == false }
 
-    func serves(_ allowsDense: Bool, under key: Key) -> Bool {
-      !isGone && (allowsDense ? key.allowsDense : patch?.hasDenseFrames != true)
+    /// A patch for older receivers may be far larger than the one that this receiver can have.
+    func serves(_ abilities: PatchAbilities, under key: Key) -> Bool {
+      !isGone && key.abilities.isSuperset(of: abilities) && abilities.isSuperset(of: patch?.needs ?? [])
     }
   }
 
@@ -53,7 +63,7 @@ package struct RootPatchCache: Sendable {
 
   /// Whether the cache has this patch, or knows that it does not pay.
   package func knows(_ key: Key) -> Bool {
-    [key, key.allowingDense(true)].contains { entries[$0]?.serves(key.allowsDense, under: $0) == true }
+    key.abilities.supersets.map(key.with).contains { entries[$0]?.serves(key.abilities, under: $0) == true }
   }
 
   /// - Parameter patch: `nil` if it does not pay.
@@ -92,8 +102,8 @@ package struct RootPatchCache: Sendable {
   /// The shortest path to each root that patches for the receiver of `key` reach from `key.from`, including the empty path.
   package func paths(startingLike key: Key, atMost length: Int) -> [Digest: [Key]] {
     let usable = entries.filter {
-      $0.key.keyspace == key.keyspace && $0.value.patch != nil
-        && $0.value.serves(key.allowsDense, under: $0.key)
+      $0.key.keyspace == key.keyspace && $0.key.omitted == key.omitted && $0.value.patch != nil
+        && $0.value.serves(key.abilities, under: $0.key)
     }
     let (root, steps) = (key.from, Dictionary(grouping: usable.keys, by: \.from))
     var paths = [root: [Key]()]

@@ -105,6 +105,7 @@ enum MethodRoles {
 
     "/streamdiff.v1.Peer/Exchange": .needs(Permission(.node)),
     "/streamdiff.v1.Peer/Copy": .needs(Permission(.node)),
+    "/streamdiff.v1.Peer/Patch": .needs(Permission(.node)),
   ]
 
   private static let anyRole = AccessRule.needs(Permission(.reader, in: .anyKeyspace))

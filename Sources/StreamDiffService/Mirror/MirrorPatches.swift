@@ -36,13 +36,19 @@ struct MirrorPatches<Transport: SyncTransport>: Sendable {
       return .session(opening: opening)
     }
     let old = try await pool.run { try base.map { try ReplicaContent($0, keyspace: keyspace.name) } }
-    let allowsDense = hello.pullRequest?.takesDenseFrames == true
+    guard root != content.tree.root, root != KeyspacePosition.empty.root else {
+      return .session(opening: opening)
+    }
+    let abilities = hello.pullRequest?.abilities ?? []
+    var waiter = PatchWaiter(options.tuning.settings, targetBytes: content.tree.bytes)
+    let judge: RootPatchKeeper.Judge = { try await waiter.judge($0, steps: $1) }
     let patches: [RootPatch]?
     if let old, old.tree.root == root {
-      patches = await keeper.patch(from: old, to: content, allowsDense: allowsDense).map { [$0] }
+      patches = try? await keeper.patch(from: old, to: content, abilities, judge)
     } else {
-      patches = await keeper.chain(from: root, to: content, allowsDense: allowsDense)
+      patches = try? await keeper.chain(from: root, to: content, abilities, on: pool, judge)
     }
+    keeper.counts.count(patches ?? [])
     guard let patches,
       try await MirrorPatchOffer.send(patches, leadingTo: content, over: transport, options: options)
     else { return .session(opening: opening) }

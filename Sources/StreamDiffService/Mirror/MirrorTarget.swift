@@ -57,6 +57,7 @@ final class MirrorTarget: Sendable {
     options.carriesDeadlines = true
     options.marksDueKeys = true
     sink.patches.request(through: options.tuning)
+    options.spool = attachment.host.replica.patches.spool
     // The session ends with this call, so its draft has no writer. A cancelled task could not propose that.
     defer { if publisher?.hasDraft == true { Task { [sink] in await sink.leave() } } }
     do {

@@ -74,6 +74,8 @@ public final class ReplicaSink: SyncSink {
     }
     let keeper = replica.patches
     hooks.freeBytes = { keeper.freeBytes }
+    hooks.spool = keeper.spool
+    hooks.compared = { keeper.counts.count($0) }
     hooks.makeSpool = { keeper.makeSpool() }
     hooks.verified = { [patches] patch in
       keeper.receivedPush(failure: nil)

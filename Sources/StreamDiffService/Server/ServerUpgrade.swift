@@ -20,7 +20,7 @@ enum UpgradeTreatment {
   init(_ call: GRPCRequestHead) {
     switch call.path.split(separator: "/").last {
     case "Sync": self = SnapshotRead.isRequested(by: call.metadata) ? .finishFirst : .interrupt
-    case "Watch", "Copy": self = .interrupt
+    case "Watch", "Copy", "Patch": self = .interrupt
     case "Scan", "List", "Read", "Export", "Scrub", "Compact", "Heal": self = .finishFirst
     default: self = .drain
     }

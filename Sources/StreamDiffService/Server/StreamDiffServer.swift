@@ -337,7 +337,12 @@ public final class StreamDiffServer: Sendable {
     if let replica, membership == nil {
       router.merge(LoneServer(replica, logger: logger) { [weak self] in self?.supervisor.fail($0) }.router)
     }
-    if let replica, membership != nil { router.merge(CopyService(replica: replica, pool: pool).router) }
+    if let replica, membership != nil {
+      router.merge(CopyService(replica: replica, pool: pool).router)
+      let patches = PeerPatchService(replica: replica, pool: pool)
+      patches.fetch(through: forwarding)
+      router.merge(patches.router)
+    }
     if replica == nil {
       health.follow(nil, services: [])
       monitoring.follow(nil)

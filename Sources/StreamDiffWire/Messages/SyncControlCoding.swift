@@ -40,20 +40,13 @@ extension Hello {
     if let request = message.publish?.pointee { publish = try PublishRequest(request) }
     draft = UInt8(exactly: message.draft.rawValue).flatMap(DraftContent.init)
     published = PublishedVersion(message.published)
-    if let request = message.pull_request?.pointee {
-      pullRequest = PullRequest(
-        wantsOutline: request.wants_outline != 0, takesPatches: request.takes_patches != 0,
-        isSingleRound: request.single_round != 0, takesDenseFrames: request.takes_dense_frames != 0)
-    }
-    if let response = message.pull_response?.pointee {
-      pullResponse = PullResponse(
-        isArchive: response.archive != 0,
-        patchSizes: Array(response.patch_sizes, count: response.n_patch_sizes))
-    }
+    if let request = message.pull_request?.pointee { pullRequest = try PullRequest(request) }
+    if let response = message.pull_response?.pointee { pullResponse = try PullResponse(response) }
     paths = (0..<message.n_paths).map { [UInt8](message.paths[$0]) }
     takesPaths = message.takes_paths != 0
     if let offer = message.patch_offer?.pointee { patchOffer = try PatchOffer(offer) }
     takesPatch = message.takes_patch != 0
+    if message.takes_long_lists != 0 { patchAbilities.insert(.longLists) }
     deadlines = try message.deadlines.map { message throws(WireError) in try DeadlineSummary(message.pointee)
     }
     carriesDeadlines = message.carries_deadlines != 0
@@ -97,26 +90,14 @@ extension Hello {
     }
     message.draft = .init(rawValue: UInt32(draft?.rawValue ?? 0))
     message.published = published?.encoded(in: &arena)
-    if let pullRequest {
-      message.pull_request = arena.message(streamdiff__v1__pull_request__init) { request, _ in
-        request.wants_outline = pullRequest.wantsOutline ? 1 : 0
-        request.takes_patches = pullRequest.takesPatches ? 1 : 0
-        request.single_round = pullRequest.isSingleRound ? 1 : 0
-        request.takes_dense_frames = pullRequest.takesDenseFrames ? 1 : 0
-      }
-    }
-    if let pullResponse {
-      message.pull_response = arena.message(streamdiff__v1__pull_response__init) { response, arena in
-        response.archive = pullResponse.isArchive ? 1 : 0
-        response.n_patch_sizes = pullResponse.patchSizes.count
-        response.patch_sizes = arena.array(copying: pullResponse.patchSizes)
-      }
-    }
+    message.pull_request = pullRequest?.encoded(in: &arena)
+    message.pull_response = pullResponse?.encoded(in: &arena)
     message.n_paths = paths.count
     message.paths = arena.array(copying: paths.map { arena.bytes($0) })
     message.takes_paths = takesPaths ? 1 : 0
     message.patch_offer = patchOffer?.encoded(in: &arena)
     message.takes_patch = takesPatch ? 1 : 0
+    message.takes_long_lists = patchAbilities.contains(.longLists) ? 1 : 0
     message.n_exclude = exclude.count
     message.exclude = arena.array(copying: exclude.map { arena.bytes(Array($0.utf8)) })
     message.deadlines = deadlines?.encoded(in: &arena)
@@ -134,6 +115,7 @@ extension PatchOffer {
     keepsExtra = message.keeps_extra != 0
     sparesOthers = message.spares_others != 0
     overwrites = message.overwrites != 0
+    mayBePartial = message.may_be_partial != 0
   }
 
   fileprivate func encoded(in arena: inout MessageArena) -> UnsafeMutablePointer<Streamdiff__V1__PatchOffer>?
@@ -143,6 +125,7 @@ extension PatchOffer {
       message.keeps_extra = keepsExtra ? 1 : 0
       message.spares_others = sparesOthers ? 1 : 0
       message.overwrites = overwrites ? 1 : 0
+      message.may_be_partial = mayBePartial ? 1 : 0
     }
   }
 }

@@ -53,14 +53,14 @@ import Testing
 
   @Test("an older receiver gets only patches without dense frames") func olderReceivers() {
     var cache = RootPatchCache(capacity: 1 << 20)
-    let (dense, older) = (key(2, 3), key(1, 3).allowingDense(false))
+    let (dense, older) = (key(2, 3), key(1, 3).with([]))
     insert([key(1, 2)], into: &cache)
-    cache.insert(RootPatch(header: header(dense), bytes: [0], hasDenseFrames: true), for: dense)
-    #expect(cache.knows(key(1, 2).allowingDense(false)) && !cache.knows(dense.allowingDense(false)))
+    cache.insert(RootPatch(header: header(dense), bytes: [0], needs: .denseFrames), for: dense)
+    #expect(cache.knows(key(1, 2).with([])) && !cache.knows(dense.with([])))
     #expect(cache.chain(older) == nil)
-    insert([dense.allowingDense(false)], into: &cache)
-    #expect(cache.chain(older)?.map(\.hasDenseFrames) == [false, false])
-    #expect(cache.chain(key(1, 3))?.map(\.hasDenseFrames) == [false, true])
+    insert([dense.with([])], into: &cache)
+    #expect(cache.chain(older)?.map(\.needs) == [[], []])
+    #expect(cache.chain(key(1, 3))?.map(\.needs) == [[], .denseFrames])
   }
 
   @Test(
@@ -76,21 +76,25 @@ import Testing
     #expect(policy.isWorthContinuing(header, estimate: estimate) == continues)
   }
 
-  @Test(
-    "a receiver waits while the rest of the encoding is quicker than a comparison",
-    arguments: [
-      // MB in all, MB/s, the patch's share of the compressed content in percent, seconds waited
-      (4000, 100, 1, 30, true), (4000, 5, 1, 6, false), (4000, 5, 1, 2, true), (60, 10, 95, 1, false),
-      (60, 50, 95, 1, true), (10, 1, 95, 4, true), (10, 1, 1, 6, false),
-    ])
-  func waiting(total: Int, rate: Int, percent: Int, seconds: Int, waits: Bool) {
-    var wait = RootPatchWait(targetBytes: total << 20)
-    for second in 0...seconds {
-      let content = (1 + second * rate) << 20
-      let progress = RootPatchProgress(
-        content: content, output: content / 200 * percent, unaided: content / 2)
-      wait.record(progress, of: total << 20, now: .seconds(second))
+  @Test("a patch with long lists serves only receivers that decode them") func longLists() {
+    var cache = RootPatchCache(capacity: 1 << 20)
+    let (long, released) = (key(1, 2), key(1, 2).with(.denseFrames))
+    cache.insert(RootPatch(header: header(long), bytes: [0], needs: .all), for: long)
+    #expect(cache.knows(long) && !cache.knows(released))
+    cache.insert(RootPatch(header: header(long), bytes: [0]), for: released)
+    #expect(cache.chain(long)?.map(\.needs) == [.all])
+    #expect(cache.chain(long.with([]))?.map(\.needs) == [[]])
+  }
+
+  @Test("a partial patch serves only receivers that leave out the same paths") func partialPatches() {
+    var cache = RootPatchCache(capacity: 1 << 20)
+    let whole = key(1, 2)
+    func omitting(_ paths: String...) -> RootPatchCache.Key {
+      .init(
+        keyspace: whole.keyspace, from: whole.from, to: whole.to, omitting: Set(paths.map { Array($0.utf8) }))
     }
-    #expect(wait.isWorthwhile(after: .seconds(seconds), now: .seconds(seconds)) == waits)
+    insert([omitting("a", "b")], into: &cache)
+    #expect(cache.chain(omitting("b", "a"))?.count == 1)
+    #expect([whole, omitting("a"), omitting("ab")].allSatisfy { cache.chain($0) == nil && !cache.knows($0) })
   }
 }

@@ -367,6 +367,96 @@ void   streamdiff__v1__copy_part__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__copy_part__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__patch_request__init
+                     (Streamdiff__V1__PatchRequest         *message)
+{
+  static const Streamdiff__V1__PatchRequest init_value = STREAMDIFF__V1__PATCH_REQUEST__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__patch_request__get_packed_size
+                     (const Streamdiff__V1__PatchRequest *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__patch_request__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__patch_request__pack
+                     (const Streamdiff__V1__PatchRequest *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__patch_request__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__patch_request__pack_to_buffer
+                     (const Streamdiff__V1__PatchRequest *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__patch_request__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__PatchRequest *
+       streamdiff__v1__patch_request__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__PatchRequest *)
+     protobuf_c_message_unpack (&streamdiff__v1__patch_request__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__patch_request__free_unpacked
+                     (Streamdiff__V1__PatchRequest *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__patch_request__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
+void   streamdiff__v1__patch_reply__init
+                     (Streamdiff__V1__PatchReply         *message)
+{
+  static const Streamdiff__V1__PatchReply init_value = STREAMDIFF__V1__PATCH_REPLY__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__patch_reply__get_packed_size
+                     (const Streamdiff__V1__PatchReply *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__patch_reply__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__patch_reply__pack
+                     (const Streamdiff__V1__PatchReply *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__patch_reply__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__patch_reply__pack_to_buffer
+                     (const Streamdiff__V1__PatchReply *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__patch_reply__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__PatchReply *
+       streamdiff__v1__patch_reply__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__PatchReply *)
+     protobuf_c_message_unpack (&streamdiff__v1__patch_reply__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__patch_reply__free_unpacked
+                     (Streamdiff__V1__PatchReply *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__patch_reply__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 void   streamdiff__v1__copied_record__init
                      (Streamdiff__V1__CopiedRecord         *message)
 {
@@ -1936,6 +2026,225 @@ const ProtobufCMessageDescriptor streamdiff__v1__copy_part__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__copy_part__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
+static const ProtobufCFieldDescriptor streamdiff__v1__patch_request__field_descriptors[6] =
+{
+  {
+    "keyspace",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PatchRequest, keyspace),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "from_root",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PatchRequest, from_root),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "to_root",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PatchRequest, to_root),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "abilities",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PatchRequest, abilities),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "omitted",
+    5,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_BYTES,
+    offsetof(Streamdiff__V1__PatchRequest, n_omitted),
+    offsetof(Streamdiff__V1__PatchRequest, omitted),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "awaited",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PatchRequest, awaited),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__patch_request__field_indices_by_name[] = {
+  3,   /* field[3] = abilities */
+  5,   /* field[5] = awaited */
+  1,   /* field[1] = from_root */
+  0,   /* field[0] = keyspace */
+  4,   /* field[4] = omitted */
+  2,   /* field[2] = to_root */
+};
+static const ProtobufCIntRange streamdiff__v1__patch_request__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 6 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__patch_request__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.PatchRequest",
+  "PatchRequest",
+  "Streamdiff__V1__PatchRequest",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__PatchRequest),
+  6,
+  streamdiff__v1__patch_request__field_descriptors,
+  streamdiff__v1__patch_request__field_indices_by_name,
+  1,  streamdiff__v1__patch_request__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__patch_request__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__patch_reply__field_descriptors[7] =
+{
+  {
+    "steps",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PatchReply, steps),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "content",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PatchReply, content),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "output",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PatchReply, output),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "unaided",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PatchReply, unaided),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "needs",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PatchReply, needs),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "checksum",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_FIXED32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PatchReply, checksum),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "data",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PatchReply, data),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__patch_reply__field_indices_by_name[] = {
+  5,   /* field[5] = checksum */
+  1,   /* field[1] = content */
+  6,   /* field[6] = data */
+  4,   /* field[4] = needs */
+  2,   /* field[2] = output */
+  0,   /* field[0] = steps */
+  3,   /* field[3] = unaided */
+};
+static const ProtobufCIntRange streamdiff__v1__patch_reply__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 7 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__patch_reply__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.PatchReply",
+  "PatchReply",
+  "Streamdiff__V1__PatchReply",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__PatchReply),
+  7,
+  streamdiff__v1__patch_reply__field_descriptors,
+  streamdiff__v1__patch_reply__field_indices_by_name,
+  1,  streamdiff__v1__patch_reply__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__patch_reply__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
 static const ProtobufCFieldDescriptor streamdiff__v1__copied_record__field_descriptors[2] =
 {
   {
@@ -3117,14 +3426,16 @@ const ProtobufCEnumDescriptor streamdiff__v1__peer_lane__descriptor =
   streamdiff__v1__peer_lane__value_ranges,
   NULL,NULL,NULL,NULL   /* reserved[1234] */
 };
-static const ProtobufCMethodDescriptor streamdiff__v1__peer__method_descriptors[2] =
+static const ProtobufCMethodDescriptor streamdiff__v1__peer__method_descriptors[3] =
 {
   { "Exchange", &streamdiff__v1__peer_message__descriptor, &streamdiff__v1__peer_message__descriptor },
   { "Copy", &streamdiff__v1__copy_request__descriptor, &streamdiff__v1__copy_part__descriptor },
+  { "Patch", &streamdiff__v1__patch_request__descriptor, &streamdiff__v1__patch_reply__descriptor },
 };
 const unsigned streamdiff__v1__peer__method_indices_by_name[] = {
   1,        /* Copy */
-  0         /* Exchange */
+  0,        /* Exchange */
+  2         /* Patch */
 };
 const ProtobufCServiceDescriptor streamdiff__v1__peer__descriptor =
 {
@@ -3133,7 +3444,7 @@ const ProtobufCServiceDescriptor streamdiff__v1__peer__descriptor =
   "Peer",
   "Streamdiff__V1__Peer",
   "streamdiff.v1",
-  2,
+  3,
   streamdiff__v1__peer__method_descriptors,
   streamdiff__v1__peer__method_indices_by_name
 };
@@ -3152,6 +3463,14 @@ void streamdiff__v1__peer__copy(ProtobufCService *service,
 {
   assert(service->descriptor == &streamdiff__v1__peer__descriptor);
   service->invoke(service, 1, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+}
+void streamdiff__v1__peer__patch(ProtobufCService *service,
+                                 const Streamdiff__V1__PatchRequest *input,
+                                 Streamdiff__V1__PatchReply_Closure closure,
+                                 void *closure_data)
+{
+  assert(service->descriptor == &streamdiff__v1__peer__descriptor);
+  service->invoke(service, 2, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__peer__init (Streamdiff__V1__Peer_Service *service,
                                  Streamdiff__V1__Peer_ServiceDestroy destroy)

@@ -322,6 +322,51 @@ void   streamdiff__v1__pull_request__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__pull_request__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__patch_position__init
+                     (Streamdiff__V1__PatchPosition         *message)
+{
+  static const Streamdiff__V1__PatchPosition init_value = STREAMDIFF__V1__PATCH_POSITION__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__patch_position__get_packed_size
+                     (const Streamdiff__V1__PatchPosition *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__patch_position__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__patch_position__pack
+                     (const Streamdiff__V1__PatchPosition *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__patch_position__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__patch_position__pack_to_buffer
+                     (const Streamdiff__V1__PatchPosition *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__patch_position__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__PatchPosition *
+       streamdiff__v1__patch_position__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__PatchPosition *)
+     protobuf_c_message_unpack (&streamdiff__v1__patch_position__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__patch_position__free_unpacked
+                     (Streamdiff__V1__PatchPosition *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__patch_position__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 void   streamdiff__v1__pull_response__init
                      (Streamdiff__V1__PullResponse         *message)
 {
@@ -1354,7 +1399,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__chunk_header__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__chunk_header__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[37] =
+static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[38] =
 {
   {
     "role",
@@ -1800,6 +1845,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[3
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "takes_long_lists",
+    62,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Hello, takes_long_lists),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   16,   /* field[16] = awaits_turn */
@@ -1833,6 +1890,7 @@ static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   4,   /* field[4] = session */
   19,   /* field[19] = takes_deltas */
   24,   /* field[24] = takes_fine_deltas */
+  37,   /* field[37] = takes_long_lists */
   36,   /* field[36] = takes_patch */
   28,   /* field[28] = takes_paths */
   20,   /* field[20] = takes_snappy */
@@ -1847,7 +1905,7 @@ static const ProtobufCIntRange streamdiff__v1__hello__number_ranges[5 + 1] =
   { 40, 32 },
   { 50, 34 },
   { 60, 35 },
-  { 0, 37 }
+  { 0, 38 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
 {
@@ -1857,14 +1915,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
   "Streamdiff__V1__Hello",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__Hello),
-  37,
+  38,
   streamdiff__v1__hello__field_descriptors,
   streamdiff__v1__hello__field_indices_by_name,
   5,  streamdiff__v1__hello__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__hello__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__patch_offer__field_descriptors[4] =
+static const ProtobufCFieldDescriptor streamdiff__v1__patch_offer__field_descriptors[5] =
 {
   {
     "base_root",
@@ -1914,17 +1972,30 @@ static const ProtobufCFieldDescriptor streamdiff__v1__patch_offer__field_descrip
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "may_be_partial",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PatchOffer, may_be_partial),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__patch_offer__field_indices_by_name[] = {
   0,   /* field[0] = base_root */
   1,   /* field[1] = keeps_extra */
+  4,   /* field[4] = may_be_partial */
   3,   /* field[3] = overwrites */
   2,   /* field[2] = spares_others */
 };
 static const ProtobufCIntRange streamdiff__v1__patch_offer__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 4 }
+  { 0, 5 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__patch_offer__descriptor =
 {
@@ -1934,7 +2005,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__patch_offer__descriptor =
   "Streamdiff__V1__PatchOffer",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__PatchOffer),
-  4,
+  5,
   streamdiff__v1__patch_offer__field_descriptors,
   streamdiff__v1__patch_offer__field_indices_by_name,
   1,  streamdiff__v1__patch_offer__number_ranges,
@@ -1992,7 +2063,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__deadline_summary__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__deadline_summary__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__pull_request__field_descriptors[4] =
+static const ProtobufCFieldDescriptor streamdiff__v1__pull_request__field_descriptors[11] =
 {
   {
     "wants_outline",
@@ -2042,17 +2113,108 @@ static const ProtobufCFieldDescriptor streamdiff__v1__pull_request__field_descri
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "takes_long_lists",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullRequest, takes_long_lists),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "takes_partial_patches",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullRequest, takes_partial_patches),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "answers_questions",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullRequest, answers_questions),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "last_root",
+    8,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullRequest, last_root),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "intact",
+    9,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullRequest, intact),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "received",
+    10,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullRequest, received),
+    &streamdiff__v1__patch_position__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "fallback",
+    11,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullRequest, fallback),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__pull_request__field_indices_by_name[] = {
+  6,   /* field[6] = answers_questions */
+  10,   /* field[10] = fallback */
+  8,   /* field[8] = intact */
+  7,   /* field[7] = last_root */
+  9,   /* field[9] = received */
   2,   /* field[2] = single_round */
   3,   /* field[3] = takes_dense_frames */
+  4,   /* field[4] = takes_long_lists */
+  5,   /* field[5] = takes_partial_patches */
   1,   /* field[1] = takes_patches */
   0,   /* field[0] = wants_outline */
 };
 static const ProtobufCIntRange streamdiff__v1__pull_request__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 4 }
+  { 0, 11 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__pull_request__descriptor =
 {
@@ -2062,14 +2224,65 @@ const ProtobufCMessageDescriptor streamdiff__v1__pull_request__descriptor =
   "Streamdiff__V1__PullRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__PullRequest),
-  4,
+  11,
   streamdiff__v1__pull_request__field_descriptors,
   streamdiff__v1__pull_request__field_indices_by_name,
   1,  streamdiff__v1__pull_request__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__pull_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__pull_response__field_descriptors[2] =
+static const ProtobufCFieldDescriptor streamdiff__v1__patch_position__field_descriptors[2] =
+{
+  {
+    "patches",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PatchPosition, patches),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "offset",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PatchPosition, offset),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__patch_position__field_indices_by_name[] = {
+  1,   /* field[1] = offset */
+  0,   /* field[0] = patches */
+};
+static const ProtobufCIntRange streamdiff__v1__patch_position__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 2 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__patch_position__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.PatchPosition",
+  "PatchPosition",
+  "Streamdiff__V1__PatchPosition",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__PatchPosition),
+  2,
+  streamdiff__v1__patch_position__field_descriptors,
+  streamdiff__v1__patch_position__field_indices_by_name,
+  1,  streamdiff__v1__patch_position__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__patch_position__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__pull_response__field_descriptors[6] =
 {
   {
     "archive",
@@ -2095,15 +2308,67 @@ static const ProtobufCFieldDescriptor streamdiff__v1__pull_response__field_descr
     0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "partial",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullResponse, partial),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "start",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullResponse, start),
+    &streamdiff__v1__patch_position__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "complete_root",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullResponse, complete_root),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "fallback",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullResponse, fallback),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__pull_response__field_indices_by_name[] = {
   0,   /* field[0] = archive */
+  4,   /* field[4] = complete_root */
+  5,   /* field[5] = fallback */
+  2,   /* field[2] = partial */
   1,   /* field[1] = patch_sizes */
+  3,   /* field[3] = start */
 };
 static const ProtobufCIntRange streamdiff__v1__pull_response__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 2 }
+  { 0, 6 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__pull_response__descriptor =
 {
@@ -2113,7 +2378,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__pull_response__descriptor =
   "Streamdiff__V1__PullResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__PullResponse),
-  2,
+  6,
   streamdiff__v1__pull_response__field_descriptors,
   streamdiff__v1__pull_response__field_indices_by_name,
   1,  streamdiff__v1__pull_response__number_ranges,

@@ -179,7 +179,7 @@ final class LeaderForwarding: Sendable {
     return Metadata(fields: identity + received.fields.filter { !Self.hopFields.contains($0.name) })
   }
 
-  private func connect(to target: Redirect) async throws -> RPCClient {
+  func connect(to target: Redirect) async throws -> RPCClient {
     var limits = RPCLimits()
     limits.keepaliveInterval = .seconds(1)
     limits.keepaliveTimeout = .seconds(4)

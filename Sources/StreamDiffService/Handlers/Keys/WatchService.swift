@@ -69,13 +69,33 @@ struct WatchService: Sendable {
       // A follower reports at the pace of its watch, and an older member would take it for silent.
       watch.interval = { network?.membersWithoutFleets.isEmpty == false ? nil : interval }
     }
+    let tagged = AsyncCondition<TagTarget?>(nil)
     try await watch.run(after: request.after == .zero || request.tag != nil ? nil : request.after) { update in
+      anticipatePull(
+        after: update, of: request.tag, in: keyspace,
+        from: tagged.withLock { exchange(&$0, with: update.tagged ?? $0) })
       if update.events.isEmpty { try keyValue.reads.check(read) }
       if request.interval != nil { stream.link.expectSilence(update.interval.map(WatchPace.silence)) }
       counters.watchEvents.add(update.events.count)
       if update.isCollapsed, !update.hasMore { counters.watchCollapses.add(1) }
       try await stream.send(update.encode())
     }
+  }
+
+  /// Starts the patch that a follower needs after this update.
+  /// - Parameter former: what the tag has named so far.
+  private func anticipatePull(
+    after update: WatchUpdate, of tag: VersionTag?, in keyspace: KeyspaceName, from former: TagTarget?
+  ) {
+    var move: (from: Digest, to: Digest)?
+    if case .version(_, let from)? = former, case .version(_, let to)? = update.tagged, from != to {
+      move = (from, to)
+    }
+    guard tag == nil ? !update.events.isEmpty : move != nil, replica.store.isVersioned(keyspace) else {
+      return
+    }
+    let index = replica.watches.feed.withBuffer { $0.lastVersionChange(of: keyspace) }
+    replica.patches.anticipate(in: keyspace, tag: tag, move: move, at: index)
   }
 
   /// Checks that the watcher's index is in this replica's past. An epoch proves that on every member; otherwise the group id decides.

@@ -14,12 +14,24 @@ extension SyncService {
   ) async throws -> [RootPatch] {
     guard let request = hello.pullRequest, hello.mark == .zero else { return [] }
     let isArchive = try await isArchive(source)
-    // A patch would change the excluded paths, if there are any.
-    let usesPatches =
-      request.takesPatches && options.tuning.settings.delta != .never && part.tree.root == source.tree.root
-    let patches = usesPatches ? await patches(for: hello, to: source, over: transport) : []
-    transport.pullResponse = PullResponse(
-      isArchive: isArchive, patchSizes: patches.map { UInt64($0.byteCount) })
+    var response = PullResponse(isArchive: isArchive)
+    if hello.isPartial { response.completeRoot = source.tree.root }
+    var patches: [RootPatch] = []
+    do {
+      if let found = try await findPatches(
+        for: hello, request, to: source, part: part.tree.root, transport, options.tuning)
+      {
+        patches = found.patches
+        response.patchSizes = patches.map { UInt64($0.byteCount) }
+        (response.isPartial, response.fallback) = (found.isPartial, found.leavesRest ? .otherFiles : nil)
+        response.start = PatchPosition(
+          in: RootPatch.identity(of: patches), of: patches.reduce(0) { $0 + $1.byteCount },
+          after: request.received)
+      }
+    } catch let fallback as PatchFallback {
+      response.fallback = fallback
+    }
+    transport.pullResponse = response
     options.pullRequest = request
     return patches
   }
@@ -33,18 +45,39 @@ extension SyncService {
     return isArchive
   }
 
-  private func patches(for hello: Hello, to source: ReplicaContent, over transport: ServerSyncTransport) async
-    -> [RootPatch]
-  {
-    let isCurrent = hello.pullRequest?.takesDenseFrames == true
-    let sign: @Sendable () async throws -> Void = { try await transport.send(.rootPatch([])) }
-    // A patch carries no deadlines.
-    guard let root = hello.root, root != source.tree.root, !hello.keyspace.isHidden,
-      !hello.carriesDeadlines || source.deadlines == nil,
-      let chain = await replica.patches.chain(
-        from: root, to: source, allowsDense: isCurrent, sign: isCurrent ? sign : nil),
-      chain.count <= PatchStream.maximumPatches
-    else { return [] }
-    return chain
+  /// - Returns: `nil` if the client takes no patches, needs a first copy, or is up to date.
+  /// - Throws: `PatchFallback`, or a failure of the call.
+  private func findPatches(
+    for hello: Hello, _ request: PullRequest, to source: ReplicaContent, part: Digest,
+    _ transport: ServerSyncTransport, _ tuning: SessionTuning
+  ) async throws -> PatchSearch.Found? {
+    guard let root = hello.root, let keyspace = source.keyspace, !hello.keyspace.isHidden else { return nil }
+    let (keeper, exclusions) = (replica.patches, try Exclusions(requestedIn: hello))
+    if request.takesPartialPatches || root == KeyspacePosition.empty.root
+      || request.takesPatches && exclusions.isEmpty
+    {
+      keeper.state.withLock { $0.note(exclusions, in: keyspace.id) }
+    }
+    guard request.takesPatches, root != part, root != KeyspacePosition.empty.root else { return nil }
+    guard tuning.settings.delta != .never else { throw PatchFallback.off }
+    guard !hello.carriesDeadlines || source.deadlines == nil else { throw PatchFallback.deadlines }
+    var waiter = PatchWaiter(tuning.settings, targetBytes: source.tree.bytes)
+    if request.takesSignsOfLife { waiter.sign = { try await transport.send(.rootPatch([])) } }
+    if request.takesPartialPatches { waiter.measure = { try await transport.measureReceiver(tuning) } }
+    var search = PatchSearch(
+      keeper: keeper, content: source, keyspace: keyspace, request: request, exclusions: exclusions,
+      transport: transport, pool: pool, waiter: waiter)
+    var found: PatchSearch.Found?
+    defer { keeper.counts.count(found?.patches ?? []) }
+    found = try await search.run(from: root, isFiltered: part != source.tree.root)
+    return found
+  }
+
+  /// Counts a comparison that has sent much in place of a patch.
+  func countFallback(of hello: Hello, _ transport: ServerSyncTransport, _ meter: SyncMeter) {
+    guard meter.payloadBytes.value >= PatchFallback.notableBytes,
+      let reason = transport.pullResponse?.fallback ?? hello.pullRequest?.fallback
+    else { return }
+    replica.patches.counts.count(reason)
   }
 }

@@ -20,7 +20,7 @@ extension SyncService {
     async throws -> QueuedPull?
   {
     let isPull = hello.role == .receiver && hello.mark == .zero
-    if isPull, hello.pullRequest?.takesDenseFrames == true {
+    if isPull, hello.pullRequest?.takesSignsOfLife == true {
       try await registry.wait(for: ticket, on: call) {
         try await call.send(SyncMessage.rootPatch([]).encode())
       }

@@ -225,6 +225,7 @@ struct SyncService: Sendable {
     var options = SyncOptions(keyspace: hello.keyspace, kind: source.keyspace?.kind, session: .random())
     options.deletions = .allowed  // the client has its own limit
     options.order = .byKey
+    options.spool = replica.patches.spool
     options.keepsFileOrder = snapshot != nil || replica.store.usesPacks
     options.carriesDeadlines = hello.carriesDeadlines
     (options.meter, options.tuning) = (meter, tuning)
@@ -238,9 +239,12 @@ struct SyncService: Sendable {
     let patches = try await answerPullRequest(in: hello, from: source, part: part, &transport, &options)
     if let queued { try await greetAndWait(queued, hello, source, &transport, options) }
     if !patches.isEmpty {
-      try await PatchStream.send(patches, to: hello, source: source, over: transport, options: options)
+      let start = Int(transport.pullResponse?.start?.offset ?? 0)
+      try await PatchStream.send(
+        patches, from: start, to: hello, source: part, over: transport, options: options)
       return counters.pull.add(1)
     }
+    defer { countFallback(of: hello, transport, meter) }
     _ = try await SyncSession.runSender(
       source: part, over: transport, options: options, pool: pool, opening: .hello(hello))
     counters.pull.add(1)

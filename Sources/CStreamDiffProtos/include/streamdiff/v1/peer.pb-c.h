@@ -25,6 +25,8 @@ typedef struct Streamdiff__V1__PeerPromise Streamdiff__V1__PeerPromise;
 typedef struct Streamdiff__V1__PeerRoot Streamdiff__V1__PeerRoot;
 typedef struct Streamdiff__V1__CopyRequest Streamdiff__V1__CopyRequest;
 typedef struct Streamdiff__V1__CopyPart Streamdiff__V1__CopyPart;
+typedef struct Streamdiff__V1__PatchRequest Streamdiff__V1__PatchRequest;
+typedef struct Streamdiff__V1__PatchReply Streamdiff__V1__PatchReply;
 typedef struct Streamdiff__V1__CopiedRecord Streamdiff__V1__CopiedRecord;
 typedef struct Streamdiff__V1__PeerRefusal Streamdiff__V1__PeerRefusal;
 typedef struct Streamdiff__V1__VoteRequest Streamdiff__V1__VoteRequest;
@@ -338,6 +340,68 @@ struct  Streamdiff__V1__CopyPart
 #define STREAMDIFF__V1__COPY_PART__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__copy_part__descriptor) \
     , NULL, 0,NULL }
+
+
+struct  Streamdiff__V1__PatchRequest
+{
+  ProtobufCMessage base;
+  char *keyspace;
+  ProtobufCBinaryData from_root;
+  ProtobufCBinaryData to_root;
+  /*
+   * what the patch may use: 1 dense frames, 2 files of over 2^20 pieces
+   */
+  uint32_t abilities;
+  /*
+   * the paths that the patch leaves out
+   */
+  size_t n_omitted;
+  ProtobufCBinaryData *omitted;
+  /*
+   * a receiver waits for it, so the encoding must not give way to other work
+   */
+  protobuf_c_boolean awaited;
+};
+#define STREAMDIFF__V1__PATCH_REQUEST__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__patch_request__descriptor) \
+    , (char *)protobuf_c_empty_string, {0,NULL}, {0,NULL}, 0, 0,NULL, 0 }
+
+
+/*
+ * Replies without data report the progress of the encoding. The others bring the patch, in order.
+ */
+struct  Streamdiff__V1__PatchReply
+{
+  ProtobufCMessage base;
+  /*
+   * rises while the encoder works
+   */
+  uint64_t steps;
+  /*
+   * new bytes that are encoded
+   */
+  uint64_t content;
+  /*
+   * the size of the patch so far; with data, its whole size
+   */
+  uint64_t output;
+  /*
+   * an estimate of `content` when compressed without the base
+   */
+  uint64_t unaided;
+  /*
+   * with data: the abilities that the patch uses
+   */
+  uint32_t needs;
+  /*
+   * with data: CRC-32C of the whole patch
+   */
+  uint32_t checksum;
+  ProtobufCBinaryData data;
+};
+#define STREAMDIFF__V1__PATCH_REPLY__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__patch_reply__descriptor) \
+    , 0, 0, 0, 0, 0, 0, {0,NULL} }
 
 
 /*
@@ -818,6 +882,44 @@ Streamdiff__V1__CopyPart *
 void   streamdiff__v1__copy_part__free_unpacked
                      (Streamdiff__V1__CopyPart *message,
                       ProtobufCAllocator *allocator);
+/* Streamdiff__V1__PatchRequest methods */
+void   streamdiff__v1__patch_request__init
+                     (Streamdiff__V1__PatchRequest         *message);
+size_t streamdiff__v1__patch_request__get_packed_size
+                     (const Streamdiff__V1__PatchRequest   *message);
+size_t streamdiff__v1__patch_request__pack
+                     (const Streamdiff__V1__PatchRequest   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__patch_request__pack_to_buffer
+                     (const Streamdiff__V1__PatchRequest   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__PatchRequest *
+       streamdiff__v1__patch_request__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__patch_request__free_unpacked
+                     (Streamdiff__V1__PatchRequest *message,
+                      ProtobufCAllocator *allocator);
+/* Streamdiff__V1__PatchReply methods */
+void   streamdiff__v1__patch_reply__init
+                     (Streamdiff__V1__PatchReply         *message);
+size_t streamdiff__v1__patch_reply__get_packed_size
+                     (const Streamdiff__V1__PatchReply   *message);
+size_t streamdiff__v1__patch_reply__pack
+                     (const Streamdiff__V1__PatchReply   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__patch_reply__pack_to_buffer
+                     (const Streamdiff__V1__PatchReply   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__PatchReply *
+       streamdiff__v1__patch_reply__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__patch_reply__free_unpacked
+                     (Streamdiff__V1__PatchReply *message,
+                      ProtobufCAllocator *allocator);
 /* Streamdiff__V1__CopiedRecord methods */
 void   streamdiff__v1__copied_record__init
                      (Streamdiff__V1__CopiedRecord         *message);
@@ -1129,6 +1231,12 @@ typedef void (*Streamdiff__V1__CopyRequest_Closure)
 typedef void (*Streamdiff__V1__CopyPart_Closure)
                  (const Streamdiff__V1__CopyPart *message,
                   void *closure_data);
+typedef void (*Streamdiff__V1__PatchRequest_Closure)
+                 (const Streamdiff__V1__PatchRequest *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__PatchReply_Closure)
+                 (const Streamdiff__V1__PatchReply *message,
+                  void *closure_data);
 typedef void (*Streamdiff__V1__CopiedRecord_Closure)
                  (const Streamdiff__V1__CopiedRecord *message,
                   void *closure_data);
@@ -1189,6 +1297,10 @@ struct Streamdiff__V1__Peer_Service
                const Streamdiff__V1__CopyRequest *input,
                Streamdiff__V1__CopyPart_Closure closure,
                void *closure_data);
+  void (*patch)(Streamdiff__V1__Peer_Service *service,
+                const Streamdiff__V1__PatchRequest *input,
+                Streamdiff__V1__PatchReply_Closure closure,
+                void *closure_data);
 };
 typedef void (*Streamdiff__V1__Peer_ServiceDestroy)(Streamdiff__V1__Peer_Service *);
 void streamdiff__v1__peer__init (Streamdiff__V1__Peer_Service *service,
@@ -1198,7 +1310,8 @@ void streamdiff__v1__peer__init (Streamdiff__V1__Peer_Service *service,
 #define STREAMDIFF__V1__PEER__INIT(function_prefix__) \
     { STREAMDIFF__V1__PEER__BASE_INIT,\
       function_prefix__ ## exchange,\
-      function_prefix__ ## copy  }
+      function_prefix__ ## copy,\
+      function_prefix__ ## patch  }
 void streamdiff__v1__peer__exchange(ProtobufCService *service,
                                     const Streamdiff__V1__PeerMessage *input,
                                     Streamdiff__V1__PeerMessage_Closure closure,
@@ -1207,6 +1320,10 @@ void streamdiff__v1__peer__copy(ProtobufCService *service,
                                 const Streamdiff__V1__CopyRequest *input,
                                 Streamdiff__V1__CopyPart_Closure closure,
                                 void *closure_data);
+void streamdiff__v1__peer__patch(ProtobufCService *service,
+                                 const Streamdiff__V1__PatchRequest *input,
+                                 Streamdiff__V1__PatchReply_Closure closure,
+                                 void *closure_data);
 
 /* --- descriptors --- */
 
@@ -1219,6 +1336,8 @@ extern const ProtobufCMessageDescriptor streamdiff__v1__peer_promise__descriptor
 extern const ProtobufCMessageDescriptor streamdiff__v1__peer_root__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__copy_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__copy_part__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__patch_request__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__patch_reply__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__copied_record__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__peer_refusal__descriptor;
 extern const ProtobufCEnumDescriptor    streamdiff__v1__peer_refusal__code__descriptor;

@@ -23,6 +23,7 @@ typedef struct Streamdiff__V1__Hello Streamdiff__V1__Hello;
 typedef struct Streamdiff__V1__PatchOffer Streamdiff__V1__PatchOffer;
 typedef struct Streamdiff__V1__DeadlineSummary Streamdiff__V1__DeadlineSummary;
 typedef struct Streamdiff__V1__PullRequest Streamdiff__V1__PullRequest;
+typedef struct Streamdiff__V1__PatchPosition Streamdiff__V1__PatchPosition;
 typedef struct Streamdiff__V1__PullResponse Streamdiff__V1__PullResponse;
 typedef struct Streamdiff__V1__PublishRequest Streamdiff__V1__PublishRequest;
 typedef struct Streamdiff__V1__PublishedVersion Streamdiff__V1__PublishedVersion;
@@ -482,10 +483,14 @@ struct  Streamdiff__V1__Hello
    * receiver: it accepts `patch_offer`
    */
   protobuf_c_boolean takes_patch;
+  /*
+   * receiver: that patch may have files of over 2^20 pieces, and deltas may have such bases
+   */
+  protobuf_c_boolean takes_long_lists;
 };
 #define STREAMDIFF__V1__HELLO__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__hello__descriptor) \
-    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, 0, 0,NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, 0, 0,NULL, 0, NULL, STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED, NULL, NULL, NULL, 0, {0,NULL}, STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNSPECIFIED, NULL, 0, 0, NULL, 0 }
+    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, 0, 0,NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, 0, 0,NULL, 0, NULL, STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED, NULL, NULL, NULL, 0, {0,NULL}, STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNSPECIFIED, NULL, 0, 0, NULL, 0, 0 }
 
 
 /*
@@ -496,6 +501,9 @@ struct  Streamdiff__V1__Hello
  * operation the last acknowledged one.
  * A receiver that cannot use the patch changes nothing, and sends one `root_patch` message with the reason in UTF-8. The
  * sender then compares. It may also begin to compare in place of the patch's last frame.
+ * With `may_be_partial`, a directory that is at another root, or is a resumed draft, accepts the offer too. The sender then
+ * asks questions, as under PullRequest, up to one that is marked as the last. Its patch leaves out the paths at which the
+ * receiver has something else, and the next round compares them.
  */
 struct  Streamdiff__V1__PatchOffer
 {
@@ -516,10 +524,11 @@ struct  Streamdiff__V1__PatchOffer
    * the operations expect nothing: `--force`
    */
   protobuf_c_boolean overwrites;
+  protobuf_c_boolean may_be_partial;
 };
 #define STREAMDIFF__V1__PATCH_OFFER__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__patch_offer__descriptor) \
-    , {0,NULL}, 0, 0, 0 }
+    , {0,NULL}, 0, 0, 0, 0 }
 
 
 struct  Streamdiff__V1__DeadlineSummary
@@ -543,6 +552,11 @@ struct  Streamdiff__V1__DeadlineSummary
  *   action  0 add, 1 replace, 2 delete
  * It lists the deleted keys of a plain keyspace. For a directory it lists all changed records, and the short keys of the
  * added pieces and pages.
+ * A question asks which files the receiver has, and gets one answer. Both travel in `root_patch` messages.
+ * question, packed: 1 if it is the last, else 0 | bytes of padding | padding | for each path: the key of its record |
+ *   0 for an absent path, or 1 and a fingerprint of 8 bytes
+ * answer, packed: for each path one byte, which is 1 if the receiver agrees
+ * A fingerprint is the start of the SHA-256 of the record; for a file, of the record from its depth on.
  */
 struct  Streamdiff__V1__PullRequest
 {
@@ -563,10 +577,55 @@ struct  Streamdiff__V1__PullRequest
    * patches may have dense frames. In a pull, the sender may also send empty `root_patch`
    */
   protobuf_c_boolean takes_dense_frames;
+  /*
+   * messages before its Hello, while it encodes a patch
+   */
+  /*
+   * patches may have files of over 2^20 pieces
+   */
+  protobuf_c_boolean takes_long_lists;
+  /*
+   * see PullResponse.partial. The sender may also time a question that is all padding
+   */
+  protobuf_c_boolean takes_partial_patches;
+  /*
+   * the sender may ask about files before its Hello
+   */
+  protobuf_c_boolean answers_questions;
+  /*
+   * of the entire keyspace, at the receiver's last complete pull; 32 bytes or none
+   */
+  ProtobufCBinaryData last_root;
+  /*
+   * the receiver has exactly what that pull left, and excludes the same paths
+   */
+  protobuf_c_boolean intact;
+  /*
+   * the receiver has these patches up to this offset
+   */
+  Streamdiff__V1__PatchPosition *received;
+  /*
+   * why the receiver takes no patches in this call, as PullResponse.fallback
+   */
+  char *fallback;
 };
 #define STREAMDIFF__V1__PULL_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__pull_request__descriptor) \
-    , 0, 0, 0, 0 }
+    , 0, 0, 0, 0, 0, 0, 0, {0,NULL}, 0, NULL, (char *)protobuf_c_empty_string }
+
+
+struct  Streamdiff__V1__PatchPosition
+{
+  ProtobufCMessage base;
+  /*
+   * 32 bytes that identify the bytes of all patches of a response
+   */
+  ProtobufCBinaryData patches;
+  uint64_t offset;
+};
+#define STREAMDIFF__V1__PATCH_POSITION__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__patch_position__descriptor) \
+    , {0,NULL}, 0 }
 
 
 /*
@@ -583,10 +642,29 @@ struct  Streamdiff__V1__PullResponse
   protobuf_c_boolean archive;
   size_t n_patch_sizes;
   uint64_t *patch_sizes;
+  /*
+   * the receiver ignores the roots in the patches' headers. If the result is not Hello.root,
+   */
+  protobuf_c_boolean partial;
+  /*
+   * it calls again and compares
+   */
+  /*
+   * the bytes before it do not follow; at most PullRequest.received
+   */
+  Streamdiff__V1__PatchPosition *start;
+  /*
+   * of the entire keyspace, if Hello.root is that of a part
+   */
+  ProtobufCBinaryData complete_root;
+  /*
+   * why patches are missing or partial: a `reason` of the metric patch_fallbacks
+   */
+  char *fallback;
 };
 #define STREAMDIFF__V1__PULL_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__pull_response__descriptor) \
-    , 0, 0,NULL }
+    , 0, 0,NULL, 0, NULL, {0,NULL}, (char *)protobuf_c_empty_string }
 
 
 typedef enum {
@@ -1045,6 +1123,25 @@ Streamdiff__V1__PullRequest *
 void   streamdiff__v1__pull_request__free_unpacked
                      (Streamdiff__V1__PullRequest *message,
                       ProtobufCAllocator *allocator);
+/* Streamdiff__V1__PatchPosition methods */
+void   streamdiff__v1__patch_position__init
+                     (Streamdiff__V1__PatchPosition         *message);
+size_t streamdiff__v1__patch_position__get_packed_size
+                     (const Streamdiff__V1__PatchPosition   *message);
+size_t streamdiff__v1__patch_position__pack
+                     (const Streamdiff__V1__PatchPosition   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__patch_position__pack_to_buffer
+                     (const Streamdiff__V1__PatchPosition   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__PatchPosition *
+       streamdiff__v1__patch_position__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__patch_position__free_unpacked
+                     (Streamdiff__V1__PatchPosition *message,
+                      ProtobufCAllocator *allocator);
 /* Streamdiff__V1__PullResponse methods */
 void   streamdiff__v1__pull_response__init
                      (Streamdiff__V1__PullResponse         *message);
@@ -1258,6 +1355,9 @@ typedef void (*Streamdiff__V1__DeadlineSummary_Closure)
 typedef void (*Streamdiff__V1__PullRequest_Closure)
                  (const Streamdiff__V1__PullRequest *message,
                   void *closure_data);
+typedef void (*Streamdiff__V1__PatchPosition_Closure)
+                 (const Streamdiff__V1__PatchPosition *message,
+                  void *closure_data);
 typedef void (*Streamdiff__V1__PullResponse_Closure)
                  (const Streamdiff__V1__PullResponse *message,
                   void *closure_data);
@@ -1326,6 +1426,7 @@ extern const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__patch_offer__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__deadline_summary__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__pull_request__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__patch_position__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__pull_response__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__publish_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__published_version__descriptor;

@@ -1,4 +1,5 @@
 import StreamDiffCore
+import Synchronization
 
 /// What became of the root patches that a replica has encoded, sent and received.
 final class PatchCounters: Sendable {
@@ -6,11 +7,30 @@ final class PatchCounters: Sendable {
   let misses = Count()
   let sentBytes = Count()
   let encoded = Count()
+  let fetched: Count = Count()
   let skipped = Count()
   let mirrorRounds = (decoded: Count(), declined: Count())
   let pushPatches = (decoded: Count(), declined: Count())
+  private let fallbacks: Mutex<[PatchFallback: Int]> = Mutex([:])
+
+  /// Counts the answer to a receiver that has asked for patches.
+  func count(_ patches: [RootPatch]) {
+    (patches.isEmpty ? misses : hits).add(1)
+    sentBytes.add(patches.reduce(0) { $0 + $1.byteCount })
+  }
+
+  /// Counts an update that has moved much by comparison.
+  func count(_ fallback: PatchFallback) { fallbacks.withLock { $0[fallback, default: 0] += 1 } }
 
   func report(to report: inout StatusReport) {
+    let counted = fallbacks.withLock { $0 }
+    for reason in PatchFallback.allCases {
+      report.add(
+        .counter(
+          "patch_fallbacks", "Updates that moved a megabyte or more by comparison instead of by a patch."),
+        counted[reason] ?? 0, ["reason": reason.rawValue])
+    }
+    report.add(.counter("patches_fetched", "Patches that were fetched from the leader."), fetched.value)
     report.add(.counter("patch_hits", "Pulls and mirror rounds that were given patches."), hits.value)
     report.add(
       .counter("patch_misses", "Pulls and mirror rounds for which there was no patch."), misses.value)

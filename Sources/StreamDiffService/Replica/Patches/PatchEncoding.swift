@@ -1,0 +1,169 @@
+import CLinux
+import Glibc
+import StreamDiffCore
+import StreamDiffStorage
+import StreamDiffWire
+import Synchronization
+
+/// Runs one job on the calling thread: it fetches the patch from the leader or encodes it, and adds it to the cache.
+struct PatchEncoding {
+  /// The patch has come from elsewhere meanwhile, such as from a pushing client.
+  private struct Known: Error {}
+
+  /// Up to this much new content, a push with dense frames is also encoded without them before any receiver needs that.
+  private static let secondEncodingBytes: Int = 64 << 20
+  /// Less new content is encoded sooner than the leader answers.
+  private static let leastFetchedBytes: Int = 256 << 10
+  /// How often a job that pauses or fetches looks at its state.
+  private static let pollPeriod: Duration = .milliseconds(20)
+
+  let job: PatchJob
+  let keeper: RootPatchKeeper
+
+  private var state: AsyncCondition<PatchJobs> { keeper.state }
+  private var isAwaited: Bool { state.withLock { $0[running: job.id]?.isAwaited == true } }
+
+  func run() throws {
+    guard let (old, new) = try job.contents(), old.tree.root != new.tree.root else { return }
+    let key = job.key ?? RootPatchCache.Key(keyspace: job.keyspace.id, from: old.tree.root, to: new.tree.root)
+    guard try job.key != nil || addSelections(from: old, to: new) else { return }
+    state.update { $0[running: job.id]?.key = key }
+    try make(key, from: old, to: new)
+    guard job.origin == .push, job.omitted.isEmpty,
+      let patch = state.withLock({ $0.cache.chain(key, atMost: 1)?.first })
+    else { return }
+    // The views of a push are about to go. Older receivers would then have no patch.
+    var older = state.withLock(\.seenAbilities)
+    if patch.header.putBytes <= Self.secondEncodingBytes { older.insert([]) }
+    for abilities in older.sorted(by: { $0.rawValue > $1.rawValue })
+    where !abilities.isSuperset(of: patch.needs) {
+      try make(key.with(abilities), from: old, to: new, isCounted: false)
+    }
+  }
+
+  /// Adds a job for each selection of recent pulls that leaves out a part of the change.
+  /// - Returns: whether anybody is likely to want the whole patch.
+  private func addSelections(from old: ReplicaContent, to new: ReplicaContent) throws -> Bool {
+    guard let footprint = try keeper.footprint(from: old, to: new) else { return true }
+    let omissions = Set(state.withLock { $0.selections(in: job.keyspace.id) }.map(footprint.paths))
+    for omitted in omissions
+    where footprint.oldBytes(omitting: omitted) >= PatchFootprint.leastBytes && !omitted.isEmpty {
+      let key = RootPatchCache.Key(
+        keyspace: job.keyspace.id, from: old.tree.root, to: new.tree.root, omitting: omitted)
+      keeper.add(
+        PatchJob(keyspace: job.keyspace, origin: job.origin, key: key, omitted: omitted, isAwaited: isAwaited)
+        { (old, new) })
+    }
+    return job.origin == .push || omissions.isEmpty || omissions.contains([])
+  }
+
+  /// Adds a patch to the cache, or notes there that it does not pay.
+  private func make(
+    _ key: RootPatchCache.Key, from old: ReplicaContent, to new: ReplicaContent, isCounted: Bool = true
+  )
+    throws
+  {
+    let check: @Sendable () throws -> Void = { [keeper, id = job.id] in
+      if keeper.isBelowDiskFloor { throw CancellationError() }
+      try keeper.state.withLock { state in
+        guard state[running: id]?.isCancelled == false else { throw CancellationError() }
+        if state.cache.knows(key) { throw Known() }
+      }
+    }
+    let step: @Sendable () throws -> Void = { [keeper, id = job.id] in
+      try check()
+      keeper.state.withLock { $0[running: id]?.prospect.steps += 1 }
+    }
+    var patch: RootPatch?
+    var counter = keeper.counts.encoded
+    do {
+      try check()
+      state.withLock { $0[running: job.id]?.prospect.wait = RootPatchWait() }
+      let policy = RootPatchPolicy(patchBytes: keeper.makeSpool().capacity)
+      if policy.isWorthEncoding(from: old.tree.position, to: new.tree.position) || !job.omitted.isEmpty {
+        let encoder = try RootPatchEncoder(
+          from: InterruptibleContent(content: old, check: step),
+          to: InterruptibleContent(content: new, check: step),
+          kind: job.keyspace.kind, abilities: key.abilities, omitting: job.omitted)
+        if let fetched = try fetch(key, like: encoder, check) {
+          (patch, counter) = (fetched.patch, keeper.counts.fetched)
+        } else {
+          patch = try encode(with: encoder, policy)
+        }
+      }
+    } catch is Known { return }
+    if isCounted { (patch == nil ? keeper.counts.skipped : counter).add(1) }
+    state.update { [patch] state in
+      // A receiver may have asked with a view from before a drop.
+      guard keeper.store.keyspace(named: job.keyspace.name) == job.keyspace, !state.cache.knows(key) else {
+        return
+      }
+      state.cache.insert(patch, for: key)
+    }
+  }
+
+  // MARK: Encoding
+
+  private func encode(with encoder: RootPatchEncoder, _ policy: RootPatchPolicy) throws -> RootPatch? {
+    var last = (time: ContinuousClock.now, cpu: Self.threadTime)
+    var total = (time: Duration.zero, cpu: Duration.zero)
+    return try encoder.patch(policy: policy, into: keeper.makeSpool()) { progress in
+      let (time, cpu) = (ContinuousClock.now - last.time, Self.threadTime - last.cpu)
+      total = (total.time + time, total.cpu + cpu)
+      record(progress, of: encoder.header.putBytes, share: total.cpu / max(total.time, .microseconds(1)))
+      giveWay(for: min(.seconds(1), (time - cpu) * 2))
+      last = (.now, Self.threadTime)
+    }
+  }
+
+  private func record(_ progress: RootPatchProgress, of putBytes: Int, share: Double = 1) {
+    state.withLock { state in
+      guard let start = state[running: job.id]?.prospect.start else { return }
+      state[running: job.id]?.prospect.wait.record(progress, of: putBytes, share: share, now: .now - start)
+    }
+  }
+
+  /// Pauses while nobody waits for the patch. A thread cannot return from a low priority without privileges, so the job
+  /// instead pauses in proportion to the time for which it had to wait for a processor.
+  private func giveWay(for pause: Duration) {
+    let (began, bell) = (ContinuousClock.now, Doorbell())
+    while .now + Self.pollPeriod <= began + pause, !isAwaited { bell.wait(for: Self.pollPeriod) }
+    state.withLock { $0[running: job.id]?.prospect.start += .now - began }
+  }
+
+  private static var threadTime: Duration {
+    var time = timespec()
+    clock_gettime(CLOCK_THREAD_CPUTIME_ID, &time)
+    return .seconds(time.tv_sec) + .nanoseconds(time.tv_nsec)
+  }
+
+  // MARK: Fetching
+
+  /// - Returns: `nil` if this member has to encode the patch.
+  private func fetch(_ key: RootPatchCache.Key, like encoder: RootPatchEncoder, _ check: () throws -> Void)
+    throws
+    -> PatchFetch.Answer?
+  {
+    guard job.origin != .mirror, encoder.header.putBytes >= Self.leastFetchedBytes,
+      job.omitted.reduce(0, { $0 + $1.count + 4 }) <= PatchFetch.maximumOmittedBytes,
+      let leader = keeper.leader.current
+    else { return nil }
+    var request = PatchRequest(keyspace: job.keyspace.name, from: key.from, to: key.to)
+    (request.abilities, request.omitted) = (key.abilities, job.omitted)
+    while true {
+      request.isAwaited = isAwaited
+      let fetch = PatchFetch(request, from: leader, into: keeper.makeSpool(), like: encoder)
+      defer { fetch.cancel() }
+      // The leader has to learn when a receiver begins to wait.
+      while isAwaited == request.isAwaited {
+        try check()
+        switch fetch.poll(for: Self.pollPeriod * 5) {
+        case .done(let answer): return answer
+        case .running(let steps, let progress):
+          state.withLock { $0[running: job.id]?.prospect.steps = steps }
+          record(progress, of: encoder.header.putBytes)
+        }
+      }
+    }
+  }
+}

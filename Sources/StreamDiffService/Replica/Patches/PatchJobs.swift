@@ -1,0 +1,145 @@
+import StreamDiffCore
+import StreamDiffStorage
+
+/// One patch that is to be encoded, or fetched from the leader.
+struct PatchJob: Sendable {
+  typealias Contents = @Sendable () throws -> (old: ReplicaContent, new: ReplicaContent)?
+
+  enum Origin: Sendable {
+    /// A receiver or a member has asked for this patch.
+    case request
+    /// A round of a mirror. Only this member has its contents.
+    case mirror
+    /// A push to a keyspace without versions. The job has the only views of its contents.
+    case push
+    /// A publication or a tag's move that followers watch.
+    case watch
+  }
+
+  let id: UInt64 = .random(in: 0 ... .max)
+  let keyspace: KeyspaceRecord
+  let origin: Origin
+  /// `nil` until the job has read its contents.
+  var key: RootPatchCache.Key?
+  /// The paths that the patch leaves out.
+  var omitted: Set<[UInt8]> = []
+  var due: ContinuousClock.Instant = .now
+  /// If not, the job gives way to running pushes and to all other work.
+  var isAwaited: Bool = true
+  var wasInterrupted: Bool = false
+  var isCancelled: Bool = false
+  var prospect: PatchProspect = PatchProspect()
+  let contents: Contents
+
+  var lane: EncodingLane { EncodingLane(keyspace: keyspace.id, isPartial: !omitted.isEmpty) }
+
+  mutating func hurry() {
+    due = min(due, .now)
+    isAwaited = true
+  }
+}
+
+/// How a running job is getting on.
+struct PatchProspect: Sendable {
+  /// Rises with each read of the encoder.
+  var steps: UInt64 = 0
+  var wait: RootPatchWait = RootPatchWait()
+  /// The start of the job's clock, which stands still while the job gives way.
+  var start: ContinuousClock.Instant = .now
+}
+
+/// The patches of a replica: those that it has, and those that it is about to have.
+struct PatchJobs: Sendable {
+  /// The selections of one keyspace whose patches are encoded in advance, and those of all keyspaces.
+  private static let maximumSelections: (each: Int, all: Int) = (4, 64)
+
+  var cache: RootPatchCache
+  var footprints: FootprintCache = FootprintCache()
+  var waiting: [PatchJob] = []
+  var running: [PatchJob] = []
+  var isStopped: Bool = false
+  /// What the receivers that have asked for patches can decode.
+  var seenAbilities: Set<PatchAbilities> = []
+  var lastShortage: ContinuousClock.Instant?
+  /// Called when the cancelled jobs have released their views.
+  var releases: [@Sendable () -> Void] = []
+  /// What recent pulls have left out of each keyspace; the latest is last.
+  private var selections: [(keyspace: UInt32, exclusions: Exclusions)] = []
+
+  init(cache: RootPatchCache) { self.cache = cache }
+
+  var all: [PatchJob] { running + waiting }
+
+  subscript(running id: UInt64) -> PatchJob? {
+    get { running.first { $0.id == id } }
+    set {
+      guard let newValue, let index = running.firstIndex(where: { $0.id == id }) else { return }
+      running[index] = newValue
+    }
+  }
+
+  /// The jobs that may yet yield a patch for a receiver at `key.from`, running ones first.
+  func jobs(towards key: RootPatchCache.Key, atMost length: Int) -> [PatchJob] {
+    let own = all.filter { $0.keyspace.id == key.keyspace }
+    guard !own.isEmpty else { return [] }
+    let reached = cache.paths(startingLike: key, atMost: length - 1)
+    return own.filter { job in
+      guard let other = job.key else { return true }
+      return other.omitted == key.omitted && reached[other.from] != nil && (length > 1 || other.to == key.to)
+        && other.abilities.isSuperset(of: key.abilities)
+    }
+  }
+
+  mutating func hurry(keyspace: UInt32) {
+    for index in waiting.indices where waiting[index].keyspace.id == keyspace { waiting[index].hurry() }
+    for index in running.indices where running[index].keyspace.id == keyspace { running[index].hurry() }
+  }
+
+  /// - Returns: `false` if the queue is full.
+  mutating func add(_ job: PatchJob) -> Bool {
+    if let key = job.key, cache.knows(key) || all.contains(where: { $0.key == key && !$0.isCancelled }) {
+      return true
+    }
+    let queued = waiting.indices.filter { waiting[$0].lane.isPartial == job.lane.isPartial }
+    // Pushes in quick succession must not fill the queue.
+    if queued.count >= EncodingLane.maximumWaiting / 2 { waiting[queued[0]].hurry() }
+    guard queued.count < EncodingLane.maximumWaiting else { return false }
+    waiting.append(job)
+    return true
+  }
+
+  /// Moves the next job that may start to `running`.
+  mutating func start() -> PatchJob? {
+    let lanes = running.map(\.lane)
+    guard
+      let index = waiting.firstIndex(where: {
+        $0.due <= .now && $0.lane.mayStart(isAwaited: $0.isAwaited, beside: lanes)
+      })
+    else { return nil }
+    waiting[index].prospect = PatchProspect()
+    running.append(waiting.remove(at: index))
+    return running.last
+  }
+
+  mutating func cancel(where isCancelled: (PatchJob) -> Bool) {
+    for index in running.indices where isCancelled(running[index]) { running[index].isCancelled = true }
+  }
+
+  mutating func note(_ exclusions: Exclusions, in keyspace: UInt32) {
+    selections.removeAll { $0.keyspace == keyspace && $0.exclusions == exclusions }
+    let own = selections.indices.filter { selections[$0].keyspace == keyspace }
+    if own.count == Self.maximumSelections.each { selections.remove(at: own[0]) }
+    if selections.count == Self.maximumSelections.all { selections.removeFirst() }
+    selections.append((keyspace, exclusions))
+  }
+
+  func selections(in keyspace: UInt32) -> [Exclusions] {
+    selections.filter { $0.keyspace == keyspace }.map(\.exclusions)
+  }
+}
+
+extension PatchFootprint {
+  func paths(in exclusions: Exclusions) -> Set<[UInt8]> {
+    exclusions.isEmpty ? [] : Set(entries.lazy.map(\.path).filter { exclusions.contains($0) })
+  }
+}

@@ -1,0 +1,75 @@
+import CStreamDiffProtos
+import StreamDiffCore
+
+extension PullRequest {
+  init(_ message: Streamdiff__V1__PullRequest) throws(WireError) {
+    self.init(
+      wantsOutline: message.wants_outline != 0, takesPatches: message.takes_patches != 0,
+      isSingleRound: message.single_round != 0, abilities: message.takes_dense_frames != 0 ? .denseFrames : []
+    )
+    if message.takes_long_lists != 0 { abilities.insert(.longLists) }
+    takesPartialPatches = message.takes_partial_patches != 0
+    answersQuestions = message.answers_questions != 0
+    lastRoot = try ProtoCoding.digest(message.last_root, "last_root")
+    isIntact = message.intact != 0
+    if let position = message.received?.pointee { received = try PatchPosition(position) }
+    fallback = PatchFallback(rawValue: try ProtoCoding.string(message.fallback, "fallback"))
+  }
+
+  func encoded(in arena: inout MessageArena) -> UnsafeMutablePointer<Streamdiff__V1__PullRequest>? {
+    arena.message(streamdiff__v1__pull_request__init) { message, arena in
+      message.wants_outline = wantsOutline ? 1 : 0
+      message.takes_patches = takesPatches ? 1 : 0
+      message.single_round = isSingleRound ? 1 : 0
+      message.takes_dense_frames = abilities.contains(.denseFrames) ? 1 : 0
+      message.takes_long_lists = abilities.contains(.longLists) ? 1 : 0
+      message.takes_partial_patches = takesPartialPatches ? 1 : 0
+      message.answers_questions = answersQuestions ? 1 : 0
+      message.last_root = arena.bytes(lastRoot?.bytes ?? [])
+      message.intact = isIntact ? 1 : 0
+      message.received = received?.encoded(in: &arena)
+      if let fallback { message.fallback = arena.string(fallback.rawValue) }
+    }
+  }
+}
+
+extension PullResponse {
+  init(_ message: Streamdiff__V1__PullResponse) throws(WireError) {
+    self.init(
+      isArchive: message.archive != 0, patchSizes: Array(message.patch_sizes, count: message.n_patch_sizes))
+    isPartial = message.partial != 0
+    if let position = message.start?.pointee { start = try PatchPosition(position) }
+    completeRoot = try ProtoCoding.digest(message.complete_root, "complete_root")
+    fallback = PatchFallback(rawValue: try ProtoCoding.string(message.fallback, "fallback"))
+  }
+
+  func encoded(in arena: inout MessageArena) -> UnsafeMutablePointer<Streamdiff__V1__PullResponse>? {
+    arena.message(streamdiff__v1__pull_response__init) { message, arena in
+      message.archive = isArchive ? 1 : 0
+      message.n_patch_sizes = patchSizes.count
+      message.patch_sizes = arena.array(copying: patchSizes)
+      message.partial = isPartial ? 1 : 0
+      message.start = start?.encoded(in: &arena)
+      message.complete_root = arena.bytes(completeRoot?.bytes ?? [])
+      if let fallback { message.fallback = arena.string(fallback.rawValue) }
+    }
+  }
+}
+
+extension PatchPosition {
+  fileprivate init(_ message: Streamdiff__V1__PatchPosition) throws(WireError) {
+    guard let patches = try ProtoCoding.digest(message.patches, "patches") else {
+      throw WireError(.malformed, "a position names no patches")
+    }
+    self.init(patches: patches, offset: message.offset)
+  }
+
+  fileprivate func encoded(in arena: inout MessageArena) -> UnsafeMutablePointer<
+    Streamdiff__V1__PatchPosition
+  >? {
+    arena.message(streamdiff__v1__patch_position__init) { message, arena in
+      message.patches = arena.bytes(patches.bytes)
+      message.offset = offset
+    }
+  }
+}
