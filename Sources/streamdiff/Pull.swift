@@ -218,6 +218,8 @@ struct Pull: AsyncParsableCommand {
     }
     if let reason = result.patchFailure, requests == nil {
       print("compared, because the server's patch did not apply: \(reason)")
+    } else if let reason = result.patchFallback {
+      print("compared\(result.patches > 0 ? " the other files" : ""), because \(reason)")
     }
     if result.deleted > 0 { print("\(flags.dryRun ? "would delete" : "deleted") \(result.deleted)") }
     if deploys { print(DeploymentOutput.text(result.deployed)) }

@@ -11,6 +11,8 @@ package struct PatchOffer: Hashable, Sendable {
   package var sparesOthers = false
   /// Operations replace what another writer has changed meanwhile.
   package var overwrites = false
+  /// If the receiver has other content, the sender can ask which files it has, and patch only those.
+  package var mayBePartial: Bool = false
 
   package init(base: Digest) { self.base = base }
 }
@@ -20,8 +22,12 @@ extension Hello {
   package func canTakePatch(from sender: Hello) -> Bool {
     guard let offer = sender.patchOffer, let target = sender.root, !sender.isCompareOnly, !keyspace.isHidden
     else { return false }
-    // A patch has no deadlines. A resumed draft has passed the deletion guard against other content.
-    return offer.base == root && target != root && entries > 0 && deadlines == nil && !sender.carriesDeadlines
-      && draft != .resumed
+    // A patch has no deadlines.
+    return (isAtBase(of: offer) || offer.mayBePartial && kind == .directory) && target != root && entries > 0
+      && deadlines == nil && !sender.carriesDeadlines
   }
+
+  /// Whether the receiver that says this hello takes a whole patch. A resumed draft has passed the deletion guard against
+  /// other content.
+  package func isAtBase(of offer: PatchOffer) -> Bool { offer.base == root && draft != .resumed }
 }

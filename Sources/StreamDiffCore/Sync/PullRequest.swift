@@ -6,14 +6,45 @@ package struct PullRequest: Hashable, Sendable {
   package var takesPatches: Bool
   /// The sender ends the session after its last chunk, without waiting for the result of the seal.
   package var isSingleRound: Bool
-  /// The receiver decodes patches with dense frames, as every receiver of this release does.
-  package var takesDenseFrames: Bool
+  package var abilities: PatchAbilities
+  /// The patches may start at another root than the receiver's, and leave out the paths that it excludes or lacks.
+  package var takesPartialPatches: Bool = false
+  /// The sender may send `PatchQuestion`s before its hello.
+  package var answersQuestions: Bool = false
+  /// The root of the entire keyspace at the receiver's last complete pull.
+  package var lastRoot: Digest?
+  /// The receiver still has exactly what that pull left, and excludes the same paths.
+  package var isIntact: Bool = false
+  /// The part of some patches that the receiver has already.
+  package var received: PatchPosition?
+  /// Why the receiver takes no patches in this call.
+  package var fallback: PatchFallback?
 
-  package init(wantsOutline: Bool, takesPatches: Bool, isSingleRound: Bool, takesDenseFrames: Bool = true) {
+  package init(
+    wantsOutline: Bool, takesPatches: Bool, isSingleRound: Bool, abilities: PatchAbilities = .all
+  ) {
     self.wantsOutline = wantsOutline
     self.takesPatches = takesPatches
     self.isSingleRound = isSingleRound
-    self.takesDenseFrames = takesDenseFrames
+    self.abilities = abilities
+  }
+
+  /// Whether the sender may send empty patch messages before its hello. That came with dense frames.
+  package var takesSignsOfLife: Bool { abilities.contains(.denseFrames) }
+}
+
+/// A place in the bytes of patches in a row.
+package struct PatchPosition: Hashable, Sendable {
+  /// Identifies all those bytes.
+  package var patches: Digest
+  package var offset: UInt64
+
+  package init(patches: Digest, offset: UInt64) { (self.patches, self.offset) = (patches, offset) }
+
+  /// Where a sender starts for a receiver that has `received`.
+  package init(in patches: Digest, of byteCount: Int, after received: PatchPosition?) {
+    let offset = received?.patches == patches ? received?.offset ?? 0 : 0
+    self.init(patches: patches, offset: offset <= byteCount ? offset : 0)
   }
 }
 
@@ -22,6 +53,14 @@ package struct PullResponse: Hashable, Sendable {
   package var isArchive: Bool
   /// The sizes in bytes of the patches that follow, in their order. Empty if the sender compares.
   package var patchSizes: [UInt64]
+  /// The roots in the headers of the patches are not the receiver's, and the patches may not bring every change.
+  package var isPartial: Bool = false
+  /// The first byte that follows; `nil` from release 0.4.0, which sends all.
+  package var start: PatchPosition?
+  /// The root of the entire keyspace, if the hello has that of a part.
+  package var completeRoot: Digest?
+  /// Why there are no patches, or why they leave out files that the receiver needs.
+  package var fallback: PatchFallback?
 
   package init(isArchive: Bool, patchSizes: [UInt64] = []) {
     self.isArchive = isArchive

@@ -17,7 +17,7 @@ public enum SyncMessage: Hashable, Sendable {
   /// Sender to receiver: a part of the list of changes that precedes the first chunk. Only on request.
   case outline([UInt8])
   /// Sender to receiver: a checksum, and the next bytes of the patches that the sender's hello has announced.
-  /// Receiver to sender: why it cannot use the patch of a `PatchOffer`.
+  /// Receiver to sender: why it cannot use the patch of a `PatchOffer`. Before a patch: a `PatchQuestion`, or its answer.
   case rootPatch([UInt8])
 
   var isHello: Bool { if case .hello = self { true } else { false } }
@@ -119,6 +119,8 @@ public struct Hello: Hashable, Sendable {
   package var patchOffer: PatchOffer?
   /// Receiver: it accepts the sender's `patchOffer`.
   package var takesPatch = false
+  /// Receiver: what it decodes in that patch.
+  package var patchAbilities: PatchAbilities = .denseFrames
   /// `nil` if no key of the content has a deadline.
   package var deadlines: DeadlineSummary?
   /// Receiver: it takes puts with deadlines. Sender: it has deadlines, and sends them.

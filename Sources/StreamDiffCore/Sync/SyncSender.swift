@@ -188,7 +188,7 @@ public struct SyncSender: Sendable {
       return [.finish(.equal(SyncPosition(index: index, content: configuration.tree.position)))]
     }
     if hello.takesPatch {
-      guard configuration.patchOffer?.base == root else {
+      guard let offer = configuration.patchOffer, offer.base == root || offer.mayBePartial else {
         throw .violation("no patch from \(root) was offered")
       }
       phase = .patching
@@ -217,7 +217,7 @@ public struct SyncSender: Sendable {
   private mutating func advance(_ actions: [SyncAction]) -> [SyncAction] {
     var (actions, next) = ([SyncAction](), actions)
     // Later rounds use full keys, and so correct what a collision of short keys has left.
-    let format = round == 1 && peer?.takesDeltas == true ? keyFormat : .full
+    let format = round == firstComparison && peer?.takesDeltas == true ? keyFormat : .full
     comparison?.keyFormat = format
     repeat {
       for case .plan(let operations) in next {
@@ -235,6 +235,14 @@ public struct SyncSender: Sendable {
     }
     phase = .finished
     return actions + [.finish(.compared(peerPosition, differences: planned))]
+  }
+
+  /// The round whose comparison is expected to find most changes. After a partial patch that is the second.
+  private var firstComparison: Int {
+    guard lastPatched != nil, let offer = configuration.patchOffer, peer?.isAtBase(of: offer) == false else {
+      return 1
+    }
+    return 2
   }
 
   private var peerPosition: SyncPosition {

@@ -62,8 +62,11 @@ package struct Catalog: Sendable {
 
   /// The size of a patch once its parts are decrypted.
   package func plainBytes(of patch: RepositoryManifest.Patch) -> Int {
-    let overhead = isEncrypted ? ObjectCipher.saltBytes + ObjectCipher.tagBytes : 0
-    return patch.parts.reduce(0) { $0 + max(0, $1.bytes - overhead) }
+    patch.parts.reduce(0) { $0 + plainBytes(of: $1) }
+  }
+
+  func plainBytes(of part: ObjectReference) -> Int {
+    max(0, part.bytes - (isEncrypted ? ObjectCipher.saltBytes + ObjectCipher.tagBytes : 0))
   }
 
   /// Lists all objects of a layer, by reading its table.

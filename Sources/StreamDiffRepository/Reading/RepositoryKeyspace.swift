@@ -38,6 +38,7 @@ final class RepositoryKeyspace: StoredKeyspace {
   var time: UInt64? { catalog.head.versions.last { $0.number == version }?.time }
   var kind: KeyspaceKind { listed.kind }
   var position: KeyspacePosition { listed.position }
+  var trustsPatches: Bool { believesManifest }
   var patchedRoots: [Digest] { listed.patches.map(\.from) }
   var pushState: PushState { listed.hasUnfinishedPush ? .unfinished : .finished }
   var deadlineSummary: DeadlineSummary? {
@@ -56,14 +57,17 @@ final class RepositoryKeyspace: StoredKeyspace {
 
   func patches(from root: Digest) -> [StoredPatch] {
     listed.patchChain(from: root).map { patch in
-      StoredPatch(size: catalog.plainBytes(of: patch)) { [catalog] emit in
-        do {
-          for part in patch.parts { try await emit(try await catalog.patchPart(part)) }
-        } catch let error as ObjectStoreError where error.code == .unavailable {
-          // This kind of failure makes the pull read the layers instead.
-          throw ClientFailure(.verification, error.detail)
-        }
-      }
+      StoredPatch(
+        patch.parts.map { part in
+          StoredPatch.Part(digest: part.digest, size: catalog.plainBytes(of: part)) { [catalog] in
+            do { return try await catalog.patchPart(part) } catch let error as ObjectStoreError
+              where error.code == .unavailable
+            {
+              // This kind of failure makes the pull read the layers instead.
+              throw ClientFailure(.verification, error.detail)
+            }
+          }
+        })
     }
   }
 

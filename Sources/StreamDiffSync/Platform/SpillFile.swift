@@ -12,16 +12,27 @@ package struct SpillFile: Sendable {
   package init(in chosen: String? = nil) throws(FileError) {
     let directory = chosen ?? getenv("TMPDIR").map { String(cString: $0) } ?? "/var/tmp"
     path = "\(directory)/streamdiff-sort"
-    var template = Array("\(path)-XXXXXX".utf8CString)
-    let descriptor = mkstemp(&template)
+    var template = PathText.cString("\(path)-XXXXXX")
+    let descriptor = chosen.map(Self.createUnnamed) ?? mkstemp(&template)
     guard descriptor >= 0 else {
       var error = FileError.system("create", path: directory)
       if chosen == nil { error.detail += ": set TMPDIR to a writable directory for temporary files" }
       throw error
     }
     _ = fcntl(descriptor, F_SETFD, FD_CLOEXEC)
-    unlink(template)
+    if chosen == nil { unlink(template) }
     file = OpenFile(owning: descriptor)
+  }
+
+  /// Without O_TMPFILE the file has a name for a moment. It is that of a partial file, which scans ignore and pulls remove.
+  private static func createUnnamed(in directory: String) -> Int32 {
+    let unnamed = open(PathText.cString(directory), 0o20_000_000 | O_DIRECTORY | O_RDWR, 0o600)
+    guard unnamed < 0 else { return unnamed }
+    let number = String(UInt64.random(in: 1 << 63 ... .max), radix: 16)
+    let path = PathText.cString("\(directory)/.streamdiff-\(number).part")
+    let descriptor = open(path, O_RDWR | O_CREAT | O_EXCL, 0o600)
+    if descriptor >= 0 { unlink(path) }
+    return descriptor
   }
 
   /// The free space of the file's disk; `.max` if it is unknown.

@@ -24,6 +24,8 @@ package struct Handshake: Sendable {
   var checkConnection: (@Sendable (RPCClient) async throws -> Void)?
   /// Adds to this side's hello.
   package var completeHello: @Sendable (inout Hello) -> Void = { _ in }
+  /// Answers what a sender asks before its hello. May block.
+  var answer: (@Sendable (PatchQuestion) throws -> [UInt8])?
   private(set) var onHello: Hook = { _, _ in .accept }
 
   func complete(_ message: SyncMessage) -> SyncMessage {

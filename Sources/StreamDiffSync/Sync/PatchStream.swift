@@ -16,9 +16,12 @@ package enum PatchStream {
   package static let maximumPatches = 128
 
   /// Answers a receiver's hello with a chain of patches that leads from its root to `source`.
-  /// - Parameter transport: announces the sizes of the patches in the hello.
+  /// - Parameters:
+  ///   - start: the bytes that the receiver has already.
+  ///   - transport: announces the sizes of the patches in the hello.
   package static func send(
-    _ patches: [RootPatch], to peer: Hello, source: some SyncContent, over transport: some SyncTransport,
+    _ patches: [RootPatch], from start: Int = 0, to peer: Hello, source: some SyncContent,
+    over transport: some SyncTransport,
     options: SyncOptions
   ) async throws {
     try await greet(peer, from: source, over: transport, options: options)
@@ -26,7 +29,7 @@ package enum PatchStream {
     defer { adaptation.flow.leave() }
     // One message leaves the controller nothing to measure.
     if peer.pullRequest?.isSingleRound == true, patches.reduce(0, { $0 + $1.byteCount }) <= messageBytes {
-      return try await sendParts(of: patches, over: transport, adaptation, options.meter)
+      return try await sendParts(of: patches, from: start, over: transport, adaptation, options.meter)
     }
     // A receiver with settings asks for no single round. Without them the first megabytes would ignore its `rate-max`.
     if peer.pullRequest?.isSingleRound == false {
@@ -41,7 +44,7 @@ package enum PatchStream {
           if case .hint(let hint) = message { adaptation.receive(hint) }
         }
       }
-      try await sendParts(of: patches, over: transport, adaptation, options.meter)
+      try await sendParts(of: patches, from: start, over: transport, adaptation, options.meter)
     }
     if let report = await adaptation.lastReport(transport.link) { try await transport.send(.report(report)) }
   }
@@ -64,11 +67,14 @@ package enum PatchStream {
   /// Sends the bytes of the patches, within the sender's rate limit.
   /// - Throws: `.dataLoss` if the file of a patch is gone, which makes the receiver compare instead.
   static func sendParts(
-    of patches: [RootPatch], over transport: some SyncTransport, _ adaptation: SenderAdaptation,
+    of patches: [RootPatch], from start: Int = 0, over transport: some SyncTransport,
+    _ adaptation: SenderAdaptation,
     _ meter: SyncMeter
   ) async throws {
+    var skipped = start
     for patch in patches {
-      for offset in stride(from: 0, to: patch.byteCount, by: readBytes) {
+      defer { skipped = max(0, skipped - patch.byteCount) }
+      for offset in stride(from: skipped, to: patch.byteCount, by: readBytes) {
         for part in parts(of: try await read(patch, from: offset)) {
           try await adaptation.flow.wait(toSend: part.count + SessionLimits.chunkEnvelope)
           try await transport.send(message(part))

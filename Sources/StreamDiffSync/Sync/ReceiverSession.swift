@@ -167,6 +167,11 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
       return false
     // The sender is still encoding a patch.
     case (.rootPatch([]), nil): return false
+    case (.rootPatch(let question), nil):
+      guard let answer = options.handshake.answer else { break }
+      let reply = try await FileThreads.run { () throws in try answer(PatchQuestion(decoding: question)) }
+      try await transport.send(.rootPatch(reply))
+      return false
     case (.chunk, .acceptAfterOutline?): state.withLock { $0.verdict = .leave }
     default: break
     }

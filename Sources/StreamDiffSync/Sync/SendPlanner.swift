@@ -156,7 +156,7 @@ struct SendPlanner: Sendable {
     if waits || round.pipeline.looksAhead || round.finder != nil || round.outline != nil {
       for (operation, _) in sorted.now { try round.held.append(operation) }
       do {
-        try await round.held.spillIfFull(on: pool)
+        try await round.held.spillIfFull(on: pool, in: options.spool)
       } catch is FileError where !waits {
         // Without space for temporary files, the rest of the round goes without deltas, renames and outline.
         round.pipeline.stopLookingAhead()
@@ -169,7 +169,7 @@ struct SendPlanner: Sendable {
       try await round.pipeline.send(sorted.now.map(\.operation), dequeues: dequeues)
     }
     for (operation, stage) in sorted.later { try round.later[stage.rawValue].append(operation) }
-    for stage in round.later.indices { try await round.later[stage].spillIfFull(on: pool) }
+    for stage in round.later.indices { try await round.later[stage].spillIfFull(on: pool, in: options.spool) }
   }
 
   /// Ends the comparison of a round, and checks its deletions.
@@ -215,7 +215,7 @@ struct SendPlanner: Sendable {
           now.append(operation)
         }
       }
-      try await last.spillIfFull(on: pool)
+      try await last.spillIfFull(on: pool, in: options.spool)
       try await round.pipeline.send(now)
     }
     if !linked.isEmpty { try await sendInRenameOrder(renamed, &round, decided) }
@@ -262,7 +262,7 @@ struct SendPlanner: Sendable {
         let stage: SortedOperations.Stage = DirectoryKey.isRecord(put.key) ? .removals : .contents
         try round.later[stage.rawValue].append(
           PlannedOperation(key: put.key, change: .delete, expectation: .any))
-        try await round.later[stage.rawValue].spillIfFull(on: pool)
+        try await round.later[stage.rawValue].spillIfFull(on: pool, in: options.spool)
       }
     }
   }
@@ -370,11 +370,15 @@ public struct HeldOperations: Sendable {
 
   /// Moves the operations out of memory when they take much of it.
   public mutating func spillIfFull(on pool: ReadPool) async throws {
+    try await spillIfFull(on: pool, in: .temporary)
+  }
+
+  mutating func spillIfFull(on pool: ReadPool, in space: SpoolSpace) async throws {
     guard buffer.count >= Self.memoryBytes else { return }
     let bytes = buffer
     let (file, start) = (spill?.file, spill?.bytes ?? 0)
     let spilled = try await pool.run {
-      let file = try file ?? SpillFile()
+      let file = try file ?? SpillFile(in: space.directoryForOperations)
       try bytes.withUnsafeBytes { try file.file.write($0, at: start, path: file.path) }
       return file
     }

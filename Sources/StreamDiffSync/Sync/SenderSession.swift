@@ -152,6 +152,7 @@ final class SenderSession: Sendable {
   }
 
   private func receive(_ message: SyncMessage) async throws {
+    if patch?.takesAnswer(message) == true { return }
     if case .hello(let hello) = message {
       options.meter.update(peer: hello)
       guard case .accept = try await options.handshake.onHello(hello, transport) else {
@@ -250,11 +251,9 @@ final class SenderSession: Sendable {
 
   /// Sends the patch if the receiver accepts it. Work of a comparison waits meanwhile.
   private func sendPatch(_ patch: PushPatchSender) async throws {
-    let isAccepted = try await state.waitUnlessCancelled {
-      $0.machine.peer == nil ? nil : $0.machine.isPatching
-    }
-    guard isAccepted else { return }
-    let isSent = try await patch.send(over: transport, adaptation) { [state] in
+    let peer = try await state.waitUnlessCancelled { $0.machine.peer }
+    guard state.withLock({ $0.machine.isPatching }) else { return }
+    let isSent = try await patch.send(to: peer, over: transport, adaptation) { [state] in
       state.withLock { $0.machine.isPatching }
     }
     if !isSent { step { $0.machine.withdrawPatch() } }

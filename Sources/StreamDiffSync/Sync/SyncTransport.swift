@@ -44,6 +44,8 @@ package struct ServerSyncTransport: SyncTransport {
   package var pullResponse: PullResponse?
   /// Whether the client has the server's hello already, so that the session's own is left out.
   package var hasGreeted = false
+  /// The client's latest hint, if it has arrived before an answer and the session has not received it yet.
+  private let unread: AsyncCondition<AdaptationHint?> = AsyncCondition(nil)
 
   /// - Parameter timeout: touched by each message, either way.
   package init(_ stream: ServerStream, timeout: IdleTimeout) {
@@ -65,9 +67,40 @@ package struct ServerSyncTransport: SyncTransport {
   }
 
   package func receive() async throws -> SyncMessage? {
+    if let hint = unread.withLock({ $0.take() }) { return .hint(hint) }
+    return try await next()
+  }
+
+  private func next() async throws -> SyncMessage? {
     guard let bytes = try await StreamHeartbeat.next(of: stream, splitting: true) else { return nil }
     timeout.touch()
     return try SyncMessage(arriving: bytes)
+  }
+
+  /// Sends a `PatchQuestion` to a pull that has not been greeted yet, and waits for the answer.
+  package func ask(_ question: [UInt8]) async throws -> [UInt8] {
+    try await send(.rootPatch(question))
+    while true {
+      switch try await next() {
+      case .rootPatch(let answer)?: return answer
+      case .hint(let hint)?: unread.withLock { $0 = hint }
+      default: throw SyncProtocolError(.protocolViolation, "the receiver has not answered a question")
+      }
+    }
+  }
+
+  /// Reads the settings that the client has requested before its first answer, and times a question that is all padding.
+  package func measureReceiver(_ tuning: SessionTuning) async throws -> RootPatchWait.Receiver {
+    let roundTrip = try await ContinuousClock().measure { _ = try await ask(PatchQuestion().encoded) }
+    let settings = tuning.negotiating(unread.withLock { $0?.settings } ?? [], refused: nil).settings
+    var receiver = RootPatchWait.Receiver(settings)
+    guard !receiver.wantsFewestBytes else { return receiver }
+    let padding = (0..<32 << 10).flatMap { _ in [UInt8](littleEndian: UInt64.random(in: 0 ... .max)) }
+    let question = PatchQuestion(padding: padding).encoded
+    let time = try await ContinuousClock().measure { _ = try await ask(question) }
+    receiver.linkRate = min(
+      receiver.linkRate, Double(question.count) / max(time - roundTrip, time / 2).seconds)
+    return receiver
   }
 
   package func finish() async throws -> Bool { false }

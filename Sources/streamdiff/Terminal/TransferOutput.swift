@@ -33,7 +33,24 @@ extension PublishedVersion {
 }
 
 extension PushResult {
-  func json(isDryRun: Bool, hasBase: Bool = false) -> JSON {
+  private var patchHint: String? {
+    resentFile.map {
+      "most of \(printable($0)) was sent again; for a patch, name a copy of the previous version with --base, "
+        + "or push with --keep-base each time"
+    }
+  }
+
+  /// The summary's lines about a missing patch and the kept copy.
+  func baseLines(isToRepository: Bool) -> [String] {
+    let cost = isToRepository ? "downloaded old content" : isPatched ? "no patch for some files" : "no patch"
+    let fallback = isFallbackLarge ? patchFallback.map { "\(cost): \($0)" } : nil
+    let kept = keptBase.map {
+      "kept a base of \(readable(bytes: $0.bytes)) in \(PathText.display($0.path)); you may delete it at any time"
+    }
+    return [fallback, patchHint, kept].compactMap(\.self)
+  }
+
+  func json(isDryRun: Bool) -> JSON {
     var members = summary.members
     members += [
       ("entries_deleted", .number(deleted)), ("index", .number(index.rawValue)),
@@ -47,8 +64,13 @@ extension PushResult {
       ),
     ]
     if isDryRun { members.append(("keys", .array(changes.map(\.json)))) }
-    if hasBase { members.append(("patched", .bool(isPatched))) }
+    members.append(("patched", .bool(isPatched)))
     if let patchFallback { members.append(("patch_fallback", .string(patchFallback))) }
+    if let patchHint { members.append(("patch_hint", .string(patchHint))) }
+    if let keptBase {
+      let path = PathText.display(keptBase.path)
+      members.append(("kept_base", .object([("path", .string(path)), ("bytes", .number(keptBase.bytes))])))
+    }
     if let version {
       members += [("version", .number(version.number)), ("new_version", .bool(version.isNew))]
     }
@@ -74,6 +96,7 @@ extension PullResult {
       members += [("entries_skipped", .number(skippedCount)), ("skipped", .array(entries))]
       members.append(("patches", .number(patches)))
       if let patchFailure { members.append(("patch_failure", .string(patchFailure))) }
+      if let patchFallback { members.append(("patch_fallback", .string(patchFallback))) }
     }
     return .object(members + others)
   }

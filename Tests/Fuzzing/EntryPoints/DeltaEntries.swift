@@ -26,6 +26,15 @@ extension EntryPoints {
       try require(try ChangeOutline(decoding: outline.encoded) == outline, "an outline changes when encoded")
       seen.note(count: outline.changes.count)
     },
+    EntryPoint(
+      "patch-question", seeds: { [[1, 2, 9, 9, 0, 2, 97, 0, 0, 1, 2, 98, 0, 1, 1, 2, 3, 4, 5, 6, 7, 8]] }
+    ) {
+      input, seen in
+      let question = try PatchQuestion(decoding: PackedWriter(bytes: input).compressed)
+      try require(
+        try PatchQuestion(decoding: question.encoded) == question, "a question changes when encoded")
+      seen.note(count: try question.read(answer: question.answer { _ in nil }).count)
+    },
     // The same with coarse and fine blocks, and packed literals.
     EntryPoint("delta-packed", seeds: { [DeltaSample.fine.group.body] }) { input, seen in
       let sample = DeltaSample.fine

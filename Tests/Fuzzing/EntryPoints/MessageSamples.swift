@@ -192,7 +192,12 @@ enum MessageSamples {
     var part = CopyPart()
     part.target = RootReport(GroupRoot(entry: EntryID(LogIndex(300), term: Term(4)), digest: digest))
     part.records = (0..<9).map { CommonRecord(key: [4, UInt8($0)], value: Array(repeating: 9, count: $0)) }
-    return [CopyRequest(mark: LogIndex(300)), part]
+    var request = PatchRequest(keyspace: Samples.photos, from: digest, to: digest)
+    request.omitted = [[97], [98, 47]]
+    var reply = PatchReply()
+    (reply.steps, reply.needs, reply.data) = (3, .denseFrames, [1, 2, 3])
+    reply.progress = RootPatchProgress(content: 900, output: 10, unaided: 500)
+    return [CopyRequest(mark: LogIndex(300)), part, request, reply]
   }()
 
   static let sync: [SyncMessage] = {
@@ -200,6 +205,11 @@ enum MessageSamples {
     (hello.kind, hello.session, hello.root, hello.entries) = (.directory, session, digest, 5)
     (hello.bytes, hello.index, hello.salt, hello.lastOrdinal) = (6, LogIndex(7), .max, Ordinal(9))
     (hello.credit, hello.isCompareOnly) = (10, true)
+    hello.pullRequest = PullRequest(wantsOutline: true, takesPatches: true, isSingleRound: false)
+    hello.pullRequest?.lastRoot = digest
+    hello.pullRequest?.fallback = .noSpace
+    hello.pullResponse = PullResponse(isArchive: false, patchSizes: [300])
+    hello.pullResponse?.start = PatchPosition(patches: digest, offset: 200)
     var hint = AdaptationHint()
     (hint.decodeBytesPerSecond, hint.applyBytesPerSecond, hint.credit) = (1, 2, 3)
     (hint.chunkMinimum, hint.chunkMaximum) = (4, 5)

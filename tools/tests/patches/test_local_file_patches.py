@@ -27,6 +27,7 @@ class Origin:
 
     def __init__(self, work, writing, reading):
         self.work, self.writing, self.reading = work, writing, reading
+        self.is_repository = "--repo" in reading
 
     def push(self, files, *flags):
         shutil.rmtree(self.work / "source", ignore_errors=True)
@@ -41,13 +42,13 @@ class Origin:
         return result
 
     def pull_like_a_comparison(self, dest, *flags, patches):
-        """Also pulls into a copy, which has no record of earlier pulls, and expects the same result."""
+        """Also pulls into a copy by comparison, and expects the same result."""
         copy = self.work / "compared"
         shutil.rmtree(copy, ignore_errors=True)
         shutil.copytree(dest, copy, symlinks=True)
         with pytest.MonkeyPatch.context() as environment:
             environment.setenv("STREAMDIFF_CACHE_DIR", "")
-            expected = self.pull(copy, *flags, patches=0)
+            expected = self.pull(copy, *flags, "--delta=never", patches=0)
         result = self.pull(dest, *flags, patches=patches)
         assert read_entries(dest) == read_entries(copy)
         for field in ("root", "mode", "entries_total", "entries_changed", "entries_deleted"):
@@ -103,17 +104,17 @@ def test_the_guard_counts_local_files_before_the_first_write(origin, dest):
     origin.pull_like_a_comparison(dest, "--delete-anyway", patches=1)
 
 
-def test_a_keyspace_with_an_excluded_path_is_compared(origin, dest):
+def test_no_patch_writes_an_excluded_path(origin, dest):
     write_tree(dest, LOCAL)
     for number, more in ((2, {"d0/app.log": b"of the keyspace", "d1/new.log": b"new"}), (3, {})):
         origin.push(release(number) | more)
-        # The part of the second release that DEST holds was never a version.
-        origin.pull_like_a_comparison(dest, "--exclude", "*.log", patches=0)
+        # A server encodes no patch for so little. A repository's patch serves until it needs an excluded file.
+        origin.pull_like_a_comparison(dest, "--exclude", "*.log", patches=int(origin.is_repository and number == 2))
         assert read_tree(dest) == release(number) | LOCAL
 
 
 @pytest.mark.parametrize("fault", ["edited", "removed", "damaged list", "cut list"])
-def test_another_state_than_the_last_pull_left_is_compared(origin, dest, tmp_path, fault):
+def test_another_state_than_the_last_pull_left_is_patched_and_compared(origin, dest, tmp_path, fault):
     write_tree(dest, LOCAL | ({"d0/0": b"edited"} if fault == "edited" else {}))
     [paths] = (tmp_path / "cache").glob("*.paths")
     if fault == "removed":
@@ -121,7 +122,7 @@ def test_another_state_than_the_last_pull_left_is_compared(origin, dest, tmp_pat
     elif fault != "edited":
         paths.write_bytes(paths.read_bytes()[:-6] + (b"damage" if fault == "damaged list" else b""))
     origin.push(release(2))
-    origin.pull_like_a_comparison(dest, patches=0)
+    origin.pull_like_a_comparison(dest, patches=1)
     write_tree(dest, LOCAL)
     origin.push(release(3))
     origin.pull(dest, patches=1)
@@ -170,7 +171,7 @@ def test_a_deployment_with_data_of_its_application_takes_patches(origin, tmp_pat
         assert not (current / "stray").exists() and not (current / "d1/cache/a.pyc").exists()
     tree = current.resolve()
     origin.push(release(3) | {"build.log": b"excluded"})
-    origin.pull(dest, *flags, patches=0)
+    origin.pull(dest, *flags, patches=int(origin.is_repository))
     assert current.resolve() == tree and not (dest / "trees/.next").exists() and not (tree / "build.log").exists()
 
 

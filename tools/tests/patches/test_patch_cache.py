@@ -132,12 +132,12 @@ def test_a_mirror_takes_patches_in_its_first_and_later_rounds(server, target, tm
     assert pull(target, write_tree(tmp_path / "copy", version(1))) >= 1
 
 
-def test_a_target_that_cannot_decode_gets_an_ordinary_round(server, tmp_path):
+def test_a_target_without_tmpdir_decodes_in_its_data_directory(server, tmp_path):
     with Server(tmp_path / "target", environment={"TMPDIR": str(tmp_path / "missing")}) as target:
         for number in (1, 2):
             push(server, tmp_path, version(number))
             run(*mirror_command(server, target))
-        assert counter(target, "mirror_patches_declined") == 1
+        assert (counter(target, "mirror_patches_decoded"), counter(target, "mirror_patches_declined")) == (1, 0)
         assert keyspace(target)["root"] == keyspace(server)["root"]
 
 

@@ -37,7 +37,6 @@ def pull(dest, server, *flags, patches):
 
 
 def wait_for_patches(server, count):
-    """A pull that comes sooner waits only 5 s for a small patch from the encoder, which has a low priority."""
     wait_until(lambda: status(server)["counters"]["patches_encoded"] == count, 60, "the patches", pause=0.25)
 
 
@@ -96,7 +95,7 @@ def test_a_chain_writes_only_its_net_effect(server, trees):
 def test_the_guard_acts_before_the_first_write_and_discounts_renames(server, trees, patches):
     source, dest = trees
     if not patches:
-        edit(dest / "d0/0")
+        edit(dest / "d1/1")
     before = read_tree(dest)
     for name in ("d1", "d2"):
         shutil.move(source / name, source.parent / name)
@@ -252,12 +251,12 @@ def test_a_damaged_patch_leads_to_a_comparison(server, trees, keeps_checksum_val
     assert read_tree(dest) == read_tree(source)
 
 
-def test_a_pull_without_temporary_space_compares(server, trees, tmp_path, monkeypatch):
+def test_a_pull_without_tmpdir_decodes_in_dest(server, trees, tmp_path, monkeypatch):
     source, dest = trees
     edit(source / "d0/0")
     run("push", source, server=server)
     monkeypatch.setenv("TMPDIR", str(tmp_path / "missing"))
-    assert "TMPDIR" in run_json("pull", dest, server=server)["patch_failure"]
+    pull(dest, server, patches=1)
     assert read_tree(dest) == read_tree(source)
 
 
@@ -270,12 +269,12 @@ def test_a_pull_that_fits_only_without_its_patch_compares(server, tmp_path, smal
     run("push", write_tree(source, {"file": old + added}), server=server)
     wait_for_patches(server, 1)
     monkeypatch.setenv("TMPDIR", str(disk))
-    assert "held the decoded patches" in run_json("pull", dest, server=server)["patch_failure"]
+    assert "space for the decoded changes" in run_json("pull", dest, server=server)["patch_failure"]
     assert read_tree(dest) == read_tree(source)
 
 
 @pytest.mark.parametrize(("pushes", "count", "size"), [(1, 400, 200), (2, 1, 300_000)])
-def test_all_patches_and_their_keys_share_half_of_the_temporary_space(
+def test_patches_whose_keys_and_values_exceed_half_of_tmpdir_are_decoded_in_dest(
     server, trees, small_disk, monkeypatch, pushes, count, size
 ):
     source, dest = trees
@@ -284,7 +283,7 @@ def test_all_patches_and_their_keys_share_half_of_the_temporary_space(
         run("push", source, server=server)
     wait_for_patches(server, pushes)
     monkeypatch.setenv("TMPDIR", str(small_disk(1)))
-    assert "over half of the free space" in run_json("pull", dest, server=server)["patch_failure"]
+    pull(dest, server, patches=pushes)
     assert read_tree(dest) == read_tree(source)
 
 

@@ -3,9 +3,11 @@
 import array
 import importlib
 import json
+import os
 import queue
 import random
 import secrets
+import shutil
 
 import grpc
 import pytest
@@ -152,7 +154,7 @@ def test_an_unreadable_file_keeps_what_the_source_lacks(shared, tmp_path, trees,
 
 def test_a_base_that_does_not_fit_falls_back(shared, tmp_path, trees, scope):
     old, new = trees
-    stale = write_tree(tmp_path / "stale", OLD | {"a": b"other"})
+    stale = write_tree(tmp_path / "stale", dict.fromkeys(OLD, b"other"))
     for source, base, reason in (
         (old, stale, "the keyspace is empty"),
         (new, stale, "the base has root"),
@@ -168,7 +170,8 @@ def test_a_base_that_does_not_fit_falls_back(shared, tmp_path, trees, scope):
 def test_a_fallback_names_its_cause(shared, tmp_path, trees, scope):
     old, new = trees
     run("push", old, *scope, server=shared)
-    assert_fell_back(run("push", new, "--base", old, "--exclude", "a", *scope, "--json", server=shared), "--exclude")
+    stale = write_tree(tmp_path / "stale", dict.fromkeys(OLD, b"other"))
+    assert_fell_back(run("push", new, "--base", stale, "--exclude", "a", *scope, "--json", server=shared), "--exclude")
     run("push", old, *scope, server=shared)
     (tmp_path / "empty").mkdir()
     done = run("push", tmp_path / "empty", "--base", old, "--delete-anyway", *scope, "--json", server=shared)
@@ -198,17 +201,28 @@ def test_keys_that_expire_are_compared(shared, tmp_path, scope):
     assert_fell_back(run("push", new, "--base", old, *scope, "--json", server=shared), "some keys expire")
 
 
-@pytest.mark.parametrize(
-    ("arguments", "has_space", "reason"), [(("--delta", "never"), True, "--delta never"), ((), False, "TMPDIR")]
-)
-def test_a_server_that_cannot_use_the_patch_compares(tmp_path, trees, small_disk, arguments, has_space, reason):
+def test_a_server_without_patches_compares(tmp_path, trees):
     old, new = trees
-    write_tree(new, {"large": noise("large", 3_000_000)})
-    environment = {} if has_space else {"TMPDIR": str(small_disk(1))}
-    with Server(tmp_path / "data", *arguments, environment=environment) as server:
+    with Server(tmp_path / "data", "--delta", "never") as server:
         run("push", old, server=server)
-        assert_fell_back(run("push", new, "--base", old, "--json", server=server), reason)
-        assert counter(server, "push_patches_declined") == (0 if has_space else 1)
+        assert_fell_back(run("push", new, "--base", old, "--json", server=server), "--delta never")
+        assert counter(server, "push_patches_declined") == 0
+        run("verify", new, server=server)
+
+
+def test_a_server_without_space_for_the_decoded_patch_compares(tmp_path, small_disk):
+    content = noise("large", 5_000_000)
+    old, new = write_tree(tmp_path / "old", {"file": content}), write_tree(tmp_path / "new", {"file": edited(content)})
+    disk = small_disk(300)
+    with Server(disk / "data", "--disk-floor", "150MiB", environment={"TMPDIR": small_disk(1)}) as server:
+        run("push", old, server=server)
+        with open(disk / "other", "wb") as other:
+            os.posix_fallocate(other.fileno(), 0, shutil.disk_usage(disk).free - (150 << 20) - 7_000_000)
+        with BackgroundCommand(tmp_path, "push", new, "--base", old, "--json", server=server) as push:
+            wait_until(lambda: "space for the decoded changes" in push.stderr.read_text(), 90, "the fallback")
+            (disk / "other").unlink()
+            assert result_of(push)["patched"] is False
+        assert counter(server, "push_patches_declined") == 1
         run("verify", new, server=server)
 
 

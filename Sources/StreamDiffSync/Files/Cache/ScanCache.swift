@@ -39,10 +39,11 @@ struct ScanCacheFile: Sendable {
   private static let maximumFiles = 256
   private static let maximumBytes = 1 << 30
 
-  private let directory: String
+  let directory: String
   private let path: String
   let isOfDeployment: Bool
   let appliedPaths: AppliedPaths
+  let lastPull: LastPull
 
   /// - Returns: `nil` if the cache is off, or would itself be part of the transfer.
   init?(of root: String, _ options: ScanOptions) {
@@ -61,10 +62,11 @@ struct ScanCacheFile: Sendable {
     let name = SHA256.digest(identity)
     path = "\(directory)/\(name)\(Self.suffix)"
     appliedPaths = AppliedPaths(in: directory, named: name)
+    lastPull = LastPull(in: directory, named: name)
   }
 
   /// Resolves a path whose last components may not exist yet.
-  private static func resolve(_ path: String) -> String? {
+  static func resolve(_ path: String) -> String? {
     if let resolved = PathText.resolved(path) { return resolved }
     let (parent, name) = PathText.split(path)
     guard parent != path else { return nil }

@@ -30,8 +30,18 @@ struct ChangeLayer: Sendable {
   /// For each changed key, its encoded `Put`, or an empty value for a deletion. `nil` if there are no changes.
   fileprivate var index: SortedEntries?
   fileprivate var files: [SpillFile] = []
-  /// The bytes of temporary files that later layers may still take. `nil` before the first change.
-  fileprivate var room: UInt64?
+  /// Where the files are, and what later layers may still take there. `nil` before the first change.
+  fileprivate(set) var place: SpoolSpace.Place?
+
+  /// The same changes, except for those of some paths of a directory.
+  func without(_ paths: Set<[UInt8]>) throws -> ChangeLayer {
+    guard let index, !paths.isEmpty else { return self }
+    var layer = self
+    layer.index = try SortedEntries(merging: [index.asRun], in: place?.directory) {
+      paths.hasPath(of: Array($0))
+    }
+    return layer
+  }
 
   /// At most `limit` changes with `lower <= key < upper`, in key order.
   func changes(from lower: [UInt8], to upper: [UInt8]?, limit: Int) throws -> [Change] {
@@ -67,16 +77,24 @@ struct ChangeLayerWriter {
   private var sorter: RunSorter
   private var sequence: UInt64 = 0
   private var values: SpillWriter?
-  /// The bytes that temporary files may still take. All layers together get half of the space that was free at first.
-  private var room: UInt64?
+  /// All layers in one place together get the space that it had at first.
+  private var place: SpoolSpace.Place
 
-  init(over below: ChangeLayer) {
+  /// - Parameter putBytes: the keys and values that the changes are expected to write.
+  init(over below: ChangeLayer, in space: SpoolSpace = .temporary, putBytes: Int = 0) {
     self.below = below
-    room = below.room
+    // The index and the deletions take a part of that again.
+    let bytes = min(putBytes, 1 << 60) / 8 * 9 + (1 << 20)
+    let fresh = space.place(for: bytes, result: putBytes)
+    place = below.place.flatMap { $0.room >= bytes || $0.directory == fresh.directory ? $0 : nil } ?? fresh
     var bounds = SortBounds()
     bounds.heldBytes = Self.sortBytes
     sorter = RunSorter(bounds, sharedBy: 1)
+    sorter.directory = place.directory
   }
+
+  /// Where its files are; `nil` for `TMPDIR`.
+  var directory: String? { place.directory }
 
   mutating func delete(_ key: [UInt8]) throws { try add(key, []) }
 
@@ -97,8 +115,9 @@ struct ChangeLayerWriter {
     try sorter.spill()
     try values?.flush()
     guard !sorter.runs.isEmpty else { return below }
-    let index = try SortedEntries(merging: (below.index.map { [$0.asRun] } ?? []) + sorter.runs)
-    return ChangeLayer(index: index, files: below.files + (values.map { [$0.spill] } ?? []), room: room)
+    let runs = (below.index.map { [$0.asRun] } ?? []) + sorter.runs
+    let index = try SortedEntries(merging: runs, in: place.directory) { _ in false }
+    return ChangeLayer(index: index, files: below.files + (values.map { [$0.spill] } ?? []), place: place)
   }
 
   private mutating func put(_ record: DigestRecord, at location: ChangeLayer.Location) throws {
@@ -119,7 +138,7 @@ struct ChangeLayerWriter {
 
   private mutating func spill(_ value: [UInt8]) throws -> ChangeLayer.Location {
     try reserve(value.count)
-    var writer = try values.take() ?? SpillWriter(SpillFile())
+    var writer = try values.take() ?? SpillWriter(SpillFile(in: place.directory))
     defer { values = writer }
     let offset = writer.offset
     try writer.append { $0 += value }
@@ -127,12 +146,8 @@ struct ChangeLayerWriter {
   }
 
   private mutating func reserve(_ bytes: Int) throws {
-    let left = try room ?? SpillFile().freeBytes / 2
-    guard bytes <= left else {
-      throw FileError(
-        .tooLarge, "the changes need over half of the free space in TMPDIR: set it to a larger directory")
-    }
-    room = left - UInt64(bytes)
+    guard bytes <= place.room else { throw NoSpoolSpace() }
+    place.room -= UInt64(bytes)
   }
 }
 

@@ -11,13 +11,11 @@ struct LayerSpace: Sendable {
   private var checkedBytes = 0
 
   /// - Parameter freeBytes: the disk space that writes may still take.
-  mutating func reserve(for change: RootPatchChange, freeBytes: () -> Int) throws(RootPatchError) {
+  mutating func reserve(for change: RootPatchChange, freeBytes: () -> Int) throws(NoSpoolSpace) {
     heldBytes += change.key.count
     if case .bytes(let value)? = change.put?.value { heldBytes += value.count }
     guard heldBytes - checkedBytes >= Self.checkBytes else { return }
     checkedBytes = heldBytes
-    guard heldBytes <= freeBytes() / 2 else {
-      throw RootPatchError("the disk has too little space to hold its changes before they are written")
-    }
+    guard heldBytes <= freeBytes() / 2 else { throw NoSpoolSpace() }
   }
 }

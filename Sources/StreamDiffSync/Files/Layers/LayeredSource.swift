@@ -16,7 +16,7 @@ package struct LayeredSource: SyncSource, DeltaBase {
   /// Records that one read fetches at least: a run of deleted keys would otherwise cost a read for each.
   private static let leastPage = MerkleTree.leafCapacity
 
-  private let base: Base
+  let base: Base
   private(set) var layer = ChangeLayer()
   package private(set) var tree: MerkleTree
   package var index: LogIndex { .zero }
@@ -29,8 +29,12 @@ package struct LayeredSource: SyncSource, DeltaBase {
 
   /// - Parameter writer: has been made over `layer`.
   func adding(_ writer: inout ChangeLayerWriter) throws -> LayeredSource {
+    try replacingLayer(by: writer.finish())
+  }
+
+  func replacingLayer(by layer: ChangeLayer) throws -> LayeredSource {
     var next = self
-    next.layer = try writer.finish()
+    next.layer = layer
     var tree = base.tree
     var start: [UInt8]? = []
     while let lower = start {

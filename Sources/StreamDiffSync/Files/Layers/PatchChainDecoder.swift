@@ -11,7 +11,20 @@ package final class PatchChainDecoder: Sendable {
     /// The bytes that each remaining patch still lacks.
     var missing: ArraySlice<UInt64>
     var open: (decoder: RootPatchDecoder, writer: ChangeLayerWriter)?
-    var hasDenseFrames = false
+    var needs: PatchAbilities = []
+  }
+
+  struct Options: Sendable {
+    /// How far decoding may fall behind a rate of 1 MiB of changes a second.
+    var timeLimit: Duration?
+    /// See `RootPatchDecoder`.
+    var readsAhead: Bool = false
+    /// The base is a directory that may differ from the first root in paths that the patches do not use. The checksums of
+    /// their frames and changes then stand in for the roots.
+    var isPartial: Bool = false
+    var space: SpoolSpace = .temporary
+    /// Sees each key that a patch changes, and tells whether to keep the change. Its error ends the decoding.
+    var admit: @Sendable ([UInt8]) throws -> Bool = { _ in true }
   }
 
   /// The size of a patch that is sent while it is encoded. Its last frame ends it, and no other patch may follow.
@@ -19,8 +32,7 @@ package final class PatchChainDecoder: Sendable {
 
   private let kind: KeyspaceKind
   private let limit: WorkLimit
-  private let readsAhead: Bool
-  private let checkKey: @Sendable ([UInt8]) throws -> Void
+  private let options: Options
   private let state: Mutex<State>
 
   /// - Parameters:
@@ -29,21 +41,14 @@ package final class PatchChainDecoder: Sendable {
   package convenience init(
     base: LayeredSource.Base, kind: KeyspaceKind, sizes: [UInt64], timeLimit: Duration? = nil
   ) {
-    self.init(over: LayeredSource(base), kind: kind, sizes: sizes, timeLimit: timeLimit) { _ in }
+    self.init(over: LayeredSource(base), kind: kind, sizes: sizes, Options(timeLimit: timeLimit))
   }
 
   /// Adds to the layers that `content` has already.
-  /// - Parameters:
-  ///   - readsAhead: see `RootPatchDecoder`.
-  ///   - checkKey: sees each key that a patch changes. Its error ends the decoding.
-  init(
-    over content: LayeredSource, kind: KeyspaceKind, sizes: [UInt64], timeLimit: Duration? = nil,
-    readsAhead: Bool = false, checkKey: @escaping @Sendable ([UInt8]) throws -> Void
-  ) {
+  init(over content: LayeredSource, kind: KeyspaceKind, sizes: [UInt64], _ options: Options) {
     self.kind = kind
-    self.readsAhead = readsAhead
-    self.checkKey = checkKey
-    limit = WorkLimit(timeLimit)
+    self.options = options
+    limit = WorkLimit(options.timeLimit)
     state = Mutex(State(content: content, missing: sizes[...]))
   }
 
@@ -53,8 +58,8 @@ package final class PatchChainDecoder: Sendable {
   /// Makes the running call of `decode` fail soon, and all later ones. Does not block.
   package func cancel() { limit.cancel() }
 
-  /// Whether a complete patch had dense frames.
-  package var hasDenseFrames: Bool { state.withLock { $0.hasDenseFrames } }
+  /// What the complete patches have needed.
+  package var needs: PatchAbilities { state.withLock { $0.needs } }
 
   /// Takes the next bytes of the patches, in any split.
   /// - Parameter observe: sees each change. Its error ends the decoding.
@@ -76,16 +81,9 @@ package final class PatchChainDecoder: Sendable {
 
   private func decode(_ part: [UInt8], _ state: inout State, _ observe: RootPatchDecoder.Emit) throws {
     let content = state.content
-    var (decoder, writer) =
-      state.open.take()
-      ?? (
-        RootPatchDecoder(base: content, root: content.tree.root, kind: kind, readsAhead: readsAhead) {
-          [limit] in try limit.check()
-        },
-        ChangeLayerWriter(over: content.layer)
-      )
+    var (decoder, writer) = state.open.take() ?? begin(part, over: content)
     try decoder.decode(part) { change in
-      try checkKey(change.key)
+      guard try options.admit(change.key) else { return }
       limit.advance(by: change.key.count + (change.put?.record.valueBytes ?? 0))
       try observe(change)
       guard let (record, value) = change.put else { return try writer.delete(change.key) }
@@ -102,18 +100,31 @@ package final class PatchChainDecoder: Sendable {
     }
     let header = try decoder.finish()
     state.content = try content.adding(&writer)
-    try Self.check(state.content, has: header.to.root)
-    if decoder.hasDenseFrames { state.hasDenseFrames = true }
+    if !options.isPartial { try Self.check(state.content, has: header.to.root) }
+    state.needs.formUnion(decoder.needs)
     state.missing.removeFirst()
   }
 
+  /// - Parameter start: the first bytes of a patch.
+  private func begin(_ start: [UInt8], over content: LayeredSource) -> (RootPatchDecoder, ChangeLayerWriter) {
+    let putBytes = (try? RootPatchHeader(decoding: start[...]))?.putBytes ?? 0
+    let writer = ChangeLayerWriter(over: content.layer, in: options.space, putBytes: putBytes)
+    let decoder = RootPatchDecoder(
+      base: content, root: options.isPartial ? nil : content.tree.root, kind: kind,
+      readsAhead: options.readsAhead,
+      spillDirectory: options.space.place(for: PieceArray.largestFileBytes, result: putBytes).directory
+    ) { [limit] in try limit.check() }
+    return (decoder, writer)
+  }
+
   /// - Returns: the content after the last patch.
-  /// - Throws: unless all patches are complete and lead to `root`.
+  /// - Throws: unless all patches are complete and lead to `root`. Partial patches may lead to another root.
   package func finish(expecting root: Digest) throws -> LayeredSource {
     try state.withLock { state in
       guard state.missing.isEmpty else {
         throw SyncProtocolError(.protocolViolation, "the patches are shorter than announced")
       }
+      if options.isPartial, state.content.tree.root != root { return try state.content.withoutConflicts() }
       try Self.check(state.content, has: root)
       return state.content
     }

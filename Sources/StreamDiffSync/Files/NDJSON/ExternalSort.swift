@@ -40,6 +40,8 @@ struct RunSorter {
   }
 
   private(set) var runs: [Run] = []
+  /// Where the runs are written; `nil` for `TMPDIR`.
+  var directory: String?
   private var arena: [UInt8] = []
   private var references: [Reference] = []
   private let arenaBytes: Int
@@ -77,7 +79,7 @@ struct RunSorter {
   /// Sorts the held entries and writes them as a run. Does nothing when there are none.
   mutating func spill() throws(FileError) {
     guard !references.isEmpty else { return }
-    var writer = SpillWriter(try SpillFile())
+    var writer = SpillWriter(try SpillFile(in: directory))
     let result = arena.withUnsafeBytes { arena -> Result<Void, FileError> in
       Self.sort(&references, in: arena)
       do throws(FileError) {
@@ -223,10 +225,10 @@ enum RunMerge {
   }
 
   /// Merges until at most `maximumWidth` runs are left.
-  static func narrowed(_ runs: [Run]) throws(FileError) -> [Run] {
+  static func narrowed(_ runs: [Run], in directory: String? = nil) throws(FileError) -> [Run] {
     var runs = runs
     while runs.count > maximumWidth {
-      var writer = SpillWriter(try SpillFile())
+      var writer = SpillWriter(try SpillFile(in: directory))
       try forEach(Array(runs.prefix(maximumWidth))) { entry throws(FileError) in
         try writer.append { entry.append(to: &$0) }
       }

@@ -13,11 +13,18 @@ struct SortedEntries: SyncContent, DeltaBase {
 
   /// Merges runs, and drops deleted and excluded keys.
   init(merging runs: [Run], excluding exclusions: Exclusions = .none) throws(FileError) {
-    var writer = SpillWriter(try SpillFile())
+    try self.init(merging: runs, in: nil) { exclusions.contains($0) }
+  }
+
+  /// - Parameter directory: where the file is written; `nil` for `TMPDIR`.
+  init(merging runs: [Run], in directory: String?, dropping isDropped: (UnsafeRawBufferPointer) -> Bool)
+    throws(FileError)
+  {
+    var writer = SpillWriter(try SpillFile(in: directory))
     var blocks: [(key: [UInt8], offset: UInt64)] = []
     var builder = MerkleTreeBuilder()
-    try RunMerge.forEach(try RunMerge.narrowed(runs)) { entry throws(FileError) in
-      guard let value = entry.value, !exclusions.contains(entry.key) else { return }
+    try RunMerge.forEach(try RunMerge.narrowed(runs, in: directory)) { entry throws(FileError) in
+      guard let value = entry.value, !isDropped(entry.key) else { return }
       if writer.offset >= (blocks.last?.offset ?? 0) + Self.blockBytes || blocks.isEmpty {
         blocks.append((Array(entry.key), writer.offset))
       }

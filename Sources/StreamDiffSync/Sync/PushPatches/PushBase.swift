@@ -4,21 +4,31 @@ import Synchronization
 /// A local copy of what the receiver of a push probably has, and what has become of the patch against it. All connections
 /// of the push share it.
 package final class PushBase: Sendable {
-  private enum Stage {
-    /// Holds the number of connections that have accepted the patch. None has applied any of it.
-    case offered(attempts: Int)
-    case applying
-    case applied
-    case abandoned(reason: String)
-  }
+  private struct State {
+    /// The connections that have accepted a patch.
+    var attempts = 0
+    /// The bytes of patches that they have sent, and the new content in the largest of these.
+    var sentBytes = 0
+    var contentBytes = 0
+    /// Whether a receiver has applied operations of a patch.
+    var isUsed = false
+    var isSealed = false
+    /// Why the patch leaves out files; `nil` if it is whole.
+    var omission: String?
+    /// Why the push has compared instead.
+    var fallback: String?
 
-  /// A patch starts again after a broken connection. After so many, a comparison takes over, which keeps what has arrived.
-  private static let maximumAttempts = 2
+    /// A patch starts again after a broken connection. If that keeps happening, a comparison takes over, which keeps what
+    /// has arrived.
+    var mayOffer: Bool {
+      !isSealed && fallback == nil && (attempts < 2 || attempts < 8 && sentBytes <= contentBytes / 4)
+    }
+  }
 
   private let scanned: Result<any SyncSource, any Error>
   private let isFiltered: Bool
   private let warn: @Sendable (_ reason: String) -> Void
-  private let stage = Mutex(Stage.offered(attempts: 0))
+  private let state = Mutex(State())
 
   /// - Parameters:
   ///   - isFiltered: whether the base was read with exclusions.
@@ -31,21 +41,14 @@ package final class PushBase: Sendable {
   }
 
   /// Whether the receiver has applied the patch.
-  package var isUsed: Bool {
-    switch stage.withLock({ $0 }) {
-    case .applying, .applied: true
-    case .offered, .abandoned: false
-    }
-  }
+  package var isUsed: Bool { state.withLock(\.isUsed) }
 
-  /// Why the push has compared instead.
-  package var fallback: String? {
-    if case .abandoned(let reason) = stage.withLock({ $0 }) { reason } else { nil }
-  }
+  /// Why the push has compared instead, or has compared much besides a partial patch.
+  package var fallback: String? { state.withLock(\.fallback) }
 
   /// The content against which the next connection may offer a patch to `source`.
   func content(for source: any SyncSource) -> (any SyncSource)? {
-    guard case .offered(..<Self.maximumAttempts) = stage.withLock({ $0 }), let content = try? scanned.get(),
+    guard state.withLock(\.mayOffer), let content = try? scanned.get(),
       RootPatchPolicy(patchBytes: .max).isWorthEncoding(from: content.tree.position, to: source.tree.position)
     else { return nil }
     return content
@@ -66,16 +69,17 @@ package final class PushBase: Sendable {
 
   /// Takes the hello of a receiver whose content differs from `source`.
   func connect(to receiver: Hello, from source: any SyncSource) {
-    switch stage.withLock({ $0 }) {
-    case .offered(let attempts) where receiver.takesPatch:
-      stage.withLock { $0 = .offered(attempts: attempts + 1) }
-    case .offered(..<Self.maximumAttempts): abandon(because: obstacle(at: receiver, source))
-    case .offered, .applying: abandon(because: "the patch was interrupted")
-    case .applied, .abandoned: break
+    let former = state.withLock { $0 }
+    if receiver.takesPatch {
+      state.withLock { $0.attempts += 1 }
+    } else if !former.isSealed {
+      abandon(
+        because: former.mayOffer && !former.isUsed
+          ? obstacle(at: receiver, source) : "the patch was interrupted")
     }
   }
 
-  private func obstacle(at receiver: Hello, _ source: any SyncSource) -> String {
+  func obstacle(at receiver: Hello, _ source: any SyncSource) -> String {
     switch scanned {
     case .failure(let failure): "\(failure)"
     case .success where receiver.draft == .resumed: "it resumes an interrupted push"
@@ -95,17 +99,33 @@ package final class PushBase: Sendable {
       + (isFiltered ? "; the roots also differ if the keyspace holds paths that --exclude leaves out" : "")
   }
 
+  /// Notes the size of the patch that a connection begins, and why it leaves out files.
+  func noteBegun(contentBytes: Int, omission: String?) {
+    state.withLock { ($0.contentBytes, $0.omission) = (max($0.contentBytes, contentBytes), omission) }
+  }
+
+  func noteSent(_ bytes: Int) { state.withLock { $0.sentBytes += bytes } }
+
   /// Notes that the receiver has acknowledged operations of the patch, or sealed them.
-  /// - Returns: whether these are the first.
-  func noteApplied(isSealed: Bool) -> Bool {
-    let former = stage.withLock { exchange(&$0, with: isSealed ? .applied : .applying) }
-    return if case .offered = former { true } else { false }
+  func noteApplied(isSealed: Bool) { state.withLock { ($0.isUsed, $0.isSealed) = (true, isSealed) } }
+
+  /// Gives up the patch without a warning if an earlier one has brought the files that it could.
+  func withdraw(because reason: String) {
+    if state.withLock(\.isUsed) { noteApplied(isSealed: true) } else { abandon(because: reason) }
+  }
+
+  /// Takes the size of all patches and chunks that the push has sent.
+  func finish(payloadBytes: UInt64) {
+    state.withLock { state in
+      guard payloadBytes >= UInt64(state.sentBytes) + PatchFallback.notableBytes else { return }
+      state.fallback = state.fallback ?? state.omission
+    }
   }
 
   package func abandon(because reason: String) {
-    let isFirst = stage.withLock { stage in
-      if case .abandoned = stage { return false }
-      stage = .abandoned(reason: reason)
+    let isFirst = state.withLock { state in
+      guard state.fallback == nil else { return false }
+      (state.fallback, state.isUsed) = (reason, false)
       return true
     }
     if isFirst { warn(reason) }

@@ -4,8 +4,9 @@ import Synchronization
 
 /// Sends the first round of a push as a patch, on one connection. `PushPatchReceiver` is the other side.
 ///
-/// The base equals the receiver's content, so a comparison with it in this process finds what the first round would.
-/// That comparison runs the deletion guard and reports the plan. The patch then travels while it is encoded.
+/// If the base equals the receiver's content, a comparison with it in this process finds what the first round would. That
+/// comparison runs the deletion guard and reports the plan. Otherwise the receiver says which files it has, the patch leaves
+/// out the others, and the comparison is with the receiver, in a second call. The patch then travels while it is encoded.
 final class PushPatchSender: Sendable {
   private struct Progress {
     /// The planned operations on files and keys, if the caller lists what is sent.
@@ -14,6 +15,8 @@ final class PushPatchSender: Sendable {
     var growth = 0
     /// New bytes that have not travelled.
     var reusedBytes = 0
+    /// Whether the receiver's next patch message is an answer.
+    var isAsking = false
   }
 
   /// Bytes of the patch, and the size of the new values in them.
@@ -23,6 +26,8 @@ final class PushPatchSender: Sendable {
   private static let waitingFrames = 2
   /// Bytes of a receiver's reason that are shown.
   private static let reasonBytes = 500
+  /// How long the second call may wait for a slot, which this session may be holding.
+  private static let slotWait: Duration = .seconds(10)
 
   let offer: PatchOffer
   private let base: PushBase
@@ -32,6 +37,7 @@ final class PushPatchSender: Sendable {
   private let options: SyncOptions
   private let pool: ReadPool
   private let progress = Mutex(Progress())
+  private let answers: AsyncCondition<[UInt8]?> = AsyncCondition(nil)
 
   /// - Returns: `nil` if the session has no patch to offer.
   init?(source: any SyncSource, options: SyncOptions, pool: ReadPool) {
@@ -42,6 +48,7 @@ final class PushPatchSender: Sendable {
     offer.keepsExtra = options.deletions == .none
     offer.sparesOthers = options.sparesOthers
     offer.overwrites = options.overwrites
+    offer.mayBePartial = kind == .directory && options.runBeside != nil
     self.offer = offer
     self.base = base
     self.old = old
@@ -49,6 +56,16 @@ final class PushPatchSender: Sendable {
     self.kind = kind
     self.options = options
     self.pool = pool
+  }
+
+  /// - Returns: whether the message is the answer to a question, which the session's machine must not get.
+  func takesAnswer(_ message: SyncMessage) -> Bool {
+    guard case .rootPatch(let answer) = message, progress.withLock({ exchange(&$0.isAsking, with: false) })
+    else {
+      return false
+    }
+    answers.update { $0 = answer }
+    return true
   }
 
   /// Takes a message of a receiver that has accepted the offer, up to its seal or its refusal.
@@ -65,37 +82,30 @@ final class PushPatchSender: Sendable {
   }
 
   private func noteApplied(isSealed: Bool) {
-    guard base.noteApplied(isSealed: isSealed) else { return }
+    base.noteApplied(isSealed: isSealed)
     let sent = progress.withLock { exchange(&$0, with: Progress()) }
     options.meter.reusedBytes.add(max(0, sent.reusedBytes))
+    guard !sent.named.isEmpty else { return }
     options.onSend?(sent.named.filter { $0.change != .delete } + sent.named.filter { $0.change == .delete })
   }
 
   /// - Parameter isAwaited: false once the receiver has refused the patch.
   /// - Returns: `false` if the patch is incomplete, so that the session has to compare.
   /// - Throws: the refusals that a comparison would throw, and failures of the transport.
-  func send(over transport: any SyncTransport, _ adaptation: SenderAdaptation, isAwaited: () -> Bool)
+  func send(
+    to receiver: Hello, over transport: any SyncTransport, _ adaptation: SenderAdaptation,
+    isAwaited: () -> Bool
+  )
     async throws -> Bool
   {
-    do {
-      try await plan(against: old)
-    } catch {
-      switch (error as? SyncLocalError)?.code {
-      case .tooManyDeletions?, .inTheWay?: throw error
-      default: return try abandon(after: error)
-      }
-    }
-    // The receiver knows no other reason to keep an entry, such as a key outside the prefix of another database.
-    let growth = progress.withLock { $0.growth }
-    guard offer.keepsExtra || offer.sparesOthers || old.tree.count + growth == source.tree.count else {
-      base.abandon(because: "the base has entries that this push leaves alone")
-      return false
-    }
+    let planned =
+      try await receiver.isAtBase(of: offer) ? planWhole() : planPart(for: receiver, over: transport)
+    guard let omitted = planned else { return false }
     let (frames, input) = AsyncStream<Frame>.makeStream()
     let room = DispatchSemaphore(value: 0)
     for _ in 0..<Self.waitingFrames { room.signal() }
     input.onTermination = { _ in room.signal() }
-    async let encoding: Void = encode(into: input, room: room)
+    async let encoding: Void = encode(for: receiver, omitting: omitted, into: input, room: room)
     defer { input.finish() }
     for await frame in frames {
       progress.withLock { $0.reusedBytes += frame.contentBytes - frame.bytes.count }
@@ -105,22 +115,101 @@ final class PushPatchSender: Sendable {
         try await transport.send(PatchStream.message(part))
         options.meter.payloadBytes.add(part.count)
         options.meter.plainBytes.add(part.count)
+        base.noteSent(part.count)
       }
       room.signal()
     }
-    do { try await encoding } catch { return try abandon(after: error) }
+    do { try await encoding } catch {
+      try abandon(after: error)
+      return false
+    }
     try Task.checkCancellation()
     return true
   }
 
   /// A comparison handles a source that has changed or cannot be read, and does not need the base.
-  private func abandon(after error: any Error) throws -> Bool {
+  private func abandon(after error: any Error) throws {
     try Task.checkCancellation()
     base.abandon(because: "\(error)")
-    return false
   }
 
-  private func plan(against old: some SyncSource) async throws {
+  /// - Returns: no omitted paths; `nil` if there can be no patch.
+  private func planWhole() async throws -> Set<[UInt8]>? {
+    do {
+      try await plan(against: old)
+    } catch {
+      switch (error as? SyncLocalError)?.code {
+      case .tooManyDeletions?, .inTheWay?: throw error
+      default: try abandon(after: error)
+      }
+      return nil
+    }
+    // The receiver knows no other reason to keep an entry, such as a key outside the prefix of another database.
+    let growth = progress.withLock { $0.growth }
+    guard offer.keepsExtra || offer.sparesOthers || old.tree.count + growth == source.tree.count else {
+      base.abandon(because: "the base has entries that this push leaves alone")
+      return nil
+    }
+    return []
+  }
+
+  /// - Returns: the paths that the patch leaves out; `nil` if the rest is not worth a patch.
+  private func planPart(for receiver: Hello, over transport: any SyncTransport) async throws -> Set<[UInt8]>?
+  {
+    guard let footprint = try await pool.run({ [self] in try? PatchFootprint(from: old, to: source) }) else {
+      base.withdraw(because: base.obstacle(at: receiver, source))
+      return nil
+    }
+    let held = try await PatchQuestion.held(among: footprint.entries) { question in
+      progress.withLock { $0.isAsking = true }
+      try await transport.send(.rootPatch(question))
+      return try await answers.waitUnlessCancelled { $0.take() }
+    }
+    let omitted = footprint.omissions(ofPushUnlessHeld: held)
+    guard footprint.oldBytes(omitting: omitted) >= PatchFootprint.leastBytes,
+      try await passesGuard(of: receiver)
+    else {
+      base.withdraw(because: base.obstacle(at: receiver, source))
+      return nil
+    }
+    let operations = footprint.entries.compactMap { entry -> PlannedOperation? in
+      // A deletion that the receiver leaves to the next round, or does not make, is not reported here.
+      let stays = offer.keepsExtra || offer.sparesOthers || DirectoryKey.isDirectory(entry.path)
+      guard !omitted.contains(entry.path), !entry.isDeleted || !stays else { return nil }
+      return PlannedOperation(
+        key: DirectoryKey.record(entry.path), change: entry.isDeleted ? .delete : .put(valueBytes: 0),
+        expectation: entry.before == nil ? .absent : .any)
+    }
+    options.onPlan?(1, operations)
+    if options.onSend != nil { progress.withLock { $0.named = operations } }
+    return omitted
+  }
+
+  /// Runs the deletion guard for the entire push, by a comparison with the receiver.
+  /// - Returns: `false` if that was not possible.
+  private func passesGuard(of receiver: Hello) async throws -> Bool {
+    // A resumed draft has passed it.
+    guard receiver.draft != .resumed else { return true }
+    guard let runBeside = options.runBeside else { return false }
+    var check = comparison()
+    var settings = options.tuning.settings
+    // Short keys, on every link.
+    settings.delta = .always
+    check.tuning = SessionTuning(settings)
+    check.onPlan = nil
+    return try await withThrowingTaskGroup(of: Bool.self) { [check] group in
+      defer { group.cancelAll() }
+      group.addTask { try await runBeside(check).outcome.position.content.root == receiver.root }
+      group.addTask {
+        repeat { try await Task.sleep(for: Self.slotWait) } while check.meter.peer != nil
+        return false
+      }
+      return try await group.next() ?? false
+    }
+  }
+
+  /// The options of a session that finds what this one would change, and runs its deletion guard.
+  private func comparison() -> SyncOptions {
     var local = options
     local.session = .random()
     local.isCompareOnly = true
@@ -131,6 +220,11 @@ final class PushPatchSender: Sendable {
     local.onSend = nil
     local.trace = nil
     local.refusals = nil
+    return local
+  }
+
+  private func plan(against old: some SyncSource) async throws {
+    var local = comparison()
     local.adaptToInProcessTransport()
     local.onPlan = { [self] round, operations in
       options.onPlan?(round, operations)
@@ -151,11 +245,17 @@ final class PushPatchSender: Sendable {
   }
 
   /// - Parameter room: signalled for each frame that may wait, and when `frames` has ended.
-  private func encode(into frames: AsyncStream<Frame>.Continuation, room: DispatchSemaphore) async throws {
+  private func encode(
+    for receiver: Hello, omitting omitted: Set<[UInt8]>, into frames: AsyncStream<Frame>.Continuation,
+    room: DispatchSemaphore
+  ) async throws {
     defer { frames.finish() }
     try await pool.run { [self] in
-      _ = try RootPatchEncoder(from: old, to: source, kind: kind, allowsDense: true).encode {
-        bytes, contentBytes in
+      let encoder = try RootPatchEncoder(
+        from: old, to: source, kind: kind, abilities: receiver.patchAbilities, omitting: omitted)
+      let omission = receiver.isAtBase(of: offer) ? nil : PatchFallback.otherFiles.description
+      base.noteBegun(contentBytes: encoder.header.putBytes, omission: omission)
+      try encoder.encode { bytes, contentBytes in
         room.wait()
         if case .terminated = frames.yield((bytes, contentBytes)) { throw CancellationError() }
       }

@@ -68,6 +68,7 @@ struct TreeBuilder {
       var result = try await pull(to: deployment.path(of: current), isDryRun: true)
       result.isDryRun = false
       if result.changes.isEmpty, current.matches(result.summary.root) {
+        await FileThreads.run { SavedPatch(in: Deployment.statePath(in: path)).remove() }
         return Build(result: result, isNew: false)
       }
     }
@@ -241,7 +242,8 @@ struct TreeBuilder {
     let continues = hasNext && isSelected && (!local.hasKept || current == nil)
     // The interrupted pull may have had other flags or another keyspace, so its tree cannot stand in for the current one.
     if continues, options.deletions == .guarded, trusted == nil, let current,
-      let refusal = try await pull(to: deployment.path(of: current), isDryRun: true).refusal
+      let refusal = try await pull(to: deployment.path(of: current), isDryRun: true, checksOnlyGuard: true)
+        .refusal
     {
       try await FileThreads.run { try deployment.discardNext() }
       throw refusal
@@ -271,11 +273,13 @@ struct TreeBuilder {
     }
   }
 
-  private func pull(to tree: String, isDryRun: Bool, trusting trusted: Handshake? = nil) async throws
+  private func pull(
+    to tree: String, isDryRun: Bool, checksOnlyGuard: Bool = false, trusting trusted: Handshake? = nil
+  ) async throws
     -> PullResult
   {
     var options = options
-    options.isDryRun = isDryRun
+    (options.isDryRun, options.checksOnlyGuard) = (isDryRun, checksOnlyGuard)
     if let trusted { (options.handshake, options.deletions) = (trusted, .allowed) }
     options.cache = Deployment.exists(at: path) ? Deployment.cache(in: path) : ScanCache(directory: nil)
     options.cache.readsEverything = self.options.cache.readsEverything

@@ -94,6 +94,8 @@ enum LocalSink {
     if case .directory(let sink) = self { sink.hasInheritedPartialFiles } else { false }
   }
 
+  var directory: DirectorySink? { if case .directory(let sink) = self { sink } else { nil } }
+
   var target: any SyncSink {
     switch self {
     case .directory(let sink): sink

@@ -80,6 +80,7 @@ package final class MirrorPatchReceiver<Remote: SyncTransport>: Sendable {
     var local = SyncOptions(keyspace: options.keyspace, kind: options.kind, session: .random())
     local.tuning = SessionTuning(settings)
     local.overwrites = true
+    local.spool = options.spool
     local.deletions = guardedCount() == nil ? .allowed : .guarded
     let transport = LocalSenderTransport(input: toSender, output: toReceiver, unread: greeting)
     _ = try await SyncSession.runSender(source: source, over: transport, options: local, pool: pool)
@@ -99,7 +100,8 @@ package final class MirrorPatchReceiver<Remote: SyncTransport>: Sendable {
       throw SyncProtocolError(.protocolViolation, "the source has announced patches that were not requested")
     }
     let decoder = PatchChainDecoder(
-      base: base, kind: kind, sizes: sizes, timeLimit: IdleTimeout.serverSilence / 3)
+      over: LayeredSource(base), kind: kind, sizes: sizes,
+      .init(timeLimit: IdleTimeout.serverSilence / 3, space: options.spool))
     var missing = Int(sizes.reduce(0, +))
     var failure: (any Error)?
     var lastSign = ContinuousClock.now

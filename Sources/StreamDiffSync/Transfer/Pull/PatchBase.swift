@@ -12,6 +12,7 @@ struct PatchBase: Sendable {
   private let kind: KeyspaceKind
   private let exclusions: Exclusions
   private var hiddenFiles: Set<[UInt8]> = []
+  private(set) var isReduced: Bool = false
 
   /// The entire destination.
   init(_ sink: LocalSink, without exclusions: Exclusions) {
@@ -26,7 +27,7 @@ struct PatchBase: Sendable {
       return nil
     }
     let scanned = LayeredSource(sink.scanned)
-    var writer = ChangeLayerWriter(over: scanned.layer)
+    var writer = ChangeLayerWriter(over: scanned.layer, in: directory.spool)
     var hash = SHA256()
     for entry in added {
       var keys: [[UInt8]] = []
@@ -40,15 +41,20 @@ struct PatchBase: Sendable {
     }
     content = try scanned.adding(&writer)
     (kind, self.exclusions) = (.directory, exclusions)
+    isReduced = true
     hiddenFiles = Set(added.lazy.filter { $0.kind == .file }.map(\.path))
   }
 
   /// Checks a key that a patch changes. The pull must not write an excluded path, and need not fetch a file that it may
   /// have already, for example because it was pushed from here.
+  /// - Parameter isPartial: whether the result may lack changes.
+  /// - Returns: whether to make the change.
   /// - Throws: `UnsuitablePath`.
-  @Sendable func check(_ key: [UInt8]) throws {
-    guard !exclusions.isEmpty || !hiddenFiles.isEmpty else { return }
+  func admits(_ key: [UInt8], isPartial: Bool) throws -> Bool {
+    guard !exclusions.isEmpty || !hiddenFiles.isEmpty else { return true }
     let path = kind == .directory ? Array(DirectoryKey.path(of: key)) : key
-    if hiddenFiles.contains(path) || exclusions.contains(path) { throw UnsuitablePath() }
+    let isExcluded = exclusions.contains(path)
+    if hiddenFiles.contains(path) || isExcluded && !isPartial { throw UnsuitablePath() }
+    return !isExcluded
   }
 }

@@ -7,8 +7,9 @@ import Synchronization
 ///            ├─ patches ──────────▶ layers ─▶ guard ─▶ write
 ///            └─ comparison ─▶ outline ──────▶ guard ─▶ write
 ///
-/// A patch that cannot be used leads to a second call, which compares. Without an outline the guard makes a comparison of
-/// its own first. A directory with files that no pull has written first asks for patches in a call that leaves them out.
+/// A patch that cannot be used, or that leaves out some files, leads to a second call, which compares. Without an outline or
+/// a whole patch, the guard makes a comparison of its own first. A directory with files that no pull has written first asks
+/// for patches in a call that leaves them out.
 final class PullSession: Sendable {
   struct Outcome: Sendable {
     /// Whether the roots were equal before this pull wrote anything.
@@ -16,6 +17,8 @@ final class PullSession: Sendable {
     var patches = 0
     /// Why the patches that the server sent were not used.
     var patchFailure: String?
+    /// Why the pull has fetched much by comparison.
+    var patchFallback: String?
   }
 
   /// A disk became full while it also held decoded patches. The pull begins again without them.
@@ -25,10 +28,9 @@ final class PullSession: Sendable {
 
   private struct State {
     var outcome = Outcome()
-    var takesPatches: Bool
     var isSingleRound: Bool
-    /// The result of the patches that the current call has read, and their number.
-    var decoded: Result<(content: LayeredSource, patches: Int), any Error>?
+    /// Whether the current call has announced patches.
+    var hadPatches = false
   }
 
   private let sink: LocalSink
@@ -37,6 +39,7 @@ final class PullSession: Sendable {
   private let options: SyncOptions
   private let client: any PullClient
   private let assumption: KeyspaceAssumption
+  private let patches: PullPatches
   private let state: Mutex<State>
 
   /// - Parameters:
@@ -44,7 +47,7 @@ final class PullSession: Sendable {
   ///   - patchFailure: why an earlier session of this pull could not use patches. This one then takes none.
   init(
     into sink: LocalSink, _ rules: PullRules, options: SyncOptions, assuming assumption: KeyspaceAssumption,
-    from client: any PullClient, patchFailure: String?
+    from client: any PullClient, patchFailure: PullPatches.Failure?
   ) {
     self.sink = sink
     self.rules = rules
@@ -52,13 +55,9 @@ final class PullSession: Sendable {
     self.assumption = assumption
     self.client = client
     gate = PullGate(sink)
-    let settings = options.tuning.requestedSettings
-    let never = Setting(name: Tunable.delta.rawValue, value: AdaptationSettings.DeltaChoice.never.rawValue)
+    patches = PullPatches(into: sink, without: rules.exclusions, options: options, failure: patchFailure)
     // The server reports rejected settings only after the seal.
-    state = Mutex(
-      State(
-        outcome: Outcome(patchFailure: patchFailure),
-        takesPatches: patchFailure == nil && !settings.contains(never), isSingleRound: settings.isEmpty))
+    state = Mutex(State(isSingleRound: options.tuning.requestedSettings.isEmpty))
   }
 
   /// Whether the destination may have changed.
@@ -69,24 +68,36 @@ final class PullSession: Sendable {
 
   /// Fails before any write if the server refutes the assumption.
   func run() async throws -> Outcome {
-    // The server would leave the pieces of partial files out of its outline, which would hide renames.
-    var isDone = sink.hasPartialFiles ? try await guardSeparately() : try await callWithoutLocalFiles()
-    while !isDone { isDone = try await call() }
-    return state.withLock { $0.outcome }
+    let entire = PatchBase(sink, without: rules.exclusions)
+    var isDone = false
+    if patches.isWanted,
+      let reduced = await FileThreads.run({ [self] in
+        try? PatchBase(reducing: sink, without: rules.exclusions)
+      })
+    {
+      isDone = try await callForPatches(over: reduced)
+    }
+    if !isDone, sink.hasPartialFiles {
+      isDone = try await callForPatches(over: entire)
+      // The saved beginning of the patches was damaged, or the keyspace has changed.
+      if !isDone, state.withLock(\.hadPatches) { isDone = try await callForPatches(over: entire) }
+      // The server would leave the pieces of partial files out of its outline, which would hide renames.
+      if !isDone, !gate.isOpen { isDone = try await guardSeparately() }
+    }
+    while !isDone { isDone = try await call(over: entire) }
+    var outcome = state.withLock { $0.outcome }
+    (outcome.patchFailure, outcome.patchFallback) = (patches.failure, patches.notableFallback)
+    return outcome
   }
 
   /// - Returns: whether the destination is complete.
-  private func call() async throws -> Bool {
-    var options = options
-    options.handshake = options.handshake.followed(by: greet)
-    options.handshake.completeHello = { $0.pullRequest = self.request }
+  private func call(over base: PatchBase) async throws -> Bool {
+    var options = await options(over: base, wantsOutline: needsPlan)
+    options.handshake = options.handshake.followed { try await self.greet($0, over: base, from: $1) }
     let report = try await client.pull(into: gate, options: options)
     if report.hasLeft {
-      switch state.withLock({ $0.decoded.take() }) {
-      case nil: return try await guardSeparately()
-      case .success(let decoded): return try await write(decoded.content, patches: decoded.patches)
-      case .failure(let cause): return fallBack(after: cause)
-      }
+      guard state.withLock(\.hadPatches) else { return try await guardSeparately() }
+      return try await writeDecoded()
     }
     switch report.outcome {
     case .equal: state.withLock { $0.outcome.isEqual = true }
@@ -111,17 +122,25 @@ final class PullSession: Sendable {
       gate.open()
       return false
     }
-    let plan = try await PullPlan.find(
-      for: sink.before, of: sink.kind, in: options.keyspace, without: rules.exclusions, isComplete: false,
-      isGuarded: rules.isGuarded, from: client, options.handshake)
-    options.meter.update(peer: plan.server)
+    let plan = try await findPlan()
     try admit(plan)
     state.withLock { $0.outcome.isEqual = plan.isEqual }
     return plan.isEqual
   }
 
+  private func findPlan() async throws -> PullPlan {
+    let plan = try await PullPlan.find(
+      for: sink.before, of: sink.kind, in: options.keyspace, without: rules.exclusions, isComplete: false,
+      isGuarded: rules.isGuarded, from: client, options.handshake)
+    options.meter.update(peer: plan.server)
+    return plan
+  }
+
   private func admit(_ plan: PullPlan) throws {
-    if rules.isGuarded { try plan.check() }
+    do { if rules.isGuarded { try plan.check() } } catch {
+      sink.directory?.savedPatch?.remove()
+      throw error
+    }
     if case .directory(let directory) = sink { directory.expect(plan.expectedChanges) }
     gate.open()
   }
@@ -132,19 +151,11 @@ final class PullSession: Sendable {
 
   // MARK: Patches
 
-  /// Whether the next call asks for patches. They cannot be limited to selected paths.
-  private func takesPatches(_ state: State) -> Bool {
-    state.takesPatches && !gate.isOpen && rules.exclusions.selection == nil && sink.before.tree.count > 0
-  }
-
-  /// Offers the root of the files that the last pull has left, and ends the call if the server begins to compare.
+  /// Offers the root of `base`, and ends the call if the server begins to compare.
   /// - Returns: whether the destination is complete.
-  private func callWithoutLocalFiles() async throws -> Bool {
-    guard state.withLock({ takesPatches($0) }),
-      let base = await FileThreads.run({ [self] in try? PatchBase(reducing: sink, without: rules.exclusions) }
-      )
-    else { return false }
-    var options = options
+  private func callForPatches(over base: PatchBase) async throws -> Bool {
+    guard patches.isWanted, !gate.isOpen else { return false }
+    var options = await options(over: base, wantsOutline: false)
     options.handshake = options.handshake.followed { [self] hello, transport in
       let root = try await check(hello)
       if root == base.content.tree.root { return .accept }
@@ -153,109 +164,97 @@ final class PullSession: Sendable {
       }
       return .leave
     }
-    options.handshake.completeHello = { [self] in
-      $0.pullRequest = request
-      $0.pullRequest?.wantsOutline = false
-    }
     let report = try await client.pull(into: ComparedSink(compared: base.content), options: options)
-    switch state.withLock({ $0.decoded.take() }) {
-    case nil: return report.hasLeft ? false : try await write(base.content, patches: 0)
-    case .success(let decoded): return try await write(decoded.content, patches: decoded.patches)
-    case .failure(let cause):
-      // The sender may know the root of the entire destination.
-      if cause is PatchBase.UnsuitablePath { state.withLock { $0.takesPatches = true } }
-      return fallBack(after: cause)
+    guard report.hasLeft else {
+      guard base.isReduced else { return false }
+      return try await write(
+        PullPatches.Decoded(content: base.content, patches: 0, target: base.content.tree.root))
     }
+    return try await writeDecoded()
   }
 
-  /// - Returns: whether the hello announces patches. Their result is then in `State.decoded`.
   private func receivePatches(
     after hello: Hello, _ root: Digest, over base: PatchBase, _ transport: any SyncTransport
   ) async throws -> Bool {
-    guard let sizes = hello.pullResponse?.patchSizes, !sizes.isEmpty else { return false }
-    let content = try await decodePatches(of: sizes, over: base, leadingTo: root, from: transport)
-    state.withLock { $0.decoded = content.map { ($0, sizes.count) } }
-    return true
-  }
-
-  /// Reads the rest of the call. A broken connection is thrown as it is, so that the client connects again.
-  private func decodePatches(
-    of sizes: [UInt64], over base: PatchBase, leadingTo root: Digest, from transport: any SyncTransport
-  ) async throws -> Result<LayeredSource, any Error> {
-    guard state.withLock({ exchange(&$0.takesPatches, with: false) }), !gate.isOpen,
-      sizes.count <= PatchStream.maximumPatches
-    else { throw SyncProtocolError(.protocolViolation, "the server sent patches that were not requested") }
-    let decoder = PatchChainDecoder(
-      over: base.content, kind: sink.kind, sizes: sizes, readsAhead: true,
-      checkKey: base.check)
-    while true {
-      let part: [UInt8]?
-      do { part = try await PatchStream.next(from: transport, meter: options.meter) } catch {
-        guard error is SyncProtocolError else {
-          _ = fallBack(after: error)
-          throw error
-        }
-        return .failure(error)
-      }
-      do {
-        guard let part else { return .success(try decoder.finish(expecting: root)) }
-        try await withTaskCancellationHandler {
-          try await FileThreads.run { () throws in try decoder.decode(part) }
-        } onCancel: {
-          decoder.cancel()
-        }
-      } catch {
-        return .failure(error)
-      }
+    guard !gate.isOpen || hello.pullResponse?.patchSizes.isEmpty != false else {
+      throw SyncProtocolError(.protocolViolation, "the server sent patches that were not requested")
     }
+    let hadPatches =
+      gate.isOpen ? false : try await patches.receive(after: hello, root, over: base, from: transport)
+    state.withLock { $0.hadPatches = hadPatches }
+    return hadPatches
   }
 
   /// - Returns: whether the destination is complete.
-  private func write(_ content: LayeredSource, patches: Int) async throws -> Bool {
-    let tree = content.tree
-    if needsPlan {
-      try await FileThreads.run { [self] () throws in
-        var plan = emptyPlan(towards: tree.position)
-        try content.forEachDifference { operations in
-          try plan.add(operations.compactMap { ChangeOutline.Change($0, in: sink.kind) })
-        }
-        try plan.finishOutline(isGuarded: rules.isGuarded)
-        try admit(plan)
+  private func writeDecoded() async throws -> Bool {
+    guard let decoded = patches.takeDecoded() else { return false }
+    return try await write(decoded)
+  }
+
+  /// Lets the guard decide about all that the pull will change, also after a partial patch.
+  /// - Returns: `false` if the keyspace has changed since the patches were made.
+  private func passGuard(_ decoded: PullPatches.Decoded) async throws -> Bool {
+    guard needsPlan else { return true }
+    guard decoded.content.tree.root == decoded.target else {
+      let plan = try await findPlan()
+      guard plan.position.content.root == decoded.target || plan.server?.versionRoot == decoded.target else {
+        return false
       }
+      try admit(plan)
+      return true
     }
-    gate.open()
-    let meter = options.meter
-    do {
-      guard try await content.write(to: gate, meter: meter).tree.root == tree.root else {
-        return fallBack(after: ClientFailure(.failed, "some entries need another round"))
+    try await FileThreads.run { [self] () throws in
+      var plan = emptyPlan(towards: decoded.content.tree.position)
+      try decoded.content.forEachDifference { operations in
+        try plan.add(operations.compactMap { ChangeOutline.Change($0, in: sink.kind) })
       }
-    } catch let failure as LayeredSource.ReadFailure {
-      return fallBack(after: failure.cause)
-    } catch let error as FileError where error.code == .noSpace {
-      throw PatchesTookSpace(cause: error)
+      try plan.finishOutline(isGuarded: rules.isGuarded)
+      try admit(plan)
     }
-    guard patches > 0 else { return true }
-    meter.reusedBytes.add(max(0, Int(meter.plainBytes.value) - Int(meter.payloadBytes.value)))
-    state.withLock { $0.outcome.patches = patches }
     return true
   }
 
-  /// - Returns: false, because the destination is not complete.
-  private func fallBack(after cause: any Error) -> Bool {
-    if cause is PatchBase.UnsuitablePath { return false }
-    state.withLock { $0.outcome.patchFailure = ClientFailure(cause).detail }
-    return false
+  /// - Returns: whether the destination is complete.
+  private func write(_ decoded: PullPatches.Decoded) async throws -> Bool {
+    guard try await passGuard(decoded) else {
+      patches.restart()
+      return false
+    }
+    gate.open()
+    let (meter, isWhole) = (options.meter, decoded.content.tree.root == decoded.target)
+    do {
+      let root = try await decoded.content.write(to: gate, meter: meter).tree.root
+      guard root == decoded.target || !isWhole else {
+        patches.fail(after: ClientFailure(.failed, "some entries need another round"))
+        return false
+      }
+    } catch let failure as LayeredSource.ReadFailure {
+      patches.fail(after: failure.cause)
+      return false
+    } catch let error as FileError where error.code == .noSpace {
+      throw PatchesTookSpace(cause: error)
+    }
+    guard decoded.patches > 0 else { return true }
+    meter.reusedBytes.add(max(0, Int(meter.plainBytes.value) - Int(meter.payloadBytes.value)))
+    state.withLock { $0.outcome.patches = decoded.patches }
+    return isWhole
   }
 
   // MARK: The handshake
 
-  private var request: PullRequest {
-    state.withLock { state in
-      PullRequest(
-        wantsOutline: needsPlan && !gate.isOpen,
-        takesPatches: takesPatches(state),
-        isSingleRound: state.isSingleRound)
+  /// The options of a call whose patches would start at `base`.
+  private func options(over base: PatchBase, wantsOutline: Bool) async -> SyncOptions {
+    let requestPatches = await FileThreads.run { [patches] in patches.requester(over: base) }
+    var options = options
+    options.handshake.answer = { try $0.answer(from: base.content) }
+    options.handshake.completeHello = { [self] hello in
+      var request = PullRequest(
+        wantsOutline: wantsOutline && !gate.isOpen, takesPatches: !gate.isOpen,
+        isSingleRound: state.withLock(\.isSingleRound))
+      requestPatches(&request)
+      hello.pullRequest = request
     }
+    return options
   }
 
   /// - Returns: the server's root.
@@ -268,11 +267,10 @@ final class PullSession: Sendable {
     return root
   }
 
-  @Sendable private func greet(_ hello: Hello, from transport: any SyncTransport) async throws
+  private func greet(_ hello: Hello, over base: PatchBase, from transport: any SyncTransport) async throws
     -> Handshake.Verdict
   {
     let root = try await check(hello)
-    let base = PatchBase(sink, without: rules.exclusions)
     if try await receivePatches(after: hello, root, over: base, transport) { return .leave }
     guard !gate.isOpen, root != sink.before.tree.root else { return .accept }
     guard needsPlan else {

@@ -34,6 +34,8 @@ public struct PullOptions: Sendable {
   package var inputs: [PullInput] = []
   let inputKeeper = InputKeeper()
   var updatedInputs: Set<[UInt8]> = []
+  /// A dry run that only has to find its refusal, and so need not learn what the destination lacks.
+  var checksOnlyGuard: Bool = false
 
   public init(deletions: SyncOptions.Deletions = .guarded, exclude: [String] = [], isDryRun: Bool = false) {
     self.deletions = deletions
@@ -65,10 +67,12 @@ public struct PullResult: Sendable {
   /// Why the pull would stop before its first change; only in a dry run.
   public internal(set) var refusal: ClientFailure?
 
-  /// How many patches brought the destination up to date; 0 if the pull compared it.
+  /// How many patches the pull applied; 0 if it compared everything.
   public internal(set) var patches = 0
   /// Why the pull compared although the server had sent patches.
   public internal(set) var patchFailure: String?
+  /// Why the pull fetched a megabyte or more of an update by comparison.
+  public internal(set) var patchFallback: String?
 
   /// The version that the pull read; `nil` if the keyspace has no versions.
   public internal(set) var version: UInt64?
@@ -159,11 +163,14 @@ struct PullTransfer {
       return try await preview(.nothing, kind, rules, client)
     }
     var mayRetry = true
-    var patchFailure: String?
+    var patchFailure: PullPatches.Failure?
     while true {
       let sink = try await open(assuming: assumption, rules, client)
       do {
         return try await observer.guarding {
+          if let directory = sink.directory, !options.isDryRun {
+            return await directory.closeKeepingLargeFiles()
+          }
           await sink.close(keepingPartialFiles: options.isDryRun)
         } during: {
           var result = try await fetch(into: sink, assumption, rules, client, patchFailure: patchFailure)
@@ -171,7 +178,8 @@ struct PullTransfer {
           return result
         }
       } catch let full as PullSession.PatchesTookSpace {
-        patchFailure = "\(full.cause), while TMPDIR held the decoded patches"
+        patchFailure = .init(
+          reason: .noSpace, detail: "\(full.cause), while the disk held the decoded patches")
       } catch {
         guard mayRetry, case .directory(let directory) = sink, directory.freesSpaceOnClose else {
           throw error
@@ -267,14 +275,14 @@ struct PullTransfer {
     _ before: ComparedContent, _ kind: KeyspaceKind, _ rules: PullRules, _ client: any PullClient
   ) async throws -> PullResult {
     var plan = try await PullPlan.find(
-      for: before, of: kind, in: keyspace, without: rules.exclusions, isComplete: true,
+      for: before, of: kind, in: keyspace, without: rules.exclusions, isComplete: !options.checksOnlyGuard,
       isGuarded: rules.isGuarded, from: client, options.handshake)
     var refusal: ClientFailure?
     if rules.isGuarded {
       do { try plan.check() } catch { refusal = ClientFailure(error) }
     }
     if rules.keepsOthers { plan.keepOthers() }
-    let bytes = try await plan.measure(rules, in: keyspace, from: client)
+    let bytes = options.checksOnlyGuard ? 0 : try await plan.measure(rules, in: keyspace, from: client)
     let summary = TransferSummary(
       mode: plan.isEqual ? .equal : before.tree.count == 0 ? .full : .merkle, entriesTotal: plan.entries,
       entriesChanged: plan.changes.count, conflicts: 0, bytesLogical: bytes,
@@ -287,7 +295,7 @@ struct PullTransfer {
 
   private func fetch(
     into sink: LocalSink, _ assumption: KeyspaceAssumption, _ rules: PullRules, _ client: any PullClient,
-    patchFailure: String?
+    patchFailure: PullPatches.Failure?
   ) async throws -> PullResult {
     let meter = SyncMeter()
     var sync = SyncOptions(keyspace: keyspace, kind: sink.kind, session: .random())
@@ -310,9 +318,7 @@ struct PullTransfer {
       let outcome = try await download(session, assumption, meter)
       try await sink.complete(dest, observer: observer)
       let there = try await sink.summary
-      if case .directory(let directory) = sink, rules.exclusions.selection == nil {
-        await directory.rememberPaths(ifRootIs: meter.peer?.root)
-      }
+      await sink.directory?.remember(meter.peer, without: rules.exclusions)
       observer.warn(ofRights: there.setIDFiles)
       if let old = oldFileMode, let new = await sink.fileMode(), new != old {
         observer.warn(
@@ -338,7 +344,7 @@ struct PullTransfer {
       return PullResult(
         summary: summary, deleted: there.deleted, renamed: there.renamed, skipped: there.skipped,
         skippedCount: there.skippedCount, hasSkippedFiles: there.skippedCount > 0, patches: outcome.patches,
-        patchFailure: outcome.patchFailure
+        patchFailure: outcome.patchFailure, patchFallback: outcome.patchFallback
       ).described(by: meter.peer)
     } catch {
       // The next pull continues partial files, for example when the server is reachable again.

@@ -9,7 +9,7 @@ struct PushAttempt {
   private let onChange: (@Sendable (PullResult.Change) -> Void)?
   /// The session that began during the scan. This attempt continues it.
   private var early: EarlyPush?
-  private let log: PlanSummary
+  let log: PlanSummary
   private let meter: SyncMeter
   /// `nil` before the first `run`.
   private var session: SyncOptions?
@@ -47,6 +47,7 @@ struct PushAttempt {
         return try await send(in: session, to: client)
       }
       (outcome, conflicts) = (report.outcome, report.conflicts)
+      session.base?.finish(payloadBytes: meter.payloadBytes.value)
     } catch let failure as ClientFailure where options.isCompareOnly && failure.reason == .tooManyDeletions {
       refusal = failure
       outcome = try await compare(log, client).outcome
@@ -89,6 +90,7 @@ struct PushAttempt {
     var session = session
     session.sparesOthers = isIncomplete
     session.publish?.isIncomplete = isIncomplete
+    session.runBeside = { [local] in try await local.push(to: client, options: $0) }
     if session.publish?.needsVersions == true, isIncomplete { throw ClientFailure(unpublished: local.unread) }
     do { return try await local.push(to: client, options: session) } catch {
       throw session.resumeState.writesDraft && isIncomplete ? ClientFailure(unpublished: local.unread) : error

@@ -7,11 +7,15 @@ package struct PushPatchHooks: Sendable {
   package var traceOrigins: @Sendable () -> (@Sendable (PatchOrigins) -> Void)? = { nil }
   /// The disk space that writes may still take, in bytes.
   package var freeBytes: @Sendable () -> Int = { .max }
+  /// Where the decoded changes wait.
+  package var spool: SpoolSpace = .temporary
   /// A place for the bytes of a patch that later receivers may get.
   package var makeSpool: @Sendable () -> PatchSpool = { PatchSpool(files: nil) }
-  /// Called when a patch has led to its root. It gets the patch if that is fit for other receivers.
+  /// Called when a patch has been decoded. It gets the patch if that is fit for other receivers.
   package var verified: @Sendable (RootPatch?) -> Void = { _ in }
   package var refused: @Sendable (any Error) -> Void = { _ in }
+  /// Called when a push that offered a patch has sent much by comparison.
+  package var compared: @Sendable (PatchFallback) -> Void = { _ in }
 
   package init() {}
 }
@@ -33,19 +37,26 @@ final class PushPatchDecoder: Sendable {
   private let decoder: PatchChainDecoder
   private let state = Mutex(State())
 
-  init(base: LayeredSource.Base, kind: KeyspaceKind, leadingTo root: Digest, hooks: PushPatchHooks) {
+  /// - Parameter isPartial: whether the patch may leave out files.
+  init(
+    base: LayeredSource.Base, kind: KeyspaceKind, leadingTo root: Digest, isPartial: Bool,
+    hooks: PushPatchHooks
+  ) {
     self.base = base
     self.kind = kind
     self.root = root
     self.hooks = hooks
-    tracer = hooks.traceOrigins().map { OriginTracer(base, report: $0) }
+    tracer = hooks.traceOrigins().map { OriginTracer(base, in: hooks.spool, report: $0) }
     decoder = PatchChainDecoder(
-      base: tracer ?? base, kind: kind, sizes: [PatchChainDecoder.unknownSize],
-      timeLimit: IdleTimeout.serverSilence / 3)
+      over: LayeredSource(tracer ?? base), kind: kind, sizes: [PatchChainDecoder.unknownSize],
+      .init(timeLimit: IdleTimeout.serverSilence / 3, isPartial: isPartial, space: hooks.spool))
   }
 
+  /// Tells the sender which files the base has. Blocks.
+  func answer(_ question: PatchQuestion) throws -> [UInt8] { try question.answer(from: base) }
+
   /// Takes the next bytes of the patch.
-  /// - Returns: the sender's content, once the patch is complete and has led to its root.
+  /// - Returns: the new content, once the patch is complete. It is the sender's, unless the patch is partial.
   func decode(_ part: [UInt8], on pool: ReadPool) async throws -> LayeredSource? {
     try await withTaskCancellationHandler {
       try await pool.run { [self] in try state.withLock { try decode(part, &$0) } }
@@ -70,8 +81,9 @@ final class PushPatchDecoder: Sendable {
 
   /// - Returns: `nil` unless the patch pays, and its header is the one that this server would have written.
   private func reusablePatch(in spool: PatchSpool, leadingTo content: LayeredSource) throws -> RootPatch? {
-    let own = try RootPatchEncoder(from: LayeredSource(base), to: content, kind: kind, allowsDense: true)
-    let patch = spool.finish(own.header, hasDenseFrames: decoder.hasDenseFrames, sample: own.sample)
+    guard content.tree.root == root else { return nil }
+    let own = try RootPatchEncoder(from: LayeredSource(base), to: content, kind: kind, abilities: .all)
+    let patch = spool.finish(own.header, needs: decoder.needs, sample: own.sample)
     guard patch.byteCount <= RootPatchPolicy(patchBytes: .max).largestPatch(own.header),
       try patch.read(count: RootPatchHeader.byteCount) == own.header.encoded
     else { return nil }
@@ -84,9 +96,10 @@ private final class OriginTracer: SyncContent, DeltaBase {
   private let base: LayeredSource.Base
   private let report: @Sendable (PatchOrigins) -> Void
   /// `nil` after the decoding. Later reads belong to the writes.
-  private let origins = Mutex<PatchOrigins?>(PatchOrigins())
+  private let origins: Mutex<PatchOrigins?>
 
-  init(_ base: LayeredSource.Base, report: @escaping @Sendable (PatchOrigins) -> Void) {
+  init(_ base: LayeredSource.Base, in space: SpoolSpace, report: @escaping @Sendable (PatchOrigins) -> Void) {
+    origins = Mutex(PatchOrigins(store: PatchOrigins.store(in: space)))
     (self.base, self.report) = (base, report)
   }
 

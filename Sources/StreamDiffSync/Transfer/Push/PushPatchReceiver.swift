@@ -8,12 +8,14 @@ import Synchronization
 ///        └──────────────── a comparison, or later rounds ─────────────────────────┘
 ///
 /// The patch is untrusted. It reads only the content that the session compares, and its root is checked before the first
-/// write. The local sender writes what the client would have, in the same order and with the same expectations, so
+/// write. A partial patch brings only some files, as the first round of a comparison may. The local sender writes what the client would have, in the same order and with the same expectations, so
 /// concurrent writes cause conflicts as usual. The client gets the acknowledgements and the seal, and runs any later round.
 final class PushPatchReceiver: Sendable {
   private enum Phase {
     /// Messages pass between client and session.
     case remote
+    /// The session has accepted the offer, and the client asks which files it has.
+    case answering(PushPatchDecoder)
     /// The session has accepted the offer.
     case decoding(PushPatchDecoder)
     case applying
@@ -29,6 +31,9 @@ final class PushPatchReceiver: Sendable {
     /// Whether the client waits for this side.
     var isWorking = false
     var lastSequence: UInt64 = 0
+    /// The bytes of the chunks that the client has sent, and why it has not sent them as a patch.
+    var comparedBytes: UInt64 = 0
+    var fallback = PatchFallback.otherFiles
     /// Why the client's messages have ended.
     var failure: (any Error)?
   }
@@ -84,6 +89,10 @@ final class PushPatchReceiver: Sendable {
       }
       while try await group.next() == false {}
     }
+    let fallback = state.withLock {
+      $0.comparedBytes >= PatchFallback.notableBytes && $0.hello?.entries != 0 ? $0.fallback : nil
+    }
+    fallback.map(hooks.compared)
   }
 
   @Sendable private func readClient() async throws {
@@ -100,12 +109,20 @@ final class PushPatchReceiver: Sendable {
     switch (message, state.withLock { $0.phase }) {
     case (.report(let report), _): options.meter.update(report: report)
     case (_, .applying): throw SyncProtocolError(.protocolViolation, "the sender continues after its patch")
+    case (.rootPatch(let bytes), .answering(let decoder)):
+      let question = try PatchQuestion(decoding: bytes)
+      let answer = try await pool.run { try decoder.answer(question) }
+      if question.isLast { state.withLock { $0.phase = .decoding(decoder) } }
+      try await remote.send(.rootPatch(answer))
     case (.rootPatch(let bytes), .decoding(let decoder)):
       try await decode(try PatchStream.part(in: bytes, meter: options.meter), with: decoder)
     // These parts have left before the refusal arrived.
     case (.rootPatch, .remote) where state.withLock({ $0.hello?.takesPatch == true }): break
     default:
-      state.withLock { $0.phase = .remote }
+      state.withLock { state in
+        state.phase = .remote
+        if case .chunk(let chunk) = message { state.comparedBytes += UInt64(chunk.payload.count) }
+      }
       await toReceiver.put(message)
     }
   }
@@ -121,7 +138,9 @@ final class PushPatchReceiver: Sendable {
     } catch {
       try Task.checkCancellation()
       hooks.refused(error)
-      state.withLock { ($0.phase, $0.isWorking) = (.remote, false) }
+      state.withLock {
+        ($0.phase, $0.isWorking, $0.fallback) = (.remote, false, error is NoSpoolSpace ? .noSpace : .failed)
+      }
       try await remote.send(.rootPatch(Array("\(error)".utf8)))
     }
   }
@@ -132,6 +151,7 @@ final class PushPatchReceiver: Sendable {
     else { return }
     var local = SyncOptions(keyspace: options.keyspace, kind: options.kind, session: .random())
     local.adaptToInProcessTransport()
+    local.spool = hooks.spool
     // The client has checked the deletion guard.
     local.deletions = offer.keepsExtra ? .none : .allowed
     local.sparesOthers = offer.sparesOthers
@@ -190,11 +210,17 @@ extension PushPatchReceiver: SyncTransport {
     var hello = hello
     let content = state.withLock { $0.content.take() }
     if hello.canTakePatch(from: sender), let base = content as? LayeredSource.Base, let kind = options.kind,
-      let root = sender.root
+      let root = sender.root, let offer = sender.patchOffer
     {
-      hello.takesPatch = true
-      let decoder = PushPatchDecoder(base: base, kind: kind, leadingTo: root, hooks: hooks)
-      state.withLock { $0.phase = .decoding(decoder) }
+      (hello.takesPatch, hello.patchAbilities) = (true, .all)
+      let isPartial = !hello.isAtBase(of: offer)
+      let decoder = PushPatchDecoder(
+        base: base, kind: kind, leadingTo: root, isPartial: isPartial, hooks: hooks)
+      state.withLock { $0.phase = isPartial ? .answering(decoder) : .decoding(decoder) }
+    } else {
+      state.withLock {
+        $0.fallback = hello.deadlines == nil && !sender.carriesDeadlines ? .unknownBase : .deadlines
+      }
     }
     state.withLock { [hello] in $0.hello = hello }
     return hello

@@ -14,7 +14,9 @@ package protocol StoredKeyspace: Sendable {
   var version: UInt64? { get }
   /// Names the keyspace and its repository if a push has published this state, and the user's keys vouch for that.
   var publisher: String? { get }
-  /// The roots at which the stored patches begin.
+  /// Whether the patches are known to be this keyspace's, so that a reader may use them without reaching the root.
+  var trustsPatches: Bool { get }
+  /// The roots at which the stored patches begin, oldest first.
   var patchedRoots: [Digest] { get }
   /// Bytes fetched from the storage so far, including those that finding this state took.
   var bytesFetched: UInt64 { get }
@@ -41,14 +43,21 @@ package protocol StoredContent: SyncSource {
 }
 
 package struct StoredPatch: Sendable {
-  package let size: Int
-  /// Passes the verified bytes to `emit`, in order.
-  package let read: @Sendable (_ emit: ([UInt8]) async throws -> Void) async throws -> Void
+  /// One stored object of the patch.
+  package struct Part: Sendable {
+    let digest: Digest
+    let size: Int
+    /// Returns the verified bytes.
+    let read: @Sendable () async throws -> [UInt8]
 
-  package init(
-    size: Int, read: @escaping @Sendable (_ emit: ([UInt8]) async throws -> Void) async throws -> Void
-  ) {
-    self.size = size
-    self.read = read
+    package init(digest: Digest, size: Int, read: @escaping @Sendable () async throws -> [UInt8]) {
+      (self.digest, self.size, self.read) = (digest, size, read)
+    }
   }
+
+  let parts: [Part]
+
+  package init(_ parts: [Part]) { self.parts = parts }
+
+  var size: Int { parts.reduce(0) { $0 + $1.size } }
 }

@@ -14,15 +14,22 @@ struct StoredSession {
     }
     try hello.check(is: hello.role, of: stored.name, kind: stored.kind)
     var response = PullResponse(isArchive: try await stored.isArchive())
-    // A client with a root of the entire keyspace has excluded nothing of it, and it checks the paths in patches itself.
-    if hello.paths.isEmpty, let root = hello.root {
-      let isEqual = root == stored.position.root
-      let patches = !isEqual && hello.pullRequest?.takesPatches == true ? stored.patches(from: root) : []
-      if isEqual || (1...PatchStream.maximumPatches).contains(patches.count) {
-        response.patchSizes = patches.map { UInt64($0.size) }
+    if hello.isPartial { response.completeRoot = stored.position.root }
+    // A client with a root of the entire keyspace has excluded nothing of it.
+    if hello.paths.isEmpty, hello.root == stored.position.root {
+      return try await transport.send(.hello(answer(to: hello, with: response)))
+    }
+    if let root = hello.root, let request = hello.pullRequest, request.takesPatches,
+      root != stored.position.root
+    {
+      let (patches, isPartial) = choosePatches(from: root, request, isComplete: isComplete(hello))
+      if (1...PatchStream.maximumPatches).contains(patches.count), isPartial || hello.paths.isEmpty {
+        let parts = Self.rest(of: patches, after: request.received, &response)
+        (response.isPartial, response.fallback) = (isPartial, isPartial ? .otherFiles : nil)
         try await transport.send(.hello(answer(to: hello, with: response)))
-        return try await send(patches)
+        return try await send(parts)
       }
+      response.fallback = .unknownBase
     }
     let content = try await stored.content()
     let planned = PlannedReads(content, kind: stored.kind, pushState: stored.pushState)
@@ -39,6 +46,40 @@ struct StoredSession {
     options.onPlan = { planned.add($1) }
     _ = try await SyncSession.runSender(
       source: source, over: transport, options: options, pool: pool, opening: .hello(hello))
+  }
+
+  /// A stored patch cannot leave out files, so a destination that has been changed, or that is a part, tries the patches
+  /// that follow its last pull. Without a record of that, it tries the newest one. The client checks the paths in them.
+  private func choosePatches(from root: Digest, _ request: PullRequest, isComplete: Bool)
+    -> (patches: [StoredPatch], isPartial: Bool)
+  {
+    let mayBePartial = request.takesPartialPatches && stored.trustsPatches
+    let exact = stored.patches(from: root)
+    guard exact.isEmpty, mayBePartial else { return (exact, mayBePartial && !isComplete) }
+    guard request.answersQuestions || request.isIntact,
+      let base = request.lastRoot ?? stored.patchedRoots.last,
+      base != stored.position.root
+    else { return ([], false) }
+    return (stored.patches(from: base), true)
+  }
+
+  /// Announces patches in a response.
+  /// - Returns: the parts that the client does not have completely.
+  private static func rest(
+    of patches: [StoredPatch], after received: PatchPosition?, _ response: inout PullResponse
+  )
+    -> ArraySlice<StoredPatch.Part>
+  {
+    var parts = patches.flatMap(\.parts)[...]
+    let identity = SHA256.digest(parts.flatMap(\.digest.bytes))
+    let held = PatchPosition(in: identity, of: parts.reduce(0) { $0 + $1.size }, after: received).offset
+    var start: UInt64 = 0
+    while let next = parts.first, start + UInt64(next.size) <= held {
+      start += UInt64(parts.removeFirst().size)
+    }
+    response.patchSizes = patches.map { UInt64($0.size) }
+    response.start = PatchPosition(patches: identity, offset: start)
+    return parts
   }
 
   /// Whether the client reads the entire keyspace.
@@ -73,15 +114,16 @@ struct StoredSession {
   private func complete(_ hello: inout Hello, for peer: Hello, with response: PullResponse) {
     hello.deadlines = stored.deadlineSummary
     hello.servedVersion = stored.version
+    hello.versionRoot = response.completeRoot
     if peer.pullRequest != nil { hello.pullResponse = response }
   }
 
   /// - Throws: `SyncProtocolError` for a damaged or missing patch, which makes the client compare instead.
-  private func send(_ patches: [StoredPatch]) async throws {
+  private func send(_ objects: ArraySlice<StoredPatch.Part>) async throws {
     do {
-      for patch in patches {
-        try await patch.read { bytes in
-          for part in PatchStream.parts(of: bytes) { try await transport.send(PatchStream.message(part)) }
+      for object in objects {
+        for part in PatchStream.parts(of: try await object.read()) {
+          try await transport.send(PatchStream.message(part))
         }
       }
     } catch {

@@ -20,6 +20,10 @@ public final class DirectorySink: SyncSink {
   private let useless: Mutex<[[UInt8]]>
 
   let hasInheritedPartialFiles: Bool
+  /// The sizes of the files that an earlier pull has begun, and how much of them it has written.
+  let inheritedBytes: (total: Int, present: Int)
+  /// `nil` in a dry run.
+  let savedPatch: SavedPatch?
   private let isOutOfSpace = Atomic(false)
 
   private let scanned: DirectoryContent
@@ -46,6 +50,8 @@ public final class DirectorySink: SyncSink {
     self.useless = Mutex(useless)
     skipped = scan.skipped.map { printable($0) }
     hasInheritedPartialFiles = !partialFiles.isEmpty
+    inheritedBytes = partialFiles.reduce((0, 0)) { ($0.0 + $1.totalBytes, $0.1 + $1.presentBytes) }
+    savedPatch = rules.isDryRun ? nil : Self.savedPatch(of: location, rules)
     scanned = scan.content
     cache = scan.cache
     watched = rules.cache.watched
@@ -92,7 +98,7 @@ public final class DirectorySink: SyncSink {
       scan.unread.removeAll { $0.path == lostAndFound }
       // A temporary file belongs to one journal entry at most, and the journal itself to none: or a file would be
       // removed that another entry needs.
-      var used = Set(PullJournal(tree).names)
+      var used = Set(PullJournal(tree).names + [savedPatch(of: location, rules).name])
       let journal = try PullJournal(tree).read().filter { !rules.exclusions.contains($0.path) }
       let partialFiles = journal.compactMap { PartialFile($0, in: tree) }.filter {
         used.insert($0.temporaryPath).inserted
@@ -102,6 +108,15 @@ public final class DirectorySink: SyncSink {
         useless: scan.partialFiles.filter { !used.contains($0) }, seed: random)
     }
   }
+
+  /// A deployment keeps the file outside its trees, because it may build the next one anew.
+  private static func savedPatch(of location: TreeLocation, _ rules: PullRules) -> SavedPatch {
+    let state = rules.cache.isOfDeployment ? rules.cache.directory : nil
+    return SavedPatch(in: state ?? location.path, base: location.file?.temporaryBase ?? 0)
+  }
+
+  var spool: SpoolSpace { SpoolSpace(home: location.path) }
+  var lastPull: LastPull? { cache?.lastPull }
 
   private func removeUseless() throws(FileError) {
     let tree = RootedDirectory(root: lock.root, at: location)
@@ -128,9 +143,21 @@ public final class DirectorySink: SyncSink {
   /// Removes partial files and releases the lock.
   ///
   /// - Parameter keepingPartialFiles: leaves them to the next pull, unless they have filled the disk or a sync has failed.
-  public func close(keepingPartialFiles: Bool = false) async {
+  public func close(keepingPartialFiles: Bool = false) async { await close { keepingPartialFiles } }
+
+  /// Ends an interrupted pull, and keeps its partial files if one of them is large.
+  func closeKeepingLargeFiles() async {
+    await close {
+      self.savedPatch?.exists == true
+        || (try? self.withWriter(\.largestPartialBytes)) ?? 0 >= SavedPatch.leastBytes
+    }
+  }
+
+  private func close(keepingPartialFilesIf isKept: @escaping @Sendable () -> Bool) async {
     await writes.runInTurn {
+      let keepingPartialFiles = isKept()
       if !keepingPartialFiles { try? self.removeUseless() }
+      if !keepingPartialFiles || self.isOutOfSpace.load(ordering: .relaxed) { self.savedPatch?.remove() }
       self.writer.withLock { writer in
         writer?.keepsPartialFiles = keepingPartialFiles
         writer?.isOutOfSpace = self.isOutOfSpace.load(ordering: .relaxed)
@@ -166,6 +193,8 @@ public final class DirectorySink: SyncSink {
   public func seal() async throws -> any SyncContent {
     try await writes.drain()
     return try await FileThreads.run { () throws in
+      // Before the directory gets its mode and time.
+      self.savedPatch?.remove()
       let content = try self.withWriter { try $0.settle(self.borrowed) }
       if let cache = self.cache, cache.isOfDeployment {
         let tree = RootedDirectory(root: self.lock.root, at: self.location)
@@ -193,14 +222,16 @@ public final class DirectorySink: SyncSink {
     cache.save(content.applying(untouched).stamping(written))
   }
 
-  /// Records the keyspace's paths for `departures` of the next pull, if this one has reached the keyspace's root.
-  func rememberPaths(ifRootIs root: Digest?) async {
-    guard let paths = cache?.appliedPaths else { return }
+  /// Records the keyspace's root and paths for the next pull, if this one has reached the root in the source's hello.
+  func remember(_ source: Hello?, without exclusions: Exclusions) async {
+    guard let cache, let source, let root = source.root else { return }
     await FileThreads.run {
       guard let content = try? self.withWriter({ $0.reported.content }), content.tree.root == root else {
         return
       }
-      paths.save(content)
+      if exclusions.selection == nil { cache.appliedPaths.save(content) }
+      let completeRoot = source.pullResponse?.completeRoot ?? source.versionRoot ?? root
+      cache.lastPull.save(completeRoot, pulledAs: root, without: exclusions)
     }
   }
 

@@ -96,6 +96,12 @@ final class DirectoryWriter {
     partialFiles.removeJournal()
   }
 
+  /// The most bytes in one file that has no name yet.
+  var largestPartialBytes: Int {
+    let begun = (partialFiles.all + [current?.partialFile].compactMap(\.self)).map(\.presentBytes)
+    return (begun + staged.files.values.map { Int(clamping: $0.entry.record.size) }).max() ?? 0
+  }
+
   /// Keeps the current file as a partial file.
   private func interrupt() {
     if let assembly = current.take() { partialFiles.keep(assembly) }

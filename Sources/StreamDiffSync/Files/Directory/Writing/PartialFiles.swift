@@ -36,6 +36,8 @@ struct PartialFile: Sendable {
   }
 
   var items: [DirectoryRecord.Item] { layout.pieces.map(\.item) }
+  var totalBytes: Int { layout.pieces.reduce(0) { $0 + $1.length } }
+  var presentBytes: Int { zip(layout.pieces, present).reduce(0) { $0 + ($1.1 ? $1.0.length : 0) } }
   var entry: PullJournal.Entry { PullJournal.Entry(path: path, temporary: temporary, pieces: items) }
 
   var temporaryPath: [UInt8] {
