@@ -1,9 +1,11 @@
 """tools/bench delta: bytes and time of an update, beside `rsync -az --checksum` and `zstd --patch-from`.
 
-  files  each hop of an update to one large file, over 200 Mbit/s and 20 ms
-  base   pushes of package trees with and without --base, over the same link
-  trees  pushes and pulls of trees over 20 Mbit/s and 40 ms, with followers behind 40 Mbit/s
-  huge   the change of the weights in a file of 4 GiB on loopback, with peak memory; needs 30 GB in TMPDIR
+  files    each hop of an update to one large file, over 200 Mbit/s and 20 ms
+  base     pushes of package trees with and without --base, over the same link
+  trees    pushes and pulls of trees over 20 Mbit/s and 40 ms, with followers behind 40 Mbit/s
+  huge     the change of the weights in a file of 4 GiB on loopback, with peak memory; needs 30 GB in TMPDIR
+  mishaps  the bytes of a step of 100 MB of weights after each small mishap, on loopback
+  long     that step at the end of a file of over 2^20 pieces, with peak memory; needs 35 GB in TMPDIR
 
 The default is files and base. All commands have default flags, and read every file, as rsync does. zstd shows what a
 sender that holds both versions can reach. With --level-3, the part trees measures only the bytes of a push, on loopback
@@ -29,6 +31,7 @@ from follower_bytes import follower_cost
 from lab import Lab, command, served
 from large_updates import image, tar, weights
 from memory import MIB, Sampler
+from mishap_costs import measure_long_file, measure_mishaps
 from published_repository import PublishedRepository
 from rsync import Rsync
 from streamdiff_tools import BINARY, Server, main, require, scratch
@@ -89,6 +92,8 @@ HUGE_BYTES = 4 << 30
 HUGE_SHARE = 0.02
 # The limit of `tools/bench fire` for either side.
 HUGE_MEBIBYTES = 300
+MISHAP_FACTOR = 2.5
+LONG_PATCH_BYTES = 1_500_000
 
 
 def timed(lab: Lab | None, *arguments: object) -> tuple[str, float]:
@@ -115,6 +120,13 @@ class Updates:
         summary = json.loads(output)
         return Cost(summary["bytes_sent"] + summary["bytes_received"], seconds), summary
 
+    def seed(self, *flags: str) -> Cost:
+        """Pushes the old version without a cache, so that the next push does not find it as its base."""
+        line = ("env", "STREAMDIFF_CACHE_DIR=", BINARY, "push", self.old, *flags, *self.server, "--json")
+        output, seconds = timed(self.lab, *line)
+        summary = json.loads(output)
+        return Cost(summary["bytes_sent"] + summary["bytes_received"], seconds)
+
     def theirs(self, source: str, destination: str) -> Cost:
         output, seconds = timed(self.lab, "rsync", "-az", "--checksum", "--delete", "--stats", source, destination)
         totals = re.findall(r"Total bytes (?:sent|received): ([\d,]+)", output)
@@ -123,7 +135,7 @@ class Updates:
     def push(self, flags: Sequence[str]) -> tuple[Cost, Cost]:
         if self.lab:
             self.lab.set(*UNLIMITED)
-        self.ours("push", self.old)
+        self.seed()
         if self.lab:
             self.lab.set(*LINK)
         fresh_copy(self.old, self.daemon.target)
@@ -222,7 +234,7 @@ def pushes(both: Updates, repeats: int, *flags: str) -> Pushes:
         lab.set(*UNLIMITED)
         if seeded:
             timed(lab, BINARY, "drop", "default", "--yes", *both.server)
-        seeded.append(both.ours("push", both.old, *flags)[0])
+        seeded.append(both.seed(*flags))
         lab.set(*FAST_LINK)
         return both.ours("push", both.new, "--checksum", "--delete-anyway", *flags, *more)[0]
 
@@ -375,7 +387,35 @@ def huge_part(options: argparse.Namespace) -> list[str]:
         return measure_huge(Path(directory), options.scale)
 
 
-PARTS = {"files": files_part, "base": base_part, "trees": trees_part, "huge": huge_part}
+def mishaps_part(options: argparse.Namespace) -> list[str]:
+    header("mishap", "MB", "over the undisturbed pull")
+    missed, clean = [], 0
+    with scratch() as directory:
+        for name, size in measure_mishaps(Path(directory), options.scale):
+            clean = clean or size
+            row(name, megabytes(size), f"{size / clean:.2f}")
+            missed += over_target(name, {"over the undisturbed pull": (size / clean, MISHAP_FACTOR)})
+    return missed
+
+
+def long_part(options: argparse.Namespace) -> list[str]:
+    header("a file of over 2^20 pieces", "MB", "peak MiB: client, server")
+    missed = []
+    with scratch() as directory:
+        for name, size, peaks in measure_long_file(Path(directory), options.scale):
+            row(name, megabytes(size), ", ".join(map(str, peaks)))
+            missed += over_target(name, {"bytes": (size, LONG_PATCH_BYTES), "MiB": (max(peaks), HUGE_MEBIBYTES)})
+    return missed
+
+
+PARTS = {
+    "files": files_part,
+    "base": base_part,
+    "trees": trees_part,
+    "huge": huge_part,
+    "mishaps": mishaps_part,
+    "long": long_part,
+}
 
 
 def bench() -> None:
@@ -385,7 +425,7 @@ def bench() -> None:
     parser.add_argument("--parts", nargs="+", choices=list(PARTS))
     parser.add_argument("--files", nargs="+", choices=list(FILES), default=list(FILES), help="rows of the part files")
     parser.add_argument("--changes", nargs="+", choices=list(CHANGES), help="rows of the parts base and trees")
-    parser.add_argument("--scale", type=float, default=1.0, help="shrinks files and huge for a trial without targets")
+    parser.add_argument("--scale", type=float, default=1.0, help="shrinks the large files for a trial without targets")
     parser.add_argument("--repeats", type=int, default=3, help="pairs of timed runs, of which the median counts")
     parser.add_argument("--level-3", action="store_true", help="measure pushes at a fixed level, without a link")
     options = parser.parse_args()

@@ -18,6 +18,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
+from unittest import mock
 
 sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
 from member_patches import FORCED, counters
@@ -49,10 +50,10 @@ def processor_time(server: Server) -> float:
 
 
 def encoder_time(server: Server) -> float:
-    """The processor seconds of the thread that encodes patches; 0 for a release without one."""
+    """The processor seconds of the threads that encode patches. Except in older releases, each ends with its patch."""
     threads = Path(f"/proc/{server.pid}/task").iterdir()
-    encoders = [each for each in threads if (each / "comm").read_text() == "sd-patches\n"]
-    return sum(int((each / "schedstat").read_text().split()[0]) for each in encoders) / 1e9
+    others = [each for each in threads if (each / "comm").read_text() not in ("sd-patches\n", "sd-encoder\n")]
+    return processor_time(server) - sum(int((each / "schedstat").read_text().split()[0]) for each in others) / 1e9
 
 
 def wait_until_idle(server: Server) -> None:
@@ -110,7 +111,9 @@ class Build:
         """Pushes both versions to a new keyspace. Returns the costs of the second push and of its encoding."""
         if self.root:
             run("drop", "default", "--yes", server=self.server, binary=self.server.binary)
-        self.command("push", versions[0])
+        # Without a cache, the second push does not find this directory as its base.
+        with mock.patch.dict(os.environ, STREAMDIFF_CACHE_DIR=""):
+            self.command("push", versions[0])
         wait_until_idle(self.server)
         encoded, before = self.encoded() if self.has_patches else 0, encoder_time(self.server)
         cost, summary = self.command("push", versions[1], "--delete-anyway")
