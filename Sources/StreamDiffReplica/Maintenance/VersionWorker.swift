@@ -9,6 +9,13 @@ package struct VersionProgress: Sendable {
   package fileprivate(set) var count: UInt64 = 0
   /// Why the leader cannot continue the work of a keyspace. It keeps trying.
   package fileprivate(set) var failures: [KeyspaceName: ReplicaError] = [:]
+  /// The goal of the job whose step has failed, which another job may have replaced meanwhile.
+  fileprivate var failedGoals: [KeyspaceName: VersionJob.Goal] = [:]
+
+  /// Why the leader cannot continue this job.
+  package func failure(of job: VersionJob?, in name: KeyspaceName) -> ReplicaError? {
+    failedGoals[name].map { $0 == job?.goal } ?? true ? failures[name] : nil
+  }
 }
 
 /// Proposes the pending work of versioned keyspaces, one entry at a time and for each keyspace in turn.
@@ -44,6 +51,8 @@ final class VersionWorker {
   private var retry: Duration?
   /// Whether a proposal or a root is outstanding.
   private var isWaiting = false
+  /// The goal of the job that the latest work belongs to.
+  private var goal: VersionJob.Goal?
   private var isClosed = false
 
   init(
@@ -111,10 +120,12 @@ final class VersionWorker {
   }
 
   private func work(on name: KeyspaceName, now: Duration, _ propose: Propose) throws {
+    goal = nil
     guard let versions = try store.storedVersions(of: name),
       versions.state.job != nil || versions.state.pendingWork != nil
     else { return report(nil, for: name) }
     let state = versions.state
+    goal = state.job?.goal
     guard clock.isRunning else { return delay(name, after: nil, now: now) }
     if let job = state.job, job.cursor == nil {
       // The entries cannot change while the job waits for their root, so any later view has the right one.
@@ -181,13 +192,14 @@ final class VersionWorker {
   private func delay(_ name: KeyspaceName, after failure: ReplicaError?, now: Duration) {
     delayed.insert(name)
     retry = retry ?? now + Self.retryDelay
-    report(failure?.code == .overloaded ? nil : failure, for: name)
+    report(failure?.code == .overloaded ? nil : failure, of: goal, for: name)
   }
 
-  private func report(_ failure: ReplicaError?, for name: KeyspaceName) {
+  private func report(_ failure: ReplicaError?, of goal: VersionJob.Goal? = nil, for name: KeyspaceName) {
     progress.update { progress in
       progress.count += 1
       progress.failures[name] = failure
+      progress.failedGoals[name] = failure == nil ? nil : goal
     }
   }
 }

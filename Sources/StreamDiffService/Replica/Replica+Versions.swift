@@ -197,7 +197,7 @@ extension Replica {
       let versions = try await Self.historyReads.run { try store.storedVersions(of: name) }
       guard let versions, !isMet(versions.state) else { return versions }
       try await waitForLeader()
-      if let failure = seen.failures[name] { throw failure }
+      if let failure = seen.failure(of: versions.state.job, in: name) { throw failure }
       try await versionProgress.waitUnlessCancelled { $0.count == seen.count ? nil : () }
     }
   }
