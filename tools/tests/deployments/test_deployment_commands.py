@@ -56,7 +56,7 @@ def test_a_parent_that_ignores_sigchld_hides_no_exit_code(server):
 
 
 def test_process_1_reaps_orphans_and_exits_on_sigterm(server, tmp_path):
-    container = ["unshare", "--pid", "--fork", "--kill-child"]
+    container = ["unshare", "--pid", "--fork", "--mount-proc", "--kill-child"]
     if subprocess.run([*container, "true"], capture_output=True).returncode:
         pytest.skip("needs the right to make a PID namespace")
     # `kill -0` also finds a zombie.

@@ -74,7 +74,9 @@ def test_two_pipelines_race_while_the_leader_is_killed(group, authority, outside
             environment = os.environ | {f"STREAMDIFF_{key}": str(value) for key, value in variables.items()}
             environment["PATH"] = f"{tmp_path}/bin:{environment['PATH']}"
             log = stack.enter_context((tmp_path / f"{name}.log").open("w"))
-            command = ["unshare", "--pid", "--kill-child", "bash", "-c", re.sub(r"--count \d+", "--count 1", RECIPE)]
+            # libdispatch looks its threads up in /proc, and crashes if that belongs to another PID namespace.
+            container = ["unshare", "--pid", "--mount-proc", "--kill-child"]
+            command = [*container, "bash", "-c", re.sub(r"--count \d+", "--count 1", RECIPE)]
             job = outside(subprocess.Popen, command, cwd=tmp_path / name, env=environment, stdout=log, stderr=log)
             stack.enter_context(job)
             stack.callback(job.kill)
