@@ -66,6 +66,12 @@ def outside():
         yield network
 
 
+@pytest.fixture(autouse=True)
+def own_cache(tmp_path_factory, monkeypatch):
+    """A push must not find the source of another test as its base."""
+    monkeypatch.setenv("STREAMDIFF_CACHE_DIR", str(tmp_path_factory.mktemp("cache") / "scans"))
+
+
 @pytest.fixture
 def small_disk(tmp_path):
     """Returns a function that mounts a tmpfs of so many MiB."""

@@ -156,6 +156,20 @@ def test_delta_never_turns_the_remembered_base_off(model):
     assert result["patched"] is False and "--delta never" in result["patch_fallback"] and "patch_hint" not in result
 
 
+@pytest.mark.parametrize("flags", [(), ("--keep-base",)])
+def test_the_base_is_found_through_another_address_of_the_same_server(shared, tmp_path, flags):
+    model = Keyspace(shared, tmp_path)
+    first = model.step(1)
+    model.push(first, *flags)
+    if flags:
+        shutil.rmtree(first)
+    with Proxy(shared.address) as proxy:
+        model.server = proxy
+        assert_patched(model.push(model.step(2), *flags))
+    model.server = shared
+    assert_patched(model.push(model.step(3), *flags))
+
+
 def test_a_dry_run_and_a_refused_or_killed_push_leave_the_base(shared, tmp_path):
     hold = Hold(SIZE + 300_000)
     with Proxy(shared.address, hold) as proxy:
@@ -167,7 +181,8 @@ def test_a_dry_run_and_a_refused_or_killed_push_leave_the_base(shared, tmp_path)
         with BackgroundCommand(tmp_path, "push", other, *model.flags, server=proxy) as command:
             command.wait_until(lambda: hold.is_holding, "the proxy to hold the push")
         hold.cut()
-        assert_patched(model.push(model.step(2)))
+        # The push may say that it waits for the killed one.
+        assert_patched(json.loads(model.run("push", model.step(2), "--json").stdout))
 
 
 def test_an_overwritten_source_says_why_and_names_both_flags(model, tmp_path):

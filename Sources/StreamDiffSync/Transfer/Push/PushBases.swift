@@ -20,12 +20,21 @@ struct PushBases: Sendable {
 
     let kept: KeptBase
     private let records: PrivateDirectory
+    private let directory: String
     private let name: Digest
+    /// Names the file that holds the `name` of the latest push to such a keyspace of any destination.
+    private let latest: Digest
 
-    init(in directory: String, named name: Digest) {
+    init(in directory: String, named name: Digest, latest: Digest) {
       kept = KeptBase(in: directory, named: name)
       records = PrivateDirectory(directory, suffix: ".source")
-      self.name = name
+      (self.directory, self.name, self.latest) = (directory, name, latest)
+    }
+
+    /// The memory of the latest push, if that went to another destination. It may be another address of the same group.
+    func other() -> Memory? {
+      var reader = LittleEndianReader(records.read(latest, limit: Digest.byteCount) ?? [])
+      return reader.digest().flatMap { $0 == name ? nil : Memory(in: directory, named: $0, latest: latest) }
     }
 
     func load() -> SourceRecord? {
@@ -33,6 +42,7 @@ struct PushBases: Sendable {
     }
 
     func save(_ record: SourceRecord?) {
+      try? records.write(name.bytes, as: latest, isDurable: false)
       guard let record else {
         unlink(PathText.cString(records.path(of: name)))
         return
@@ -78,7 +88,8 @@ struct PushBases: Sendable {
     let directory = options.cacheDirectory(
       outside: source.location.file == nil ? source.location.path : nil, excluding: exclusions)
     let identity = PathText.bytes("\(geteuid())\0\(client.destination)\0\(keyspace)")
-    return directory.map { Memory(in: $0, named: SHA256.digest(identity)) }
+    let latest = SHA256.digest(PathText.bytes("\(geteuid())\0\(keyspace)"))
+    return directory.map { Memory(in: $0, named: SHA256.digest(identity), latest: latest) }
   }
 
   /// Reads the base as the source was read. A base that cannot be read only costs the patch.
@@ -116,10 +127,31 @@ struct PushBases: Sendable {
     guard options.settings.delta != .never else { throw MissingBase.off }
     guard case .directory(let source) = local else { throw MissingBase.notFiles }
     guard let memory = choice.memory, early?.hasFoundEmptyKeyspace != true else { throw MissingBase.unknown }
+    if client.sendsPatches, let other = await FileThreads.run({ memory.other() }),
+      let base = try? await base(
+        in: other, of: source, as: format, choice, beside: early, confirming: isKeyspaceRoot)
+    {
+      return base
+    }
+    return try await base(in: memory, of: source, as: format, choice, beside: early) { _ in true }
+  }
+
+  private func isKeyspaceRoot(_ root: Digest) async throws -> Bool {
+    let probe = SyncOptions.comparison(with: keyspace, kind: .directory, ignoresExtraEntries: true)
+    return try await client.push(ComparedContent.nothing, options: probe).outcome.position.content.root
+      == root
+  }
+
+  /// - Parameter isCurrent: tells whether a base with this root is worth using. It is called only if that would pay.
+  private func base(
+    in memory: Memory, of source: DirectorySource, as format: SourceFormat, _ choice: Choice,
+    beside early: EarlyPush?,
+    confirming isCurrent: (Digest) async throws -> Bool
+  ) async throws -> any SyncSource {
     let (kept, record) = await FileThreads.run {
       (memory.kept.content(asBaseOf: source.content), memory.load())
     }
-    if let kept, kept.tree.root != source.tree.root { return kept }
+    if let kept, kept.tree.root != source.tree.root, try await isCurrent(kept.tree.root) { return kept }
     guard let record, record.root != source.tree.root else { throw MissingBase.unknown }
     guard record.path != choice.path.map(PathText.bytes) else { throw MissingBase.overwritten }
     let scan = ScanOptions(
@@ -128,7 +160,9 @@ struct PushBases: Sendable {
     let location = try await FormerSource(record: record, options: scan).location(asBaseOf: source)
     // The keyspace may have been dropped. An early push may be filling it again.
     let isEmpty = try? await client.acceptsEarlyPush?(keyspace)
-    guard isEmpty != true, early?.hasFoundEmptyKeyspace != true else { throw MissingBase.unknown }
+    guard isEmpty != true, early?.hasFoundEmptyKeyspace != true, try await isCurrent(record.root) else {
+      throw MissingBase.unknown
+    }
     let meter = ScanMeter()
     return try await observer.show(.scan(meter)) {
       try await DirectorySource.scan(location, scan, meter: meter)
@@ -145,7 +179,10 @@ struct PushBases: Sendable {
     switch choice.base {
     case .success(let base):
       result.isPatched = base.isUsed
-      result.patchFallback = isLarge || options.base != nil ? base.fallback : nil
+      result.patchFallback =
+        options.base != nil
+        ? base.fallback
+        : isLarge ? base.fallback.map { "with the last push's content as the base, \($0)" } : nil
     case .failure(let reason):
       guard isLarge, plan.replacedBytes >= PatchFallback.notableBytes else { return }
       result.patchFallback = reason.description
