@@ -4,6 +4,7 @@ package enum PatchFallback: String, CaseIterable, Error, Sendable, CustomStringC
   case olderPeer = "older_peer"
   case unknownBase = "unknown_base"
   case otherFiles = "other_files"
+  case lackingFiles = "lacking_files"
   case excludedKeys = "excluded_keys"
   case deadlines
   case smallGain = "small_gain"
@@ -21,6 +22,8 @@ package enum PatchFallback: String, CaseIterable, Error, Sendable, CustomStringC
     case .olderPeer: "the other side runs an older release, which has no patch for this case"
     case .unknownBase: "the source has no patch from the old content here, and does not have that content"
     case .otherFiles: "the two sides have different old versions of some files"
+    case .lackingFiles:
+      "the stored patch needs the old version of a file that is excluded, edited or missing here"
     case .excludedKeys: "a patch cannot leave out the excluded keys of a plain keyspace"
     case .deadlines: "some keys expire, and a patch carries no deadlines"
     case .smallGain: "a patch would save little, or exceed the server's --patch-disk"

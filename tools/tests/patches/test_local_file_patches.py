@@ -42,13 +42,16 @@ class Origin:
         return result
 
     def pull_like_a_comparison(self, dest, *flags, patches):
-        """Also pulls into a copy by comparison, and expects the same result."""
+        """Also pulls into a copy, which has no record of earlier pulls, and expects the same result."""
         copy = self.work / "compared"
         shutil.rmtree(copy, ignore_errors=True)
         shutil.copytree(dest, copy, symlinks=True)
         with pytest.MonkeyPatch.context() as environment:
             environment.setenv("STREAMDIFF_CACHE_DIR", "")
-            expected = self.pull(copy, *flags, "--delta=never", patches=0)
+            if self.is_repository:
+                expected = run_json("pull", copy, *self.reading, *flags)
+            else:
+                expected = self.pull(copy, *flags, "--delta=never", patches=0)
         result = self.pull(dest, *flags, patches=patches)
         assert read_entries(dest) == read_entries(copy)
         for field in ("root", "mode", "entries_total", "entries_changed", "entries_deleted"):

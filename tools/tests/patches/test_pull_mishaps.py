@@ -14,7 +14,7 @@ from file_trees import read_tree
 from local_files import write_tree
 from mishaps import Link, weights
 from monitoring import metrics
-from streamdiff_tools import Server, run, run_json, status, wait_until
+from streamdiff_tools import Server, freeze, run, run_json, status, wait_until
 
 MB = 1_000_000
 MODEL = 2 * MB
@@ -152,8 +152,8 @@ def test_the_guard_counts_what_a_partial_patch_leaves_out_before_any_write(keysp
 
 
 def test_a_large_fallback_says_why_in_the_summary_the_json_and_the_counter(keyspace):
-    def counted():
-        return metrics(keyspace.server)['patch_fallbacks_total{reason="other_files"}']
+    def counted(reason="other_files"):
+        return metrics(keyspace.server)[f'patch_fallbacks_total{{reason="{reason}"}}']
 
     old, new = ({"first": weights(1, MODEL, step), "second": weights(2, MODEL, step)} for step in (0, 1))
     keyspace.update(old, new)
@@ -167,6 +167,7 @@ def test_a_large_fallback_says_why_in_the_summary_the_json_and_the_counter(keysp
     text = run(*keyspace.command(dest=other), server=keyspace.server).stdout
     assert "compared the other files, because the two sides have different old versions" in text
     wait_until(lambda: counted() == before + 2, 60, "the counter")
+    assert counted("unknown_base") > 0, "the push had no base"
     assert keyspace.holds(new) and keyspace.holds(new, other)
 
 
@@ -215,6 +216,26 @@ def test_a_saved_beginning_that_does_not_fit_costs_the_patch_again(keyspace, lar
     assert keyspace.holds(new)
 
 
+def test_a_pull_that_is_killed_between_files_still_has_the_base_of_its_patch(keyspace):
+    """Without versions, the server has only the whole patch. A comparison would replace the first file at once."""
+    old, new = ({"a": bytes(65 << 20) + b"%d" % step, "z": weights(1, MODEL, step)} for step in (0, 1))
+    keyspace.update(old, new, is_atomic=False)
+    keyspace.link.kill_while_writing(MODEL // 2, *keyspace.command())
+    assert (keyspace.dest / "a").read_bytes()[-1:] == b"0"
+    assert keyspace.pull().carried < MODEL / 4
+    assert keyspace.holds(new)
+
+
+def test_a_pull_of_a_snapshot_is_patched_from_a_later_version(keyspace):
+    old, new = (without(checkpoint(step), "optimizer.pt") for step in (0, 1))
+    keyspace.push(old)
+    index = run_json("snapshot", "create", server=keyspace.server)["index"]
+    keyspace.push(new)
+    write_tree(keyspace.dest, new)
+    assert keyspace.pull("--at", index).carried < SMALL
+    assert keyspace.holds(old)
+
+
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_a_signal_keeps_a_large_partial_file(keyspace, number):
     files = {"weights": weights(1, 12 * MB)}
@@ -252,11 +273,13 @@ def test_a_repository_patches_a_disturbed_destination_if_it_has_what_the_patch_n
     for name, flags in ways.items():
         pulled = run_json("pull", tmp_path / name, *flags, *repository)
         if name == "lacking":
-            assert pulled["patches"] == 0 and "different old versions" in pulled["patch_fallback"]
+            assert pulled["patches"] == 0 and "edited or missing" in pulled["patch_fallback"]
         else:
             assert pulled["patches"] == 2 and pulled["bytes_received"] < MODEL / 4
         is_equal = read_tree(tmp_path / name) == without(steps[2], *["tokens"] * bool(flags))
         assert is_equal
+    put_back = write_tree(tmp_path / "edited", {**steps[1], "tokens": b"edited"})
+    assert run_json("pull", put_back, *repository)["bytes_received"] < MODEL / 4
 
 
 def test_a_group_encodes_once_and_starts_when_the_tag_moves(group, tmp_path):
@@ -268,8 +291,7 @@ def test_a_group_encodes_once_and_starts_when_the_tag_moves(group, tmp_path):
     run("push", sources[0], "--atomic", "--tag=stable", server=leader)
     with BackgroundCommand(tmp_path, "pull", tmp_path / "a", "--follow", "--at=stable", "--json", server=first) as a:
         a.wait_until(a.lines, "the first round")
-        a.process.send_signal(signal.SIGSTOP)
-        os.waitid(os.P_PID, a.process.pid, os.WSTOPPED)
+        freeze(a.process.pid)
         run("push", sources[1], "--base", sources[0], "--tag=stable", "--move", server=leader)
         wait_until(lambda: status(first)["counters"]["patches_fetched"] == 1, 60, "the patch, which nobody asks for")
         a.process.send_signal(signal.SIGCONT)

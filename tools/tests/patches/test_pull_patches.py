@@ -94,15 +94,14 @@ def test_a_chain_writes_only_its_net_effect(server, trees):
 @pytest.mark.parametrize("patches", [1, 0])
 def test_the_guard_acts_before_the_first_write_and_discounts_renames(server, trees, patches):
     source, dest = trees
-    if not patches:
-        edit(dest / "d1/1")
+    flags = [] if patches else ["--delta=never"]
     before = read_tree(dest)
     for name in ("d1", "d2"):
         shutil.move(source / name, source.parent / name)
     write_tree(source, {"a-first": b"new"})
     run("push", source, "--delete-anyway", server=server)
     changed = dest.stat().st_mtime_ns
-    assert "8 of the 12 files" in run("pull", dest, server=server, codes=(5,)).stderr
+    assert "8 of the 12 files" in run("pull", dest, *flags, server=server, codes=(5,)).stderr
     assert status(server)["counters"]["patch_hits"] == patches
     assert read_tree(dest) == before and dest.stat().st_mtime_ns == changed
     for name in ("d1", "d2"):
@@ -112,7 +111,7 @@ def test_the_guard_acts_before_the_first_write_and_discounts_renames(server, tre
     for name in ("d1", "d2"):
         (source / name).rename(source / f"new-{name}")
     run("push", source, server=server)
-    pull(dest, server, patches=patches)
+    pull(dest, server, *flags, patches=patches)
     assert read_tree(dest) == read_tree(source)
 
 

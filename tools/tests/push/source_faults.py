@@ -259,16 +259,16 @@ def unreadable(server, work):
 
 
 def signals(server, work):
-    """SIGINT and SIGTERM end a pull with nothing unfinished left."""
+    """SIGINT and SIGTERM end a pull of a small file with nothing unfinished left."""
     source = work / "big"
     source.mkdir()
-    (source / "file").write_bytes(os.urandom(4 << 20))
+    (source / "file").write_bytes(os.urandom(1000 << 10))
     run("push", source, "--keyspace", "big", server=server)
     for number in (signal.SIGINT, signal.SIGTERM):
         dest = work / f"interrupted-{number}"
-        with Proxy(server.address, Hold(3 << 20, replies=True)) as proxy:
+        with Proxy(server.address, Hold(800 << 10, replies=True)) as proxy:
             pull = subprocess.Popen(
-                [str(BINARY), "pull", str(dest), "--keyspace", "big", "--server", proxy.address],
+                [str(BINARY), "pull", str(dest), "--keyspace", "big", "--server", proxy.address, "--chunk-max=64KiB"],
                 stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
             wait_until(lambda: dest.exists() and os.listdir(dest), 60, "an unfinished file")
             pull.send_signal(number)

@@ -85,6 +85,7 @@ ALLOWED = {
     "Mirror/Detach": WRITERS | {"scoped"},  # an empty request is invalid
     "Peer/Exchange": {"node"},
     "Peer/Copy": {"node"},
+    "Peer/Patch": {"node"},
 }
 
 

@@ -37,9 +37,11 @@ extension RootPatchKeeper {
     }
     // One patch is smaller than a chain, and has nothing of the versions in between, which may be forgotten.
     if !state.withLock({ $0.cache.knows(key) }) {
-      guard let old = try await pool.run({ try view.pinned(to: root, of: keyspace.name) }) else {
-        throw PatchFallback.unknownBase
+      let old = try await pool.run { [store] in
+        // A snapshot lacks the versions that came after it.
+        try view.pinned(to: root, of: keyspace.name) ?? store.view().pinned(to: root, of: keyspace.name)
       }
+      guard let old, old.keyspace(named: keyspace.name) == keyspace else { throw PatchFallback.unknownBase }
       let job = PatchJob(keyspace: keyspace, origin: .request, key: key, omitted: omitted) {
         (try ReplicaContent(old, keyspace: keyspace.name), content)
       }

@@ -15,6 +15,8 @@ package final class PushBase: Sendable {
     var isSealed = false
     /// Why the patch leaves out files; `nil` if it is whole.
     var omission: String?
+    /// Whether the receiver needs the entries of a very long file one by one.
+    var lacksLongLists = false
     /// Why the push has compared instead.
     var fallback: String?
 
@@ -86,6 +88,11 @@ package final class PushBase: Sendable {
     case .success where receiver.entries == 0: "the keyspace is empty"
     case .success(let base) where base.tree.root != receiver.root:
       mismatch(of: base, with: receiver.root)
+        + (receiver.kind != .directory
+          ? ""
+          : receiver.takesPatch
+            ? "; the keyspace has the base's version of hardly any changed file"
+            : "; a server that is older, or runs with --delta never, cannot patch only the files that match")
     case .success where receiver.deadlines != nil || source.deadlineSummary != nil:
       "some keys expire, and a patch carries no deadlines"
     case .success where source.tree.count == 0: "the source is empty"
@@ -100,8 +107,11 @@ package final class PushBase: Sendable {
   }
 
   /// Notes the size of the patch that a connection begins, and why it leaves out files.
-  func noteBegun(contentBytes: Int, omission: String?) {
-    state.withLock { ($0.contentBytes, $0.omission) = (max($0.contentBytes, contentBytes), omission) }
+  func noteBegun(contentBytes: Int, omission: String?, lacksLongLists: Bool) {
+    state.withLock { state in
+      state.contentBytes = max(state.contentBytes, contentBytes)
+      (state.omission, state.lacksLongLists) = (omission, lacksLongLists)
+    }
   }
 
   func noteSent(_ bytes: Int) { state.withLock { $0.sentBytes += bytes } }
@@ -117,6 +127,10 @@ package final class PushBase: Sendable {
   /// Takes the size of all patches and chunks that the push has sent.
   func finish(payloadBytes: UInt64) {
     state.withLock { state in
+      if state.lacksLongLists, state.sentBytes >= max(Int(PatchFallback.notableBytes), state.contentBytes / 2)
+      {
+        state.fallback = state.fallback ?? PatchFallback.olderPeer.description
+      }
       guard payloadBytes >= UInt64(state.sentBytes) + PatchFallback.notableBytes else { return }
       state.fallback = state.fallback ?? state.omission
     }

@@ -254,7 +254,10 @@ final class PushPatchSender: Sendable {
       let encoder = try RootPatchEncoder(
         from: old, to: source, kind: kind, abilities: receiver.patchAbilities, omitting: omitted)
       let omission = receiver.isAtBase(of: offer) ? nil : PatchFallback.otherFiles.description
-      base.noteBegun(contentBytes: encoder.header.putBytes, omission: omission)
+      let isLong = kind == .directory && source.tree.count - 2 * source.countedEntries > 1 << 20
+      base.noteBegun(
+        contentBytes: encoder.header.putBytes, omission: omission,
+        lacksLongLists: isLong && !receiver.patchAbilities.contains(.longLists))
       try encoder.encode { bytes, contentBytes in
         room.wait()
         if case .terminated = frames.yield((bytes, contentBytes)) { throw CancellationError() }

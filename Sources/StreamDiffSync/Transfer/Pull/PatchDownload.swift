@@ -114,6 +114,9 @@ final class PatchDownload: Sendable {
     }
   }
 
+  /// Whether the files that the patches write take at most half of the destination's free space.
+  var hasAmpleSpace: Bool { state.withLock(\.resultBytes) <= (sink?.spool.freeBytes ?? 0) / 2 }
+
   /// An interrupted comparison may have fetched more of the changes than the patches would save.
   private func checkPartialFiles(against start: [UInt8]) throws {
     guard let (total, present) = sink?.inheritedBytes, present > 0,

@@ -10,6 +10,7 @@ final class PullPatches: Sendable {
     let patches: Int
     /// The root in the source's hello. After partial patches, `content` may have another.
     let target: Digest
+    var fitsBesideOldFiles: Bool = false
   }
 
   /// Why patches that had begun to arrive were not used.
@@ -100,9 +101,14 @@ final class PullPatches: Sendable {
         state.withLock { $0.bytes += UInt64(part.count) }
         if try await run(download, { try download.take(part) }) { options.resumeState.applied(1) }
       }
-      let content = try await run(download) { try download.finish(expecting: root) }
+      let decoded = try await run(download) {
+        let content = try download.finish(expecting: root)
+        return Decoded(
+          content: content, patches: download.patches, target: root,
+          fitsBesideOldFiles: download.hasAmpleSpace)
+      }
       state.withLock { state in
-        state.decoded = Decoded(content: content, patches: download.patches, target: root)
+        state.decoded = decoded
         (state.isWanted, state.download, state.fallback) = (false, nil, response.fallback)
       }
     } catch let broken as BrokenCall {
@@ -176,7 +182,7 @@ final class PullPatches: Sendable {
       state.withLock { ($0.isWanted, $0.fallback) = (base.isReduced, .smallGain) }
     // A repository cannot know which files its reader has.
     case is RootPatchError where isPartial:
-      state.withLock { ($0.isWanted, $0.fallback) = (false, .otherFiles) }
+      state.withLock { ($0.isWanted, $0.fallback) = (false, .lackingFiles) }
     default: fail(after: cause)
     }
   }

@@ -136,12 +136,15 @@ final class PullSession: Sendable {
     return plan
   }
 
-  private func admit(_ plan: PullPlan) throws {
+  /// - Parameter keepsOldFiles: replaces no file before all are written, so that the patches still apply after a kill.
+  private func admit(_ plan: PullPlan, keepsOldFiles: Bool = false) throws {
     do { if rules.isGuarded { try plan.check() } } catch {
       sink.directory?.savedPatch?.remove()
       throw error
     }
-    if case .directory(let directory) = sink { directory.expect(plan.expectedChanges) }
+    var changes = plan.expectedChanges
+    if keepsOldFiles { changes.expendable = [] }
+    sink.directory?.expect(changes)
     gate.open()
   }
 
@@ -200,7 +203,7 @@ final class PullSession: Sendable {
       guard plan.position.content.root == decoded.target || plan.server?.versionRoot == decoded.target else {
         return false
       }
-      try admit(plan)
+      try admit(plan, keepsOldFiles: decoded.fitsBesideOldFiles)
       return true
     }
     try await FileThreads.run { [self] () throws in
@@ -209,7 +212,7 @@ final class PullSession: Sendable {
         try plan.add(operations.compactMap { ChangeOutline.Change($0, in: sink.kind) })
       }
       try plan.finishOutline(isGuarded: rules.isGuarded)
-      try admit(plan)
+      try admit(plan, keepsOldFiles: decoded.fitsBesideOldFiles)
     }
     return true
   }

@@ -14,7 +14,7 @@ package struct PushPatchHooks: Sendable {
   /// Called when a patch has been decoded. It gets the patch if that is fit for other receivers.
   package var verified: @Sendable (RootPatch?) -> Void = { _ in }
   package var refused: @Sendable (any Error) -> Void = { _ in }
-  /// Called when a push that offered a patch has sent much by comparison.
+  /// Called when a push has sent much of an update by comparison.
   package var compared: @Sendable (PatchFallback) -> Void = { _ in }
 
   package init() {}

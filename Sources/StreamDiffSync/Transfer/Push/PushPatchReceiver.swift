@@ -256,8 +256,18 @@ extension SyncSession {
       try await PushPatchReceiver(from: hello, over: transport, options: options, pool: pool, hooks: patches)
         .run(into: sink)
     } else {
+      let isUpdate = Atomic(false)
+      var options = options
+      options.onOpen = { [onOpen = options.onOpen] content in
+        try await onOpen?(content)
+        isUpdate.store(content.tree.count > 0, ordering: .relaxed)
+      }
       _ = try await runReceiver(
         sink: sink, over: transport, options: options, pool: pool, opening: .hello(hello))
+      guard isUpdate.load(ordering: .relaxed), options.kind == .directory || hello.patchOffer != nil,
+        options.meter.payloadBytes.value >= PatchFallback.notableBytes
+      else { return }
+      patches.compared(hello.patchOffer == nil ? .unknownBase : .off)
     }
   }
 }

@@ -56,11 +56,12 @@ struct StoredSession {
     let mayBePartial = request.takesPartialPatches && stored.trustsPatches
     let exact = stored.patches(from: root)
     guard exact.isEmpty, mayBePartial else { return (exact, mayBePartial && !isComplete) }
-    guard request.answersQuestions || request.isIntact,
-      let base = request.lastRoot ?? stored.patchedRoots.last,
-      base != stored.position.root
-    else { return ([], false) }
-    return (stored.patches(from: base), true)
+    guard request.answersQuestions || request.isIntact else { return ([], false) }
+    if let last = request.lastRoot, last != stored.position.root { return (stored.patches(from: last), true) }
+    let newest = stored.patchedRoots.last.map(stored.patches) ?? []
+    // A destination that was up to date has more likely been edited than put back, so the try must cost little.
+    let isCheap = newest.reduce(0) { $0 + $1.size } <= stored.position.bytes / 50
+    return (request.lastRoot == nil || isCheap && !request.isIntact ? newest : [], true)
   }
 
   /// Announces patches in a response.
