@@ -6,15 +6,16 @@ import secrets
 import shutil
 import signal
 import stat
+import subprocess
 
 import pytest
 
 from background_command import BackgroundCommand
 from file_trees import read_tree
 from local_files import write_tree
-from mishaps import Link, weights
+from mishaps import Link, killed_write, weights
 from monitoring import metrics
-from streamdiff_tools import Server, freeze, run, run_json, status, wait_until
+from streamdiff_tools import BINARY, Server, freeze, run, run_json, status, wait_until
 
 MB = 1_000_000
 MODEL = 2 * MB
@@ -280,6 +281,20 @@ def test_a_repository_patches_a_disturbed_destination_if_it_has_what_the_patch_n
         assert is_equal
     put_back = write_tree(tmp_path / "edited", {**steps[1], "tokens": b"edited"})
     assert run_json("pull", put_back, *repository)["bytes_received"] < MODEL / 4
+
+
+def test_a_killed_reader_of_a_repository_does_not_fetch_its_saved_patch_again(tmp_path):
+    old, new = ({"weights": weights(1, 5 * MB, step, spacing=4)} for step in (0, 1))
+    run("repo", "init", tmp_path / "repo")
+    for files in (old, new):
+        run("push", write_tree(tmp_path / "source", files), "--repo", tmp_path / "repo")
+    command = ("pull", write_tree(tmp_path / "dest", old), "--repo", tmp_path / "repo")
+    killed = subprocess.run([BINARY, *command], env=os.environ | killed_write(tmp_path, MB), timeout=120)
+    assert killed.returncode == -signal.SIGKILL and saved_bytes(tmp_path / "dest") > MB
+    again = run_json(*command)
+    assert again["patches"] == 1 and again["bytes_received"] < SMALL
+    is_equal = read_tree(tmp_path / "dest") == new
+    assert is_equal
 
 
 def test_a_group_encodes_once_and_starts_when_the_tag_moves(group, tmp_path):
