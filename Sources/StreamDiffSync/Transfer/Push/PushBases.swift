@@ -42,12 +42,12 @@ struct PushBases: Sendable {
     }
 
     func save(_ record: SourceRecord?) {
-      try? records.write(name.bytes, as: latest, isDurable: false)
       guard let record else {
         unlink(PathText.cString(records.path(of: name)))
         return
       }
       try? records.write(record.encode(), as: name, isDurable: false)
+      try? records.write(name.bytes, as: latest, isDurable: false)
       records.prune(keepingFiles: Self.maximumRecords, bytes: .max)
     }
   }
