@@ -338,11 +338,14 @@ def test_any_mix_of_mishaps_costs_the_patch_and_the_disturbed_files(keyspace, se
             (("--path", "a"), lambda name: name.startswith("a/")),
         ]
     )
+    selection = flags
     is_atomic = chance.random() < 0.4
     flags += ("--delete-anyway", *["--atomic"] * is_atomic)
     tree = keyspace.dest / "current" if is_atomic else keyspace.dest
     keyspace.update(old, new, *flags)
-    clean = keyspace.pull(dest=write_tree(keyspace.work / "clean", old)).carried
+    # A file that is renamed into the selection is new to it, also in an undisturbed pull.
+    clean = keyspace.pull(*selection, dest=write_tree(keyspace.work / "clean", old))
+    assert clean.summary["patches"] == 1
 
     allowed = 50_000
     for name in chance.sample([name for name in names[1:-1] if is_selected(name)] + ["a/added"], k=1 + seed % 2):
@@ -363,4 +366,4 @@ def test_any_mix_of_mishaps_costs_the_patch_and_the_disturbed_files(keyspace, se
     attempts.append(keyspace.link.cut(chance.randrange(500, 1500), *command) if is_cut else keyspace.link.run(*command))
 
     assert keyspace.holds({name: content for name, content in new.items() if is_selected(name)}, tree)
-    assert sum(each.carried for each in attempts) <= 2 * clean * (len(attempts) + is_cut) + allowed
+    assert sum(each.carried for each in attempts) <= 2 * clean.carried * (len(attempts) + is_cut) + allowed
