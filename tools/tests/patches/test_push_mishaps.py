@@ -64,6 +64,17 @@ def test_the_guard_counts_what_the_base_lacks_before_any_write(shared, tmp_path,
         run("verify", write_tree(pushed, checkpoint(1)), *flags, server=shared)
 
 
+def test_a_kept_base_does_not_make_a_push_delete_what_it_now_excludes(shared, tmp_path):
+    source = write_tree(tmp_path / "source", {**checkpoint(0), "uploads/photo": b"only in the keyspace soon"})
+    run("push", source, "--keep-base", "--keyspace=excluding", server=shared)
+    other = write_tree(shutil.copytree(source, tmp_path / "other"), {"tokens": b"from another machine"})
+    Link(tmp_path, shared.address, {"STREAMDIFF_CACHE_DIR": ""}).run("push", other, "--keyspace=excluding")
+    write_tree(source, checkpoint(1))
+    summary = run_json("push", source, "--keep-base", "--exclude=uploads/", "--keyspace=excluding", server=shared)
+    assert (summary["patched"], summary["entries_deleted"]) == (True, 0)
+    run("verify", source, "--keyspace=excluding", server=shared)
+
+
 def test_a_large_rest_says_why(shared, tmp_path):
     old, new = ({"first": weights(1, MODEL, step), "second": weights(2, MODEL, step)} for step in (0, 1))
     run("push", write_tree(tmp_path / "pushed", old), "--keyspace=rest", server=shared)

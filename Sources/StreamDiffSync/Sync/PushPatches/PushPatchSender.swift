@@ -160,7 +160,9 @@ final class PushPatchSender: Sendable {
       base.withdraw(because: base.obstacle(at: receiver, source))
       return nil
     }
-    let held = try await PatchQuestion.held(among: footprint.entries) { question in
+    // A kept base may have paths that this push excludes. The receiver does not know the patterns, and would delete them.
+    let included = footprint.entries.filter { !options.exclusions.contains($0.path) }
+    let held = try await PatchQuestion.held(among: included) { question in
       progress.withLock { $0.isAsking = true }
       try await transport.send(.rootPatch(question))
       return try await answers.waitUnlessCancelled { $0.take() }
