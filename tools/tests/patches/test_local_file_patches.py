@@ -178,6 +178,16 @@ def test_a_deployment_with_data_of_its_application_takes_patches(origin, tmp_pat
     assert current.resolve() == tree and not (dest / "trees/.next").exists() and not (tree / "build.log").exists()
 
 
+def test_a_trusted_mass_deletion_is_deployed_beside_an_excluded_path(origin, tmp_path):
+    command = ("pull", tmp_path / "dest", "--atomic", "--exclude", "*.log", *origin.reading)
+    origin.push(release(1) | {"build.log": b"excluded"})
+    run(*command)
+    rest = {"d1/1": release(2)["d1/1"]}
+    origin.push(rest | {"build.log": b"excluded"}, "--delete-anyway")
+    run(*command, timeout=60)
+    assert read_tree((tmp_path / "dest/current").resolve()) == rest
+
+
 def test_each_round_of_a_follower_takes_a_patch(origin, dest, tmp_path):
     write_tree(dest, LOCAL | {"stray": b"stray"})
     flags = ["--follow", "--json", "--no-delete", "--exclude", "*.log", *origin.reading]

@@ -151,8 +151,10 @@ struct TreeBuilder {
       while true {
         let plan = try await pull(to: Deployment.currentPath(in: path), isDryRun: true)
         guard try await isTrusted(plan, in: deployment) else { throw error }
-        // A version that is published meanwhile needs its own decision.
-        let outcome = try await options.handshake.refusing(where: { $0.root != plan.summary.root }) {
+        // A version that is published meanwhile needs its own decision. A repository announces patches with the root of
+        // its entire version, which cannot change.
+        let roots = [plan.summary.root, client.knownRoot ?? plan.summary.root]
+        let outcome = try await options.handshake.refusing(where: { $0.root.map(roots.contains) != true }) {
           try await buildNext(in: deployment, trusting: $0)
         }
         if case .success(let result) = outcome { return result }
