@@ -11,7 +11,7 @@ package struct EncodingLane: Hashable, Sendable {
 
   package init(keyspace: UInt32, isPartial: Bool) { (self.keyspace, self.isPartial) = (keyspace, isPartial) }
 
-  /// - Parameter isAwaited: an encoding that nobody needs yet runs only while no other does.
+  /// - Parameter isAwaited: whether a receiver waits for the encoding. If not, it runs only while no other does.
   package func mayStart(isAwaited: Bool, beside running: [EncodingLane]) -> Bool {
     guard isAwaited else { return running.isEmpty }
     let limit = isPartial ? Self.maximumRunning.partial : Self.maximumRunning.whole

@@ -308,7 +308,7 @@ def test_a_group_encodes_once_and_starts_when_the_tag_moves(group, tmp_path):
         a.wait_until(a.lines, "the first round")
         freeze(a.process.pid)
         run("push", sources[1], "--base", sources[0], "--tag=stable", "--move", server=leader)
-        wait_until(lambda: status(first)["counters"]["patches_fetched"] == 1, 60, "the patch, which nobody asks for")
+        wait_until(lambda: status(first)["counters"]["patches_fetched"] == 1, 60, "the patch, before the pull asks")
         a.process.send_signal(signal.SIGCONT)
         a.wait_until(lambda: len(a.lines()) == 2, "the second round")
         assert a.lines()[1]["patches"] == 1

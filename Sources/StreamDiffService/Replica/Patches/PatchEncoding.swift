@@ -123,7 +123,7 @@ struct PatchEncoding {
     }
   }
 
-  /// Pauses while nobody waits for the patch. A thread cannot return from a low priority without privileges, so the job
+  /// Pauses while no receiver waits for the patch. A thread cannot return from a low priority without privileges, so the job
   /// instead pauses in proportion to the time for which it had to wait for a processor.
   private func giveWay(for pause: Duration) {
     let (began, bell) = (ContinuousClock.now, Doorbell())

@@ -33,7 +33,7 @@ struct ChangeLayer: Sendable {
   /// Where the files are, and what later layers may still take there. `nil` before the first change.
   fileprivate(set) var place: SpoolSpace.Place?
 
-  /// The same changes, except for those of some paths of a directory.
+  /// Returns this layer without the changes to the given paths of a directory keyspace.
   func without(_ paths: Set<[UInt8]>) throws -> ChangeLayer {
     guard let index, !paths.isEmpty else { return self }
     var layer = self
