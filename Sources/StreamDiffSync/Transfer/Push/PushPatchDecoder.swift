@@ -74,6 +74,10 @@ final class PushPatchDecoder: Sendable {
     do { try state.spool?.append(part) } catch { state.spool = nil }
     guard decoder.isComplete else { return nil }
     let content = try decoder.finish(expecting: root)
+    // The local sender would have no round to seal, and the client waits for one.
+    guard content.tree.root != base.tree.root else {
+      throw RootPatchError("none of its changes fits the keyspace")
+    }
     tracer?.finish()
     hooks.verified(try? state.spool.take().flatMap { try reusablePatch(in: $0, leadingTo: content) })
     return content
