@@ -286,6 +286,7 @@ CHECKS = [
     *for_releases(V0_3, V0_3, ("reports of pulls: an old member", mixed_reports.check_old_member, (OLD, NEW))),
     *for_releases(V0_4, V0_4, ("intervals, gates and scoped roles", mixed_reports.check_fleet_features, (OLD, NEW))),
     *for_releases(V0_4, V0_4, ("patches after mishaps", mixed_patches.check_mishaps, (OLD, NEW))),
+    *for_releases(V0_4, V0_4, ("patches of models", mixed_patches.check_models, (OLD, NEW))),
 ]
 
 

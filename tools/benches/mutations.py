@@ -337,7 +337,7 @@ let package = Package(name: "mutant", targets: [
     copied += [f"{CORE}/Units/{name}.swift" for name in ("Bytes", "Identifiers", "Limits", "SplitMix64", "Time")]
     copied += [
         f"{CORE}/Group/{name}.swift" for name in ("GroupMembers", "GroupMembersCoding", "GroupOutlook", "MemberChange", "PeerHello")
-    ]
+    ] + [f"{CORE}/RootPatch/PatchAbilities.swift"]
     copied += ["Tests/CoreTests/Raft/Simulation", "Tests/CoreTests/SeededBytes.swift", "Tests/CoreTests/TestSize.swift"]
     build_options = ["--build-tests"]
     command_source = """

@@ -1,27 +1,30 @@
 /// Compresses bytes against a prefix like `PrefixCodec`, and also codes *dense edits*: bytes that mostly agree with the
 /// prefix at a constant distance, but differ so often that zstd pays for a new match every few hundred bytes.
 ///
-/// A frame is a zstd frame of `PrefixCodec`, or a dense frame. Release 0.3.0 refuses a dense frame. Numbers
-/// are varints, and `RootPatches.md` has the details:
+/// A frame is a zstd frame of `PrefixCodec`, a dense frame or a word frame. Release 0.3.0 refuses a dense frame, and release
+/// 0.4.0 a word frame. Numbers are varints, and `RootPatches.md` has the details:
 ///
-///     0xDE | runs | each: distance from the previous run, offset in the prefix, length
-///          | gaps, differences: plain size, compressed size, zstd frame | zstd frame of the bytes outside runs
+///     dense: 0xDE | runs | gaps, differences: plain size, compressed size, zstd frame | rest
+///     word:  0xDF | runs | `WordDifferences` | rest
+///     runs:  their number | each: distance from the previous run, offset in the prefix, length
+///     rest:  zstd frame of the bytes outside runs
 ///
 /// A frame has no checksum, so the caller must verify the result. Calls block.
 package enum DenseCodec {
   /// The result of `compress`.
   package struct Frame: Sendable {
+    /// What a receiver must have to decode the frame.
+    package fileprivate(set) var needs: PatchAbilities = []
     /// Empty in a zstd frame.
     fileprivate var runs: [DenseRun] = []
     fileprivate var body: [UInt8]
     fileprivate var readsOnlyRuns = false
-
-    /// Whether only a receiver that knows dense frames can decode this one.
-    package var isDense: Bool { !runs.isEmpty }
+    /// The bytes outside runs, and what they cost. For a zstd frame, it is an estimate from the runs that were found.
+    package fileprivate(set) var rest: (plain: Int, packed: Int)
 
     package var bytes: [UInt8] {
-      guard isDense else { return body }
-      var writer = PackedWriter(bytes: [DenseCodec.marker])
+      guard !runs.isEmpty else { return body }
+      var writer = PackedWriter(bytes: [needs == .wordFrames ? markers.words : markers.dense])
       writer.append(runs.count)
       var end = 0
       for run in runs {
@@ -29,6 +32,16 @@ package enum DenseCodec {
         end = run.end
       }
       return writer.bytes + body
+    }
+
+    /// Chooses between this frame and one that more releases decode. Both pay about the same for the bytes outside runs.
+    /// - Parameter divisor: this frame must save one such part of what the other spends on the runs.
+    fileprivate func preferred(to other: Frame, ifItSaves divisor: Int, of plainBytes: Int) -> Frame {
+      let size = min(plainBytes, other.bytes.count)
+      if size - bytes.count >= max((size - rest.packed) / divisor, size / 64) { return self }
+      var other = other
+      if rest.plain < other.rest.plain { other.rest = rest }
+      return other
     }
 
     /// Makes the frame refer to a prefix without the parts that it does not read, which a receiver then need not load.
@@ -52,8 +65,8 @@ package enum DenseCodec {
     }
   }
 
-  /// No zstd frame starts with this byte.
-  private static let marker: UInt8 = 0xDE
+  /// No zstd frame starts with these bytes.
+  private static let markers: (dense: UInt8, words: UInt8) = (0xDE, 0xDF)
   /// The gap that skips this many bytes, and changes none.
   fileprivate static let longGap = 255
   /// With fewer stretches of changed bytes, zstd is nearly as good, and every release decodes its frames.
@@ -65,36 +78,83 @@ package enum DenseCodec {
   /// The zstd level for gaps and differences. They have few repeats for a higher level to find.
   private static let editLevel: Int32 = 1
 
-  package static func isDense(_ frame: some Collection<UInt8>) -> Bool { frame.first == marker }
-
-  /// Returns a dense frame if sampling finds dense edits and that frame is clearly smaller, and otherwise a zstd frame.
-  /// - Parameter allowsDense: whether the receiver decodes dense frames.
-  package static func compress(
-    _ plain: [UInt8], prefix: [UInt8], level: Int32, isThorough: Bool = false, allowsDense: Bool = true
-  ) throws(CodecError) -> Frame {
-    func zstd(_ level: Int32) throws(CodecError) -> Frame {
-      Frame(body: try PrefixCodec.compress(plain, prefix: prefix, level: level, isThorough: isThorough))
-    }
-    guard allowsDense, prefix.count + plain.count <= PrefixCodec.maximumBytes,
-      let (dense, edits) = try denseFrame(plain, prefix: prefix, level: level)
-    else { return try zstd(level) }
-    let size = dense.bytes.count
-    // zstd needs at least three bytes for an edit and the match behind it.
-    if size <= plain.count / 32, size <= edits * 5 / 2 { return dense }
-    var other = try zstd(min(level, 3))
-    if level > 3, size > other.body.count / 2 { other = try zstd(level) }
-    return size <= min(plain.count, other.body.count) / 4 * 3 ? dense : other
+  /// What a receiver must have to decode a frame.
+  package static func needs(of frame: some Collection<UInt8>) -> PatchAbilities {
+    frame.first == markers.dense ? .denseFrames : frame.first == markers.words ? .wordFrames : []
   }
 
-  private static func denseFrame(_ plain: [UInt8], prefix: [UInt8], level: Int32) throws(CodecError)
-    -> (frame: Frame, edits: Int)?
-  {
+  /// Returns a dense or word frame if sampling finds such edits and that frame is clearly smaller, and otherwise a zstd frame.
+  /// - Parameter abilities: what the receiver decodes.
+  package static func compress(
+    _ plain: [UInt8], prefix: [UInt8], level: Int32, isThorough: Bool = false,
+    abilities: PatchAbilities = .all
+  ) throws(CodecError) -> Frame {
+    func zstd(_ level: Int32) throws(CodecError) -> Frame {
+      let body = try PrefixCodec.compress(plain, prefix: prefix, level: level, isThorough: isThorough)
+      return Frame(body: body, rest: (plain.count, body.count))
+    }
+    guard abilities.contains(.denseFrames), prefix.count + plain.count <= PrefixCodec.maximumBytes else {
+      return try zstd(level)
+    }
     let runs = DenseRun.find(in: plain, prefix: prefix)
-    guard !runs.isEmpty, runs.reduce(0, { $0 + $1.count }) >= plain.count / 8 else { return nil }
+    func denseOrZstd() throws(CodecError) -> Frame {
+      guard let (dense, edits) = try denseFrame(plain, runs, prefix: prefix, level: level) else {
+        var frame = try zstd(level)
+        frame.rest = (plain.count - runs.byteCount, min(plain.count - runs.byteCount, frame.body.count))
+        return frame
+      }
+      let size = dense.bytes.count
+      // zstd needs at least three bytes for an edit and the match behind it.
+      if size <= plain.count / 32, size <= edits * 5 / 2 { return dense }
+      var other = try zstd(min(level, 3))
+      if level > 3, size > other.body.count / 2 { other = try zstd(level) }
+      return dense.preferred(to: other, ifItSaves: 4, of: plain.count)
+    }
+    guard abilities.contains(.wordFrames), let words = try wordDifferences(plain, runs, prefix: prefix) else {
+      return try denseOrZstd()
+    }
+    let frame = try frame(
+      .wordFrames, words.runs, edits: words.encoded(plain, prefix: prefix), plain, prefix: prefix,
+      level: level)
+    if words.defeatsZstd, frame.rest.plain <= plain.count / 8, frame.bytes.count < plain.count {
+      return frame
+    }
+    return frame.preferred(to: try denseOrZstd(), ifItSaves: 16, of: plain.count)
+  }
+
+  /// - Parameter close: the runs for a dense frame.
+  private static func wordDifferences(_ plain: [UInt8], _ close: [DenseRun], prefix: [UInt8])
+    throws(CodecError)
+    -> WordDifferences?
+  {
+    var runs = close
+    if plain.count - close.byteCount > smallRestBytes {
+      let loose = DenseRun.find(in: plain, prefix: prefix, likeness: .numbers, known: close)
+      if loose.byteCount > close.byteCount { runs = loose }
+    }
+    return try WordDifferences(of: plain, in: runs, prefix: prefix) { new, old throws(CodecError) in
+      // A dense frame leaves the bytes outside its own runs to zstd.
+      guard close.byteCount >= runs.byteCount / 8 * 7 else { return .max }
+      var edits = EditWriter()
+      edits.add(DenseRun(start: 0, source: 0, count: new.count), of: new, prefix: old)
+      return try encode(edits).count
+    }
+  }
+
+  private static func denseFrame(_ plain: [UInt8], _ runs: [DenseRun], prefix: [UInt8], level: Int32)
+    throws(CodecError) -> (frame: Frame, edits: Int)?
+  {
+    guard !runs.isEmpty, runs.byteCount >= plain.count / 8 else { return nil }
     var edits = EditWriter()
     for run in runs { edits.add(run, of: plain, prefix: prefix) }
     guard edits.stretches >= max(leastEdits, leastEditsPerRun * runs.count) else { return nil }
+    return (
+      try frame(.denseFrames, runs, edits: encode(edits), plain, prefix: prefix, level: level),
+      edits.stretches
+    )
+  }
 
+  private static func encode(_ edits: EditWriter) throws(CodecError) -> [UInt8] {
     var writer = PackedWriter()
     for stream in [edits.gaps, edits.differences] {
       let packed = try PrefixCodec.compress(stream, prefix: [], level: editLevel)
@@ -102,29 +162,46 @@ package enum DenseCodec {
       writer.append(packed.count)
       writer.bytes += packed
     }
+    return writer.bytes
+  }
+
+  /// Completes a frame with the bytes outside its runs.
+  private static func frame(
+    _ kind: PatchAbilities, _ runs: [DenseRun], edits: [UInt8], _ plain: [UInt8], prefix: [UInt8],
+    level: Int32
+  ) throws(CodecError) -> Frame {
     var (rest, end) = ([UInt8](), 0)
     for run in runs { rest += plain[exchange(&end, with: run.end)..<run.start] }
     rest += plain[end...]
     let isRestSmall = rest.count <= smallRestBytes
-    if !rest.isEmpty {
-      writer.bytes += try PrefixCodec.compress(rest, prefix: isRestSmall ? [] : prefix, level: level)
-    }
-    return (Frame(runs: runs, body: writer.bytes, readsOnlyRuns: isRestSmall), edits.stretches)
+    let packed =
+      rest.isEmpty ? [] : try PrefixCodec.compress(rest, prefix: isRestSmall ? [] : prefix, level: level)
+    return Frame(
+      needs: kind, runs: runs, body: edits + packed, readsOnlyRuns: isRestSmall,
+      rest: (rest.count, packed.count))
   }
 
-  /// Decodes either kind of frame. The frame may be hostile: time is linear in its size and in `plainBytes`, and memory
+  /// Decodes any kind of frame. The frame may be hostile: time is linear in its size and in `plainBytes`, and memory
   /// is at most five times `plainBytes` beside a copy of the frame.
   /// - Parameter plainBytes: the size of the result. The caller bounds it.
   /// - Throws: unless the frame holds exactly `plainBytes`.
   package static func decompress(_ frame: [UInt8], prefix: [UInt8], plainBytes: Int) throws(CodecError)
     -> [UInt8]
   {
-    guard isDense(frame), (0...PrefixCodec.maximumBytes).contains(plainBytes) else {
-      return try PrefixCodec.decompress(frame, prefix: prefix, plainBytes: plainBytes)
+    try decode(frame, prefix: prefix, plainBytes: plainBytes).plain
+  }
+
+  /// As `decompress`, with the runs of the frame.
+  static func decode(_ frame: [UInt8], prefix: [UInt8], plainBytes: Int) throws(CodecError)
+    -> (plain: [UInt8], runs: [DenseRun])
+  {
+    guard !needs(of: frame).isEmpty, (0...PrefixCodec.maximumBytes).contains(plainBytes) else {
+      return (try PrefixCodec.decompress(frame, prefix: prefix, plainBytes: plainBytes), [])
     }
     let parts: Parts
     do { parts = try Parts(frame, prefixBytes: prefix.count, plainBytes: plainBytes) } catch {
-      throw CodecError(.malformed, "a dense frame is invalid (\(error.detail))")
+      let kind = needs(of: frame) == .wordFrames ? "word" : "dense"
+      throw CodecError(.malformed, "a \(kind) frame is invalid (\(error.detail))")
     }
     var rest: ArraySlice<UInt8> = []
     if parts.restBytes > 0 {
@@ -139,12 +216,15 @@ package enum DenseCodec {
       plain += prefix[run.source..<run.source + run.count]
     }
     plain += rest
-    try apply(
-      gaps: PrefixCodec.decompress(parts.gaps.frame, prefix: [], plainBytes: parts.gaps.count),
-      differences: PrefixCodec.decompress(
-        parts.differences.frame, prefix: [], plainBytes: parts.differences.count),
-      to: &plain)
-    return plain
+    switch parts.edits {
+    case .bytes(let gaps, let differences):
+      try apply(
+        gaps: PrefixCodec.decompress(gaps.frame, prefix: [], plainBytes: gaps.count),
+        differences: PrefixCodec.decompress(differences.frame, prefix: [], plainBytes: differences.count),
+        to: &plain)
+    case .words(let planes): try planes.add(to: &plain)
+    }
+    return (plain, parts.runs)
   }
 
   private static func apply(gaps: [UInt8], differences: [UInt8], to plain: inout [UInt8]) throws(CodecError) {
@@ -164,11 +244,15 @@ package enum DenseCodec {
     }
   }
 
-  /// A dense frame whose runs and sizes lie within their bounds.
+  /// A dense or word frame whose runs and sizes lie within their bounds.
   private struct Parts {
+    enum Edits {
+      case bytes(gaps: (count: Int, frame: [UInt8]), differences: (count: Int, frame: [UInt8]))
+      case words(WordDifferences.Planes)
+    }
+
     var runs: [DenseRun] = []
-    let gaps: (count: Int, frame: [UInt8])
-    let differences: (count: Int, frame: [UInt8])
+    let edits: Edits
     let rest: [UInt8]
     var restBytes: Int
 
@@ -190,8 +274,10 @@ package enum DenseCodec {
         let size = try reader.number("size of the edits")
         return (count, Array(try reader.take(size)))
       }
-      gaps = try stream()
-      differences = try stream()
+      edits =
+        needs(of: frame) == .wordFrames
+        ? .words(try WordDifferences.Planes(for: runs, from: &reader))
+        : .bytes(gaps: try stream(), differences: try stream())
       rest = Array(reader.rest)
       guard rest.isEmpty == (restBytes == 0) else { throw .violation("its runs do not fit its last part") }
     }

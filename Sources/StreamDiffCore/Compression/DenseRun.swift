@@ -9,6 +9,20 @@ struct DenseRun: Sendable {
   var count: Int
 
   var end: Int { start + count }
+  var shift: Int { source - start }
+
+  /// How well the blocks of a run agree with the prefix.
+  enum Likeness {
+    /// Somewhat less than half of the bytes, so that numbers whose lower half has changed throughout qualify.
+    case bytes
+    /// A fifth of the bytes: numbers of four bytes that mostly keep their highest one. Unrelated weights agree in up to
+    /// an eighth.
+    case numbers
+
+    func isMet(by equal: Int, of count: Int) -> Bool {
+      self == .bytes ? 8 * equal >= 3 * count : 5 * equal >= count
+    }
+  }
 
   /// The most blocks between two samples.
   private static let longestPause = 64
@@ -17,25 +31,34 @@ struct DenseRun: Sendable {
   ///
   /// A run continues while its blocks agree well. Otherwise a sample of the block is looked up in the prefix. Samples that
   /// find nothing better become rarer, so unrelated bytes cost little.
-  static func find(in plain: [UInt8], prefix: [UInt8]) -> [DenseRun] {
+  /// - Parameter known: runs with a closer likeness. Rows of an array may resemble each other, and mislead the samples.
+  static func find(in plain: [UInt8], prefix: [UInt8], likeness: Likeness = .bytes, known: [DenseRun] = [])
+    -> [DenseRun]
+  {
     guard plain.count >= blockBytes, prefix.count >= blockBytes else { return [] }
-    let index = SampleIndex(prefix)
+    let index = SampleIndex(prefix, likeness: likeness)
     var runs: [DenseRun] = []
     var (shift, nextSample, pause) = (0, 0, 1)
+    var known = known[...]
     for start in stride(from: 0, to: plain.count, by: blockBytes) {
       let count = min(blockBytes, plain.count - start)
       var equal = agreement(plain, start, count, prefix, shift: shift)
+      known = known.drop { $0.end <= start }
+      if let next = known.first?.shift, next != shift {
+        let found = agreement(plain, start, count, prefix, shift: next)
+        if likeness.isMet(by: found, of: count), found > equal { (shift, equal) = (next, found) }
+      }
       if equal < count / 8 * 7, start >= nextSample {
         pause = min(longestPause, 2 * pause)
         for candidate in index.shifts(for: plain, at: start) where candidate != shift {
           let found = agreement(plain, start, count, prefix, shift: candidate)
-          if isEnough(found, of: count), found > equal + count / 16 {
+          if likeness.isMet(by: found, of: count), found > equal + count / 16 {
             (shift, equal, pause) = (candidate, found, 1)
           }
         }
         nextSample = start + pause * blockBytes
       }
-      guard isEnough(equal, of: count) else {
+      guard likeness.isMet(by: equal, of: count) else {
         // The end of a run is the likeliest place for the start of another.
         if runs.last?.end == start, runs[runs.count - 1].count > longestPause * blockBytes {
           (nextSample, pause) = (start, 1)
@@ -49,7 +72,8 @@ struct DenseRun: Sendable {
       // The run may have begun during a pause.
       var first = start
       while first > runs.last?.end ?? 0,
-        isEnough(agreement(plain, first - blockBytes, blockBytes, prefix, shift: shift), of: blockBytes)
+        likeness.isMet(
+          by: agreement(plain, first - blockBytes, blockBytes, prefix, shift: shift), of: blockBytes)
       {
         first -= blockBytes
       }
@@ -58,11 +82,8 @@ struct DenseRun: Sendable {
     return runs
   }
 
-  /// Somewhat less than half is enough, so that numbers whose lower half has changed throughout qualify.
-  private static func isEnough(_ equal: Int, of count: Int) -> Bool { 8 * equal >= 3 * count }
-
   /// The number of equal bytes; 0 unless the prefix has all of the counterpart.
-  private static func agreement(_ plain: [UInt8], _ start: Int, _ count: Int, _ prefix: [UInt8], shift: Int)
+  static func agreement(_ plain: [UInt8], _ start: Int, _ count: Int, _ prefix: [UInt8], shift: Int)
     -> Int
   {
     guard start + shift >= 0, start + shift + count <= prefix.count else { return 0 }
@@ -80,10 +101,14 @@ struct DenseRun: Sendable {
   }
 }
 
+extension [DenseRun] {
+  var byteCount: Int { reduce(0) { $0 + $1.count } }
+}
+
 /// Finds places in a prefix by a hash of every fourth byte of a window. Such a hash survives changes to the low bytes of
-/// all numbers in an array, where no eight consecutive bytes do.
+/// all numbers in an array, where no eight consecutive bytes do. Larger changes leave little but the signs of the numbers,
+/// so `Likeness.numbers` hashes only the highest bit of those bytes, in a longer window.
 private struct SampleIndex {
-  private static let windowBytes = 64
   /// The distance between indexed windows. It is odd, so that they start at every byte of a number in turn.
   private static let spacing = 125
   private static let mostCandidates = 4
@@ -91,13 +116,17 @@ private struct SampleIndex {
   /// The offset of a window plus one in the low half, and more bits of its hash in the high half; 0 if empty.
   private var slots: [UInt64]
   private let slotShift: UInt64
+  private let windowBytes: Int
+  /// The bits of eight bytes that count.
+  private let mask: UInt64
 
-  init(_ prefix: [UInt8]) {
+  init(_ prefix: [UInt8], likeness: DenseRun.Likeness) {
+    (windowBytes, mask) = likeness == .bytes ? (64, 0xff_0000_00ff) : (128, 0x80_0000_0080)
     let bits = Int.bitWidth - (prefix.count / Self.spacing).leadingZeroBitCount + 1
     slots = Array(repeating: 0, count: 1 << bits)
     slotShift = UInt64(64 - bits)
-    for offset in stride(from: 0, through: prefix.count - Self.windowBytes, by: Self.spacing) {
-      let hash = unsafe Self.hash(prefix.span.bytes, at: offset)
+    for offset in stride(from: 0, through: prefix.count - windowBytes, by: Self.spacing) {
+      let hash = unsafe self.hash(prefix.span.bytes, at: offset)
       slots[Int(hash >> slotShift)] = hash << 32 | UInt64(offset + 1)
     }
   }
@@ -105,9 +134,9 @@ private struct SampleIndex {
   /// The distances from windows in the block at `start` to similar ones in the prefix.
   func shifts(for plain: [UInt8], at start: Int) -> [Int] {
     var shifts: [Int] = []
-    let last = min(start + DenseRun.blockBytes - 1, plain.count - Self.windowBytes)
+    let last = min(start + DenseRun.blockBytes - 1, plain.count - windowBytes)
     for offset in stride(from: start, through: last, by: 1) {
-      let hash = unsafe Self.hash(plain.span.bytes, at: offset)
+      let hash = unsafe self.hash(plain.span.bytes, at: offset)
       let slot = slots[Int(hash >> slotShift)]
       guard slot != 0, slot >> 32 == hash & 0xffff_ffff else { continue }
       let shift = Int(slot & 0xffff_ffff) - 1 - offset
@@ -117,10 +146,10 @@ private struct SampleIndex {
     return shifts
   }
 
-  private static func hash(_ bytes: RawSpan, at start: Int) -> UInt64 {
+  private func hash(_ bytes: RawSpan, at start: Int) -> UInt64 {
     var (hash, offset) = (UInt64(0), start)
     while offset < start + windowBytes {
-      hash = (hash &+ (bytes.word(at: offset) & 0xff_0000_00ff)) &* 0x9e37_79b9_7f4a_7c15
+      hash = (hash &+ (bytes.word(at: offset) & mask)) &* 0x9e37_79b9_7f4a_7c15
       hash ^= hash >> 29
       offset += 8
     }

@@ -16,8 +16,6 @@ package enum PrefixCodec {
     guard total <= maximumBytes else {
       throw CodecError(.tooLarge, "prefix and content have \(total) bytes; the limit is \(maximumBytes)")
     }
-    let context = try CompressionContext()
-    defer { extendLifetime(context) }
     // Long-distance matching finds the parts of the prefix that the level's own tables have no room for.
     let windowLog = max(10, Int.bitWidth - total.leadingZeroBitCount)
     var parameters: [(ZSTD_cParameter, Int32)] = [
@@ -29,6 +27,22 @@ package enum PrefixCodec {
         (ZSTD_c_ldmMinMatch, 32), (ZSTD_c_ldmHashRateLog, 4), (ZSTD_c_ldmHashLog, Int32(windowLog - 4)),
       ]
     }
+    return try compress(plain, prefix: prefix, parameters: parameters)
+  }
+
+  /// Compresses bytes that have few different values and hardly any order. Short repeats among them are accidents, and cost
+  /// more than their Huffman codes.
+  static func compress(symbols: [UInt8]) throws(CodecError) -> [UInt8] {
+    try compress(
+      symbols, prefix: [],
+      parameters: [(ZSTD_c_compressionLevel, 1), (ZSTD_c_minMatch, 7), (ZSTD_c_hashLog, 6)])
+  }
+
+  private static func compress(_ plain: [UInt8], prefix: [UInt8], parameters: [(ZSTD_cParameter, Int32)])
+    throws(CodecError) -> [UInt8]
+  {
+    let context = try CompressionContext()
+    defer { extendLifetime(context) }
     for (parameter, value) in parameters {
       try Zstd.check(
         unsafe ZSTD_CCtx_setParameter(context.pointer, parameter, value), "set parameter \(parameter)")

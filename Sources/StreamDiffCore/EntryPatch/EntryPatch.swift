@@ -29,11 +29,11 @@ package enum EntryPatch {
 
   /// - Parameters:
   ///   - candidates: the base. Those that are absent or exceed the limits are left out.
-  ///   - allowsDense: whether all receivers decode dense frames.
+  ///   - abilities: what all receivers decode.
   /// - Returns: `nil` if the base is too small to help, or the patch is no smaller than the operations.
   package static func encode(
     _ operations: EncodedOperations, against candidates: [BaseReference], in base: some EntryPatchBase,
-    allowsDense: Bool = false
+    abilities: PatchAbilities = []
   ) throws -> [UInt8]? {
     let entries = try fit(Array(candidates.prefix(maximumReferences)), in: base)
     var prefixes = try EntryPatchPrefixes(entries, from: base)
@@ -65,7 +65,7 @@ package enum EntryPatch {
 
     var patch = PackedWriter()
     func compress(_ plain: [UInt8], prefix: [UInt8]) throws -> [UInt8] {
-      try DenseCodec.compress(plain, prefix: prefix, level: level, allowsDense: allowsDense).bytes
+      try DenseCodec.compress(plain, prefix: prefix, level: level, abilities: abilities).bytes
     }
     let frame = cuts.isEmpty ? [] : try compress(pieces, prefix: prefixes.pieces)
     for part in [layout.compressed, frame] {
@@ -76,13 +76,13 @@ package enum EntryPatch {
     return patch.bytes.count < bytes.count ? patch.bytes : nil
   }
 
-  /// Whether only a member that says `readsDensePatches` can decode a patch from `encode`.
-  package static func hasDenseFrame(_ patch: [UInt8]) -> Bool {
+  /// What a member must have to decode a patch from `encode`.
+  package static func needs(of patch: [UInt8]) -> PatchAbilities {
     var reader = PackedReader(patch)
     guard (try? reader.take(reader.number("length of the layout"))) != nil,
       let frame = try? reader.take(reader.number("length of a frame"))
-    else { return false }
-    return DenseCodec.isDense(frame) || DenseCodec.isDense(patch[frame.endIndex...])
+    else { return [] }
+    return DenseCodec.needs(of: frame).union(DenseCodec.needs(of: patch[frame.endIndex...]))
   }
 
   private static func fit(_ candidates: [BaseReference], in base: some EntryPatchBase) throws

@@ -2,8 +2,9 @@
 /// those as the base for followers.
 ///
 /// A frame of the patch reads a wide range of old pieces, and then yields its new ones. Naming that whole range in each
-/// command would cost more than the edits. So samples of the old bytes are looked up in the new ones, and only the old
-/// pieces with a match are kept. Edits may be too dense for any sample to match; then the offset in the frame decides.
+/// command would cost more than the edits. The runs of a dense or word frame tell which old pieces a new one needs. Elsewhere,
+/// samples of the old bytes are looked up in the new ones, and only the old pieces with a match are kept. Edits may be too
+/// dense for any sample to match; then the offset in the frame decides.
 ///
 /// The origins are kept in segments. The first ones stay in memory, and later ones go to a store. Commands come in the order
 /// of the patch, so each stored segment is loaded once.
@@ -69,8 +70,11 @@ package struct PatchOrigins: Sendable {
     switch value {
     case .copy(let source): open.add(copy: id, from: ContentID.path(of: source))
     case .bytes(let bytes):
-      var found = unsafe samples.pieces(matching: bytes.span.bytes, since: earlierReads)
-      found = found.map { UInt32(Int($0) - earlierReads + frameStart.position) }
+      var found = change.origins.flatMap(positions).map(UInt32.init)
+      if change.origins.reduce(0, { $0 + $1.count }) < bytes.count {
+        let sampled = unsafe samples.pieces(matching: bytes.span.bytes, since: earlierReads)
+        found += sampled.map { UInt32(Int($0) - earlierReads + frameStart.position) }
+      }
       if found.isEmpty { found = pieces(at: newEnd..<newEnd + bytes.count, for: change.key) }
       newEnd += bytes.count
       if !found.isEmpty { open.add(new: id, matching: found) }
@@ -98,14 +102,21 @@ package struct PatchOrigins: Sendable {
     (frameStart, carriedBytes) = ((0, 0), open.memory)
   }
 
-  /// The frame's old pieces at these offsets. If the frame reads several files, only those of the key's own file count.
-  private func pieces(at offsets: Range<Int>, for key: [UInt8]) -> [UInt32] {
+  /// The positions in `open.oldPieces` of the frame's old pieces at these offsets.
+  private func positions(at offsets: Range<Int>) -> Range<Int> {
     let first = oldEnds.partitioningIndex { $0 > offsets.lowerBound }
     let end = min(oldEnds.count, oldEnds.partitioningIndex { $0 >= offsets.upperBound } + 1)
-    guard first < end else { return [] }
-    let (old, start) = (open.oldPieces, frameStart.position)
-    let isOneFile = old[start].path == old.last?.path
-    return (start + first..<start + end)
+    return frameStart.position + first..<frameStart.position + max(first, end)
+  }
+
+  /// The frame's old pieces at these offsets. If the frame reads several files, only those of the key's own file count.
+  private func pieces(at offsets: Range<Int>, for key: [UInt8]) -> [UInt32] {
+    let positions = positions(at: offsets)
+    guard !positions.isEmpty else { return [] }
+    let old = open.oldPieces
+    let isOneFile = old[frameStart.position].path == old.last?.path
+    return
+      positions
       .filter { isOneFile || open.paths[Int(old[$0].path)][...] == ContentID.path(of: key) }.map(UInt32.init)
   }
 

@@ -61,8 +61,8 @@ public struct PeerHello: Hashable, Sendable {
   public var readsChunks = false
   /// Whether it accepts a `PatchedAppend`.
   package var readsPatches = false
-  /// Whether it also decodes an `EntryPatch` with dense edits.
-  package var readsDensePatches = false
+  /// The kinds of frame that it also decodes in an `EntryPatch`.
+  package var patchAbilities: PatchAbilities = []
   /// Whether this replica answers probes and requests for a read index.
   package var supportsRouting = false
   /// Whether the sender knows operators of single keyspaces, and the intervals of reports.

@@ -5,7 +5,9 @@ package struct PatchAbilities: OptionSet, Hashable, Sendable {
   package static let denseFrames: Self = Self(rawValue: 1)
   /// Files of over 2²⁰ pieces, which release 0.4.0 lacks.
   package static let longLists: Self = Self(rawValue: 2)
-  package static let all: Self = [.denseFrames, .longLists]
+  /// Frames of `WordDifferences`, which release 0.4.0 lacks.
+  package static let wordFrames: Self = Self(rawValue: 4)
+  package static let all: Self = [.denseFrames, .longLists, .wordFrames]
 
   package let rawValue: UInt32
 

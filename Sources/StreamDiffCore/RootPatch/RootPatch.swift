@@ -147,6 +147,10 @@ package struct RootPatchChange: Sendable {
   package var key: [UInt8]
   /// `nil` for a deletion.
   package var put: (record: DigestRecord, value: Value)?
+  /// For a new piece in the runs of a frame, the offsets in the frame's prefix from which it was made.
+  package var origins: [Range<Int>]
 
-  package init(key: [UInt8], put: (record: DigestRecord, value: Value)?) { (self.key, self.put) = (key, put) }
+  package init(key: [UInt8], put: (record: DigestRecord, value: Value)?, origins: [Range<Int>] = []) {
+    (self.key, self.put, self.origins) = (key, put, origins)
+  }
 }

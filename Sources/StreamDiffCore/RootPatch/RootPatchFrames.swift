@@ -12,19 +12,16 @@ package struct RootPatchFrameWriter: Sendable {
   package mutating func frame(plan: [UInt8], data: [UInt8], prefix: [UInt8], level: Int32) throws(CodecError)
     -> [UInt8]
   {
-    let packed = try Self.pack(data, prefix: prefix, level: level, allowsDense: false)
-    return try frame(plan: plan, data: data, packedData: packed?.bytes ?? [], level: level)
+    let packed = data.isEmpty ? [] : try Self.pack(data, prefix: prefix, level: level, abilities: []).bytes
+    return try frame(plan: plan, data: data, packedData: packed, level: level)
   }
 
-  /// Compresses the data of a frame.
-  /// - Returns: `nil` if there is none.
-  package static func pack(_ data: [UInt8], prefix: [UInt8], level: Int32, allowsDense: Bool)
-    throws(CodecError) -> DenseCodec.Frame?
+  /// Compresses the data of a frame that has some.
+  package static func pack(_ data: [UInt8], prefix: [UInt8], level: Int32, abilities: PatchAbilities)
+    throws(CodecError) -> DenseCodec.Frame
   {
-    guard !data.isEmpty else { return nil }
     // Higher levels find better matches by themselves than a dense long-distance index gives them.
-    return try DenseCodec.compress(
-      data, prefix: prefix, level: level, isThorough: level < 6, allowsDense: allowsDense)
+    try DenseCodec.compress(data, prefix: prefix, level: level, isThorough: level < 6, abilities: abilities)
   }
 
   package mutating func frame(plan: [UInt8], data: [UInt8], packedData: [UInt8], level: Int32)
@@ -41,9 +38,45 @@ package struct RootPatchFrameWriter: Sendable {
   }
 }
 
+/// The four sizes with which a frame starts, within the limits of the format.
+struct FrameSizes {
+  static let byteCount: Int = 16
+
+  let plan: Int
+  let data: Int
+  let packedPlan: Int
+  let packedData: Int
+
+  /// - Returns: `nil` if the reader has too few bytes.
+  init?(from reader: inout LittleEndianReader) throws(RootPatchError) {
+    guard let plan = reader.u32(), let data = reader.u32(), let packedPlan = reader.u32(),
+      let packedData = reader.u32()
+    else { return nil }
+    // zstd adds less than 1 % and 64 bytes to input that it cannot compress.
+    guard plan <= RootPatchLimits.planBytes, data <= RootPatchLimits.dataBytes,
+      packedPlan <= plan + plan / 100 + 64, packedData <= (data == 0 ? 0 : data + data / 100 + 64)
+    else { throw RootPatchError("a frame is too large") }
+    (self.plan, self.data) = (Int(plan), Int(data))
+    (self.packedPlan, self.packedData) = (Int(packedPlan), Int(packedData))
+  }
+}
+
+/// Where the runs of a dense or word frame take its data from.
+package struct FrameAlignment: Sendable {
+  fileprivate var runs: [DenseRun] = []
+
+  package init() {}
+
+  /// The offsets in the prefix that correspond to these offsets in the data.
+  package func sources(of offsets: Range<Int>) -> [Range<Int>] {
+    runs[runs.partitioningIndex { $0.end > offsets.lowerBound }...].prefix { $0.start < offsets.upperBound }
+      .map { max($0.start, offsets.lowerBound) + $0.shift..<min($0.end, offsets.upperBound) + $0.shift }
+  }
+}
+
 /// A decompressed frame. It gives up its content only after its SHA-256 has matched, which any thread can check.
 package struct UnverifiedFrame: Sendable {
-  package typealias Content = (plan: RootPatchPlan, data: [UInt8])
+  package typealias Content = (plan: RootPatchPlan, data: [UInt8], alignment: FrameAlignment)
 
   fileprivate let content: Content
   fileprivate let encodedPlan: [UInt8]
@@ -69,7 +102,8 @@ package struct RootPatchFrameReader: Sendable {
   package private(set) var header: RootPatchHeader?
   /// Whether the last frame has been read.
   package private(set) var isComplete = false
-  package private(set) var hasDenseFrames = false
+  /// What the kinds of the frames so far need.
+  package private(set) var needs: PatchAbilities = []
 
   package init() {}
 
@@ -96,35 +130,29 @@ package struct RootPatchFrameReader: Sendable {
     guard header != nil, position < buffer.count else { return nil }
     guard !isComplete else { throw RootPatchError("bytes follow its last frame") }
     var reader = LittleEndianReader(buffer[position...])
-    guard let planBytes = reader.u32(), let dataBytes = reader.u32(), let packedPlanBytes = reader.u32(),
-      let packedDataBytes = reader.u32()
-    else { return nil }
-    // zstd adds less than 1 % and 64 bytes to input that it cannot compress.
-    guard planBytes <= RootPatchLimits.planBytes, dataBytes <= RootPatchLimits.dataBytes,
-      packedPlanBytes <= planBytes + planBytes / 100 + 64,
-      packedDataBytes <= (dataBytes == 0 ? 0 : dataBytes + dataBytes / 100 + 64)
-    else { throw RootPatchError("a frame is too large") }
-    guard let packedPlan = reader.take(Int(packedPlanBytes)),
-      let packedData = reader.take(Int(packedDataBytes)),
-      let expected = reader.digest()
+    guard let sizes = try FrameSizes(from: &reader), let packedPlan = reader.take(sizes.packedPlan),
+      let packedData = reader.take(sizes.packedData), let expected = reader.digest()
     else { return nil }
     position = buffer.count - reader.remaining
 
-    guard !DenseCodec.isDense(packedPlan) else { throw RootPatchError("a plan is not a zstd frame") }
-    let encodedPlan = try Self.unpack(packedPlan, prefix: [], bytes: planBytes)
+    guard DenseCodec.needs(of: packedPlan).isEmpty else { throw RootPatchError("a plan is not a zstd frame") }
+    let encodedPlan = try Self.unpack(packedPlan, prefix: [], bytes: sizes.plan).plain
     let plan = try RootPatchPlan(decoding: encodedPlan)
-    let data = dataBytes == 0 ? [] : try Self.unpack(packedData, prefix: prefix(plan), bytes: dataBytes)
+    var (data, alignment) = ([UInt8](), FrameAlignment())
+    if sizes.data > 0 {
+      (data, alignment.runs) = try Self.unpack(packedData, prefix: prefix(plan), bytes: sizes.data)
+    }
     let previous = exchange(&digest, with: expected)
     isComplete = plan.isLast
-    if DenseCodec.isDense(packedData) { hasDenseFrames = true }
-    return UnverifiedFrame(content: (plan, data), encodedPlan: encodedPlan, digests: (previous, expected))
+    needs.formUnion(DenseCodec.needs(of: packedData))
+    return UnverifiedFrame(
+      content: (plan, data, alignment), encodedPlan: encodedPlan, digests: (previous, expected))
   }
 
-  private static func unpack(_ frame: ArraySlice<UInt8>, prefix: [UInt8], bytes: UInt32)
-    throws(RootPatchError)
-    -> [UInt8]
+  private static func unpack(_ frame: ArraySlice<UInt8>, prefix: [UInt8], bytes: Int) throws(RootPatchError)
+    -> (plain: [UInt8], runs: [DenseRun])
   {
-    do { return try DenseCodec.decompress(Array(frame), prefix: prefix, plainBytes: Int(bytes)) } catch {
+    do { return try DenseCodec.decode(Array(frame), prefix: prefix, plainBytes: bytes) } catch {
       throw RootPatchError(error.detail)
     }
   }

@@ -18,7 +18,7 @@ package struct RepositoryContent: SyncSource, DeltaBase {
   private let merged: MergedIndex
   private let values: ValueReader
   private let fileCount = FileCount()
-  private var localCopy: LocalCopy?
+  private(set) var localCopy: LocalCopy?
 
   package init(emptyOf kind: KeyspaceKind) { self.init(kind, MergedIndex(readers: []), tree: MerkleTree()) }
 

@@ -41,7 +41,9 @@ enum PatchPolicy {
   static func encode(from base: RepositoryContent, to content: RepositoryContent, layerBytes: Int) throws
     -> RootPatch?
   {
-    let encoder = try RootPatchEncoder(from: base, to: content, kind: content.kind, abilities: .all)
+    // Samples of the whole base would cost a request each.
+    let encoder = try RootPatchEncoder(
+      from: base, to: content, kind: content.kind, abilities: .all, searches: base.localCopy != nil)
     guard let level = level(for: encoder.header) else { return nil }
     func patch(ofAtMost bytes: Int, level: Int32) throws -> RootPatch? {
       let policy = RootPatchPolicy(patchBytes: min(encoding.patchBytes, max(smallBytes, bytes)))

@@ -44,8 +44,8 @@ final class AppendSender: Sendable {
   func run(_ queue: PeerQueue, delivered: () -> Void) async throws {
     async let _ = sender.adapt(to: stream.link)
     if let recipient {
-      recipient.patches.register(ObjectIdentifier(self), to: recipient.node, readsDense: recipient.readsDense)
-      { [sender] isBaseKnown in
+      recipient.patches.register(ObjectIdentifier(self), to: recipient.node, abilities: recipient.abilities) {
+        [sender] isBaseKnown in
         sender.wantsPatches(isBaseKnown: isBaseKnown) && !recipient.isPaused
       }
     }

@@ -158,7 +158,7 @@ final class GroupPeers: Sendable {
       var hello = state.hello
       hello.readsChunks = true
       hello.readsPatches = true
-      hello.readsDensePatches = true
+      hello.patchAbilities = [.denseFrames, .wordFrames]
       if let formation = state.formation { hello.peers = formation.own.peers }
       (hello.held, hello.heard) = (held ?? hello.held, state.roster.heard)
       return hello

@@ -84,7 +84,7 @@ final class EntryPatcher: Sendable {
       }
       guard !recipients.isEmpty, batch.operations.bytes.count >= EntryPatchQueue.minimumBytes,
         let patch = try EntryPatch.encode(
-          batch.operations, against: references, in: base, allowsDense: patches.readsDense(recipients))
+          batch.operations, against: references, in: base, abilities: patches.abilities(of: recipients))
       else { return }
       patches.add(patch, of: batch, for: recipients)
     }

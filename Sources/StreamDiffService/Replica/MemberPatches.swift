@@ -13,7 +13,7 @@ final class MemberPatches: Sendable {
 
   private struct Recipient {
     let node: NodeID
-    let readsDense: Bool
+    let abilities: PatchAbilities
     let wantsPatches: @Sendable (_ isBaseKnown: Bool) -> Bool
   }
 
@@ -41,10 +41,10 @@ final class MemberPatches: Sendable {
 
   /// Registers a connection to a member that reads patches.
   func register(
-    _ connection: ObjectIdentifier, to node: NodeID, readsDense: Bool,
+    _ connection: ObjectIdentifier, to node: NodeID, abilities: PatchAbilities,
     wantsPatches: @escaping @Sendable (_ isBaseKnown: Bool) -> Bool
   ) {
-    let recipient = Recipient(node: node, readsDense: readsDense, wantsPatches: wantsPatches)
+    let recipient = Recipient(node: node, abilities: abilities, wantsPatches: wantsPatches)
     connections.withLock { $0[connection] = recipient }
   }
 
@@ -56,9 +56,10 @@ final class MemberPatches: Sendable {
     Set(connections.withLock { Array($0.values) }.filter { $0.wantsPatches(isBaseKnown) }.map(\.node))
   }
 
-  /// Whether all these members decode dense frames. A patch is encoded once for all of them.
-  func readsDense(_ nodes: Set<NodeID>) -> Bool {
-    connections.withLock { $0.values.allSatisfy { $0.readsDense || !nodes.contains($0.node) } }
+  /// What all these members decode. A patch is encoded once for all of them.
+  func abilities(of nodes: Set<NodeID>) -> PatchAbilities {
+    connections.withLock { Array($0.values) }.filter { nodes.contains($0.node) }
+      .reduce(.all) { $0.intersection($1.abilities) }
   }
 
   func add(_ patch: [UInt8], of batch: OperationBatch, for recipients: Set<NodeID>) {
@@ -73,11 +74,11 @@ final class MemberPatches: Sendable {
   func expire() { queue.withLock { $0.trim(now: now) } }
 
   /// Replaces the entries that have a patch for this member. Blocks.
-  func shorten(_ append: Append, for node: NodeID, readsDense: Bool) -> PatchedAppend? {
+  func shorten(_ append: Append, for node: NodeID, abilities: PatchAbilities) -> PatchedAppend? {
     let patched = PatchedAppend(shortening: append) { batch in
       guard let patch = queue.withLock({ $0.take(batch, for: node) }) else { return nil }
       // The member may have restarted as an older release since the encoding.
-      return readsDense || !EntryPatch.hasDenseFrame(patch) ? patch : nil
+      return abilities.isSuperset(of: EntryPatch.needs(of: patch)) ? patch : nil
     }
     if let patched { sent.add(patched, replacing: append) }
     return patched

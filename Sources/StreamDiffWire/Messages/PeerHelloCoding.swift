@@ -32,7 +32,8 @@ extension PeerHello {
     callee = NodeID(message.callee)
     readsChunks = message.reads_chunks != 0
     readsPatches = message.reads_patches != 0
-    readsDensePatches = message.reads_dense_patches != 0
+    if message.reads_dense_patches != 0 { patchAbilities.insert(.denseFrames) }
+    if message.reads_word_patches != 0 { patchAbilities.insert(.wordFrames) }
     supportsRouting = message.supports_routing != 0
     supportsFleets = message.supports_fleets != 0
     zone = ZoneName(try ProtoCoding.string(message.zone, "zone"))
@@ -70,7 +71,8 @@ extension PeerHello {
     message.callee = callee.rawValue
     message.reads_chunks = readsChunks ? 1 : 0
     message.reads_patches = readsPatches ? 1 : 0
-    message.reads_dense_patches = readsDensePatches ? 1 : 0
+    message.reads_dense_patches = patchAbilities.contains(.denseFrames) ? 1 : 0
+    message.reads_word_patches = patchAbilities.contains(.wordFrames) ? 1 : 0
     message.supports_routing = supportsRouting ? 1 : 0
     message.supports_fleets = supportsFleets ? 1 : 0
     message.zone = arena.string(zone?.description ?? "")

@@ -8,6 +8,7 @@ extension PullRequest {
       isSingleRound: message.single_round != 0, abilities: message.takes_dense_frames != 0 ? .denseFrames : []
     )
     if message.takes_long_lists != 0 { abilities.insert(.longLists) }
+    if message.takes_word_frames != 0 { abilities.insert(.wordFrames) }
     takesPartialPatches = message.takes_partial_patches != 0
     answersQuestions = message.answers_questions != 0
     lastRoot = try ProtoCoding.digest(message.last_root, "last_root")
@@ -23,6 +24,7 @@ extension PullRequest {
       message.single_round = isSingleRound ? 1 : 0
       message.takes_dense_frames = abilities.contains(.denseFrames) ? 1 : 0
       message.takes_long_lists = abilities.contains(.longLists) ? 1 : 0
+      message.takes_word_frames = abilities.contains(.wordFrames) ? 1 : 0
       message.takes_partial_patches = takesPartialPatches ? 1 : 0
       message.answers_questions = answersQuestions ? 1 : 0
       message.last_root = arena.bytes(lastRoot?.bytes ?? [])

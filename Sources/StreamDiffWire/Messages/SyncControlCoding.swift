@@ -47,6 +47,7 @@ extension Hello {
     if let offer = message.patch_offer?.pointee { patchOffer = try PatchOffer(offer) }
     takesPatch = message.takes_patch != 0
     if message.takes_long_lists != 0 { patchAbilities.insert(.longLists) }
+    if message.takes_word_frames != 0 { patchAbilities.insert(.wordFrames) }
     deadlines = try message.deadlines.map { message throws(WireError) in try DeadlineSummary(message.pointee)
     }
     carriesDeadlines = message.carries_deadlines != 0
@@ -98,6 +99,7 @@ extension Hello {
     message.patch_offer = patchOffer?.encoded(in: &arena)
     message.takes_patch = takesPatch ? 1 : 0
     message.takes_long_lists = patchAbilities.contains(.longLists) ? 1 : 0
+    message.takes_word_frames = patchAbilities.contains(.wordFrames) ? 1 : 0
     message.n_exclude = exclude.count
     message.exclude = arena.array(copying: exclude.map { arena.bytes(Array($0.utf8)) })
     message.deadlines = deadlines?.encoded(in: &arena)

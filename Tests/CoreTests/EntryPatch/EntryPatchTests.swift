@@ -67,7 +67,7 @@ private struct Round {
   let base: Store
   var follower: Store
   var selector: BaseSelector
-  var allowsDense = false
+  var abilities: PatchAbilities = []
 
   init(_ base: Store, kind: KeyspaceKind = .directory) {
     (self.base, follower, selector) = (base, base, BaseSelector(kind: kind))
@@ -82,7 +82,7 @@ private struct Round {
   mutating func encode(_ changes: [Change]) throws -> (whole: Append, patched: PatchedAppend?) {
     let operations = try EncodedOperations(changes)
     let patch = try EntryPatch.encode(
-      operations, against: selector.select(for: operations, in: base), in: base, allowsDense: allowsDense)
+      operations, against: selector.select(for: operations, in: base), in: base, abilities: abilities)
     let batch = OperationBatch(keyspace: .default, kind: .directory, operations: operations)
     let entries = [Command.noop, .operations(batch)].enumerated().map {
       LogEntry(index: LogIndex(UInt64($0 + 6)), term: Term(2), payload: $1.encode())
@@ -139,12 +139,38 @@ private struct Round {
       for _ in 0..<30 { new.pieces[index][.random(in: 0..<1000, using: &random)] &+= 1 }
     }
     var round = Round(old)
-    round.allowsDense = allowsDense
+    round.abilities = allowsDense ? .denseFrames : []
     round.selector.noteReads(of: old.keys)
     let (whole, shortened) = try round.encode(new.puts(into: round.base))
     let patched = try #require(shortened)
-    #expect(EntryPatch.hasDenseFrame(patched.patches[0].bytes) == allowsDense)
+    #expect(EntryPatch.needs(of: patched.patches[0].bytes) == round.abilities)
     #expect((patched.patchBytes < 4500) == allowsDense)
+    #expect(try patched.rebuild { _ in round.base } == whole)
+  }
+
+  @Test(
+    "the runs of a client's frame name the base of moved numbers, for each kind of follower",
+    arguments: [true, false])
+  func runOrigins(allowsWords: Bool) throws {
+    var numbers = GeneratedNumbers(seed: 1)
+    let old = File(path: "old/file", pieces: (0..<20).map { _ in numbers.array(bytes: 10_000, width: 4) })
+    let new = File(
+      path: "new/file", pieces: old.pieces[12..<17].map { numbers.tuned($0, width: 4, bits: 16) })
+    var origins = PatchOrigins()
+    for (key, piece) in zip(old.keys, old.pieces) { origins.noteRead(of: key, piece.span.bytes) }
+    for (number, (key, piece)) in zip(new.keys, new.pieces).enumerated() {
+      let (record, start) = (
+        DigestRecord(key: key, digest: .withheld, valueBytes: 10_000), 10_000 * (12 + number)
+      )
+      origins.note(RootPatchChange(key: key, put: (record, .bytes(piece)), origins: [start..<start + 10_000]))
+    }
+    var round = Round(old)
+    round.selector.patch = origins
+    round.abilities = allowsWords ? .all : .denseFrames
+    let (whole, shortened) = try round.encode(new.puts(into: round.base))
+    let patched = try #require(shortened)
+    #expect(EntryPatch.needs(of: patched.patches[0].bytes).contains(.wordFrames) == allowsWords)
+    #expect((patched.patchBytes < 26_000) == allowsWords)
     #expect(try patched.rebuild { _ in round.base } == whole)
   }
 

@@ -53,6 +53,31 @@ import Testing
     #expect(names(footprint.omissions(unlessHeld: [changed, new])) == ["b"])
   }
 
+  @Test("a push patches new paths that resemble the files which stay, and never reads one that differs")
+  func pushesBeside() {
+    let (changed, new, kept, edited) = (entry("a", 1), entry("b", nil), entry("c", 3), entry("d", 4))
+    var footprint = PatchFootprint([changed, new])
+    footprint.unchanged = [kept, edited]
+    let omitted = footprint.omissions(ofPushUnlessHeld: [changed, new, kept]) { names($0) == ["a", "d"] }
+    #expect(names(omitted) == ["d"])
+    #expect(names(footprint.omissions(ofPushUnlessHeld: [changed, new, kept]) { _ in false }) == ["b", "d"])
+  }
+
+  @Test("a receiver that lacks only files which stay tries the shared patch first") func unchangedFiles() {
+    var footprint = PatchFootprint([entry("a", 1), entry("b", nil)])
+    footprint.unchanged = [entry("c", 3), entry("d", 4)]
+    func omissions(excluding excluded: String, lacking: String) -> [[String]] {
+      let (shared, own) = footprint.omissions(
+        excluding: { excluded.utf8.contains($0[0]) }, lacking: Set(lacking.utf8.map { [$0] }))
+      return [names(shared), names(own)]
+    }
+    #expect(omissions(excluding: "c", lacking: "d") == [[], ["c", "d"]])
+    #expect(omissions(excluding: "bc", lacking: "d") == [["b", "c"], ["b", "c", "d"]])
+    #expect(omissions(excluding: "", lacking: "a") == [["a"], ["a"]])
+    let chain = PatchFootprint(chaining: [PatchFootprint([entry("c", 2)]), footprint])
+    #expect(chain.unchanged == [entry("d", 4)] && chain.entries.last == entry("c", 2))
+  }
+
   @Test("routes stay within a keyspace, and end at a root that returns") func routes() {
     let roots = (0..<4).map { SHA256.digest([UInt8($0)]) }
     var cache = FootprintCache()

@@ -19,7 +19,35 @@ extension EntryPoints {
     EntryPoint("dense-edits", seeds: { [[0, 255, 7, 254, 1, 2, 3]] }) { input, seen in
       try DenseSample.decode(DenseSample.frame(edits: Array(input.prefix(200))), &seen)
     },
+    EntryPoint(
+      "word-frame",
+      seeds: { [2, 4].compactMap { try? WordSample.frame(width: $0, planes: [1, 2, 255, 7]) } }
+    ) {
+      input, seen in
+      try DenseSample.decode(input, &seen)
+    },
+    // The word size and the planes of a frame, which get valid zstd frames.
+    EntryPoint("word-planes", seeds: { [[2, 0, 1, 255, 254], [4, 3, 128]] }) { input, seen in
+      let frame = try WordSample.frame(width: Int(input.first ?? 0) % 6, planes: Array(input.dropFirst()))
+      try DenseSample.decode(frame, &seen)
+    },
   ]
+}
+
+/// Word frames for the prefix and the size of `DenseSample`.
+private enum WordSample {
+  /// A frame with runs of 64 and 32 bytes. The planes repeat these bytes.
+  static func frame(width: Int, planes: [UInt8]) throws -> [UInt8] {
+    var frame: [UInt8] = [0xDF, 2, 3, 100, 64, 9, 1, 32, UInt8(width)]
+    for plane in 0..<width {
+      let bytes = (0..<96 / width).map {
+        planes.isEmpty ? 0 : planes[(plane * 96 / width + $0) % planes.count]
+      }
+      let packed = try PrefixCodec.compress(bytes, prefix: [], level: 1)
+      frame += [UInt8(packed.count)] + packed
+    }
+    return try frame + PrefixCodec.compress([UInt8](repeating: 7, count: 4608 - 96), prefix: [], level: 1)
+  }
 }
 
 /// New bytes that start with a header, and then differ from the prefix in every eighth byte.
@@ -29,7 +57,8 @@ private enum DenseSample {
     [UInt8](repeating: 7, count: 512) + prefix.enumerated().map { $0 % 8 == 0 ? $1 &+ 1 : $1 }
 
   static let seed: [UInt8] = {
-    guard let frame = try? DenseCodec.compress(plain, prefix: prefix, level: 1), frame.isDense else {
+    guard let frame = try? DenseCodec.compress(plain, prefix: prefix, level: 1), frame.needs == .denseFrames
+    else {
       preconditionFailure("the sample has no dense edits")
     }
     return frame.bytes

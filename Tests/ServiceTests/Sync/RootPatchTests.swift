@@ -95,6 +95,30 @@ import Testing
     }
   }
 
+  @Test("a stored patch with a word frame still decodes, and release 0.4.0 gets none", arguments: [2, 4])
+  func storedWordPatch(width: Int) throws {
+    var random = SplitMix64(seed: 7)
+    let weights = Self.noise(40_000, &random)
+    var changed = weights
+    for start in stride(from: 0, to: changed.count, by: width) {
+      let number = (0..<width).reduce(Int(random.next() % 8) - 4) {
+        $0 + Int(weights[start + $1]) << (8 * $1)
+      }
+      for byte in 0..<width { changed[start + byte] = UInt8(truncatingIfNeeded: number >> (8 * byte)) }
+    }
+    let old = PatchedEntries(files: ["model": PatchedEntries.pieces(of: Self.noise(700, &random) + weights)])
+    let new = PatchedEntries(files: ["model": PatchedEntries.pieces(of: Self.noise(203, &random) + changed)])
+    let fixture = Self.fixture.deletingLastPathComponent().appending(path: "words-\(width).sdrp")
+    if ProcessInfo.processInfo.environment["REWRITE"] == "1" {
+      try Data(old.patch(to: new, .directory)).write(to: fixture)
+    }
+    for patch in [Array(try Data(contentsOf: fixture)), try old.patch(to: new, .directory)] {
+      #expect(try old.applying(patch, .directory, needs: .wordFrames).tree.root == new.tree.root)
+    }
+    let older = try RootPatchEncoder(from: old, to: new, kind: .directory, abilities: .denseFrames)
+    #expect(try older.encode { _, _ in } == .denseFrames)
+  }
+
   @Test("a decoder that reads ahead emits nothing of a frame that fails its SHA-256") func readingAhead()
     throws
   {

@@ -5,7 +5,9 @@ import random
 from pathlib import Path
 
 from file_trees import read_tree
+from generated_weights import fine_tuned, numbers, stepped
 from local_files import write_tree
+from member_patches import FORCED, counters, lead
 from mirrors import mirror_command
 from mishaps import weights
 from retries import eventually
@@ -52,3 +54,43 @@ def check_mishaps(work: Path, old: Path, new: Path) -> None:
                     pulled = json.loads(run("pull", dest, "--json", server=member, binary=client).stdout)
                     expected = not edits or client == member.binary == new
                     require(pulled["patches"] == expected and read_tree(dest) == steps[step], f"{name}: {pulled}")
+
+
+def check_models(work: Path, old: Path, new: Path) -> None:
+    """The older release gets no word frames in any role, and decodes patches that read a file which stays."""
+    first = numbers(1, 3_000_000)
+    steps = [{"a": first}, {"a": fine_tuned(first)}]
+    steps += [steps[1] | {"b": stepped(steps[1]["a"])}, {"a": fine_tuned(steps[1]["a"], seed=2)}]
+    sources = [write_tree(work / f"v{step}", files) for step, files in enumerate(steps)]
+    # The leader of each push, and the most bytes for it and for a pull, as a share of the new weights.
+    rounds = [(1, 0.6), (1, 0.05), (0, 0.6)]
+    group = mixed_group(work, [old, new, new])
+    for member in group.replicas:
+        member.arguments += FORCED
+    with group:
+        eventually("push", sources[0], "--atomic", server=group)
+        for step, (leader, share) in enumerate(rounds, 1):
+            lead(group, group.replicas[leader])
+            flags = ("--base", sources[step - 1], "--delete-anyway", "--json")
+            pushed = json.loads(run("push", sources[step], *flags, server=group).stdout)
+            require(pushed["patched"] and pushed["bytes_sent"] < share * len(first), f"push {step}: {pushed}")
+            group.agreed()
+            for number, member in enumerate(group.replicas[:2]):
+                for client in (old, new):
+                    dest = write_tree(work / f"dest-{step}-{number}-{client == new}", steps[step - 1])
+                    done = run("pull", dest, "--delete-anyway", "--json", server=member, binary=client)
+                    pulled = json.loads(done.stdout)
+                    require(read_tree(dest) == steps[step] and not pulled.get("patch_failure"), f"{dest}: {pulled}")
+                    # An old server cannot find the kept file.
+                    is_small = pulled["patches"] == 1 and pulled["bytes_received"] < share * len(first)
+                    require(is_small or (step, number) == (2, 0), f"{dest}: {pulled}")
+        received = counters(group.replicas[0], "received")
+        require(received.patches > 0 and received.fallbacks == 0, f"the old member received {received}")
+    repository = ("--repo", work / "repo")
+    run("repo", "init", work / "repo")
+    for step in range(3):
+        run("push", sources[step], *repository, *(["--base", sources[step - 1]] if step else []))
+        pulled = json.loads(run("pull", work / "reader", *repository, "--json", binary=old).stdout)
+        require(
+            read_tree(work / "reader") == steps[step] and pulled["patches"] == (step == 2), f"step {step}: {pulled}"
+        )

@@ -1446,7 +1446,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__peer_message__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__peer_message__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__peer_hello__field_descriptors[17] =
+static const ProtobufCFieldDescriptor streamdiff__v1__peer_hello__field_descriptors[18] =
 {
   {
     "lane",
@@ -1617,6 +1617,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__peer_hello__field_descript
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
   {
+    "reads_word_patches",
+    23,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PeerHello, reads_word_patches),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
     "supports_routing",
     65,
     PROTOBUF_C_LABEL_NONE,
@@ -1668,16 +1680,17 @@ static const unsigned streamdiff__v1__peer_hello__field_indices_by_name[] = {
   11,   /* field[11] = reads_chunks */
   13,   /* field[13] = reads_dense_patches */
   12,   /* field[12] = reads_patches */
-  16,   /* field[16] = supports_fleets */
-  14,   /* field[14] = supports_routing */
-  15,   /* field[15] = zone */
+  14,   /* field[14] = reads_word_patches */
+  17,   /* field[17] = supports_fleets */
+  15,   /* field[15] = supports_routing */
+  16,   /* field[16] = zone */
 };
 static const ProtobufCIntRange streamdiff__v1__peer_hello__number_ranges[3 + 1] =
 {
   { 1, 0 },
   { 20, 11 },
-  { 65, 14 },
-  { 0, 17 }
+  { 65, 15 },
+  { 0, 18 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__peer_hello__descriptor =
 {
@@ -1687,7 +1700,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__peer_hello__descriptor =
   "Streamdiff__V1__PeerHello",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__PeerHello),
-  17,
+  18,
   streamdiff__v1__peer_hello__field_descriptors,
   streamdiff__v1__peer_hello__field_indices_by_name,
   3,  streamdiff__v1__peer_hello__number_ranges,

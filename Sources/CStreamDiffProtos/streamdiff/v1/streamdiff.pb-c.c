@@ -1399,7 +1399,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__chunk_header__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__chunk_header__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[38] =
+static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[39] =
 {
   {
     "role",
@@ -1857,6 +1857,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[3
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "takes_word_frames",
+    63,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Hello, takes_word_frames),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   16,   /* field[16] = awaits_turn */
@@ -1894,6 +1906,7 @@ static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   36,   /* field[36] = takes_patch */
   28,   /* field[28] = takes_paths */
   20,   /* field[20] = takes_snappy */
+  38,   /* field[38] = takes_word_frames */
   1,   /* field[1] = version */
   33,   /* field[33] = version_root */
   15,   /* field[15] = writer */
@@ -1905,7 +1918,7 @@ static const ProtobufCIntRange streamdiff__v1__hello__number_ranges[5 + 1] =
   { 40, 32 },
   { 50, 34 },
   { 60, 35 },
-  { 0, 38 }
+  { 0, 39 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
 {
@@ -1915,7 +1928,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
   "Streamdiff__V1__Hello",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__Hello),
-  38,
+  39,
   streamdiff__v1__hello__field_descriptors,
   streamdiff__v1__hello__field_indices_by_name,
   5,  streamdiff__v1__hello__number_ranges,
@@ -2063,7 +2076,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__deadline_summary__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__deadline_summary__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__pull_request__field_descriptors[11] =
+static const ProtobufCFieldDescriptor streamdiff__v1__pull_request__field_descriptors[12] =
 {
   {
     "wants_outline",
@@ -2197,6 +2210,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__pull_request__field_descri
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "takes_word_frames",
+    12,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullRequest, takes_word_frames),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__pull_request__field_indices_by_name[] = {
   6,   /* field[6] = answers_questions */
@@ -2209,12 +2234,13 @@ static const unsigned streamdiff__v1__pull_request__field_indices_by_name[] = {
   4,   /* field[4] = takes_long_lists */
   5,   /* field[5] = takes_partial_patches */
   1,   /* field[1] = takes_patches */
+  11,   /* field[11] = takes_word_frames */
   0,   /* field[0] = wants_outline */
 };
 static const ProtobufCIntRange streamdiff__v1__pull_request__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 11 }
+  { 0, 12 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__pull_request__descriptor =
 {
@@ -2224,7 +2250,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__pull_request__descriptor =
   "Streamdiff__V1__PullRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__PullRequest),
-  11,
+  12,
   streamdiff__v1__pull_request__field_descriptors,
   streamdiff__v1__pull_request__field_indices_by_name,
   1,  streamdiff__v1__pull_request__number_ranges,

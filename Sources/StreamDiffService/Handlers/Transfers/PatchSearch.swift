@@ -61,13 +61,18 @@ struct PatchSearch {
     }
     var patches: [RootPatch] = []
     for step in route.steps {
-      let omitted = step.footprint.paths(in: exclusions).union(
-        route.lacking.intersection(step.footprint.entries.lazy.map(\.path)))
-      if omitted.count == step.footprint.entries.count { continue }
-      guard omitted.isEmpty || route.usableBytes >= PatchFootprint.leastBytes else {
+      let (shared, own) = step.footprint.omissions(
+        excluding: { exclusions.contains($0) }, lacking: route.lacking)
+      if step.footprint.entries.allSatisfy({ own.contains($0.path) }) { continue }
+      guard shared.isEmpty || route.wanted.hasBase(omitting: route.lacking) else {
         throw route.lacking.isEmpty ? PatchFallback.smallGain : .otherFiles
       }
-      patches += try await chain(of: step, omitting: omitted)
+      let common = try await chain(of: step, omitting: shared)
+      // A patch that cannot be read fails in the usual way when it is sent.
+      let isUsable = try await pool.run {
+        common.allSatisfy { (try? $0.refers(toAnyOf: own.subtracting(shared))) != true }
+      }
+      patches += isUsable ? common : try await chain(of: step, omitting: own)
     }
     guard !patches.isEmpty else { throw PatchFallback.otherFiles }
     guard RootPatchPolicy(patchBytes: .max).pays(patches) else { throw PatchFallback.smallGain }
@@ -132,8 +137,9 @@ struct PatchSearch {
 
   private func questioning(_ route: Route) async throws -> Route {
     var route = route
+    let files = route.wanted.entries + route.wanted.unchanged
     route.lacking = route.wanted.omissions(
-      unlessHeld: try await PatchQuestion.held(among: route.wanted.entries, ask: transport.ask))
+      unlessHeld: try await PatchQuestion.held(among: files, ask: transport.ask))
     return route
   }
 
@@ -164,9 +170,8 @@ struct PatchSearch {
       try await versioned == nil
       ? pushRoutes.first { $0[0].from == root } : step(fromVersion: root).map { [$0] }
     guard let steps else { return nil }
-    let entries =
-      steps.count == 1 ? steps[0].footprint.entries : PatchFootprint(chaining: steps.map(\.footprint)).entries
-    return Route(steps: steps, wanted: PatchFootprint(entries.filter { !exclusions.contains($0.path) }))
+    let footprint = steps.count == 1 ? steps[0].footprint : PatchFootprint(chaining: steps.map(\.footprint))
+    return Route(steps: steps, wanted: footprint.removing { exclusions.contains($0) })
   }
 
   private func step(fromVersion root: Digest) async throws -> FootprintCache.Step? {

@@ -10,7 +10,7 @@ struct PatchEncoding {
   /// The patch has come from elsewhere meanwhile, such as from a pushing client.
   private struct Known: Error {}
 
-  /// Up to this much new content, a push with dense frames is also encoded without them before any receiver needs that.
+  /// Up to this much new content, a push is also encoded for each earlier release before any receiver needs that.
   private static let secondEncodingBytes: Int = 64 << 20
   /// Less new content is encoded sooner than the leader answers.
   private static let leastFetchedBytes: Int = 256 << 10
@@ -32,9 +32,14 @@ struct PatchEncoding {
     guard job.origin == .push, job.omitted.isEmpty,
       let patch = state.withLock({ $0.cache.chain(key, atMost: 1)?.first })
     else { return }
-    // The views of a push are about to go. Older receivers would then have no patch.
+    // The views of a push are about to go. Older receivers would then have no patch, and neither would those
+    // that exclude a file which stays and which the patch reads.
+    for (shared, own) in try selections(from: old, to: new)?.omissions ?? []
+    where try shared.isEmpty && patch.refers(toAnyOf: own) {
+      addJob(omitting: own, from: old, to: new)
+    }
     var older = state.withLock(\.seenAbilities)
-    if patch.header.putBytes <= Self.secondEncodingBytes { older.insert([]) }
+    if patch.header.putBytes <= Self.secondEncodingBytes { older.formUnion([[], .denseFrames]) }
     for abilities in older.sorted(by: { $0.rawValue > $1.rawValue })
     where !abilities.isSuperset(of: patch.needs) {
       try make(key.with(abilities), from: old, to: new, isCounted: false)
@@ -44,17 +49,34 @@ struct PatchEncoding {
   /// Adds a job for each selection of recent pulls that leaves out a part of the change.
   /// - Returns: whether anybody is likely to want the whole patch.
   private func addSelections(from old: ReplicaContent, to new: ReplicaContent) throws -> Bool {
-    guard let footprint = try keeper.footprint(from: old, to: new) else { return true }
-    let omissions = Set(state.withLock { $0.selections(in: job.keyspace.id) }.map(footprint.paths))
-    for omitted in omissions
-    where footprint.oldBytes(omitting: omitted) >= PatchFootprint.leastBytes && !omitted.isEmpty {
-      let key = RootPatchCache.Key(
-        keyspace: job.keyspace.id, from: old.tree.root, to: new.tree.root, omitting: omitted)
-      keeper.add(
-        PatchJob(keyspace: job.keyspace, origin: job.origin, key: key, omitted: omitted, isAwaited: isAwaited)
-        { (old, new) })
+    guard let (footprint, all) = try selections(from: old, to: new) else { return true }
+    let omissions = Set(all.map(\.shared))
+    for omitted in omissions where footprint.hasBase(omitting: omitted) && !omitted.isEmpty {
+      // A selection may leave out the whole change.
+      guard footprint.entries.contains(where: { !omitted.contains($0.path) }) else { continue }
+      addJob(omitting: omitted, from: old, to: new)
     }
     return job.origin == .push || omissions.isEmpty || omissions.contains([])
+  }
+
+  /// What the selections of recent pulls leave out of a change; `nil` if it has no footprint.
+  private func selections(from old: ReplicaContent, to new: ReplicaContent) throws
+    -> (footprint: PatchFootprint, omissions: [(shared: Set<[UInt8]>, own: Set<[UInt8]>)])?
+  {
+    guard let footprint = try keeper.footprint(from: old, to: new) else { return nil }
+    let selections = state.withLock { $0.selections(in: job.keyspace.id) }
+    return (
+      footprint, selections.map { selection in footprint.omissions(excluding: { selection.contains($0) }) }
+    )
+  }
+
+  private func addJob(omitting omitted: Set<[UInt8]>, from old: ReplicaContent, to new: ReplicaContent) {
+    let key = RootPatchCache.Key(
+      keyspace: job.keyspace.id, from: old.tree.root, to: new.tree.root, omitting: omitted)
+    keeper.add(
+      PatchJob(keyspace: job.keyspace, origin: job.origin, key: key, omitted: omitted, isAwaited: isAwaited) {
+        (old, new)
+      })
   }
 
   /// Adds a patch to the cache, or notes there that it does not pay.

@@ -137,9 +137,3 @@ struct PatchJobs: Sendable {
     selections.filter { $0.keyspace == keyspace }.map(\.exclusions)
   }
 }
-
-extension PatchFootprint {
-  func paths(in exclusions: Exclusions) -> Set<[UInt8]> {
-    exclusions.isEmpty ? [] : Set(entries.lazy.map(\.path).filter { exclusions.contains($0) })
-  }
-}

@@ -161,14 +161,23 @@ final class PushPatchSender: Sendable {
       return nil
     }
     // A kept base may have paths that this push excludes. The receiver does not know the patterns, and would delete them.
-    let included = footprint.entries.filter { !options.exclusions.contains($0.path) }
-    let held = try await PatchQuestion.held(among: included) { question in
+    let included = footprint.removing { options.exclusions.contains($0) }
+    let held = try await PatchQuestion.held(among: included.entries + included.unchanged) { question in
       progress.withLock { $0.isAsking = true }
       try await transport.send(.rootPatch(question))
       return try await answers.waitUnlessCancelled { $0.take() }
     }
-    let omitted = footprint.omissions(ofPushUnlessHeld: held)
-    guard footprint.oldBytes(omitting: omitted) >= PatchFootprint.leastBytes,
+    let (omitted, resembles) = try await pool.run { [self] in
+      var resembles = false
+      let omitted = footprint.omissions(ofPushUnlessHeld: held) { others in
+        let encoder = try? RootPatchEncoder(
+          from: old, to: source, kind: kind, abilities: receiver.patchAbilities, omitting: others)
+        resembles = (try? encoder?.estimate())?.savesMuch == true
+        return resembles
+      }
+      return (omitted, resembles)
+    }
+    guard resembles || footprint.oldBytes(omitting: omitted) >= PatchFootprint.leastBytes,
       try await passesGuard(of: receiver)
     else {
       base.withdraw(because: base.obstacle(at: receiver, source))

@@ -97,7 +97,10 @@ struct FileListEncoder {
     if let selected { builder.use(sources[selected]) }
     var window = Window(
       dropped: dropped, margin: min(builder.margin, try 16 * newBytes(in: origins.indices) + (64 << 10)))
+    var offset = 0
     for (index, origin) in origins.enumerated() {
+      let piece = try file.pieces[index]
+      defer { offset += piece.length }
       switch origin {
       case .kept(let source, let old, _):
         if selected != source {
@@ -112,12 +115,11 @@ struct FileListEncoder {
       case .repeated(let first): try builder.add(.again(piece: first))
       case .new:
         try builder.makeRoom()
-        let piece = try file.pieces[index]
         if let previous {
           if window.gap == nil { window.gap = try gap(at: index, from: window.offset, dropped) }
           try window.advance(by: piece.length, in: sources[previous], &builder)
         }
-        builder.addPiece(piece, of: file)
+        builder.addPiece(piece, at: offset, of: file)
       }
     }
     try builder.add(.endFile)

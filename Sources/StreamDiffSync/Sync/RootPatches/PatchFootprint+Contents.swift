@@ -20,15 +20,50 @@ extension PatchFootprint {
       }
     }
     var entries = changes.map { Entry(path: $0.key.dropLast(), before: nil, isDeleted: $0.isDeleted) }
-    let replaced = changes.indices.filter { changes[$0].wasPresent }
-    for start in stride(from: 0, to: replaced.count, by: RecordWalk.pageRecords) {
-      let batch = Array(replaced[start...].prefix(RecordWalk.pageRecords))
-      try base.readValues(of: batch.map { changes[$0].key }) { position, value in
+    try Self.describe(&entries, at: changes.indices.filter { changes[$0].wasPresent }, in: base)
+    self.init(entries)
+    let newBytes = target.tree.bytes - base.tree.bytes + oldBytes(omitting: [])
+    guard SearchBudget(newBytes: newBytes, baseEntries: base.tree.count) != nil else { return }
+    let changed = Set(entries.map(\.path))
+    var kept = try Self.largeFiles(in: base).filter { !changed.contains($0) }.map {
+      Entry(path: $0, before: nil)
+    }
+    try Self.describe(&kept, at: Array(kept.indices), in: base)
+    unchanged = Array(
+      kept.filter { $0.oldBytes >= Self.leastBytes }.sorted { $0.oldBytes > $1.oldBytes }
+        .prefix(Self.maximumUnchanged))
+  }
+
+  /// The paths whose pages and pieces have at least `leastBytes`, up to `maximumEntries` of them.
+  private static func largeFiles(in content: any SyncSource) throws -> [[UInt8]] {
+    var (paths, start) = ([[UInt8]](), [UInt8]())
+    var file: (path: [UInt8], bytes: Int) = ([], 0)
+    while paths.count < maximumEntries {
+      var records: [DigestRecord] = []
+      try content.readRecords(from: start, to: nil, limit: RecordWalk.pageRecords, into: &records)
+      for record in records where file.bytes < leastBytes || DirectoryKey.isRecord(record.key) {
+        if DirectoryKey.isRecord(record.key) {
+          file = (record.key.dropLast(), 0)
+        } else if DirectoryKey.path(of: record.key) == file.path[...] {
+          file.bytes += record.valueBytes
+          if file.bytes >= leastBytes { paths.append(file.path) }
+        }
+      }
+      guard records.count == RecordWalk.pageRecords, let last = records.last?.key else { break }
+      start = file.bytes >= leastBytes ? DirectoryKey.path(of: last) + [1] : last + [0]
+    }
+    return paths
+  }
+
+  /// Fills in the old content of some entries, whose paths ascend.
+  private static func describe(_ entries: inout [Entry], at indices: [Int], in base: any SyncSource) throws {
+    for start in stride(from: 0, to: indices.count, by: RecordWalk.pageRecords) {
+      let batch = Array(indices[start...].prefix(RecordWalk.pageRecords))
+      try base.readValues(of: batch.map { DirectoryKey.record(entries[$0].path) }) { position, value in
         let index = batch[position]
-        (entries[index].before, entries[index].oldBytes) = Self.describe(value, at: entries[index].path)
+        (entries[index].before, entries[index].oldBytes) = describe(value, at: entries[index].path)
       }
     }
-    self.init(entries)
   }
 
   /// The fingerprint of a record, and the size of its file.

@@ -77,7 +77,7 @@ package struct RootPatchDecoder: Sendable {
   package var header: RootPatchHeader? { frames.header }
   /// What the frames so far have needed.
   package var needs: PatchAbilities {
-    var needs: PatchAbilities = frames.hasDenseFrames ? .denseFrames : []
+    var needs = frames.needs
     if hasBuiltLongList || base.hasReadLongList { needs.insert(.longLists) }
     return needs
   }
@@ -117,14 +117,24 @@ package struct RootPatchDecoder: Sendable {
     var reader = LittleEndianReader(frame.data)
     for step in frame.plan.steps {
       try check()
-      try run(step, &reader, emit)
+      try run(step, &reader, in: frame, emit)
     }
     guard reader.remaining == 0 else { throw RootPatchError("a frame has unused data") }
     isComplete = frame.plan.isLast
   }
 
-  private mutating func run(_ step: RootPatchPlan.Step, _ data: inout LittleEndianReader, _ emit: Emit) throws
-  {
+  private mutating func run(
+    _ step: RootPatchPlan.Step, _ data: inout LittleEndianReader, in frame: UnverifiedFrame.Content,
+    _ emit: Emit
+  ) throws {
+    var offset = frame.data.count - data.remaining
+    func append(_ piece: ArraySlice<UInt8>, digest: Digest) throws {
+      let origins = frame.alignment.sources(of: offset..<offset + piece.count)
+      offset += piece.count
+      try self.append(FileList.Item(digest: digest, length: piece.count), .bytes(Array(piece))) {
+        try emit(RootPatchChange(key: $0.key, put: $0.put, origins: origins))
+      }
+    }
     func take(_ count: Int) throws -> [UInt8] {
       guard let bytes = data.take(count) else { throw RootPatchError("a frame has too little data") }
       return Array(bytes)
@@ -152,10 +162,10 @@ package struct RootPatchDecoder: Sendable {
         defer { rest = rest.dropFirst(length) }
         return rest.prefix(length)
       }
-      for (piece, digest) in zip(pieces, SHA256.digests(of: pieces)) {
-        try append(FileList.Item(digest: digest, length: piece.count), .bytes(Array(piece)), emit)
-      }
-    case .piece(let bytes): try append(piece: take(bytes), emit)
+      for (piece, digest) in zip(pieces, SHA256.digests(of: pieces)) { try append(piece, digest: digest) }
+    case .piece(let bytes):
+      let piece = try take(bytes)
+      try append(piece[...], digest: SHA256.digest(piece))
     case .again(let index):
       guard index < file?.list.pieces.count ?? 0, let item = try file?.list.pieces[index] else {
         throw RootPatchError("it repeats a piece that the file lacks")
@@ -207,10 +217,6 @@ package struct RootPatchDecoder: Sendable {
     }
     if count == limits.short { hasBuiltLongList = true }
     try file?.list.pieces.append(item, holding: limits.held, spillDirectory: directory)
-  }
-
-  private mutating func append(piece: [UInt8], _ emit: Emit) throws {
-    try append(FileList.Item(of: piece), .bytes(piece), emit)
   }
 
   /// Adds a piece to the new list, and emits it unless the file already has it.

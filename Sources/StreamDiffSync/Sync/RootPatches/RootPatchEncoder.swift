@@ -17,14 +17,16 @@ package struct RootPatchEncoder {
   private let abilities: PatchAbilities
   private let omitted: Set<[UInt8]>
   private let files: ChangedFiles
+  private let search: BaseSearch?
 
   /// Compares the contents, without reading values.
   /// - Parameters:
   ///   - abilities: what the receiver decodes.
   ///   - omitted: paths of a directory that the patch neither changes nor reads.
+  ///   - searches: whether the encoder may read samples of the whole base to find moved content.
   package init(
     from base: any SyncSource, to target: any SyncSource, kind: KeyspaceKind, abilities: PatchAbilities,
-    omitting omitted: Set<[UInt8]> = [], limits: PieceListLimits = PieceListLimits()
+    omitting omitted: Set<[UInt8]> = [], searches: Bool = true, limits: PieceListLimits = PieceListLimits()
   ) throws {
     (self.abilities, self.omitted) = (abilities, omitted)
     var limits = limits
@@ -48,6 +50,9 @@ package struct RootPatchEncoder {
     }
     self.files = files
     self.sample = sample
+    search =
+      searches && kind == .directory
+      ? BaseSearch(from: base, to: target, newBytes: totals.putBytes, omitting: omitted) : nil
     header = RootPatchHeader(
       kind: kind, from: base.tree.root, to: KeyspacePosition(target.tree), totals: totals)
   }
@@ -83,13 +88,12 @@ package struct RootPatchEncoder {
     return spool.finish(header, needs: builder.needs, sample: sample)
   }
 
-  /// Estimates the whole patch from 6 to 32 samples of 64 KiB, which are spread evenly over the new values.
+  /// Estimates the whole patch from 6 to 32 samples of at least 64 KiB, which are spread evenly over the new values.
   package func estimate() throws -> RootPatchProgress {
     let count = min(32, max(6, header.putBytes >> 23))
     var samples = RootPatchProgress()
-    var builder = makeBuilder(level: 3, sampling: .init(spacing: header.putBytes / count + 1)) {
-      samples.add($1)
-    }
+    let sampling = RootPatchBuilder.Sampling(spacing: header.putBytes / count + 1, search: search)
+    var builder = makeBuilder(level: 3, sampling: sampling) { samples.add($1) }
     try encode(into: &builder)
     return samples.scaled(toContent: builder.sampling?.content ?? 0)
   }
@@ -110,7 +114,7 @@ package struct RootPatchEncoder {
   ) -> RootPatchBuilder {
     RootPatchBuilder(
       header, base: old, target: new, level: level ?? RootPatchPolicy.level(forPutBytes: header.putBytes),
-      abilities: abilities, sampling: sampling, write: write)
+      abilities: abilities, search: search, sampling: sampling, write: write)
   }
 
   private func encode(into builder: inout RootPatchBuilder) throws {

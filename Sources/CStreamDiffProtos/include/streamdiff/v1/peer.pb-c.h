@@ -232,6 +232,10 @@ struct  Streamdiff__V1__PeerHello
    */
   protobuf_c_boolean reads_dense_patches;
   /*
+   * and the differences between old and new numbers
+   */
+  protobuf_c_boolean reads_word_patches;
+  /*
    * the sender answers read_index and probe
    */
   protobuf_c_boolean supports_routing;
@@ -246,7 +250,7 @@ struct  Streamdiff__V1__PeerHello
 };
 #define STREAMDIFF__V1__PEER_HELLO__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__peer_hello__descriptor) \
-    , STREAMDIFF__V1__PEER_LANE__LANE_UNSPECIFIED, 0, {0,NULL}, 0, {0,NULL}, 0,NULL, NULL, 0, 0,NULL, 0, (char *)protobuf_c_empty_string, 0, 0, 0, 0, (char *)protobuf_c_empty_string, 0 }
+    , STREAMDIFF__V1__PEER_LANE__LANE_UNSPECIFIED, 0, {0,NULL}, 0, {0,NULL}, 0,NULL, NULL, 0, 0,NULL, 0, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, (char *)protobuf_c_empty_string, 0 }
 
 
 /*
@@ -349,7 +353,7 @@ struct  Streamdiff__V1__PatchRequest
   ProtobufCBinaryData from_root;
   ProtobufCBinaryData to_root;
   /*
-   * what the patch may use: 1 dense frames, 2 files of over 2^20 pieces
+   * what the patch may use: 1 dense frames, 2 files of over 2^20 pieces, 4 word frames
    */
   uint32_t abilities;
   /*

@@ -487,10 +487,14 @@ struct  Streamdiff__V1__Hello
    * receiver: that patch may have files of over 2^20 pieces, and deltas may have such bases
    */
   protobuf_c_boolean takes_long_lists;
+  /*
+   * receiver: that patch may have word frames
+   */
+  protobuf_c_boolean takes_word_frames;
 };
 #define STREAMDIFF__V1__HELLO__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__hello__descriptor) \
-    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, 0, 0,NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, 0, 0,NULL, 0, NULL, STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED, NULL, NULL, NULL, 0, {0,NULL}, STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNSPECIFIED, NULL, 0, 0, NULL, 0, 0 }
+    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, 0, 0,NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, 0, 0,NULL, 0, NULL, STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED, NULL, NULL, NULL, 0, {0,NULL}, STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNSPECIFIED, NULL, 0, 0, NULL, 0, 0, 0 }
 
 
 /*
@@ -608,10 +612,14 @@ struct  Streamdiff__V1__PullRequest
    * why the receiver takes no patches in this call, as PullResponse.fallback
    */
   char *fallback;
+  /*
+   * patches may have word frames
+   */
+  protobuf_c_boolean takes_word_frames;
 };
 #define STREAMDIFF__V1__PULL_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__pull_request__descriptor) \
-    , 0, 0, 0, 0, 0, 0, 0, {0,NULL}, 0, NULL, (char *)protobuf_c_empty_string }
+    , 0, 0, 0, 0, 0, 0, 0, {0,NULL}, 0, NULL, (char *)protobuf_c_empty_string, 0 }
 
 
 struct  Streamdiff__V1__PatchPosition

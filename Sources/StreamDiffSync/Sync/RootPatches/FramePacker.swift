@@ -1,0 +1,97 @@
+import StreamDiffCore
+
+/// Compresses the data of each frame: against the encoder's first guess of its old content, or else against what a search of
+/// the base finds.
+struct FramePacker {
+  struct Input {
+    let data: [UInt8]
+    /// They name the replaced values.
+    let steps: [RootPatchPlan.Step]
+    let guess: FrameReferences
+    let pieces: [ContentLocator.Piece]
+    /// The size of the data, and what compression without a base makes of it.
+    let progress: RootPatchProgress
+    /// The number of frames for which this one stands in an estimate.
+    let weight: Int
+  }
+
+  struct Packed {
+    let references: FrameReferences
+    let needs: PatchAbilities
+    let bytes: [UInt8]
+    fileprivate let rest: (plain: Int, packed: Int)
+    fileprivate var isSearched: Bool = false
+  }
+
+  /// The search must add so much to the first guess before a frame is compressed again.
+  private static let leastFoundBytes: Int = 8 << 10
+
+  private let level: Int32
+  private let abilities: PatchAbilities
+  private let search: BaseSearch?
+  private var budget: SearchBudget?
+  private var locator: ContentLocator = ContentLocator()
+  /// Whether the last frame needed the search. The next one of the same file then starts with it.
+  private var isFollowing: Bool = false
+
+  init(level: Int32, abilities: PatchAbilities, search: BaseSearch?) {
+    (self.level, self.abilities, self.search, budget) = (level, abilities, search, search?.budget)
+  }
+
+  mutating func pack(_ input: Input, reading base: inout RootPatchContent) throws -> Packed {
+    let beginsFile = input.steps.contains { if case .beginFile = $0 { true } else { false } }
+    let (follows, start) = (isFollowing && !beginsFile, locator)
+    let followed = follows ? try packSearched(input, leastFound: Self.leastFoundBytes, &base) : nil
+    var best = try followed ?? pack(input, against: input.guess, &base)
+    if let search, !input.pieces.isEmpty,
+      budget?.note(rest: best.rest, of: input.progress, weight: input.weight) == true, let budget,
+      try search.extend(within: budget, reading: &base) || search.hasIndex && !follows
+    {
+      locator = start
+      let least = max(Self.leastFoundBytes, best.rest.packed / 8)
+      if let other = try packSearched(input, leastFound: least, &base), other.bytes.count < best.bytes.count {
+        best = other
+      }
+    }
+    isFollowing = best.isSearched
+    return best
+  }
+
+  /// - Returns: `nil` if the search finds little that the first guess lacks.
+  private mutating func packSearched(_ input: Input, leastFound: Int, _ base: inout RootPatchContent) throws
+    -> Packed?
+  {
+    var references = input.guess.withoutPieces
+    guard
+      let found = try search?.find(
+        input.pieces, in: input.data, with: &locator, for: &references, reading: &base),
+      references.bytes(outside: input.guess) >= leastFound
+    else { return nil }
+    let size = input.data.count
+    var packed = found >= size - size / 16 ? try pack(input, against: references, &base) : nil
+    // If hardly anything is left outside the runs, the first guess has nothing to add.
+    if packed?.rest.packed ?? .max > size / 64 {
+      references.add(input.guess)
+      packed = try pack(input, against: references, &base)
+    }
+    packed?.isSearched = true
+    return packed
+  }
+
+  private func pack(_ input: Input, against references: FrameReferences, _ base: inout RootPatchContent)
+    throws
+    -> Packed
+  {
+    var (plan, references) = (RootPatchPlan(), references)
+    (plan.references, plan.steps) = (references.planned, input.steps)
+    let prefix = try base.prefix(of: plan, expectedBytes: references.bytes)
+    var frame = try RootPatchFrameWriter.pack(input.data, prefix: prefix, level: level, abilities: abilities)
+    guard prefix.count == references.bytes else {
+      throw SyncLocalError(.sourceChanged, "old values do not have the sizes that their records announce")
+    }
+    references.dropPieces(unusedBy: &frame)
+    return Packed(
+      references: references, needs: frame.needs.union(references.hasLongList ? .longLists : []),
+      bytes: frame.bytes, rest: frame.rest)
+  }
+}
