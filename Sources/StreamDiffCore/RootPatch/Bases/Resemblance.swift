@@ -32,13 +32,16 @@ package struct Resemblance: Sendable {
     for start in starts where start >= 0 && start + piece.count <= old.count {
       let aligned = old[start..<start + piece.count]
       if aligned.elementsEqual(piece) { return false }
-      // Zeros agree in unrelated files too. A fine-tune of fp32 weights keeps one byte in four.
-      let agreeing = zip(piece, aligned).count { $0 != 0 && $0 == $1 }
-      if agreeing * 5 > piece.count(where: { $0 != 0 }) { return true }
+      if Self.agrees(piece[...], aligned) { return true }
     }
     var runs = Set(Self.hashes(of: piece, step: 1))
     let found = Self.hashes(of: old, step: Self.step).count { runs.remove($0) != nil }
     return found * 4 > piece.count / Self.step
+  }
+
+  /// Zeros agree in unrelated files too. A fine-tune of fp32 weights keeps one byte in four.
+  static func agrees(_ new: ArraySlice<UInt8>, _ old: ArraySlice<UInt8>) -> Bool {
+    zip(new, old).count { $0 != 0 && $0 == $1 } * 5 > new.count { $0 != 0 }
   }
 
   private static func hashes(of bytes: [UInt8], step: Int) -> [UInt64] {

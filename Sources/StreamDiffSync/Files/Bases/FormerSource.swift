@@ -7,6 +7,8 @@ struct FormerSource: Sendable {
   private struct ChangedPiece: Sendable {
     let entry: DirectoryEntry
     let piece: FileContent.Piece
+
+    var place: Range<Int> { Int(piece.offset)..<Int(piece.offset) + piece.length }
   }
 
   let record: SourceRecord
@@ -36,8 +38,41 @@ struct FormerSource: Sendable {
     return try await outcome.waitUnlessCancelled { $0 }.get()
   }
 
-  /// - Returns: the changes if all those in large files are patchable, and some of the latter.
-  private func changes(in content: DirectoryContent) -> (BasePolicy.Changes, [ChangedPiece]) {
+  /// The base for a push from the same path as the last one: the source without its new large files. That pays if they resemble
+  /// the large files that stay, as the next checkpoint does. Blocks.
+  /// - Throws: `MissingBase`.
+  func stayingFiles(of source: DirectorySource) throws -> DirectorySource {
+    let former = Set(record.largeFiles.map(\.path))
+    let added = source.content.entries.filter {
+      $0.file?.size ?? 0 >= BasePolicy.largeFileBytes && !former.contains($0.path)
+    }
+    let staying = record.largeFiles.filter { source.content.entry($0.path)?.file?.size == $0.size }
+    guard !added.isEmpty, !staying.isEmpty else { throw MissingBase.overwritten }
+    var (changes, pieces) = changes(in: source.content) { !former.contains($0.path) }
+    let tree = try RootedDirectory(opening: source.location)
+    changes.patchable *= movedShare(of: pieces, in: tree, changes, among: staying, of: tree)
+    guard (try? BasePolicy.check(changes, entries: 0, uncachedBytes: 0)) != nil else {
+      throw MissingBase.overwritten
+    }
+    // A directory without any former large file is probably new as well. If not, it only stays out of the patch.
+    let directories = Set(added.flatMap { Self.directories(above: $0.path) })
+      .subtracting(former.flatMap(Self.directories))
+    let inside = source.content.entries.map(\.path).filter {
+      !directories.isDisjoint(with: Self.directories(above: $0))
+    }
+    return source.removing(Set(added.map(\.path) + inside))
+  }
+
+  /// The directories on a path, including the path itself if it is one.
+  private static func directories(above path: [UInt8]) -> [[UInt8]] {
+    path.indices.filter { path[$0] == UInt8(ascii: "/") }.map { Array(path[...$0]) }
+  }
+
+  /// - Parameter isPatchable: selects among the large files.
+  /// - Returns: the changes if all those in large files are patchable, and a sample of the latter.
+  private func changes(in content: DirectoryContent, isPatchable: (DirectoryEntry) -> Bool = { _ in true })
+    -> (BasePolicy.Changes, [ChangedPiece])
+  {
     var sample = record.pieces
     var changes = BasePolicy.Changes()
     var pieces: [ChangedPiece] = []
@@ -45,13 +80,33 @@ struct FormerSource: Sendable {
       guard let file = entry.file else { continue }
       for piece in file.pieces where sample.add(piece.digest) {
         changes.bytes += Double(piece.length) * sample.weight
-        guard file.size >= BasePolicy.largeFileBytes else { continue }
+        guard file.size >= BasePolicy.largeFileBytes, isPatchable(entry) else { continue }
         changes.patchable += Double(piece.length) * sample.weight
         pieces.append(ChangedPiece(entry: entry, piece: piece))
       }
     }
-    let count = min(pieces.count, BasePolicy.probes)
-    return (changes, (0..<count).map { pieces[$0 * pieces.count / count] })
+    return (changes, pieces)
+  }
+
+  private static func spread(_ count: Int, over pieces: [ChangedPiece]) -> [ChangedPiece] {
+    let count = min(pieces.count, count)
+    return (0..<count).map { pieces[$0 * pieces.count / count] }
+  }
+
+  /// The share of the changed pieces that resemble any part of some old files.
+  private func movedShare(
+    of pieces: [ChangedPiece], in new: RootedDirectory, _ changes: BasePolicy.Changes,
+    among files: [SourceRecord.File], of old: RootedDirectory
+  ) -> Double {
+    guard changes.patchable >= Double(PatchFallback.notableBytes),
+      let sample = MovedSample(
+        available: pieces.count, changedBytes: changes.patchable,
+        oldSizes: files.map { Int(min($0.size, 1 << 44)) })
+    else { return 0 }
+    let values = Self.spread(sample.pieceCount, over: pieces).map {
+      (try? Self.read($0.place, of: new.file($0.entry.path))) ?? []
+    }
+    return sample.share(of: values) { (try? Self.read($1, of: old.file(files[$0].path))) ?? [] }
   }
 
   private func inspect(_ pieces: [ChangedPiece], of source: DirectorySource, _ changes: BasePolicy.Changes)
@@ -65,9 +120,14 @@ struct FormerSource: Sendable {
     let new = try RootedDirectory(opening: source.location)
     if let name = record.fileName { _ = try old.status(of: name) }
     let removed = record.largeFiles.filter { source.content.entry($0.path) == nil }
-    let edits = pieces.count { (try? isEdit($0, in: new, of: old, removed: removed)) == true }
+    let probes = Self.spread(BasePolicy.probes, over: pieces)
+    let edits = probes.count { (try? isEdit($0, in: new, of: old, removed: removed)) == true }
+    var share = Double(edits) / Double(probes.count)
+    if share < 0.5 {
+      share = max(share, movedShare(of: pieces, in: new, changes, among: record.largeFiles, of: old))
+    }
     var changes = changes
-    changes.patchable *= Double(edits) / Double(pieces.count)
+    changes.patchable *= share
     try BasePolicy.check(changes, entries: source.files, uncachedBytes: 0)
 
     let found = try DirectoryWalk(old, options).found
@@ -90,7 +150,7 @@ struct FormerSource: Sendable {
       return false
     }
     let file = try old.file(origin)
-    let place = Int(changed.piece.offset)..<Int(changed.piece.offset) + changed.piece.length
+    let place = changed.place
     let resemblance = Resemblance(
       of: place, newSize: Int(size), oldSize: Int(try file.status(path: "").st_size))
     return try resemblance.holds(

@@ -153,11 +153,17 @@ struct PushBases: Sendable {
     }
     if let kept, kept.tree.root != source.tree.root, try await isCurrent(kept.tree.root) { return kept }
     guard let record, record.root != source.tree.root else { throw MissingBase.unknown }
-    guard record.path != choice.path.map(PathText.bytes) else { throw MissingBase.overwritten }
     let scan = ScanOptions(
       exclusions: exclusions, isArchive: format == .archive,
       cache: ScanCache(directory: options.cache.directory))
-    let location = try await FormerSource(record: record, options: scan).location(asBaseOf: source)
+    let former = FormerSource(record: record, options: scan)
+    guard record.path != choice.path.map(PathText.bytes) else {
+      guard client.sendsPatches else { throw MissingBase.overwritten }
+      let staying = try await FileThreads.run { () throws in try former.stayingFiles(of: source) }
+      guard try await isCurrent(record.root) else { throw MissingBase.unknown }
+      return staying
+    }
+    let location = try await former.location(asBaseOf: source)
     // The keyspace may have been dropped. An early push may be filling it again.
     let isEmpty = try? await client.acceptsEarlyPush?(keyspace)
     guard isEmpty != true, early?.hasFoundEmptyKeyspace != true, try await isCurrent(record.root) else {

@@ -91,6 +91,13 @@ public struct DirectorySource: SyncSource {
     ).tree.root
   }
 
+  /// The same source without some files.
+  func removing(_ paths: Set<[UInt8]>) -> DirectorySource {
+    var source = self
+    source.content = content.applying(Dictionary(uniqueKeysWithValues: paths.map { ($0, nil) }))
+    return source
+  }
+
   func record(of path: [UInt8]) -> DirectoryRecord? { content.entry(path)?.record }
 
   public func readRecords(
