@@ -4,6 +4,7 @@
   base     pushes of package trees with and without --base, over the same link
   trees    pushes and pulls of trees over 20 Mbit/s and 40 ms, with followers behind 40 Mbit/s
   huge     the change of the weights in a file of 4 GiB on loopback, with peak memory; needs 30 GB in TMPDIR
+  models   each hop of an update to DistilBERT, which it downloads from huggingface.co, with CPU time and disk space
   mishaps  the bytes of a step of 100 MB of weights after each small mishap, on loopback
   long     that step at the end of a file of over 2^20 pieces, with peak memory; needs 35 GB in TMPDIR
 
@@ -33,8 +34,10 @@ from large_updates import image, tar, weights
 from memory import MIB, Sampler
 from mishap_costs import measure_long_file, measure_mishaps
 from published_repository import PublishedRepository
+from real_models import UPDATES
 from rsync import Rsync
-from streamdiff_tools import BINARY, Server, main, require, scratch
+from streamdiff_tools import BINARY, Server, main, processor_seconds, require, run_json, scratch, status
+from transfer_cost import measure as measure_cpu
 from update_data import Versions, database, fresh_copy, json_tree, libraries, renamed, source_tree
 
 LEVEL_3 = ("--delta", "always", "--policy", "fixed", "--codec", "zstd", "--level", "3")
@@ -94,6 +97,8 @@ HUGE_SHARE = 0.02
 HUGE_MEBIBYTES = 300
 MISHAP_FACTOR = 2.5
 LONG_PATCH_BYTES = 1_500_000
+# A member gets at most this multiple of the client's bytes, and so many more.
+MEMBER_BYTES = (3, 2_000_000)
 
 
 def timed(lab: Lab | None, *arguments: object) -> tuple[str, float]:
@@ -343,6 +348,47 @@ def measure_huge(work: Path, scale: float) -> list[str]:
     return missed
 
 
+def measure_model(name: str, work: Path, times: list[list[str]]) -> list[str]:
+    """Prints the bytes of each hop, adds a row to `times`, and returns the targets that it misses."""
+    title, make, target = UPDATES[name]
+    old, new = versions = make(work)
+    sizes: list[int] = []
+    with Server(work / "state") as server:
+
+        def hop(*arguments: object) -> str:
+            def client() -> None:
+                summary = run_json(*arguments, "--delete-anyway", server=server)
+                sizes.append(summary["bytes_sent"] + summary["bytes_received"])
+
+            cost = measure_cpu(client, lambda: processor_seconds(server.pid))
+            return f"{cost.client_cpu:.1f} + {cost.server_cpu:.1f}"
+
+        def stored() -> int:
+            space = status(server)["space"][0]
+            return int(space["content_bytes"] + space["history_bytes"])
+
+        run_json("push", old, "--atomic", server=server)
+        before = stored()
+        seconds = [hop("push", new, "--base", old), hop("pull", fresh_copy(old, work / "copy"))]
+        timed(None, "diff", "-r", new, work / "copy")
+        times.append([title, *seconds, megabytes(stored() - before)])
+    shutil.rmtree(work / "state")
+    daemon = Rsync(work)
+    try:
+        fresh_copy(old, daemon.target)
+        rsync = daemon.push(new, "-az", "--checksum", "--delete")[1]
+    finally:
+        daemon.stop()
+    flags = ("--atomic", "--delete-anyway")
+    member = follower_cost(work, *versions, flags, link=TWO_FAST_LINKS, update_flags=("--base", str(old))).size
+    size = sum(path.stat().st_size for path in new.rglob("*") if path.is_file())
+    push, pull = sizes
+    reader = repository_bytes(work, versions)[1]
+    row(title, *map(megabytes, [size, rsync, zstd_patch_bytes(work, versions), push, member, pull, reader]))
+    limits = {"push": (push, target * 1e6), "pull": (pull, target * 1e6), "repository": (reader, target * 1e6)}
+    return over_target(name, limits | {"member": (member, MEMBER_BYTES[0] * push + MEMBER_BYTES[1])})
+
+
 def for_each(names: Sequence[str], measure_one: Callable[[str, Path], list[str]]) -> list[str]:
     missed = []
     for name in names:
@@ -387,6 +433,16 @@ def huge_part(options: argparse.Namespace) -> list[str]:
         return measure_huge(Path(directory), options.scale)
 
 
+def models_part(options: argparse.Namespace) -> list[str]:
+    times: list[list[str]] = []
+    header("MB", "size", "rsync", "zstd --patch-from", "push --base", "each member", "pull", "repository reader")
+    missed = for_each(options.models, lambda name, work: measure_model(name, work, times))
+    header("update", "CPU s of push --base, client + server", "of the pull", "MB more on the server's disk")
+    for cells in times:
+        row(*cells)
+    return missed
+
+
 def mishaps_part(options: argparse.Namespace) -> list[str]:
     header("mishap", "MB", "over the undisturbed pull")
     missed, clean = [], 0
@@ -413,6 +469,7 @@ PARTS = {
     "base": base_part,
     "trees": trees_part,
     "huge": huge_part,
+    "models": models_part,
     "mishaps": mishaps_part,
     "long": long_part,
 }
@@ -424,6 +481,7 @@ def bench() -> None:
     )
     parser.add_argument("--parts", nargs="+", choices=list(PARTS))
     parser.add_argument("--files", nargs="+", choices=list(FILES), default=list(FILES), help="rows of the part files")
+    parser.add_argument("--models", nargs="+", choices=list(UPDATES), default=list(UPDATES), help="rows of models")
     parser.add_argument("--changes", nargs="+", choices=list(CHANGES), help="rows of the parts base and trees")
     parser.add_argument("--scale", type=float, default=1.0, help="shrinks the large files for a trial without targets")
     parser.add_argument("--repeats", type=int, default=3, help="pairs of timed runs, of which the median counts")
