@@ -11,6 +11,7 @@ import StreamDiffCore
 ///     leaf:   lower bound | `MerkleTree.LeafRecord`
 ///
 /// Integers are little-endian, and byte strings follow their length as u16. A piece's CRC32C is 0 if it is not known.
+/// Flag 16 is `DirectoryEntry.showsMappedWrites`; releases without it ignore it, and never set it.
 /// A file that uses flag 8 begins with "SDSCAN03", so that releases without that flag ignore it.
 /// Change the magic whenever the division into pieces or the encoding of records changes.
 package struct CachedScan: Sendable {
@@ -23,6 +24,8 @@ package struct CachedScan: Sendable {
   private var tree = MerkleTree()
   /// Files that a scan must confirm. Their entries have no stamps, so nothing else takes them for known.
   var written = WrittenFiles()
+  /// See `ScanOptions.isSource`.
+  var isForSource = false
 
   package var count: Int { entries.count }
 
@@ -43,7 +46,7 @@ package struct CachedScan: Sendable {
       guard found[index].path == entries[index].path, found[index].mode == entries[index].mode | (bits ?? 0)
       else { return nil }
       switch found[index].kind {
-      case .file: guard found[index].stamp == entries[index].stamp else { return nil }
+      case .file: guard found[index].stamp == trustedStamp(at: index) else { return nil }
       case .directory: guard reader.accessListBits(ofDirectory: found[index]) == bits else { return nil }
       case .link:
         guard case .link(let target) = entries[index].content,
@@ -54,11 +57,15 @@ package struct CachedScan: Sendable {
     return DirectoryContent(entries, refreshing: tree)
   }
 
+  private func trustedStamp(at index: Int) -> FileStamp? {
+    isForSource && !entries[index].showsMappedWrites ? nil : entries[index].stamp
+  }
+
   /// Completes the files that have not changed. They are found by their stamps, so renaming a directory costs no reads.
   func knownEntries(among found: [FoundEntry]) -> [DirectoryEntry?] {
     var files = [FileStamp: Int](minimumCapacity: entries.count)
     for index in entries.indices {
-      if let stamp = entries[index].stamp { files[stamp] = index }
+      if let stamp = trustedStamp(at: index) { files[stamp] = index }
     }
     return found.map { found in
       guard found.kind == .file, let index = files[found.stamp] else { return nil }
@@ -66,6 +73,7 @@ package struct CachedScan: Sendable {
       entry.attributes?.extended = entries[index].attributes?.extended ?? []
       entry.omit(accessListBits: entries[index].accessListBits)
       entry.isCacheable = true
+      entry.showsMappedWrites = entries[index].showsMappedWrites
       return entry
     }
   }
@@ -95,7 +103,11 @@ package struct CachedScan: Sendable {
         touch(entry)
         continue
       }
-      if entry.isCacheable, entry.stamp != entries[next].stamp { hasNewStamps = true }
+      if entry.isCacheable,
+        entry.stamp != entries[next].stamp || entry.showsMappedWrites != entries[next].showsMappedWrites
+      {
+        hasNewStamps = true
+      }
       next += 1
     }
     for entry in entries[next...] { touch(entry) }
@@ -143,6 +155,7 @@ package struct CachedScan: Sendable {
       guard kind == 1, let stamp = FileStamp(from: &reader) else { return nil }
       entry.stamp = stamp
       entry.isCacheable = true
+      entry.showsMappedWrites = flags & 16 != 0
     }
     if flags & 2 != 0 {
       guard let attributes = FileAttributes(from: &reader) else { return nil }
@@ -233,8 +246,9 @@ package struct CachedScan: Sendable {
     bytes.append(string: entry.path)
     bytes.append(littleEndian: entry.mode)
     bytes.append(entry.kind.rawValue)
-    let flags: UInt8 =
+    var flags: UInt8 =
       (stamp == nil ? 0 : 1) | (entry.attributes == nil ? 0 : 2) | (entry.awaitsConfirmation ? 8 : 0)
+    if stamp != nil, entry.showsMappedWrites { flags |= 16 }
     bytes.append(entry.accessListBits == nil ? flags : flags | 4)
     stamp?.append(to: &bytes)
     entry.attributes?.append(to: &bytes)

@@ -12,6 +12,8 @@ struct DirectoryEntry: Sendable {
   var stamp: FileStamp?
   /// Whether a later scan that finds the same stamp may assume the same content.
   var isCacheable = false
+  /// Whether the stamp of a cacheable file also shows writes through a memory mapping.
+  var showsMappedWrites = false
   /// Set if the entry has an ACL, which only an archive keeps: the bits of its mode on disk that `mode` omits, because
   /// they would grant more without the ACL.
   var accessListBits: UInt16?

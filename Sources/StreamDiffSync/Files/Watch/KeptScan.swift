@@ -36,6 +36,7 @@ struct KeptScan: Sendable {
     let found = part.walk.found.sorted { KeyOrder.precedes($0.path, $1.path) }
     var known = options.cache.readsEverything ? nil : CachedScan(part.old, distrusting: distrusted)
     known?.written.add(written)
+    known?.isForSource = options.isSource
     let files = try await ScannedFiles.read(found, in: location, earlier: known, meter)
     self = await FileThreads.run { [self] in
       var updated = self

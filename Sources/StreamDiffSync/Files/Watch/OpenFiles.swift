@@ -6,9 +6,6 @@ struct UnfinishedFile: Error, Sendable {
   /// A file that stays open counts as finished once it has not changed for this long.
   static let idleTime = Duration.seconds(60)
 
-  private static let setLease: Int32 = 1024
-  private static let setSignal: Int32 = 10
-
   private enum Verdict: Equatable {
     case finished, open
     /// The file counts as finished once it has been unchanged for this time.
@@ -65,8 +62,6 @@ struct UnfinishedFile: Error, Sendable {
     return UInt64(time.tv_sec) * 1_000_000_000 + UInt64(time.tv_nsec)
   }
 
-  /// The kernel refuses a read lease exactly while some process has the file open for writing (fcntl(2)). Only the file's
-  /// owner may ask, and a network file system refuses it for other reasons too.
   private static func verdict(
     on path: [UInt8], in tree: RootedDirectory, _ trace: ([UInt8]) -> WriterTraces.Trace
   ) -> Verdict {
@@ -74,16 +69,11 @@ struct UnfinishedFile: Error, Sendable {
       case let unchanged = (Double(now) - Double(FileStamp(status).changed)) / 1e9,
       unchanged < idleTime.seconds
     else { return .finished }
-    var isForeign = false
-    // A writer that opens the file meanwhile breaks the lease. SIGURG, unlike SIGIO, does not end this process.
-    if !DirectoryWatcher.isShared(file), fcntl(file.descriptor, setSignal, SIGURG) == 0 {
-      if fcntl(file.descriptor, setLease, F_RDLCK) == 0 {
-        _ = fcntl(file.descriptor, setLease, F_UNLCK)
-        return .finished
-      }
-      if errno == EAGAIN { return .open }
-      isForeign = errno == EACCES
-    }
+    // A network file system refuses a lease for other reasons too.
+    let writers = DirectoryWatcher.isShared(file) ? .unknown : file.writers
+    if writers == .nobody { return .finished }
+    if writers == .somebody { return .open }
+    let isForeign = writers == .hidden
     let trace = trace(path)
     if trace == .written { return .open }
     // A copy that preserves times sets them when it has finished.
@@ -91,5 +81,29 @@ struct UnfinishedFile: Error, Sendable {
     let doubt = trace.doubt(isEmpty: status.st_size == 0 && status.st_nlink == 1)
     guard doubt > .zero, unwritten < doubt.seconds else { return .finished }
     return isForeign ? .unknown(owner: status.st_uid, doubt) : trace == .created ? .open : .finished
+  }
+}
+
+extension OpenFile {
+  /// Who has a file open for writing.
+  enum Writers {
+    case nobody, somebody
+    /// Only the file's owner may ask.
+    case hidden
+    case unknown
+  }
+
+  private static let setLease: Int32 = 1024
+  private static let setSignal: Int32 = 10
+
+  /// The kernel refuses a read lease exactly while some process has the file open for writing (fcntl(2)).
+  var writers: Writers {
+    // A writer that opens the file meanwhile breaks the lease. SIGURG, unlike SIGIO, does not end this process.
+    guard fcntl(descriptor, Self.setSignal, SIGURG) == 0 else { return .unknown }
+    guard fcntl(descriptor, Self.setLease, F_RDLCK) == 0 else {
+      return errno == EAGAIN ? .somebody : errno == EACCES ? .hidden : .unknown
+    }
+    _ = fcntl(descriptor, Self.setLease, F_UNLCK)
+    return .nobody
   }
 }

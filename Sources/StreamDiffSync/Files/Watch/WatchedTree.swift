@@ -264,6 +264,7 @@ package final class WatchedTree: Sendable {
         CachedScan(kept.scan.scan.content.entries, distrusting: before.distrusted)
       }
       known?.written.add(before.written)
+      known?.isForSource = options.isSource
     }
     let scan = try await DirectoryScan.run(location, options, knowing: known, meter: meter)
     let kept = await FileThreads.run { [role] in KeptScan(scan, isDestination: role == .destination) }

@@ -11,11 +11,12 @@ enum LocalSource {
   ///
   /// - Parameter keyspace: the keyspace to take from an export.
   /// - Parameter isComplete: throws for the first entry that cannot be read. Otherwise `unread` lists such entries.
+  /// - Parameter isBase: whether the content only serves as the base of a patch. See `ScanOptions.isSource`.
   /// - Parameter willRead: see `ScanOptions`.
   static func scan(
     _ opened: OpenedSource, keyspace: KeyspaceName, as format: SourceFormat,
     excluding exclusions: Exclusions = .none, cache: ScanCache = ScanCache(directory: nil), isComplete: Bool,
-    observer: any TransferObserver, willRead: (@Sendable (GrowingSource) -> Void)? = nil
+    isBase: Bool = false, observer: any TransferObserver, willRead: (@Sendable (GrowingSource) -> Void)? = nil
   ) async throws -> LocalSource {
     let meter = ScanMeter()
     switch opened {
@@ -37,7 +38,7 @@ enum LocalSource {
       }
     case .tree(let location):
       let options = ScanOptions(
-        exclusions: exclusions, isArchive: format == .archive, cache: cache, willRead: willRead)
+        exclusions: exclusions, isArchive: format == .archive, cache: cache, isSource: !isBase, willRead: willRead)
       let source = try await observer.show(.scan(meter)) {
         try await DirectorySource.scan(location, options, meter: meter)
       }

@@ -109,7 +109,7 @@ struct PushBases: Sendable {
       }
       let base = try await LocalSource.scan(
         opened, keyspace: options.exportedKeyspace ?? keyspace, as: format, excluding: exclusions,
-        cache: options.cache, isComplete: true, observer: observer)
+        cache: options.cache, isComplete: true, isBase: true, observer: observer)
       content = .success(base.content)
     } catch {
       try Task.checkCancellation()

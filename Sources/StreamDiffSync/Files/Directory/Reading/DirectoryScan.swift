@@ -13,6 +13,9 @@ struct ScanOptions: Sendable {
   /// Also reads `FileAttributes`, set-id bits, special files and the top directory itself.
   var isArchive = false
   var cache = ScanCache(directory: nil)
+  /// Reads the cached files whose stamps would miss a write through a memory mapping. Nothing else would show that a source
+  /// has changed, while the cached pieces of a destination or a base are checked when they are used.
+  var isSource = false
   /// Set for the destination of a pull.
   var borrowedModes: BorrowedModes?
   /// Watches each directory before it is listed.
@@ -50,6 +53,7 @@ struct DirectoryScan {
     let walk = try await FileThreads.run { try DirectoryWalk(RootedDirectory(opening: location), options) }
     let earlier = await loading.map { loaded in
       var loaded = loaded
+      loaded.isForSource = options.isSource
       if let known { loaded.written.add(known.written) }
       return loaded
     }

@@ -33,7 +33,7 @@ public struct DirectorySource: SyncSource {
     _ path: String, excluding exclusions: Exclusions, isArchive: Bool, watched: WatchedTree?,
     meter: ScanMeter = ScanMeter()
   ) async throws -> DirectorySource {
-    var options = ScanOptions(exclusions: exclusions, isArchive: isArchive)
+    var options = ScanOptions(exclusions: exclusions, isArchive: isArchive, isSource: true)
     options.cache.watched = watched
     let location = try await FileThreads.run { () throws in try TreeLocation(directory: path).pinned() }
     return try await scan(location, options, meter: meter)

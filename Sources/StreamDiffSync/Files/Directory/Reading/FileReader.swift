@@ -1,4 +1,3 @@
-import CLinux
 import Glibc
 import StreamDiffCore
 
@@ -39,12 +38,12 @@ struct FileReader: ~Copyable {
       let file = try tree.file(path)
       let status = try file.status(path: tree.display(path))
       guard status.st_mode & S_IFMT == S_IFREG else { throw tree.changed(path) }
-      // A write through a memory mapping changes a file's times only if its page is clean.
-      let isCacheable = trust.trusts(file, status) && streamdiff_start_writeback(file.descriptor) == 0
+      let level = trust.level(of: file, status)
       let current = FoundEntry(path, status, isArchive: found.attributes != nil)
       confirmed = written.confirm(file, current.stamp)
       entry = DirectoryEntry(current, content: .file(confirmed ?? FileContent(pieces: [])))
-      entry.isCacheable = isCacheable
+      entry.isCacheable = level != .none
+      entry.showsMappedWrites = level == .allWrites
       if found.attributes == nil {
         let list = try file.accessList(path: tree.display(path))
         entry.omit(accessListBits: list.map { current.mode & ~$0.narrowing(current.mode) })
