@@ -27,6 +27,7 @@ extension Push {
   func repair(excluding patterns: [String], observer: any TransferObserver) async throws {
     var options = PushOptions(exclude: patterns)
     options.format = flags.input.format
+    (options.copiesLinks, options.secrets) = (flags.input.copyLinks, secrets)
     options.exportedKeyspace = flags.fromKeyspace.flatMap { KeyspaceName($0) }
     let healing = try await Healing(
       from: store.location(source, server, for: .push(allowsStale: flags.allowStale)),

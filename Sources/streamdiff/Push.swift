@@ -2,6 +2,7 @@ import ArgumentParser
 import StreamDiffCore
 import StreamDiffService
 import StreamDiffStores
+import StreamDiffTransport
 
 struct Push: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
@@ -35,6 +36,10 @@ struct Push: AsyncParsableCommand {
       its SOURCE, and the next one from another path uses it where that pays. --base names such a copy, and \
       --keep-base keeps one in the cache directory, for a SOURCE that is overwritten.
 
+      Symbolic links travel as links, with a warning if relative ones leave SOURCE. --copy-links sends what they lead \
+      to, as a snapshot of the Hugging Face cache needs. Dead links, loops and links to this command's credentials \
+      then count as unreadable. Any other file that you can read may be sent, so use it only on a SOURCE that you trust.
+
       A new keyspace remembers --archive, so later pushes need not repeat it.
 
       --repair makes each server in --server read the keyspace and its retained versions, and sends only the pieces \
@@ -54,6 +59,7 @@ struct Push: AsyncParsableCommand {
         streamdiff push ./site --atomic --tag canary --move
         streamdiff push ./build-42 --base ./build-41
         streamdiff push ./checkpoint --keep-base --follow
+        streamdiff push hub/models--gpt2/snapshots/607a30d --copy-links
         streamdiff push disk.img --file --keyspace disk
         streamdiff push /srv/root --archive --keyspace root
         zcat users.ndjson.gz | streamdiff push - --keyspace users
@@ -124,6 +130,7 @@ struct Push: AsyncParsableCommand {
   func validate() throws {
     try validateRepair()
     try store.validate(for: source, hasFormat: flags.input.format != .automatic)
+    try flags.input.validateLinks(for: source)
     if flags.follow, flags.base != nil {
       throw ValidationError(
         "--base describes the keyspace before one push, so it cannot be used with --follow: use --keep-base")
@@ -167,6 +174,15 @@ struct Push: AsyncParsableCommand {
     return patterns
   }
 
+  /// The credentials that flags and variables name, whether or not this push needs them. A repository adds its own.
+  var secrets: [PullInput] {
+    let files = [
+      ("--sign-key", repository.keys.signKey), ("--encrypt-key", repository.keys.reading.encryptKey),
+      ("the TLS key", try? server.security.files(remote: Remotes.selected)?.key),
+    ]
+    return files.compactMap { PullInput($0, $1, isSecret: true) }
+  }
+
   /// A progress bar would garble the list of `--verbose`.
   private var observer: TerminalObserver { TerminalObserver(showsProgress: !server.json && !flags.verbose) }
 
@@ -201,6 +217,7 @@ struct Push: AsyncParsableCommand {
     if flags.verbose { options.onChange = { Output.print($0.line(isJSON: server.json)) } }
     options.deletions = flags.noDelete ? .none : flags.deleteAnyway ? .allowed : .guarded
     options.format = flags.input.format
+    (options.copiesLinks, options.secrets) = (flags.input.copyLinks, secrets)
     options.cache.readsEverything = flags.checksum
     options.overwrites = flags.force
     options.base = flags.base

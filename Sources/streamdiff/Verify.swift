@@ -18,7 +18,7 @@ struct Verify: AsyncParsableCommand {
 
       Reads every byte of PATH and writes nothing on either side. Each line names one difference: `differs`, \
       `missing` (only the keyspace has it) or `extra` (only PATH has it). Pieces that an interrupted push left in the keyspace \
-      are no difference.
+      are no difference. After `push --copy-links`, give that flag here too.
 
       --group has each replica find the root of its whole state at the same entry of the log, and shows all of them: \
       `equal`, `differs` from what a majority has, or `unknown`. A replica that differs stops serving and repairs itself \
@@ -50,6 +50,7 @@ struct Verify: AsyncParsableCommand {
 
   func validate() throws {
     try store.validate(for: path, hasFormat: input.format != .automatic)
+    try input.validateLinks(for: path)
     guard snapshot.at == nil || path != nil else { throw ValidationError("--at needs PATH") }
     guard !exclusions.isGiven && paths.isEmpty || path != nil else {
       throw ValidationError("--exclude, --exclude-from and --path need PATH")
@@ -94,7 +95,7 @@ struct Verify: AsyncParsableCommand {
       let result = try await snapshot.withClient(server, of: keyspace.name) { client in
         try await client.verify(
           location, against: keyspace.name, format: input.format, excluding: exclusions,
-          observer: server.observer, onFound: list)
+          copyingLinks: input.copyLinks, observer: server.observer, onFound: list)
       }
       result.unsupported.complain()
       if server.json {

@@ -25,7 +25,6 @@ extension AWSSettings {
     var files = [
       ("the AWS config file", environment["AWS_CONFIG_FILE"] ?? "~/.aws/config"),
       ("the AWS credentials file", environment["AWS_SHARED_CREDENTIALS_FILE"] ?? "~/.aws/credentials"),
-      ("the AWS CA bundle", settings?.certificateFile),
       ("the web identity token", environment["AWS_WEB_IDENTITY_TOKEN_FILE"]),
     ]
     switch settings?.issuer {
@@ -35,6 +34,7 @@ extension AWSSettings {
       files.append(("the container's token", environment[ContainerCredentials.tokenFileVariable]))
     case nil: break
     }
-    return files.map { name, path in PullInput(name, path.map { expanded($0, environment) }) }
+    return files.map { name, path in PullInput(name, path.map { expanded($0, environment) }, isSecret: true) }
+      + [PullInput("the AWS CA bundle", settings?.certificateFile.map { expanded($0, environment) })]
   }
 }

@@ -69,21 +69,29 @@ extension StreamDiffClient {
     _ path: String, against keyspace: KeyspaceName = .default, format: SourceFormat = .automatic,
     onWarning: @escaping @Sendable (String) -> Void = { _ in }
   ) async throws(ClientFailure) -> VerifyResult {
+    try await verify(path, against: keyspace, format: format, copyingLinks: false, onWarning: onWarning)
+  }
+
+  /// Compares a directory with a keyspace, and changes neither.
+  /// - Parameter copyingLinks: compares what symbolic links lead to, as `PushOptions.copiesLinks` sends it.
+  public func verify(
+    _ path: String, against keyspace: KeyspaceName = .default, format: SourceFormat = .automatic,
+    copyingLinks: Bool, onWarning: @escaping @Sendable (String) -> Void = { _ in }
+  ) async throws(ClientFailure) -> VerifyResult {
     try await verify(
-      .path(path), against: keyspace, format: format, observer: WarningObserver(onWarning: onWarning)
-    ) {
-      _ in
-    }
+      .path(path), against: keyspace, format: format, copyingLinks: copyingLinks,
+      observer: WarningObserver(onWarning: onWarning), onFound: { _ in })
   }
 
   /// - Parameter onFound: receives all differences as they are found, without a limit.
   package func verify(
     _ location: TransferLocation, against keyspace: KeyspaceName, format: SourceFormat = .automatic,
-    excluding exclusions: Exclusions = .none, observer: any TransferObserver,
+    excluding exclusions: Exclusions = .none, copyingLinks: Bool = false, observer: any TransferObserver,
     onFound: @escaping @Sendable ([VerifyResult.Difference]) -> Void
   ) async throws(ClientFailure) -> VerifyResult {
     let verification = Verification(
-      location: location, keyspace: keyspace, format: format, exclusions: exclusions, observer: observer,
+      location: location, keyspace: keyspace, format: format, exclusions: exclusions,
+      links: copyingLinks ? CopiedLinks(secrets: secrets) : nil, observer: observer,
       onFound: onFound)
     do { return try await verification.run(self) } catch { throw ClientFailure(error) }
   }

@@ -53,14 +53,18 @@ enum OpenedSource: Sendable {
   case external(any ExternalSource)
 
   /// - Parameter fileName: the path in the keyspace of a single file; by default the file's own name.
-  static func open(_ location: TransferLocation, as format: SourceFormat, fileName: [UInt8]? = nil)
-    async throws -> OpenedSource
-  {
+  /// - Parameter links: `nil` keeps the links in a directory as links.
+  static func open(
+    _ location: TransferLocation, as format: SourceFormat, fileName: [UInt8]? = nil,
+    copying links: CopiedLinks?
+  ) async throws -> OpenedSource {
     switch location {
     case .export(let reader): return .export(reader)
     case .external(let source): return .external(source)
     case .path, .stream:
-      return try await FileThreads.run { () throws in try openFile(location, format, fileName) }
+      let opened = try await FileThreads.run { () throws in try openFile(location, format, fileName) }
+      guard case .tree(let tree) = opened else { return opened }
+      return .tree(tree.copying(links))
     }
   }
 

@@ -42,6 +42,7 @@ struct Verification {
   let keyspace: KeyspaceName
   let format: SourceFormat
   let exclusions: Exclusions
+  let links: CopiedLinks?
   let observer: any TransferObserver
   let onFound: @Sendable ([VerifyResult.Difference]) -> Void
 
@@ -50,7 +51,7 @@ struct Verification {
     if case .external(let database) = location { try database.check(kind, of: keyspace) }
     var format = format
     let fileName = kind == .directory && format == .file ? try await client.onlyFile(in: keyspace) : nil
-    let opened = try await OpenedSource.open(location, as: format, fileName: fileName)
+    let opened = try await OpenedSource.open(location, as: format, fileName: fileName, copying: links)
     if kind == .directory, format == .automatic, case .tree = opened, try await client.isArchive(keyspace) {
       format = .archive
     }

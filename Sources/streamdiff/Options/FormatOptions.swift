@@ -10,11 +10,18 @@ struct SourceFormatOptions: ParsableArguments {
   @Flag(help: "Read one file of any kind, such as a database or a disk image.") var file = false
   @Flag(help: "Include times, owners, extended attributes, hard links and special files.")
   var archive = false
+  @Flag(help: "Read the files and directories that symbolic links lead to, in place of the links.")
+  var copyLinks = false
 
   func validate() throws {
     guard [key != nil, file, archive].count(where: \.self) <= 1 else {
       throw ValidationError("give only one of --key, --file and --archive")
     }
+  }
+
+  func validateLinks(for location: LocationArgument?) throws {
+    guard copyLinks, location?.local == nil || location?.isStream == true else { return }
+    throw ValidationError("--copy-links needs the path of a directory or a file")
   }
 
   var format: SourceFormat {

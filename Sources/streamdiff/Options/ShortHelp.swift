@@ -78,7 +78,7 @@ extension Push: ShortHelpCommand {
   static let commonOptions = [
     "--keyspace", "--dry-run", "--verbose", "--follow", "--atomic", "--exclude", "--exclude-from",
     "--no-delete", "--delete-anyway", "--file", "--archive", "--server", "--remote", "--repo", "--sign-key",
-    "--base", "--json",
+    "--base", "--copy-links", "--json",
   ]
 }
 

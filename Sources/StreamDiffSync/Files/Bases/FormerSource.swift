@@ -115,7 +115,7 @@ struct FormerSource: Sendable {
     let path = PathText.string(record.path)
     let location = try
       (record.fileName.map { try TreeLocation(file: path, named: $0) }
-      ?? TreeLocation(directory: path)).pinned()
+      ?? TreeLocation(directory: path)).pinned().copying(source.location.copiedLinks)
     let old = try RootedDirectory(opening: location)
     let new = try RootedDirectory(opening: source.location)
     if let name = record.fileName { _ = try old.status(of: name) }
@@ -131,7 +131,8 @@ struct FormerSource: Sendable {
     try BasePolicy.check(changes, entries: source.files, uncachedBytes: 0)
 
     let found = try DirectoryWalk(old, options).found
-    let cached = location.file == nil ? ScanCacheFile(of: path, options)?.load() : nil
+    let cached =
+      location.file == nil ? ScanCacheFile(of: path, options, copiesLinks: old.followsLinks)?.load() : nil
     let known = cached?.knownEntries(among: found)
     let uncached = found.indices.reduce(UInt64(0)) { $0 &+ (known?[$1] == nil ? found[$1].bytes : 0) }
     try BasePolicy.check(changes, entries: found.count, uncachedBytes: uncached)

@@ -45,8 +45,9 @@ struct ScanCacheFile: Sendable {
   let appliedPaths: AppliedPaths
   let lastPull: LastPull
 
+  /// - Parameter copiesLinks: such a scan has other entries, and so a cache of its own.
   /// - Returns: `nil` if the cache is off, or would itself be part of the transfer.
-  init?(of root: String, _ options: ScanOptions) {
+  init?(of root: String, _ options: ScanOptions, copiesLinks: Bool = false) {
     guard let given = options.cache.directory, let resolved = PathText.resolved(root),
       let directory = Self.resolve(given)
     else { return nil }
@@ -56,8 +57,9 @@ struct ScanCacheFile: Sendable {
     isOfDeployment = options.cache.isOfDeployment
     // A selection has a cache of its own, so that it neither loads nor replaces that of the entire tree.
     let selected: [UInt8] = (options.exclusions.selection?.paths ?? []).flatMap(DirectoryKey.record)
+    let manner: UInt8 = (options.isArchive ? 1 : 0) | (copiesLinks ? 2 : 0)
     let identity =
-      (isOfDeployment ? [] : root + [options.isArchive ? 1 : 0]) + [UInt8](littleEndian: geteuid()) + selected
+      (isOfDeployment ? [] : root + [manner]) + [UInt8](littleEndian: geteuid()) + selected
     self.directory = directory
     let name = SHA256.digest(identity)
     path = "\(directory)/\(name)\(Self.suffix)"

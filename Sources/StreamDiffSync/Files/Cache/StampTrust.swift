@@ -45,9 +45,11 @@ struct StampTrust {
     switch type {
     // tmpfs has no disk, and so no clean pages. Its writer may come and go between two scans without a trace.
     case Self.tmpfs: return .systemCalls
-    case Self.overlayfs: return file.writers != .somebody && Self.cleanLayer(of: file) ? .allWrites : .systemCalls
+    case Self.overlayfs:
+      return file.writers != .somebody && Self.cleanLayer(of: file) ? .allWrites : .systemCalls
     default:
-      return Self.reliable.contains(type) && streamdiff_start_writeback(file.descriptor) == 0 ? .allWrites : .none
+      return Self.reliable.contains(type) && streamdiff_start_writeback(file.descriptor) == 0
+        ? .allWrites : .none
     }
   }
 

@@ -51,6 +51,11 @@ struct DirectoryEntry: Sendable {
     if case .file(let file) = content { file } else { nil }
   }
 
+  /// The target of a relative link that leaves the tree; `nil` for any other entry.
+  var outwardTarget: [UInt8]? {
+    if case .link(let target) = content, LinkTarget.leavesTree(target, from: path) { target } else { nil }
+  }
+
   /// The number of digest records that `forEachRecord` visits, or slightly more.
   var recordCount: Int { 1 + (file.map { $0.pages.count + $0.order.count } ?? 0) }
 

@@ -4,6 +4,8 @@ import StreamDiffCore
 /// Opens files and directories below a root directory, one path component at a time and never through a symbolic link,
 /// so that neither a hostile record nor a race can lead outside. The parent directories of the last path stay open,
 /// because paths come in order. Not thread-safe.
+///
+/// Only a source with `TreeLocation.copiedLinks` is read through its links, and then seems to have none.
 final class RootedDirectory {
   /// The most parent directories that stay open; deeper trees open some of them again.
   private static let maximumOpen = 64
@@ -14,6 +16,7 @@ final class RootedDirectory {
   /// The root's path as the user wrote it, for messages.
   let name: String
   let singleFile: TreeLocation.SingleFile?
+  private let links: LinkResolver?
   /// Open directories, each in the one before.
   private var chain: [(name: ArraySlice<UInt8>, directory: OpenFile)] = []
 
@@ -21,7 +24,11 @@ final class RootedDirectory {
     self.root = root
     name = location.path
     singleFile = location.file
+    links = location.copiedLinks.map(LinkResolver.init)
   }
+
+  var followsLinks: Bool { links != nil }
+  private var noFollow: Int32 { followsLinks ? 0 : O_NOFOLLOW }
 
   /// Opens the root directory. The last component of its path may be a link, as a user expects.
   convenience init(opening location: TreeLocation) throws(FileError) {
@@ -56,11 +63,19 @@ final class RootedDirectory {
 
   func status(of path: [UInt8], named name: ArraySlice<UInt8>, in parent: OpenFile) throws(FileError) -> stat
   {
+    if let links {
+      guard let status = try links.status(of: name, in: parent, path: display(path)) else { throw gone(path) }
+      return status
+    }
     var status = stat()
     guard withCString(name, { fstatat(parent.descriptor, $0, &status, AT_SYMLINK_NOFOLLOW) }) == 0 else {
       throw errno == ENOENT ? gone(path) : .system("stat", path: display(path))
     }
     return status
+  }
+
+  func isFollowedLink(_ name: ArraySlice<UInt8>, in parent: OpenFile) -> Bool {
+    followsLinks && LinkResolver.target(of: name, in: parent) != nil
   }
 
   /// Opens the file at `path` for reading.
@@ -79,31 +94,34 @@ final class RootedDirectory {
   private func openEntry(_ path: [UInt8], _ flags: Int32) throws(FileError) -> OpenFile {
     let (parent, name) = try parent(of: path)
     let descriptor = withCString(name) {
-      openat(parent.descriptor, $0, flags | O_NOFOLLOW | O_CLOEXEC)
+      openat(parent.descriptor, $0, flags | noFollow | O_CLOEXEC)
     }
     guard descriptor >= 0 else {
       if errno == ENOENT { throw gone(path) }
       if errno == ELOOP { throw changed(path) }
       throw .system("open", path: display(path))
     }
-    return OpenFile(owning: descriptor)
+    let file = OpenFile(owning: descriptor)
+    try links?.check(file, path: display(path))
+    return file
   }
 
   /// Lists the names in `directory` ("" or ending in "/"), "." and ".." excepted.
   func names(in directory: [UInt8]) throws(FileError) -> [[UInt8]] {
     let (parent, name) = try parent(of: directory)
     return try Self.names(
-      in: parent, name: name, path: display(directory))
+      in: parent, name: name, followsLink: followsLinks, path: display(directory))
   }
 
   /// Lists the names in the directory `name` of `parent`, "." and ".." excepted.
   ///
   /// - Parameter path: for messages.
   static func names(
-    in parent: OpenFile, name: ArraySlice<UInt8> = [UInt8(ascii: ".")], path: @autoclosure () -> String
+    in parent: OpenFile, name: ArraySlice<UInt8> = [UInt8(ascii: ".")], followsLink: Bool = false,
+    path: @autoclosure () -> String
   ) throws(FileError) -> [[UInt8]] {
     let descriptor = withCString(name) {
-      openat(parent.descriptor, $0, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC)
+      openat(parent.descriptor, $0, O_RDONLY | O_DIRECTORY | (followsLink ? 0 : O_NOFOLLOW) | O_CLOEXEC)
     }
     guard descriptor >= 0 else { throw .system("open", path: path()) }
     guard let stream = fdopendir(descriptor) else {
@@ -148,7 +166,7 @@ final class RootedDirectory {
     var current = chain.last?.directory ?? root
     for component in components[shared...] {
       let descriptor = withCString(component) {
-        openat(current.descriptor, $0, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC)
+        openat(current.descriptor, $0, O_RDONLY | O_DIRECTORY | noFollow | O_CLOEXEC)
       }
       guard descriptor >= 0 else {
         if errno == ENOTDIR || errno == ELOOP {

@@ -22,6 +22,8 @@ struct TreeLocation: Sendable {
   /// The directory.
   let path: String
   let file: SingleFile?
+  /// Set for a source or a base whose links stand for their targets.
+  private(set) var copiedLinks: CopiedLinks?
   /// The directory to which `path` led when it was pinned. Without it, each use resolves `path` again.
   private var pin: OpenFile?
 
@@ -60,6 +62,13 @@ struct TreeLocation: Sendable {
     var pinned = self
     pinned.pin = try openDirectory(RootedDirectory.pathOnly)
     return pinned
+  }
+
+  /// - Parameter links: `nil` keeps links as links.
+  func copying(_ links: CopiedLinks?) -> TreeLocation {
+    var location = self
+    location.copiedLinks = links
+    return location
   }
 
   /// The location without its pin, which would keep the file system from being unmounted.

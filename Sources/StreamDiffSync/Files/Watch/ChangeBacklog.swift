@@ -116,6 +116,8 @@ package enum RescanPace: Sendable {
   case poll
   /// For a single file, which is often a mapped database and is read in full each time.
   case file
+  /// For the targets of links that a push follows. Only these are looked at.
+  case links
 
   /// - Parameter cost: the duration of the last full scan.
   package func interval(after cost: Duration) -> Duration {
@@ -123,6 +125,7 @@ package enum RescanPace: Sendable {
     case .audit: max(.seconds(300), cost * 500)
     case .poll: max(.seconds(2), cost * 20)
     case .file: max(.seconds(2), cost * 200)
+    case .links: max(.seconds(1), cost * 20)
     }
   }
 }

@@ -200,6 +200,14 @@ final class DirectoryWatcher: Sendable {
     return state.withLock { exchange(&$0.backlog, with: ChangeBacklog()) }
   }
 
+  /// Takes note of changes that inotify cannot report. Each name may lead to another inode now.
+  func noteReplaced(_ names: [[UInt8]]) {
+    guard !names.isEmpty else { return }
+    state.update { state in
+      for name in names { state.backlog.note(.renamed, of: name, now: now) }
+    }
+  }
+
   func restore(_ changes: ChangeBacklog) { state.update { $0.backlog.restore(changes, now: now) } }
 
   private func drain() {

@@ -30,6 +30,8 @@ struct KeptScan: Sendable {
     var names = names
     for path in scan.unread.map(\.path) + distrusted { names[DirectoryKey.withoutSlash(path)] = true }
     guard !names.isEmpty else { return [] }
+    // A link may lead to another directory by now, whatever the event was.
+    for name in names.keys where scan.links.contains(name) { names[name] = true }
     let part = try await FileThreads.run { [self, names] () throws(FileError) in
       try PartialWalk(names, of: scan.content, inodes, in: RootedDirectory(opening: location), options)
     }
@@ -62,6 +64,7 @@ struct KeptScan: Sendable {
     scan.skipped = scan.skipped.filter { !part.covers($0) } + walk.skipped
     scan.partialFiles = scan.partialFiles.filter { !part.covers($0) } + walk.partialFiles
     scan.setIDFiles = scan.setIDFiles.filter { !part.covers($0) } + walk.setIDFiles
+    scan.links.replace(where: part.covers, with: walk.links)
     scan.excluded.replace(names: part.names, directories: part.subtrees, with: walk.excluded)
   }
 }

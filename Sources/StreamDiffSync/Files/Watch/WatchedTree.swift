@@ -30,6 +30,7 @@ package final class WatchedTree: Sendable {
     var written = WrittenFiles()
     var lastFullScan = (end: ContinuousClock.now, cost: Duration.zero)
     var nextWatchAttempt = ContinuousClock.now
+    var nextLinkPoll = ContinuousClock.now
     /// Set while the kept scan shows directories that are readable only during a pull.
     var hasBorrowedModes = false
     var pollingReason: String?
@@ -206,6 +207,7 @@ package final class WatchedTree: Sendable {
   )
     async throws -> (DirectoryScan, hasRemovals: Bool)
   {
+    await pollLinks(in: location)
     var changes = watcher.take()
     let before = state.withLock { $0 }
     if changes.hasOverflowed, role == .source {
@@ -286,6 +288,15 @@ package final class WatchedTree: Sendable {
         ? "inotify misses remote changes on a network or FUSE file system" : nil)
   }
 
+  /// Adds the followed links that have changed to the watcher's events. See `LinkStamps`.
+  private func pollLinks(in location: TreeLocation) async {
+    guard let links = state.withLock({ $0.kept?.scan.scan.links }), !links.isEmpty else { return }
+    let start = ContinuousClock.now
+    let changed = await FileThreads.run { (try? RootedDirectory(opening: location)).map(links.changed) ?? [] }
+    watcher.noteReplaced(changed)
+    state.withLock { $0.nextLinkPoll = .now + RescanPace.links.interval(after: start.duration(to: .now)) }
+  }
+
   private func reportPolling(of path: String) {
     let reason = pollingReason
     guard state.withLock({ exchange(&$0.pollingReason, with: reason) }) != reason else { return }
@@ -321,6 +332,7 @@ package final class WatchedTree: Sendable {
       if await FileThreads.run({ [self] in try? root(of: kept.location, kept.options) }) != kept.root {
         return
       }
+      if state.withLock({ $0.nextLinkPoll <= .now }) { await pollLinks(in: kept.location) }
     }
   }
 }

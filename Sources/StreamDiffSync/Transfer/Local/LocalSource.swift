@@ -38,7 +38,8 @@ enum LocalSource {
       }
     case .tree(let location):
       let options = ScanOptions(
-        exclusions: exclusions, isArchive: format == .archive, cache: cache, isSource: !isBase, willRead: willRead)
+        exclusions: exclusions, isArchive: format == .archive, cache: cache, isSource: !isBase,
+        willRead: willRead)
       let source = try await observer.show(.scan(meter)) {
         try await DirectorySource.scan(location, options, meter: meter)
       }
@@ -96,9 +97,19 @@ enum LocalSource {
         "\(printable(first))\(listed.count > 1 ? " and \(listed.count - 1) more" : ""): only --archive transfers ACLs; "
           + "the pushed mode omits every right that the ACL withholds from some user")
     }
+    warn(ofOutwardLinksIn: source.content, observer)
     if source.partialFiles > 0 {
       observer.warn("skipped: \(source.partialFiles) partial files of an interrupted pull")
     }
+  }
+
+  private func warn(ofOutwardLinksIn content: DirectoryContent, _ observer: any TransferObserver) {
+    let others = content.outwardLinks - 1
+    guard others >= 0, let first = content.entries.first(where: { $0.outwardTarget != nil }) else { return }
+    let link = "\(printable(first.path)) -> \(printable(first.outwardTarget ?? []))"
+    let subject = others == 0 ? "the link \(link) leads" : "the links \(link) and \(others) more lead"
+    observer.warn(
+      "\(subject) out of the directory, so a pulled copy lacks that content: use --copy-links to include it")
   }
 
   /// Entries that are there and could not be read, or that kept changing.

@@ -9,11 +9,13 @@ package struct PullInput: Sendable {
   package let path: String
   /// A keyspace may update any other input, but never a part of the repository that the pull reads.
   package let isRepository: Bool
+  /// Whether it may hold a credential, so that a push must not follow a link to it.
+  package let isSecret: Bool
 
   /// - Returns: `nil` without a path.
-  package init?(_ name: String, _ path: String?, isRepository: Bool = false) {
+  package init?(_ name: String, _ path: String?, isRepository: Bool = false, isSecret: Bool = false) {
     guard let path else { return nil }
-    (self.name, self.path, self.isRepository) = (name, path, isRepository)
+    (self.name, self.path, self.isRepository, self.isSecret) = (name, path, isRepository, isSecret)
   }
 
   /// The entries that opening the path relies on and that lie in `destination`: each link on the way, and the input itself.

@@ -27,7 +27,7 @@ package final class Healing: Sendable {
     from location: TransferLocation, to keyspace: KeyspaceName, options: PushOptions,
     observer: any TransferObserver
   ) async throws {
-    opened = try await OpenedSource.open(location, as: options.format)
+    opened = try await OpenedSource.open(location, as: options.format, copying: options.copiedLinks(for: nil))
     (self.location, self.keyspace, self.options, self.observer) = (location, keyspace, options, observer)
   }
 
@@ -88,7 +88,9 @@ package final class Healing: Sendable {
     var (opened, format) = (opened, options.format)
     if format == .file, let key = response.damaged.first?.key {
       // The copy of a single file may have any name.
-      opened = try await OpenedSource.open(location, as: format, fileName: DirectoryListing.path(of: key))
+      opened = try await OpenedSource.open(
+        location, as: format, fileName: DirectoryListing.path(of: key), copying: options.copiedLinks(for: nil)
+      )
     } else if format == .automatic, response.isArchive, case .tree = opened {
       format = .archive
     }

@@ -101,7 +101,8 @@ struct PushBases: Sendable {
       guard !path.isEmpty else { throw ClientFailure(.failed, "its path is empty") }
       var fileName: [UInt8]?
       if case .directory(let directory) = local { fileName = directory.location.file?.name }
-      let opened = try await OpenedSource.open(.path(path), as: format, fileName: fileName)
+      let opened = try await OpenedSource.open(
+        .path(path), as: format, fileName: fileName, copying: options.copiedLinks(for: client))
       switch (opened, local.kind) {
       case (.lines, .directory): throw ClientFailure(.failed, "it is a file, and the source is a directory")
       case (.tree, .plain): throw ClientFailure(.failed, "it is a directory, and the source is not")

@@ -1,4 +1,5 @@
 package import StreamDiffCore
+import StreamDiffTransport
 
 /// Where a push sends its source: `StreamDiffClient` calls a server, and a repository needs none.
 package protocol PushClient: TransferClient {
@@ -8,6 +9,8 @@ package protocol PushClient: TransferClient {
   var hasVersionsPerKeyspace: Bool { get }
   /// Tells the servers or the repository from others, for what a push remembers about a keyspace.
   var destination: String { get }
+  /// The local files that a push must not follow a link to: this client's credentials, and a repository's directory.
+  var secrets: [PullInput] { get }
   /// Whether a base makes the upload a patch. Otherwise it only saves a download.
   var sendsPatches: Bool { get }
   /// What a push does if its `PushOptions.base` is of no use, as the predicate of a warning about that base.
@@ -38,6 +41,9 @@ extension StreamDiffClient: PushClient {
   package var storesDeadlines: Bool { true }
   package var hasVersionsPerKeyspace: Bool { true }
   package var destination: String { connection.servers.map(\.description).sorted().joined(separator: ",") }
+  package var secrets: [PullInput] {
+    [PullInput("the TLS key", tls?.files.key, isSecret: true)].compactMap(\.self)
+  }
   package var sendsPatches: Bool { true }
   package var baseFallback: String { "gives no patch, so the push compares" }
   package var acceptsEarlyPush: (@Sendable (KeyspaceName) async throws -> Bool)? { isEmptyDirectory }

@@ -16,6 +16,11 @@ public struct PushOptions: Sendable {
   /// The keyspace to take from an export file or a snapshot; `nil` for the one with the destination's name.
   public var exportedKeyspace: KeyspaceName?
   public var format = SourceFormat.automatic
+  /// Sends the files and directories that symbolic links lead to, and reads a base in the same way. Dead links, loops and
+  /// links to the client's TLS key count as unreadable. Any other file that the process can read may be sent.
+  public var copiesLinks = false
+  /// The credentials that the client does not know of, for `copiesLinks`.
+  package var secrets: [PullInput] = []
   public var cache = ScanCache.standard
   /// Makes the keyspace versioned, so that readers see none or all of this push and of every later one.
   public var isAtomic = false
@@ -62,6 +67,10 @@ public struct PushOptions: Sendable {
     }
     if (try? source?.isDirectory()) == true { try exclusions.checkForDirectory() }
     return exclusions
+  }
+
+  func copiedLinks(for client: (any PushClient)?) -> CopiedLinks? {
+    copiesLinks ? CopiedLinks(secrets: secrets + (client?.secrets ?? [])) : nil
   }
 }
 
@@ -186,7 +195,8 @@ struct PushTransfer {
     _ client: any PushClient
   ) async throws -> PushAttempt? {
     let local = try await ClientFailure.readingSource {
-      try await scan(as: format, excluding: exclusions, beside: candidate)
+      try await scan(
+        as: format, excluding: exclusions, copying: options.copiedLinks(for: client), beside: candidate)
     }
     let early = candidate?.scanEnded(with: local) == true ? candidate : nil
     try await options.afterScan?()
@@ -303,11 +313,12 @@ struct PushTransfer {
     ).caused(by: .source)
   }
 
-  private func scan(as format: SourceFormat, excluding exclusions: Exclusions, beside early: EarlyPush?)
-    async throws -> LocalSource
-  {
+  private func scan(
+    as format: SourceFormat, excluding exclusions: Exclusions, copying links: CopiedLinks?,
+    beside early: EarlyPush?
+  ) async throws -> LocalSource {
     for _ in 0..<Self.maximumScans {
-      let opened = try await OpenedSource.open(source, as: format)
+      let opened = try await OpenedSource.open(source, as: format, copying: links)
       if options.exportedKeyspace != nil {
         guard case .export = opened else {
           throw ClientFailure(.refused, "--from-keyspace needs an export file, which \(source.name) is not")

@@ -22,6 +22,7 @@ struct DirectoryContent: SyncContent {
     var files = 0
     var fileBytes: UInt64 = 0
     var accessLists = 0
+    var outwardLinks = 0
     /// Entries whose mode omits some of their `accessListBits`.
     var narrowedModes = 0
     var pathChecksum: UInt64 = 0
@@ -30,6 +31,7 @@ struct DirectoryContent: SyncContent {
       if entry.kind != .directory { files += sign }
       pathChecksum &+= UInt64(truncatingIfNeeded: sign * Int(CRC32C(entry.path).rawValue))
       if let size = entry.file?.size { fileBytes = sign > 0 ? fileBytes &+ size : fileBytes &- size }
+      if entry.outwardTarget != nil { outwardLinks += sign }
       guard let bits = entry.accessListBits else { return }
       accessLists += sign
       if bits & ~entry.mode != 0 { narrowedModes += sign }
@@ -158,6 +160,9 @@ struct DirectoryContent: SyncContent {
   var pathChecksum: UInt64 { totals.pathChecksum }
 
   var hasAccessLists: Bool { totals.accessLists > 0 }
+
+  /// The number of entries with an `outwardTarget`.
+  var outwardLinks: Int { totals.outwardLinks }
 
   func entry(_ path: some Collection<UInt8>) -> DirectoryEntry? {
     let path = Array(path)

@@ -36,6 +36,8 @@ struct DirectoryScan {
   /// Files that are setuid or setgid; these bits are not transferred.
   var setIDFiles: [[UInt8]]
   var excluded: ExcludedPaths
+  /// The links that a watched scan has followed.
+  var links: LinkStamps
   let cache: ScanCacheFile?
 
   /// - Parameter known: stands in for a missing cache file.
@@ -47,7 +49,8 @@ struct DirectoryScan {
     if options.isArchive { try Inode.checkAvailable() }
     // A single file is often a database, and writes through a memory mapping may leave its times unchanged.
     let cache = await FileThreads.run {
-      location.file == nil ? ScanCacheFile(of: location.path, options) : nil
+      location.file == nil
+        ? ScanCacheFile(of: location.path, options, copiesLinks: location.copiedLinks != nil) : nil
     }
     async let loading = FileThreads.run { options.cache.readsEverything ? nil : cache?.load() }
     let walk = try await FileThreads.run { try DirectoryWalk(RootedDirectory(opening: location), options) }
@@ -82,11 +85,11 @@ struct DirectoryScan {
   ) -> DirectoryScan {
     DirectoryScan(
       content: content, unread: unread, skipped: walk.skipped, partialFiles: walk.partialFiles,
-      setIDFiles: walk.setIDFiles, excluded: ExcludedPaths(walk.excluded), cache: cache)
+      setIDFiles: walk.setIDFiles, excluded: ExcludedPaths(walk.excluded), links: walk.links, cache: cache)
   }
 }
 
-/// The names and statuses in a directory tree, before any file is read. Links are not followed.
+/// The names and statuses in a directory tree, before any file is read. Links are followed only if the tree does so.
 struct DirectoryWalk {
   /// In key order. See `DirectoryScan` for the other results.
   private(set) var found: [FoundEntry] = []
@@ -95,6 +98,8 @@ struct DirectoryWalk {
   private(set) var partialFiles: [[UInt8]] = []
   private(set) var setIDFiles: [[UInt8]] = []
   private(set) var excluded: [[UInt8]] = []
+  private(set) var links = LinkStamps()
+  private var loops = LoopGuard()
   private let options: ScanOptions
 
   /// Begins a walk over parts of a tree, whose results are in the order of its calls.
@@ -105,8 +110,10 @@ struct DirectoryWalk {
     self.options = options
     if let file = tree.singleFile {
       partialFiles = ((try? tree.names(in: [])) ?? []).filter(file.ownsTemporary)
-      if let status = try? tree.status(of: file.name), let entry = entry(file.name, status) {
-        found = [entry]
+      do throws(FileError) {
+        if let entry = try entry(file.name, tree.status(of: file.name), in: tree) { found = [entry] }
+      } catch {
+        if error.code == .refused { unread = [UnreadEntry(path: file.name, error: error)] }
       }
       return
     }
@@ -152,9 +159,8 @@ struct DirectoryWalk {
       let path = directory + name
       do throws(FileError) {
         guard try admits(path, named: name[...], in: tree) else { continue }
-        if let entry = entry(path, try tree.status(of: path, named: name[...], in: parent)) {
-          entries.append(entry)
-        }
+        let status = try status(of: path, named: name[...], in: parent, of: tree)
+        if let entry = try entry(path, status, in: tree) { entries.append(entry) }
       } catch {
         try leaveOut(path, because: error)
       }
@@ -170,12 +176,26 @@ struct DirectoryWalk {
   /// - Returns: `nil` if it does not, or is left out.
   mutating func look(at path: [UInt8], in tree: RootedDirectory) throws(FileError) -> FoundEntry? {
     do throws(FileError) {
-      let status = try tree.status(of: path)
-      return try admits(path, named: DirectoryKey.name(of: path), in: tree) ? entry(path, status) : nil
+      let (parent, name) = try tree.parent(of: path)
+      // A link that is left out may lead nowhere.
+      if tree.isFollowedLink(name, in: parent), try !admits(path, named: name, in: tree) { return nil }
+      let status = try status(of: path, named: name, in: parent, of: tree)
+      return try admits(path, named: DirectoryKey.name(of: path), in: tree)
+        ? entry(path, status, in: tree) : nil
     } catch {
       if error.code != .changed, error.errorNumber != ENOTDIR { try leaveOut(path, because: error) }
       return nil
     }
+  }
+
+  private mutating func status(
+    of path: [UInt8], named name: ArraySlice<UInt8>, in parent: OpenFile, of tree: RootedDirectory
+  ) throws(FileError) -> stat {
+    let isPolled = options.watcher != nil && tree.isFollowedLink(name, in: parent)
+    if isPolled { links.note(path, leadsTo: nil) }
+    let status = try tree.status(of: path, named: name, in: parent)
+    if isPolled { links.note(path, leadsTo: status) }
+    return status
   }
 
   /// Decides by its name whether an entry belongs to the scan.
@@ -210,7 +230,9 @@ struct DirectoryWalk {
   }
 
   /// - Returns: `nil` for an entry that is left out.
-  private mutating func entry(_ name: [UInt8], _ status: stat) -> FoundEntry? {
+  private mutating func entry(_ name: [UInt8], _ status: stat, in tree: RootedDirectory) throws(FileError)
+    -> FoundEntry?
+  {
     var path = name
     switch status.st_mode & S_IFMT {
     case S_IFREG:
@@ -228,6 +250,8 @@ struct DirectoryWalk {
       skipped.append(path)
       return nil
     }
-    return FoundEntry(path, status, isArchive: options.isArchive)
+    let entry = FoundEntry(path, status, isArchive: options.isArchive)
+    if entry.kind == .directory, tree.followsLinks { try loops.enter(entry, of: tree) }
+    return entry
   }
 }
