@@ -91,7 +91,7 @@ extension StreamDiffClient {
   ) async throws(ClientFailure) -> VerifyResult {
     let verification = Verification(
       location: location, keyspace: keyspace, format: format, exclusions: exclusions,
-      links: copyingLinks ? CopiedLinks(secrets: secrets) : nil, observer: observer,
+      links: copyingLinks ? CopiedLinks(sparing: secrets) : nil, observer: observer,
       onFound: onFound)
     do { return try await verification.run(self) } catch { throw ClientFailure(error) }
   }

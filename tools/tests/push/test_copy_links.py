@@ -3,6 +3,7 @@
 import os
 import random
 import shutil
+import subprocess
 
 import pytest
 
@@ -194,6 +195,25 @@ def test_a_follower_pushes_what_changes_behind_its_links(server, tmp_path):
         await_files({"blob": "one"})
         (outside / "1/file").write_bytes(b"back")
         await_files({"blob": "back"})
+
+
+@pytest.mark.parametrize("point", ["outside", "outside/disk"])
+def test_a_follower_keeps_the_files_of_a_linked_directory_that_is_unmounted(server, tmp_path, point):
+    if subprocess.run(["unshare", "--mount", "true"]).returncode:
+        pytest.skip("needs the right to mount")
+    disk = write_tree(tmp_path / "disk", {"file": b"mounted"})
+    source = write_tree(tmp_path / "source", dict.fromkeys("abcd", b""))
+    (tmp_path / point).mkdir(parents=True)
+    link(source / "outside", "../outside")
+    prefix = ["unshare", "--mount", "sh", "-c", f'mount --bind {disk} {tmp_path / point} && exec "$0" "$@"']
+    arguments = ["push", source, "--copy-links", "--follow", "--json"]
+    with BackgroundCommand(tmp_path, *arguments, server=server, prefix=prefix) as follower:
+        follower.wait_until(follower.lines, "the first round")
+        inside = ["nsenter", "--mount", f"--target={follower.process.pid}"]
+        subprocess.run([*inside, "umount", "--lazy", tmp_path / point], check=True)
+        (source / "a").write_bytes(b"changed")
+        follower.wait_until(lambda: f"{point}/" in skipped(follower.lines()[-1]), "the report of the mount")
+    assert run("get", f"{point}/file", server=server).stdout == "mounted"
 
 
 def test_no_link_leads_to_the_tls_key_or_into_proc(tmp_path):

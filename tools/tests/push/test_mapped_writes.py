@@ -18,8 +18,11 @@ from streamdiff_tools import BINARY, run
 server = own_keyspace
 
 TMPFS = "mount -t tmpfs test"
-OVERLAY = "mkdir layers/upper layers/work && mount -t overlay -o lowerdir=lower,upperdir=layers/upper,workdir=layers/work test"
-MOUNTS = {"tmpfs": TMPFS, "overlay": OVERLAY, "overlay on tmpfs": f"{TMPFS} layers && {OVERLAY}"}
+LAYERS = "lowerdir=lower,upperdir=layers/upper,workdir=layers/work"
+OVERLAY = f"mkdir layers/upper layers/work && mount -t overlay -o {LAYERS} test"
+# A disk of its own, because any syncfs of another test would clean the mapped pages.
+DISK = "truncate -s 16M disk && mkfs.ext4 -q disk && mount -o loop disk layers"
+MOUNTS = {"tmpfs": TMPFS, "overlay": f"{DISK} && {OVERLAY}", "overlay on tmpfs": f"{TMPFS} layers && {OVERLAY}"}
 
 
 class Volume:
@@ -53,9 +56,6 @@ class Volume:
 def volume(request, tmp_path, server):
     for name in ("volume", "layers", "lower"):
         (tmp_path / name).mkdir()
-    kind = subprocess.check_output(["stat", "-f", "-c", "%T", tmp_path], text=True)
-    if request.param == "overlay" and not kind.startswith(("ext", "xfs", "btrfs")):
-        pytest.skip("needs a file system that writes pages back")
     command = ["unshare", "--mount", "sh", "-c", f"{MOUNTS[request.param]} volume && echo mounted && read end"]
     with subprocess.Popen(command, cwd=tmp_path, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
         if not holder.stdout.readline():

@@ -5,7 +5,8 @@ import StreamDiffCore
 /// The choice to read what the symbolic links of a source lead to, as `--copy-links` does.
 struct CopiedLinks: Sendable {
   /// What the command must never read as content: its credentials, and the repository that it writes.
-  let secrets: [PullInput]
+  /// `name` is what a message calls one.
+  let secrets: [(name: String, path: String)]
 }
 
 /// Follows links for a `RootedDirectory`, and refuses what they must not lead to. Not thread-safe.
@@ -16,7 +17,7 @@ final class LinkResolver {
   /// File systems that show the state of processes and of the kernel, by their magic in statfs(2).
   private static let kernelFileSystems: [UInt32: String] = [0x9fa0: "/proc", 0x6265_6572: "/sys"]
 
-  private var secrets: [FileStamp.Identity: PullInput] = [:]
+  private var secrets: [FileStamp.Identity: (name: String, path: String)] = [:]
   /// Devices that hold none of `kernelFileSystems`.
   private var ordinaryDevices: Set<dev_t> = []
 

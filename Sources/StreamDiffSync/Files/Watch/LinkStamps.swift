@@ -11,6 +11,7 @@ struct LinkStamps: Sendable {
     let stamp: FileStamp?
     /// Whether a second write may have left the stamp as it is. See `StampTrust`.
     let isRecent: Bool
+    let isDirectory: Bool
   }
 
   /// By the link's path, without a directory's "/".
@@ -18,13 +19,18 @@ struct LinkStamps: Sendable {
 
   var isEmpty: Bool { targets.isEmpty }
 
+  /// The links that lead to directories.
+  var directories: [[UInt8]] { targets.filter(\.value.isDirectory).map(\.key) }
+
   func contains(_ path: [UInt8]) -> Bool { targets[path] != nil }
 
   /// Call this before the target is read.
   /// - Parameter status: that of the target; `nil` if the link could not be followed.
   mutating func note(_ path: [UInt8], leadsTo status: stat?) {
-    let isRecent = status.map { $0.st_mode & S_IFMT == S_IFREG && !StampTrust.hasSettled($0) } ?? false
-    targets[path] = Target(stamp: status.map(FileStamp.init), isRecent: isRecent)
+    let type = status.map { $0.st_mode & S_IFMT }
+    let isRecent = type == S_IFREG && status.map(StampTrust.hasSettled) == false
+    targets[path] = Target(
+      stamp: status.map(FileStamp.init), isRecent: isRecent, isDirectory: type == S_IFDIR)
   }
 
   /// Takes the result of a walk over a part of the tree.

@@ -24,6 +24,7 @@ package final class WatchedTree: Sendable {
   private struct State {
     var kept: Kept?
     var history = RootHistory()
+    var linkedMounts = LinkedMounts()
     var pushed: PushedRound?
     var distrusted: Set<[UInt8]> = []
     /// What pulls have written since the last scan.
@@ -156,9 +157,22 @@ package final class WatchedTree: Sendable {
       let reason = FileError(
         .io, "is no longer mounted; mount it, or start the push again to go on without it")
       if location.file == nil {
-        scan.withhold(history.unmountedPaths.map { UnreadEntry(path: $0, error: reason) })
+        let linked = try await unmountedPaths(behind: scan.links, in: location).filter {
+          !options.exclusions.contains($0)
+        }
+        scan.withhold((history.unmountedPaths + linked).map { UnreadEntry(path: $0, error: reason) })
       }
       return scan
+    }
+  }
+
+  private func unmountedPaths(behind links: LinkStamps, in location: TreeLocation) async throws -> [[UInt8]] {
+    guard location.copiedLinks != nil else { return [] }
+    return try await FileThreads.run { [self] () throws(FileError) -> [[UInt8]] in
+      var linked = state.withLock { $0.linkedMounts }
+      let paths = try linked.observe(links, in: location, mounts)
+      state.withLock { [linked] in $0.linkedMounts = linked }
+      return paths
     }
   }
 

@@ -62,6 +62,10 @@ package struct PullInput: Sendable {
   }
 }
 
+extension CopiedLinks {
+  init(sparing inputs: [PullInput]) { self.init(secrets: inputs.map { ($0.name, $0.path) }) }
+}
+
 private let slash = UInt8(ascii: "/")
 /// Linux follows no more links in one path.
 private let maximumLinks = 40

@@ -70,7 +70,7 @@ public struct PushOptions: Sendable {
   }
 
   func copiedLinks(for client: (any PushClient)?) -> CopiedLinks? {
-    copiesLinks ? CopiedLinks(secrets: secrets + (client?.secrets ?? [])) : nil
+    copiesLinks ? CopiedLinks(sparing: secrets + (client?.secrets ?? [])) : nil
   }
 }
 
