@@ -90,6 +90,18 @@ public struct VersionLog: Hashable, Sendable {
   /// The version that reads show by default.
   public var head: Version? { versions.first }
 
+  /// Whether the newest version stays retained when a push publishes another.
+  /// - Parameter movedTag: the tag that the push moves, which stops retaining the version that it left before.
+  package func retainsHead(afterMoving movedTag: VersionTag?) -> Bool {
+    guard let head else { return false }
+    if !head.tags.isEmpty || head.formerTags.contains(where: { $0 != movedTag?.description }) { return true }
+    // At the limit, the oldest version without a tag gives way.
+    let hasRoom =
+      versions.count < VersionLimits.versions
+      || versions.dropFirst().contains { $0.tags.isEmpty && $0.formerTags.isEmpty }
+    return keep > 1 && hasRoom
+  }
+
   /// The size of all replaced entries that the server keeps.
   public var retainedBytes: Int { versions.reduce(draft?.retainedBytes ?? 0) { $0 &+ $1.retainedBytes } }
 }
