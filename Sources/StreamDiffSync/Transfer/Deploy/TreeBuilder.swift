@@ -136,11 +136,20 @@ struct TreeBuilder {
   private func isTrusted(deleting deleted: Set<[UInt8]>, in deployment: Deployment) async throws -> Bool {
     let origin = TreeOrigin(in: deployment)
     guard !options.stopsOnMassDeletion, options.deletionTally?.stops != true,
-      let current = await FileThreads.run({ deployment.current }),
-      let publisher = await FileThreads.run({ origin.publisher(of: current) }),
-      try await client.isPublished(keyspace, by: publisher)
+      let current = await FileThreads.run({ deployment.current })
     else { return false }
-    try await FileThreads.run { try origin.checkOtherFiles(among: deleted, of: current, local) }
+    if let publisher = await FileThreads.run({ origin.publisher(of: current) }) {
+      guard try await client.isPublished(keyspace, by: publisher) else { return false }
+      try await FileThreads.run { try origin.checkOtherFiles(among: deleted, of: current, local) }
+      return true
+    }
+    // A tree from before the keyspace's first atomic push has no publisher, but its content has become v1.
+    guard let seal = await FileThreads.run({ TreeSeal(of: current, at: path) }), seal.version == nil,
+      let root = seal.offer.content.root, try await client.hasAdopted(root, in: keyspace)
+    else { return false }
+    try await FileThreads.run {
+      try origin.check(deleting: deleted, of: current, local, except: seal.pathList)
+    }
     return true
   }
 

@@ -35,6 +35,15 @@ extension StreamDiffClient {
     return log.head.map { $0.number > number } ?? false
   }
 
+  func hasAdopted(_ root: Digest, in keyspace: KeyspaceName) async throws -> Bool {
+    do {
+      return try await versions(of: keyspace).log().versions.contains { $0.isAdopted && $0.root == root }
+    } catch {
+      guard error.kind == .unreachable else { return false }
+      throw error
+    }
+  }
+
   /// The version that a publisher names, and its history; `nil` for a repository.
   static func origin(ofPublisher text: String) -> (content: MachineReport.Content, trail: HistoryTrail)? {
     let words = text.split(separator: " ")

@@ -20,6 +20,8 @@ protocol PullClient: TransferClient {
   func publisher(of keyspace: KeyspaceName, version: UInt64) async throws -> String?
   /// Whether the keyspace's versions continue those of a publisher.
   func isPublished(_ keyspace: KeyspaceName, by publisher: String) async throws -> Bool
+  /// Whether the keyspace had this root when its first atomic push made it versioned, and still retains that content.
+  func hasAdopted(_ root: Digest, in keyspace: KeyspaceName) async throws -> Bool
 
   /// The first entries whose keys follow `key`.
   func entries(after key: [UInt8], limit: Int, in keyspace: KeyspaceName) async throws

@@ -42,6 +42,7 @@ struct StoredClient: PullClient {
 
   func publisher(of keyspace: KeyspaceName, version: UInt64) -> String? { stored.publisher }
   func isPublished(_ keyspace: KeyspaceName, by publisher: String) -> Bool { stored.publisher == publisher }
+  func hasAdopted(_ root: Digest, in keyspace: KeyspaceName) -> Bool { false }
 
   // MARK: Entries
 
