@@ -30,7 +30,8 @@ struct Push: AsyncParsableCommand {
 
       --atomic makes the keyspace versioned, permanently: readers see the previous version until the push publishes \
       the next one, later pushes are atomic too, and put and delete are refused. A push that fails, or cannot read a \
-      file, publishes nothing. See `streamdiff help version`.
+      file, publishes nothing. While the previous version stays retained, a file is not counted as deleted if one of \
+      similar size replaces it under another number or hash. See `streamdiff help version`.
 
       Large files with many small changes travel as a patch if their previous version is at hand. A push remembers \
       its SOURCE, and the next one from another path uses it where that pays. --base names such a copy, and \

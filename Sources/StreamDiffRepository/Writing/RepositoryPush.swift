@@ -53,6 +53,17 @@ package final class RepositoryPush: PushClient {
 
   package func versionLog(of keyspace: KeyspaceName) -> VersionLog? { nil }
 
+  /// Every push to a repository is atomic, and removes no version.
+  package func retainedSizes(of paths: [[UInt8]], in keyspace: KeyspaceName, after request: PublishRequest)
+    async throws -> [[UInt8]: UInt64]?
+  {
+    let latest = try await latest()
+    guard let previous = latest.manifest?[keyspace] else { return nil }
+    let content = try await writer.cache.content(
+      of: previous, layers: previous.layers.count, in: latest.catalog)
+    return try await pool.run { try content.fileSizes(of: paths) }
+  }
+
   /// A writer waits for a large upload within `push`.
   package func awaitTurn(_ options: SyncOptions) -> Bool { true }
 

@@ -133,6 +133,10 @@ public struct ComparedContent: SyncSource {
 
   func record(of path: [UInt8]) -> DirectoryRecord? { (content as? DirectoryContent)?.entry(path)?.record }
 
+  func contentIDs(of path: [UInt8]) -> [ContentID] {
+    (content as? DirectoryContent)?.entry(path)?.contentIDs ?? []
+  }
+
   /// The content of a destination that does not exist.
   public static var nothing: ComparedContent { ComparedContent(DirectoryContent([]), files: 0) }
 

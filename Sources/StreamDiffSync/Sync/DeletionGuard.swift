@@ -10,7 +10,7 @@ import Synchronization
 /// the next push.
 ///
 /// An entry that goes because its file has new content or a new name, or because something else takes its name, is no
-/// deletion.
+/// deletion. Nor is a file with a successor (`FileSuccession`), if the receiver retains the version that has it.
 public final class DeletionGuard: Sendable {
   /// The deletions that one round plans, and what it shows of the receiver.
   public struct Round: Sendable {
@@ -22,8 +22,14 @@ public final class DeletionGuard: Sendable {
     /// Files that the receiver lacks, and those that only it has, whether they are to go or to stay.
     public var added = 0
     public var extra = 0
-    /// Files of `extra` whose content has a new name.
-    package private(set) var renamed = 0
+    /// Files of `files` whose names stay, as links that leave the tree.
+    private(set) var hollowed: Set<Int> = []
+    /// What a refusal says about files that look replaced, but count as deleted.
+    var note: String?
+    /// The keys of files that have a successor.
+    fileprivate var succeeded: Set<Int> = []
+    /// The path of one file of `hollowed`.
+    private var firstHollowed: [UInt8]?
     /// The records of directories in `entries`.
     private var directories: Set<Int> = []
 
@@ -37,17 +43,48 @@ public final class DeletionGuard: Sendable {
       if isDirectory, !isFile, DirectoryKey.isRecord(key) { directories.insert(key.hashValue) }
     }
 
+    /// Counts a file that is replaced by a link out of the tree. No receiver has what such a link names.
+    mutating func hollow(_ path: [UInt8]) {
+      delete(DirectoryKey.record(path), isFile: true)
+      hollowed.insert(path.hashValue)
+      firstHollowed = firstHollowed ?? path
+    }
+
     /// Stops counting renamed files. If there are any, directories do not count either, because they may have moved too.
-    mutating func discount(_ moves: [Renames.Move]) {
-      guard !moves.isEmpty else { return }
-      renamed += moves.count
-      entries.subtract(directories)
-      for move in moves {
-        let record = DirectoryKey.record(move.oldPath).hashValue
-        files.remove(record)
-        entries.remove(record)
-        for id in move.contents { entries.remove(id.shortKey(at: move.oldPath).hashValue) }
+    mutating func discount(_ moves: [Renames.Move]) { forEachKey(of: moves) { $0.forget($1) } }
+
+    /// Stops counting files that have a successor, in this round and in later ones.
+    mutating func discount(succeeded moves: [Renames.Move]) {
+      forEachKey(of: moves) { round, key in
+        round.forget(key)
+        round.succeeded.insert(key)
       }
+    }
+
+    fileprivate mutating func forget(_ key: Int) {
+      files.remove(key)
+      entries.remove(key)
+    }
+
+    private mutating func forEachKey(of moves: [Renames.Move], _ body: (inout Round, Int) -> Void) {
+      guard !moves.isEmpty else { return }
+      for key in directories { body(&self, key) }
+      for move in moves {
+        body(&self, DirectoryKey.record(move.oldPath).hashValue)
+        for id in move.contents { body(&self, id.shortKey(at: move.oldPath).hashValue) }
+      }
+    }
+
+    /// Adds to a refusal why files count that the source seems to have.
+    func explaining(_ refusal: SyncLocalError) -> SyncLocalError {
+      let links = firstHollowed.map {
+        "links that leave SOURCE, such as \(printable($0)), would replace \(hollowed.count) of the files: "
+          + "--copy-links pushes what they point to"
+      }
+      var explained = SyncLocalError(
+        refusal.code, [refusal.detail, links, note].compactMap(\.self).joined(separator: "; "))
+      explained.spansRounds = refusal.spansRounds
+      return explained
     }
 
     var isEmpty: Bool { files.isEmpty && entries.isEmpty }
@@ -58,6 +95,8 @@ public final class DeletionGuard: Sendable {
   private struct Sent {
     var files: Set<Int> = []
     var entries: Set<Int> = []
+    /// After a partial patch, a round may delete a file whose successor has arrived already.
+    var succeeded: Set<Int> = []
   }
 
   private let sent = Mutex(Sent())
@@ -117,10 +156,13 @@ public final class DeletionGuard: Sendable {
       return
     }
     try sent.withLock { sent throws(SyncLocalError) in
-      if round.isDirectory {
+      guard round.isDirectory else {
+        return try Self.check(round.files, after: sent.files, there: entries, round.fileNoun)
+      }
+      do throws(SyncLocalError) {
         try Self.check(round.entries, after: sent.entries, there: entries, Round.entryNoun)
-      } else {
-        try Self.check(round.files, after: sent.files, there: entries, round.fileNoun)
+      } catch {
+        throw round.explaining(error)
       }
     }
   }
@@ -133,29 +175,43 @@ public final class DeletionGuard: Sendable {
   /// - Throws: `.tooManyDeletions`.
   public func pass(_ round: Round, entries: Int, source: (entries: Int, files: Int)) throws(SyncLocalError) {
     guard isActive else { return }
-    try count(round, entries: entries, source: source)
+    try sent.withLock { sent throws(SyncLocalError) in
+      let counted = try count(round, after: sent, entries: entries, source: source)
+      sent.files.formUnion(counted.files)
+      sent.entries.formUnion(counted.entries)
+      sent.succeeded.formUnion(round.succeeded)
+    }
     hasPassed.withLock { $0 = true }
   }
 
+  /// Whether `pass` would throw.
+  func refuses(_ round: Round, entries: Int, source: (entries: Int, files: Int)) -> Bool {
+    isActive && sent.withLock { (try? count(round, after: $0, entries: entries, source: source)) == nil }
+  }
+
+  /// - Returns: the deletions that count.
   private func count(
-    _ round: Round, entries: Int, source: (entries: Int, files: Int)
-  ) throws(SyncLocalError) {
-    guard !round.isEmpty else { return }
+    _ planned: Round, after sent: Sent, entries: Int, source: (entries: Int, files: Int)
+  ) throws(SyncLocalError) -> Round {
+    var round = planned
+    for key in sent.succeeded { round.forget(key) }
+    guard !round.isEmpty else { return round }
     let files = source.files - round.added + round.extra
-    try sent.withLock { sent throws(SyncLocalError) in
-      if source.entries == 0 {
-        throw SyncLocalError(
-          .tooManyDeletions(count: round.files.count, of: files),
-          "\(self.source) is empty: this would delete \(round.files.count) of the \(files) \(round.fileNoun) there; "
-            + "nothing has been changed")
-      }
+    if source.entries == 0 {
+      throw SyncLocalError(
+        .tooManyDeletions(count: round.files.count, of: files),
+        "\(self.source) is empty: this would delete \(round.files.count) of the \(files) \(round.fileNoun) there; "
+          + "nothing has been changed")
+    }
+    do {
       try Self.check(round.files, after: sent.files, there: files, round.fileNoun)
       if round.isDirectory {
         try Self.check(round.entries, after: sent.entries, there: entries, Round.entryNoun)
       }
-      sent.files.formUnion(round.files)
-      sent.entries.formUnion(round.entries)
+    } catch {
+      throw round.explaining(error)
     }
+    return round
   }
 
   private static func check(

@@ -13,6 +13,8 @@ package final class DeletionTally: Sendable {
   private let recent = Mutex(MassDeletionGuard(window: window))
   /// What the last round has left in a copy that expires keys by itself.
   private let left = Mutex((entries: 0, deadlines: 0))
+  /// The files that earlier rounds of a push have replaced by links out of the tree.
+  private let hollowed = Mutex(Set<Int>())
 
   package init(stops: Bool, forbidsLoss: Bool = false, warn: @escaping @Sendable (String) -> Void) {
     self.stops = stops
@@ -26,6 +28,22 @@ package final class DeletionTally: Sendable {
     let last = left.withLock { exchange(&$0, with: (after, deadlines)) }
     recent.withLock { $0.expire(min(max(last.entries - before, 0), last.deadlines)) }
     try count(from: before, to: after, noun: "entries")
+  }
+
+  /// Counts a round of a push. A link out of the tree does not make up for the file that it replaces.
+  /// - Parameter files: how many the source has.
+  func count(_ round: DeletionGuard.Round, leaving files: Int) throws(SyncLocalError) {
+    let before = files - round.added + round.files.count - round.hollowed.count
+    guard !round.hollowed.isEmpty else { return try count(from: before, to: files, noun: round.fileNoun) }
+    let links = hollowed.withLock { hollowed in
+      hollowed.formUnion(round.hollowed)
+      return min(hollowed.count, files)
+    }
+    do {
+      try count(from: before - links + round.hollowed.count, to: files - links, noun: round.fileNoun)
+    } catch {
+      throw round.explaining(error)
+    }
   }
 
   /// Counts a round before its first deletion. Only the net loss counts, so a rename within the round does not.

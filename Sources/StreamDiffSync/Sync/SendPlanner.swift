@@ -185,11 +185,14 @@ struct SendPlanner: Sendable {
     }
     var deletions = round.sorter.deletions
     deletions.discount(round.renames.moves + round.renames.edits)
-    try options.deletionGuard.pass(
-      deletions, entries: entries, source: (source.tree.count, source.countedEntries - round.notCreated))
-    try options.deletionTally?.count(
-      from: source.countedEntries - deletions.added + deletions.files.count, to: source.countedEntries,
-      noun: deletions.fileNoun)
+    let size = (entries: source.tree.count, files: source.countedEntries - round.notCreated)
+    let unrelated = exchange(&round.renames.unrelated, with: UnrelatedFiles())
+    if options.deletionGuard.refuses(deletions, entries: entries, source: size) {
+      try await unrelated.discountSuccessors(
+        in: &deletions, of: source, retainedSizes: options.retainedSizes, on: pool)
+    }
+    try options.deletionGuard.pass(deletions, entries: entries, source: size)
+    try options.deletionTally?.count(round.sorter.deletions, leaving: source.countedEntries)
   }
 
   /// Sends the operations that waited for the end of the comparison. The records of renamed files come after the others,
@@ -272,16 +275,6 @@ struct SendPlanner: Sendable {
     options.meter.plannedOperations.add(operations.count)
     options.meter.plannedBytes.add(operations.reduce(0) { $0 + $1.bytes })
     if !operations.isEmpty { options.onPlan?(round, operations) }
-  }
-}
-
-extension SyncSource {
-  /// A `RenameFinder.Read`. A record that cannot be decoded counts as a directory, which has no content.
-  fileprivate func readDirectoryRecords(_ paths: [[UInt8]], _ visit: (DirectoryRecord) -> Void) throws {
-    try readValues(of: paths.map(DirectoryKey.record)) { index, value in
-      let record = try? DirectoryRecord(decoding: value.withUnsafeBytes { Array($0) }, path: paths[index])
-      visit(record ?? DirectoryRecord(mode: 0, content: .directory))
-    }
   }
 }
 

@@ -64,6 +64,8 @@ public struct SyncOptions: Sendable {
   public var deletionGuard = DeletionGuard()
   /// One for all pushes of a continuous copy.
   var deletionTally: DeletionTally?
+  /// Lets the guard pair deleted files with their successors.
+  var retainedSizes: UnrelatedFiles.RetainedSizes?
   public var order = Order.contentFirst
   /// Paths that are left as they are at the receiver; the source lacks them.
   public var exclusions = Exclusions.none

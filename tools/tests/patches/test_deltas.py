@@ -94,17 +94,19 @@ def test_a_renamed_directory_sends_no_content(update, name):
         assert traffic(summary) < 0.01 * size
 
 
-def test_a_renamed_file_counts_as_a_deletion_unless_a_push_finds_it_similar(server, tmp_path):
+def test_a_renamed_file_counts_as_a_deletion_unless_it_is_similar(server, tmp_path):
     changed = {"b": noise(50_000) + b"more"}
     old, new = write(tmp_path / "old", {"a": noise(50_000)}), write(tmp_path / "new", changed)
     unrelated = write(tmp_path / "unrelated", {"b": noise(50_000, seed=2)})
     run("push", old, server=server)
-    for command, tree in ("push", unrelated), ("pull", new):
+    for command, tree in ("push", unrelated), ("pull", unrelated):
         assert "more than half" in run(command, tree, server=server, codes=(5,)).stderr
     run("verify", old, server=server)
-    assert read_tree(new) == changed
+    assert read_tree(unrelated) == {"b": noise(50_000, seed=2)}
     run("push", new, server=server)
     run("verify", new, server=server)
+    run("pull", old, server=server)
+    assert read_tree(old) == changed
 
 
 @pytest.mark.quick

@@ -59,6 +59,13 @@ struct DirectoryEntry: Sendable {
   /// The number of digest records that `forEachRecord` visits, or slightly more.
   var recordCount: Int { 1 + (file.map { $0.pages.count + $0.order.count } ?? 0) }
 
+  /// The pages and pieces of a file, sorted.
+  var contentIDs: [ContentID] {
+    guard let file else { return [] }
+    return file.pagesInKeyOrder.map { ContentID($0.digest, isPage: true) }
+      + file.order.map { ContentID(file.pieces[Int($0)].digest, isPage: false) }
+  }
+
   /// Visits the entry's digest records in key order: its record, its pages, its pieces.
   func forEachRecord(using hash: inout SHA256, _ body: (DigestRecord) -> Void) {
     forEachRecord(from: [], using: &hash) { record in

@@ -2,8 +2,15 @@ public import StreamDiffCore
 
 extension DirectorySource {
   public func sorter(_ options: SyncOptions) -> any OperationSorter {
-    guard let file = location.file else { return DirectorySorter(self, options) }
+    guard let file = location.file else {
+      return DirectorySorter(self, options, isOutsideLink: isOutsideLink)
+    }
     return SingleFileSorter(self, named: file.name, options)
+  }
+
+  private func isOutsideLink(_ path: [UInt8]) -> Bool {
+    guard case .link(let target)? = content.entry(path)?.content else { return false }
+    return LinkTarget.leavesTree(target, from: path)
   }
 }
 
@@ -17,10 +24,15 @@ extension DirectorySource {
 public struct DirectorySorter<Source: SyncSource>: OperationSorter {
   private let source: Source
   private let options: SyncOptions
+  /// Whether the source has a link at a path that leaves the tree. Only the push of a directory asks: a copy of a keyspace
+  /// takes the links that a push was allowed to store.
+  private let isOutsideLink: ([UInt8]) -> Bool
   public private(set) var deletions = DeletionGuard.Round(isDirectory: true)
 
   /// A record whose content is still coming.
   private var record: PlannedOperation?
+  /// Whether `record` is a link that leaves the tree, so that the pieces which it replaces count as deleted.
+  private var isRecordOutsideLink = false
   /// The path whose record is deleted: what follows under it goes or stays with it.
   private var deleted: [UInt8]?
   private var isDeletionSkipped = false
@@ -31,7 +43,11 @@ public struct DirectorySorter<Source: SyncSource>: OperationSorter {
   private var names = TakenNames()
 
   public init(_ source: Source, _ options: SyncOptions) {
-    (self.source, self.options) = (source, options)
+    self.init(source, options) { _ in false }
+  }
+
+  init(_ source: Source, _ options: SyncOptions, isOutsideLink: @escaping ([UInt8]) -> Bool) {
+    (self.source, self.options, self.isOutsideLink) = (source, options, isOutsideLink)
   }
 
   public mutating func sort(_ operations: [PlannedOperation]) throws -> SortedOperations {
@@ -71,6 +87,8 @@ public struct DirectorySorter<Source: SyncSource>: OperationSorter {
         deletions.added += 1
       }
       record = operation
+      isRecordOutsideLink =
+        options.deletions == .guarded && operation.expectation != .absent && isOutsideLink(Array(path))
       return
     }
     leaveDirectories(before: path, into: &sorted)
@@ -84,6 +102,9 @@ public struct DirectorySorter<Source: SyncSource>: OperationSorter {
       }
     } else if options.exclusions.contains(path) {
       sorted.skipped += 1
+    } else if record != nil, isRecordOutsideLink {
+      deletions.hollow(Array(path))
+      delete(operation, isFile: false, .contents, into: &sorted)
     } else {
       sorted.later.append((operation, .contents))  // of a file that has new content, or of none
     }

@@ -17,8 +17,10 @@ struct Renames: Sendable {
   var links: [Link] = []
   /// Each new name accounts for one deleted file at most.
   var moves: [Move] = []
-  /// Deleted files that a new one with mostly the same pieces replaces. Only a push looks for them.
+  /// Deleted files that a new one with mostly the same pieces replaces.
   var edits: [Move] = []
+  /// The files with pieces that are in neither `moves` nor `edits`.
+  var unrelated = UnrelatedFiles()
   /// The local files of `links`, and the changed local files with the same content.
   var sharedFiles: Set<[UInt8]> = []
   /// Local files that list pages where the peer's version may list pieces, so that its content is unknown.
@@ -51,9 +53,8 @@ struct RenameFinder: Sendable {
     let onlySide: Side?
     /// The pages and pieces that only the peer has, as indices of `ids`.
     var remoteIDs: Range<Int>
-    /// For a file that only this side has, its lowest pieces. They are a random sample, because IDs are hashes.
-    var sample: [ContentID] = []
-    var pieces = 0
+    /// The pieces of a new file that only this side has.
+    var sample = EditedCopies.Sample()
   }
 
   /// The content of one or more changed local files.
@@ -78,8 +79,6 @@ struct RenameFinder: Sendable {
     /// Files without pieces that the peer lacks, by their last name.
     var withoutPieces: [ArraySlice<UInt8>: [Int]] = [:]
   }
-
-  private static let sampledPieces = 32
 
   /// In key order.
   private var changes: [Change] = []
@@ -123,34 +122,45 @@ struct RenameFinder: Sendable {
 
   private mutating func sample(_ id: ContentID) {
     let last = changes.count - 1
-    guard deletingSide == .remote, changes[last].onlySide == .local, id.isPiece else { return }
-    changes[last].pieces += 1
-    guard changes[last].sample.count < Self.sampledPieces else { return }
-    changes[last].sample.append(id)
-    freeBytes -= MemoryLayout<ContentID>.size
+    guard deletingSide == .remote, changes[last].onlySide == .local else { return }
+    let before = changes[last].sample.ids.count
+    changes[last].sample.add(id)
+    freeBytes -= (changes[last].sample.ids.count - before) * MemoryLayout<ContentID>.size
   }
 
-  /// Pairs each deleted file with a new one that has at least half of its pieces, and no more new ones than that.
-  private func edits(beside renames: Renames) -> [Renames.Move] {
+  /// Divides the deleted files that have not moved into edited and unrelated ones.
+  private func findEdits(_ renames: inout Renames, localContents: ([UInt8]) -> [ContentID]) {
     let moved = Set(renames.moves.map(\.oldPath))
-    var taken = Set(renames.links.filter { moved.contains($0.remote) }.map(\.local))
-    var owners: [ContentID: Int] = [:]
-    for (index, change) in changes.enumerated() { for id in change.sample { owners[id] = index } }
-    return changes.compactMap { old in
-      guard old.onlySide == .remote, !moved.contains(old.path) else { return nil }
-      let contents = ids[old.remoteIDs]
-      let pieces = contents.count(where: \.isPiece)
-      for new in Set(contents.compactMap { owners[$0] }).sorted().map({ changes[$0] }) {
-        let shared = new.pieces * new.sample.count(where: contents.has) / new.sample.count
-        guard 2 * shared >= max(pieces, new.pieces), taken.insert(new.path).inserted else { continue }
-        return Renames.Move(oldPath: old.path, contents: contents)
+    let deleted = changes.filter { $0.onlySide == deletingSide && !moved.contains($0.path) }
+    guard !deleted.isEmpty else { return }
+    let isPush = deletingSide == .remote
+    let taken = Set(
+      renames.links.filter { moved.contains(isPush ? $0.remote : $0.local) }.map {
+        isPush ? $0.local : $0.remote
+      })
+    let added = changes.filter { $0.onlySide == (isPush ? .local : .remote) && !taken.contains($0.path) }
+    guard !added.isEmpty else { return }
+    let samples = added.map { isPush ? $0.sample : EditedCopies.Sample(ids[$0.remoteIDs]) }
+    var copies = EditedCopies(among: samples)
+    var edited: Set<Int> = []
+    for old in deleted {
+      let contents = isPush ? ids[old.remoteIDs] : localContents(old.path)[...]
+      let move = Renames.Move(oldPath: old.path, contents: contents)
+      if let copy = copies.takeCopy(of: contents) {
+        edited.insert(copy)
+        renames.edits.append(move)
+      } else if !contents.isEmpty {
+        renames.unrelated.deleted.append(move)
       }
-      return nil
+    }
+    for index in added.indices where samples[index].pieces > 0 && !edited.contains(index) {
+      renames.unrelated.added.append((added[index].path, samples[index].pieces))
     }
   }
 
   /// Call this after the last operation. Blocks if `read` does.
-  func find(reading read: Read) throws -> Renames {
+  /// - Parameter localContents: the sorted pages and pieces of a local file, if this side deletes.
+  func find(reading read: Read, localContents: ([UInt8]) -> [ContentID] = { _ in [] }) throws -> Renames {
     var renames = Renames(isComplete: isComplete)
     guard changes.count > 1, changes.contains(where: { $0.onlySide != .local }) else { return renames }
     var local = try localFiles(read)
@@ -158,7 +168,7 @@ struct RenameFinder: Sendable {
       match(index, in: &local, &renames)
     }
     linkRotatedFiles(local, &renames)
-    if deletingSide == .remote { renames.edits = edits(beside: renames) }
+    findEdits(&renames, localContents: localContents)
     for content in local.contents where content.isShared {
       renames.sharedFiles.formUnion(content.files.map { changes[$0].path })
     }
@@ -255,14 +265,6 @@ struct RenameFinder: Sendable {
         link(partner ?? local.contents[number].files[0], isMove: partner != nil)
       }
     }
-  }
-}
-
-extension ArraySlice<ContentID> {
-  /// Searches sorted IDs.
-  fileprivate func has(_ id: ContentID) -> Bool {
-    let index = partitioningIndex { $0 >= id }
-    return index < endIndex && self[index] == id
   }
 }
 

@@ -146,8 +146,12 @@ struct PullPlan {
         guard let record = before.record(of: path) else { preconditionFailure("a compared entry is missing") }
         visit(record)
       }
+    } localContents: {
+      before.contentIDs(of: $0)
     }
-    round.discount(renames?.moves ?? [])
+    guard let renames else { return }
+    round.discount(renames.moves + renames.edits)
+    if (try? check()) == nil { round.note = renames.unrelated.namesakes.first.map(renames.unrelated.note) }
   }
 
   private var replacedBytes: UInt64 {
@@ -216,7 +220,7 @@ struct PullPlan {
   var deleted: Int { changes.count(where: \.isDeletion) }
 
   /// How many of the deleted files are known to get a new name.
-  var renamed: Int { min(deleted, round.renamed) }
+  var renamed: Int { min(deleted, renames?.moves.count ?? 0) }
 
   /// Number of files and links, or lines, in DEST after the pull.
   var entries: Int { before.countedEntries + added - deleted }

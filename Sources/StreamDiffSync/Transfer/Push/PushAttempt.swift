@@ -109,6 +109,7 @@ struct PushAttempt {
       var check = SyncOptions(keyspace: options.keyspace, kind: options.kind, session: .random())
       check.isCompareOnly = true
       check.exclusions = options.exclusions
+      check.retainedSizes = options.retainedSizes
       _ = try await local.push(to: client, options: check)
     }
     session?.deletionGuard = DeletionGuard()

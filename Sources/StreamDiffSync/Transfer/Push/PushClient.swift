@@ -1,5 +1,6 @@
 package import StreamDiffCore
 import StreamDiffTransport
+import StreamDiffWire
 
 /// Where a push sends its source: `StreamDiffClient` calls a server, and a repository needs none.
 package protocol PushClient: TransferClient {
@@ -24,6 +25,11 @@ package protocol PushClient: TransferClient {
   func push(_ source: some SyncSource, options: SyncOptions) async throws(ClientFailure) -> SyncReport
   /// The history of a versioned keyspace; `nil` for any other, and for a repository.
   func versionLog(of keyspace: KeyspaceName) async -> VersionLog?
+  /// The sizes of files in the content that a push is about to replace.
+  /// - Parameter paths: in key order.
+  /// - Returns: `nil` unless the push is atomic, and that content stays retained as a version.
+  func retainedSizes(of paths: [[UInt8]], in keyspace: KeyspaceName, after request: PublishRequest)
+    async throws -> [[UInt8]: UInt64]?
   /// Whether a push that found another writer may begin now.
   func awaitTurn(_ options: SyncOptions) async throws -> Bool
   /// Why a real push could not publish, given what its dry run has found.
@@ -60,6 +66,26 @@ extension StreamDiffClient: PushClient {
 
   package func versionLog(of keyspace: KeyspaceName) async -> VersionLog? {
     try? await versions(of: keyspace).log()
+  }
+
+  package func retainedSizes(of paths: [[UInt8]], in keyspace: KeyspaceName, after request: PublishRequest)
+    async throws -> [[UInt8]: UInt64]?
+  {
+    guard try await retainsContent(of: keyspace, after: request) else { return nil }
+    var sizes: [[UInt8]: UInt64] = [:]
+    try await forEachRecord(of: paths, in: keyspace) { sizes[$0] = $1.size }
+    return sizes
+  }
+
+  private func retainsContent(of keyspace: KeyspaceName, after request: PublishRequest) async throws -> Bool {
+    do {
+      return try await versions(of: keyspace).log().retainsHead(
+        afterMoving: request.movesTag ? request.tag : nil)
+    } catch {
+      if error.kind == .unreachable { throw error }
+      // The first atomic push retains the present content as v1.
+      return error.statusReason == .notVersioned && request.enablesVersions
+    }
   }
 
   package func refusal(ofDryRun options: SyncOptions, _ run: DryRun) async throws -> ClientFailure? {

@@ -257,7 +257,11 @@ struct PushTransfer {
       }
       if watched.isReplaced { attempt.options.deletions = .none }
     }
-    attempt.options.publish = options.publishRequest(for: attempt.local, deletions: attempt.options.deletions)
+    let request = options.publishRequest(for: attempt.local, deletions: attempt.options.deletions)
+    attempt.options.publish = request
+    attempt.options.retainedSizes = { [keyspace] in
+      try await client.retainedSizes(of: $0, in: keyspace, after: request)
+    }
   }
 
   /// Gives the warnings of a finished push, and records it for the next round of a follower.

@@ -1,5 +1,8 @@
+import StreamDiffCore
+
 /// Applies the `DeletionLimit` of a pull to the removals that are no renames. As in `RenameFinder`, each written file
-/// accounts for one removed file with the same content or, if it has no pieces, with the same last name.
+/// accounts for one removed file with the same content, with most of it (`EditedCopies`) or, if it has no pieces, with the
+/// same last name.
 struct RemovalGuard {
   /// The number of removed files and links whose content has a new name.
   private(set) var renamedFiles = 0
@@ -34,11 +37,30 @@ struct RemovalGuard {
       }
     }
     renamedFiles += removed.count - deleted.count
+    if limit != nil { Self.removeEdited(from: &deleted, changed: changed, unclaimed: newNames, in: reported) }
     if deleted.count < removed.count { deleted.removeAll { $0.kind == .directory } }
     try limit?.check(
       files: deleted.count { $0.kind != .directory }, records: deleted.reduce(0) { $0 + $1.recordCount },
       noun: "files")
     try tally?.count(removing: removed, leaving: reported)
+  }
+
+  /// - Parameter unclaimed: by key, how many written files account for no removed one yet.
+  private static func removeEdited(
+    from deleted: inout [DirectoryEntry], changed: Set<[UInt8]>, unclaimed: [Int: Int],
+    in reported: PendingContent
+  ) {
+    guard deleted.contains(where: { $0.contentKey != nil }) else { return }
+    var unclaimed = unclaimed
+    var samples: [EditedCopies.Sample] = []
+    for entry in changed.sorted(by: { KeyOrder.precedes($0, $1) }).compactMap({ reported[$0] }) {
+      guard let key = entry.contentKey, unclaimed[key, default: 0] > 0 else { continue }
+      unclaimed[key, default: 0] -= 1
+      samples.append(EditedCopies.Sample(entry.contentIDs[...]))
+    }
+    var copies = EditedCopies(among: samples)
+    deleted = deleted.sorted { KeyOrder.precedes($0.path, $1.path) }
+      .filter { copies.takeCopy(of: $0.contentIDs[...]) == nil }
   }
 
   private static func key(of entry: DirectoryEntry) -> Int {
