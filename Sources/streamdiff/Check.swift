@@ -74,7 +74,8 @@ struct Check: AsyncParsableCommand {
 
   private func read(_ dataDir: String) async throws {
     let meter = DirectoryCheck.Meter()
-    let report = try await ProgressBar.show(.checking(meter), isOn: !json) {
+    let read = { @Sendable in ProgressReading(.checking, done: meter.done, of: meter.total) }
+    let report = try await ProgressBar.show(read, isOn: !json) {
       try await DirectoryCheck.run(dataDir, meter: meter)
     }
     Output.print(json ? Self.json(report).text : Self.table(report))

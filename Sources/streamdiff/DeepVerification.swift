@@ -46,7 +46,7 @@ struct DeepVerification {
     do {
       let reading = try await options.withClient { client in
         try await client.checkResponds()
-        return try await ProgressBar.show(.reading(meter), isOn: !isJSON) {
+        return try await ProgressBar.show({ meter.reading }, isOn: !isJSON) {
           try await client.readState { meter.update($0) }
         }
       }
@@ -103,11 +103,11 @@ struct DeepVerification {
 
 /// How far a replica is that reads everything, for a progress bar.
 final class ReadingMeter: Sendable {
-  private let state = Mutex(ProgressBar.Reading(done: 0, total: 0))
+  private let state = Mutex(ProgressReading(.reading))
 
-  var reading: ProgressBar.Reading { state.withLock { $0 } }
+  var reading: ProgressReading { state.withLock { $0 } }
 
   func update(_ reading: StateReading) {
-    state.withLock { $0 = .init(done: UInt64(reading.bytes), total: UInt64(reading.totalBytes)) }
+    state.withLock { $0 = .init(.reading, done: UInt64(reading.bytes), of: UInt64(reading.totalBytes)) }
   }
 }

@@ -27,6 +27,9 @@ struct Pull: AsyncParsableCommand {
       empty, changes nothing and exits with 5. Entries that DEST cannot hold, or that are incomplete in the \
       keyspace, are skipped and listed; all others are pulled, and the exit code is 2.
 
+      One pull at a time writes to DEST; another exits with 5. With --wait TIME it waits for its turn instead, and then \
+      pulls what is current, so several workers can share one DEST.
+
       --exclude keeps matching paths as they are in DEST, and does not fetch them. Patterns are those of \
       `push --exclude`, relative to DEST.
 
@@ -39,6 +42,7 @@ struct Pull: AsyncParsableCommand {
       More examples:
         streamdiff pull /srv/site --keyspace site --atomic --follow --exec 'systemctl reload nginx'
         streamdiff pull /srv/site --keyspace site --atomic --follow --at stable --unattended
+        streamdiff pull /models/bert --keyspace bert --atomic --wait 30m
         streamdiff pull ./copy --keyspace site --dry-run
         streamdiff pull ./copy --keyspace site --exclude '*.log' --exclude /cache/
         streamdiff pull orders.ndjson --values --keyspace orders
@@ -80,7 +84,8 @@ struct Pull: AsyncParsableCommand {
     @Flag(help: "With --follow, wait for the first push.") var waitForKeyspace = false
     @Option(
       help: ArgumentHelp(
-        "With --follow, how long a round waits for a running directory push. The default is 60s.",
+        "How long to wait for another pull that writes to DEST (default: not at all). With --follow, how long a round "
+          + "waits for a running directory push (default: 60s).",
         valueName: "60s|5m"))
     var wait: TimeSpan?
     @OptionGroup var massDeletion: MassDeletionOptions
@@ -114,7 +119,10 @@ struct Pull: AsyncParsableCommand {
     }
     try flags.massDeletion.validate(
       follows: flags.follow || deployment.atomic, deletesAnyway: flags.deleteAnyway)
-    guard flags.follow || flags.wait == nil else { throw ValidationError("--wait needs --follow") }
+    guard flags.follow || flags.wait == nil || dest.local != nil && !dest.isStream else {
+      throw ValidationError(
+        "--wait needs --follow, or a directory or a file as DEST, whose lock it waits for")
+    }
     guard flags.follow || !flags.waitForKeyspace else {
       throw ValidationError("--wait-for-keyspace needs --follow")
     }
@@ -148,13 +156,15 @@ struct Pull: AsyncParsableCommand {
       options.deployment?.name = reports.name
       options.requestedSettings = tunables.given
       options.stopsOnMassDeletion = flags.massDeletion.stopOnMassDeletion
-      if let wait = flags.wait { options.wait = wait.duration }
+      if let wait = flags.wait?.duration {
+        if flags.follow { options.wait = wait } else { options.lockWait = wait }
+      }
       options.inputs = inputs
       let location = try store.location(dest, server, for: .pull(allowsEviction: flags.allowEviction))
       // A signal cancels these pulls, which also ends the command of --exec.
       let isCancelled = flags.follow || deployment.atomic
       let observer = TerminalObserver(
-        showsProgress: !server.json && !flags.verbose, handlesSignals: !isCancelled)
+        showsProgress: !server.json, listsChanges: flags.verbose, handlesSignals: !isCancelled)
       if flags.follow {
         return try await SignalHandler.ending { [options] in
           try await follow(to: location, options, observer, beforeRound: check)
@@ -176,6 +186,11 @@ struct Pull: AsyncParsableCommand {
       {
         Output.complain("\(failure.detail); --wait-for-keyspace waits for its first push")
         throw Exit.code(of: failure)
+      }
+      if !flags.follow, flags.wait?.duration ?? .zero == .zero,
+        (error as? ClientFailure)?.cause == .destinationLocked
+      {
+        throw Exit.because(of: error, adding: ", or pass --wait TIME")
       }
       let couldWait = flags.follow && deployment.atomic && !deployment.unattended
       let hint = "; with --unattended, a follower retries after any failure but wrong usage"
@@ -260,7 +275,9 @@ struct Pull: AsyncParsableCommand {
     )
     if let stored = try await waitingForCredentials(repositoryPull) {
       let source = RepositorySource(stored, following: following, interval: reading.interval?.duration)
-      return try await PullDriver(source, to: location, options, observer, beforeRound: beforeRound).follow {
+      return try await PullDriver(
+        source, to: location, options, observer.counting(stored), beforeRound: beforeRound
+      ).follow {
         report(source.complete($0, warn: observer.warn))
       }
     }

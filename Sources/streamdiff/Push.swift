@@ -184,8 +184,9 @@ struct Push: AsyncParsableCommand {
     return files.compactMap { PullInput($0, $1, isSecret: true) }
   }
 
-  /// A progress bar would garble the list of `--verbose`.
-  private var observer: TerminalObserver { TerminalObserver(showsProgress: !server.json && !flags.verbose) }
+  private var observer: TerminalObserver {
+    TerminalObserver(showsProgress: !server.json, listsChanges: flags.verbose)
+  }
 
   func run() async throws {
     let check = flags.follow ? flags.exclusions.makeChangeCheck() : nil

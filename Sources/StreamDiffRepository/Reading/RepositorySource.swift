@@ -56,7 +56,9 @@ package final class RepositorySource: VersionSource {
     reader: VersionReader?, position: DeploymentMachine.SourcePosition?
   ) {
     let counts = state.withLock { $0.counts.take() } ?? repository.store.meter.counts
-    let catalog = if let known = state.withLock(\.catalog) { known } else { try await readHead() }
+    // A single pull resolves again after it has met another pull, which may have read a newer head.
+    let catalog =
+      if following != nil, let known = state.withLock(\.catalog) { known } else { try await readHead() }
     if let seen = machine.followed.head.flatMap({ SeenHead(line: Array($0.utf8)) }),
       let objection = seen.objection(to: catalog.head, catalog.seen)
     {

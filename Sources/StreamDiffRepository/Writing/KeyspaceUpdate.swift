@@ -7,6 +7,7 @@ struct KeyspaceUpdate: Sendable {
   let kind: KeyspaceKind
   /// Patches and merges read the previous and the new content from these where they can, instead of from the storage.
   var localCopies: [LocalCopy] = []
+  var stage: StageMeter = StageMeter()
   private let previous: RepositoryManifest.Keyspace?
   private let catalog: Catalog
   private let cache: ContentCache
@@ -71,6 +72,7 @@ struct KeyspaceUpdate: Sendable {
     guard let previous else { return entry }
     let kept = keptLayers(liveBytes: previous.position.bytes)
     guard kept < layerCount else { return entry }
+    stage.begin(.mergingLayers)
     let earlier = try await content(layers: layerCount).reading(from: localCopies)
     let merged = try await copy(earlier, overLayers: kept, uploader: uploader, pool: pool)
     var entry = entry
@@ -113,12 +115,13 @@ struct KeyspaceUpdate: Sendable {
     let layerBytes = written.reduce(0) { $0 + $1.storedBytes }
     let patch = try await withTaskCancellationHandler {
       try await FileThreads.run { () throws in
-        try PatchPolicy.encode(from: base, to: content, layerBytes: layerBytes)
+        try PatchPolicy.encode(from: base, to: content, layerBytes: layerBytes, stage: stage)
       }
     } onCancel: {
       base.cancelReads()
       content.cancelReads()
     }
+    stage.begin(.uploading, of: UInt64(patch?.byteCount ?? 0))
     guard let patch else { return nil }
     return try await catalog.writePatch(patch, uploader: uploader)
   }

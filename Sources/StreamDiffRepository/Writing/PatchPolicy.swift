@@ -38,19 +38,24 @@ enum PatchPolicy {
   /// Blocks.
   /// - Parameter layerBytes: the stored size of the new layers.
   /// - Returns: `nil` unless the patch pays.
-  static func encode(from base: RepositoryContent, to content: RepositoryContent, layerBytes: Int) throws
+  static func encode(
+    from base: RepositoryContent, to content: RepositoryContent, layerBytes: Int, stage: StageMeter
+  ) throws
     -> RootPatch?
   {
+    stage.begin(.encodingPatch)
     // Samples of the whole base would cost a request each.
     let encoder = try RootPatchEncoder(
       from: base, to: content, kind: content.kind, abilities: .all, searches: base.localCopy != nil)
     guard let level = level(for: encoder.header) else { return nil }
+    let total = UInt64(encoder.header.putBytes)
     func patch(ofAtMost bytes: Int, level: Int32) throws -> RootPatch? {
       let policy = RootPatchPolicy(patchBytes: min(encoding.patchBytes, max(smallBytes, bytes)))
       let files = PatchFiles.temporary()
       let memoryBytes = files.budget > memoryOnlyBytes ? PatchSpool.memoryBytes : memoryOnlyBytes
       return try encoder.patch(
-        policy: policy, into: PatchSpool(memoryBytes: memoryBytes, files: files), level: level)
+        policy: policy, into: PatchSpool(memoryBytes: memoryBytes, files: files), level: level
+      ) { stage.begin(.encodingPatch, done: UInt64($0.content), of: total) }
     }
     var needsTrial = (smallBytes..<trialLayerBytes).contains(layerBytes) && level > trialLevel
     if layerBytes >= sampledLayerBytes {

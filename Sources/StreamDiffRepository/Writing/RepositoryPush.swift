@@ -89,7 +89,11 @@ package final class RepositoryPush: PushClient {
         session.deletionGuard = DeletionGuard()
         session.publish = nil
         session.base = nil
-        return try await push(source, options, in: session, after: latest())
+        options.meter.stage.begin(.comparing)
+        do { return try await push(source, options, in: session, after: latest()) } catch {
+          if error is Upload.TurnTaken { options.meter.stage.begin(.waitingForPush) }
+          throw error
+        }
       }
     } catch {
       throw ClientFailure(error)
@@ -119,7 +123,8 @@ package final class RepositoryPush: PushClient {
     let intact = try await intact(previous, of: latest, source, options)
     let update = update(from: intact, to: source, options, in: latest.catalog)
     let base = try await update.content(layers: update.layerCount)
-    let (report, entry) = try await withUploads(to: writer.repository.store) { uploader in
+    let count = { @Sendable (bytes: Int) in update.stage.advance(.uploading, by: bytes) }
+    let (report, entry) = try await withUploads(to: writer.repository.store, progress: count) { uploader in
       let (content, report) = try await update.write(over: base, uploader: uploader) {
         try await SyncSession.copy(source, to: $0, options: session, pool: pool)
       }
@@ -163,6 +168,7 @@ package final class RepositoryPush: PushClient {
   ) -> KeyspaceUpdate {
     var update = KeyspaceUpdate(
       of: options.keyspace, options.kind ?? .plain, after: previous, in: catalog, cache: writer.cache)
+    update.stage = options.meter.stage
     guard let base = options.base, previous?.position.root != source.tree.root else { return update }
     update.localCopies = [LocalCopy(source)]
     if let content = base.content(standingInFor: previous?.position ?? .empty) {

@@ -166,7 +166,9 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
       }
       return false
     // The sender is still encoding a patch.
-    case (.rootPatch([]), nil): return false
+    case (.rootPatch([]), nil):
+      meter.stage.begin(.waitingForServer)
+      return false
     case (.rootPatch(let question), nil):
       guard let answer = options.handshake.answer else { break }
       let reply = try await FileThreads.run { () throws in try answer(PatchQuestion(decoding: question)) }

@@ -50,6 +50,7 @@ struct SendPlanner: Sendable {
     var open: Round?
     var isOutlineDue = options.pullRequest?.wantsOutline == true
     for await item in work {
+      if open == nil { options.meter.stage.beginRound(of: options.meter) }
       var round = open.take() ?? makeRound(entries())
       if exchange(&isOutlineDue, with: false) { round.outline = ChangeOutline() }
       switch item {
@@ -79,6 +80,7 @@ struct SendPlanner: Sendable {
         open = round
       case .seal:
         try await finish(&round, entries(), decided)
+        options.meter.stage.endComparison(of: options.meter)
         round.outline?.isLast = true
         if let last = round.outline.take() { await batches.put(.outline(last.encoded)) }
         try await sendHeld(&round, decided)

@@ -358,6 +358,7 @@ final class SenderSession: Sendable {
           try await send(chunk, lastOrdinal: writer.lastOrdinalTaken)
           if chunk.isLast { break }
         }
+        options.meter.stage.begin(.waitingForServer)
         if options.pullRequest?.isSingleRound == true { finishWithoutSeal() }
         // The receiver of a sender without a root waits for its end, which would cost a round trip after the seal.
         if options.feed != nil { _ = try await transport.finish() }

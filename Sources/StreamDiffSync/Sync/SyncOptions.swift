@@ -158,6 +158,7 @@ public final class SyncMeter: Sendable {
   /// Times that the sender's report showed another chunk size, and another codec or level.
   package let chunkChanges = Count()
   package let encodingChanges = Count()
+  package let stage = StageMeter()
   /// Messages received.
   let messages = Count()
   private let currentRound = Atomic<Int>(1)

@@ -121,7 +121,7 @@ package final class PlanSummary: Sendable {
   var deleted: Int { state.withLock { $0.deleted.count } }
 
   /// Whether something was planned and the receiver had none of it.
-  package var isFull: Bool { state.withLock { $0.isFull && !$0.isEmpty } }
+  var isFull: Bool { state.withLock { $0.isFull && !$0.isEmpty } }
 
   /// Whether nothing was planned.
   var isEmpty: Bool { state.withLock { $0.isEmpty } }

@@ -1,11 +1,31 @@
+package import StreamDiffCore
+
 /// A stage of a transfer, with the meter that reports its progress.
 package enum TransferPhase: Sendable {
-  case scan(ScanMeter)
-  /// The total is known only if everything is sent; otherwise differences are found on the way.
-  case sending(SyncMeter, of: UInt64, PlanSummary)
+  case scan(ScanMeter, as: ProgressReading.Activity = .reading)
+  /// The session of a push whose source has so many bytes.
+  case sending(SyncMeter, of: UInt64, isToServer: Bool)
   case receiving(SyncMeter)
   /// A backup passes what it receives on to a repository. The total is 0 if it is unknown.
   case uploading(SyncMeter, of: UInt64)
+  /// The session of a pull into files.
+  case pulling(@Sendable () -> ProgressReading)
+  case unmeasured(ProgressReading.Activity)
+
+  package var reading: ProgressReading {
+    switch self {
+    case .scan(let meter, let activity):
+      return ProgressReading(activity, done: meter.bytes.done, of: meter.bytes.total)
+    case .sending(let meter, let bytes, let isToServer):
+      let reading = meter.stage.reading(ofSender: meter, sourceBytes: bytes)
+      return reading.activity == .waitingForServer && !isToServer ? ProgressReading(.uploading) : reading
+    case .receiving(let meter): return ProgressReading(.receiving, done: meter.rebuiltBytes)
+    case .uploading(let meter, let bytes):
+      return ProgressReading(.uploading, done: meter.rebuiltBytes, of: bytes)
+    case .pulling(let read): return read()
+    case .unmeasured(let activity): return ProgressReading(activity)
+    }
+  }
 }
 
 /// Connects a transfer to the program that runs it. An observer makes no decision about data.
@@ -14,6 +34,8 @@ package protocol TransferObserver: Sendable {
   /// Takes the lines of a pull to `StandardStream.name`.
   func output(_ bytes: [UInt8])
   func show<Value>(_ phase: TransferPhase, during body: () async throws -> Value) async throws -> Value
+  /// Runs `body`, whose phases are one transfer: a push, a pull, or a round of a follower.
+  func timing<Value>(_ body: () async throws -> Value) async throws -> Value
   /// Runs `body`, and runs `cleanUp` if the process is about to end before `body` does.
   func guarding<Value>(
     _ cleanUp: @escaping @Sendable () async -> Void, during body: () async throws -> Value
@@ -21,6 +43,8 @@ package protocol TransferObserver: Sendable {
 }
 
 extension TransferObserver {
+  package func timing<Value>(_ body: () async throws -> Value) async throws -> Value { try await body() }
+
   func warn(ofRights names: [String]) {
     for name in names { warn("\(name): setuid and setgid are not transferred, because owners are not") }
   }

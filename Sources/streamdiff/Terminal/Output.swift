@@ -14,7 +14,9 @@ enum Output {
 
   static func complain(_ text: String) {
     let text = PathText.display(text)
-    guard complainsInJSON.load(ordering: .relaxed) else { return note("streamdiff: \(text)\n") }
+    guard complainsInJSON.load(ordering: .relaxed) else {
+      return ProgressBar.makingRoom { note("streamdiff: \(text)\n") }
+    }
     JSONLogHandler(label: "streamdiff").write(text, level: "error")
   }
 
@@ -60,16 +62,6 @@ func readable(binary bytes: some BinaryInteger) -> String {
   var unit = "B"
   while amount >= 1024, let next = units.popFirst() { (amount, unit) = (amount / 1024, next) }
   return "\(fixed(amount, digits: amount == amount.rounded() ? 0 : 1))\(unit)"
-}
-
-/// Formats bytes in units of 1000: "127.1 MB".
-func readable(bytes: some BinaryInteger) -> String {
-  var amount = Double(bytes)
-  for unit in ["B", "kB", "MB", "GB"] {
-    if amount < 1000 { return unit == "B" ? "\(Int(amount)) B" : "\(fixed(amount, digits: 1)) \(unit)" }
-    amount /= 1000
-  }
-  return "\(fixed(amount, digits: 1)) TB"
 }
 
 /// As `readable(unixTime:)`, for a field in which zero means that no time was recorded.

@@ -1,95 +1,98 @@
 import Glibc
 import StreamDiffCore
-import StreamDiffService
+import Synchronization
 
-/// A line on the terminal with progress, rate and time left.
+/// Shows progress on standard error: as a line that a terminal redraws, or as an occasional line in a log.
 enum ProgressBar {
-  struct Reading {
-    /// Bytes.
-    var done: UInt64
-    /// Bytes; 0: unknown.
-    var total: UInt64
+  private struct State {
+    /// The phases that are running. Only the last one is shown.
+    var phases: [Int] = []
+    var nextPhase: Int = 0
+    /// Whether the phases belong to one transfer, and so share the schedule.
+    var isInTransfer: Bool = false
+    var schedule: ProgressSchedule = ProgressSchedule(every: interval)
+    var isDrawn: Bool = false
+
+    mutating func erase() { if exchange(&isDrawn, with: false) { Output.note(eraseLine) } }
   }
 
-  /// The work whose progress is shown.
-  enum Work: Sendable {
-    case transfer(TransferPhase)
-    case checking(DirectoryCheck.Meter)
-    case reading(ReadingMeter)
-    case downloading(@Sendable () -> UInt64)
+  private static let eraseLine: String = "\r\u{1b}[K"
+  private static let frameTime: Duration = .milliseconds(100)
+  /// The time between lines in a log. Tests shorten it with the variable.
+  private static let interval: Duration =
+    getenv("STREAMDIFF_PROGRESS_INTERVAL").flatMap { TimeSpan(String(cString: $0)) }
+    .map { max($0.duration, frameTime) } ?? ProgressSchedule.defaultInterval
+  private static let start: ContinuousClock.Instant = .now
+  /// Its lock also orders the writes.
+  private static let state: Mutex<State> = Mutex(State())
 
-    var reading: Reading {
-      switch self {
-      case .transfer(.scan(let meter)): Reading(done: meter.bytes.done, total: meter.bytes.total)
-      case .transfer(.sending(let meter, let all, let log)):
-        // Encoded operations are slightly larger than their keys and values.
-        log.isFull
-          ? Reading(done: min(meter.rebuiltBytes, all), total: all)
-          : Reading(done: meter.rebuiltBytes, total: 0)
-      case .transfer(.receiving(let meter)): Reading(done: meter.rebuiltBytes, total: 0)
-      case .transfer(.uploading(let meter, let all)):
-        Reading(done: all > 0 ? min(meter.rebuiltBytes, all) : meter.rebuiltBytes, total: all)
-      case .checking(let meter): Reading(done: meter.done, total: meter.total)
-      case .reading(let meter): meter.reading
-      case .downloading(let bytes): Reading(done: bytes(), total: 0)
-      }
-    }
+  private static var now: Duration { start.duration(to: .now) }
 
-    var label: String {
-      switch self {
-      case .transfer(.scan), .reading: "reading"
-      case .transfer(.sending): "sending"
-      case .transfer(.receiving), .downloading: "receiving"
-      case .transfer(.uploading): "uploading"
-      case .checking: "checking"
-      }
-    }
+  /// Runs `body`, whose phases count as one transfer for the lines in a log.
+  static func timing<Value>(_ body: () async throws -> Value) async rethrows -> Value {
+    state.withLock { ($0.isInTransfer, $0.schedule) = (true, ProgressSchedule(every: interval)) }
+    defer { state.withLock { $0.isInTransfer = false } }
+    return try await body()
   }
 
-  /// Runs `body` and draws its progress ten times a second if standard error is a terminal. Clears the line at the end.
+  /// Runs `body` as one phase, and clears the terminal's line at the end.
   static func show<Value>(
-    _ work: Work, isOn: Bool, during body: () async throws -> Value
+    _ read: @escaping @Sendable () -> ProgressReading, isOn: Bool, during body: () async throws -> Value
   ) async rethrows -> Value {
-    guard isOn, Output.isTerminal else { return try await body() }
+    guard isOn else { return try await body() }
+    let phase = beginPhase()
     let painter = Task {
-      let clock = ContinuousClock()
-      // A push that continues with changed files has sent some bytes before this start.
-      let (start, before) = (clock.now, work.reading.done)
-      while !Task.isCancelled {
-        let (reading, seconds) = (work.reading, start.duration(to: clock.now).seconds)
-        paint(
-          work.label, reading, rate: seconds > 0 ? max(0, Double(reading.done) - Double(before)) / seconds : 0
-        )
-        try? await Task.sleep(for: .milliseconds(100))
+      let isTerminal = Output.isTerminal
+      var estimate = ProgressEstimate(read(), window: interval, now: now)
+      while true {
+        paint(estimate, of: phase, isTerminal: isTerminal)
+        try await Task.sleep(for: isTerminal ? frameTime : max(frameTime, interval / 30))
+        estimate.add(read(), now: now)
       }
     }
     defer {
       painter.cancel()
-      Output.note("\r\u{1b}[K")
+      end(phase)
     }
     return try await body()
   }
 
-  private static func paint(_ label: String, _ reading: Reading, rate: Double) {
-    guard !Task.isCancelled else { return }
-    Output.note("\r\u{1b}[K\(String(line(label, reading, rate: rate).prefix(columns() - 1)))")
+  /// Lets `write` print whole lines without running into the bar.
+  static func makingRoom(for write: () -> Void) {
+    state.withLock { state in
+      state.erase()
+      write()
+    }
   }
 
-  static func line(_ label: String, _ reading: Reading, rate: Double) -> String {
-    let speed = "\(readable(bytes: UInt64(rate)))/s"
-    guard reading.total > 0 else { return "\(label)  \(readable(bytes: reading.done))  \(speed)" }
-    let done = min(1, Double(reading.done) / Double(reading.total))
-    let filled = Int(done * 24)
-    let bar = String(repeating: "#", count: filled) + String(repeating: "-", count: 24 - filled)
-    let left = rate > 0 ? Double(reading.total - min(reading.done, reading.total)) / rate : 0
-    return "\(label) [\(bar)] \(Int(done * 100)) %  \(readable(bytes: reading.done)) of "
-      + "\(readable(bytes: reading.total))  \(speed)  \(clock(left)) left"
+  private static func beginPhase() -> Int {
+    state.withLock { state in
+      if state.phases.isEmpty, !state.isInTransfer { state.schedule = ProgressSchedule(every: interval) }
+      state.schedule.resume(now: now)
+      state.nextPhase += 1
+      state.phases.append(state.nextPhase)
+      return state.nextPhase
+    }
   }
 
-  private static func clock(_ seconds: Double) -> String {
-    let whole = Int(min(seconds.rounded(.up), 359_999))
-    let (minutes, rest) = (whole / 60, whole % 60)
-    return "\(minutes):\(rest < 10 ? "0" : "")\(rest)"
+  private static func end(_ phase: Int) {
+    state.withLock { state in
+      state.phases.removeAll { $0 == phase }
+      if state.phases.isEmpty { state.schedule.pause(now: now) }
+      state.erase()
+    }
+  }
+
+  private static func paint(_ estimate: ProgressEstimate, of phase: Int, isTerminal: Bool) {
+    state.withLock { state in
+      guard state.phases.last == phase else { return }
+      if isTerminal {
+        Output.note(eraseLine + ProgressLine(estimate).forTerminal(columns: columns() - 1))
+        state.isDrawn = true
+      } else if state.schedule.takeLine(now: now) {
+        Output.note("streamdiff: \(ProgressLine(estimate).forLog)\n")
+      }
+    }
   }
 
   private static func columns() -> Int {

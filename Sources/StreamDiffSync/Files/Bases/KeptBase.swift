@@ -30,30 +30,34 @@ struct KeptBase: Sendable {
 
   /// The copy as the base of a patch to `source`. Blocks.
   /// - Returns: `nil` if there is none.
-  func content(asBaseOf source: DirectoryContent) -> (any SyncSource)? {
+  func content(asBaseOf source: DirectoryContent, meter: ScanMeter) -> (any SyncSource)? {
     guard let index = PrivateDirectory.read("\(path)/\(Self.indexName)", limit: Self.maximumIndexBytes),
       let content = CachedScan(decoding: index)?.content(distrusting: []),
       let location = try? TreeLocation(directory: path).pinned(),
       let files = try? RootedDirectory(opening: location)
     else { return nil }
     var wrong: [[UInt8]: DirectoryEntry?] = [:]
-    for entry in content.entries {
-      guard let file = entry.file, file.size > 0, source.entry(entry.path)?.hasSameRecord(as: entry) != true,
-        !Self.holds(file, in: files)
-      else { continue }
+    let needed = content.entries.filter {
+      $0.file?.size ?? 0 > 0 && source.entry($0.path)?.hasSameRecord(as: $0) != true
+    }
+    meter.expect(needed.reduce(0) { $0 + ($1.file?.size ?? 0) })
+    for entry in needed {
+      guard let file = entry.file, !Self.holds(file, in: files, meter) else { continue }
       wrong.updateValue(nil, forKey: entry.path)
       unlink(PathText.cString("\(path)/\(PathText.string(file.keptName))"))
     }
     return KeptContent(content: wrong.isEmpty ? content : content.applying(wrong), location: location)
   }
 
-  private static func holds(_ file: FileContent, in files: RootedDirectory) -> Bool {
+  private static func holds(_ file: FileContent, in files: RootedDirectory, _ meter: ScanMeter) -> Bool {
     let name = file.keptName
     let batch = 16
     var reader = PieceReader(files, usesChecksums: true, capacity: batch * FastCDC.maximum)
     do {
       for start in stride(from: 0, to: file.pieces.count, by: batch) {
-        try reader.read(run: file.pieces[start...].prefix(batch), of: name) { _ in }
+        let run = file.pieces[start...].prefix(batch)
+        try reader.read(run: run, of: name) { _ in }
+        meter.advance(UInt64(run.reduce(0) { $0 + $1.length }))
       }
       return true
     } catch {
@@ -66,14 +70,16 @@ struct KeptBase: Sendable {
   /// Makes the copy equal to `source`, copying only the contents that it lacks.
   /// - Returns: the size of the copy, and the paths that have changed since their scan and are missing from it.
   /// - Throws: a `FileError`, after which no copy is left unless another push is writing it.
-  func update(to source: DirectorySource) async throws -> (bytes: UInt64, missing: [[UInt8]]) {
+  func update(to source: DirectorySource, meter: ScanMeter) async throws -> (
+    bytes: UInt64, missing: [[UInt8]]
+  ) {
     let lock = try await lock()
     defer { extendLifetime(lock) }
     let isCancelled = Atomic(false)
     return try await withTaskCancellationHandler {
       try await FileThreads.run { () throws in
         do {
-          return try write(source, in: lock) { isCancelled.load(ordering: .relaxed) }
+          return try write(source, in: lock, meter) { isCancelled.load(ordering: .relaxed) }
         } catch let error as FileError {
           remove()
           throw error
@@ -104,7 +110,9 @@ struct KeptBase: Sendable {
     return directory
   }
 
-  private func write(_ source: DirectorySource, in directory: OpenFile, isCancelled: () -> Bool) throws
+  private func write(
+    _ source: DirectorySource, in directory: OpenFile, _ meter: ScanMeter, isCancelled: () -> Bool
+  ) throws
     -> (bytes: UInt64, missing: [[UInt8]])
   {
     var wanted: [[UInt8]: DirectoryEntry] = [:]
@@ -121,12 +129,15 @@ struct KeptBase: Sendable {
     try create(Array(Self.indexName.utf8), in: directory) {
       try CachedScan.write(source.content, to: SpillFile($0, path: path))
     }
+    meter.expect(wanted.values.reduce(0) { $0 + ($1.file?.size ?? 0) })
     let tree = try RootedDirectory(opening: source.location)
     var missing: [[UInt8]] = []
     for (name, entry) in wanted.sorted(by: { KeyOrder.precedes($0.value.path, $1.value.path) }) {
       guard let file = entry.file else { continue }
       do {
-        try create(name, in: directory) { try copy(file, at: entry.path, in: tree, to: $0, isCancelled) }
+        try create(name, in: directory) {
+          try copy(file, at: entry.path, in: tree, to: $0, meter, isCancelled)
+        }
       } catch let error as FileError
         where error.code == .changed || [ENOTDIR, EACCES].contains(error.errorNumber)
       {
@@ -176,15 +187,17 @@ struct KeptBase: Sendable {
   /// Copies in the kernel, which shares blocks where the file system can, and checks every piece. Zeros become holes.
   private func copy(
     _ file: FileContent, at origin: [UInt8], in tree: RootedDirectory, to target: OpenFile,
-    _ isCancelled: () -> Bool
+    _ meter: ScanMeter, _ isCancelled: () -> Bool
   ) throws {
     guard ftruncate(target.descriptor, off_t(file.size)) == 0 else {
       throw FileError.system("truncate", path: path)
     }
     var runs = KeptRuns(into: target, of: origin, in: tree)
     var fingerprint: FileFingerprint?
-    for piece in file.pieces where piece.digest != KeptRuns.digestOfZeros {
+    for piece in file.pieces {
       if isCancelled() { throw CancellationError() }
+      meter.advance(UInt64(piece.length))
+      guard piece.digest != KeptRuns.digestOfZeros else { continue }
       try runs.add(piece, of: origin, at: piece.offset, noting: &fingerprint)
     }
     try runs.flush(noting: &fingerprint)

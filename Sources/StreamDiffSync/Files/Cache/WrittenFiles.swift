@@ -11,6 +11,8 @@ struct WrittenFiles: Sendable {
   static let leastBytes: UInt64 = 64 << 10
 
   private var files: [FileStamp: FileContent] = [:]
+  /// Takes the size of each read that `confirm` makes.
+  var advance: @Sendable (FileStamp, UInt64) -> Void = { _, _ in }
 
   /// Whether the next scan gains more from `written` than it costs to write the cache of all of `content` now. Encoding an
   /// entry takes as long as cutting and hashing 1 KiB, and encoding a piece at most a 64th of hashing it.
@@ -31,7 +33,8 @@ struct WrittenFiles: Sendable {
   func confirm(_ file: OpenFile, _ stamp: FileStamp) -> FileContent? {
     guard !files.isEmpty, let expected = files[stamp], expected.size == stamp.size,
       StampTrust.isReliable(file),
-      let content = expected.confirmed(in: file), (try? file.status(path: "")).map(FileStamp.init) == stamp
+      let content = expected.confirmed(in: file, advance: { advance(stamp, $0) }),
+      (try? file.status(path: "")).map(FileStamp.init) == stamp
     else { return nil }
     return content
   }
@@ -75,7 +78,7 @@ extension FileContent {
   private static let readBytes = 8 * FastCDC.maximum
 
   /// Reads `file` and compares it with the fingerprint.
-  fileprivate func confirmed(in file: OpenFile) -> FileContent? {
+  fileprivate func confirmed(in file: OpenFile, advance: (UInt64) -> Void) -> FileContent? {
     let buffer = UnsafeMutableRawBufferPointer.allocate(byteCount: Self.readBytes, alignment: 64)
     defer { buffer.deallocate() }
     var found = FileFingerprint()
@@ -85,6 +88,7 @@ extension FileContent {
       if end > buffered.upperBound {
         // The ordinary read reports errors.
         let count = (try? file.read(into: buffer, at: piece.offset, path: "")) ?? 0
+        advance(piece.offset - buffered.lowerBound)
         buffered = piece.offset..<piece.offset + UInt64(count)
         guard end <= buffered.upperBound else { return nil }
       }

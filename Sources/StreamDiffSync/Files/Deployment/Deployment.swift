@@ -32,9 +32,10 @@ final class Deployment: Sendable {
 
   /// Creates the directory if necessary.
   /// - Throws: `.refused` if it holds other content under the names of a deployment, or another pull writes to it.
-  init(at path: String) throws(FileError) {
+  init(at path: String, under claim: DestinationClaim? = nil) throws(FileError) {
     self.path = path
-    lock = try DestinationLock(try TreeLocation(directory: path).pinned(creating: true), isDryRun: false)
+    lock = try DestinationLock(
+      try TreeLocation(directory: path).pinned(creating: true), isDryRun: false, under: claim)
     if !Self.exists(at: path) {
       for name in [Self.currentLink, Self.trees] where has(name) { throw foreign(name) }
       try makeDirectory(Self.state, mode: 0o700)

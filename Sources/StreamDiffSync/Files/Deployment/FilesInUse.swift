@@ -42,6 +42,15 @@ struct FilesInUse {
     }
   }
 
+  /// A process that has locked a file or directory; `nil` if there is none, or it is in another PID namespace. Blocks.
+  static func lockHolder(of path: String) -> pid_t? {
+    var status = stat()
+    guard stat(PathText.cString(path), &status) == 0, let lock = locks()[status.st_ino],
+      lock.mayBe(on: status.st_dev), let process = lock.process, process > 0
+    else { return nil }
+    return process
+  }
+
   private struct Lock {
     let major: UInt64
     let minor: UInt64

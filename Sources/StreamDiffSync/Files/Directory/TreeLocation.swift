@@ -71,6 +71,9 @@ struct TreeLocation: Sendable {
     return location
   }
 
+  /// The path of the directory, or of the single file.
+  var shownPath: String { file.map { "\(path)/\(PathText.string($0.localName))" } ?? path }
+
   /// The location without its pin, which would keep the file system from being unmounted.
   var unpinned: TreeLocation {
     var location = self

@@ -78,7 +78,11 @@ public final class NDJSONSink: SyncSink {
     let isStream = path == StandardStream.name
     let path = try await FileThreads.run { () throws(FileError) in isStream ? path : try target(of: path) }
     let writer = try await FileThreads.run { () throws(FileError) -> EntryFileWriter? in
-      isStream ? nil : try EntryFileWriter(path)
+      guard !isStream else { return nil }
+      // Pulls that wait take turns by the lock of a single file, whose name in the keyspace does not matter.
+      try rules.claim?.require(
+        TreeLocation(file: path, named: Array("lines".utf8)).pinned(), isDryRun: rules.isDryRun)
+      return try EntryFileWriter(path)
     }
     let file = EntryFile(
       path: path, format: rules.lines, isDestination: true, dropsCutLine: rules.dropsCutLine, meter: meter,

@@ -115,6 +115,7 @@ final class PushPatchSender: Sendable {
         try await transport.send(PatchStream.message(part))
         options.meter.payloadBytes.add(part.count)
         options.meter.plainBytes.add(part.count)
+        options.meter.stage.advance(.sendingPatch, by: frame.contentBytes * part.count / frame.bytes.count)
         base.noteSent(part.count)
       }
       room.signal()
@@ -124,6 +125,7 @@ final class PushPatchSender: Sendable {
       return false
     }
     try Task.checkCancellation()
+    options.meter.stage.begin(.waitingForDecoder)
     return true
   }
 
@@ -269,6 +271,7 @@ final class PushPatchSender: Sendable {
       base.noteBegun(
         contentBytes: encoder.header.putBytes, omission: omission,
         lacksLongLists: isLong && !receiver.patchAbilities.contains(.longLists))
+      options.meter.stage.begin(.sendingPatch, of: UInt64(encoder.header.putBytes))
       try encoder.encode { bytes, contentBytes in
         room.wait()
         if case .terminated = frames.yield((bytes, contentBytes)) { throw CancellationError() }

@@ -29,9 +29,10 @@ final class DeploymentSite: Sendable {
   }
 
   let path: String
+  private let claim: DestinationClaim?
   private let state: Mutex<State> = Mutex(State())
 
-  init(at path: String) { self.path = path }
+  init(at path: String, under claim: DestinationClaim?) { (self.path, self.claim) = (path, claim) }
 
   func inspect() async -> DeploymentMachine.Site {
     await FileThreads.run { [self] in
@@ -63,7 +64,7 @@ final class DeploymentSite: Sendable {
   /// Creates DEST if necessary, and holds its lock until `unlock`.
   func locked() async throws -> Deployment {
     if let deployment = state.withLock(\.deployment) { return deployment }
-    let deployment = try await FileThreads.run { try Deployment(at: self.path) }
+    let deployment = try await FileThreads.run { try Deployment(at: self.path, under: self.claim) }
     state.withLock { $0.deployment = deployment }
     guard await !hasChanged() else {
       state.withLock { $0.unsaved = nil }

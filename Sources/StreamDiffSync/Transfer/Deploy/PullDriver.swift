@@ -32,9 +32,12 @@ package final class PullDriver: Sendable {
     (self.reporter, self.beforeRound) = (reporter, beforeRound)
     var options = options
     options.inputs += source.inputs
+    options.claim = source.following == nil && options.lockWait > .zero ? DestinationClaim() : nil
     self.options = options
     site =
-      if case .path(let path) = destination, options.deployment != nil { DeploymentSite(at: path) } else {
+      if case .path(let path) = destination, options.deployment != nil {
+        DeploymentSite(at: path, under: options.claim)
+      } else {
         nil
       }
     var settings = DeploymentMachine.Settings()
@@ -65,12 +68,33 @@ package final class PullDriver: Sendable {
 
   package func pull() async throws(ClientFailure) -> PullResult {
     do {
-      guard let result = try result(of: await runRound(options)) else {
-        preconditionFailure("a single pull has no target")
+      return try await observer.timing {
+        guard let claim = options.claim else { return try await pullOnce() }
+        return try await pull(waitingFor: claim)
       }
-      return result
     } catch {
       throw ClientFailure(error)
+    }
+  }
+
+  private func pullOnce() async throws -> PullResult {
+    guard let result = try result(of: await runRound(options)) else {
+      preconditionFailure("a single pull has no target")
+    }
+    return result
+  }
+
+  /// Repeats the round under the lock, so that it reads the source and DEST as the previous holder has left them.
+  private func pull(waitingFor claim: DestinationClaim) async throws -> PullResult {
+    var waiter = LockWaiter(for: claim, on: destination, limit: options.lockWait, observer)
+    while true {
+      do {
+        defer { claim.release() }
+        return try await pullOnce()
+      } catch  where claim.isPending || ClientFailure(error).cause == .destinationLocked {
+        update { $0 = DeploymentMachine($0.settings) }
+      }
+      try await waiter.wait()
     }
   }
 
@@ -156,7 +180,7 @@ package final class PullDriver: Sendable {
       options.deletionTally =
         options.deletionTally ?? DeletionTally(stops: options.stopsOnMassDeletion, warn: observer.warn)
       await edits.roundBegins()
-      let round = try await runRound(options)
+      let round = try await observer.timing { [options] in try await runRound(options) }
       (seen, pushes) = (max(seen, round.changes), round.reader?.pushes)
       let isOnlyEdited = isEdited && seen == pulled
       do {

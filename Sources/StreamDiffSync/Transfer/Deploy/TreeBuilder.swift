@@ -52,7 +52,9 @@ struct TreeBuilder {
   func root() async throws -> Digest {
     try await checkKeyspace()
     if let known = await rootAfterCurrentTree() { return known }
-    return try await client.root(of: keyspace, without: try options.exclusions(), options.handshake)
+    return try await observer.show(.unmeasured(.comparing)) {
+      try await client.root(of: keyspace, without: try options.exclusions(), options.handshake)
+    }
   }
 
   /// - Parameter preserved: the trees that stay even if the disk is full.
@@ -93,6 +95,11 @@ struct TreeBuilder {
 
   func preview() async throws -> PullResult {
     try await checkKeyspace()
+    if let claim = options.claim, Deployment.exists(at: path) {
+      try await FileThreads.run { () throws in
+        try claim.require(TreeLocation(directory: path).pinned(), isDryRun: true)
+      }
+    }
     var result = try await pull(to: Deployment.currentPath(in: path), isDryRun: true)
     guard Deployment.exists(at: path) else { return result }
     do {
@@ -102,7 +109,7 @@ struct TreeBuilder {
       result.refusal = ClientFailure(error)
     }
     guard result.refusal?.reason == .tooManyDeletions else { return result }
-    let deployment = try await FileThreads.run { try Deployment(at: path) }
+    let deployment = try await FileThreads.run { try Deployment(at: path, under: options.claim) }
     defer { deployment.release() }
     do { if try await isTrusted(result, in: deployment) { result.refusal = nil } } catch let error
       as SyncLocalError
@@ -291,6 +298,8 @@ struct TreeBuilder {
   {
     var options = options
     (options.isDryRun, options.checksOnlyGuard) = (isDryRun, checksOnlyGuard)
+    // The claim is for DEST, and each tree has a lock of its own.
+    options.claim = nil
     if let trusted { (options.handshake, options.deletions) = (trusted, .allowed) }
     options.cache = Deployment.exists(at: path) ? Deployment.cache(in: path) : ScanCache(directory: nil)
     options.cache.readsEverything = self.options.cache.readsEverything

@@ -58,6 +58,12 @@ struct TreeSwitcher: Sendable {
     )
   }
 
+  private func run<Value: Sendable>(
+    showing activity: ProgressReading.Activity, _ body: @escaping @Sendable () throws -> Value
+  ) async throws -> Value {
+    try await observer.show(.unmeasured(activity)) { try await FileThreads.run(body) }
+  }
+
   // MARK: The switch
 
   /// Starts the next tree. See `Deployment.linkNext`.
@@ -65,7 +71,7 @@ struct TreeSwitcher: Sendable {
   func linkNext(in deployment: Deployment, base: (tree: KeptTree, copies: Bool)? = nil) async throws
     -> SkippedEntries
   {
-    try await FileThreads.run {
+    try await run(showing: .preparingTree) {
       try deployment.linkNext(local, requiresKept: isGuarded, base: base, warn: observer.warn)
     }
   }
@@ -113,7 +119,7 @@ struct TreeSwitcher: Sendable {
 
   func switchToNext(_ seal: TreeSeal, in deployment: Deployment) async throws -> TreeName {
     try await checkFilesInUse(warns: true, discardingNextOf: deployment)
-    return try await FileThreads.run {
+    return try await run(showing: .syncing) {
       // The application has kept running since the first check.
       try SharedLinks.check(local.shared, in: path)
       let isFirst = deployment.current == nil
@@ -219,7 +225,7 @@ struct TreeSwitcher: Sendable {
 
   func prune(in deployment: Deployment, previous: TreeName?, preserving preserved: [String]) async {
     do {
-      try await FileThreads.run {
+      try await run(showing: .removingTrees) {
         try deployment.prune(
           keeping: keptTrees, previous: previous, preserved: preserved, saving: isGuarded ? local : nil)
         if !isGuarded { try SetAside(root: deployment.root).clear() }

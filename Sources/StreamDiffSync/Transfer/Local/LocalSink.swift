@@ -11,7 +11,7 @@ enum LocalSink {
     observer: any TransferObserver
   ) async throws -> LocalSink {
     let meter = ScanMeter()
-    return try await observer.show(.scan(meter)) {
+    return try await observer.show(.scan(meter, as: .readingDestination)) {
       switch kind {
       case .plain:
         let sink = try await openLines(path, rules, meter, client, observer)
@@ -111,7 +111,7 @@ enum LocalSink {
       observer.warn(ofStrays: strays)
     case .entries(let sink) where location.isStream:
       try await sink.visitLines { observer.output($0) }
-    case .entries(let sink): try await sink.publish()
+    case .entries(let sink): try await observer.show(.unmeasured(.writing)) { try await sink.publish() }
     }
   }
 

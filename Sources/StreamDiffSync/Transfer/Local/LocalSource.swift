@@ -19,19 +19,20 @@ enum LocalSource {
     isBase: Bool = false, observer: any TransferObserver, willRead: (@Sendable (GrowingSource) -> Void)? = nil
   ) async throws -> LocalSource {
     let meter = ScanMeter()
+    let activity: ProgressReading.Activity = isBase ? .readingBase : .reading
     switch opened {
     case .external(let source):
       return .external(try await ExternalContent(reading: source, excluding: exclusions, observer: observer))
     case .export(let reader):
       if reader.manifest[keyspace]?.kind == .directory { try exclusions.checkForDirectory() }
-      let source = try await observer.show(.scan(meter)) {
+      let source = try await observer.show(.scan(meter, as: activity)) {
         try await FileThreads.run { () throws in
           try ExportSource(reader, keyspace: keyspace, excluding: exclusions, meter: meter)
         }
       }
       return .export(source)
     case .lines(let path):
-      return try await observer.show(.scan(meter)) {
+      return try await observer.show(.scan(meter, as: activity)) {
         var file = EntryFile(path: path, exclusions: exclusions, meter: meter, bounds: SortBounds())
         if case .records(let key) = format { file.format = .records(field: Array(key.utf8)) }
         return try await entries(of: file, observer)
@@ -40,7 +41,7 @@ enum LocalSource {
       let options = ScanOptions(
         exclusions: exclusions, isArchive: format == .archive, cache: cache, isSource: !isBase,
         willRead: willRead)
-      let source = try await observer.show(.scan(meter)) {
+      let source = try await observer.show(.scan(meter, as: activity)) {
         try await DirectorySource.scan(location, options, meter: meter)
       }
       if let file = location.file, source.files == 0 {

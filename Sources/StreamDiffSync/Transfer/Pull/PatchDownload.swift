@@ -27,12 +27,13 @@ final class PatchDownload: Sendable {
   private let baseRoot: Digest
   private let sink: DirectorySink?
   private let decoder: PatchChainDecoder
+  private let stage: StageMeter
   /// The bytes that an earlier pull has saved.
   private let inherited: UInt64
   private let state: Mutex<State>
 
   /// - Throws: `SyncProtocolError` if the source skips bytes that are not here.
-  init(_ response: PullResponse, over base: PatchBase, into sink: LocalSink) throws {
+  init(_ response: PullResponse, over base: PatchBase, into sink: LocalSink, stage: StageMeter) throws {
     guard response.patchSizes.count <= PatchStream.maximumPatches,
       response.patchSizes.allSatisfy({ $0 < 1 << 48 }),
       !response.isPartial || sink.kind == .directory
@@ -41,7 +42,7 @@ final class PatchDownload: Sendable {
     identity = response.start?.patches
     byteCount = response.patchSizes.reduce(0, +)
     baseRoot = base.content.tree.root
-    self.sink = sink.directory
+    (self.sink, self.stage) = (sink.directory, stage)
     var options = PatchChainDecoder.Options(readsAhead: true, isPartial: response.isPartial)
     options.space = sink.directory?.spool ?? .temporary
     options.admit = { try base.admits($0, isPartial: response.isPartial) }
@@ -77,6 +78,9 @@ final class PatchDownload: Sendable {
     return true
   }
 
+  /// Reports that a call brings the rest of the patches.
+  func showArrival() { stage.begin(.receivingPatch, done: state.withLock(\.received), of: byteCount) }
+
   /// Makes the running call fail soon. Does not block.
   func cancel() { decoder.cancel() }
 
@@ -98,6 +102,7 @@ final class PatchDownload: Sendable {
       }
       if state.decoded == state.received { try decode(part, &state) }
       state.received += UInt64(part.count)
+      stage.advance(.receivingPatch, by: part.count)
       return true
     }
   }
@@ -105,6 +110,7 @@ final class PatchDownload: Sendable {
   /// - Returns: the content after the patches. Its root is `root`, unless they are partial.
   func finish(expecting root: Digest) throws -> LayeredSource {
     try state.withLock { state in
+      stage.begin(.decodingPatch, done: state.decoded, of: byteCount)
       try decodeSaved(&state)
       let content = try decoder.finish(expecting: root)
       if content.layer.place?.directory != nil, let free = sink?.spool.freeBytes, free < state.resultBytes {
@@ -116,6 +122,11 @@ final class PatchDownload: Sendable {
 
   /// Whether the files that the patches write take at most half of the destination's free space.
   var hasAmpleSpace: Bool { state.withLock(\.resultBytes) <= (sink?.spool.freeBytes ?? 0) / 2 }
+
+  /// The sizes of the files that the patches write. A chain may write the same file in each of its patches.
+  func fileBytes(in content: LayeredSource) -> UInt64 {
+    min(state.withLock(\.resultBytes), patches > 1 ? UInt64(content.tree.bytes) : .max)
+  }
 
   /// An interrupted comparison may have fetched more of the changes than the patches would save.
   private func checkPartialFiles(against start: [UInt8]) throws {
@@ -159,5 +170,6 @@ final class PatchDownload: Sendable {
       state.resultBytes &+= (try? DirectoryRecord(decoding: value, path: change.key.dropLast()))?.size ?? 0
     }
     state.decoded += UInt64(part.count)
+    stage.advance(.decodingPatch, by: part.count)
   }
 }

@@ -13,9 +13,10 @@ final class PullGate: SyncSink {
   }
 
   private let sink: LocalSink
+  private let progress: PullProgress
   private let stage = Mutex(Stage.closed)
 
-  init(_ sink: LocalSink) { self.sink = sink }
+  init(_ sink: LocalSink, _ progress: PullProgress) { (self.sink, self.progress) = (sink, progress) }
 
   var isOpen: Bool { stage.withLock { $0 != .closed } }
 
@@ -32,11 +33,12 @@ final class PullGate: SyncSink {
   ) async throws {
     try await beginWriting()
     try await sink.target.apply(run, done: done)
+    progress.add(run)
   }
 
   func seal() async throws -> any SyncContent {
     try await beginWriting()
-    return try await sink.target.seal()
+    return try await progress.sealing { try await sink.target.seal() }
   }
 
   private func beginWriting() async throws {

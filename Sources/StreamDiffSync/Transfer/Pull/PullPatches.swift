@@ -11,6 +11,8 @@ final class PullPatches: Sendable {
     /// The root in the source's hello. After partial patches, `content` may have another.
     let target: Digest
     var fitsBesideOldFiles: Bool = false
+    /// The sizes of the files that the patches write; 0 if they are unknown.
+    var fileBytes: UInt64 = 0
   }
 
   /// Why patches that had begun to arrive were not used.
@@ -95,7 +97,9 @@ final class PullPatches: Sendable {
     }
     do {
       let download = try await FileThreads.run { [self] () throws in
-        try self.download(for: response, over: base)
+        let download = try self.download(for: response, over: base)
+        download.showArrival()
+        return download
       }
       while let part = try await next(from: transport) {
         state.withLock { $0.bytes += UInt64(part.count) }
@@ -105,7 +109,7 @@ final class PullPatches: Sendable {
         let content = try download.finish(expecting: root)
         return Decoded(
           content: content, patches: download.patches, target: root,
-          fitsBesideOldFiles: download.hasAmpleSpace)
+          fitsBesideOldFiles: download.hasAmpleSpace, fileBytes: download.fileBytes(in: content))
       }
       state.withLock { state in
         state.decoded = decoded
@@ -154,7 +158,7 @@ final class PullPatches: Sendable {
         throw ClientFailure(
           .failed, "the patch was interrupted \(Self.maximumAttempts) times, and could not be continued")
       }
-      let download = try PatchDownload(response, over: base, into: sink)
+      let download = try PatchDownload(response, over: base, into: sink, stage: options.meter.stage)
       state.download = download
       return download
     }

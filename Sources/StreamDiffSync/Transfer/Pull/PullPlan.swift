@@ -217,6 +217,9 @@ struct PullPlan {
     return bytes
   }
 
+  /// Whether the pull replaces and deletes no file. The outline of a plain keyspace does not tell.
+  var onlyAddsFiles: Bool { kind == .directory && changes.count == added }
+
   var deleted: Int { changes.count(where: \.isDeletion) }
 
   /// How many of the deleted files are known to get a new name.

@@ -35,6 +35,7 @@ final class PullSession: Sendable {
 
   private let sink: LocalSink
   private let gate: PullGate
+  private let progress: PullProgress
   private let rules: PullRules
   private let options: SyncOptions
   private let client: any PullClient
@@ -54,7 +55,8 @@ final class PullSession: Sendable {
     self.options = options
     self.assumption = assumption
     self.client = client
-    gate = PullGate(sink)
+    progress = PullProgress(into: sink, options.meter)
+    gate = PullGate(sink, progress)
     patches = PullPatches(into: sink, without: rules.exclusions, options: options, failure: patchFailure)
     // The server reports rejected settings only after the seal.
     state = Mutex(State(isSingleRound: options.tuning.requestedSettings.isEmpty))
@@ -62,6 +64,10 @@ final class PullSession: Sendable {
 
   /// Whether the destination may have changed.
   var hasPassedGuard: Bool { gate.isOpen }
+
+  var reading: ProgressReading {
+    progress.reading(hasPassedGuard: gate.isOpen, wantsPatches: patches.isWanted)
+  }
 
   /// An empty destination has nothing to guard, and a file of NDJSON has no renames.
   private var needsPlan: Bool { sink.before.tree.count > 0 && (rules.isGuarded || sink.kind == .directory) }
@@ -145,6 +151,7 @@ final class PullSession: Sendable {
     var changes = plan.expectedChanges
     if keepsOldFiles { changes.expendable = [] }
     sink.directory?.expect(changes)
+    if plan.onlyAddsFiles { progress.expectOnlyAdditions() }
     gate.open()
   }
 
@@ -219,10 +226,12 @@ final class PullSession: Sendable {
 
   /// - Returns: whether the destination is complete.
   private func write(_ decoded: PullPatches.Decoded) async throws -> Bool {
+    options.meter.stage.begin(.comparing)
     guard try await passGuard(decoded) else {
       patches.restart()
       return false
     }
+    progress.beginWriting(decoded.fileBytes)
     gate.open()
     let (meter, isWhole) = (options.meter, decoded.content.tree.root == decoded.target)
     do {
@@ -266,6 +275,7 @@ final class PullSession: Sendable {
     guard let root = hello.root else {
       throw SyncProtocolError(.protocolViolation, "the server's hello has no root")
     }
+    progress.greeted(by: hello, hasPassedGuard: gate.isOpen)
     try await assumption.check(hello, sharesRoot: root == sink.before.tree.root)
     return root
   }
@@ -285,6 +295,7 @@ final class PullSession: Sendable {
       root: root, entries: Int(clamping: hello.entries), bytes: Int(clamping: hello.bytes))
     let plan = Mutex(emptyPlan(towards: content))
     return .acceptAfterOutline { [self] part in
+      progress.add(part)
       try plan.withLock { plan in
         try plan.add(part.changes)
         guard part.isLast else { return }

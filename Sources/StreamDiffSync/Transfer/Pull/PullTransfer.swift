@@ -19,6 +19,9 @@ public struct PullOptions: Sendable {
   public var stopsOnMassDeletion = false
   /// How long a round of `follow` waits for a running directory push.
   public var wait: Duration = PushWait.defaultLimit
+  /// How long a single pull waits for another one that writes to the destination. It then reads the keyspace, or the tag,
+  /// as it is at that time. With zero it is refused at once. `follow` ignores this.
+  public var lockWait: Duration = .zero
   /// Set for an atomic pull, which keeps trees in the destination and switches its link `current`.
   public var deployment: DeploymentOptions?
   /// Called from any thread for each file, link or line that the pull has written or deleted. The pull waits for it.
@@ -28,6 +31,8 @@ public struct PullOptions: Sendable {
   var deletionTally: DeletionTally?
   /// Shared by the rounds of a continuous pull.
   var deadlineWarning: FirstWarning?
+  /// Set while a pull with `lockWait` runs.
+  var claim: DestinationClaim?
   /// Opens every session of the pull.
   var handshake = Handshake()
   /// What the pull must not delete. `inputKeeper` adds to `exclude` and `updatedInputs` for them.
@@ -168,6 +173,7 @@ struct PullTransfer {
       let sink = try await open(assuming: assumption, rules, client)
       do {
         return try await observer.guarding {
+          defer { options.claim?.release() }
           if let directory = sink.directory, !options.isDryRun {
             return await directory.closeKeepingLargeFiles()
           }
@@ -223,7 +229,7 @@ struct PullTransfer {
     } catch {
       await opened?.close(keepingPartialFiles: true)
       // The destination may be unreadable only because the guess is wrong.
-      if opened == nil {
+      if opened == nil, options.claim?.isPending != true {
         try await connecting
         try await assumption.confirm()
       }
@@ -243,6 +249,7 @@ struct PullTransfer {
     if rules.isGuarded { rules.deletionTally = options.deletionTally }
     rules.isDryRun = options.isDryRun
     rules.cache = options.cache
+    rules.claim = options.claim
     rules.dropsCutLine = true
     return rules
   }
@@ -274,9 +281,11 @@ struct PullTransfer {
   private func preview(
     _ before: ComparedContent, _ kind: KeyspaceKind, _ rules: PullRules, _ client: any PullClient
   ) async throws -> PullResult {
-    var plan = try await PullPlan.find(
-      for: before, of: kind, in: keyspace, without: rules.exclusions, isComplete: !options.checksOnlyGuard,
-      isGuarded: rules.isGuarded, from: client, options.handshake)
+    var plan = try await observer.show(.unmeasured(.comparing)) {
+      try await PullPlan.find(
+        for: before, of: kind, in: keyspace, without: rules.exclusions, isComplete: !options.checksOnlyGuard,
+        isGuarded: rules.isGuarded, from: client, options.handshake)
+    }
     var refusal: ClientFailure?
     if rules.isGuarded {
       do { try plan.check() } catch { refusal = ClientFailure(error) }
@@ -360,7 +369,7 @@ struct PullTransfer {
   ) async throws -> PullSession.Outcome {
     defer { warn(of: meter) }
     do {
-      return try await observer.show(.receiving(meter)) { try await session.run() }
+      return try await observer.show(.pulling { session.reading }) { try await session.run() }
     } catch {
       if assumption.isRefuted { throw KeyspaceAssumption.Mistake() }
       // The server refuses a session of the wrong kind before its hello.

@@ -41,7 +41,8 @@ struct PushAttempt {
     var outcome: SyncOutcome
     var conflicts = 0
     do {
-      let report = try await observer.show(.sending(meter, of: UInt64(local.tree.bytes), log)) {
+      let phase = TransferPhase.sending(meter, of: UInt64(local.tree.bytes), isToServer: client.sendsPatches)
+      let report = try await observer.show(phase) {
         if let report = try await early?.report(sealing: local.tree.root) { return report }
         if early?.hasFoundEmptyKeyspace == true { session.deletionGuard.beganEmpty() }
         return try await send(in: session, to: client)
@@ -123,7 +124,9 @@ struct PushAttempt {
     if options.deletions == .guarded { options.deletions = .allowed }
     options.sparesOthers = !local.unread.isEmpty
     log.clear()
-    return try await local.push(to: client, options: options)
+    return try await observer.show(.unmeasured(.comparing)) {
+      try await local.push(to: client, options: options)
+    }
   }
 }
 

@@ -149,8 +149,9 @@ struct PushBases: Sendable {
     beside early: EarlyPush?,
     confirming isCurrent: (Digest) async throws -> Bool
   ) async throws -> any SyncSource {
-    let (kept, record) = await FileThreads.run {
-      (memory.kept.content(asBaseOf: source.content), memory.load())
+    let check = ScanMeter()
+    let (kept, record) = try await observer.show(.scan(check, as: .readingBase)) {
+      await FileThreads.run { (memory.kept.content(asBaseOf: source.content, meter: check), memory.load()) }
     }
     if let kept, kept.tree.root != source.tree.root, try await isCurrent(kept.tree.root) { return kept }
     guard let record, record.root != source.tree.root else { throw MissingBase.unknown }
@@ -171,7 +172,7 @@ struct PushBases: Sendable {
       throw MissingBase.unknown
     }
     let meter = ScanMeter()
-    return try await observer.show(.scan(meter)) {
+    return try await observer.show(.scan(meter, as: .readingBase)) {
       try await DirectorySource.scan(location, scan, meter: meter)
     }
   }
@@ -221,7 +222,10 @@ struct PushBases: Sendable {
     }
     guard options.keepsBase else { return }
     do {
-      let (bytes, missing) = try await memory.kept.update(to: source)
+      let meter = ScanMeter()
+      let (bytes, missing) = try await observer.show(.scan(meter, as: .copyingBase)) {
+        try await memory.kept.update(to: source, meter: meter)
+      }
       result.keptBase = (memory.kept.path, bytes)
       guard let first = missing.first else { return }
       observer.warn(

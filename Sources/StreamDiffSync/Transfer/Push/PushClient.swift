@@ -101,6 +101,8 @@ extension PushClient {
     observer: any TransferObserver
   ) async throws(ClientFailure) -> PushResult {
     let transfer = PushTransfer(source: source, keyspace: keyspace, options: options, observer: observer)
-    do { return try await transfer.run(self) } catch { throw ClientFailure(error) }
+    do { return try await observer.timing { try await transfer.run(self) } } catch {
+      throw ClientFailure(error)
+    }
   }
 }

@@ -103,6 +103,8 @@ private final class RoundObserver: TransferObserver {
     try await base.show(phase, during: body)
   }
 
+  func timing<Value>(_ body: () async throws -> Value) async throws -> Value { try await base.timing(body) }
+
   func guarding<Value>(
     _ cleanUp: @escaping @Sendable () async -> Void, during body: () async throws -> Value
   ) async throws -> Value {

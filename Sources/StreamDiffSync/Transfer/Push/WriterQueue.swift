@@ -16,11 +16,13 @@ struct WriterQueue {
     }
     let end = end ?? .now + patience
     self.end = end
-    repeat {
-      guard .now < end else {
-        throw ClientFailure(.failed, "\(busy.detail); --wait sets how long a push waits", reason: .busy)
-      }
-    } while try await !client.awaitTurn(options)
+    try await observer.show(.unmeasured(.waitingForPush)) { [client] in
+      repeat {
+        guard .now < end else {
+          throw ClientFailure(.failed, "\(busy.detail); --wait sets how long a push waits", reason: .busy)
+        }
+      } while try await !client.awaitTurn(options)
+    }
   }
 
   /// The name of this push, shown to pushes that wait for it.

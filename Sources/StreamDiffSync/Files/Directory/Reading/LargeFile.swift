@@ -34,16 +34,21 @@ final class LargeFile: Sendable {
   private static let blocksPerCheck = 4
 
   private let found: FoundEntry
+  private let advance: @Sendable (UInt64) -> Void
   private let cursor = Mutex(Cursor())
   private let hashed = Mutex(Hashed())
 
-  init(_ found: FoundEntry) { self.found = found }
+  /// - Parameter advance: takes the size of each block that `scan` has hashed.
+  init(_ found: FoundEntry, advance: @escaping @Sendable (UInt64) -> Void = { _ in }) {
+    (self.found, self.advance) = (found, advance)
+  }
 
   /// Scans blocks until none is left. Of all calls, exactly one returns the entry or throws.
   /// - Parameter hasher: must be empty.
   func scan(with reader: inout FileReader, _ hasher: inout PieceHasher) throws(FileError) -> DirectoryEntry? {
     while var block = try cutBlock(with: &reader, &hasher) {
       block.pieces = hasher.finish()
+      advance(UInt64(block.pieces.reduce(0) { $0 + $1.length }))
       if let (entry, pieces) = collect(block) { return try reader.complete(entry, with: pieces) }
     }
     return nil

@@ -88,10 +88,19 @@ final class ScannedFiles: Sendable {
     let scan: BlockScan = BlockScan(found: found, location: location, blocks: blocks) {
       self.store($0, meter)
     } advance: { index, bytes in
-      self.state.withLock { $0.counted[index, default: 0] += bytes }
-      meter.advance(bytes)
+      self.count(bytes, of: index, in: meter)
     }
     try await scan.run()
+  }
+
+  /// Counts a part of a file that is still being read. A file that is read twice counts once.
+  private func count(_ bytes: UInt64, of index: Int, in meter: ScanMeter?) {
+    let added = state.withLock { state in
+      let added = min(bytes, found[index].bytes - state.counted[index, default: 0])
+      state.counted[index, default: 0] += added
+      return added
+    }
+    meter?.advance(added)
   }
 
   /// Each thread takes files of its own. When none is left, it helps with the large ones that others still read.
@@ -99,13 +108,18 @@ final class ScannedFiles: Sendable {
   private func read(_ order: [Int], in location: TreeLocation, _ meter: ScanMeter?) async throws {
     let turns = Turns(order)
     let large = Dictionary(
-      uniqueKeysWithValues: order.filter { found[$0].bytes > PieceHasher.capacity }.map {
-        ($0, LargeFile(found[$0]))
+      uniqueKeysWithValues: order.filter { found[$0].bytes > PieceHasher.capacity }.map { index in
+        (index, LargeFile(found[index]) { self.count($0, of: index, in: meter) })
       })
-    try await withThrowingTaskGroup(of: Void.self) { group in
+    let indices = Dictionary(large.keys.map { (found[$0].stamp, $0) }) { first, _ in first }
+    var counting = written
+    counting.advance = { stamp, bytes in
+      if let index = indices[stamp] { self.count(bytes, of: index, in: meter) }
+    }
+    try await withThrowingTaskGroup(of: Void.self) { [written = counting] group in
       for _ in 0..<FileThreads.count {
         group.addTask {
-          try await FileThreads.run { [self] () throws(FileError) in
+          try await FileThreads.run { [self, written] () throws(FileError) in
             defer { turns.end() }  // after an error the other threads stop, too
             var worker = ScanWorker(try RootedDirectory(opening: location), written: written) {
               self.store($0, meter)

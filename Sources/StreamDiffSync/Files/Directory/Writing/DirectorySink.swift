@@ -24,6 +24,7 @@ public final class DirectorySink: SyncSink {
   let inheritedBytes: (total: Int, present: Int)
   /// `nil` in a dry run.
   let savedPatch: SavedPatch?
+  let assembled: AssemblyMeter
   private let isOutOfSpace = Atomic(false)
 
   private let scanned: DirectoryContent
@@ -58,7 +59,9 @@ public final class DirectorySink: SyncSink {
     unread = scan.unread
     before = ComparedContent(scan.content, files: scan.content.files)
     let tree = RootedDirectory(root: lock.root, at: location)
-    writer = Mutex(DirectoryWriter(tree, scan, rules, partialFiles, suspects, seed: seed))
+    let writer = DirectoryWriter(tree, scan, rules, partialFiles, suspects, seed: seed)
+    assembled = writer.staged.originals.assembled
+    self.writer = Mutex(writer)
   }
 
   /// Creates the directory if there is none, locks it, scans it, and finds the partial files of an interrupted pull.
@@ -78,7 +81,7 @@ public final class DirectorySink: SyncSink {
       let access = R_OK | X_OK | (rules.isArchive ? W_OK : 0)
       let borrowed =
         rules.isDryRun || location.file != nil ? nil : BorrowedModes(root: location, access: access)
-      return (location, borrowed, try DestinationLock(location, isDryRun: rules.isDryRun))
+      return (location, borrowed, try DestinationLock(location, isDryRun: rules.isDryRun, under: rules.claim))
     }
     let options = ScanOptions(
       exclusions: rules.scanExclusions, isArchive: rules.isArchive, cache: rules.cache,
@@ -100,7 +103,7 @@ public final class DirectorySink: SyncSink {
       // removed that another entry needs.
       var used = Set(PullJournal(tree).names + [savedPatch(of: location, rules).name])
       let journal = try PullJournal(tree).read().filter { !rules.exclusions.contains($0.path) }
-      let partialFiles = journal.compactMap { PartialFile($0, in: tree) }.filter {
+      let partialFiles = journal.compactMap { PartialFile($0, in: tree, meter: meter) }.filter {
         used.insert($0.temporaryPath).inserted
       }
       return DirectorySink(

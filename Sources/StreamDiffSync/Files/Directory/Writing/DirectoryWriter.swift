@@ -322,7 +322,7 @@ final class DirectoryWriter {
         old.file.map { (content: $0, path: staged.readablePath(of: old)) }
       }
       current = try FileAssembly(
-        path, record: record, old: old, partialFiles: found, tree: tree
+        path, record: record, old: old, partialFiles: found, tree: tree, meter: staged.originals.assembled
       ) { [partialFiles] items throws(FileError) in try partialFiles.open(path, items, found) }
       partialFiles.release(path)
     }

@@ -13,6 +13,7 @@ final class FileAssembly {
   let partialFiles: [PartialFile]
   private let open: ([DirectoryRecord.Item]) throws(FileError) -> Target
   private let tree: RootedDirectory
+  private let meter: AssemblyMeter
   private let size: UInt64
   /// Whether the target has `size` already, because of a hole.
   private var isSized = false
@@ -80,14 +81,14 @@ final class FileAssembly {
   ///   - open: opens the file into which these pieces are written: a new one, or one of `partialFiles`.
   init(
     _ path: [UInt8], record: DirectoryRecord, old: (content: FileContent, path: [UInt8])?,
-    partialFiles: [PartialFile], tree: RootedDirectory,
+    partialFiles: [PartialFile], tree: RootedDirectory, meter: AssemblyMeter,
     open: @escaping ([DirectoryRecord.Item]) throws(FileError) -> Target
   ) throws(FileError) {
     guard case .file(let depth, let size, let items) = record.content else {
       preconditionFailure("the record of a file is assembled")
     }
     (self.path, self.record, self.size) = (path, record, size)
-    self.old = old
+    (self.old, self.meter) = (old, meter)
     (self.partialFiles, self.tree, self.open) = (partialFiles, tree, open)
     stage = .listing(items: items, received: [:])
     if depth == 0 { try startWriting(items) }
@@ -158,6 +159,7 @@ final class FileAssembly {
     }
     places.sort { $0.index < $1.index }
     try write(places, of: layout, to: file)
+    meter.written.add(places.reduce(0) { $0 + $1.bytes.count })
     for (index, bytes) in places {
       if !layout.pieces[index].isWritten { fingerprint?.add(bytes.bytes, at: layout.pieces[index].offset) }
       (layout.pieces[index].isWritten, layout.pieces[index].isReceived) = (true, true)
@@ -196,7 +198,10 @@ final class FileAssembly {
     guard case .writing(let layout) = stage, let file = target?.file else {
       preconditionFailure("a list of pieces is known")
     }
-    if !layout.pieces.allSatisfy(\.isWritten) { try copyMissingPieces(of: layout, to: file) }
+    let missing = layout.pieces.reduce(0) { $0 + ($1.isWritten ? 0 : $1.item.length) }
+    if !layout.pieces.allSatisfy(\.isWritten) {
+      try meter.copying(UInt64(missing)) { try copyMissingPieces(of: layout, to: file) }
+    }
     // A partial file of an earlier pull may have bytes after its last piece.
     let size = layout.pieces.last.map { $0.offset + UInt64($0.item.length) } ?? 0
     guard target?.written.isEmpty == true || ftruncate(file.descriptor, off_t(size)) == 0 else {
@@ -225,6 +230,7 @@ final class FileAssembly {
       } else {
         try runs.add(piece, of: owner, at: offset, noting: &fingerprint)
       }
+      meter.written.add(item.length)
     }
     try runs.flush(noting: &fingerprint)
     self.fingerprint = fingerprint

@@ -14,6 +14,8 @@ final class OriginalFiles {
   }
 
   let suspects: SuspectFiles
+  /// Counts the copies of these files, and the pieces that new files get beside them.
+  let assembled = AssemblyMeter()
   /// The files that the pull is expected to remove or replace; `nil` if they are unknown.
   var leaving: Set<[UInt8]>?
   /// Gives a moved file a new modification time, which HTTP caches go by, unless it is large and its name is new.
@@ -155,7 +157,8 @@ final class OriginalFiles {
     var assembly: FileAssembly?
     do {
       let copy = try FileAssembly(
-        path, record: entry.record, old: (content, location(of: donor)), partialFiles: [], tree: tree
+        path, record: entry.record, old: (content, location(of: donor)), partialFiles: [], tree: tree,
+        meter: assembled
       ) { [partialFiles] items throws(FileError) in try partialFiles.open(path, items, []) }
       assembly = copy
       _ = try copy.finish()

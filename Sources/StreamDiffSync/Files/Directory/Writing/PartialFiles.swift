@@ -23,14 +23,16 @@ struct PartialFile: Sendable {
   /// Reads the file that a journal entry names, to see which pieces are present.
   ///
   /// - Returns: nil when there is no such file, or it has none of the pieces.
-  init?(_ entry: PullJournal.Entry, in tree: RootedDirectory) {
+  init?(_ entry: PullJournal.Entry, in tree: RootedDirectory, meter: ScanMeter) {
     self.init(
       path: entry.path, temporary: entry.temporary, pieces: entry.pieces,
       present: Array(repeating: false, count: entry.pieces.count))
     var reader = PieceReader(tree)
     guard (try? tree.file(temporaryPath)) != nil else { return nil }
+    meter.expect(UInt64(totalBytes))
     for (index, piece) in layout.pieces.enumerated() {
       present[index] = (try? reader.read(piece, of: temporaryPath) { _ in }) != nil
+      meter.advance(UInt64(piece.length))
     }
     guard present.contains(true) else { return nil }
   }

@@ -1,0 +1,156 @@
+"""`pull --wait`: several workers pull into one DEST, and each takes its turn."""
+
+import contextlib
+import fcntl
+import os
+import random
+import signal
+
+import pytest
+
+from background_command import BackgroundCommand, held_command
+from file_trees import read_tree
+from local_files import write_tree
+from published_repository import PublishedRepository
+from streamdiff_tools import run
+
+WAIT = ("--wait", "10m", "--json")
+
+
+def model(number):
+    return {"weights": random.Random(number).randbytes(300_000), "config": b"%d" % number}
+
+
+@pytest.fixture(autouse=True)
+def machine(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+
+
+@contextlib.contextmanager
+def locked(directory):
+    """Holds the lock that a pull would hold."""
+    directory.mkdir(exist_ok=True)
+    descriptor = os.open(directory, os.O_RDONLY)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def wait_until_queued(worker):
+    worker.wait_until(lambda: "waiting for up to 10m" in worker.stderr.read_text(), "the pull to wait for the lock")
+
+
+def result_of(worker):
+    assert worker.process.wait(90) == 0, worker.stderr.read_text()
+    return worker.lines()[0]
+
+
+@pytest.mark.parametrize("is_atomic", [False, True])
+def test_eight_workers_download_once(server, tmp_path, is_atomic):
+    run("push", write_tree(tmp_path / "source", model(1)), "--atomic", server=server)
+    dest, hooks = tmp_path / "dest", tmp_path / "hooks"
+    flags = ["--atomic", "--check", f"echo check >> {hooks}", "--exec", f"echo exec >> {hooks}"] if is_atomic else []
+    with contextlib.ExitStack() as stack:
+        command = ("pull", dest, *WAIT, *flags)
+        workers = [stack.enter_context(BackgroundCommand(tmp_path, *command, server=server)) for _ in range(8)]
+        results = [result_of(worker) for worker in workers]
+    assert sorted(result["bytes_received"] > 100_000 for result in results) == [False] * 7 + [True]
+    assert read_tree(dest / "current" if is_atomic else dest) == model(1)
+    if is_atomic:
+        assert hooks.read_text().split() == ["check", "exec"]
+
+
+@pytest.mark.parametrize("is_atomic", [False, True])
+@pytest.mark.parametrize("origin", ["server", "repository"])
+def test_a_worker_resolves_its_tag_after_the_wait(request, tmp_path, origin, is_atomic):
+    if origin == "server":
+        reading = writing = ["--server", request.getfixturevalue("server").address]
+    else:
+        repo = PublishedRepository(tmp_path / "repo")
+        reading, writing = repo.reading, ["--repo", repo.url, *repo.writing]
+
+    def publish(number):
+        run("push", write_tree(tmp_path / "source", model(number)), "--atomic", "--tag", "stable", "--move", *writing)
+
+    publish(1)
+    dest = tmp_path / "dest"
+    command = ["pull", dest, "--at", "stable", *WAIT, *reading, *(["--atomic"] if is_atomic else [])]
+    with contextlib.ExitStack() as stack:
+        with locked(dest):
+            worker = stack.enter_context(BackgroundCommand(tmp_path, *command))
+            wait_until_queued(worker)
+            publish(2)
+            assert not list(dest.iterdir())
+        assert result_of(worker)["version"] == 2
+    assert read_tree(dest / "current" if is_atomic else dest) == model(2)
+
+
+def test_refusals_name_the_remedy_and_the_holder(server, tmp_path):
+    run("push", write_tree(tmp_path / "source", model(1)), server=server)
+    dest = tmp_path / "dest"
+    with locked(dest):
+        for flags in ([], ["--atomic"]):
+            assert "pass --wait" in run("pull", dest, *flags, server=server, codes=(5,)).stderr
+            late = run("pull", dest, *flags, "--wait", "100ms", server=server, codes=(5,)).stderr
+            assert f"(process {os.getpid()}) still writes to {dest} after 100ms" in late
+        run("pull", dest, "--keyspace", "typo", *WAIT, server=server, codes=(1,))
+    assert not list(dest.iterdir())
+    run("pull", tmp_path / "other", "--keyspace", "typo", *WAIT, server=server, codes=(1,))
+    assert not (tmp_path / "other").exists()
+    assert "--wait needs" in run("pull", "-", *WAIT, codes=(64,)).stderr
+
+
+@pytest.mark.parametrize("flags, number", [([], signal.SIGTERM), (["--atomic"], signal.SIGINT)])
+def test_a_signal_ends_the_wait(server, tmp_path, flags, number):
+    run("push", write_tree(tmp_path / "source", model(1)), server=server)
+    dest = tmp_path / "dest"
+    with locked(dest), BackgroundCommand(tmp_path, "pull", dest, *WAIT, *flags, server=server) as worker:
+        wait_until_queued(worker)
+        worker.process.send_signal(number)
+        assert worker.process.wait(90) == -number
+
+
+@pytest.mark.parametrize("flags", [[], ["--file"]])
+def test_a_killed_holder_frees_the_lock(server, tmp_path, flags):
+    files = {"weights": model(1)["weights"]}
+    run("push", write_tree(tmp_path / "source", files), server=server)
+    folder = tmp_path / "folder"
+    folder.mkdir()
+    command = ("pull", folder / "weights" if flags else folder, *flags, *WAIT)
+    with contextlib.ExitStack() as stack:
+        with held_command(tmp_path, *command, server=server, after=150_000, replies=True) as (holder, _):
+            worker = stack.enter_context(BackgroundCommand(tmp_path, *command, server=server))
+            wait_until_queued(worker)
+            assert f"process {holder.process.pid}" in worker.stderr.read_text()
+        result_of(worker)
+    assert read_tree(folder) == files and os.listdir(folder) == ["weights"]
+
+
+def test_workers_share_a_file_of_lines(server, tmp_path):
+    run("put", "key", "value", server=server)
+    folder = tmp_path / "folder"
+    with contextlib.ExitStack() as stack:
+        with locked(folder):
+            command = ("pull", folder / "lines", *WAIT)
+            workers = [stack.enter_context(BackgroundCommand(tmp_path, *command, server=server)) for _ in range(3)]
+            for worker in workers:
+                wait_until_queued(worker)
+        assert sorted(result_of(worker)["entries_changed"] for worker in workers) == [0, 0, 1]
+    assert os.listdir(folder) == ["lines"]
+
+
+def test_a_dry_run_waits_and_the_holder_may_remove_dest(server, tmp_path):
+    run("push", write_tree(tmp_path / "source", model(1)), server=server)
+    dest = tmp_path / "dest"
+    with locked(dest), BackgroundCommand(tmp_path, "pull", dest, *WAIT, "--dry-run", server=server) as worker:
+        wait_until_queued(worker)
+        dest.rmdir()
+        assert result_of(worker)["entries_changed"] == 2
+    assert not dest.exists()
+    with locked(dest), BackgroundCommand(tmp_path, "pull", dest, *WAIT, server=server) as worker:
+        wait_until_queued(worker)
+        dest.rmdir()
+        result_of(worker)
+    assert read_tree(dest) == model(1)
