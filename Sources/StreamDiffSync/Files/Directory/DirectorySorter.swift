@@ -3,15 +3,11 @@ public import StreamDiffCore
 extension DirectorySource {
   public func sorter(_ options: SyncOptions) -> any OperationSorter {
     guard let file = location.file else {
-      return DirectorySorter(self, options, isOutsideLink: isOutsideLink)
+      return DirectorySorter(self, options) { content.entry($0)?.outwardTarget != nil }
     }
     return SingleFileSorter(self, named: file.name, options)
   }
 
-  private func isOutsideLink(_ path: [UInt8]) -> Bool {
-    guard case .link(let target)? = content.entry(path)?.content else { return false }
-    return LinkTarget.leavesTree(target, from: path)
-  }
 }
 
 /// Puts the operations on a directory into an order in which a session that breaks off anywhere leaves every file at
