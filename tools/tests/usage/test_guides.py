@@ -19,6 +19,8 @@ from dataclasses import dataclass
 
 import pytest
 
+from generated_weights import fine_tuned, numbers
+from local_files import write_tree
 from manual_pages import MANUAL, section
 from streamdiff_tools import BINARY, ROOT
 
@@ -68,11 +70,26 @@ def steps_of(page):
     return steps
 
 
+def fill_model_cache(work):
+    """The page's namespace has no network. Its `hf download` finds small generated models, laid out as in the cache."""
+    weights = numbers(1, 3_000_000, width=4)
+    for name, content in [("", weights), ("-finetuned-sst-2-english", fine_tuned(weights, width=4))]:
+        files = {"config.json": name.encode(), "model.safetensors": content, "vocab.txt": b"words"}
+        model = write_tree(work / f"hub/distilbert/distilbert-base-uncased{name}/blobs", files).parent
+        (model / "snapshots/main").mkdir(parents=True)
+        for file in files:
+            (model / "snapshots/main" / file).symlink_to(f"../../blobs/{file}")
+    (work / "bin/hf").write_text(f'#!/bin/sh\ncd "{work}/hub/$2/snapshots/main" && pwd\n')
+    (work / "bin/hf").chmod(0o755)
+
+
 def run_steps(steps, work):
     """Returns what each step has printed."""
     (work / "bin").mkdir()
     (work / "bin/streamdiff").symlink_to(BINARY.resolve())
     (work / "bin/python3").symlink_to(sys.executable)
+    if any("hf download" in step.commands for step in steps):
+        fill_model_cache(work)
     logs = [work / f"step-{number}.log" for number in range(len(steps))]
     script = "set -e -o pipefail\numask 022\nip link set lo up\n"
     script += "".join(f"exec > '{log}' 2>&1\n{step.commands}" for step, log in zip(steps, logs, strict=True))
