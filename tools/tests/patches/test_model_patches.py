@@ -164,18 +164,20 @@ def test_a_patch_of_which_nothing_fits_the_keyspace_ends_in_a_comparison(shared,
 
 @pytest.mark.parametrize("is_atomic", [True, False], ids=["versioned", "unversioned"])
 def test_a_pull_that_excludes_the_file_which_a_patch_reads_gets_another_patch(shared, tmp_path, is_atomic):
-    old = FIRST | {"config": numbers(50, 2 * MB)}
-    new = BOTH | {"config": stepped(old["config"])}
+    # The patch has one frame, so the pull waits for it however slow the encoder is.
+    kept = {"checkpoint-500/model": MODEL[:MB]}
+    old = kept | {"config": numbers(50, MB // 2)}
+    new = kept | {"config": stepped(old["config"]), "checkpoint-1000/model": stepped(MODEL[:MB])}
     flags = ("--exclude", "checkpoint-500")
     model = Keyspace(shared, tmp_path)
     model.push("old", old, *["--atomic"] * is_atomic)
     model.pull({"config": old["config"]}, *flags)
     encoded = status(shared)["counters"]["patches_encoded"]
-    model.push("new", new)
+    assert model.push("new", new, "--base", tmp_path / "old")["carried"] < SMALL
     if not is_atomic:
         wait_until(lambda: status(shared)["counters"]["patches_encoded"] > encoded, 60, "the selection's patch")
-    pulled = model.pull({name: content for name, content in new.items() if name not in FIRST}, *flags)
-    assert pulled["patches"] == 1 and pulled["carried"] > len(MODEL) / 2
+    pulled = model.pull({name: content for name, content in new.items() if name not in kept}, *flags)
+    assert pulled["patches"] == 1 and MB / 2 < pulled["carried"] < MB
 
 
 def test_other_mishaps_leave_the_kept_checkpoint_as_the_base(shared, tmp_path):
