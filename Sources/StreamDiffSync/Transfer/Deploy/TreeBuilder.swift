@@ -11,7 +11,7 @@ struct TreeBuilder {
   private let trees: TreeSwitcher
   private let client: any PullClient
   private let keyspace: KeyspaceName
-  private let options: PullOptions
+  private var options: PullOptions
   private let observer: any TransferObserver
   private var path: String { trees.path }
   private var local: LocalPaths { trees.local }
@@ -166,7 +166,12 @@ struct TreeBuilder {
     {
       while true {
         let plan = try await pull(to: Deployment.currentPath(in: path), isDryRun: true)
-        guard try await isTrusted(plan, in: deployment) else { throw error }
+        do { guard try await isTrusted(plan, in: deployment) else { throw error } } catch
+          where ClientFailure(error).reason == .tooManyDeletions
+        {
+          try await FileThreads.run { try deployment.discardNext() }
+          throw error
+        }
         // A version that is published meanwhile needs its own decision. A repository announces patches with the root of
         // its entire version, which cannot change.
         let roots = [plan.summary.root, client.knownRoot ?? plan.summary.root]
@@ -263,7 +268,8 @@ struct TreeBuilder {
       let refusal = try await pull(to: deployment.path(of: current), isDryRun: true, checksOnlyGuard: true)
         .refusal
     {
-      try await FileThreads.run { try deployment.discardNext() }
+      // A trusted version can still continue it.
+      if refusal.reason != .tooManyDeletions { try await FileThreads.run { try deployment.discardNext() } }
       throw refusal
     }
     let omitted = continues ? SkippedEntries() : try await trees.linkNext(in: deployment)
@@ -272,7 +278,9 @@ struct TreeBuilder {
         "\(omitted.count) entries of the current tree cannot be linked, such as \(printable(first.path)) "
           + "(\(first.reason)): the new tree has them only if the keyspace does")
     }
-    return try await pullNext(in: deployment, trusting: trusted)
+    var builder = self
+    if !continues { builder.options.trustsVersion = { try await isTrusted(deleting: $0, in: deployment) } }
+    return try await builder.pullNext(in: deployment, trusting: trusted)
   }
 
   private func pullNext(in deployment: Deployment, trusting trusted: Handshake? = nil) async throws

@@ -31,6 +31,8 @@ final class PullSession: Sendable {
     var isSingleRound: Bool
     /// Whether the current call has announced patches.
     var hadPatches = false
+    /// The guard's refusal of decoded patches that are trusted. The trust covers no other content.
+    var waived: SyncLocalError?
   }
 
   private let sink: LocalSink
@@ -144,7 +146,7 @@ final class PullSession: Sendable {
 
   /// - Parameter keepsOldFiles: replaces no file before all are written, so that the patches still apply after a kill.
   private func admit(_ plan: PullPlan, keepsOldFiles: Bool = false) throws {
-    do { if rules.isGuarded { try plan.check() } } catch {
+    do { if rules.isGuarded, state.withLock(\.waived) == nil { try plan.check() } } catch {
       sink.directory?.savedPatch?.remove()
       throw error
     }
@@ -213,19 +215,41 @@ final class PullSession: Sendable {
       try admit(plan, keepsOldFiles: decoded.fitsBesideOldFiles)
       return true
     }
-    try await FileThreads.run { [self] () throws in
-      var plan = emptyPlan(towards: decoded.content.tree.position)
+    let (plan, writesFile) = try await FileThreads.run { [self] () throws in
+      var (plan, writesFile) = (emptyPlan(towards: decoded.content.tree.position), false)
       try decoded.content.forEachDifference { operations in
+        writesFile = writesFile || operations.contains(where: \.writesFile)
         try plan.add(operations.compactMap { ChangeOutline.Change($0, in: sink.kind) })
       }
       try plan.finishOutline(isGuarded: rules.isGuarded)
-      try admit(plan, keepsOldFiles: decoded.fitsBesideOldFiles)
+      return (plan, writesFile)
+    }
+    if writesFile || plan.deleted < sink.before.countedEntries { await waiveGuardIfTrusted(plan) }
+    try await FileThreads.run { [self] () throws in try admit(plan, keepsOldFiles: decoded.fitsBesideOldFiles)
     }
     return true
   }
 
+  /// A refusal would discard the decoded patches, and the pull that follows the trust would fetch them again.
+  private func waiveGuardIfTrusted(_ plan: PullPlan) async {
+    guard rules.isGuarded, let trusts = rules.trustsVersion, options.meter.peer?.servedVersion != nil else {
+      return
+    }
+    do { try plan.check() } catch {
+      guard (try? await trusts(Set(plan.changes.filter(\.isDeletion).map(\.path)))) == true else { return }
+      state.withLock { $0.waived = error }
+      sink.directory?.waiveGuard()
+    }
+  }
+
   /// - Returns: whether the destination is complete.
   private func write(_ decoded: PullPatches.Decoded) async throws -> Bool {
+    if try await guardAndWrite(decoded) { return true }
+    if let refusal = state.withLock(\.waived) { throw refusal }
+    return false
+  }
+
+  private func guardAndWrite(_ decoded: PullPatches.Decoded) async throws -> Bool {
     options.meter.stage.begin(.comparing)
     guard try await passGuard(decoded) else {
       patches.restart()
@@ -303,5 +327,12 @@ final class PullSession: Sendable {
         try admit(plan)
       }
     }
+  }
+}
+
+extension PlannedOperation {
+  /// Whether it puts the record of a file or link of a directory.
+  fileprivate var writesFile: Bool {
+    change != .delete && DirectoryKey.isRecord(key) && !DirectoryKey.isDirectory(Array(key.dropLast()))
   }
 }

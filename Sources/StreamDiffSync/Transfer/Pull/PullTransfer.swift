@@ -41,6 +41,8 @@ public struct PullOptions: Sendable {
   var updatedInputs: Set<[UInt8]> = []
   /// A dry run that only has to find its refusal, and so need not learn what the destination lacks.
   var checksOnlyGuard: Bool = false
+  /// Set for a tree that is a fresh copy of a deployment's current one.
+  var trustsVersion: PullRules.Trust?
 
   public init(deletions: SyncOptions.Deletions = .guarded, exclude: [String] = [], isDryRun: Bool = false) {
     self.deletions = deletions
@@ -250,6 +252,7 @@ struct PullTransfer {
     rules.isDryRun = options.isDryRun
     rules.cache = options.cache
     rules.claim = options.claim
+    rules.trustsVersion = options.trustsVersion
     rules.dropsCutLine = true
     return rules
   }

@@ -140,6 +140,9 @@ public final class DirectorySink: SyncSink {
     }
   }
 
+  /// Turns the deletion guard off, for a version that is trusted.
+  func waiveGuard() { writer.withLock { $0?.removalGuard.waive() } }
+
   /// Whether the disk was full while it held partial files of an earlier pull, which `close` removes.
   var freesSpaceOnClose: Bool { hasInheritedPartialFiles && isOutOfSpace.load(ordering: .relaxed) }
 

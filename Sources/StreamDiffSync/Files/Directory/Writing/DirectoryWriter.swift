@@ -39,7 +39,7 @@ final class DirectoryWriter {
   private var unsealedPath: [UInt8]?
   /// Paths whose local content proved unusable. The next round fetches them in full.
   private var refetched: Set<[UInt8]> = []
-  private(set) var removalGuard: RemovalGuard
+  var removalGuard: RemovalGuard
   /// Directories whose mode on disk is still to be set.
   private var unsettledModes: Set<[UInt8]> = []
   private(set) var orphans = OrphanedPieces()

@@ -7,12 +7,14 @@ struct RemovalGuard {
   /// The number of removed files and links whose content has a new name.
   private(set) var renamedFiles = 0
   private var limit: DeletionLimit?
-  private let tally: DeletionTally?
+  private var tally: DeletionTally?
 
   init(_ content: DirectoryContent, isGuarded: Bool, tally: DeletionTally?) {
     self.tally = tally
     if isGuarded { limit = DeletionLimit(files: content.files, records: content.tree.count) }
   }
+
+  mutating func waive() { (limit, tally) = (nil, nil) }
 
   /// Counts the staged removals of a round.
   ///
