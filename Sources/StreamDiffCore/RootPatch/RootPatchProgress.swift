@@ -34,7 +34,4 @@ package struct RootPatchProgress: Hashable, Sendable {
 
   /// Whether the base has saved less than a tenth.
   package var savesLittle: Bool { output > unaided / 10 * 9 }
-
-  /// Whether the base has saved over a quarter.
-  package var savesMuch: Bool { output < unaided / 4 * 3 }
 }

@@ -81,6 +81,9 @@ package final class PlanSummary: Sendable {
     }
   }
 
+  /// The planned bytes of a file.
+  func bytes(of path: [UInt8]) -> UInt64 { state.withLock { $0.fileBytes[Self.hash(path)] ?? 0 } }
+
   /// The planned bytes of a file; 0 unless the receiver has another version of it.
   func replacedBytes(of path: [UInt8]) -> UInt64 {
     let hash = Self.hash(path)

@@ -10,6 +10,7 @@ from generated_weights import fine_tuned, numbers, stepped
 from local_files import write_tree
 from member_patches import counters
 from mirrors import mirror_command
+from mishaps import Link
 from monitoring import HTTP_FLAGS
 from peer_network import PeerNetwork
 from replica_group import Group
@@ -203,3 +204,50 @@ def test_an_edited_kept_checkpoint_is_not_read_and_costs_no_other_file(shared, t
     write_tree(tmp_path / "dest", {"checkpoint-500/model": numbers(77, 20_000) + MODEL[20_000:]})
     pulled = model.pull(new)
     assert pulled["patches"] == 1 and pulled["carried"] < MB + SMALL
+
+
+@pytest.mark.parametrize("place", ["server", "repository"])
+def test_a_deployment_fetches_the_patch_of_the_next_checkpoint_once(shared, tmp_path, place):
+    if place == "repository":
+        run("repo", "init", tmp_path / "repo")
+    model = Keyspace(shared, tmp_path) if place == "server" else Keyspace(None, tmp_path, "--repo", tmp_path / "repo")
+    pull = ("pull", tmp_path / "dest", "--atomic")
+    model.push("old", FIRST, *["--atomic"] * (place == "server"))
+    model.run(*pull)
+    new = checkpoint(1000, fine_tuned(MODEL))
+    model.run("push", write_tree(tmp_path / "new", new), "--base", tmp_path / "old")
+    pulled = model.run(*pull)
+    is_equal = read_tree(tmp_path / "dest/current") == new
+    assert is_equal and pulled["patches"] == 1 and pulled["carried"] < 0.37 * len(MODEL)
+
+
+def test_a_deployment_continues_the_download_of_the_next_checkpoint(shared, tmp_path):
+    model, link = Keyspace(shared, tmp_path), Link(tmp_path, shared.address)
+    pull = ("pull", tmp_path / "dest", "--atomic", "--delta", "never", "--codec", "none", *model.flags)
+    model.push("old", FIRST, "--atomic")
+    link.run(*pull)
+    new = checkpoint(1000, numbers(99, len(MODEL)))
+    model.push("new", new)
+    link.kill_while_writing(5 * MB, *pull)
+    assert link.run(*pull).carried < len(MODEL) / 2
+    is_equal = read_tree(tmp_path / "dest/current") == new
+    assert is_equal
+
+
+def test_a_new_optimizer_state_does_not_cost_the_patch_of_its_checkpoint(shared, tmp_path):
+    def saved(number, weights):
+        return checkpoint(number, weights) | {f"checkpoint-{number}/optimizer": numbers(number, 4 * MB)}
+
+    model = Keyspace(shared, tmp_path)
+    model.push("out", saved(1, MODEL[: 4 * MB]), "--atomic")
+    pushed = model.push("out", saved(2, stepped(MODEL[: 4 * MB])))
+    assert pushed["patched"] and pushed["carried"] < 4 * MB
+
+
+def test_a_checkpoint_that_replaces_the_last_in_place_says_how_to_get_a_patch(shared, tmp_path):
+    model = Keyspace(shared, tmp_path)
+    model.push("out", FIRST, "--atomic")
+    shutil.rmtree(tmp_path / "out")
+    pushed = model.push("out", checkpoint(1000, b"".join(STEPPED)))
+    assert "overwritten" in pushed["patch_fallback"]
+    assert "checkpoint-1000/model" in pushed["patch_hint"] and "--keep-base" in pushed["patch_hint"]

@@ -2,9 +2,9 @@
 /// checkpoint that stays. `Resemblance` looks only near a piece's own place.
 ///
 /// It reads a random sample of the changed pieces, and blocks that are spread evenly over the old files. The two meet about
-/// `meetings` times if all pieces have an old version, so each has about the square root of the old size times 200 kB.
+/// `meetings` times if all pieces have an old version, so each has about the square root of the old size times 500 kB.
 package struct MovedSample: Sendable {
-  private static let meetings: Double = 24
+  private static let meetings: Double = 64
   /// With fewer expected meetings, the result would be a matter of chance.
   private static let leastMeetings: Double = 8
   private static let blockBytes: Int = 32 << 10

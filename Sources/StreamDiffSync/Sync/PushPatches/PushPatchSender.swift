@@ -174,7 +174,7 @@ final class PushPatchSender: Sendable {
       let omitted = footprint.omissions(ofPushUnlessHeld: held) { others in
         let encoder = try? RootPatchEncoder(
           from: old, to: source, kind: kind, abilities: receiver.patchAbilities, omitting: others)
-        resembles = (try? encoder?.estimate())?.savesMuch == true
+        resembles = (try? encoder?.estimate()).map { $0.content > 0 && !$0.savesLittle } ?? false
         return resembles
       }
       return (omitted, resembles)

@@ -11,6 +11,19 @@ struct PushBases: Sendable {
     fileprivate var memory: Memory?
     /// The source's path without symbolic links, as of its scan.
     fileprivate var path: String?
+
+    /// The large files of the last push.
+    fileprivate var former: [[UInt8]] = []
+
+    /// The new large files that have taken the place of deleted ones, as the next checkpoint does.
+    fileprivate func successors(in local: LocalSource) -> Set<[UInt8]> {
+      guard case .directory(let source) = local else { return [] }
+      let (deleted, known) = (former.filter { source.content.entry($0) == nil }, Set(former))
+      let added = source.content.entries.filter {
+        $0.file?.size ?? 0 >= PatchFallback.notableBytes && !known.contains($0.path)
+      }.map(\.path)
+      return Set(FileSuccession.namesakes(of: deleted, among: added).map { added[$0.new] })
+    }
   }
 
   /// What the cache directory holds for one keyspace of one destination.
@@ -67,7 +80,10 @@ struct PushBases: Sendable {
     var choice = Choice()
     if case .directory(let source) = local {
       choice = await FileThreads.run {
-        Choice(memory: memory(for: source), path: source.location.resolvedPath)
+        let memory = memory(for: source)
+        return Choice(
+          memory: memory, path: source.location.resolvedPath,
+          former: memory?.load()?.largeFiles.map(\.path) ?? [])
       }
     }
     if let path = options.base {
@@ -184,6 +200,7 @@ struct PushBases: Sendable {
   func explain(_ choice: Choice, in result: inout PushResult, of local: LocalSource, plan: PlanSummary) {
     let moved = client.sendsPatches ? result.summary.bytesSent : result.summary.bytesReceived
     let isLarge = moved >= PatchFallback.notableBytes && result.summary.mode != .full
+    let successors = isLarge && plan.deleted > 0 ? choice.successors(in: local) : []
     switch choice.base {
     case .success(let base):
       result.isPatched = base.isUsed
@@ -192,7 +209,7 @@ struct PushBases: Sendable {
         ? base.fallback
         : isLarge ? base.fallback.map { "with the last push's content as the base, \($0)" } : nil
     case .failure(let reason):
-      guard isLarge, plan.replacedBytes >= PatchFallback.notableBytes else { return }
+      guard isLarge, plan.replacedBytes >= PatchFallback.notableBytes || !successors.isEmpty else { return }
       result.patchFallback = reason.description
     }
     result.isFallbackLarge = isLarge && result.patchFallback != nil
@@ -202,7 +219,9 @@ struct PushBases: Sendable {
     let reused = result.summary.bytesReused
     let resent = source.content.entries.first { entry in
       guard let size = entry.file?.size, size >= PatchFallback.notableBytes else { return false }
-      return BasePolicy.hasResent(fileOf: size, changed: plan.replacedBytes(of: entry.path), reused: reused)
+      let changed =
+        successors.contains(entry.path) ? plan.bytes(of: entry.path) : plan.replacedBytes(of: entry.path)
+      return BasePolicy.hasResent(fileOf: size, changed: changed, reused: reused)
     }
     result.resentFile = resent?.path
   }
