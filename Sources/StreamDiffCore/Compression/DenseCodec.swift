@@ -128,7 +128,11 @@ package enum DenseCodec {
     -> WordDifferences?
   {
     var runs = close
-    if plain.count - close.byteCount > smallRestBytes {
+    // The search goes by signs. Text has none.
+    let sample = stride(from: 0, to: plain.count, by: 509)
+    if plain.count - close.byteCount > smallRestBytes,
+      16 * sample.count(where: { plain[$0] >= 0x80 }) > sample.underestimatedCount
+    {
       let loose = DenseRun.find(in: plain, prefix: prefix, likeness: .numbers, known: close)
       if loose.byteCount > close.byteCount { runs = loose }
     }

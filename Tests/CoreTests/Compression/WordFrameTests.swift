@@ -31,7 +31,8 @@ import Testing
   @Test("moved arrays whose numbers start at different bytes share a frame") func phases() throws {
     var numbers = GeneratedNumbers(seed: 2)
     let parts = (0..<3).map { _ in numbers.array(bytes: 120_000, width: 4) }
-    let new = parts.reversed().flatMap { [7] + numbers.tuned($0, width: 4, bits: 16) }
+    var new: [UInt8] = []
+    for part in parts.reversed() { new += [7] + numbers.tuned(part, width: 4, bits: 16) }
     var frame = try roundTrip(new, numbers.array(bytes: 50_000) + parts.joined())
     #expect(frame.needs == .wordFrames && frame.bytes.count < new.count / 2 + 4000)
     let isUsed = frame.dropUnusedParts(ofPrefix: [40_000, 370_000])

@@ -50,10 +50,10 @@ extension ContentLocator.Found {
   func movedArrays(width: Int, spacing: Int) throws {
     var numbers = GeneratedNumbers(seed: 1)
     let parts = (0..<6).map { _ in numbers.array(bytes: 150_000, width: max(2, width)) }
-    let new = [4, 1].flatMap {
-      [9]
-        + (width == 0
-          ? numbers.stepped(parts[$0]) : numbers.tuned(parts[$0], width: width, bits: 8 * width - 11))
+    var new: [UInt8] = []
+    for part in [parts[4], parts[1]] {
+      new.append(9)
+      new += width == 0 ? numbers.stepped(part) : numbers.tuned(part, width: width, bits: 8 * width - 11)
     }
     let (found, readBytes) = try Base(Array(parts.joined()), spacing: spacing).locate(new)
     #expect(found.covers(600_000..<750_000) && found.covers(150_000..<300_000))
@@ -101,6 +101,8 @@ extension ContentLocator.Found {
       budget.note(rest: (4000, 4000), of: frame), budget.note(rest: (2 << 20, 500_000), of: frame),
     ]
     #expect(helped == [false, false] && !budget.paysForIndex)
+    let isEditedText = !budget.note(rest: (200_000, 150_000), hasRuns: false, of: frame)
+    #expect(isEditedText)
     let hasMissed = budget.note(rest: (2 << 20, 1_600_000), of: frame)
     #expect(hasMissed && budget.paysForIndex && budget.spacing(inBaseOf: size, current: nil) == 32)
     _ = budget.note(rest: (2 << 20, 1_600_000), of: frame)

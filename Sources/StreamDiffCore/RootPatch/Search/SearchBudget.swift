@@ -24,11 +24,14 @@ package struct SearchBudget: Sendable {
   /// Takes the result of one frame.
   /// - Parameters:
   ///   - rest: the bytes outside the frame's runs, and their size in the frame.
+  ///   - hasRuns: false for a zstd frame.
   ///   - weight: the number of frames for which this one stands.
   /// - Returns: whether the frame has missed content.
-  package mutating func note(rest: (plain: Int, packed: Int), of frame: RootPatchProgress, weight: Int = 1)
-    -> Bool
-  {
+  package mutating func note(
+    rest: (plain: Int, packed: Int), hasRuns: Bool = true, of frame: RootPatchProgress, weight: Int = 1
+  ) -> Bool {
+    // Edited text always has some new parts, and compressing its frame again takes long.
+    guard hasRuns || 3 * rest.packed > frame.unaided else { return false }
     guard rest.packed >= Self.leastMissedBytes, 2 * rest.packed * frame.content > rest.plain * frame.unaided
     else { return false }
     missedBytes += rest.packed * weight

@@ -44,7 +44,9 @@ struct FramePacker {
     let followed = follows ? try packSearched(input, leastFound: Self.leastFoundBytes, &base) : nil
     var best = try followed ?? pack(input, against: input.guess, &base)
     if let search, !input.pieces.isEmpty,
-      budget?.note(rest: best.rest, of: input.progress, weight: input.weight) == true, let budget,
+      budget?.note(
+        rest: best.rest, hasRuns: !best.needs.subtracting(.longLists).isEmpty, of: input.progress,
+        weight: input.weight) == true, let budget,
       try search.extend(within: budget, reading: &base) || search.hasIndex && !follows
     {
       locator = start
