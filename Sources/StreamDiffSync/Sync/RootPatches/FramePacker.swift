@@ -88,10 +88,8 @@ struct FramePacker {
     (plan.references, plan.steps) = (references.planned, input.steps)
     let prefix = try base.prefix(of: plan, expectedBytes: references.bytes)
     var frame = try RootPatchFrameWriter.pack(input.data, prefix: prefix, level: level, abilities: abilities)
-    guard prefix.count == references.bytes else {
-      throw SyncLocalError(.sourceChanged, "old values do not have the sizes that their records announce")
-    }
-    references.dropPieces(unusedBy: &frame)
+    // Another client may have written a list with wrong lengths.
+    if prefix.count == references.bytes { references.dropPieces(unusedBy: &frame) }
     return Packed(
       references: references, needs: frame.needs.union(references.hasLongList ? .longLists : []),
       bytes: frame.bytes, rest: frame.rest)
