@@ -48,8 +48,8 @@ import Testing
   @Test("a push patches new paths only if they may be renamed files") func pushes() {
     let (changed, gone, new) = (entry("a", 1), entry("b", 2, isDeleted: true), entry("c", nil))
     let footprint = PatchFootprint([changed, gone, new])
-    #expect(names(footprint.omissions(ofPushUnlessHeld: [changed, new])) == ["b", "c"])
-    #expect(names(footprint.omissions(ofPushUnlessHeld: [gone, new])) == ["a"])
+    #expect(names(footprint.omissions(ofPushUnlessHeld: [changed, new]) { _ in false }) == ["b", "c"])
+    #expect(names(footprint.omissions(ofPushUnlessHeld: [gone, new]) { _ in false }) == ["a"])
     #expect(names(footprint.omissions(unlessHeld: [changed, new])) == ["b"])
   }
 
