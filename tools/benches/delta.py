@@ -17,7 +17,6 @@ import argparse
 import contextlib
 import json
 import math
-import re
 import shutil
 import statistics
 import subprocess
@@ -118,7 +117,7 @@ class Updates:
     def __init__(self, work: Path, versions: Versions, lab: Lab | None, server: Sequence[str], daemon: Rsync) -> None:
         self.work, self.lab, self.server, self.daemon = work, lab, server, daemon
         self.old, self.new = versions
-        self.remote = f"rsync://{daemon.address}:{daemon.port}/target/"
+        self.remote = daemon.url
 
     def ours(self, *arguments: object) -> tuple[Cost, Any]:
         output, seconds = timed(self.lab, BINARY, *arguments, *self.server, "--json")
@@ -133,9 +132,9 @@ class Updates:
         return Cost(summary["bytes_sent"] + summary["bytes_received"], seconds)
 
     def theirs(self, source: str, destination: str) -> Cost:
-        output, seconds = timed(self.lab, "rsync", "-az", "--checksum", "--delete", "--stats", source, destination)
-        totals = re.findall(r"Total bytes (?:sent|received): ([\d,]+)", output)
-        return Cost(sum(int(each.replace(",", "")) for each in totals), seconds)
+        start = time.monotonic()
+        size = self.daemon.copy("-az", "--checksum", "--delete", source, destination)
+        return Cost(size, time.monotonic() - start)
 
     def push(self, flags: Sequence[str]) -> tuple[Cost, Cost]:
         if self.lab:

@@ -26,6 +26,7 @@ class Rsync:
         self.log = work / "rsyncd.log"
         # In a namespace of its own any port is free; here it is asked for.
         self.port = free_port() if server is anywhere else 8730
+        self.url = f"rsync://{address}:{self.port}/target/"
         config = work / "rsyncd.conf"
         config.write_text(
             f"use chroot = no\naddress = {address}\nport = {self.port}\nuid = {os.getuid()}\ngid = {os.getgid()}\n"
@@ -58,6 +59,14 @@ class Rsync:
         command = ["rsync", *options, f"rsync://{self.address}:{self.port}/target/", f"{tree}/"]
         done = subprocess.run(self.client(*command), capture_output=True, text=True)
         require(done.returncode == 0, f"{' '.join(command)}: exit {done.returncode}: {done.stderr}")
+
+    def copy(self, *arguments):
+        """Runs a client, and returns the bytes that it sent and received."""
+        command = self.client("rsync", "--stats", *arguments)
+        done = subprocess.run(command, capture_output=True, text=True)
+        require(done.returncode == 0, f"{' '.join(command)}: exit {done.returncode}: {done.stderr}")
+        totals = re.findall(r"Total bytes (?:sent|received): ([\d,]+)", done.stdout)
+        return sum(int(each.replace(",", "")) for each in totals)
 
     def clear(self):
         shutil.rmtree(self.target)

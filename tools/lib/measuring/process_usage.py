@@ -1,0 +1,60 @@
+"""The CPU time and system calls of processes, from /proc."""
+
+import contextlib
+import os
+import signal
+import subprocess
+import time
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from streamdiff_tools import processor_seconds, require, wait_until
+
+IDLE_SECONDS = 0.3
+# One tick of the kernel's accounting, and a few heartbeats.
+IDLE_CPU = 0.015
+IDLE_BYTES = 1 << 16
+
+
+class Usage(NamedTuple):
+    """Bytes and calls are those of read(2), write(2) and their like, so they omit memory mappings."""
+
+    cpu: float
+    read: int = 0
+    written: int = 0
+    writes: int = 0
+
+    def since(self, start: "Usage") -> "Usage":
+        return Usage._make(now - before for now, before in zip(self, start, strict=True))
+
+
+def usage(pid: int) -> Usage:
+    """Also works for a process that has ended, until its parent reaps it."""
+    fields = dict(line.split(": ") for line in Path(f"/proc/{pid}/io").read_text().splitlines())
+    return Usage(processor_seconds(pid), *(int(fields[name]) for name in ("rchar", "wchar", "syscw")))
+
+
+def settle(pids: Sequence[int]) -> None:
+    """Waits until the disk has all writes, and the processes are idle."""
+
+    def are_idle() -> bool:
+        before = [usage(pid) for pid in pids]
+        os.sync()
+        time.sleep(IDLE_SECONDS)
+        used = [usage(pid).since(start) for pid, start in zip(pids, before, strict=True)]
+        return all(each.cpu < IDLE_CPU and each.read + each.written < IDLE_BYTES for each in used)
+
+    wait_until(are_idle, 300, f"the processes {pids} to become idle", pause=0)
+
+
+@contextlib.contextmanager
+def profiled(pid: int, output: Path) -> Iterator[None]:
+    """Records the call stacks of a process with `perf`."""
+    with subprocess.Popen(["perf", "record", "--quiet", "-g", "-p", str(pid), "-o", output]) as perf:
+        try:
+            time.sleep(1)  # perf does not say when it has attached
+            require(perf.poll() is None, f"perf record: exit {perf.returncode}")
+            yield
+        finally:
+            perf.send_signal(signal.SIGINT)
