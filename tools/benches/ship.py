@@ -8,8 +8,8 @@ a new tree, each followed by `sync`. Each run starts from a new server, and ends
   base      the same with --base, a copy of the old version that the client has never scanned
   rollback  `version tag` moves the tag back, after the last of those modes
 
-Without --rows and --links, it measures all rows but `step` at 200 Mbit/s, two of them at the other rates, and the
-scaling of two. The targets hold at 200 Mbit/s, for the medians. `tools/bench chart` draws the saved results.
+Without --rows and --links, it measures all rows but `step` at 200 Mbit/s, `libraries` at the other rates, and a
+tenth of `files` and `weights`. The targets are for medians at 200 Mbit/s. `tools/bench chart` draws the results.
 
 A process's cell is CPU seconds (MB read / written by system calls), until the process is idle again. The MB of each hop
 are the program's own count; those on the link include packet headers.
@@ -32,8 +32,8 @@ from large_updates import edited_file, image, weights
 from loopback import processor
 from process_usage import Usage
 from real_models import rounded_fine_tune, sparse_step
-from shipping import ROLES, Pipeline, Profile, Shipment, ship_with_rsync
-from streamdiff_tools import ROOT, main, require, scratch
+from shipping import ROLES, Pipeline, Profile, Shipment, ship_with_rsync, workspace
+from streamdiff_tools import ROOT, main, require
 from update_data import Versions, json_tree, libraries, small_files, source_tree
 
 
@@ -68,7 +68,7 @@ ROWS = {
     "step": Row("DistilBERT in bf16, 134 MB\na generated sparse step", fixed(sparse_step)),
 }
 MAIN_ROWS = [name for name in ROWS if name != "step"]
-ROWS_ON_ALL_LINKS = ("json", "libraries")
+ROW_ON_ALL_LINKS = "libraries"
 SCALED_ROWS = ("files", "weights")
 MODES = ("plain", "base")
 # In Mbit/s.
@@ -105,7 +105,7 @@ def plan(options: argparse.Namespace) -> list[Case]:
         scaled = [case for case in cases if options.scaling and ROWS[case.row].is_scalable]
     else:
         cases = [Case(name, link) for name in MAIN_ROWS for link in LINKS]
-        cases = [case for case in cases if case.link == MAIN_LINK or case.row in ROWS_ON_ALL_LINKS]
+        cases = [case for case in cases if case.link == MAIN_LINK or case.row == ROW_ON_ALL_LINKS]
         scaled = [case for case in cases if case.row in SCALED_ROWS]
     return cases + [case._replace(is_tenth=True) for case in scaled]
 
@@ -118,14 +118,14 @@ def measure(case: Case, versions: Versions, options: argparse.Namespace) -> dict
     runs = {}
     with Lab("--rate", f"{case.link}mbit", "--rtt", "20ms") as lab:
         for mode in options.modes:
-            with scratch() as work, Pipeline(Path(work), versions, lab, ROWS[case.row].flags) as pipeline:
+            with workspace() as work, Pipeline(work, versions, lab, ROWS[case.row].flags) as pipeline:
                 pipeline.start()
                 runs[mode] = pipeline.update(mode == "base", profile(mode))
                 if mode == options.modes[-1] and not (options.no_rollback or case.is_tenth):
                     runs["rollback"] = pipeline.roll_back(profile("rollback"))
         if not (options.no_rsync or case.is_tenth):
-            with scratch() as work:
-                runs["rsync"] = ship_with_rsync(Path(work), versions, lab)
+            with workspace() as work:
+                runs["rsync"] = ship_with_rsync(work, versions, lab)
     return runs
 
 
@@ -218,8 +218,8 @@ def bench() -> str:
     results: Results = {}
     for case in plan(options):
         results[case] = defaultdict(list)
-        with scratch() as work:
-            versions = ROWS[case.row].versions(Path(work), options.scale / (10 if case.is_tenth else 1))
+        with workspace() as work:
+            versions = ROWS[case.row].versions(work, options.scale / (10 if case.is_tenth else 1))
             for _ in range(options.repeats):
                 runs = measure(case, versions, options)
                 show(case, runs, options.scale)

@@ -20,7 +20,7 @@ from lab import Host, Lab, served
 from local_files import wait_until_cacheable
 from process_usage import Usage, profiled, settle, usage
 from rsync import Rsync
-from streamdiff_tools import BINARY, require, require_data
+from streamdiff_tools import BINARY, require, require_data, scratch
 from transfer_cost import rsync_transfer
 from update_data import Versions, fresh_copy
 
@@ -46,6 +46,14 @@ class Shipment(NamedTuple):
 class Profile(NamedTuple):
     role: str
     output: Path
+
+
+@contextlib.contextmanager
+def workspace() -> Iterator[Path]:
+    """A temporary directory. Several processes empty it, because each removal may wait for the disk to discard."""
+    with scratch() as work:
+        yield Path(work)
+        subprocess.run(["sh", "-c", 'find "$0" -type f -print0 | xargs -0 -P 8 -n 500 rm -f', work], check=True)
 
 
 def update_in_place(source: Path, new: Path) -> None:
@@ -186,7 +194,10 @@ def ship_with_rsync(work: Path, versions: Versions, lab: Lab) -> Shipment:
     old, new = versions
     daemon = Rsync(work, lab.right.address, lab.right.command, lab.left.command)
     try:
-        source, former, _ = (fresh_copy(old, each) for each in (work / "source", work / "former", daemon.target))
+        source, former = fresh_copy(old, work / "source"), work / "former"
+        # rsync replaces a changed file by a rename, so the three trees may share their files.
+        for tree in (former, daemon.target):
+            subprocess.run(["cp", "-alT", source, tree], check=True)
         time.sleep(1)  # rsync compares times in whole seconds, and the old version may have just been generated
         update_in_place(source, new)
         link = link_bytes(lab)
