@@ -35,6 +35,15 @@ def usage(pid: int) -> Usage:
     return Usage(processor_seconds(pid), *(int(fields[name]) for name in ("rchar", "wchar", "syscw")))
 
 
+def waits_for_disk(pid: int) -> bool:
+    """Whether one of the process's threads is in an uninterruptible sleep, which takes no CPU time."""
+    for thread in Path(f"/proc/{pid}/task").iterdir():
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            if (thread / "stat").read_text().rsplit(")", 1)[1].split()[0] == "D":
+                return True
+    return False
+
+
 def settle(pids: Sequence[int]) -> None:
     """Waits until the disk has all writes, and the processes are idle."""
 
@@ -43,7 +52,8 @@ def settle(pids: Sequence[int]) -> None:
         os.sync()
         time.sleep(IDLE_SECONDS)
         used = [usage(pid).since(start) for pid, start in zip(pids, before, strict=True)]
-        return all(each.cpu < IDLE_CPU and each.read + each.written < IDLE_BYTES for each in used)
+        are_quiet = all(each.cpu < IDLE_CPU and each.read + each.written < IDLE_BYTES for each in used)
+        return are_quiet and not any(map(waits_for_disk, pids))
 
     wait_until(are_idle, 300, f"the processes {pids} to become idle", pause=0)
 

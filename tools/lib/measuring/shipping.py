@@ -53,7 +53,9 @@ def workspace() -> Iterator[Path]:
     """A temporary directory. Several processes empty it, because each removal may wait for the disk to discard."""
     with scratch() as work:
         yield Path(work)
-        subprocess.run(["sh", "-c", 'find "$0" -type f -print0 | xargs -0 -P 8 -n 500 rm -f', work], check=True)
+        # A process may reach a directory before another has emptied it. `scratch` removes those.
+        removal = 'find "$0" -mindepth 1 -depth -print0 | xargs -0 -P 16 -n 200 rm -df'
+        subprocess.run(["sh", "-c", removal, work], stderr=subprocess.DEVNULL)
 
 
 def update_in_place(source: Path, new: Path) -> None:
