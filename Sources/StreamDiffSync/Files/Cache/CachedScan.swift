@@ -99,8 +99,13 @@ package struct CachedScan: Sendable {
         touch(entries[next])
         next += 1
       }
-      guard next < entries.count, entries[next].hasSameRecord(as: entry) else {
+      guard next < entries.count, entries[next].path == entry.path else {
         touch(entry)
+        continue
+      }
+      guard entries[next].hasSameRecord(as: entry) else {
+        entry.touchKeys(differingFrom: entries[next], in: &tree)
+        next += 1
         continue
       }
       if entry.isCacheable,
