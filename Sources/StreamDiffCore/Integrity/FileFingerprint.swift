@@ -12,6 +12,9 @@ package struct FileFingerprint: Hashable, Sendable {
   /// The default is the fingerprint of no pieces.
   package init(rawValue: UInt64 = 0) { self.rawValue = rawValue }
 
+  /// Adds the fingerprint of other pieces of the same file.
+  package mutating func add(_ other: FileFingerprint) { rawValue &+= other.rawValue }
+
   /// Call this once for each piece of the file.
   package mutating func add(_ piece: RawSpan, at offset: UInt64) {
     let checksum = unsafe piece.withUnsafeBytes { bytes in

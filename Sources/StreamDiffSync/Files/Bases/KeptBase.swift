@@ -193,14 +193,13 @@ struct KeptBase: Sendable {
       throw FileError.system("truncate", path: path)
     }
     var runs = KeptRuns(into: target, of: origin, in: tree)
-    var fingerprint: FileFingerprint?
     for piece in file.pieces {
       if isCancelled() { throw CancellationError() }
       meter.advance(UInt64(piece.length))
       guard piece.digest != KeptRuns.digestOfZeros else { continue }
-      try runs.add(piece, of: origin, at: piece.offset, noting: &fingerprint)
+      try runs.add(piece, of: origin, at: piece.offset)
     }
-    try runs.flush(noting: &fingerprint)
+    try runs.finish()
   }
 
   // MARK: Removal

@@ -23,6 +23,8 @@ final class FileAssembly {
   private var stage: Stage
   /// Covers the pieces written so far; `nil` for a small file, or one that an earlier pull began.
   private var fingerprint: FileFingerprint?
+  /// For each piece, its CRC32C if that is known. With it, the next patch reads the file without hashing it.
+  private var checksums: [CRC32C?] = []
 
   /// A file under a temporary name in the directory of the path.
   struct Target {
@@ -66,7 +68,7 @@ final class FileAssembly {
         return (item, offset, false, false)
       }
       for index in written.indices where written[index] { pieces[index].isWritten = true }
-      order = items.indices.sorted { items[$0].digest < items[$1].digest }
+      order = items.indicesSorted(by: \.digest)
     }
 
     func indices(of digest: Digest) -> ArraySlice<Int> {
@@ -98,6 +100,7 @@ final class FileAssembly {
     let target = try open(items)
     self.target = target
     if size >= WrittenFiles.leastBytes, target.written.isEmpty { fingerprint = FileFingerprint() }
+    checksums = Array(repeating: nil, count: items.count)
     stage = .writing(Layout(items, written: target.written))
   }
 
@@ -162,6 +165,7 @@ final class FileAssembly {
     meter.written.add(places.reduce(0) { $0 + $1.bytes.count })
     for (index, bytes) in places {
       if !layout.pieces[index].isWritten { fingerprint?.add(bytes.bytes, at: layout.pieces[index].offset) }
+      checksums[index] = CRC32C(bytes.bytes)
       (layout.pieces[index].isWritten, layout.pieces[index].isReceived) = (true, true)
     }
     let end = layout.countLeadingBytes() / Self.writeBehindBytes * Self.writeBehindBytes
@@ -207,7 +211,10 @@ final class FileAssembly {
     guard target?.written.isEmpty == true || ftruncate(file.descriptor, off_t(size)) == 0 else {
       throw FileError.system("truncate", path: tree.display(path))
     }
-    var content = FileContent(layout.pieces.map(\.item))
+    var content = FileContent(
+      pieces: zip(layout.pieces, checksums).map {
+        FileContent.Piece(digest: $0.item.digest, offset: $0.offset, length: $0.item.length, checksum: $1)
+      })
     content.fingerprint = fingerprint
     return content
   }
@@ -215,9 +222,9 @@ final class FileAssembly {
   private func copyMissingPieces(of layout: Layout, to file: OpenFile) throws {
     var fingerprint = self.fingerprint.take()
     var reader = PieceReader(tree)
-    var runs = KeptRuns(into: file, of: path, in: tree)
+    var runs = KeptRuns(into: file, of: path, in: tree, isSynced: true, hasFingerprint: fingerprint != nil)
     var sources = PieceSources(old: old, partialFiles: partialFiles) { self.partialFile }
-    for (item, offset, isWritten, _) in layout.pieces where !isWritten {
+    for (index, (item, offset, isWritten, _)) in layout.pieces.enumerated() where !isWritten {
       guard let (piece, owner) = sources.find(item) else {
         throw FileError(.incomplete, path: tree.display(path), "the keyspace lacks a piece of its content")
       }
@@ -228,11 +235,13 @@ final class FileAssembly {
           fingerprint?.add(bytes.bytes, at: offset)
         }
       } else {
-        try runs.add(piece, of: owner, at: offset, noting: &fingerprint)
+        try runs.add(piece, of: owner, at: offset)
       }
+      checksums[index] = piece.checksum
       meter.written.add(item.length)
     }
-    try runs.flush(noting: &fingerprint)
+    let kept = try runs.finish()
+    fingerprint?.add(kept)
     self.fingerprint = fingerprint
   }
 
