@@ -149,6 +149,8 @@ package struct RootPatchChange: Sendable {
   package var put: (record: DigestRecord, value: Value)?
   /// For a new piece in the runs of a frame, the offsets in the frame's prefix from which it was made.
   package var origins: [Range<Int>]
+  /// Whether the key is that of a piece, with a digest that the decoder has computed from the value.
+  package var isHashedPiece: Bool = false
 
   package init(key: [UInt8], put: (record: DigestRecord, value: Value)?, origins: [Range<Int>] = []) {
     (self.key, self.put, self.origins) = (key, put, origins)

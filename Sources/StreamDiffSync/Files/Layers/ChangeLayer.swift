@@ -6,9 +6,17 @@ struct ChangeLayer: Sendable {
   /// Where the value of a put is.
   enum Location: Sendable {
     case inline([UInt8])
-    case spilled(file: Int, offset: UInt64)
+    case spilled(Spilled)
     /// The base has the same value under this key.
     case base([UInt8])
+  }
+
+  struct Spilled: Sendable {
+    let file: Int
+    let offset: UInt64
+    let checksum: CRC32C
+    /// See `RootPatchChange.isHashedPiece`.
+    let isHashedPiece: Bool
   }
 
   struct Put: Sendable {
@@ -27,6 +35,9 @@ struct ChangeLayer: Sendable {
     }
   }
 
+  /// The pieces of a file are looked up in file order, so each lookup reads another block of the index.
+  fileprivate static let indexBlockBytes: UInt64 = 1 << 10
+
   /// For each changed key, its encoded `Put`, or an empty value for a deletion. `nil` if there are no changes.
   fileprivate var index: SortedEntries?
   fileprivate var files: [SpillFile] = []
@@ -37,7 +48,9 @@ struct ChangeLayer: Sendable {
   func without(_ paths: Set<[UInt8]>) throws -> ChangeLayer {
     guard let index, !paths.isEmpty else { return self }
     var layer = self
-    layer.index = try SortedEntries(merging: [index.asRun], in: place?.directory) {
+    layer.index = try SortedEntries(
+      merging: [index.asRun], in: place?.directory, blockBytes: Self.indexBlockBytes
+    ) {
       paths.hasPath(of: Array($0))
     }
     return layer
@@ -51,16 +64,23 @@ struct ChangeLayer: Sendable {
 
   func change(of key: [UInt8]) throws -> Change? { try changes(from: key, to: key + [0], limit: 1).first }
 
-  func spilledValue(file number: Int, offset: UInt64, bytes: Int) throws -> [UInt8] {
-    let spill = files[number]
-    let value = try [UInt8](unsafeUninitializedCapacity: bytes) { buffer, count in
-      let room = UnsafeMutableRawBufferPointer(start: buffer.baseAddress, count: bytes)
-      count = try spill.file.read(into: room, at: offset, path: spill.path)
-    }
-    guard value.count == bytes else {
+  /// Reads values that are adjacent in one file with one call, and checks them.
+  func read(_ values: [(place: Spilled, bytes: Int)], _ visit: (Int, RawSpan) throws -> Void) throws {
+    guard let first = values.first?.place else { return }
+    let spill = files[first.file]
+    let buffer = UnsafeMutableRawBufferPointer.allocate(
+      byteCount: values.reduce(0) { $0 + $1.bytes }, alignment: 64)
+    defer { buffer.deallocate() }
+    guard try spill.file.read(into: buffer, at: first.offset, path: spill.path) == buffer.count else {
       throw FileError(.changed, path: spill.path, "a file of new values was cut short")
     }
-    return value
+    for (index, (place, bytes)) in values.enumerated() {
+      let value = UnsafeRawBufferPointer(rebasing: buffer[Int(place.offset - first.offset)...].prefix(bytes))
+      guard CRC32C(value.bytes) == place.checksum else {
+        throw FileError(.changed, path: spill.path, "a file of new values is damaged")
+      }
+      try visit(index, value.bytes)
+    }
   }
 }
 
@@ -98,8 +118,10 @@ struct ChangeLayerWriter {
 
   mutating func delete(_ key: [UInt8]) throws { try add(key, []) }
 
-  mutating func put(_ record: DigestRecord, value: [UInt8]) throws {
-    try put(record, at: value.count <= Self.inlineBytes ? .inline(value) : spill(value))
+  mutating func put(_ record: DigestRecord, value: [UInt8], isHashedPiece: Bool = false) throws {
+    try put(
+      record,
+      at: value.count <= Self.inlineBytes ? .inline(value) : spill(value, isHashedPiece: isHashedPiece))
   }
 
   /// Puts the value that `source` has in the content below this writer's changes. Does not read it.
@@ -116,7 +138,8 @@ struct ChangeLayerWriter {
     try values?.flush()
     guard !sorter.runs.isEmpty else { return below }
     let runs = (below.index.map { [$0.asRun] } ?? []) + sorter.runs
-    let index = try SortedEntries(merging: runs, in: place.directory) { _ in false }
+    let index = try SortedEntries(merging: runs, in: place.directory, blockBytes: ChangeLayer.indexBlockBytes)
+    { _ in false }
     return ChangeLayer(index: index, files: below.files + (values.map { [$0.spill] } ?? []), place: place)
   }
 
@@ -136,13 +159,15 @@ struct ChangeLayerWriter {
     if sorter.isFull { try sorter.spill() }
   }
 
-  private mutating func spill(_ value: [UInt8]) throws -> ChangeLayer.Location {
+  private mutating func spill(_ value: [UInt8], isHashedPiece: Bool) throws -> ChangeLayer.Location {
     try reserve(value.count)
     var writer = try values.take() ?? SpillWriter(SpillFile(in: place.directory))
     defer { values = writer }
     let offset = writer.offset
     try writer.append { $0 += value }
-    return .spilled(file: below.files.count, offset: offset)
+    return .spilled(
+      ChangeLayer.Spilled(
+        file: below.files.count, offset: offset, checksum: CRC32C(value), isHashedPiece: isHashedPiece))
   }
 
   private mutating func reserve(_ bytes: Int) throws {
@@ -151,17 +176,20 @@ struct ChangeLayerWriter {
   }
 }
 
-/// Encoding: `entry digest | value length u32 | 0 | value`, or `… | 1 | file u32 | offset u64`, or `… | 2 | key`.
+/// Encoding: `entry digest | value length u32 | 0 | value`, or `… | 1 | file u32 | offset u64 | CRC32C u32 | is hashed u8`,
+/// or `… | 2 | key`.
 extension ChangeLayer.Put {
   fileprivate var encoded: [UInt8] {
     var bytes = digest.bytes
     bytes.append(littleEndian: UInt32(valueBytes))
     switch location {
     case .inline(let value): bytes += [0] + value
-    case .spilled(let file, let offset):
+    case .spilled(let place):
       bytes.append(1)
-      bytes.append(littleEndian: UInt32(file))
-      bytes.append(littleEndian: offset)
+      bytes.append(littleEndian: UInt32(place.file))
+      bytes.append(littleEndian: place.offset)
+      bytes.append(littleEndian: place.checksum.rawValue)
+      bytes.append(place.isHashedPiece ? 1 : 0)
     case .base(let key): bytes += [2] + key
     }
     return bytes
@@ -172,8 +200,11 @@ extension ChangeLayer.Put {
     var reader = LittleEndianReader(bytes)
     guard let digest = reader.digest(), let length = reader.u32(), let tag = reader.u8() else { return nil }
     let location: ChangeLayer.Location
-    if tag == 1, let file = reader.u32(), let offset = reader.u64() {
-      location = .spilled(file: Int(file), offset: offset)
+    if tag == 1, let file = reader.u32(), let offset = reader.u64(), let checksum = reader.u32() {
+      location = .spilled(
+        ChangeLayer.Spilled(
+          file: Int(file), offset: offset, checksum: CRC32C(rawValue: checksum),
+          isHashedPiece: reader.u8() == 1))
     } else {
       let rest = Array(bytes.suffix(reader.remaining))
       location = tag == 0 ? .inline(rest) : .base(rest)

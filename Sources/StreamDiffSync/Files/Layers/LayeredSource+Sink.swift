@@ -20,21 +20,24 @@ extension LayeredSource {
     }
   }
 
-  /// Applies the differences in key order to a sink that holds the base, and seals it.
+  /// Applies the differences to a sink that holds the base, and seals it. They come in key order, except that the new pieces of
+  /// a file come in file order, in which the layer has them too.
   ///
   /// - Returns: the sealed content. Its root differs if the sink needs another round, which a comparison must plan.
   /// - Throws: `ReadFailure`, or what the sink throws.
-  package func write(to sink: some SyncSink, meter: SyncMeter) async throws -> any SyncContent {
+  package func write(to sink: some SyncSink, kind: KeyspaceKind, meter: SyncMeter) async throws
+    -> any SyncContent
+  {
     let failure = FirstFailure()
     var ordinal = Ordinal(1)
-    var start: [UInt8]? = []
-    while let lower = start {
-      let (page, next) = try await reading { try differences(from: lower) }
+    let pages = DifferencePages(of: self, kind: kind)
+    while let page = try await reading({ try pages.next() }) {
       var rest = page[...]
       while !rest.isEmpty {
         try Task.checkCancellation()
         let batch = Self.takeBatch(from: &rest)
-        let run = OperationRun(firstOrdinal: ordinal, operations: try await reading { try encode(batch) })
+        var run = OperationRun(firstOrdinal: ordinal, operations: try await reading { try encode(batch) })
+        run.hasVerifiedPieces = kind == .directory && !batch.contains(where: \.putsUnverifiedPiece)
         ordinal = run.lastOrdinal + 1
         meter.operations.add(run.count)
         meter.plainBytes.add(run.operations.bytes.count)
@@ -46,7 +49,6 @@ extension LayeredSource {
         }
         try failure.check()
       }
-      start = next
     }
     let sealed = try await sink.seal()
     try failure.check()
@@ -66,6 +68,34 @@ extension LayeredSource {
     }
     rest = rest.dropFirst(batch.count)
     return batch
+  }
+}
+
+/// The differences of a content from its base, in the order of writing. Calls block.
+private final class DifferencePages: Sendable {
+  private let content: LayeredSource
+  private let kind: KeyspaceKind
+  /// The first key that is not read yet, and what has been read and not returned.
+  private let state: Mutex<(start: [UInt8]?, order: FileOrder)>
+
+  init(of content: LayeredSource, kind: KeyspaceKind) {
+    (self.content, self.kind) = (content, kind)
+    let space = content.layer.place?.directory.map { SpoolSpace(home: $0) } ?? .temporary
+    state = Mutex(([], FileOrder(space: space)))
+  }
+
+  /// - Returns: `nil` after the last page. A page may be empty.
+  func next() throws -> [LayeredSource.Difference]? {
+    try state.withLock { state in
+      let operations = try state.order.take(isEnd: state.start == nil, read: content.readValues)
+      guard operations.isEmpty else { return try operations.map(content.difference) }
+      guard let lower = state.start else { return nil }
+      let (page, next) = try content.differences(from: lower)
+      state.start = next
+      guard kind == .directory else { return page }
+      state.order.add(page.map(\.operation))
+      return []
+    }
   }
 }
 

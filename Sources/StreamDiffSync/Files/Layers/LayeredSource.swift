@@ -11,10 +11,19 @@ package struct LayeredSource: SyncSource, DeltaBase {
   package struct Difference: Sendable {
     package let operation: PlannedOperation
     fileprivate let put: ChangeLayer.Put?
+
+    /// Whether it puts a piece whose key may state another digest than its bytes have.
+    var putsUnverifiedPiece: Bool {
+      guard let put, ContentID(key: operation.key)?.isPiece == true else { return false }
+      if case .spilled(let place) = put.location { return !place.isHashedPiece }
+      return true
+    }
   }
 
   /// Records that one read fetches at least: a run of deleted keys would otherwise cost a read for each.
   private static let leastPage = MerkleTree.leafCapacity
+  /// Adjacent values that one call reads: few enough to stay in the cache of a core until they are checked and copied.
+  private static let runBytes: Int = 256 << 10
 
   let base: Base
   private(set) var layer = ChangeLayer()
@@ -100,7 +109,7 @@ package struct LayeredSource: SyncSource, DeltaBase {
     sorter(of: options.kind ?? .plain, options)
   }
 
-  /// Visits values in order. Neighbours in the base share one read.
+  /// Visits values in order. Neighbours in the base, or in a file of the layer, share one read.
   private func read(
     _ values: [(location: ChangeLayer.Location, bytes: Int)], _ visit: (Int, RawSpan) throws -> Void
   ) throws {
@@ -112,19 +121,28 @@ package struct LayeredSource: SyncSource, DeltaBase {
       let first = end - keys.count
       try base.readValues(of: exchange(&keys, with: [])) { try visit(first + $0, $1) }
     }
-    for (index, (location, bytes)) in values.enumerated() {
-      let value: [UInt8]
-      switch location {
+    var index = 0
+    while index < values.count {
+      let start = index
+      index += 1
+      switch values[start].location {
       case .base(let key):
-        if needsOrder, let last = keys.last, !KeyOrder.precedes(last, key) { try readBase(before: index) }
+        if needsOrder, let last = keys.last, !KeyOrder.precedes(last, key) { try readBase(before: start) }
         keys.append(key)
-        continue
-      case .inline(let inline): value = inline
-      case .spilled(let file, let offset):
-        value = try layer.spilledValue(file: file, offset: offset, bytes: bytes)
+      case .inline(let value):
+        try readBase(before: start)
+        try value.withUnsafeBytes { try visit(start, $0.bytes) }
+      case .spilled(let first):
+        try readBase(before: start)
+        var (run, size) = ([(place: first, bytes: values[start].bytes)], values[start].bytes)
+        while index < values.count, size < Self.runBytes, case .spilled(let next) = values[index].location,
+          next.file == first.file, next.offset == first.offset + UInt64(size)
+        {
+          run.append((next, values[index].bytes))
+          (size, index) = (size + values[index].bytes, index + 1)
+        }
+        try layer.read(run) { try visit(start + $0, $1) }
       }
-      try readBase(before: index)
-      try value.withUnsafeBytes { try visit(index, $0.bytes) }
     }
     try readBase(before: values.count)
   }
@@ -154,6 +172,15 @@ package struct LayeredSource: SyncSource, DeltaBase {
       page.append(Difference(operation: operation, put: change.put))
     }
     return (page, next)
+  }
+
+  /// Finds the difference again from which an operation was taken.
+  func difference(for operation: PlannedOperation) throws -> Difference {
+    guard operation.change != .delete else { return Difference(operation: operation, put: nil) }
+    guard let put = try layer.change(of: operation.key)?.put else {
+      throw SyncLocalError(.sourceChanged, "the index of a layer has lost \(printable(operation.key))")
+    }
+    return Difference(operation: operation, put: put)
   }
 
   /// Encodes differences with their values.

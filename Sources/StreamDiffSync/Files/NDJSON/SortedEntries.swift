@@ -4,6 +4,8 @@ import StreamDiffCore
 struct SortedEntries: SyncContent, DeltaBase {
   /// The approximate size of a block of the file: the index has one key for each.
   private static let blockBytes: UInt64 = 64 << 10
+  /// Smaller blocks double their size whenever the index has so many keys.
+  private static let smallBlocks: Int = 1 << 16
 
   private let run: Run
   /// The first key and the offset of each block.
@@ -16,16 +18,26 @@ struct SortedEntries: SyncContent, DeltaBase {
     try self.init(merging: runs, in: nil) { exclusions.contains($0) }
   }
 
-  /// - Parameter directory: where the file is written; `nil` for `TMPDIR`.
-  init(merging runs: [Run], in directory: String?, dropping isDropped: (UnsafeRawBufferPointer) -> Bool)
+  /// - Parameters:
+  ///   - directory: where the file is written; `nil` for `TMPDIR`.
+  ///   - blockBytes: a small size makes lookups in no particular order cheap.
+  init(
+    merging runs: [Run], in directory: String?, blockBytes: UInt64 = Self.blockBytes,
+    dropping isDropped: (UnsafeRawBufferPointer) -> Bool
+  )
     throws(FileError)
   {
     var writer = SpillWriter(try SpillFile(in: directory))
     var blocks: [(key: [UInt8], offset: UInt64)] = []
     var builder = MerkleTreeBuilder()
+    var blockBytes = blockBytes
     try RunMerge.forEach(try RunMerge.narrowed(runs, in: directory)) { entry throws(FileError) in
       guard let value = entry.value, !isDropped(entry.key) else { return }
-      if writer.offset >= (blocks.last?.offset ?? 0) + Self.blockBytes || blocks.isEmpty {
+      if blocks.count == Self.smallBlocks, blockBytes < Self.blockBytes {
+        blocks = stride(from: 0, to: blocks.count, by: 2).map { blocks[$0] }
+        blockBytes *= 2
+      }
+      if writer.offset >= (blocks.last?.offset ?? 0) + blockBytes || blocks.isEmpty {
         blocks.append((Array(entry.key), writer.offset))
       }
       builder.append(
@@ -71,17 +83,23 @@ struct SortedEntries: SyncContent, DeltaBase {
   {
     var room = limit
     var block = self.block(of: lower)
-    while block < blocks.count, room > 0 {
-      if let upper, !KeyOrder.precedes(blocks[block].key, upper) { return }
-      try forEachEntry(inBlock: block) { entry throws(FileError) in
+    let last =
+      upper.map { upper in blocks.partitioningIndex { !KeyOrder.precedes($0.key, upper) } } ?? blocks.count
+    while block < last, room > 0 {
+      // One call reads the small blocks that the remaining entries probably take.
+      let bytes = min(Self.blockBytes, UInt64(min(room, 1 << 16)) << 7)
+      var end = block + 1
+      while end < last, blocks[end].offset - blocks[block].offset < bytes { end += 1 }
+      try forEachEntry(inBlocks: block..<end) { entry throws(FileError) in
+        guard room > 0 else { return }
         let isIn =
           lower.withUnsafeBytes { KeyOrder.compare(entry.key, $0) >= 0 }
           && (upper?.withUnsafeBytes { KeyOrder.compare(entry.key, $0) < 0 } ?? true)
-        guard isIn, room > 0 else { return }
+        guard isIn else { return }
         visit(entry)
         room -= 1
       }
-      block += 1
+      block = end
     }
   }
 
@@ -92,7 +110,8 @@ struct SortedEntries: SyncContent, DeltaBase {
     var next = 0
     while next < keys.count {
       let first = next
-      try forEachEntry(inBlock: block(of: keys[first])) { entry in
+      let block = block(of: keys[first])
+      try forEachEntry(inBlocks: block..<block + 1) { entry in
         guard next < keys.count, keys[next].withUnsafeBytes({ KeyOrder.compare(entry.key, $0) == 0 }),
           let value = entry.value
         else { return }
@@ -119,10 +138,11 @@ struct SortedEntries: SyncContent, DeltaBase {
   }
 
   private func forEachEntry<Failure: Error>(
-    inBlock block: Int, _ visit: (RunEntry) throws(Failure) -> Void
+    inBlocks range: Range<Int>, _ visit: (RunEntry) throws(Failure) -> Void
   ) throws {
+    let block = range.lowerBound
     guard block < blocks.count else { return }
-    let end = block + 1 < blocks.count ? blocks[block + 1].offset : run.byteCount
+    let end = range.upperBound < blocks.count ? blocks[range.upperBound].offset : run.byteCount
     let buffer = UnsafeMutableRawBufferPointer.allocate(
       byteCount: Int(end - blocks[block].offset), alignment: 16)
     defer { buffer.deallocate() }

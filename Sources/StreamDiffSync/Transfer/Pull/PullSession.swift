@@ -259,7 +259,7 @@ final class PullSession: Sendable {
     gate.open()
     let (meter, isWhole) = (options.meter, decoded.content.tree.root == decoded.target)
     do {
-      let root = try await decoded.content.write(to: gate, meter: meter).tree.root
+      let root = try await decoded.content.write(to: gate, kind: sink.kind, meter: meter).tree.root
       guard root == decoded.target || !isWhole else {
         patches.fail(after: ClientFailure(.failed, "some entries need another round"))
         return false

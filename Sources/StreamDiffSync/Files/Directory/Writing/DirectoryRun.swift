@@ -26,8 +26,9 @@ struct DirectoryRun: Sendable {
   let operations: EncodedOperations
   private(set) var steps: [Step] = []
 
+  /// - Parameter hashesPieces: false if their keys are known to be right.
   /// - Throws: what `DirectoryKey.init(decoding:)` throws.
-  init(_ operations: EncodedOperations) throws(FileError) {
+  init(_ operations: EncodedOperations, hashesPieces: Bool = true) throws(FileError) {
     self.operations = operations
     let bytes = operations.bytes.span
     var decoded: [(key: DirectoryKey, value: Range<Int>?)] = []
@@ -36,6 +37,7 @@ struct DirectoryRun: Sendable {
     for operation in operations {
       let key = try DirectoryKey(decoding: bytes.extracting(operation.key), after: decoded.last?.key)
       decoded.append((key, operation.kind == .put ? operation.value : nil))
+      if case .piece = key.tail, !hashesPieces { continue }
       if operation.kind == .put, key.tail != .record { hashed.append(operation.value) }
     }
     var digests = SHA256.digests(of: bytes.bytes, in: hashed).makeIterator()
@@ -43,6 +45,7 @@ struct DirectoryRun: Sendable {
       guard let value else { return nil }
       return switch key.tail {
       case .record: Value(tail: key.tail, range: value, isIntact: true)
+      case .piece where !hashesPieces: Value(tail: key.tail, range: value, isIntact: true)
       case .page(let digest), .piece(let digest):
         Value(tail: key.tail, range: value, isIntact: digests.next() == digest)
       }
