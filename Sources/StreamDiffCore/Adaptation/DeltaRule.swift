@@ -17,21 +17,51 @@ struct DeltaRule: Sendable {
   private static let bytesPerSavedByte = 200.0
   /// Bytes per second at which content with scattered matches is searched, encoded and rebuilt.
   private static let scatteredRate = 10e6
+  /// Bytes per second at which both ends together handle content that mostly matches.
+  private static let matchingRate: Double = 160e6
+  /// More than the buffers of a socket or a proxy take, which would show as a high rate.
+  private static let bufferedBytes: Int = 8 << 20
 
   /// The rate when the link was last full. It does not expire, because deltas often keep a slow link from filling up.
   private var measuredRate: Double?
   private var isDistant = false
   private var roundTrip = Duration.zero
+  /// The highest rate of this session since the link was last full, or the rate at that time.
+  private var provenRate: Double = 0
+  private var sent: (plain: Int, payload: Int) = (0, 0)
+  private var hasPing: Bool = false
+  /// From an earlier session. It counts until this one has filled the link.
+  var known: KnownLink?
+
+  /// The rate that the link has at least; `nil` if nothing shows whether it is slow.
+  var leastRate: Double? {
+    guard measuredRate == nil else { return provenRate }
+    let earlier = known.flatMap { hasPing && $0.matches(roundTrip: roundTrip) ? $0.rate : nil }
+    let rate = max(provenRate, earlier ?? (hasPing && !isDistant ? KnownLink.slowRate : 0))
+    return rate >= KnownLink.slowRate || earlier != nil ? rate : nil
+  }
+
+  private func leastRate(_ settings: AdaptationSettings) -> Double {
+    min(leastRate ?? 0, settings.rateMax.map { Double($0.bytesPerSecond) } ?? .infinity)
+  }
+
+  func patchEffort(_ settings: AdaptationSettings) -> PatchEffort {
+    settings.wantsFewestBytes || leastRate ?? 0 < KnownLink.slowRate ? .thorough : .quick
+  }
 
   mutating func update(_ observation: Observation, _ link: LinkEstimate) {
     isDistant =
       (observation.link?.minRTT ?? .zero) >= Self.distantRTT
       || (link.minRTT ?? .zero) >= Self.distantProxiedRTT
     roundTrip = link.minRTT ?? .zero
+    hasPing = hasPing || observation.pingRTT != nil
+    sent = (sent.plain &+ observation.plainBytes, sent.payload &+ observation.payloadBytes)
     if let rate = link.busyRate {
-      measuredRate = rate
+      (measuredRate, provenRate) = (rate, rate)
     } else if link.deliveredRate > Self.breakEvenRate {
-      measuredRate = link.deliveredRate
+      (measuredRate, provenRate) = (link.deliveredRate, link.deliveredRate)
+    } else if observation.time >= link.rateWindow || sent.payload >= Self.bufferedBytes {
+      provenRate = max(provenRate, link.deliveredRate)
     }
   }
 
@@ -41,7 +71,8 @@ struct DeltaRule: Sendable {
     case .always: return .full
     case .auto:
       let isCapped = settings.rateMax.map { Double($0.bytesPerSecond) < Self.breakEvenRate } ?? false
-      let isSlow = measuredRate.map { $0 < Self.breakEvenRate } ?? isDistant
+      let isSlow =
+        measuredRate.map { $0 < Self.breakEvenRate } ?? (isDistant && leastRate ?? 0 < Self.breakEvenRate)
       return isCapped || isSlow ? .whileMatching : .renames
     }
   }
@@ -52,7 +83,11 @@ struct DeltaRule: Sendable {
   func leastShare(_ settings: AdaptationSettings) -> Double {
     guard settings.delta == .auto else { return 0 }
     let rate = min(measuredRate ?? .infinity, settings.rateMax.map { Double($0.bytesPerSecond) } ?? .infinity)
-    return min(0.5, rate / Self.scatteredRate / 2)
+    let scattered = min(0.5, rate / Self.scatteredRate / 2)
+    guard leastRate(settings) >= KnownLink.slowRate, sent.payload > 0 else { return scattered }
+    // A match saves only the time in which its bytes would have been sent, after compression.
+    let plainRate = leastRate(settings) * Double(sent.plain) / Double(sent.payload)
+    return max(scattered, min(0.95, plainRate / Self.matchingRate))
   }
 
   /// What a push spends on smaller deltas.
@@ -60,7 +95,9 @@ struct DeltaRule: Sendable {
   func refinement(_ settings: AdaptationSettings, encoding: ChunkEncoding, changedBytes: Int)
     -> DeltaRefinement
   {
-    let link = measuredRate ?? (roundTrip >= Self.distantProxiedRTT ? Self.assumedRate : .infinity)
+    let link =
+      measuredRate
+      ?? (roundTrip >= Self.distantProxiedRTT ? max(Self.assumedRate, leastRate ?? 0) : .infinity)
     let rate = min(link, settings.rateMax.map { Double($0.bytesPerSecond) } ?? .infinity)
     guard rate < Self.packingRate || settings.delta == .always else { return DeltaRefinement() }
     let packing =

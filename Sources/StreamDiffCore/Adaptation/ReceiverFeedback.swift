@@ -103,7 +103,10 @@ public struct ReportSchedule: Sendable {
       let isNew =
         last.chunk != report.chunk || last.encoding != report.encoding || last.reason != report.reason
       let isDue = observation.chunks > 0 && observation.time - time >= Self.interval
-      guard isNew || isDue else { return false }
+      // The receiver keeps the last rate for the next session.
+      let (low, high) = (min(last.linkRate, report.linkRate), max(last.linkRate, report.linkRate))
+      let isMeasured = observation.chunks > 0 && high > UInt64(KnownLink.slowRate) && high - low > high / 4
+      guard isNew || isDue || isMeasured else { return false }
     }
     last = (observation.time, report)
     return true
@@ -128,6 +131,7 @@ extension AdaptationReport {
     loss = link.loss ?? 0
     wireRate = UInt64(min(Self.rateLimit, link.deliveredRate))
     plainRate = UInt64(min(Self.rateLimit, link.deliveredPlainRate))
+    linkRate = UInt64(min(Self.rateLimit, controller.leastLinkRate ?? 0))
     policy = controller.settings.policy.rawValue
     congestion = link.congestion?.rawValue ?? ""
     reason = ([decision.reason] + notes + rejected).joined(separator: "; ")

@@ -118,6 +118,14 @@ public struct TransferController: Sendable {
     deltas.refinement(settings, encoding: decision.settings.encoding, changedBytes: changedBytes)
   }
 
+  /// What a patch that is sent over this link is worth.
+  package var patchEffort: PatchEffort { deltas.patchEffort(settings) }
+  /// Bytes per second that the link carries at least; `nil` while it may be slow or fast.
+  package var leastLinkRate: Double? { deltas.leastRate }
+
+  /// Takes what an earlier session has found. It affects deltas and patches, and no `Decision`.
+  package mutating func assume(_ link: KnownLink) { deltas.known = link }
+
   /// Whether a follower behind this link should get patches.
   package var wantsMemberPatches: Bool { memberPatches.pays(settings) }
 

@@ -67,6 +67,8 @@ package struct RootPatchPolicy: Hashable, Sendable {
     return replacedBytes >= 256 << 10
   }
 
-  /// The zstd level for a patch. On edited text, level 9 saves 6 % of level 3's bytes and takes half as long again.
-  package static func level(forPutBytes bytes: Int) -> Int32 { bytes <= 64 << 20 ? 9 : 3 }
+  /// The zstd level for a patch. Level 9 saves about 7 % of level 3's bytes, and takes over three times as long.
+  package static func level(forPutBytes bytes: Int, effort: PatchEffort = .thorough) -> Int32 {
+    bytes <= (effort == .quick ? 2 << 20 : 64 << 20) ? 9 : 3
+  }
 }

@@ -11,6 +11,9 @@ package struct PublishRequest: Hashable, Sendable {
   package var filters: Digest?
   /// The sender could not read all of its source.
   package var isIncomplete = false
+  /// The push deletes whatever its source lacks. Before the first version it may therefore resume the draft of another source,
+  /// and begin its own before it knows its root.
+  package var takesAnyDraft: Bool = false
 
   package init() {}
 

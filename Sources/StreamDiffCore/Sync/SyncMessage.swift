@@ -121,6 +121,10 @@ public struct Hello: Hashable, Sendable {
   package var takesPatch = false
   /// Receiver: what it decodes in that patch.
   package var patchAbilities: PatchAbilities = .denseFrames
+  /// Receiver: what that patch is worth to the machines that get it from there.
+  package var patchEffort: PatchEffort = .thorough
+  /// Receiver: what it remembers of the link to the sender's host.
+  package var knownLink: KnownLink?
   /// `nil` if no key of the content has a deadline.
   package var deadlines: DeadlineSummary?
   /// Receiver: it takes puts with deadlines. Sender: it has deadlines, and sends them.
@@ -392,6 +396,8 @@ public struct AdaptationReport: Hashable, Sendable {
   public var wireRate: UInt64 = 0
   /// Plain bytes a second that these were before encoding.
   public var plainRate: UInt64 = 0
+  /// Bytes a second that the link carries at least; zero while unknown.
+  package var linkRate: UInt64 = 0
   public var policy = ""
   public var congestion = ""
   /// Why the sender changed its settings last.

@@ -46,6 +46,8 @@ package struct ChangeBuffer: Sendable {
 
   package var isWatched: Bool { !queues.isEmpty }
 
+  package func watchers(of keyspace: KeyspaceName) -> Int { queues[keyspace]?.watchers ?? 0 }
+
   package mutating func addWatcher(of keyspace: KeyspaceName) {
     let empty = Queue(start: applied, versionsChanged: applied)
     queues[keyspace, default: empty].watchers += 1

@@ -63,9 +63,12 @@ final class SenderAdaptation: Sendable {
     if settings.codec == .snappy { settings.codec = .zstd }
     flow = options.governor.join(rateMax: settings.rateMax)
     state = Mutex(State(controller: TransferController(settings)))
+    assume(options.knownLink)
     trace?(.settings(settings, .zero))
     meter.update(report: AdaptationReport(of: state.withLock { $0.controller }))
   }
+
+  private func assume(_ link: KnownLink?) { if let link { state.withLock { $0.controller.assume(link) } } }
 
   /// Time since the session began.
   var now: Duration { start.duration(to: .now) }
@@ -77,6 +80,7 @@ final class SenderAdaptation: Sendable {
 
   var deltaEffort: DeltaEffort { state.withLock { $0.controller.deltaEffort } }
   var leastDeltaShare: Double { state.withLock { $0.controller.leastDeltaShare } }
+  var patchEffort: PatchEffort { state.withLock { $0.controller.patchEffort } }
   var wantsMemberPatches: Bool { state.withLock { $0.controller.wantsMemberPatches } }
 
   func deltaRefinement(changedBytes: Int) -> DeltaRefinement {
@@ -141,7 +145,9 @@ final class SenderAdaptation: Sendable {
   }
 
   /// Applies the receiver's codecs, and a chunk limit that the session has kept from an earlier connection.
-  func begin(peerTakesSnappy: Bool) {
+  /// - Parameter link: what the receiver remembers of it.
+  func begin(peerTakesSnappy: Bool, over link: KnownLink? = nil) {
+    assume(link)
     state.withLock { state in
       state.peerTakesSnappy = peerTakesSnappy
       negotiate(&state)

@@ -177,7 +177,7 @@ final class SenderSession: Sendable {
           options.resumeState.begin()
           options.resumeState.acknowledged(through: hello.lastOrdinal)
           options.resumeState.connectionBegan()
-          adaptation.begin(peerTakesSnappy: hello.takesSnappy)
+          adaptation.begin(peerTakesSnappy: hello.takesSnappy, over: hello.knownLink)
           options.base?.connect(to: hello, from: source)
         }
       case .hint(let hint):

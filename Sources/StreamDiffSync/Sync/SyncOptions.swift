@@ -107,6 +107,8 @@ public struct SyncOptions: Sendable {
   package var pullRequest: PullRequest?
   /// Sends a file's new pieces in file order even where no codec or delta gains from it.
   package var keepsFileOrder = false
+  /// Sender: what earlier sessions with the receiver's host have found.
+  package var knownLink: KnownLink?
   /// A controller that outlives the session (`SessionSeries`).
   var sharedAdaptation: SenderAdaptation?
   /// In a session on `NAME@deadlines`: the source of `NAME`. The session leaves all other keys alone.

@@ -42,6 +42,9 @@ package struct ServerSyncTransport: SyncTransport {
   package var versionRoot: Digest?
   /// For the server's hello.
   package var pullResponse: PullResponse?
+  /// For the hello to a client that pushes.
+  package var knownLink: KnownLink?
+  package var patchEffort: PatchEffort = .thorough
   /// Whether the client has the server's hello already, so that the session's own is left out.
   package var hasGreeted = false
   /// The client's latest hint, if it has arrived before an answer and the session has not received it yet.
@@ -60,6 +63,8 @@ package struct ServerSyncTransport: SyncTransport {
       hello.versionRoot = versionRoot
       hello.pullResponse = pullResponse
       hello.takesPaths = true
+      hello.knownLink = knownLink
+      if hello.takesPatch { hello.patchEffort = patchEffort }
       message = .hello(hello)
     }
     try await stream.send(message.encode())
@@ -108,6 +113,7 @@ package struct ServerSyncTransport: SyncTransport {
   package var endsByReturning: Bool { true }
 
   package var link: ConnectionLink? { stream.link }
+  package var peer: String { stream.peer }
 
   package var archiveClaim: ArchiveClaim? { ArchiveClaim(stream.metadata) }
 

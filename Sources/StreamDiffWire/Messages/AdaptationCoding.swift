@@ -71,6 +71,7 @@ extension AdaptationReport {
     loss = min(1, Double(message.loss_ppm) / 1e6)
     wireRate = message.wire_rate
     plainRate = message.plain_rate
+    linkRate = message.link_rate
     policy = try ProtoCoding.string(message.policy, "policy", limit: Self.textLimit)
     congestion = try ProtoCoding.string(message.congestion, "congestion", limit: Self.textLimit)
     reason = try ProtoCoding.string(message.reason, "reason", limit: Self.textLimit)
@@ -87,6 +88,7 @@ extension AdaptationReport {
     message.loss_ppm = lossPerMillion
     message.wire_rate = wireRate
     message.plain_rate = plainRate
+    message.link_rate = linkRate
     message.policy = arena.string(policy)
     message.congestion = arena.string(congestion)
     message.reason = arena.string(reason)

@@ -12,6 +12,7 @@ extension PublishRequest {
     movesTag = message.moves_tag != 0 && tag != nil
     self.message = try ProtoCoding.string(message.message, "message")
     filters = try ProtoCoding.digest(message.filters, "filters")
+    takesAnyDraft = message.any_draft != 0
     isIncomplete = message.incomplete != 0
   }
 
@@ -23,6 +24,7 @@ extension PublishRequest {
     message.moves_tag = movesTag ? 1 : 0
     message.message = arena.string(self.message)
     message.filters = arena.bytes(filters?.bytes ?? [])
+    message.any_draft = takesAnyDraft ? 1 : 0
     message.incomplete = isIncomplete ? 1 : 0
   }
 }

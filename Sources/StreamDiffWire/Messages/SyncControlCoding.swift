@@ -48,6 +48,11 @@ extension Hello {
     takesPatch = message.takes_patch != 0
     if message.takes_long_lists != 0 { patchAbilities.insert(.longLists) }
     if message.takes_word_frames != 0 { patchAbilities.insert(.wordFrames) }
+    patchEffort = message.takes_quick_patch != 0 ? .quick : .thorough
+    if message.link_rate > 0 {
+      knownLink = KnownLink(
+        rate: Double(message.link_rate), roundTrip: .microseconds(Int64(clamping: message.link_rtt_us)))
+    }
     deadlines = try message.deadlines.map { message throws(WireError) in try DeadlineSummary(message.pointee)
     }
     carriesDeadlines = message.carries_deadlines != 0
@@ -100,6 +105,9 @@ extension Hello {
     message.takes_patch = takesPatch ? 1 : 0
     message.takes_long_lists = patchAbilities.contains(.longLists) ? 1 : 0
     message.takes_word_frames = patchAbilities.contains(.wordFrames) ? 1 : 0
+    message.takes_quick_patch = patchEffort == .quick ? 1 : 0
+    message.link_rate = knownLink.map { UInt64(exactly: $0.rate.rounded()) ?? .max } ?? 0
+    message.link_rtt_us = knownLink?.roundTrip.microseconds ?? 0
     message.n_exclude = exclude.count
     message.exclude = arena.array(copying: exclude.map { arena.bytes(Array($0.utf8)) })
     message.deadlines = deadlines?.encoded(in: &arena)

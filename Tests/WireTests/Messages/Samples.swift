@@ -144,6 +144,7 @@ enum Samples {
     hello.exclude = ["*.log", "/käse/"]
     hello.mark = LogIndex(11)
     hello.openRequests = 12
+    (hello.patchEffort, hello.knownLink) = (.quick, KnownLink(rate: 13, roundTrip: .microseconds(14)))
     return hello
   }
 
@@ -161,6 +162,7 @@ enum Samples {
     (report.rtt, report.minRTT, report.loss) = (.milliseconds(20), .microseconds(19_999), 0.25)
     (report.wireRate, report.plainRate, report.policy) = (8, 9, "model")
     (report.congestion, report.reason) = ("bbr", "größer ist besser")
+    report.linkRate = 10
     report.rejectedSettings = "level 12 in place of 19"
     return report
   }

@@ -1399,7 +1399,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__chunk_header__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__chunk_header__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[39] =
+static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[42] =
 {
   {
     "role",
@@ -1869,6 +1869,42 @@ static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[3
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "takes_quick_patch",
+    64,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Hello, takes_quick_patch),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "link_rate",
+    65,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Hello, link_rate),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "link_rtt_us",
+    66,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Hello, link_rtt_us),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   16,   /* field[16] = awaits_turn */
@@ -1885,6 +1921,8 @@ static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   2,   /* field[2] = keyspace */
   3,   /* field[3] = kind */
   10,   /* field[10] = last_ordinal */
+  40,   /* field[40] = link_rate */
+  41,   /* field[41] = link_rtt_us */
   17,   /* field[17] = mark */
   18,   /* field[18] = open_requests */
   35,   /* field[35] = patch_offer */
@@ -1905,6 +1943,7 @@ static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   37,   /* field[37] = takes_long_lists */
   36,   /* field[36] = takes_patch */
   28,   /* field[28] = takes_paths */
+  39,   /* field[39] = takes_quick_patch */
   20,   /* field[20] = takes_snappy */
   38,   /* field[38] = takes_word_frames */
   1,   /* field[1] = version */
@@ -1918,7 +1957,7 @@ static const ProtobufCIntRange streamdiff__v1__hello__number_ranges[5 + 1] =
   { 40, 32 },
   { 50, 34 },
   { 60, 35 },
-  { 0, 39 }
+  { 0, 42 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
 {
@@ -1928,7 +1967,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
   "Streamdiff__V1__Hello",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__Hello),
-  39,
+  42,
   streamdiff__v1__hello__field_descriptors,
   streamdiff__v1__hello__field_indices_by_name,
   5,  streamdiff__v1__hello__number_ranges,
@@ -2411,7 +2450,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__pull_response__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__pull_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__publish_request__field_descriptors[7] =
+static const ProtobufCFieldDescriptor streamdiff__v1__publish_request__field_descriptors[8] =
 {
   {
     "enables_versions",
@@ -2497,8 +2536,21 @@ static const ProtobufCFieldDescriptor streamdiff__v1__publish_request__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "any_draft",
+    8,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PublishRequest, any_draft),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__publish_request__field_indices_by_name[] = {
+  7,   /* field[7] = any_draft */
   0,   /* field[0] = enables_versions */
   1,   /* field[1] = expected_root */
   4,   /* field[4] = filters */
@@ -2510,7 +2562,7 @@ static const unsigned streamdiff__v1__publish_request__field_indices_by_name[] =
 static const ProtobufCIntRange streamdiff__v1__publish_request__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 7 }
+  { 0, 8 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__publish_request__descriptor =
 {
@@ -2520,7 +2572,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__publish_request__descriptor =
   "Streamdiff__V1__PublishRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__PublishRequest),
-  7,
+  8,
   streamdiff__v1__publish_request__field_descriptors,
   streamdiff__v1__publish_request__field_indices_by_name,
   1,  streamdiff__v1__publish_request__number_ranges,
@@ -3271,7 +3323,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__adaptation_hint__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__adaptation_hint__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__adaptation_report__field_descriptors[13] =
+static const ProtobufCFieldDescriptor streamdiff__v1__adaptation_report__field_descriptors[14] =
 {
   {
     "chunk",
@@ -3429,6 +3481,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__adaptation_report__field_d
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "link_rate",
+    14,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__AdaptationReport, link_rate),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__adaptation_report__field_indices_by_name[] = {
   0,   /* field[0] = chunk */
@@ -3436,6 +3500,7 @@ static const unsigned streamdiff__v1__adaptation_report__field_indices_by_name[]
   10,   /* field[10] = congestion */
   3,   /* field[3] = in_flight */
   2,   /* field[2] = level */
+  13,   /* field[13] = link_rate */
   6,   /* field[6] = loss_ppm */
   5,   /* field[5] = min_rtt_us */
   8,   /* field[8] = plain_rate */
@@ -3448,7 +3513,7 @@ static const unsigned streamdiff__v1__adaptation_report__field_indices_by_name[]
 static const ProtobufCIntRange streamdiff__v1__adaptation_report__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 13 }
+  { 0, 14 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__adaptation_report__descriptor =
 {
@@ -3458,7 +3523,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__adaptation_report__descriptor =
   "Streamdiff__V1__AdaptationReport",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__AdaptationReport),
-  13,
+  14,
   streamdiff__v1__adaptation_report__field_descriptors,
   streamdiff__v1__adaptation_report__field_indices_by_name,
   1,  streamdiff__v1__adaptation_report__number_ranges,

@@ -491,10 +491,22 @@ struct  Streamdiff__V1__Hello
    * receiver: that patch may have word frames
    */
   protobuf_c_boolean takes_word_frames;
+  /*
+   * receiver: few machines will get that patch, all over fast links, so it may be a little larger
+   */
+  protobuf_c_boolean takes_quick_patch;
+  /*
+   * receiver: the last AdaptationReport.link_rate of a session with this host; 0 for none
+   */
+  uint64_t link_rate;
+  /*
+   * and that report's min_rtt_us
+   */
+  uint64_t link_rtt_us;
 };
 #define STREAMDIFF__V1__HELLO__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__hello__descriptor) \
-    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, 0, 0,NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, 0, 0,NULL, 0, NULL, STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED, NULL, NULL, NULL, 0, {0,NULL}, STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNSPECIFIED, NULL, 0, 0, NULL, 0, 0, 0 }
+    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, 0, 0,NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, 0, 0,NULL, 0, NULL, STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED, NULL, NULL, NULL, 0, {0,NULL}, STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNSPECIFIED, NULL, 0, 0, NULL, 0, 0, 0, 0, 0, 0 }
 
 
 /*
@@ -705,6 +717,10 @@ struct  Streamdiff__V1__PublishRequest
    * moves `tag` as Versions.Move does, and needs its role. Older releases ignore it
    */
   protobuf_c_boolean moves_tag;
+  /*
+   * the push deletes whatever its source lacks. While the keyspace has no content, it may
+   */
+  protobuf_c_boolean any_draft;
   Streamdiff__V1__PublishRequest__ConditionCase condition_case;
   union {
     /*
@@ -715,7 +731,7 @@ struct  Streamdiff__V1__PublishRequest
 };
 #define STREAMDIFF__V1__PUBLISH_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__publish_request__descriptor) \
-    , 0, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, STREAMDIFF__V1__PUBLISH_REQUEST__CONDITION__NOT_SET, {0} }
+    , 0, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, 0, STREAMDIFF__V1__PUBLISH_REQUEST__CONDITION__NOT_SET, {0} }
 
 
 struct  Streamdiff__V1__PublishedVersion
@@ -992,10 +1008,14 @@ struct  Streamdiff__V1__AdaptationReport
    * requested settings that are not applied, in words
    */
   char *unmet;
+  /*
+   * bytes per second that the link carries at least; 0 while unknown
+   */
+  uint64_t link_rate;
 };
 #define STREAMDIFF__V1__ADAPTATION_REPORT__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__adaptation_report__descriptor) \
-    , 0, STREAMDIFF__V1__CODEC__NONE, 0, 0, 0, 0, 0, 0, 0, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string }
+    , 0, STREAMDIFF__V1__CODEC__NONE, 0, 0, 0, 0, 0, 0, 0, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0 }
 
 
 /* Streamdiff__V1__StreamDiffRequest methods */

@@ -1,0 +1,57 @@
+/// Remembers the links of a server's clients and who pulls each keyspace, and decides from that whether the next patch should be
+/// quick to encode or small. Whatever is unknown counts as slow.
+package struct PatchAudience: Sendable {
+  /// So many receivers are a large fleet, in which the bytes count more than the encoder's time.
+  package static let largeFleet: Int = 8
+  /// Hosts whose links are remembered, in each of two generations, and keyspaces whose receivers are.
+  private static let capacity: Int = 4096
+  /// A host that has not pulled for so long has left the audience.
+  private static let absence: Duration = .seconds(30 * 86400)
+
+  private var links: (new: [String: KnownLink], old: [String: KnownLink]) = ([:], [:])
+  /// The hosts of the latest pulls of each keyspace, oldest first.
+  private var receivers: [KeyspaceName: [(host: String, time: Duration, wantsFewestBytes: Bool)]] = [:]
+
+  package init() {}
+
+  package func link(to host: String) -> KnownLink? { links.new[host] ?? links.old[host] }
+
+  package mutating func note(_ link: KnownLink, to host: String) {
+    if links.new.count == Self.capacity { links = ([:], links.new) }
+    links.new[host] = link
+  }
+
+  package mutating func notePull(
+    of keyspace: KeyspaceName, by host: String, with settings: AdaptationSettings = AdaptationSettings(),
+    now: Duration
+  ) {
+    if receivers[keyspace] == nil, receivers.count == Self.capacity { receivers = [:] }
+    let others = receivers[keyspace, default: []].filter { $0.host != host }
+    receivers[keyspace] = others.suffix(Self.largeFleet - 1) + [(host, now, settings.wantsFewestBytes)]
+  }
+
+  /// - Parameters:
+  ///   - watchers: those of the keyspace on this member.
+  ///   - members: the size of the group. Each member is assumed to have as many receivers as this one.
+  package func effort(for keyspace: KeyspaceName, watchers: Int, members: Int, now: Duration) -> PatchEffort {
+    let hosts = receivers[keyspace, default: []].filter { now - $0.time < Self.absence }
+    guard !hosts.isEmpty else { return watchers == 0 && members == 1 ? .quick : .thorough }
+    let isFew = max(watchers, hosts.count) * members < Self.largeFleet
+    return isFew && hosts.allSatisfy { !$0.wantsFewestBytes && link(to: $0.host)?.isSlow == false }
+      ? .quick : .thorough
+  }
+}
+
+extension AdaptationSettings {
+  /// Whether they ask for small patches on any link.
+  package var wantsFewestBytes: Bool {
+    delta == .always || rateMax.map { Double($0.bytesPerSecond) < KnownLink.slowRate } == true
+  }
+}
+
+/// How much CPU time an encoder spends on a smaller patch.
+package enum PatchEffort: Hashable, Sendable {
+  /// For a few receivers that wait behind fast links.
+  case quick
+  case thorough
+}
