@@ -74,23 +74,28 @@ package struct FrameAlignment: Sendable {
   }
 }
 
-/// A decompressed frame. It gives up its content only after its SHA-256 has matched, which any thread can check.
+/// A frame with its prefix. It gives up its content only after its SHA-256 has matched, which any thread can check.
 package struct UnverifiedFrame: Sendable {
   package typealias Content = (plan: RootPatchPlan, data: [UInt8], alignment: FrameAlignment)
 
-  fileprivate let content: Content
+  fileprivate let plan: RootPatchPlan
   fileprivate let encodedPlan: [UInt8]
+  fileprivate let packedData: [UInt8]
+  package let prefix: [UInt8]
+  package let dataBytes: Int
   /// The digests that the patch states for the frame before and for this one.
   fileprivate let digests: (previous: Digest, own: Digest)
 
-  package var dataBytes: Int { content.data.count }
-
-  /// The result is valid only if all earlier frames have passed, too.
+  /// Decompresses the data. The result is valid only if all earlier frames have passed, too.
   package func verified() throws(RootPatchError) -> Content {
-    guard digests.previous.chained(plan: encodedPlan, data: content.data) == digests.own else {
+    var (data, alignment) = ([UInt8](), FrameAlignment())
+    if dataBytes > 0 {
+      (data, alignment.runs) = try RootPatchFrameReader.unpack(packedData, prefix: prefix, bytes: dataBytes)
+    }
+    guard digests.previous.chained(plan: encodedPlan, data: data) == digests.own else {
       throw RootPatchError("a frame fails its SHA-256: the patch is damaged, or the base has changed")
     }
-    return content
+    return (plan, data, alignment)
   }
 }
 
@@ -136,23 +141,21 @@ package struct RootPatchFrameReader: Sendable {
     position = buffer.count - reader.remaining
 
     guard DenseCodec.needs(of: packedPlan).isEmpty else { throw RootPatchError("a plan is not a zstd frame") }
-    let encodedPlan = try Self.unpack(packedPlan, prefix: [], bytes: sizes.plan).plain
+    let encodedPlan = try Self.unpack(Array(packedPlan), prefix: [], bytes: sizes.plan).plain
     let plan = try RootPatchPlan(decoding: encodedPlan)
-    var (data, alignment) = ([UInt8](), FrameAlignment())
-    if sizes.data > 0 {
-      (data, alignment.runs) = try Self.unpack(packedData, prefix: prefix(plan), bytes: sizes.data)
-    }
-    let previous = exchange(&digest, with: expected)
+    let frame = UnverifiedFrame(
+      plan: plan, encodedPlan: encodedPlan, packedData: Array(packedData),
+      prefix: sizes.data > 0 ? try prefix(plan) : [], dataBytes: sizes.data, digests: (digest, expected))
+    digest = expected
     isComplete = plan.isLast
     needs.formUnion(DenseCodec.needs(of: packedData))
-    return UnverifiedFrame(
-      content: (plan, data, alignment), encodedPlan: encodedPlan, digests: (previous, expected))
+    return frame
   }
 
-  private static func unpack(_ frame: ArraySlice<UInt8>, prefix: [UInt8], bytes: Int) throws(RootPatchError)
+  fileprivate static func unpack(_ frame: [UInt8], prefix: [UInt8], bytes: Int) throws(RootPatchError)
     -> (plain: [UInt8], runs: [DenseRun])
   {
-    do { return try DenseCodec.decode(Array(frame), prefix: prefix, plainBytes: bytes) } catch {
+    do { return try DenseCodec.decode(frame, prefix: prefix, plainBytes: bytes) } catch {
       throw RootPatchError(error.detail)
     }
   }

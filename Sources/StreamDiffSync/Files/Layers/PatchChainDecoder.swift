@@ -19,6 +19,7 @@ package final class PatchChainDecoder: Sendable {
     var timeLimit: Duration?
     /// See `RootPatchDecoder`.
     var readsAhead: Bool = false
+    var trace: RootPatchDecoder.Trace?
     /// The base is a directory that may differ from the first root in paths that the patches do not use. The checksums of
     /// their frames and changes then stand in for the roots.
     var isPartial: Bool = false
@@ -88,7 +89,7 @@ package final class PatchChainDecoder: Sendable {
       try observe(change)
       guard let (record, value) = change.put else { return try writer.delete(change.key) }
       switch value {
-      case .bytes(let bytes): try writer.put(record, value: bytes)
+      case .bytes(let bytes): try writer.put(record, value: bytes, isHashedPiece: change.isHashedPiece)
       case .copy(let source): try writer.put(record, copying: source)
       }
     }
@@ -109,11 +110,12 @@ package final class PatchChainDecoder: Sendable {
   private func begin(_ start: [UInt8], over content: LayeredSource) -> (RootPatchDecoder, ChangeLayerWriter) {
     let putBytes = (try? RootPatchHeader(decoding: start[...]))?.putBytes ?? 0
     let writer = ChangeLayerWriter(over: content.layer, in: options.space, putBytes: putBytes)
-    let decoder = RootPatchDecoder(
+    var decoder = RootPatchDecoder(
       base: content, root: options.isPartial ? nil : content.tree.root, kind: kind,
       readsAhead: options.readsAhead,
       spillDirectory: options.space.place(for: PieceArray.largestFileBytes, result: putBytes).directory
     ) { [limit] in try limit.check() }
+    decoder.trace = options.trace
     return (decoder, writer)
   }
 

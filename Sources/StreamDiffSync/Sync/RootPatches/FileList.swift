@@ -100,7 +100,7 @@ struct IndexedFile: Sendable {
   let list: FileList
   let index: PieceIndex
   /// False if the list states two lengths under one digest, which cannot both be right.
-  private let isConsistent: Bool
+  let isConsistent: Bool
 
   init(_ list: FileList) throws {
     var index = PieceIndex(capacity: list.pieces.count)

@@ -23,10 +23,12 @@ struct FileListEncoder {
     }
     self.origins = origins
     var isDropped: [Bool] = []
-    if let old = previous.map({ sources[$0] }) {
-      isDropped.reserveCapacity(old.list.pieces.count)
-      try old.list.pieces.forEach { index, piece in
-        isDropped.append(try old.index.isFirst(index) && file.find(piece.digest) == nil)
+    if let previous {
+      let old = sources[previous]
+      isDropped = (0..<old.list.pieces.count).map(old.index.isFirst)
+      for case .kept(previous, let index, _) in origins { isDropped[index] = false }
+      for index in isDropped.indices where isDropped[index] {
+        isDropped[index] = try file.find(old.list.pieces[index].digest) == nil
       }
     }
     self.isDropped = isDropped

@@ -3,7 +3,7 @@ import StreamDiffCore
 /// Compresses the data of each frame: against the encoder's first guess of its old content, or else against what a search of
 /// the base finds.
 struct FramePacker {
-  struct Input {
+  struct Input: Sendable {
     let data: [UInt8]
     /// They name the replaced values.
     let steps: [RootPatchPlan.Step]
@@ -13,9 +13,29 @@ struct FramePacker {
     let progress: RootPatchProgress
     /// The number of frames for which this one stands in an estimate.
     let weight: Int
+    /// The result of `guess`, if it has been computed in advance.
+    var guessed: Packed?
   }
 
-  struct Packed {
+  /// A frame's prefix, which has been read. Any thread can compress data against it.
+  struct Attempt: Sendable {
+    fileprivate let references: FrameReferences
+    fileprivate let prefix: [UInt8]
+    fileprivate let level: Int32
+    fileprivate let abilities: PatchAbilities
+
+    func pack(_ data: [UInt8]) throws(CodecError) -> Packed {
+      var references = references
+      var frame = try RootPatchFrameWriter.pack(data, prefix: prefix, level: level, abilities: abilities)
+      // Another client may have written a list with wrong lengths.
+      if prefix.count == references.bytes { references.dropPieces(unusedBy: &frame) }
+      return Packed(
+        references: references, needs: frame.needs.union(references.hasLongList ? .longLists : []),
+        bytes: frame.bytes, rest: frame.rest)
+    }
+  }
+
+  struct Packed: Sendable {
     let references: FrameReferences
     let needs: PatchAbilities
     let bytes: [UInt8]
@@ -32,7 +52,7 @@ struct FramePacker {
   private var budget: SearchBudget?
   private var locator: ContentLocator = ContentLocator()
   /// Whether the last frame needed the search. The next one of the same file then starts with it.
-  private var isFollowing: Bool = false
+  private(set) var isFollowing: Bool = false
 
   init(level: Int32, abilities: PatchAbilities, search: BaseSearch?) {
     (self.level, self.abilities, self.search, budget) = (level, abilities, search, search?.budget)
@@ -42,7 +62,7 @@ struct FramePacker {
     let beginsFile = input.steps.contains { if case .beginFile = $0 { true } else { false } }
     let (follows, start) = (isFollowing && !beginsFile, locator)
     let followed = follows ? try packSearched(input, leastFound: Self.leastFoundBytes, &base) : nil
-    var best = try followed ?? pack(input, against: input.guess, &base)
+    var best = try followed ?? input.guessed ?? pack(input, against: input.guess, &base)
     if let search, !input.pieces.isEmpty,
       budget?.note(
         rest: best.rest, hasRuns: !best.needs.subtracting(.longLists).isEmpty, of: input.progress,
@@ -84,14 +104,15 @@ struct FramePacker {
     throws
     -> Packed
   {
-    var (plan, references) = (RootPatchPlan(), references)
-    (plan.references, plan.steps) = (references.planned, input.steps)
+    try attempt(input.steps, against: references, reading: &base).pack(input.data)
+  }
+
+  func attempt(
+    _ steps: [RootPatchPlan.Step], against references: FrameReferences, reading base: inout RootPatchContent
+  ) throws -> Attempt {
+    var plan = RootPatchPlan()
+    (plan.references, plan.steps) = (references.planned, steps)
     let prefix = try base.prefix(of: plan, expectedBytes: references.bytes)
-    var frame = try RootPatchFrameWriter.pack(input.data, prefix: prefix, level: level, abilities: abilities)
-    // Another client may have written a list with wrong lengths.
-    if prefix.count == references.bytes { references.dropPieces(unusedBy: &frame) }
-    return Packed(
-      references: references, needs: frame.needs.union(references.hasLongList ? .longLists : []),
-      bytes: frame.bytes, rest: frame.rest)
+    return Attempt(references: references, prefix: prefix, level: level, abilities: abilities)
   }
 }

@@ -1,6 +1,9 @@
 import StreamDiffCore
 
 /// Gathers the steps, new values and base references of a patch into frames, and writes each frame when it is full.
+///
+/// The caller's thread reads both contents. Spare cores compress each frame against its first guess, which depends on no other
+/// frame. The search and the chain of digests then take the frames in order, so the bytes do not depend on the threads.
 struct RootPatchBuilder {
   /// Takes a frame, and what it has made of its content. An error ends the encoding.
   typealias Write = (_ bytes: [UInt8], RootPatchProgress) throws -> Void
@@ -31,8 +34,12 @@ struct RootPatchBuilder {
   private static let dataBytes: Int = 2 << 20
   /// The prefix after which a frame ends, unless it has so little data that reading the base would dominate.
   private static let prefixBytes = 6 << 20
+  /// A smaller frame is compressed sooner than a thread takes it over.
+  private static let leastSharedBytes: Int = 128 << 10
 
   var base: RootPatchContent
+  /// Asked for each frame.
+  var usesSpareCores: () -> Bool = { true }
   /// Rises with each frame.
   private(set) var frameNumber = 0
   private(set) var needs: PatchAbilities = []
@@ -43,8 +50,9 @@ struct RootPatchBuilder {
   private var writer: RootPatchFrameWriter
   private var packer: FramePacker
   private var frame = Frame()
+  private let work: OrderedWork<(input: FramePacker.Input, isLast: Bool)> = OrderedWork()
 
-  private struct Frame {
+  private struct Frame: Sendable {
     var steps: [RootPatchPlan.Step] = []
     /// The keys of the new values, which are read when the frame ends.
     var valueKeys: [[UInt8]] = []
@@ -54,6 +62,18 @@ struct RootPatchBuilder {
     var references: FrameReferences = FrameReferences()
     var dataBytes = 0
     var keyBytes = 0
+
+    /// States the lengths of pieces that the decoder would cut differently. Another client may have cut them.
+    func stepsWithCheckedCuts(_ data: [UInt8]) -> [RootPatchPlan.Step] {
+      var (rest, cuts) = (data[...], cuts[...])
+      return steps.flatMap { step -> [RootPatchPlan.Step] in
+        if case .put(_, let bytes, _) = step { rest.removeFirst(bytes) }
+        guard case .cut(let bytes) = step else { return [step] }
+        defer { rest.removeFirst(bytes) }
+        let lengths = cuts.removeFirst()
+        return FastCDC.lengths(of: rest.prefix(bytes)) == lengths ? [step] : lengths.map { .piece(bytes: $0) }
+      }
+    }
   }
 
   init(
@@ -132,11 +152,16 @@ struct RootPatchBuilder {
   }
 
   mutating func endFrame(isLast: Bool) throws {
-    defer {
-      frame = Frame()
-      frameNumber += 1
+    let frame = exchange(&self.frame, with: Frame())
+    frameNumber += 1
+    if sampling?.takes(frame.dataBytes) != false { try begin(frame, isLast: isLast) }
+    while let (input, endsPatch) = try work.next(isDraining: isLast) {
+      try complete(input, isLast: endsPatch)
     }
-    if sampling?.takes(frame.dataBytes) == false { return }
+  }
+
+  /// Reads the values and the first guess of a frame, and adds it to `work`.
+  private mutating func begin(_ frame: Frame, isLast: Bool) throws {
     var data: [UInt8] = []
     data.reserveCapacity(frame.dataBytes)
     for start in stride(from: 0, to: frame.valueKeys.count, by: RootPatchContent.keysPerRead) {
@@ -148,18 +173,28 @@ struct RootPatchBuilder {
     guard data.count == frame.dataBytes else {
       throw SyncLocalError(.sourceChanged, "values do not have the sizes that their records announce")
     }
-    var plan = RootPatchPlan()
-    plan.isLast = isLast
-    plan.steps = stepsWithCheckedCuts(data)
-    var progress = try RootPatchProgress(data: data, output: 0)
-    let input = FramePacker.Input(
-      data: data, steps: plan.steps, guess: frame.references, pieces: frame.pieces, progress: progress,
-      weight: sampling.map { max(1, $0.spacing / $0.bytes) } ?? 1)
-    let packed = data.isEmpty ? nil : try packer.pack(input, reading: &base)
+    // While the search follows moved content, the first guess is rarely needed.
+    let attempt =
+      data.isEmpty || packer.isFollowing
+      ? nil : try packer.attempt(frame.steps, against: frame.references, reading: &base)
+    let weight = sampling.map { max(1, $0.spacing / $0.bytes) } ?? 1
+    work.add(isShared: sampling == nil && data.count >= Self.leastSharedBytes && usesSpareCores()) { [data] in
+      let input = FramePacker.Input(
+        data: data, steps: frame.stepsWithCheckedCuts(data), guess: frame.references, pieces: frame.pieces,
+        progress: try RootPatchProgress(data: data, output: 0), weight: weight,
+        guessed: try attempt?.pack(data))
+      return (input, isLast)
+    }
+  }
+
+  private mutating func complete(_ input: FramePacker.Input, isLast: Bool) throws {
+    var (plan, progress) = (RootPatchPlan(), input.progress)
+    (plan.isLast, plan.steps) = (isLast, input.steps)
+    let packed = input.data.isEmpty ? nil : try packer.pack(input, reading: &base)
     plan.references = packed?.references.planned ?? []
     needs.formUnion(packed?.needs ?? [])
     let bytes = try writer.frame(
-      plan: plan.encoded, data: data, packedData: packed?.bytes ?? [], level: level)
+      plan: plan.encoded, data: input.data, packedData: packed?.bytes ?? [], level: level)
     progress.output = bytes.count
     try write(bytes, progress)
   }
@@ -168,17 +203,5 @@ struct RootPatchBuilder {
     frame.valueKeys.append(key)
     frame.dataBytes += bytes
     frame.keyBytes += key.count
-  }
-
-  /// States the lengths of pieces that the decoder would cut differently. Another client may have cut them.
-  private func stepsWithCheckedCuts(_ data: [UInt8]) -> [RootPatchPlan.Step] {
-    var (rest, cuts) = (data[...], frame.cuts[...])
-    return frame.steps.flatMap { step -> [RootPatchPlan.Step] in
-      if case .put(_, let bytes, _) = step { rest.removeFirst(bytes) }
-      guard case .cut(let bytes) = step else { return [step] }
-      defer { rest.removeFirst(bytes) }
-      let lengths = cuts.removeFirst()
-      return FastCDC.lengths(of: rest.prefix(bytes)) == lengths ? [step] : lengths.map { .piece(bytes: $0) }
-    }
   }
 }

@@ -76,15 +76,24 @@ struct RootPatchContent: Sendable {
   }
 
   /// The referenced pieces, followed by the values that the plan replaces.
-  /// - Parameter expectedBytes: the size of the result, if the caller knows it.
-  mutating func prefix(of plan: RootPatchPlan, expectedBytes: Int = 0) throws -> [UInt8] {
+  /// - Parameters:
+  ///   - expectedBytes: the size of the result, if the caller knows it.
+  ///   - note: takes the key and the size of each value.
+  mutating func prefix(
+    of plan: RootPatchPlan, expectedBytes: Int = 0, note: ([UInt8], Int) -> Void = { _, _ in }
+  ) throws -> [UInt8] {
     var prefix: [UInt8] = []
-    prefix.reserveCapacity(expectedBytes)
+    let pieces = plan.references.lazy.flatMap(\.pieces).reduce(0) {
+      min(RootPatchLimits.steps, $0 + $1.count)
+    }
+    let likelyBytes = min(RootPatchLimits.prefixBytes, pieces * FastCDC.average / 2 * 3)
+    prefix.reserveCapacity(expectedBytes > 0 ? expectedBytes : likelyBytes)
     var keys: [[UInt8]] = []
     let read = readValues
     func readKeys() throws {
       guard !keys.isEmpty else { return }
-      try read(keys) { _, value in
+      try read(keys) { index, value in
+        note(keys[index], value.byteCount)
         guard prefix.count + value.byteCount <= RootPatchLimits.prefixBytes else {
           throw RootPatchError("a frame refers to too much of the base")
         }

@@ -1,6 +1,4 @@
-import Dispatch
 package import StreamDiffCore
-import Synchronization
 
 /// Rebuilds the changes of a patch from its bytes and the content at its first root. Calls block.
 ///
@@ -11,6 +9,15 @@ package struct RootPatchDecoder: Sendable {
   package typealias Emit = (RootPatchChange) throws -> Void
   /// Ends the decoding by throwing. A few bytes of a patch can stand for minutes of work.
   package typealias Check = @Sendable () throws -> Void
+
+  /// Sees the values in the prefix of a frame, just before that frame's changes.
+  package typealias Trace = @Sendable (_ key: [UInt8], _ value: RawSpan) -> Void
+
+  /// The prefix of a frame, and the values of which it consists.
+  private struct Reads: Sendable {
+    var prefix: [UInt8] = []
+    var values: [(key: [UInt8], bytes: Int)] = []
+  }
 
   /// The file between `beginFile` and `endFile`.
   private struct OpenList: Sendable {
@@ -39,7 +46,11 @@ package struct RootPatchDecoder: Sendable {
 
   /// The pieces that a `keep` step appends between two calls of `check`.
   private static let piecesPerCheck = 4096
+  /// A smaller frame is decoded sooner than a thread takes it over.
+  private static let leastSharedBytes: Int = 256 << 10
 
+  package var trace: Trace?
+  private let work: OrderedWork<(frame: DecodedFrame, reads: Reads)> = OrderedWork()
   private let root: Digest?
   private let kind: KeyspaceKind
   private let outputLimit: Int
@@ -59,8 +70,8 @@ package struct RootPatchDecoder: Sendable {
   /// - Parameters:
   ///   - root: the root of `base`; `nil` if `base` may differ from the patch's first root in paths that the patch does not use.
   ///   - outputLimit: the most bytes of keys and values that the patch may write.
-  ///   - readsAhead: verifies a frame on another thread, and meanwhile reads the base for the next one. That holds a
-  ///     second frame in memory.
+  ///   - readsAhead: decodes frames on spare cores, and meanwhile reads the base for the next ones. The changes of a frame,
+  ///     or its error, may then come from a later call of `decode`.
   ///   - spillDirectory: the place for the unnamed file of a long list; `nil` for `TMPDIR`.
   ///   - check: called before each step, and while a step searches the base.
   package init(
@@ -93,16 +104,31 @@ package struct RootPatchDecoder: Sendable {
     guard header.putBytes <= outputLimit else {
       throw RootPatchError("it writes \(header.putBytes) bytes; the limit is \(outputLimit)")
     }
-    var pending: BackgroundVerification?
     while true {
-      let next = Result { try frames.next { try base.prefix(of: $0) } }
-      let earlier = pending.take()
-      if readsAhead, case .success(let frame?) = next { pending = BackgroundVerification(of: frame) }
-      // The earlier frame's error comes first, because it may be the cause of the later one.
-      if let earlier { try run(earlier.wait(), emit) }
-      guard let frame = try next.get() else { return }
-      if pending == nil { try run(frame.verified(), emit) }
+      let next = Result { try readFrame() }
+      let hasFailed = (try? next.get()) == nil
+      // An earlier frame's error comes first, because it may be the cause of a later one.
+      while let (frame, reads) = try work.next(isDraining: hasFailed || frames.isComplete) {
+        try run(frame, after: reads, emit)
+      }
+      guard try next.get() else { return }
     }
+  }
+
+  /// Reads the base for the next frame, and adds the frame to `work`.
+  /// - Returns: false until another frame is complete.
+  private mutating func readFrame() throws -> Bool {
+    let isTraced = trace != nil
+    var reads = Reads()
+    let frame = try frames.next { plan in
+      try base.prefix(of: plan) { if isTraced { reads.values.append(($0, $1)) } }
+    }
+    guard let frame else { return false }
+    if isTraced { reads.prefix = frame.prefix }
+    work.add(isShared: readsAhead && frame.dataBytes >= Self.leastSharedBytes) { [reads] in
+      (try DecodedFrame(frame), reads)
+    }
+    return true
   }
 
   /// - Throws: unless the patch is complete, and the emitted changes are those that the encoder saw.
@@ -113,36 +139,37 @@ package struct RootPatchDecoder: Sendable {
     return header
   }
 
-  private mutating func run(_ frame: UnverifiedFrame.Content, _ emit: Emit) throws {
-    var reader = LittleEndianReader(frame.data)
-    for step in frame.plan.steps {
-      try check()
-      try run(step, &reader, in: frame, emit)
+  private mutating func run(_ frame: DecodedFrame, after reads: Reads, _ emit: Emit) throws {
+    var rest = reads.prefix[...]
+    for (key, bytes) in reads.values {
+      let value = rest.prefix(bytes)
+      trace?(key, value.span.bytes)
+      rest = rest.dropFirst(bytes)
     }
-    guard reader.remaining == 0 else { throw RootPatchError("a frame has unused data") }
-    isComplete = frame.plan.isLast
+    var data = DecodedFrame.Cursor(frame)
+    for step in frame.content.plan.steps {
+      try check()
+      try run(step, &data, emit)
+    }
+    isComplete = frame.content.plan.isLast
   }
 
-  private mutating func run(
-    _ step: RootPatchPlan.Step, _ data: inout LittleEndianReader, in frame: UnverifiedFrame.Content,
-    _ emit: Emit
-  ) throws {
-    var offset = frame.data.count - data.remaining
-    func append(_ piece: ArraySlice<UInt8>, digest: Digest) throws {
-      let origins = frame.alignment.sources(of: offset..<offset + piece.count)
-      offset += piece.count
-      try self.append(FileList.Item(digest: digest, length: piece.count), .bytes(Array(piece))) {
-        try emit(RootPatchChange(key: $0.key, put: $0.put, origins: origins))
+  private mutating func run(_ step: RootPatchPlan.Step, _ data: inout DecodedFrame.Cursor, _ emit: Emit)
+    throws
+  {
+    func appendPiece() throws {
+      let (item, bytes, origins) = data.next()
+      try append(item, .bytes(bytes)) {
+        var change = RootPatchChange(key: $0.key, put: $0.put, origins: origins)
+        change.isHashedPiece = true
+        try emit(change)
       }
     }
-    func take(_ count: Int) throws -> [UInt8] {
-      guard let bytes = data.take(count) else { throw RootPatchError("a frame has too little data") }
-      return Array(bytes)
-    }
     switch step {
-    case .put(let key, let bytes, _):
+    case .put(let key, _, _):
       try claim(KeyRange(from: key, to: key + [0]))
-      try put(key, take(bytes), emit)
+      let (item, bytes, _) = data.next()
+      try put(key, item, .bytes(bytes), emit)
     case .delete(let key):
       try claim(KeyRange(from: key, to: key + [0]))
       try delete(key, emit)
@@ -157,15 +184,9 @@ package struct RootPatchDecoder: Sendable {
       file?.source = source
     case .keep(let pieces): try keep(pieces, emit)
     case .cut(let bytes):
-      guard var rest = data.take(bytes) else { throw RootPatchError("a frame has too little data") }
-      let pieces = FastCDC.lengths(of: rest).map { length in
-        defer { rest = rest.dropFirst(length) }
-        return rest.prefix(length)
-      }
-      for (piece, digest) in zip(pieces, SHA256.digests(of: pieces)) { try append(piece, digest: digest) }
-    case .piece(let bytes):
-      let piece = try take(bytes)
-      try append(piece[...], digest: SHA256.digest(piece))
+      let end = data.offset + bytes
+      while data.offset < end { try appendPiece() }
+    case .piece: try appendPiece()
     case .again(let index):
       guard index < file?.list.pieces.count ?? 0, let item = try file?.list.pieces[index] else {
         throw RootPatchError("it repeats a piece that the file lacks")
@@ -268,45 +289,5 @@ package struct RootPatchDecoder: Sendable {
   private mutating func delete(_ key: [UInt8], _ emit: Emit) throws {
     totals.add(deletionOf: key)
     try emit(RootPatchChange(key: key, put: nil))
-  }
-}
-
-/// Checks the SHA-256 of a frame on another thread.
-private final class BackgroundVerification: Sendable {
-  /// A smaller frame is hashed sooner than a thread takes it over.
-  private static let leastBytes = 256 << 10
-
-  /// A serial queue gets its own thread, however many of Swift's tasks are blocked.
-  private let queue = DispatchQueue(label: "streamdiff.verify")
-  private let result = Mutex<Result<UnverifiedFrame.Content, RootPatchError>?>(nil)
-
-  /// - Returns: `nil` for a small frame.
-  init?(of frame: UnverifiedFrame) {
-    guard frame.dataBytes >= Self.leastBytes else { return nil }
-    queue.async {
-      let result = Result { () throws(RootPatchError) in try frame.verified() }
-      self.result.withLock { $0 = result }
-    }
-  }
-
-  /// Blocks until the frame is verified.
-  func wait() throws(RootPatchError) -> UnverifiedFrame.Content {
-    queue.sync {}
-    guard let result = result.withLock({ $0 }) else { preconditionFailure("a serial queue keeps its order") }
-    return try result.get()
-  }
-}
-
-extension FastCDC {
-  /// The lengths of the pieces of `bytes`.
-  static func lengths(of bytes: ArraySlice<UInt8>) -> [Int] {
-    var lengths: [Int] = []
-    var rest = bytes
-    while !rest.isEmpty {
-      let length = cut(rest.span.bytes)
-      lengths.append(length)
-      rest.removeFirst(length)
-    }
-    return lengths
   }
 }

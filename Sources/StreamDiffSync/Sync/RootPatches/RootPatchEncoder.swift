@@ -9,6 +9,10 @@ package struct RootPatchEncoder {
   /// Indexing it for every small file would take too long.
   private static let longSourceRatio = 64
 
+  /// Decides the level unless a call names one.
+  package var effort: PatchEffort = .thorough
+  /// Asked for each frame. The bytes of the patch do not depend on the answers.
+  package var usesSpareCores: () -> Bool = { true }
   package let header: RootPatchHeader
   private let old: RootPatchContent
   private let new: RootPatchContent
@@ -112,9 +116,12 @@ package struct RootPatchEncoder {
   private func makeBuilder(
     level: Int32?, sampling: RootPatchBuilder.Sampling? = nil, write: @escaping RootPatchBuilder.Write
   ) -> RootPatchBuilder {
-    RootPatchBuilder(
-      header, base: old, target: new, level: level ?? RootPatchPolicy.level(forPutBytes: header.putBytes),
+    var builder = RootPatchBuilder(
+      header, base: old, target: new,
+      level: level ?? RootPatchPolicy.level(forPutBytes: header.putBytes, effort: effort),
       abilities: abilities, search: search, sampling: sampling, write: write)
+    builder.usesSpareCores = usesSpareCores
+    return builder
   }
 
   private func encode(into builder: inout RootPatchBuilder) throws {
@@ -151,20 +158,16 @@ package struct RootPatchEncoder {
     return true
   }
 
-  /// - Returns: `nil` unless the prefix is the record key of a file that has the usual layout in both contents.
+  /// - Returns: `nil` unless the prefix is the record key of a file whose two lists explain all its changes.
   private func listEncoder(for prefix: [UInt8], _ files: inout ChangedFiles, base: inout RootPatchContent)
     throws -> FileListEncoder?
   {
-    guard let file = try FileList(prefix, in: new).map(IndexedFile.init), try file.hasUsualLayout(in: new)
+    guard let file = try FileList(prefix, in: new).map(IndexedFile.init) else { return nil }
+    let own = try base.file(prefix).map(IndexedFile.init)
+    guard let changes = try ListChanges(from: own, to: file),
+      try changes == ListChanges(under: prefix, from: old, to: new, in: ranges)
     else { return nil }
-    var sources: [IndexedFile] = []
-    if let own = try base.file(prefix).map(IndexedFile.init) {
-      guard try own.hasUsualLayout(in: old) else { return nil }
-      sources.append(own)
-    } else {
-      let content = KeyRange(from: prefix + [0], to: KeyRange(under: prefix).upper)
-      guard try old.records(in: content, limit: 1).isEmpty else { return nil }
-    }
+    var sources = own.map { [$0] } ?? []
     let (previous, others) = files.origins(of: file.list.path)
     for path in [previous] + others
     where path != file.list.path && !sources.contains(where: { $0.list.path == path }) {

@@ -46,10 +46,12 @@ final class PushPatchDecoder: Sendable {
     self.kind = kind
     self.root = root
     self.hooks = hooks
-    tracer = hooks.traceOrigins().map { OriginTracer(base, in: hooks.spool, report: $0) }
+    tracer = hooks.traceOrigins().map { OriginTracer(in: hooks.spool, report: $0) }
+    var options = PatchChainDecoder.Options(
+      timeLimit: IdleTimeout.serverSilence / 3, readsAhead: true, isPartial: isPartial, space: hooks.spool)
+    if let tracer { options.trace = { tracer.noteRead(of: $0, $1) } }
     decoder = PatchChainDecoder(
-      over: LayeredSource(tracer ?? base), kind: kind, sizes: [PatchChainDecoder.unknownSize],
-      .init(timeLimit: IdleTimeout.serverSilence / 3, isPartial: isPartial, space: hooks.spool))
+      over: LayeredSource(base), kind: kind, sizes: [PatchChainDecoder.unknownSize], options)
   }
 
   /// Tells the sender which files the base has. Blocks.
@@ -95,37 +97,20 @@ final class PushPatchDecoder: Sendable {
   }
 }
 
-/// A base that notes what a decoder reads from it.
-private final class OriginTracer: SyncContent, DeltaBase {
-  private let base: LayeredSource.Base
+/// Notes what a decoder reads from its base, and what it makes of that.
+private final class OriginTracer: Sendable {
   private let report: @Sendable (PatchOrigins) -> Void
-  /// `nil` after the decoding. Later reads belong to the writes.
+  /// `nil` after the decoding.
   private let origins: Mutex<PatchOrigins?>
 
-  init(_ base: LayeredSource.Base, in space: SpoolSpace, report: @escaping @Sendable (PatchOrigins) -> Void) {
+  init(in space: SpoolSpace, report: @escaping @Sendable (PatchOrigins) -> Void) {
     origins = Mutex(PatchOrigins(store: PatchOrigins.store(in: space)))
-    (self.base, self.report) = (base, report)
+    self.report = report
   }
 
-  var index: LogIndex { base.index }
-  var tree: MerkleTree { base.tree }
+  func noteRead(of key: [UInt8], _ value: RawSpan) { origins.withLock { $0?.noteRead(of: key, value) } }
 
   func note(_ change: RootPatchChange) { origins.withLock { $0?.note(change) } }
 
   func finish() { origins.withLock { $0.take() }.map(report) }
-
-  func readRecords(from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord])
-    throws
-  {
-    try (base as any DeltaBase).readRecords(from: lower, to: upper, limit: limit, into: &records)
-  }
-
-  func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {
-    try base.readValues(of: keys) { index, value in
-      origins.withLock { $0?.noteRead(of: keys[index], value) }
-      try visit(index, value)
-    }
-  }
-
-  func expectations(of keys: [[UInt8]]) throws -> [Expectation] { try base.expectations(of: keys) }
 }
