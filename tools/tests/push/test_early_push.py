@@ -13,7 +13,7 @@ import pytest
 from background_command import BackgroundCommand
 from broken_disk_shim import shim
 from proxy_faults import Hold
-from streamdiff_tools import run, run_json
+from streamdiff_tools import run, run_json, status
 from tcp_proxy import Proxy
 from unfinished_pushes import described, is_marked, write_release
 
@@ -233,13 +233,66 @@ def test_a_keyspace_with_entries_is_not_changed_before_the_guard(held, source, s
     assert not is_marked(server)
 
 
-@pytest.mark.parametrize("flags", [["--dry-run"], ["--atomic"], ["--archive"], ["--no-delete"]], ids=" ".join)
+@pytest.mark.parametrize(
+    "flags", [["--dry-run"], ["--atomic", "--no-delete"], ["--archive"], ["--no-delete"]], ids=" ".join
+)
 def test_these_pushes_write_nothing_before_the_scan_ends(held, source, server, flags):
     with held(source, *flags) as push:
         push_elsewhere(source, server)
         assert described(server) == {}
         assert push.finish() == 0, push.errors
     assert push.summary["entries_changed"] == FILES
+
+
+def drafted_bytes(server):
+    return sum(pack.stat().st_size for pack in Path(server.data_dir).rglob("*.pack"))
+
+
+def test_a_first_atomic_push_reads_once_and_shows_nothing_before_its_root(held, source, server, tmp_path):
+    with held(source, "--atomic", "--tag", "stable", "--message", "first") as push:
+        push.command.wait_until(lambda: drafted_bytes(server) > 4_000_000, "two files in the draft")
+        assert not described(server).get("entries")
+        assert push.finish() == 0, push.errors
+    assert [push.bytes_read(f"large-{number}") for number in range(LARGE_FILES)] == [LARGE_BYTES] * LARGE_FILES
+    assert (push.summary["mode"], push.summary["entries_changed"], push.summary["version"]) == ("full", FILES, 1)
+    run("verify", source, "--at", "stable", server=server)
+
+
+@pytest.mark.parametrize("mishap", ["kill", "unreadable", "other source"])
+def test_the_next_push_continues_the_draft_of_a_first_atomic_push(held, source, server, mishap):
+    with held(source, "--atomic") as push:
+        push.command.wait_until(lambda: drafted_bytes(server) > 6_000_000, "four files in the draft")
+        if mishap == "unreadable":
+            assert push.finish(errno.EIO) == 1
+            assert "nothing was published" in push.errors
+        else:
+            push.command.process.kill()
+    assert not described(server).get("entries")
+    if mishap == "other source":
+        for number in range(1, LARGE_FILES):
+            (source / f"large-{number}").unlink()
+        (source / "new").write_bytes(random.Random(2).randbytes(9_000_000))
+    summary = run_json("push", source, "--atomic", server=server)
+    assert summary["version"] == 1
+    assert summary["bytes_sent"] < summary["bytes_logical"] - 1_000_000
+    run("verify", source, server=server)
+
+
+def test_a_first_atomic_push_survives_a_cut(held, source, server):
+    hold = Hold(4_000_000)
+    with Proxy(server.address, hold) as proxy, held(source, "--atomic", through=proxy) as push:
+        hold.wait()
+        hold.cut()
+        assert push.finish() == 0, push.errors
+    assert (push.summary["entries_changed"], push.summary["version"]) == (FILES, 1)
+    run("verify", source, server=server)
+
+
+def test_an_atomic_push_leaves_a_version_to_the_guard(held, source, server, tmp_path):
+    root = run_json("push", write_release(tmp_path / "other", 1), "--atomic", server=server)["root"]
+    with held(source, "--atomic") as push:
+        assert push.finish() == 5, push.errors
+    assert described(server)["root"] == root
 
 
 def test_an_empty_versioned_keyspace_gets_one_version(held, source, server, tmp_path):

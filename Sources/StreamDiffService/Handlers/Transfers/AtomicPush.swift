@@ -40,7 +40,7 @@ final class AtomicPush: Sendable {
         .refused,
         "keyspace \(hello.keyspace) is versioned, which this client cannot write: upgrade the client")
     }
-    guard let session = hello.session, let root = hello.root, !hello.isPartial else {
+    guard let session = hello.session, hello.root != nil || request.takesAnyDraft, !hello.isPartial else {
       throw SyncProtocolError(.protocolViolation, "an atomic push needs a session and a root, and no exclude")
     }
     self.hello = hello
@@ -51,7 +51,7 @@ final class AtomicPush: Sendable {
     self.check = check
     opening = DraftOpening(
       session: session, resumes: hello.resumes, kind: kind, writer: hello.writer,
-      identity: DraftIdentity(root: root, options: request.filters?.bytes ?? []),
+      identity: DraftIdentity(root: hello.root ?? .withheld, options: request.filters?.bytes ?? []),
       condition: request.condition, tag: request.movesTag ? nil : request.tag)
   }
 
@@ -96,6 +96,10 @@ final class AtomicPush: Sendable {
     }
     let version = try await pool.run { [keyspace] in try view.version(of: keyspace) }
     try await admit(replacing: head, hasVersion: version?.conditionRoot != nil)
+    let isFirst = version == nil && head.tree.count == 0
+    guard isFirst || hello.root != nil else {
+      throw SyncProtocolError(.refused, "keyspace \(keyspace) has content, so an atomic push needs a root")
+    }
     if let version, version.root == hello.root, !version.hasUnfinishedPush, request.tag == nil,
       try await !hasDraft(view)
     {
@@ -114,7 +118,7 @@ final class AtomicPush: Sendable {
     if head.keyspace == nil, let unseen = view.stored.keyspace(named: keyspace), unseen.kind != opening.kind {
       _ = try await replica.discardDraft(of: keyspace, interrupts: false)
     }
-    return try await beginDraft(after: head)
+    return try await beginDraft(after: head, isShared: isFirst && request.takesAnyDraft)
   }
 
   private func admit(replacing head: ReplicaContent, hasVersion: Bool) async throws {
@@ -135,12 +139,21 @@ final class AtomicPush: Sendable {
     throw PublishRequest.incompleteSource
   }
 
+  /// - Parameter isShared: whether the draft is the same for every source with these filters.
   /// - Returns: `nil` if the push is complete.
-  private func beginDraft(after checked: ReplicaContent) async throws -> SinkOpening? {
+  private func beginDraft(after checked: ReplicaContent, isShared: Bool) async throws -> SinkOpening? {
+    var opening = opening
+    if isShared { opening.identity.root = .withheld }
     guard let record = try await openSession(opening) else { return nil }
     let view = try await writer.view()
     let head = try await published(in: view)
-    if head.tree.root != checked.tree.root { try await check(head) }
+    if head.tree.root != checked.tree.root {
+      // Whoever resumes a shared draft skips the deletion guard, so such a draft must replace nothing.
+      if isShared {
+        throw SyncProtocolError(.busy, "another push has published in keyspace \(keyspace) meanwhile")
+      }
+      try await check(head)
+    }
     let draft = try writer.beginRound(in: view)
     guard draft.tree.root != hello.root else {
       try await publish(draft)
@@ -222,7 +235,7 @@ final class AtomicPush: Sendable {
     try await beginDeferredDraft()
     let draft = try writer.beginRound(in: try await writer.view())
     let isEmptyPatch = !state.withLock { exchange(&$0.hasUnsealedRuns, with: false) }
-    if isEmptyPatch || draft.tree.root == hello.root { try await publish(draft) }
+    if let root = hello.root, isEmptyPatch || draft.tree.root == root { try await publish(draft) }
     return draft
   }
 

@@ -6,6 +6,8 @@ import StreamDiffCore
 /// complete. If anything intervenes, such as a changed file or a lost connection, `PushAttempt` continues the same
 /// session with an ordinary comparison.
 ///
+/// An atomic push fills a draft in this way. `PushAttempt` then always continues the session, to publish the draft by its root.
+///
 /// It sends the bytes that the scan has read (`ScanBlocks`), so the scan keeps pace with the session.
 final class EarlyPush: Sendable {
   private enum Verdict {
@@ -37,15 +39,22 @@ final class EarlyPush: Sendable {
 
   /// - Returns: `nil` for a push that must know its whole source before it writes.
   init?(_ push: PushOptions, format: SourceFormat, session: SyncOptions, client: any PushClient) {
-    // A draft is identified by its source's root. An archive's records depend on hard links anywhere in the tree.
+    // An archive's records depend on hard links anywhere in the tree.
     // Without deletions, the files of a release that is switched out during the scan would stay.
     guard let accepts = client.acceptsEarlyPush, format == .automatic, !push.isDryRun,
-      !push.isAtomic, push.ifRoot == .any, push.tag == nil, push.message == nil,
+      push.isAtomic || push.ifRoot == .any && push.tag == nil && push.message == nil,
       push.deletions != .none, push.cache.watched == nil, push.afterScan == nil, push.base == nil
     else { return nil }
     self.client = client
     self.accepts = accepts
-    options = session.reporting(to: log, SyncMeter(), onChange: push.onChange)
+    var options = session.reporting(to: log, SyncMeter(), onChange: push.onChange)
+    if push.isAtomic { options.publish = push.publishRequest(for: nil, deletions: push.deletions) }
+    self.options = options
+  }
+
+  /// Whether a source is of the kind and size for which an early push begins, if the scan cache lacks its files.
+  static func mayHaveSent(_ local: LocalSource) -> Bool {
+    if case .directory = local { local.bytes >= minimumBytes } else { false }
   }
 
   // MARK: The scan's side
@@ -77,10 +86,12 @@ final class EarlyPush: Sendable {
   }
 
   /// Waits for the end of the session.
-  /// - Returns: `nil` unless it was sealed with this root. Then an ordinary session has to follow.
+  /// - Returns: `nil` unless it was sealed with this root, and has nothing to publish. Then an ordinary session has to follow.
   func report(sealing root: Digest) async throws -> SyncReport? {
     let report = try await state.waitUnlessCancelled { $0.result }.get()
-    guard case .sealed(let position, _, _) = report?.outcome, position.content.root == root else {
+    guard options.publish == nil, case .sealed(let position, _, _) = report?.outcome,
+      position.content.root == root
+    else {
       return nil
     }
     return report

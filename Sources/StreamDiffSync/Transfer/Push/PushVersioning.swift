@@ -1,18 +1,19 @@
 import StreamDiffCore
 
 extension PushOptions {
-  /// The request for a source that was just scanned.
-  func publishRequest(for local: LocalSource, deletions: SyncOptions.Deletions) -> PublishRequest {
+  /// - Parameter local: the source that was just scanned; `nil` for a directory that an `EarlyPush` is still scanning.
+  func publishRequest(for local: LocalSource?, deletions: SyncOptions.Deletions) -> PublishRequest {
     var request = PublishRequest()
     request.enablesVersions = isAtomic
     request.condition = ifRoot
     request.tag = tag
     request.movesTag = movesTag
     request.message = message ?? ""
+    request.takesAnyDraft = isAtomic && deletions != .none && local.map(EarlyPush.mayHaveSent) ?? true
     var filters = (exclude.contains(where: Exclusions.isException) ? exclude : exclude.sorted()).map {
       [1] + Array($0.utf8)
     }
-    if case .external(let content) = local, !content.prefix.isEmpty { filters.append([2] + content.prefix) }
+    if case .external(let content)? = local, !content.prefix.isEmpty { filters.append([2] + content.prefix) }
     if deletions != .guarded { filters.append([deletions == .allowed ? 3 : 4]) }
     if !filters.isEmpty { request.filters = SHA256.digest(filters.flatMap { SHA256.digest($0).bytes }) }
     return request
