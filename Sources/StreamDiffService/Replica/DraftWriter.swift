@@ -52,7 +52,8 @@ final class DraftWriter: Sendable {
 
   /// The stored entries, for a round that compares and changes them.
   func beginRound(in view: StateView) throws -> ReplicaContent {
-    sink.patches.beginRound(on: try ReplicaContent(stored: view, keyspace: keyspace), of: replica)
+    sink.patches.beginRound(
+      on: try ReplicaContent(stored: view, keyspace: keyspace).readInFileOrder, of: replica)
   }
 
   /// - Parameter position: that of the stored entries after the last run.

@@ -39,6 +39,13 @@ public struct ReplicaContent: SyncSource {
     deadlines = expiring?.tree.count == 0 ? nil : expiring
   }
 
+  /// The content for a reader of whole files whose result is verified by a root or a SHA-256, as that of a patch or a delta is.
+  var readInFileOrder: ReplicaContent {
+    var content = self
+    (content.hashesPacked, content.places) = (false, FilePlaces())
+    return content
+  }
+
   /// `nil` for stored content.
   var publishedView: StateView? { view as? StateView }
   var storedEntries: StoredEntries? { keyspace.flatMap { StoredEntries(view, keyspace: $0.name) } }

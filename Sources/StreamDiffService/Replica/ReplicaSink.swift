@@ -91,7 +91,7 @@ public final class ReplicaSink: SyncSink {
     if let record = content.keyspace, record.kind != kind {
       throw SyncProtocolError(.refused, "\(StateMachine.Refusal.wrongKind(keyspace, is: record.kind))")
     }
-    return patches.beginRound(on: content, of: replica)
+    return patches.beginRound(on: content.readInFileOrder, of: replica)
   }
 
   /// Opens the session of a sender that will bring operations: from then on, operations that its older connections still

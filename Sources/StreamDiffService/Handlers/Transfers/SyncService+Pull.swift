@@ -13,6 +13,7 @@ extension SyncService {
     _ options: inout SyncOptions
   ) async throws -> [RootPatch] {
     guard let request = hello.pullRequest, hello.mark == .zero else { return [] }
+    replica.patches.notePull(of: hello.keyspace, by: transport.peer, with: options.tuning.settings)
     let isArchive = try await isArchive(source)
     var response = PullResponse(isArchive: isArchive)
     if hello.isPartial { response.completeRoot = source.tree.root }

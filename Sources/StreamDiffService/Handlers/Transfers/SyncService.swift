@@ -59,7 +59,8 @@ struct SyncService: Sendable {
       let tuning = tuning.begin(number, peer: stream.peer, isSending: opening.role == .receiver)
       defer { self.tuning.end(number) }
       if let session = opening.session, !opening.isCompareOnly { registry.begin(session, number) }
-      let transport = ServerSyncTransport(stream, timeout: timeout)
+      let transport = transport(for: opening, on: stream, tuning, timeout: timeout)
+      defer { if opening.mark == .zero { replica.patches.note(meter.report, of: stream.peer) } }
       let status = GRPCStatus(.deadlineExceeded, "no message for \(SessionLimits.idle)")
       try await withTaskExecutorPreference(opening.mark == .zero ? nil : background) {
         try await timeout.run(limit: SessionLimits.idle, timeout: status, on: stream) {
@@ -94,6 +95,20 @@ struct SyncService: Sendable {
       if error is StorageError { replica.noteDamage(error) }
       throw RPCError(mapping: error)
     }
+  }
+
+  private func transport(
+    for hello: Hello, on stream: ServerStream, _ tuning: SessionTuning, timeout: IdleTimeout
+  )
+    -> ServerSyncTransport
+  {
+    var transport = ServerSyncTransport(stream, timeout: timeout)
+    guard hello.role == .sender, !hello.isCompareOnly else { return transport }
+    transport.knownLink = replica.patches.link(to: stream.peer)
+    if hello.patchOffer != nil, !tuning.settings.wantsFewestBytes {
+      transport.patchEffort = replica.patches.effort(for: hello.keyspace)
+    }
+    return transport
   }
 
   /// - Returns: `nil` unless the session is a client's pull or comparison.
@@ -230,6 +245,7 @@ struct SyncService: Sendable {
     options.carriesDeadlines = hello.carriesDeadlines
     (options.meter, options.tuning) = (meter, tuning)
     options.trace = trace?.trace
+    options.knownLink = replica.patches.link(to: transport.peer)
     (options.governor, options.refusals) = (governor, self.tuning.refusals)
     var transport = transport
     var sent: ReplicaContent = source

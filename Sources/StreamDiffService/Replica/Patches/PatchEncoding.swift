@@ -103,10 +103,12 @@ struct PatchEncoding {
       state.withLock { $0[running: job.id]?.prospect.wait = RootPatchWait() }
       let policy = RootPatchPolicy(patchBytes: keeper.makeSpool().capacity)
       if policy.isWorthEncoding(from: old.tree.position, to: new.tree.position) || !job.omitted.isEmpty {
-        let encoder = try RootPatchEncoder(
-          from: InterruptibleContent(content: old, check: step),
-          to: InterruptibleContent(content: new, check: step),
+        var encoder = try RootPatchEncoder(
+          from: InterruptibleContent(content: old.readInFileOrder, check: step),
+          to: InterruptibleContent(content: new.readInFileOrder, check: step),
           kind: job.keyspace.kind, abilities: key.abilities, omitting: job.omitted)
+        if isAwaited, job.origin != .mirror { encoder.effort = keeper.effort(for: job.keyspace.name) }
+        encoder.usesSpareCores = { isAwaited }
         if let fetched = try fetch(key, like: encoder, check) {
           (patch, counter) = (fetched.patch, keeper.counts.fetched)
         } else {

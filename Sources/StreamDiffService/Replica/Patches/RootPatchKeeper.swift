@@ -32,12 +32,14 @@ final class RootPatchKeeper: Sendable {
   let spool: SpoolSpace
   /// The last change of each watched tag, or keyspace, for which a job was added.
   let anticipated: Mutex<[WatchedName: LogIndex]> = Mutex([:])
+  let audience: Mutex<PatchAudience> = Mutex(PatchAudience())
+  let started: ContinuousClock.Instant = .now
+  let replica: SteppedReplica
   private let pushes: PushViews
   private let logger: Logger
   private let files: PatchFiles
   /// The largest patch that memory can hold.
   private let memoryBytes: Int
-  private let replica: SteppedReplica
   private let bell = Doorbell()
   private let thread = Mutex<WorkerThread?>(nil)
 

@@ -105,7 +105,7 @@ final class PushPatchSender: Sendable {
     let room = DispatchSemaphore(value: 0)
     for _ in 0..<Self.waitingFrames { room.signal() }
     input.onTermination = { _ in room.signal() }
-    async let encoding: Void = encode(for: receiver, omitting: omitted, into: input, room: room)
+    async let encoding: Void = encode(for: receiver, omitting: omitted, into: input, room: room, adaptation)
     defer { input.finish() }
     for await frame in frames {
       progress.withLock { $0.reusedBytes += frame.contentBytes - frame.bytes.count }
@@ -260,12 +260,13 @@ final class PushPatchSender: Sendable {
   /// - Parameter room: signalled for each frame that may wait, and when `frames` has ended.
   private func encode(
     for receiver: Hello, omitting omitted: Set<[UInt8]>, into frames: AsyncStream<Frame>.Continuation,
-    room: DispatchSemaphore
+    room: DispatchSemaphore, _ adaptation: SenderAdaptation
   ) async throws {
     defer { frames.finish() }
     try await pool.run { [self] in
-      let encoder = try RootPatchEncoder(
+      var encoder = try RootPatchEncoder(
         from: old, to: source, kind: kind, abilities: receiver.patchAbilities, omitting: omitted)
+      if receiver.patchEffort == .quick { encoder.effort = adaptation.patchEffort }
       let omission = receiver.isAtBase(of: offer) ? nil : PatchFallback.otherFiles.description
       let isLong = kind == .directory && source.tree.count - 2 * source.countedEntries > 1 << 20
       base.noteBegun(

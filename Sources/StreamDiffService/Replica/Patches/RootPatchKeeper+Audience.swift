@@ -1,0 +1,32 @@
+import StreamDiffCore
+import StreamDiffReplica
+import Synchronization
+
+/// Tells `PatchAudience` about sessions, and asks it about patches. A peer is a host and a port.
+extension RootPatchKeeper {
+  func link(to peer: String) -> KnownLink? { audience.withLock { $0.link(to: Self.host(of: peer)) } }
+
+  /// - Parameter report: the last one of a session's sender, on either side.
+  func note(_ report: AdaptationReport?, of peer: String) {
+    guard let link = report.flatMap(KnownLink.init) else { return }
+    audience.withLock { $0.note(link, to: Self.host(of: peer)) }
+  }
+
+  func notePull(of keyspace: KeyspaceName, by peer: String, with settings: AdaptationSettings) {
+    audience.withLock {
+      $0.notePull(of: keyspace, by: Self.host(of: peer), with: settings, now: .now - started)
+    }
+  }
+
+  func effort(for keyspace: KeyspaceName) -> PatchEffort {
+    let watchers = replica.changes.withBuffer { $0.watchers(of: keyspace) }
+    let members = max(1, replica.status.members?.members.count ?? 1)
+    return audience.withLock {
+      $0.effort(for: keyspace, watchers: watchers, members: members, now: .now - started)
+    }
+  }
+
+  private static func host(of peer: String) -> String {
+    String(peer[..<(peer.lastIndex(of: ":") ?? peer.endIndex)])
+  }
+}
