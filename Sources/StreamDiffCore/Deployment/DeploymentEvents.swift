@@ -86,7 +86,7 @@ extension DeploymentMachine {
     /// The driver has ended a command, because another version waits.
     case commandInterrupted(String)
     case switched(to: String)
-    /// The tree to go back to has been edited or removed.
+    /// The tree to go back to has been edited or removed, or the current one gets no spare copy.
     case treeUnusable
     case done
     case failed(FailureCause, String, freeBytes: UInt64)
@@ -109,6 +109,8 @@ extension DeploymentMachine {
     /// Switch to a new tree with the content of the activated one.
     case goBack
     case prune(previous: String?)
+    /// Link a spare copy of the current tree, so that the next build need not. No answer fails the round.
+    case prepare
     case finish(Outcome)
   }
 

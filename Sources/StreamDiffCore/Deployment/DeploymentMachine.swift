@@ -1,7 +1,7 @@
 /// Decides each step of a deployment. It performs no I/O: the driver saves `site.record`, performs `action`, and passes the
 /// result to `step`, until the round finishes. `FollowPolicy` decides when the next round begins.
 ///
-///     resolve ─▶ build ─▶ check ─▶ delay ─▶ confirm ─▶ switchTree ─▶ exec ─▶ prune ─▶ finish
+///     resolve ─▶ build ─▶ check ─▶ delay ─▶ confirm ─▶ switchTree ─▶ exec ─▶ prune ─▶ prepare ─▶ finish
 ///                  └────────┴────────┴─────────┴─▶ discard            └─▶ goBack ─▶ exec
 ///
 /// The process may be killed after any action. A new machine continues from the `Site` alone.
@@ -43,6 +43,8 @@ package struct DeploymentMachine: Sendable {
   /// `nil` until a command of this process has failed.
   private var offlineExecTime: Duration?
   private var unusableTree: String?
+  /// The last tree that got no spare copy. Later rounds do not try again.
+  private var unpreparedTree: String?
   private var audit: Audit = .intact(other: nil)
 
   package init(_ settings: Settings) { self.settings = settings }
@@ -146,6 +148,8 @@ package struct DeploymentMachine: Sendable {
       case (.build, _) where isWithdrawn, (.check, _) where isWithdrawn, (.delay, _) where isWithdrawn,
         (.confirm, _) where isWithdrawn:
         .discard
+      case (.prepare, .done): round.next
+      case (.prepare, _): cannotPrepare()
       case (_, .failed(let cause, let message, let free)): failed(cause, message, free: free, now)
       case (.resolve, .resolved(let hasTarget, let position, let free)):
         resolved(hasTarget, position, free: free, now)
@@ -164,7 +168,7 @@ package struct DeploymentMachine: Sendable {
       case (.exec, .commandInterrupted(let reason)): execFailed(reason, mayGoBack: false, now)
       case (.goBack, .switched(let tree)): wentBack(to: tree)
       case (.goBack, .treeUnusable): cannotGoBack()
-      case (.prune, .done): round.next
+      case (.prune, .done): needsSpare ? .prepare : round.next
       default: preconditionFailure("\(event) does not answer \(action)")
       }
   }
@@ -333,6 +337,15 @@ package struct DeploymentMachine: Sendable {
   private mutating func cannotGoBack() -> Action {
     (unusableTree, site.record.rejection) = (site.activated?.name, nil)
     return .prune(previous: round.previous)
+  }
+
+  private var needsSpare: Bool {
+    settings.follows && round.next == .finish(.pulled) && site.current?.name != unpreparedTree
+  }
+
+  private mutating func cannotPrepare() -> Action {
+    unpreparedTree = site.current?.name
+    return round.next
   }
 
   private mutating func keepRejecting(_ rejection: DeploymentRecord.Rejection) -> Action {

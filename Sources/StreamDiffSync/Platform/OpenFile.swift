@@ -71,7 +71,7 @@ struct FileStamp: Hashable {
   /// The number of the inode's names.
   let links: UInt64
   /// In nanoseconds, modulo 2^64.
-  private let modified: UInt64
+  let modified: UInt64
   let changed: UInt64
 
   init(_ status: stat) {

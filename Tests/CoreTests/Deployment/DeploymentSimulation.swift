@@ -221,7 +221,7 @@ struct DeploymentSimulation {
       seen.insert(.rollback)
       disk.current = .init("\(time)", good.offer)
       return .switched(to: "\(time)")
-    case .prune, .finish: break
+    case .prune, .prepare, .finish: break
     }
     return .done
   }

@@ -104,6 +104,20 @@ import Testing
     #expect(follower.round(1, .built(isNew: true)) == .switchTree, "a repair waits")
   }
 
+  @Test("only a follower prepares a spare tree, and it tries no tree again that got none")
+  func spareTree() {
+    var single = Follower { $0.follows = false }
+    #expect(single.round(1, .built(isNew: false), .done) == .finish(.pulled))
+    var follower = Follower()
+    #expect(follower.round(1, .built(isNew: false), .done, .done) == .finish(.pulled))
+    #expect(
+      follower.round(1, .built(isNew: false), .done, .failed(.diskFull, "full", freeBytes: 0))
+        == .finish(.pulled))
+    #expect(follower.report.failure == nil)
+    #expect(follower.round(1, .built(isNew: false), .done) == .finish(.pulled))
+    #expect(follower.round(2, .built(isNew: true), .switched(to: "second"), .done) == .prepare)
+  }
+
   @Test("without a usable tree to go back to, the command is retried, and its failure stands meanwhile")
   func noGoodTree() {
     var follower = Follower { ($0.hasExec, $0.rollsBack) = (true, true) }

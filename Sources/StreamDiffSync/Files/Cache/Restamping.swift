@@ -6,11 +6,16 @@ extension DirectoryContent {
   /// A file stays known if a pull has just written it, or if its inode, size and modification time are as they were. An
   /// ordinary destination cannot assume that much, but no program sees a deployed tree before it is complete. An edit after
   /// this call changes the stamp as usual.
-  /// - Parameter unknown: files that the next scan must read.
-  func restamped(in directory: RootedDirectory, except unknown: Set<[UInt8]>) -> DirectoryContent {
+  /// - Parameters:
+  ///   - unknown: files that the next scan must read.
+  ///   - keepsKnown: whether no known file has gained or lost a name since the scan, so that its stamp still holds.
+  func restamped(in directory: RootedDirectory, except unknown: Set<[UInt8]>, keepsKnown: Bool = false)
+    -> DirectoryContent
+  {
     var entries = Array(entries)
     let hasStamps = StampTrust.isReliable(directory.root)
     for index in entries.indices where entries[index].kind == .file {
+      if keepsKnown, entries[index].isCacheable, !unknown.contains(entries[index].path) { continue }
       let entry = entries[index]
       entries[index].isCacheable = false
       guard hasStamps, !unknown.contains(entry.path), let status = try? directory.status(of: entry.path),

@@ -11,6 +11,8 @@ public struct ScanCache: Sendable {
   private(set) var isOfDeployment = false
   /// Keeps the scan in memory between the rounds of a continuous transfer.
   package var watched: WatchedTree?
+  /// Set for the pull into the next tree of a deployment.
+  var next: NextTreeScan?
 
   public init(directory: String?) { self.directory = directory }
 
@@ -41,7 +43,6 @@ struct ScanCacheFile: Sendable {
 
   let directory: String
   private let path: String
-  let isOfDeployment: Bool
   let appliedPaths: AppliedPaths
   let lastPull: LastPull
 
@@ -54,12 +55,11 @@ struct ScanCacheFile: Sendable {
     let root = PathText.bytes(resolved == "/" ? resolved : resolved + "/")
     let own = PathText.bytes(directory + "/")
     guard !own.starts(with: root) || options.exclusions.contains(own[root.count...]) else { return nil }
-    isOfDeployment = options.cache.isOfDeployment
     // A selection has a cache of its own, so that it neither loads nor replaces that of the entire tree.
     let selected: [UInt8] = (options.exclusions.selection?.paths ?? []).flatMap(DirectoryKey.record)
     let manner: UInt8 = (options.isArchive ? 1 : 0) | (copiesLinks ? 2 : 0)
     let identity =
-      (isOfDeployment ? [] : root + [manner]) + [UInt8](littleEndian: geteuid()) + selected
+      (options.cache.isOfDeployment ? [] : root + [manner]) + [UInt8](littleEndian: geteuid()) + selected
     self.directory = directory
     let name = SHA256.digest(identity)
     path = "\(directory)/\(name)\(Self.suffix)"

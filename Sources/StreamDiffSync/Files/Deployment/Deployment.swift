@@ -1,6 +1,7 @@
 import CLinux
 import Glibc
 import StreamDiffCore
+import Synchronization
 
 /// The destination of atomic pulls, locked against other pulls. All functions block.
 ///
@@ -14,6 +15,7 @@ import StreamDiffCore
 ///     .streamdiff-atomic/      the scan cache, `AppliedPaths`, the `TreeOrigin`, shared/: the paths that `SharedLinks`
 ///                              remembers, seals/: each `TreeSeal`, the `RecordFile`, and `activated`: a link to the last tree
 ///                              whose command succeeded
+///     .streamdiff-atomic/spare/NAME/   a follower's `SpareTree`
 ///
 /// Each step ends with a rename, so a process that is killed leaves no incomplete tree under a name that others use. An
 /// old tree whose excluded files cannot be set aside keeps its name with only those files, and fails the check of its seal.
@@ -26,8 +28,12 @@ final class Deployment: Sendable {
   private static let trees = "trees/"
   private static let next = "\(trees).next"
   private static let removing = ".removing-"
+  private static let spares = "\(state)/spare"
 
   let path: String
+  let nextScan: NextTreeScan = NextTreeScan()
+  /// A follower sets it when it takes the lock, and keeps it between its rounds.
+  let spare: Mutex<SpareTree?> = Mutex(nil)
   private let lock: DestinationLock
 
   /// Creates the directory if necessary.
@@ -142,6 +148,16 @@ final class Deployment: Sendable {
       try root.makeDirectories([Array(Self.next.utf8)], mode: 0o755)
       return SkippedEntries()
     }
+    if let spare = spare.withLock({ $0.take() }), spare.isCopy(of: current, local), !hasNext,
+      let linker = try? spare.update(from: path(of: current), local, requiresKept: requiresKept, base: base),
+      (try? rename(Self.sparePlace(of: current), to: Self.next)) != nil
+    {
+      unlinkat(lock.root.descriptor, Self.spares, AT_REMOVEDIR)
+      nextScan.expect(spare.scan, changed: linker.changes)
+      if let warning = linker.ownerWarning ?? spare.ownerWarning { warn(warning) }
+      return linker.omitted
+    }
+    retireSpare()
     return try keepingCache { () throws(FileError) in
       try root.removeTree(Array("\(linking)/".utf8))
       try makeDirectory(linking, mode: 0o700)
@@ -171,6 +187,38 @@ final class Deployment: Sendable {
     TreeOrigin(in: self).record(seal, of: tree)
     return tree
   }
+
+  // MARK: The spare tree
+
+  /// Replaces the spare tree, and syncs it so that the switch has little left to write.
+  /// - Returns: `nil` if that fails. Nothing of the copy then stays.
+  func linkSpare(of current: TreeName, _ local: LocalPaths) -> SpareTree? {
+    let (all, place) = (Array("\(Self.spares)/".utf8), Self.sparePlace(of: current))
+    let linked = try? keepingCache { () throws(FileError) -> SpareTree in
+      do throws(FileError) {
+        try root.removeTree(all)
+        for name in [Self.spares, place] { try makeDirectory(name, mode: 0o700) }
+        return try SpareTree(linking: path(of: current), named: current, into: "\(path)/\(place)", local)
+      } catch {
+        try root.removeTree(all)
+        throw error
+      }
+    }
+    // The kernel reports a lost write only once, so the sync before the switch would miss it.
+    if linked != nil, streamdiff_syncfs(lock.root.descriptor) == 0 { return linked }
+    removeSpare()
+    return nil
+  }
+
+  func removeSpare() {
+    retireSpare()
+    try? removeRetired()
+  }
+
+  /// Leaves the spare tree to the next `prune`, also to that of an earlier release.
+  func retireSpare() { if has(Self.spares) { try? retire(Self.spares) } }
+
+  private static func sparePlace(of tree: TreeName) -> String { "\(spares)/\(tree)" }
 
   // MARK: Deployed trees
 
@@ -214,6 +262,7 @@ final class Deployment: Sendable {
         }
       }
     }
+    if current.map({ has(Self.sparePlace(of: $0)) }) != true { retireSpare() }
     TreeSeal.keep(of: try deployedTrees(), at: path)
     try removeRetired()
     if let failure { throw failure }
@@ -238,6 +287,7 @@ final class Deployment: Sendable {
 
   /// Linking and unlinking change the stamps of the current tree's files, which would void the scan cache.
   private func keepingCache<Value>(_ body: () throws(FileError) -> Value) throws(FileError) -> Value {
+    nextScan.save()
     guard let current, let tree = try? RootedDirectory(opening: TreeLocation(directory: path(of: current))),
       let cache = ScanCacheFile(of: path(of: current), ScanOptions(cache: Self.cache(in: path))),
       let known = cache.load()?.content(distrusting: [])

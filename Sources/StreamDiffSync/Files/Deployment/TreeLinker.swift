@@ -6,6 +6,8 @@ import StreamDiffCore
 struct TreeLinker {
   /// Entries that this user may not list or link, and mounts. A pull fetches them again if the keyspace has them.
   private(set) var omitted = SkippedEntries()
+  /// What `init(updating:)` has changed, as `KeptScan.update` takes it; `nil` if that is unknown.
+  private(set) var changes: [[UInt8]: Bool]?
   /// The directories whose owner or group this user may not give to the copy.
   private var disowned: [(path: [UInt8], original: stat)] = []
 
@@ -20,7 +22,7 @@ struct TreeLinker {
   private let requiresKept: Bool
   /// The directories of the new tree, parents first, and the trees that they come from.
   private var created: [(path: [UInt8], origin: RootedDirectory)]
-  private var linked = 0
+  private(set) var linked = 0
   private var lastFailure: FileError?
 
   /// - Parameters:
@@ -32,17 +34,13 @@ struct TreeLinker {
     linking current: String, into target: String, _ local: LocalPaths, requiresKept: Bool,
     base: (tree: KeptTree, copies: Bool)?
   ) throws(FileError) {
-    (self.local, self.requiresKept) = (local, requiresKept)
-    source = try RootedDirectory(opening: TreeLocation(directory: base?.tree.path ?? current))
-    self.target = try RootedDirectory(opening: TreeLocation(directory: target))
+    try self.init(from: base?.tree.path ?? current, to: target, local, requiresKept: requiresKept)
     created = [([], source)]
     if let (kept, copies) = base {
       try link(copying: copies ? kept.changed : []) {
         DirectoryKey.isDirectory($0) ? !local.contains($0) : kept.files.contains($0)
       }
-      source = try RootedDirectory(opening: TreeLocation(directory: current))
-      let parents = local.hasKept ? parentsOfKeptEntries() : []
-      try link { local.isKept($0) || parents.contains($0) }
+      try linkKeptEntries(of: current)
     } else {
       try link { !local.isDisposable($0) }
     }
@@ -51,6 +49,50 @@ struct TreeLinker {
       failure.detail += "; --atomic needs a file system with hard links"
       throw failure
     }
+    try finishDirectories()
+  }
+
+  /// Starts a `SpareTree`, which lacks all local paths.
+  init(sparing current: String, into target: String, _ local: LocalPaths) throws(FileError) {
+    try self.init(from: current, to: target, local, requiresKept: false)
+    created = [([], source)]
+    try link { !local.contains($0) }
+    try finishDirectories()
+  }
+
+  /// Makes of a spare tree what `init(linking:)` makes of an empty directory.
+  /// - Parameter directories: those of `target` that may differ, parents first.
+  init(
+    updating target: String, in directories: [[UInt8]], from current: String, _ local: LocalPaths,
+    requiresKept: Bool, base: (tree: KeptTree, copies: Bool)?
+  ) throws(FileError) {
+    try self.init(from: base?.tree.path ?? current, to: target, local, requiresKept: requiresKept)
+    changes = [:]
+    for directory in directories {
+      guard let (kept, copies) = base else {
+        try update(directory, copying: [], comparesOnlyMode: false) { !local.isDisposable($0) }
+        continue
+      }
+      try update(directory, copying: copies ? kept.changed : [], comparesOnlyMode: copies) {
+        DirectoryKey.isDirectory($0) ? !local.contains($0) : kept.files.contains($0)
+      }
+    }
+    if base != nil, local.hasKept {
+      changes = nil
+      try linkKeptEntries(of: current)
+    }
+    try finishDirectories()
+  }
+
+  private init(from source: String, to target: String, _ local: LocalPaths, requiresKept: Bool)
+    throws(FileError)
+  {
+    (self.local, self.requiresKept, created) = (local, requiresKept, [])
+    self.source = try RootedDirectory(opening: TreeLocation(directory: source))
+    self.target = try RootedDirectory(opening: TreeLocation(directory: target))
+  }
+
+  private mutating func finishDirectories() throws(FileError) {
     // Children come first, because a directory's mode may forbid access to them.
     for (directory, origin) in created.reversed() where try !copyAttributes(of: directory, from: origin) {
       guard let original = try? origin.status(of: directory),
@@ -60,6 +102,9 @@ struct TreeLinker {
       disowned.append((directory, original))
     }
   }
+
+  /// The directories of a new tree, parents first.
+  var directories: [[UInt8]] { created.map(\.path) }
 
   /// Says that an application may no longer be able to write to one of its directories.
   var ownerWarning: String? {
@@ -73,44 +118,82 @@ struct TreeLinker {
       + "if the application writes there, move it to DEST/shared and give --shared for it"
   }
 
-  private mutating func link(copying copied: Set<[UInt8]> = [], _ isWanted: ([UInt8]) -> Bool)
-    throws(FileError)
-  {
-    var directories: [[UInt8]] = [[]]
+  private mutating func linkKeptEntries(of current: String) throws(FileError) {
+    source = try RootedDirectory(opening: TreeLocation(directory: current))
+    let parents = local.hasKept ? parentsOfKeptEntries() : []
+    try link { [local] in local.isKept($0) || parents.contains($0) }
+  }
+
+  /// Makes the names in one directory of the target those of the source.
+  /// - Parameter comparesOnlyMode: whether a directory with the right names and mode keeps its other attributes.
+  private mutating func update(
+    _ directory: [UInt8], copying copied: Set<[UInt8]>, comparesOnlyMode: Bool, _ isWanted: ([UInt8]) -> Bool
+  ) throws(FileError) {
+    // The update of a parent may have removed it.
+    guard let mode = try? target.status(of: directory).st_mode, mode & S_IFMT == S_IFDIR else { return }
+    var missing = Dictionary(try source.entries(in: directory).filter { isWanted($0.path) }.map { ($0, $1) })
+    {
+      first, _ in first
+    }
+    var stale: [[UInt8]] = []
+    for (path, inode) in try target.entries(in: directory) {
+      let isRight = missing[path].map { DirectoryKey.isDirectory(path) || $0 == inode } ?? false
+      if isRight { missing[path] = nil } else { stale.append(path) }
+    }
+    if comparesOnlyMode, stale.isEmpty, missing.isEmpty, try source.status(of: directory).st_mode == mode {
+      return
+    }
+    _ = try target.file(directory).setMode(0o700, path: target.display(directory))
+    created.append((directory, source))
+    if !directory.isEmpty { changes?[Array(directory.dropLast())] = false }
+    for path in stale + missing.keys {
+      changes?[DirectoryKey.isDirectory(path) ? Array(path.dropLast()) : path] = true
+    }
+    for path in stale { try target.removeTree(path) }
+    try link(below: try fill(Array(missing.keys), copied), copying: copied, isWanted)
+  }
+
+  private mutating func link(
+    below start: [[UInt8]] = [[]], copying copied: Set<[UInt8]> = [], _ isWanted: ([UInt8]) -> Bool
+  ) throws(FileError) {
+    var directories = start
     var next = 0
     while next < directories.count {
-      directories += try fill(directories[next], copied, isWanted)
+      var paths: [[UInt8]] = []
+      try omitting(directories[next]) { [source, directory = directories[next]] () throws(FileError) in
+        paths = try source.entries(in: directory).map(\.path)
+      }
+      directories += try fill(paths.filter(isWanted), copied)
       next += 1
     }
   }
 
+  /// Gives the target these entries of one directory.
   /// - Returns: the subdirectories, which are still to be filled.
-  private mutating func fill(_ directory: [UInt8], _ copied: Set<[UInt8]>, _ isWanted: ([UInt8]) -> Bool)
-    throws(FileError) -> [[UInt8]]
-  {
-    var names: [[UInt8]] = []
-    try omitting(directory) { [source] () throws(FileError) in names = try source.names(in: directory) }
+  private mutating func fill(_ paths: [[UInt8]], _ copied: Set<[UInt8]>) throws(FileError) -> [[UInt8]] {
     var subdirectories: [[UInt8]] = []
-    for path in names.map({ directory + $0 }) {
+    for path in paths {
       if copied.contains(path), copy(path) { continue }
-      var (isDirectory, isSkipped, exists) = (false, false, false)
-      let isCreated = try omitting(path) { [source, target] () throws(FileError) in
+      let isDirectory = DirectoryKey.isDirectory(path)
+      var exists = false
+      let isCreated = try omitting(isDirectory ? Array(path.dropLast()) : path) {
+        [source, target] () throws(FileError) in
         let (from, name) = try source.parent(of: path)
         let to = try target.parent(of: path).directory
-        isDirectory = try source.status(of: path, named: name, in: from).st_mode & S_IFMT == S_IFDIR
-        isSkipped = !isWanted(isDirectory ? path + [UInt8(ascii: "/")] : path)
-        if isSkipped { return }
+        // `status` throws `.changed` for an entry that is gone since the listing.
+        if isDirectory { _ = try source.status(of: path, named: name, in: from) }
         let result = withCString(name) {
           isDirectory ? mkdirat(to.descriptor, $0, 0o700) : linkat(from.descriptor, $0, to.descriptor, $0, 0)
         }
         exists = result != 0 && isDirectory && errno == EEXIST
-        guard result == 0 || exists else {
-          throw .system(isDirectory ? "mkdir" : "link", path: target.display(path))
-        }
+        guard result != 0, !exists else { return }
+        let failure = FileError.system(isDirectory ? "mkdir" : "link", path: target.display(path))
+        if failure.errorNumber == ENOENT { _ = try source.status(of: path, named: name, in: from) }
+        throw failure
       }
-      guard isCreated, !isSkipped else { continue }
-      if isDirectory { subdirectories.append(path + [UInt8(ascii: "/")]) } else { linked += 1 }
-      if isDirectory, !exists { created.append((path + [UInt8(ascii: "/")], source)) }
+      guard isCreated else { continue }
+      if isDirectory { subdirectories.append(path) } else { linked += 1 }
+      if isDirectory, !exists { created.append((path, source)) }
     }
     return subdirectories
   }

@@ -5,7 +5,7 @@ extension RootedDirectory {
   /// Removes a directory and all that it holds, if it exists. It follows no link, enters no mount, and changes no mode of a
   /// file, whose inode other trees may share.
   /// - Parameters:
-  ///   - top: ends in "/".
+  ///   - top: ends in "/", unless it is a single file.
   ///   - isSpared: whether a file stays, by its path below `top`.
   /// - Throws: the first failure, after it has removed everything else.
   func removeTree(_ top: [UInt8], sparing isSpared: ([UInt8]) -> Bool = { _ in false }) throws(FileError) {

@@ -26,13 +26,27 @@ struct TreeSeal: Sendable {
   var pathList: [UInt8] { (0..<fileCount).flatMap { files[16 * $0..<16 * $0 + 8] } }
 
   /// This seal with the present files of a tree. Blocks.
-  func listing(_ tree: String, _ local: LocalPaths) throws(FileError) -> TreeSeal {
+  /// - Parameter content: what a pull has just left in the tree, which saves the walk.
+  func listing(_ tree: String, _ local: LocalPaths, holding content: DirectoryContent? = nil)
+    throws(FileError)
+    -> TreeSeal
+  {
     var seal = self
     seal.files = []
-    try RootedDirectory(opening: TreeLocation(directory: tree)).forEachFile(skipping: local.contains) {
-      path, status in
+    func add(_ path: [UInt8], _ stamp: FileStamp) {
       seal.files.append(littleEndian: SHA256.digest(path).shortened)
-      seal.files.append(littleEndian: Self.stamp(of: status))
+      seal.files.append(littleEndian: Self.stamp(of: stamp))
+    }
+    let directory = try RootedDirectory(opening: TreeLocation(directory: tree))
+    guard let content else {
+      directory.forEachFile(skipping: local.contains) { add($0, FileStamp($1)) }
+      return seal
+    }
+    for entry in content.entries where entry.kind != .directory {
+      let known = entry.kind == .file && entry.isCacheable ? entry.stamp : nil
+      if let stamp = known ?? (try? directory.status(of: entry.path)).map(FileStamp.init) {
+        add(entry.path, stamp)
+      }
     }
     return seal
   }
@@ -45,7 +59,7 @@ struct TreeSeal: Sendable {
     while let path = reader.u64() { stamps[path] = reader.u64() }
     var (found, touches) = ([[UInt8]: FileStamp.Identity](), UInt64(0))
     tree.forEachFile(skipping: Exclusions.none.contains) { path, status in
-      let stamp = Self.stamp(of: status)
+      let stamp = Self.stamp(of: FileStamp(status))
       guard let listed = stamps[SHA256.digest(path).shortened], listed >> 32 == stamp >> 32 else { return }
       found[path] = FileStamp(status).identity
       if listed != stamp { touches &+= stamp | 1 }
@@ -54,10 +68,9 @@ struct TreeSeal: Sendable {
   }
 
   /// Leaves out the change time, which each new hard link sets.
-  private static func stamp(of status: stat) -> UInt64 {
-    var size = SplitMix64(seed: UInt64(status.st_size))
-    var time = SplitMix64(
-      seed: UInt64(truncatingIfNeeded: status.st_mtim.tv_sec &* 1_000_000_000 &+ status.st_mtim.tv_nsec))
+  private static func stamp(of file: FileStamp) -> UInt64 {
+    var size = SplitMix64(seed: file.size)
+    var time = SplitMix64(seed: file.modified)
     return size.next() << 32 | time.next() >> 32
   }
 

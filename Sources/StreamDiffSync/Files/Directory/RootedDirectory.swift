@@ -120,6 +120,14 @@ final class RootedDirectory {
     in parent: OpenFile, name: ArraySlice<UInt8> = [UInt8(ascii: ".")], followsLink: Bool = false,
     path: @autoclosure () -> String
   ) throws(FileError) -> [[UInt8]] {
+    try list(parent, name: name, followsLink: followsLink, path: path()) { name, _, _ in name }
+  }
+
+  /// Lists a directory as `names` does, with the type and the inode number of each `dirent`.
+  static func list<Entry>(
+    _ parent: OpenFile, name: ArraySlice<UInt8>, followsLink: Bool, path: @autoclosure () -> String,
+    as make: (_ name: [UInt8], _ type: UInt8, _ inode: UInt64) -> Entry
+  ) throws(FileError) -> [Entry] {
     let descriptor = withCString(name) {
       openat(parent.descriptor, $0, O_RDONLY | O_DIRECTORY | (followsLink ? 0 : O_NOFOLLOW) | O_CLOEXEC)
     }
@@ -129,7 +137,7 @@ final class RootedDirectory {
       throw .system("open", path: path())
     }
     defer { closedir(stream) }
-    var names: [[UInt8]] = []
+    var names: [Entry] = []
     while true {
       errno = 0
       guard let entry = readdir(stream) else {
@@ -139,7 +147,9 @@ final class RootedDirectory {
       let start = MemoryLayout<dirent>.offset(of: \.d_name)!
       let text = (UnsafeRawPointer(entry) + start).assumingMemoryBound(to: UInt8.self)
       let name = Array(UnsafeBufferPointer(start: text, count: strlen(UnsafePointer(OpaquePointer(text)))))
-      if name.count > 2 || name.contains(where: { $0 != UInt8(ascii: ".") }) { names.append(name) }
+      if name.count > 2 || name.contains(where: { $0 != UInt8(ascii: ".") }) {
+        names.append(make(name, entry.pointee.d_type, UInt64(entry.pointee.d_ino)))
+      }
     }
   }
 

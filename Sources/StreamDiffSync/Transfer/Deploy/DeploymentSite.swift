@@ -26,6 +26,8 @@ final class DeploymentSite: Sendable {
     /// A record that the disk has refused.
     var unsaved: DeploymentRecord?
     var deployment: Deployment?
+    /// `deployment` holds it during a round.
+    var spare: SpareTree?
   }
 
   let path: String
@@ -65,7 +67,11 @@ final class DeploymentSite: Sendable {
   func locked() async throws -> Deployment {
     if let deployment = state.withLock(\.deployment) { return deployment }
     let deployment = try await FileThreads.run { try Deployment(at: self.path, under: self.claim) }
-    state.withLock { $0.deployment = deployment }
+    let spare = state.withLock { state in
+      state.deployment = deployment
+      return state.spare.take()
+    }
+    deployment.spare.withLock { $0 = spare }
     guard await !hasChanged() else {
       state.withLock { $0.unsaved = nil }
       throw Changed()
@@ -75,9 +81,27 @@ final class DeploymentSite: Sendable {
 
   func unlock() async {
     guard let deployment = state.withLock({ $0.deployment.take() }) else { return }
-    let marks = await FileThreads.run { Marks(at: self.path) }
-    state.withLock { $0.marks = marks }
+    let marks = await FileThreads.run {
+      deployment.nextScan.save()
+      return Marks(at: self.path)
+    }
+    let spare = deployment.spare.withLock { $0.take() }
+    state.withLock { ($0.marks, $0.spare) = (marks, spare) }
     deployment.release()
+  }
+
+  /// Removes the spare tree of a follower that ends, unless another pull has the lock.
+  func removeSpare() async {
+    guard let spare = state.withLock({ $0.spare.take() }) else { return }
+    await FileThreads.run { [self] in
+      guard spare.exists, let deployment = try? Deployment(at: path) else { return }
+      if spare.fileCount > SpareTree.mostFilesToRemoveAtEnd {
+        deployment.retireSpare()
+      } else {
+        deployment.removeSpare()
+      }
+      deployment.release()
+    }
   }
 
   /// A full disk must not prevent a rollback, so a record that cannot be written stays in memory, and each step tries again.

@@ -152,6 +152,7 @@ package final class PullDriver: Sendable {
         try await group.next()
       }
     } catch {
+      await site?.removeSpare()
       throw ClientFailure(error)
     }
   }
@@ -219,7 +220,8 @@ package final class PullDriver: Sendable {
   private func settledChanges(of following: Following, after pulled: Int) async throws -> Int {
     var seen = following.news.withLock(\.changes)
     let deadline = ContinuousClock.now + Self.longestDelay
-    while seen > pulled {
+    // A tag names a whole version.
+    while seen > pulled, source.tag == nil {
       try await Task.sleep(for: Self.quietTime)
       let latest = following.news.withLock(\.changes)
       guard latest > seen, .now < deadline else { break }

@@ -151,6 +151,8 @@ struct PullRound: Sendable {
   private mutating func deploy(
     _ action: DeploymentMachine.Action, _ trees: TreeSwitcher, in deployment: Deployment
   ) async throws -> Event {
+    // The cache of a large tree takes time to write, which a switch that follows at once does not wait for.
+    if action != .confirm, action != .switchTree { await FileThreads.run { deployment.nextScan.save() } }
     switch (action, seal) {
     case (.build(let forbidsLoss), _):
       if forbidsLoss {
@@ -198,6 +200,7 @@ struct PullRound: Sendable {
       await trees.prune(
         in: deployment, previous: previous.flatMap { TreeName($0.utf8) },
         preserving: machine.site.record.preserved)
+    case (.prepare, _): return await prepareSpare(trees, in: deployment)
     default: preconditionFailure("the round is not ready for \(action)")
     }
     return .done
@@ -236,6 +239,18 @@ struct PullRound: Sendable {
     let tree = try await trees.switchToNext(next, in: deployment)
     (seal, hasSwitched) = (next, true)
     return .switched(to: tree.description)
+  }
+
+  private mutating func prepareSpare(_ trees: TreeSwitcher, in deployment: Deployment) async -> Event {
+    // A round that is due already links the tree itself, or else comes here again.
+    guard driver.source.following?.news.withLock(\.changes) == changes else { return .done }
+    // The transfer's time ends here.
+    if var result = pulled {
+      start.take()?.finish(&result.summary)
+      pulled = result
+    }
+    let scans = options.paths.isEmpty && !options.cache.readsEverything
+    return await trees.prepareSpare(in: deployment, scans: scans) ? .done : .treeUnusable
   }
 
   private var currentTree: DeployedTree? {

@@ -287,8 +287,9 @@ struct TreeBuilder {
     -> PullResult
   {
     do {
-      return try await pull(to: deployment.nextPath, isDryRun: false, trusting: trusted)
+      return try await pull(to: deployment.nextPath, isDryRun: false, trusting: trusted, deployment.nextScan)
     } catch {
+      await FileThreads.run { deployment.nextScan.save() }
       let failure = ClientFailure(error)
       if failure.kind == .refused && failure.cause != .outage || failure.kind == .verification
         || failure.cause == .diskFull
@@ -300,10 +301,9 @@ struct TreeBuilder {
   }
 
   private func pull(
-    to tree: String, isDryRun: Bool, checksOnlyGuard: Bool = false, trusting trusted: Handshake? = nil
-  ) async throws
-    -> PullResult
-  {
+    to tree: String, isDryRun: Bool, checksOnlyGuard: Bool = false, trusting trusted: Handshake? = nil,
+    _ nextScan: NextTreeScan? = nil
+  ) async throws -> PullResult {
     var options = options
     (options.isDryRun, options.checksOnlyGuard) = (isDryRun, checksOnlyGuard)
     // The claim is for DEST, and each tree has a lock of its own.
@@ -311,6 +311,7 @@ struct TreeBuilder {
     if let trusted { (options.handshake, options.deletions) = (trusted, .allowed) }
     options.cache = Deployment.exists(at: path) ? Deployment.cache(in: path) : ScanCache(directory: nil)
     options.cache.readsEverything = self.options.cache.readsEverything
+    options.cache.next = nextScan
     return try await PullTransfer(keyspace: keyspace, dest: .path(tree), options: options, observer: observer)
       .run(client)
   }

@@ -1,4 +1,5 @@
 import StreamDiffCore
+import Synchronization
 
 /// The steps of a deployment that need no source: the switch, the way back, and the removal of old trees.
 struct TreeSwitcher: Sendable {
@@ -81,7 +82,7 @@ struct TreeSwitcher: Sendable {
     try await FileThreads.run {
       try SharedLinks(deployment: deployment, shared: local.shared).link(
         deployment.nextPath, warn: observer.warn)
-      return try seal.listing(deployment.nextPath, local)
+      return try seal.listing(deployment.nextPath, local, holding: deployment.nextScan.content)
     }
   }
 
@@ -167,6 +168,31 @@ struct TreeSwitcher: Sendable {
       try? RootedDirectory(opening: TreeLocation(directory: Deployment.currentPath(in: path)))
         .inodes(skipping: local.isDisposable).filter { local.isKept($0.key) }
     }
+  }
+
+  // MARK: The spare tree
+
+  /// Links a `SpareTree`, unless the current tree has one.
+  /// - Parameter scans: whether the next pull can use a scan of the entire copy.
+  /// - Returns: `false` if the tree is too small to need one, or cannot have one.
+  func prepareSpare(in deployment: Deployment, scans: Bool) async -> Bool {
+    let (isReady, linked, isArchive) = await FileThreads.run { () -> (Bool, SpareTree?, Bool) in
+      guard let current = deployment.current else { return (false, nil, false) }
+      if deployment.spare.withLock({ $0 })?.isCopy(of: current, local) == true { return (true, nil, false) }
+      deployment.spare.withLock { $0 = nil }
+      guard let seal = TreeSeal(of: current, at: path), seal.fileCount >= SpareTree.leastFiles,
+        StampTrust.isReliable(deployment.root.root)
+      else { return (false, nil, false) }
+      return (false, deployment.linkSpare(of: current, local), seal.isArchive)
+    }
+    guard var spare = linked else { return isReady }
+    // Only a read shows the attributes of an archive's directories and links.
+    if scans, !isArchive, let exclusions = try? Exclusions(patterns: local.patterns, paths: []) {
+      spare.scan = await NextTreeScan.Prepared(
+        of: spare.path, ScanOptions(exclusions: exclusions, cache: Deployment.cache(in: path)))
+    }
+    deployment.spare.withLock { [spare] in $0 = spare }
+    return true
   }
 
   // MARK: The way back

@@ -46,6 +46,7 @@ struct DirectoryScan {
     _ location: TreeLocation, _ options: ScanOptions, knowing known: CachedScan? = nil, meter: ScanMeter
   ) async throws -> DirectoryScan {
     if let watched = options.cache.watched { return try await watched.scan(location, options, meter: meter) }
+    if let known = try await options.cache.next?.scan(location, options, meter: meter) { return known }
     if options.isArchive { try Inode.checkAvailable() }
     // A single file is often a database, and writes through a memory mapping may leave its times unchanged.
     let cache = await FileThreads.run {

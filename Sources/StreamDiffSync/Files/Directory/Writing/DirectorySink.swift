@@ -30,6 +30,7 @@ public final class DirectorySink: SyncSink {
   private let scanned: DirectoryContent
   private let cache: ScanCacheFile?
   private let watched: WatchedTree?
+  private let next: NextTreeScan?
   private let suspects = SuspectFiles()
   /// Entries that this user may not read: they are written anew, or stay.
   private let unread: [UnreadEntry]
@@ -56,6 +57,7 @@ public final class DirectorySink: SyncSink {
     scanned = scan.content
     cache = scan.cache
     watched = rules.cache.watched
+    next = rules.cache.next
     unread = scan.unread
     before = ComparedContent(scan.content, files: scan.content.files)
     let tree = RootedDirectory(root: lock.root, at: location)
@@ -169,6 +171,7 @@ public final class DirectorySink: SyncSink {
         writer?.isOutOfSpace = self.isOutOfSpace.load(ordering: .relaxed)
         writer = nil
       }
+      if !self.suspects.all.isEmpty { self.next?.save() }
       self.cache?.forget(self.suspects.all, of: self.scanned)
       self.watched?.distrust(self.suspects.all)
       self.borrowed?.restore()
@@ -202,14 +205,21 @@ public final class DirectorySink: SyncSink {
       // Before the directory gets its mode and time.
       self.savedPatch?.remove()
       let content = try self.withWriter { try $0.settle(self.borrowed) }
-      if let cache = self.cache, cache.isOfDeployment {
-        let tree = RootedDirectory(root: self.lock.root, at: self.location)
-        cache.save(content.restamped(in: tree, except: self.suspects.all))
+      if self.next != nil {
+        self.passOn(content)
       } else if self.cache != nil || self.watched != nil {
         try self.withWriter { self.rememberFiles(of: $0) }
       }
       return self.base(content)
     }
+  }
+
+  /// Gives a deployment the content of its next tree. Only the pull of an archive links files that it does not write.
+  private func passOn(_ content: DirectoryContent) {
+    guard let cache else { return }
+    let tree = RootedDirectory(root: lock.root, at: location)
+    next?.note(
+      content.restamped(in: tree, except: suspects.all, keepsKnown: content.entry([]) == nil), for: cache)
   }
 
   /// Passes the pieces of the written files on to the next scan.
@@ -234,6 +244,10 @@ public final class DirectorySink: SyncSink {
     await FileThreads.run {
       guard let content = try? self.withWriter({ $0.reported.content }), content.tree.root == root else {
         return
+      }
+      // A session that finds equal roots has no seal.
+      if let next = self.next, next.content == nil, content.tree.root == self.scanned.tree.root {
+        self.passOn(content)
       }
       if exclusions.selection == nil { cache.appliedPaths.save(content) }
       let completeRoot = source.pullResponse?.completeRoot ?? source.versionRoot ?? root

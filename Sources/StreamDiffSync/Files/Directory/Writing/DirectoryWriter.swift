@@ -424,7 +424,8 @@ final class DirectoryWriter {
       guard let entry = reported[path] ?? kept[path] else { continue }
       try list(path) { try metadata.finish(directory: entry) }
     }
-    try disk.sync()
+    // A deployment syncs its whole tree before the switch. The data of each named file is durable already.
+    if rules.cache.isOfDeployment { try disk.waitForSync() } else { try disk.sync() }
     unsealedPath = nil
     return content.including(orphans: orphans.records + skippedContent.records)
   }

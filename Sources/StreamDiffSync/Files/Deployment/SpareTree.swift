@@ -1,0 +1,111 @@
+import Glibc
+import StreamDiffCore
+
+/// A linked copy of the current tree, which an idle follower makes so that its next update need not. Calls block.
+///
+/// The copy lacks the local paths: an application's files get no second name before a switch is near. Only the process that
+/// has made a copy uses it, so one that a kill or a power cut has left is never trusted.
+struct SpareTree: Sendable {
+  /// A smaller tree is linked within a few milliseconds.
+  static let leastFiles: Int = 500
+  /// A follower that ends has 2 s, so it leaves the removal of a larger tree to the next pull.
+  static let mostFilesToRemoveAtEnd: Int = 20_000
+
+  private struct Directory {
+    let path: [UInt8]
+    /// The stamp in the current tree before the linking. Each new, removed or replaced name changes it. `nil` if the directory
+    /// holds a local path, or if the stamp was too recent to show the next change.
+    let original: FileStamp?
+    let copy: FileStamp
+  }
+
+  let path: String
+  let fileCount: Int
+  let ownerWarning: String?
+  var scan: NextTreeScan.Prepared?
+  private let tree: TreeName
+  private let patterns: [String]
+  /// Parents first.
+  private let directories: [Directory]
+
+  /// - Parameter path: an empty directory on the file system of `current`.
+  init(linking current: String, named tree: TreeName, into path: String, _ local: LocalPaths)
+    throws(FileError)
+  {
+    (self.path, self.tree, patterns) = (path, tree, local.patterns)
+    let stamps = try Self.directoryStamps(of: current, local)
+    let linker = try TreeLinker(sparing: current, into: path, local)
+    if let first = linker.omitted.listed.first { throw FileError(.refused, first.reason) }
+    let copy = try RootedDirectory(opening: TreeLocation(directory: path))
+    var directories: [Directory] = []
+    for path in linker.directories {
+      directories.append(
+        Directory(path: path, original: stamps[path], copy: FileStamp(try copy.status(of: path))))
+    }
+    (self.directories, fileCount, ownerWarning) = (directories, linker.linked, linker.ownerWarning)
+  }
+
+  /// Another pull may have removed the copy, or replaced it by its own.
+  var exists: Bool {
+    let top = try? RootedDirectory(opening: TreeLocation(directory: path)).status(of: [])
+    return top.map(FileStamp.init) == directories[0].copy
+  }
+
+  func isCopy(of current: TreeName, _ local: LocalPaths) -> Bool {
+    tree == current && patterns == local.patterns && exists
+  }
+
+  /// Catches up with the current tree, or turns the copy into one of `base`. See `TreeLinker`.
+  /// - Throws: `.changed` if someone has changed a directory of the copy.
+  func update(
+    from current: String, _ local: LocalPaths, requiresKept: Bool, base: (tree: KeptTree, copies: Bool)?
+  ) throws(FileError) -> TreeLinker {
+    let copy = try RootedDirectory(opening: TreeLocation(directory: path))
+    let original = try RootedDirectory(opening: TreeLocation(directory: current))
+    var differing: [[UInt8]] = []
+    for directory in directories {
+      guard FileStamp(try copy.status(of: directory.path)) == directory.copy else {
+        throw copy.changed(directory.path)
+      }
+      if base == nil, let stamp = directory.original,
+        (try? original.status(of: directory.path)).map(FileStamp.init) == stamp
+      {
+        continue
+      }
+      differing.append(directory.path)
+    }
+    return try TreeLinker(
+      updating: path, in: differing, from: current, local, requiresKept: requiresKept, base: base)
+  }
+
+  /// See `Directory.original`.
+  private static func directoryStamps(of current: String, _ local: LocalPaths) throws(FileError) -> [[UInt8]:
+    FileStamp]
+  {
+    let tree = try RootedDirectory(opening: TreeLocation(directory: current))
+    var found: [[UInt8]: FileStamp] = [:]
+    var waiting: [[UInt8]] = [[]]
+    while let path = waiting.popLast() {
+      let status = try tree.status(of: path)
+      var isWatchable = isBeyondTick(status.st_ctim)
+      for entry in try tree.entries(in: path).map(\.path) {
+        if local.contains(entry) {
+          isWatchable = isWatchable && local.isDisposable(entry)
+        } else if DirectoryKey.isDirectory(entry) {
+          waiting.append(entry)
+        }
+      }
+      if isWatchable { found[path] = FileStamp(status) }
+    }
+    return found
+  }
+
+  /// Whether the next change gets a later time. The kernel's clock for files ticks at least every 10 ms, and a file system
+  /// that stores no fractions needs whole seconds.
+  private static func isBeyondTick(_ time: timespec) -> Bool {
+    var now = timespec()
+    clock_gettime(CLOCK_REALTIME, &now)
+    let age = Duration.seconds(now.tv_sec - time.tv_sec) + .nanoseconds(now.tv_nsec - time.tv_nsec)
+    return age > (time.tv_nsec == 0 ? .seconds(2) : .milliseconds(20))
+  }
+}
