@@ -1,0 +1,245 @@
+"""An idle atomic follower links its next tree in advance. The update must still see all that has happened since."""
+
+import collections
+import os
+import re
+import shutil
+import signal
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from background_command import BackgroundCommand
+from deployed_machine import Machine
+from file_trees import read_tree
+from local_files import write_tree
+from shared_server import own_keyspace
+from streamdiff_tools import BINARY, run, run_json, wait_until
+
+server = own_keyspace
+
+# A smaller tree gets no spare one.
+FILES = 600
+
+
+def release(number):
+    return {f"d{index % 4}/f{index}": b"%d." % index for index in range(FILES)} | {"number": b"%d" % number}
+
+
+def spares(machine):
+    return list(machine.dest.glob(".streamdiff-atomic/spare/*"))
+
+
+def deploy_from_spare(machine, files):
+    """Fails unless the spare tree becomes the current one. The descriptor prevents a reuse of its inode number."""
+    (spare,) = spares(machine)
+    descriptor = os.open(spare, os.O_RDONLY)
+    machine.callback(os.close, descriptor)
+    result = machine.deploy(files)
+    assert os.path.samestat(os.fstat(descriptor), machine.current.stat())
+    return result
+
+
+def traced(log):
+    return ["strace", "-f", "--seccomp-bpf", "-o", str(log), "-e", "trace=%%stat,linkat,openat,syncfs,renameat"]
+
+
+def calls_before_switch(trace):
+    """Counts the calls for the tree's files, and the syncs."""
+    before, switch, _ = trace.partition('"current")')
+    assert switch
+    return collections.Counter(re.findall(r'(\w+)\(\d+, "f\d+"', before) + re.findall(r"(syncfs)\(", before))
+
+
+@pytest.fixture
+def machine(request, tmp_path, server):
+    with Machine(tmp_path, None if getattr(request, "param", "") == "repository" else server) as made:
+        yield made
+
+
+@pytest.mark.parametrize("machine", ["server", "repository"], indirect=True)
+def test_an_update_looks_at_each_file_once_and_links_none(machine, tmp_path):
+    log = tmp_path / "calls"
+    machine.follows = False
+    machine.deploy(release(1))
+    machine.pull.process.wait(90)
+    machine.follows = True
+    following = ["--follow", *(["--interval=100ms"] if machine.place else [])]
+    # With -D, the process that the test ends is the follower itself.
+    prefix = [*traced(log), "-D"]
+    follower = BackgroundCommand(tmp_path, *machine.arguments(), *following, server=machine.server, prefix=prefix)
+    machine.pulls.append(machine.enter_context(follower))
+    machine.result(1)
+    machine.wait(lambda: spares(machine), "the spare tree")
+    for number in (2, 3):
+        start = log.stat().st_size
+        deploy_from_spare(machine, release(number))
+        calls = calls_before_switch(log.read_text()[start:])
+        assert calls["linkat"] == calls["openat"] == 0
+        assert calls["newfstatat"] + calls["statx"] == FILES
+        assert calls["syncfs"] == 1
+        assert read_tree(machine.current) == release(number)
+
+    start = log.stat().st_size
+    machine.move(2)
+    assert machine.result(2)["entries_changed"] == 1
+    assert calls_before_switch(log.read_text()[start:])["linkat"] == 0
+    assert read_tree(machine.current) == release(2)
+
+
+def test_a_single_pull_looks_at_each_file_three_times(machine, tmp_path):
+    machine.follows = False
+    machine.deploy(release(1))
+    machine.pull.process.wait(90)
+    machine.publish(release(2))
+    command = [BINARY, "pull", machine.dest, "--atomic", "--server", machine.server.address]
+    subprocess.run([*traced(tmp_path / "calls"), *command], check=True)
+    calls = calls_before_switch((tmp_path / "calls").read_text())
+    assert (calls["newfstatat"] + calls["statx"], calls["linkat"], calls["openat"]) == (3 * FILES, FILES, 0)
+
+
+def overwrite_hiding_time(path):
+    before = path.stat()
+    path.write_bytes(b"x" * before.st_size)
+    os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
+
+
+def test_changes_of_the_current_tree_after_the_preparation_are_undone(machine):
+    machine.deploy(release(1))
+    tree = machine.current
+    changes = [
+        (1, lambda: overwrite_hiding_time(tree / "d0/f0")),
+        (1, lambda: (tree / "d1/f1").chmod(0o600)),
+        (1, lambda: (write_tree(tree, {"new": b"other"}) / "new").replace(tree / "d2/f2")),
+        (1, lambda: (tree / "d3/f3").unlink()),
+        (2, lambda: write_tree(tree, {"d0/added": b"", "d1/deep/er/added": b""})),
+        (0, lambda: (tree / "d2").chmod(0o700)),
+    ]
+    for number, (count, change) in enumerate(changes, 2):
+        change()
+        assert deploy_from_spare(machine, release(number))["entries_changed"] == 1 + count
+        run("verify", tree, server=machine.server)
+
+
+def test_changes_of_the_spare_tree_never_go_live(machine):
+    machine.deploy(release(1))
+    changes = [
+        lambda spare: write_tree(spare, {"d0/added": b""}),
+        lambda spare: shutil.rmtree(spare / "d1"),
+        lambda spare: overwrite_hiding_time(spare / "d2/f2"),
+        lambda spare: shutil.rmtree(spare.parent),
+    ]
+    for number, change in enumerate(changes, 2):
+        change(*spares(machine))
+        machine.deploy(release(number))
+        assert read_tree(machine.current) == release(number)
+    assert len(os.listdir(machine.dest / "trees")) == 2
+
+
+def test_the_deletion_guard_counts_files_that_were_added_after_the_preparation(machine):
+    machine.deploy(release(1))
+    assert spares(machine)
+    own = {f"d0/own{index}": b"only copy %d" % index for index in range(2 * FILES)}
+    write_tree(machine.current, own)
+    machine.publish(release(2))
+    wait_until(lambda: "no pull wrote them" in machine.pull.stderr.read_text(), 90, "the refusal")
+    assert read_tree(machine.current) == release(1) | own
+
+
+def test_local_paths_are_linked_only_for_a_switch(machine):
+    machine.flags += ["--exclude=*.env", "--exclude=/uploads/", "--disposable=cache", "--shared=d0/data"]
+    machine.deploy(release(1))
+    write_tree(machine.current, {"d1/old.env": b"1", "d1/gone.env": b"1", "uploads/a/first": b"1", "d2/cache/x": b""})
+    deploy_from_spare(machine, release(2))
+    assert read_tree(*spares(machine)) == release(2)
+
+    (machine.current / "d1/gone.env").unlink()
+    (machine.current / "d1/old.env").unlink()
+    own = {"d1/old.env": b"2", "d3/new.env": b"2", "uploads/a/second": b"2", "uploads/a/first": b"1"}
+    write_tree(machine.current, own | {"d2/cache/x": b""})
+    # A directory that the version drops stays for its excluded file.
+    third = {path: content for path, content in release(3).items() if not path.startswith("d3/")}
+    deploy_from_spare(machine, third)
+    assert (machine.current / "d0/data").resolve() == machine.dest / "shared/d0/data"
+    assert read_tree(machine.current) == third | own
+
+    machine.move(2)
+    machine.result(2)
+    assert (machine.current / "d0/data").is_symlink()
+    assert read_tree(machine.current) == release(2) | own
+
+
+def test_a_rollback_turns_the_spare_tree_into_the_kept_one(machine):
+    first = release(1) | {"old/deep/file": b"old", "turns": b"a file"}
+    second = release(2) | {"new/deep/file": b"new", "turns/into": b"a directory"}
+    machine.deploy(first)
+    kept = machine.current.resolve()
+    deploy_from_spare(machine, second)
+    withdrawn = machine.current.resolve()
+    inode = spares(machine)[0].stat().st_ino
+    machine.move(1)
+    assert machine.result(1)["entries_changed"] == 5
+    assert machine.current.stat().st_ino == inode and machine.current.resolve() != kept
+    assert read_tree(machine.current) == first and read_tree(withdrawn) == second
+    run("verify", machine.current, "--at", "v1", server=machine.server)
+    deploy_from_spare(machine, release(3))
+    assert read_tree(machine.current) == release(3)
+
+
+def test_an_archive_keeps_its_links_and_times(machine):
+    source = write_tree(machine.work / "archive", release(1))
+    os.link(source / "d0/f0", source / "twin")
+    for number in (1, 2):
+        write_tree(source, {"number": b"%d" % number})
+        run_json("push", source, "--archive", "--atomic", "--tag=stable", "--move", server=machine.server)
+        machine.sync()
+        machine.result(number)
+        assert spares(machine)
+        run("verify", machine.current, server=machine.server)
+    machine.move(1)
+    machine.result(1)
+    run("verify", machine.current, "--at", "v1", server=machine.server)
+
+
+def test_no_spare_tree_outlives_a_clean_end_or_the_next_switch(machine):
+    machine.deploy(release(1))
+    assert spares(machine)
+    machine.pull.process.send_signal(signal.SIGTERM)
+    machine.pull.process.wait(90)
+    assert not spares(machine) and len(os.listdir(machine.dest / "trees")) == 1
+
+    machine.sync()
+    machine.result(1)
+    machine.kill()
+    write_tree(*spares(machine), {"d0/added": b""})
+    machine.follows = False
+    machine.deploy(release(2))
+    assert read_tree(machine.current) == release(2)
+    assert not spares(machine) and len(os.listdir(machine.dest / "trees")) == 2
+
+
+def test_a_follower_goes_on_after_another_pull_has_switched(machine):
+    machine.deploy(release(1))
+    assert spares(machine)
+    run("push", write_tree(machine.work / "other", release(2)), "--atomic", server=machine.server)
+    run("pull", machine.dest, "--atomic", "--wait=90s", server=machine.server)
+    machine.deploy(release(3))
+    assert read_tree(machine.current) == release(3) and spares(machine)
+
+
+def test_a_disk_without_room_for_a_spare_tree_costs_only_time(machine, tmp_path):
+    # tmpfs counts each hard link as an inode. The mount exists only for the follower.
+    machine.dest.mkdir()
+    if subprocess.run(["unshare", "-m", "mount", "-t", "tmpfs", "none", machine.dest], capture_output=True).returncode:
+        pytest.skip("needs the right to mount")
+    script = f'mount -t tmpfs -o nr_inodes={FILES + 100} none {machine.dest} && exec "$@"'
+    machine.publish(release(1))
+    prefix = ["unshare", "-m", "sh", "-c", script, "sh", *traced(tmp_path / "calls"), "-D"]
+    with BackgroundCommand(tmp_path, *machine.arguments(), "--follow", server=machine.server, prefix=prefix) as pull:
+        pull.wait_until(pull.lines, "the result")
+        dest = Path(f"/proc/{pull.process.pid}/root{machine.dest}")
+        assert "ENOSPC" in (tmp_path / "calls").read_text()
+        assert not (dest / ".streamdiff-atomic/spare").exists()
+        assert read_tree(dest / "current") == release(1)
+        assert pull.lines()[0]["switched"] and not pull.stderr.read_text()
