@@ -47,8 +47,7 @@ def traced(log):
 
 def calls_before_switch(trace):
     """Counts the calls for the tree's files, and the syncs."""
-    before, switch, _ = trace.partition('"current")')
-    assert switch
+    before, _ = re.split(r'renameat\(.*"current"', trace)
     return collections.Counter(re.findall(r'(\w+)\(\d+, "f\d+"', before) + re.findall(r"(syncfs)\(", before))
 
 
@@ -71,7 +70,6 @@ def test_an_update_looks_at_each_file_once_and_links_none(machine, tmp_path):
     follower = BackgroundCommand(tmp_path, *machine.arguments(), *following, server=machine.server, prefix=prefix)
     machine.pulls.append(machine.enter_context(follower))
     machine.result(1)
-    machine.wait(lambda: spares(machine), "the spare tree")
     for number in (2, 3):
         start = log.stat().st_size
         deploy_from_spare(machine, release(number))
