@@ -287,8 +287,8 @@ struct Serve: AsyncParsableCommand {
       replica.rootInterval = flags.rootInterval.duration
       replica.scrubPeriod = flags.scrubPeriod.duration
       replica.sessions = SessionExpiryPolicy(lifetime: flags.sessionLifetime.duration)
-      replica.turnsOnPacks = packs.packs == true
-      replica.createsPacks = packs.appliesToNewDirectory
+      replica.minimumLayout = packs.requestedLayout ?? .database
+      replica.newLayout = packs.newLayout
       replica.diskFloor = flags.diskFloor?.bytes
       replica.prefillsLog = try Self.prefillsLog()
       let logKeep = flags.logKeep.map { [Setting(name: Tunable.logKeep.rawValue, value: "\($0)")] } ?? []
@@ -310,8 +310,7 @@ struct Serve: AsyncParsableCommand {
         try server.probe(logger: logger)
         return Output.print(InPlaceUpgrade.probeAnswer + StreamDiff.version)
       }
-      packs.noteIfTurningOn(in: replica.directory, logger: logger)
-      packs.warnIfIneffective(in: replica.directory, logger: logger)
+      packs.logEffect(on: replica.directory, logger: logger)
       let upgrade = InPlaceUpgrade()
       Tracing.start(service: "streamdiff", version: StreamDiff.version) { logger.warning("\($0)") }
       var configuration = ServiceGroupConfiguration(

@@ -6,9 +6,12 @@ package struct DirectorySpace: Hashable, Sendable {
     /// The tables, blob files and packs of the state, and the packs among them.
     package var state: UInt64 = 0
     package var packs: UInt64 = 0
-    /// The live pieces in packs, as stored and before compression.
+    /// The current pieces in packs, as stored and before compression.
     package var livePacked: UInt64 = 0
     package var livePackedPlain: UInt64 = 0
+    /// The same for old versions. A piece that several versions share is stored once, and counts as content if it is current.
+    package var historyPacked: UInt64 = 0
+    package var historyPackedPlain: UInt64 = 0
     /// Replaced values in blob files.
     package var blobGarbage: UInt64 = 0
     /// The keys, values and records of all keyspaces before compression, without and with only their histories.
@@ -38,10 +41,13 @@ package struct DirectorySpace: Hashable, Sendable {
     let packs = min(reading.packs, reading.state)
     let database = reading.state - packs - min(reading.state - packs, reading.blobGarbage)
     let unpacked = reading.plainContent - min(reading.plainContent, reading.livePackedPlain)
-    let plain = unpacked + reading.plainHistory
+    let unpackedHistory = reading.plainHistory - min(reading.plainHistory, reading.historyPackedPlain)
+    let plain = unpacked + unpackedHistory
     let live = min(database, plain)
-    history = plain == 0 ? 0 : min(live, UInt64(Double(live) * Double(reading.plainHistory) / Double(plain)))
-    content = min(reading.livePacked, packs) + live - history
+    let saved = plain == 0 ? 0 : min(live, UInt64(Double(live) * Double(unpackedHistory) / Double(plain)))
+    let packedContent = min(reading.livePacked, packs)
+    content = packedContent + live - saved
+    history = min(reading.historyPacked, packs - packedContent) + saved
     garbage = reading.state - content - history
   }
 

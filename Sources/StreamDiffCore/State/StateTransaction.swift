@@ -74,6 +74,13 @@ public protocol StateTransaction: EntrySource {
   mutating func putLost(_ entry: DigestRecord, in keyspace: KeyspaceRecord, cause: StoreError)
     throws(StoreError)
 
+  /// Stores `entry` with the value of `source` if the store can do that without a copy. It does not read the value, so it
+  /// does not notice damage.
+  /// - Returns: false if nothing has changed. The caller then copies the value, which gives the same entry.
+  mutating func share(
+    _ source: DigestRecord, in origin: KeyspaceRecord, as entry: DigestRecord, in keyspace: KeyspaceRecord
+  ) throws(StoreError) -> Bool
+
   /// Has no effect if the key is absent.
   mutating func delete(key: Span<UInt8>, in keyspace: KeyspaceRecord) throws(StoreError)
 
@@ -126,6 +133,10 @@ extension StateTransaction {
   {
     throw cause
   }
+
+  public mutating func share(
+    _ source: DigestRecord, in origin: KeyspaceRecord, as entry: DigestRecord, in keyspace: KeyspaceRecord
+  ) throws(StoreError) -> Bool { false }
 
   public mutating func didSet(_ deadline: KeyDeadline, in keyspace: KeyspaceName) {}
   public mutating func didExpireKey() {}

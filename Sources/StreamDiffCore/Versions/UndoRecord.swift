@@ -89,6 +89,8 @@ package enum HistoryKey {
   package static let state: [UInt8] = [0]
   package static let versions: [UInt8] = [1]
   package static let versionsEnd: [UInt8] = [2]
+  package static let values: [UInt8] = [4]
+  package static let valuesEnd: [UInt8] = [5]
   static let prefixBytes = 9
   package static let stemBytes = Limits.keyBytes - prefixBytes
 
@@ -116,6 +118,11 @@ package enum HistoryKey {
 
   package static func value(_ digest: Digest, savedIn layer: VersionNumber) -> [UInt8] {
     prefix(4, layer) + digest.bytes
+  }
+
+  /// Whether a key has the form that `value` gives it.
+  package static func isValue(_ key: RawSpan) -> Bool {
+    unsafe key.byteCount == prefixBytes + Digest.byteCount && key.unsafeLoad(as: UInt8.self) == values[0]
   }
 
   /// The entry digest in a key that `value` has made; `nil` for all other keys.

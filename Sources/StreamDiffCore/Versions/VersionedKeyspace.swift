@@ -63,7 +63,7 @@ struct VersionedKeyspace {
 
   /// Saves a stored entry in the head's layer before it changes, unless it has changed since the head was published.
   /// - Parameter digest: the digest of the stored entry; `nil` if the key is absent.
-  /// - Returns: the size of the value that was copied.
+  /// - Returns: the size of the value that was saved, whether or not the store has copied it.
   /// - Throws: if the value is damaged and cannot be recorded as lost. Going on would change the history's root.
   @discardableResult
   mutating func preserve<T: StateTransaction>(
@@ -76,9 +76,23 @@ struct VersionedKeyspace {
       try add(.absent, of: key, to: head, in: &transaction, &hasher)
       return 0
     }
+    let (keyspace, history) = (keyspace, history)
+    if keyspace.kind == .directory {
+      let shared = try preserveUnread(key, digest: digest, in: head, &transaction, &hasher) {
+        (piece, saved, transaction) throws(T.StoreError) in
+        try transaction.share(piece, in: keyspace, as: saved, in: history)
+      }
+      if let shared { return shared }
+    }
     let stored: [UInt8]?
     do throws(T.StoreError) { stored = try transaction.value(of: key, in: keyspace) } catch {
-      return try preserveLost(key, digest: digest, in: head, cause: error, &transaction, &hasher)
+      let lost = try preserveUnread(key, digest: digest, in: head, &transaction, &hasher) {
+        (_, saved, transaction) throws(T.StoreError) in
+        try transaction.putLost(saved, in: history, cause: error)
+        return true
+      }
+      guard let lost else { throw error }
+      return lost
     }
     let value = stored ?? []
     unsafe hasher.update(value.span.bytes)
@@ -101,21 +115,30 @@ struct VersionedKeyspace {
     return value.count
   }
 
-  /// Saves a piece that cannot be read. All records and digests are those that the intact piece would give.
-  /// - Returns: its size, so that a step ends where it would have.
-  private mutating func preserveLost<T: StateTransaction>(
-    _ key: [UInt8], digest: Digest, in layer: VersionNumber, cause: T.StoreError, _ transaction: inout T,
-    _ hasher: inout SHA256
-  ) throws(T.StoreError) -> Int {
-    guard let valueBytes = try transaction.valueBytes(of: key, in: keyspace),
-      let valueDigest = UndoRecord.valueDigest(
-        inKeyOf: DigestRecord(key: key, digest: digest, valueBytes: valueBytes), using: &hasher)
-    else { throw cause }
-    let valueKey = HistoryKey.value(digest, savedIn: layer)
-    let saved = unsafe EntryDigest.of(
-      key: valueKey.span.bytes, valueDigest: valueDigest, valueBytes: valueBytes, using: &hasher)
-    try transaction.putLost(
-      DigestRecord(key: valueKey, digest: saved, valueBytes: valueBytes), in: history, cause: cause)
+  /// The entry in which a layer saves a long piece or page. Its digest follows from the key, without the bytes.
+  /// - Returns: `nil` for all other entries.
+  private func savedEntry(of piece: DigestRecord, in layer: VersionNumber, _ hasher: inout SHA256)
+    -> DigestRecord?
+  {
+    guard let valueDigest = UndoRecord.valueDigest(inKeyOf: piece, using: &hasher) else { return nil }
+    let key = HistoryKey.value(piece.digest, savedIn: layer)
+    let digest = unsafe EntryDigest.of(
+      key: key.span.bytes, valueDigest: valueDigest, valueBytes: piece.valueBytes, using: &hasher)
+    return DigestRecord(key: key, digest: digest, valueBytes: piece.valueBytes)
+  }
+
+  /// Saves a piece without its bytes. All records and digests are those that a copy would give.
+  /// - Parameter store: stores the history's entry for the piece, or returns false.
+  /// - Returns: its size, so that a step ends where it would have; `nil` if nothing was saved.
+  private mutating func preserveUnread<T: StateTransaction>(
+    _ key: [UInt8], digest: Digest, in layer: VersionNumber, _ transaction: inout T, _ hasher: inout SHA256,
+    store: (_ piece: DigestRecord, _ saved: DigestRecord, inout T) throws(T.StoreError) -> Bool
+  ) throws(T.StoreError) -> Int? {
+    guard let valueBytes = try transaction.valueBytes(of: key, in: keyspace) else { return nil }
+    let piece = DigestRecord(key: key, digest: digest, valueBytes: valueBytes)
+    guard let saved = savedEntry(of: piece, in: layer, &hasher), try store(piece, saved, &transaction) else {
+      return nil
+    }
     try add(
       .separate(digest, valueBytes: valueBytes, layer: layer), of: key, to: layer, in: &transaction, &hasher)
     return valueBytes
@@ -126,6 +149,14 @@ struct VersionedKeyspace {
   func restore<T: StateTransaction>(
     _ record: UndoRecord, of key: [UInt8], in transaction: inout T, _ hasher: inout SHA256
   ) throws(T.StoreError) -> Int {
+    if keyspace.kind == .directory, case .separate(let digest, let valueBytes, let layer) = record {
+      let piece = DigestRecord(key: key, digest: digest, valueBytes: valueBytes)
+      if let saved = savedEntry(of: piece, in: layer, &hasher),
+        try transaction.share(saved, in: history, as: piece, in: keyspace)
+      {
+        return valueBytes
+      }
+    }
     let value: [UInt8]?
     do throws(T.StoreError) { value = try transaction.oldValue(of: record, in: history) } catch {
       guard case .separate(let digest, let valueBytes, _) = record else { throw error }

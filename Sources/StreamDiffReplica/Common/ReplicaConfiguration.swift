@@ -34,7 +34,7 @@ public struct ReplicaConfiguration: Sendable {
       (directory, bounds) throws(StorageError) in
       var options: StateStore.Options = StateStore.Options()
       let parent: String = String(directory[..<(directory.lastIndex(of: "/") ?? directory.startIndex)])
-      options.turnsOnPacks = try DataDirectory.usesPacks(in: parent, PosixFileSystem())
+      options.layout = try DataDirectory.layout(in: parent, PosixFileSystem())
       return try StateStore.open(directory, options: options, for: bounds)
     }
   /// Removes a state that another one has replaced.
@@ -45,10 +45,10 @@ public struct ReplicaConfiguration: Sendable {
   public var diskFloor: UInt64?
   /// Whether an idle replica writes zeros to its next log segments, which makes their syncs quicker.
   package var prefillsLog = true
-  /// Has the directory store new pieces in packs, from now on.
-  package var turnsOnPacks: Bool = false
-  /// Whether a new directory uses packs. A server sets it.
-  package var createsPacks: Bool = false
+  /// A directory with a lower layout is raised to this one.
+  package var minimumLayout: PieceLayout = .database
+  /// The layout of a new directory. A server sets it.
+  package var newLayout: PieceLayout = .database
   /// Whether this replica begins each of its terms with an `Epoch`, whose id it draws from `seed`. A server sets it.
   package var recordsEpochs = false
   /// Memory for patches between roots, in bytes; 0 turns them off. A server sets it.

@@ -1,11 +1,23 @@
+package import StreamDiffCore
 package import StreamDiffStorage
+
+extension PieceLayout {
+  /// The first format of a data directory that allows this layout; `nil` if all do.
+  package var directoryFormat: Int? {
+    switch self {
+    case .database: nil
+    case .packs: DataDirectory.packsFormat
+    case .packsWithHistory: DataDirectory.packedHistoryFormat
+    }
+  }
+}
 
 extension DataDirectory {
   package static let layoutName: String = "layout"
   private static let packedLayout: [UInt8] = Array("packs\n".utf8)
 
   /// Whether the states of the directory store new pieces in packs.
-  package static func usesPacks(in path: String, _ fileSystem: any FileSystem) throws(StorageError) -> Bool {
+  static func usesPacks(in path: String, _ fileSystem: any FileSystem) throws(StorageError) -> Bool {
     let file: String = path + "/" + layoutName
     guard let layout = try fileSystem.readFile(file, limit: 4096) else { return false }
     guard layout == packedLayout else {
@@ -14,9 +26,17 @@ extension DataDirectory {
     return true
   }
 
-  /// Earlier releases refuse the directory from then on.
-  package func turnOnPacks(_ fileSystem: any FileSystem) throws(StorageError) {
-    try Self.allowPacks(in: path, fileSystem)
+  /// The layout that the states of the directory get.
+  package static func layout(in path: String, _ fileSystem: any FileSystem) throws(StorageError) -> PieceLayout {
+    let usesPacks = try usesPacks(in: path, fileSystem)
+    if try format(of: path, fileSystem) ?? 0 >= packedHistoryFormat { return .packsWithHistory }
+    return usesPacks ? .packs : .database
+  }
+
+  /// Releases without the layout refuse the directory from then on. A higher layout stays.
+  package func raise(to layout: PieceLayout, _ fileSystem: any FileSystem) throws(StorageError) {
+    guard layout > .database else { return }
+    try Self.allow(layout, in: path, fileSystem)
     if try !Self.usesPacks(in: path, fileSystem) { try Self.notePacks(in: path, fileSystem) }
   }
 

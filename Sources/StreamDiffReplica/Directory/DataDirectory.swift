@@ -6,8 +6,8 @@ public import StreamDiffStorage
 ///     LOCK     locked by the serving process; always empty
 ///     format   "streamdiff data N\n": the version of everything below. 2 is the first with a group's members, and 3 the first
 ///              whose log may name another state than the first. 4 is the first with a feature level, 5 with control records,
-///              6 with versions, 7 with deadlines, 8 with moved tags, and 9 with packs. The number rises when a directory
-///              first needs it, and never falls
+///              6 with versions, 7 with deadlines, 8 with moved tags, 9 with packs, and 10 with history in packs. The number
+///              rises when a directory first needs it, and never falls
 ///     layout   only if new pieces go to packs: "packs\n"
 ///     mode     from format 4 on: "group\n" for a member of a group, else "alone\n". Before, only members had format 2 or 3
 ///     identity, members, incomplete   see DirectoryIdentity
@@ -28,8 +28,9 @@ public struct DataDirectory: Sendable {
   private static let versionsFormat = 6
   private static let deadlinesFormat = 7
   private static let channelsFormat = 8
-  private static let packsFormat: Int = 9
-  private static let newestFormat = packsFormat
+  static let packsFormat: Int = 9
+  static let packedHistoryFormat: Int = 10
+  private static let newestFormat = packedHistoryFormat
   private static let modeName = "mode"
   private static let formatPrefix = "streamdiff data "
   public static let tunablesName = "tunables.conf"
@@ -172,8 +173,8 @@ public struct DataDirectory: Sendable {
     try raise(to: copyFormat, path, fileSystem)
   }
 
-  static func allowPacks(in path: String, _ fileSystem: any FileSystem) throws(StorageError) {
-    try raise(to: packsFormat, path, fileSystem)
+  static func allow(_ layout: PieceLayout, in path: String, _ fileSystem: any FileSystem) throws(StorageError) {
+    if let format = layout.directoryFormat { try raise(to: format, path, fileSystem) }
   }
 
   /// Notes that the log and the state may use a feature level. Releases without it refuse the directory from then on.
@@ -204,7 +205,7 @@ public struct DataDirectory: Sendable {
 
   /// - Returns: `nil` in a new directory.
   /// - Throws: `.foreign`, or why this release cannot use the format.
-  private static func format(
+  static func format(
     of path: String, _ fileSystem: any FileSystem
   ) throws(StorageError) -> Int? {
     let file = path + "/format"
@@ -263,14 +264,14 @@ extension DataDirectory {
   }
 
   package static func beginRestore(
-    in path: String, withDeadlines: Bool, withPacks: Bool, _ fileSystem: any FileSystem
+    in path: String, withDeadlines: Bool, layout: PieceLayout, _ fileSystem: any FileSystem
   )
     throws(StorageError)
   {
     // `dropFormat` is the first in which a single server's log may name another state than the first.
-    let format = withPacks ? packsFormat : withDeadlines ? deadlinesFormat : dropFormat
+    let format = layout.directoryFormat ?? (withDeadlines ? deadlinesFormat : dropFormat)
     try fileSystem.replaceFile(path + "/" + restoreMarker, with: Array("\(formatPrefix)\(format)\n".utf8))
-    if withPacks { try notePacks(in: path, fileSystem) }
+    if layout > .database { try notePacks(in: path, fileSystem) }
   }
 
   package static func finishRestore(in path: String, _ fileSystem: any FileSystem) throws(StorageError) {

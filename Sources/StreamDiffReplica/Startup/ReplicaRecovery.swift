@@ -38,7 +38,7 @@ struct ReplicaRecovery {
       try DataDirectory.allowCopies(in: directory.path, configuration.fileSystem)
       try log.begin(with: copy)
     }
-    if configuration.turnsOnPacks { try directory.turnOnPacks(configuration.fileSystem) }
+    try directory.raise(to: configuration.minimumLayout, configuration.fileSystem)
     let store = try Self.openState(beside: log, directory, configuration, logger)
     try Self.checkPacks(of: log, after: store.recoveredIndex, directory, configuration, logger)
     if let stuck = configuration.dropsBeforeReplay { try StuckKeyspace.drop(stuck, from: store, log) }

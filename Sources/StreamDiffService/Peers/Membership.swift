@@ -43,7 +43,7 @@ struct Membership: Sendable {
   ) throws -> (Replica?, Membership?) {
     let (files, start) = (configuration.fileSystem, ContinuousClock.now)
     let directory = try DataDirectory(configuration.directory, fileSystem: files)
-    if directory.isNew, configuration.createsPacks { try directory.turnOnPacks(files) }
+    if directory.isNew { try directory.raise(to: configuration.newLayout, files) }
     if let reason = try directory.missingPromise(files) {
       throw StorageError(.foreign, path: directory.path, "must not serve: \(reason)")
     }

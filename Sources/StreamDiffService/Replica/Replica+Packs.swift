@@ -1,4 +1,4 @@
-import StreamDiffCore
+package import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffStorage
 import StreamDiffSync
@@ -20,8 +20,10 @@ extension Replica {
     return { [parts] in (try? await Self.packWriters.run { parts.placingPieces(of: append) }) ?? append }
   }
 
-  /// Whether a data directory exists and uses packs.
-  package static func usesPacks(in directory: String) -> Bool {
-    (try? DataDirectory.usesPacks(in: directory, PosixFileSystem())) ?? false
+  /// - Returns: `nil` unless the data directory exists and can be read.
+  package static func layout(in directory: String) -> PieceLayout? {
+    let files = PosixFileSystem()
+    guard (try? files.names(in: directory))?.contains("format") == true else { return nil }
+    return try? DataDirectory.layout(in: directory, files)
   }
 }

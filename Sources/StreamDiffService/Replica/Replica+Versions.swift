@@ -76,8 +76,10 @@ extension Replica {
       if store.isOnlyCopy, let keyspace {
         try store.storedVersions(of: keyspace.name)?.checkReplacing(batch.operations, in: keyspace)
       }
+      // Other members may have to copy the pieces that this one leaves in their packs.
+      let copiesPacked = !store.isOnlyCopy || store.layout < .packsWithHistory
       return try batch.splitByReplacedBytes { key in
-        try keyspace.flatMap { try entries.valueBytes(of: key, in: $0) } ?? 0
+        try keyspace.flatMap { try entries.valueBytes(of: key, in: $0, countsPacked: copiesPacked) } ?? 0
       }
     }
     let results = PartResults(count: parts.count, completion: completion)

@@ -37,20 +37,20 @@ public enum DirectoryRestore {
 
   /// - Parameter open: may block.
   package static func run(
-    into directory: String, withVersions: Bool, withPacks: Bool = false, meter: ScanMeter,
+    into directory: String, withVersions: Bool, layout: PieceLayout = .database, meter: ScanMeter,
     from open: @escaping @Sendable () throws -> ExportReader
   ) async throws(ClientFailure) -> ExportSummary {
     let reader: ExportReader
     do { reader = try await FileThreads.run(open) } catch { throw ClientFailure(error) }
     var summary = ExportSummary(reader)
     let result = try await run(
-      reader, into: directory, withVersions: withVersions, withPacks: withPacks, meter: meter)
+      reader, into: directory, withVersions: withVersions, layout: layout, meter: meter)
     (summary.dueKeys, summary.restoredVersions) = (result.dueKeys, result.versions)
     return summary
   }
 
   package static func run(
-    _ source: some RestoreSource, into path: String, withVersions: Bool, withPacks: Bool = false,
+    _ source: some RestoreSource, into path: String, withVersions: Bool, layout: PieceLayout = .database,
     meter: ScanMeter
   ) async throws(ClientFailure) -> Result {
     if withVersions, source.histories.isEmpty, let name = source.versionedKeyspaces.first {
@@ -68,13 +68,13 @@ public enum DirectoryRestore {
       try await FileThreads.run { () throws in
         try clear(path)
         try DataDirectory.beginRestore(
-          in: path, withDeadlines: source.manifest.deadlineCount > 0, withPacks: withPacks, files)
+          in: path, withDeadlines: source.manifest.deadlineCount > 0, layout: layout, files)
       }
       var random = SystemRandomNumberGenerator()
       let base = EntryID(source.manifest.index.afterGap(using: &random), term: Term(1))
       let result = try await writeState(
         source, histories: withVersions ? source.histories : [:], at: base,
-        to: DataDirectory.statePath(stateNumber, in: path), withPacks: withPacks, meter)
+        to: DataDirectory.statePath(stateNumber, in: path), layout: layout, meter)
       try await FileThreads.run { () throws in
         let log = try WriteAheadLog(
           opening: path + "/wal", fileSystem: files, segmentBytes: segmentBytes, preparesSpares: false)
@@ -110,7 +110,7 @@ public enum DirectoryRestore {
 
   private static func writeState(
     _ source: some RestoreSource, histories: [KeyspaceName: TaggedHistory], at base: EntryID, to path: String,
-    withPacks: Bool, _ meter: ScanMeter
+    layout: PieceLayout, _ meter: ScanMeter
   ) async throws -> Result {
     meter.expect(UInt64(clamping: source.manifest.storedBytes))
     let store = try await FileThreads.run { () throws in
@@ -118,7 +118,7 @@ public enum DirectoryRestore {
       var options = StateStore.Options()
       (options.writeBufferBytes, options.cacheBytes) = (writeBufferBytes, cacheBytes)
       options.isBulkLoad = true
-      options.turnsOnPacks = withPacks
+      options.layout = layout
       let store = try StateStore.open(path, options: options)
       try store.startCompaction()
       return store

@@ -145,6 +145,10 @@ struct KeyspaceInspection: ~Copyable {
     if stored.isEmpty, let failure = entries.failure {
       checkQueuedEntries()
       guard failure.isPackDamage else { return findings.addOnce(failure) }
+      if self.record.name.historyOwner != nil, let digest = HistoryKey.digest(ofValueAt: Array(entries.key)) {
+        guard oldValues.count < Findings.kept else { return findings.addOnce(failure) }
+        return oldValues[digest] = Finding(failure)
+      }
       return findings.addOnce(failure, toFileOf: entries.key, in: self.record.name)
     }
     guard stored.count >= StoredEntry.checkBytes else {

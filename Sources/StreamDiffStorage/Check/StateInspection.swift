@@ -75,7 +75,7 @@ public enum StateInspection {
     }
     var engine: any StateEngine = database
     // Either the packs or the record of the format may be lost.
-    if !packs.isEmpty || (try? StateStore.readFormat(of: database)) == StoreKey.packedFormat {
+    if !packs.isEmpty || PieceLayout(stateFormat: try? StateStore.readFormat(of: database)) > .database {
       engine = try PackedEngine(over: database, on: files.fileSystem, isWritable: false)
     }
     try run(on: engine, &summary, findings: findings, meter: meter, visitor: visitor)
@@ -124,7 +124,7 @@ public enum StateInspection {
       switch read {
       case .format(let format):
         hasFormat = true
-        guard format <= StoreKey.packedFormat else { throw StateStore.newerFormat(format, reads.path) }
+        guard format <= StoreKey.newestFormat else { throw StateStore.newerFormat(format, reads.path) }
         if format == 0 { damage("the record of the state's format says 0") }
       case .applied(let index, let term): (summary.applied, summary.appliedTerm) = (index, term)
       case .keyspace(let record):

@@ -60,15 +60,10 @@ extension Findings {
   func add(oldValues: [Digest: Finding], in history: KeyspaceRecord, _ reads: any EngineReads) {
     guard let owner = history.name.historyOwner, !oldValues.isEmpty else { return }
     var unnamed = oldValues
-    let stored = StoredView(reads, [:], [:])
-    for layer in (try? stored.source.versionState(in: history))?.allLayers ?? [] {
-      try? UndoLayers(stored: stored, history: history, numbers: [layer]).forEach { key, record in
-        guard case .separate(let digest, _, _) = record, ContentID(key: key) != nil,
-          unnamed.removeValue(forKey: digest) != nil
-        else { return }
-        let error = StorageError(.damaged, path: reads.path, "a piece of an old version is lost")
-        addOnce(error, toFileOf: key, in: owner)
-      }
+    StoredView(reads, [:], [:]).forEachFile(withOldValues: Set(oldValues.keys), in: history) { file, digest in
+      guard let finding = unnamed.removeValue(forKey: digest) else { return }
+      let lost = StorageError(.damaged, path: reads.path, "a piece of an old version is lost")
+      addOnce(finding.error.isPackDamage ? finding.error : lost, toFileOf: file.key, in: owner)
     }
     for (_, finding) in unnamed.sorted(by: { $0.key < $1.key }) { add(finding) }
   }

@@ -87,17 +87,28 @@ extension StateStore {
     let keyspaces = Dictionary(uniqueKeysWithValues: view.keyspaces.map { ($0.id, $0) })
     var found: [UInt32: PackFiles.Damage] = [:]
     var failure: StorageError?
+    var oldValues: [KeyspaceRecord: Set<Digest>] = [:]
     try reads.forEachPlace { key, _, place in
       guard doubtful[place.pack] != nil, let keyspace = StoreKey.keyspace(in: key).flatMap({ keyspaces[$0] })
       else { return }
       do throws(StorageError) { _ = try LoadedPieces([place], from: files) } catch {
         let error = error.affecting(key.dropFirst(StoreKey.prefixBytes), in: keyspace)
-        guard let file = error.file else { return failure = error }
-        damagedFiles.add(file)
+        if let file = error.file {
+          damagedFiles.add(file)
+        } else if error.code == .damaged,
+          let digest = HistoryKey.digest(ofValueAt: Array(key.dropFirst(StoreKey.prefixBytes)))
+        {
+          oldValues[keyspace, default: []].insert(digest)
+        } else {
+          return failure = error
+        }
         found[place.pack] = PackFiles.Damage(error: error, witness: Array(key))
       }
     }
     if let failure { throw failure }
+    for (history, digests) in oldValues {
+      view.forEachFile(withOldValues: digests, in: history) { file, _ in damagedFiles.add(file) }
+    }
     for pack in doubtful.keys {
       // A snapshot links only the packs that are known to exist.
       if found[pack] == nil, !files.contains(pack) { files.measure(pack) }
@@ -108,6 +119,21 @@ extension StateStore {
 }
 
 extension StoredView {
+  /// Finds the files that long values of a history belong to. Only undo records know them, so it reads all that it can.
+  /// - Parameter digests: the entry digests that those records have.
+  func forEachFile(
+    withOldValues digests: Set<Digest>, in history: KeyspaceRecord, _ body: (DamagedFile, Digest) -> Void
+  ) {
+    guard let owner = history.name.historyOwner else { return }
+    for layer in (try? source.versionState(in: history))?.allLayers ?? [] {
+      try? UndoLayers(stored: self, history: history, numbers: [layer]).forEach { key, record in
+        guard case .separate(let digest, _, _) = record, digests.contains(digest), ContentID(key: key) != nil
+        else { return }
+        body(DamagedFile(keyspace: owner, key: key), digest)
+      }
+    }
+  }
+
   /// Reads the file's damaged key in the stored entries and in every layer.
   fileprivate func read(allVersionsOf file: DamagedFile) throws(StorageError) {
     guard let keyspace = keyspace(named: file.keyspace) else { return }

@@ -23,9 +23,7 @@ extension StateStore {
       let record = StoredDigest(
         digest: EntryDigest.of(key: key, value: bytes, using: &hash), valueBytes: bytes.count)
       let stored = StoreKey.prefix(.digests, keyspace.id) + key
-      if engine.packs != nil,
-        PackPolicy.packs(key: key.span.bytes, valueBytes: bytes.count, in: keyspace.kind)
-      {
+      if engine.packs?.takes(key: key.span.bytes, valueBytes: bytes.count, in: keyspace) == true {
         healed.append(Healed(key: stored, record: bytes.withBytes { pieces.add($0, record) }, value: nil))
       } else {
         healed.append(Healed(key: stored, record: record, value: bytes))

@@ -13,10 +13,14 @@ package struct PackCollector {
     package var damage: StorageError?
   }
 
-  private typealias Piece = (key: [UInt8], record: StoredDigest, place: PackPlace)
+  private typealias Piece = PlacedDigest
 
   /// The bytes of one move. Commits wait while its records are compared and written.
   private static let moveBytes: Int = 4 << 20
+
+  /// How often the records of one pack are moved before the pack is left to the next collection. A further round is needed only
+  /// if a commit has shared a place in the pack during the last one.
+  private static let moveRounds: Int = 4
 
   private let store: StateStore
   private let engine: PackedEngine
@@ -90,16 +94,17 @@ package struct PackCollector {
   private func rewrite(numbers: [UInt32], isCancelled: () -> Bool) throws(StorageError) {
     let packs: [UInt32] = engine.adopted.release(numbers)
     var pieces: [UInt32: [Piece]] = Dictionary(uniqueKeysWithValues: packs.map { ($0, []) })
+    engine.emptying.begin(packs)
+    defer { engine.emptying.end() }
     try engine.base.readView().forEachPlace { key, record, place in
-      pieces[place.pack]?.append((Array(key), record, place))
+      pieces[place.pack]?.append(Piece(key: Array(key), record: record, place: place))
     }
     defer { engine.survivors.close() }
     var emptied: [UInt32] = []
     var failure: StorageError?
     for pack in packs where !isCancelled() {
       do throws(StorageError) {
-        try move((pieces.removeValue(forKey: pack) ?? []).sorted { $0.place.precedes($1.place) })
-        emptied.append(pack)
+        if try empty(pack, scanned: pieces.removeValue(forKey: pack) ?? []) { emptied.append(pack) }
       } catch {
         failure = error
         if error.code != .damaged { break }
@@ -135,10 +140,26 @@ package struct PackCollector {
     engine.leases.retire(packs, from: generation, wasRewritten: wasRewritten)
   }
 
+  /// - Returns: whether no record names the pack any more. None can from then on, because a place is only shared with a record
+  ///   that has it.
+  private func empty(_ pack: UInt32, scanned: [Piece]) throws(StorageError) -> Bool {
+    var pieces = scanned + lateRecords(in: pack)
+    for _ in 0..<Self.moveRounds where !pieces.isEmpty {
+      try move(pieces.sorted { $0.place.precedes($1.place) })
+      pieces = lateRecords(in: pack)
+    }
+    return pieces.isEmpty
+  }
+
+  private func lateRecords(in pack: UInt32) -> [Piece] {
+    store.trees.withLock { _ in engine.emptying.take(pack) }
+  }
+
+  /// Records that share a place move together, and share the new one.
   private func move(_ pieces: [Piece]) throws(StorageError) {
     var start: Int = 0
     var bytes: Int = 0
-    for index in pieces.indices {
+    for index in pieces.indices where index == pieces.count - 1 || pieces[index].place != pieces[index + 1].place {
       bytes += Int(pieces[index].place.length)
       guard bytes >= Self.moveBytes || index == pieces.count - 1 else { continue }
       try moveAtOnce(Array(pieces[start...index]))
@@ -147,11 +168,14 @@ package struct PackCollector {
   }
 
   private func moveAtOnce(_ pieces: [Piece]) throws(StorageError) {
-    let loaded: LoadedPieces = try LoadedPieces(pieces.map(\.place), from: engine.files)
+    let distinct = Set(pieces.map(\.place)).sorted { $0.precedes($1) }
+    let loaded: LoadedPieces = try LoadedPieces(distinct, from: engine.files)
     var buffer: PieceBuffer = PieceBuffer()
-    let moved: [StoredDigest] = pieces.enumerated().map { index, piece in
-      buffer.add(packed: loaded.packed(index), piece.record, checksum: piece.place.checksum)
+    var copies: [PackPlace: PackPlace] = [:]
+    for (index, place) in distinct.enumerated() {
+      copies[place] = buffer.add(packed: loaded.packed(index), checksum: place.checksum)
     }
+    let moved: [StoredDigest] = pieces.compactMap { copies[$0.place].map($0.record.with) }
     try engine.survivors.append(buffer.bytes) { (result) throws(StorageError) in
       let start: PackWriter.Start = try result.get()
       // No commit comes between the comparison and the write. Otherwise a move could bring back a deleted piece.

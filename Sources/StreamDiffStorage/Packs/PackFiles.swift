@@ -69,6 +69,8 @@ final class PackFiles: Sendable {
   /// The packs in which a read has failed, until they are removed or found intact.
   var damage: [UInt32: Damage] { state.withLock { $0.damage } }
 
+  func isDamaged(_ pack: UInt32) -> Bool { state.withLock { $0.damage[pack] != nil } }
+
   func noteDamage(in pack: UInt32, at offset: UInt64? = nil, _ detail: String) -> StorageError {
     let error: StorageError = StorageError(.damaged, path: path(of: pack), offset: offset, detail)
     state.withLock { state in

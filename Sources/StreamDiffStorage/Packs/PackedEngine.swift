@@ -1,4 +1,4 @@
-import StreamDiffCore
+package import StreamDiffCore
 import Synchronization
 
 /// An engine whose pieces may lie in packs. The digest record of such a piece has a `PackPlace`, and the piece needs no
@@ -10,10 +10,13 @@ package final class PackedEngine: StateEngine {
   private static let uncertainNumbers: UInt32 = 1 << 16
 
   let base: any StateEngine
+  /// At least `.packs`.
+  let layout: PieceLayout
   let files: PackFiles
   let leases: PackLeases = PackLeases()
   let packBytes: UInt64
   let adopted: AdoptedPacks
+  let emptying: EmptyingPacks = EmptyingPacks()
   /// For new pieces that the log has not placed.
   let arrivals: PackWriter
   /// For pieces that a collection moves. They tend to live long, so they get packs of their own.
@@ -24,17 +27,22 @@ package final class PackedEngine: StateEngine {
   let liveSize: Mutex<PackedSize> = Mutex(PackedSize())
   /// Why pieces last went to the base instead of a pack.
   let writeFailure: Mutex<StorageError?> = Mutex(nil)
-  private let plainKeyspaces: Mutex<Set<UInt32>> = Mutex([])
+  let keyspaces: Mutex<PackedKeyspaces> = Mutex(PackedKeyspaces())
   private let minimumAppend: Int
 
   /// - Parameters:
   ///   - fileSystem: has the packs, in the directory of `base`.
   ///   - packBytes: `nil` for a size that suits the disk.
+  ///   - layout: a state with a lower one is raised to it.
   package init(
     over base: any StateEngine, on fileSystem: any FileSystem, isWritable: Bool = true,
-    packBytes: UInt64? = nil
+    packBytes: UInt64? = nil, layout: PieceLayout = .packs
   ) throws(StorageError) {
     self.base = base
+    // An inspection also reads a state whose record of the format is damaged.
+    let stored = PieceLayout(
+      stateFormat: isWritable ? try StateStore.readFormat(of: base) : try? StateStore.readFormat(of: base))
+    self.layout = max(stored, layout, .packs)
     files = try PackFiles(
       in: base.path, on: fileSystem, isWritable: isWritable, descriptors: isWritable ? 16 : 2)
     adopted = AdoptedPacks(files)
@@ -44,14 +52,12 @@ package final class PackedEngine: StateEngine {
     arrivals = PackWriter(files, packBytes: bytes, reserve: 2 * bytes)
     survivors = PackWriter(files, packBytes: bytes, reserve: 0)
     guard isWritable else { return }
-    guard try StateStore.readFormat(of: base) != StoreKey.packedFormat else {
-      takeCensus()
-      return
-    }
+    if stored > .database { takeCensus() }
+    guard stored < self.layout else { return }
     // A crash keeps a prefix of the batches, so no state has a place without this format.
     let batch: any EngineBatch = base.makeBatch()
     for key in [StoreKey.format, SystemCopies.key(of: StoreKey.format)] {
-      batch.put(key, [UInt8](littleEndian: StoreKey.packedFormat))
+      batch.put(key, [UInt8](littleEndian: self.layout.stateFormat))
     }
     try base.writeFormat(batch)
   }
@@ -79,8 +85,7 @@ package final class PackedEngine: StateEngine {
 
   /// Finds the packs that records name. If one of them is missing, no new pack may take its number: it may be put back.
   private func takeCensus() {
-    let plain = ((try? StateStore.readKeyspaces(base.latest)) ?? [:]).values.filter { $0.kind != .directory }
-    guard let census = try? PackCensus(of: base.latest, skipping: Set(plain.map(\.id))) else {
+    guard let census = try? PackCensus(of: base.latest, skipsPlain: true) else {
       return files.reserve(through: files.lastNumber + min(Self.uncertainNumbers, .max - files.lastNumber))
     }
     files.reserve(through: census.lastPack)
@@ -94,12 +99,19 @@ package final class PackedEngine: StateEngine {
   }
 
   /// Lets scans of plain keyspaces skip the digest records.
-  func note(_ keyspaces: some Sequence<KeyspaceRecord>) {
-    let plain: Set<UInt32> = Set(keyspaces.filter { $0.kind != .directory }.map(\.id))
-    plainKeyspaces.withLock { $0 = plain }
+  func note(_ records: some Collection<KeyspaceRecord>) {
+    let known = PackedKeyspaces(records)
+    keyspaces.withLock { $0 = known }
   }
 
-  func isPlain(_ keyspace: UInt32) -> Bool { plainKeyspaces.withLock { $0.contains(keyspace) } }
+  func isHistory(_ keyspace: UInt32) -> Bool { keyspaces.withLock { $0.histories.contains(keyspace) } }
+
+  /// Whether a value goes to a pack, if its batch has enough of them.
+  func takes(key: RawSpan, valueBytes: Int, in keyspace: KeyspaceRecord) -> Bool {
+    layout.packs(
+      key: key, valueBytes: valueBytes, in: keyspace.kind,
+      isHistory: HistoryKey.isValue(key) && isHistory(keyspace.id))
+  }
 
   /// Appends pieces to a pack, and then calls `commit` with their start. That is `nil` if they are too few to repay a sync, or
   /// if the pack cannot be written: the base then takes them, which needs no disk space before its next flush.
@@ -124,10 +136,12 @@ package final class PackedEngine: StateEngine {
 
 extension Database {
   /// The database, with packs if its state has the format for them.
-  /// - Parameter turningOnPacks: gives the state that format.
-  func engine(turningOnPacks: Bool = false) throws(StorageError) -> any StateEngine {
-    if !turningOnPacks, try StateStore.readFormat(of: self) != StoreKey.packedFormat { return self }
-    return try PackedEngine(over: self, on: PosixFileSystem(), isWritable: !configuration.isSnapshot)
+  /// - Parameter layout: a state with a lower one is raised to it.
+  func engine(raisingTo layout: PieceLayout = .database) throws(StorageError) -> any StateEngine {
+    let stored = PieceLayout(stateFormat: try StateStore.readFormat(of: self))
+    guard max(stored, layout) > .database else { return self }
+    return try PackedEngine(
+      over: self, on: PosixFileSystem(), isWritable: !configuration.isSnapshot, layout: layout)
   }
 }
 

@@ -1,7 +1,17 @@
 import StreamDiffCore
+import Synchronization
+
+/// Reads that take adjacent pieces from a pack at once.
+protocol PieceReads {
+  /// Like `EngineReads.read(batch:)`, but also tells for each entry whether a pack held it. Such an entry has matched its CRC32C.
+  func read(
+    tellingPacked keys: [[UInt8]], using places: FilePlaces?,
+    _ body: ([UnsafeRawBufferPointer?], [Bool]) throws -> Void
+  ) throws
+}
 
 /// Presents the pieces in packs as entry records. A place takes precedence over an entry record with the same key.
-struct PackedReads: EngineReads {
+struct PackedReads: EngineReads, PieceReads {
   enum Kind { case latest, cached, view }
 
   let engine: PackedEngine
@@ -14,7 +24,7 @@ struct PackedReads: EngineReads {
   func read(
     _ key: UnsafeRawBufferPointer, _ body: (UnsafeRawBufferPointer) throws(StorageError) -> Void
   ) throws(StorageError) -> Bool {
-    guard Self.mayBePacked(key) else { return try records.read(key, body) }
+    guard mayBePacked(key) else { return try records.read(key, body) }
     let found: StoredDigest?? = try StoreKey.moving(key, to: .digests).withBytes {
       (key) throws(StorageError) in
       try records.get(key) { StoredDigest($0) }
@@ -30,12 +40,11 @@ struct PackedReads: EngineReads {
     try read(tellingPacked: keys) { entries, _ in try body(entries) }
   }
 
-  /// Also tells for each entry whether a pack held it. Such an entry has matched its CRC32C.
   func read(
     tellingPacked keys: [[UInt8]], using places: FilePlaces? = nil,
     _ body: ([UnsafeRawBufferPointer?], [Bool]) throws -> Void
   ) throws {
-    let candidates: [Int] = keys.indices.filter { keys[$0].withBytes(Self.mayBePacked) }
+    let candidates: [Int] = keys.indices.filter { keys[$0].withBytes(mayBePacked) }
     guard !candidates.isEmpty else {
       return try records.read(batch: keys) { try body($0, Array(repeating: false, count: keys.count)) }
     }
@@ -80,7 +89,7 @@ struct PackedReads: EngineReads {
     return PackedIterator(self, records: kind == .latest ? engine.base.readView() : records, below: upper)
   }
 
-  fileprivate func load(_ places: [PackPlace]) throws(StorageError) -> LoadedPieces {
+  func load(_ places: [PackPlace]) throws(StorageError) -> LoadedPieces {
     guard kind != .cached || places.isEmpty else {
       throw StorageError(.notCached, path: path, "it is in a pack")
     }
@@ -88,8 +97,13 @@ struct PackedReads: EngineReads {
     return try LoadedPieces(places, from: engine.files)
   }
 
-  private static func mayBePacked(_ key: UnsafeRawBufferPointer) -> Bool {
-    key.first == StoreKey.Area.entries.rawValue && PackPolicy.isPiece(key.bytes)
+  private func mayBePacked(_ key: UnsafeRawBufferPointer) -> Bool {
+    guard key.first == StoreKey.Area.entries.rawValue, let keyspace = StoreKey.keyspace(in: key) else {
+      return false
+    }
+    if HistoryKey.isValue(UnsafeRawBufferPointer(rebasing: key[StoreKey.prefixBytes...]).bytes) { return true }
+    // The key of an undo record ends like that of its piece.
+    return PackPolicy.isPiece(key.bytes) && !engine.isHistory(keyspace)
   }
 }
 
@@ -141,7 +155,7 @@ private final class PackedIterator: EngineIterator {
   func seek(_ key: UnsafeRawBufferPointer) {
     stored.seek(key)
     let area: UInt8 = key.first ?? 0
-    isMerging = area <= StoreKey.Area.entries.rawValue && !staysInPlainKeyspace(from: key)
+    isMerging = area <= StoreKey.Area.entries.rawValue && !staysOutOfPacks(from: key)
     if isMerging {
       let isEntry: Bool = area == StoreKey.Area.entries.rawValue
       (isEntry ? StoreKey.moving(key, to: .digests) : [StoreKey.Area.digests.rawValue]).withBytes(
@@ -163,13 +177,9 @@ private final class PackedIterator: EngineIterator {
     return upper.withBytes { StoreKey.moving($0, to: .digests) }
   }
 
-  private func staysInPlainKeyspace(from key: UnsafeRawBufferPointer) -> Bool {
-    guard let upper, key.count >= StoreKey.prefixBytes, key[0] == StoreKey.Area.entries.rawValue else {
-      return false
-    }
-    let keyspace: UInt32 = UInt32(bigEndian: key.loadUnaligned(fromByteOffset: 1, as: UInt32.self))
-    return reads.engine.isPlain(keyspace)
-      && !KeyOrder.precedes(StoreKey.end(of: StoreKey.prefix(.entries, keyspace)), upper)
+  private func staysOutOfPacks(from key: UnsafeRawBufferPointer) -> Bool {
+    guard let upper, key.first == StoreKey.Area.entries.rawValue else { return false }
+    return reads.engine.keyspaces.withLock { $0 }.haveNoPlace(from: key, below: upper)
   }
 
   private func settle() {

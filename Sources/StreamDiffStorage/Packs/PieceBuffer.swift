@@ -31,11 +31,10 @@ struct PieceBuffer {
   }
 
   /// Adds the bytes that another pack holds.
-  mutating func add(packed: UnsafeRawBufferPointer, _ record: StoredDigest, checksum: CRC32C) -> StoredDigest
-  {
+  mutating func add(packed: UnsafeRawBufferPointer, checksum: CRC32C) -> PackPlace {
     let start: Int = bytes.count
     bytes.append(contentsOf: packed)
-    return record.with(place(from: start, checksum: checksum))
+    return place(from: start, checksum: checksum)
   }
 
   /// Writes a digest record, with its final place if it has a preliminary one.

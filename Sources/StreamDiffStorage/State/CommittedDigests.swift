@@ -8,6 +8,9 @@ struct CommittedDigests {
   /// The last lookup. A conditional deletion asks twice: for the digest, and for the size.
   private var lastKey: [UInt8] = []
   private var lastRecord: StoredDigest?
+  /// The lookup before it. A draft looks into the history between its questions about one key.
+  private var formerKey: [UInt8] = []
+  private var formerRecord: StoredDigest?
 
   /// Finds out with one search how many keys of a range are absent.
   mutating func findGap(
@@ -32,6 +35,9 @@ struct CommittedDigests {
     buffer.with(key) { _ in }
     let stored = buffer.bytes
     if KeyOrder.precedes(stored, gap.upper), !KeyOrder.precedes(stored, gap.lower) { return nil }
+    if KeyOrder.compare(stored, lastKey) == 0 { return lastRecord }
+    swap(&lastKey, &formerKey)
+    swap(&lastRecord, &formerRecord)
     if KeyOrder.compare(stored, lastKey) == 0 { return lastRecord }
     lastRecord = try stored.withBytes { (stored) throws(StorageError) in
       try reads.get(stored) { (value) throws(StorageError) in

@@ -26,7 +26,7 @@ struct EntryBatchReader {
   {
     var reader = Self(reads: reads, keyspace: keyspace, keys: keys)
     do {
-      if keyspace.kind == .directory, let packed = reads as? PackedReads {
+      if keyspace.kind == .directory, let packed = reads.pieceReads {
         return try reader.lookUp(in: packed, hashesPacked: hashesPacked, using: places, visit)
       }
       let ascends = keys.indices.dropFirst().allSatisfy { KeyOrder.precedes(keys[$0 - 1], keys[$0]) }
@@ -51,7 +51,7 @@ struct EntryBatchReader {
 
   /// Reads adjacent pieces together, which an iterator cannot.
   private mutating func lookUp(
-    in reads: PackedReads, hashesPacked: Bool, using places: FilePlaces?, _ visit: Visit
+    in reads: any PieceReads, hashesPacked: Bool, using places: FilePlaces?, _ visit: Visit
   ) throws {
     let prefix: [UInt8] = StoreKey.prefix(.entries, keyspace.id)
     while next < keys.count {
@@ -103,6 +103,14 @@ struct EntryBatchReader {
       try visit(next, entry.map(value))
       next += 1
     }
+  }
+}
+
+extension EngineReads {
+  /// `nil` in a state without packs.
+  fileprivate var pieceReads: (any PieceReads)? {
+    guard let layered = self as? LayeredReads else { return self as? PackedReads }
+    return (layered.layers.stored.reads as? PackedReads).map { LayeredPieceReads(layered: layered, packed: $0) }
   }
 }
 

@@ -14,8 +14,7 @@ package final class StateSalvage: @unchecked Sendable {  // one thread at a time
   private let engine: any StateEngine
   /// For each unfinished keyspace, the first key that is still to be read.
   private var remaining: [(keyspace: UInt32, key: [UInt8])]
-  /// The keyspaces whose pieces go to packs.
-  private let packed: [UInt32: KeyspaceKind]
+  private let keyspaces: [UInt32: KeyspaceRecord]
   /// The packs of the damaged state that the new one has under the same numbers.
   private var linked: Set<UInt32> = []
 
@@ -25,8 +24,8 @@ package final class StateSalvage: @unchecked Sendable {  // one thread at a time
     reads = view.reads
     engine = copy.engine
     remaining = view.keyspaces.map { ($0.id, []) }
-    packed =
-      engine.packs == nil ? [:] : Dictionary(uniqueKeysWithValues: view.keyspaces.map { ($0.id, $0.kind) })
+    keyspaces = Dictionary(uniqueKeysWithValues: view.keyspaces.map { ($0.id, $0) })
+    engine.packs?.note(view.keyspaces)
     let batch = engine.makeBatch()
     let unread = MerkleTree.unread.leaf(covering: [UInt8]().span).encode()
     for keyspace in view.keyspaces { batch.put(StoreKey.prefix(.leaves, keyspace.id), unread) }
@@ -77,8 +76,8 @@ package final class StateSalvage: @unchecked Sendable {  // one thread at a time
       let key = entries.key.withinArea(.entries, keyspace)
     {
       if let record = Self.verify(entries.value, key: key, using: &hash) {
-        if let kind = packed[keyspace],
-          PackPolicy.packs(key: key.bytes, valueBytes: record.valueBytes, in: kind)
+        if let owner = keyspaces[keyspace],
+          engine.packs?.takes(key: key.bytes, valueBytes: record.valueBytes, in: owner) == true
         {
           let value: UnsafeRawBufferPointer = .init(rebasing: entries.value[StoredEntry.checkBytes...])
           let stored = digestKey.with(key) { Array($0) }

@@ -24,8 +24,10 @@ extension StateStore {
       let (sizes, live) = (packs.files.sizes, packs.liveSize.withLock { $0 })
       reading.packs = sizes.values.reduce(0, +)
       (reading.livePacked, reading.livePackedPlain) = (
-        UInt64(clamping: live.stored), UInt64(clamping: live.plain)
+        UInt64(clamping: live.content.stored), UInt64(clamping: live.content.plain)
       )
+      reading.historyPacked = UInt64(clamping: live.history.stored - max(0, live.shared))
+      reading.historyPackedPlain = UInt64(clamping: live.history.plain)
       held = packs.leases.retired.reduce(0) { $0 + (sizes[$1] ?? 0) }
     }
     for keyspace in view.stored.keyspaces {

@@ -24,8 +24,8 @@ public final class StateStore: Sendable {
     public var compresses = true
     /// Whether files are merged less often, since a restore does not read the state that it writes.
     package var isBulkLoad = false
-    /// Gives the state the format with packs, which it then keeps.
-    package var turnsOnPacks: Bool = false
+    /// Raises the state's format to that of this layout, which it then keeps.
+    package var layout: PieceLayout = .database
 
     public init() {}
   }
@@ -55,7 +55,7 @@ public final class StateStore: Sendable {
     var versioned: Set<KeyspaceName> = []
     /// The keyspaces that have a `DeadlineIndex`.
     var expiring: Set<KeyspaceName> = []
-    var usesPacks: Bool = false
+    var layout: PieceLayout = .database
     let versionTrees = VersionTrees()
     let writtenKeys = WrittenKeys()
 
@@ -98,13 +98,14 @@ public final class StateStore: Sendable {
     (self.damagedTable, self.damagedLeaves, self.replaced) = (damagedTable, damagedLeaves, replaced)
     (recoveredIndex, recoveredTerm) = (state.applied, state.term)
     var state = state
-    state.usesPacks = engine.packs != nil
+    state.layout = engine.packs?.layout ?? .database
     state.findVersioned()
     published = Mutex(state)
     self.trees = Mutex(trees)
   }
 
-  package var usesPacks: Bool { published.withLock { $0.usesPacks } }
+  package var layout: PieceLayout { published.withLock { $0.layout } }
+  package var usesPacks: Bool { layout > .database }
   public var appliedIndex: LogIndex { published.withLock { $0.applied } }
   public var appliedTerm: Term { published.withLock { $0.term } }
 
@@ -195,7 +196,9 @@ public final class StateStore: Sendable {
           let expiring = transaction.keyspaces.keys.compactMap(\.deadlinesOwner)
           published.withLock { $0.expiring.formUnion(expiring) }
         }
+        let shared = try transaction.settleSharedPlaces(in: batch)
         try transaction.engine.write(batch, .stateBatch)
+        transaction.engine.packs?.emptying.note(shared)
         transaction.engine.packs?.liveSize.withLock { $0.add(transaction.packedGrowth) }
         for id in transaction.removedKeyspaces { trees.remove(id) }
         published.withLock { state in

@@ -66,8 +66,7 @@ extension StateStore {
       }
     }
     return try open(
-      on: try Database(opening: directory, configuration, opening).engine(
-        turningOnPacks: options.turnsOnPacks),
+      on: try Database(opening: directory, configuration, opening).engine(raisingTo: options.layout),
       damagedTable: damagedTable, replaced: replaced)
   }
 
@@ -195,8 +194,8 @@ extension StateStore {
     }
     switch format {
     case nil: return nil
-    case let format? where 1...StoreKey.packedFormat ~= format: return format
-    case let format? where format > StoreKey.packedFormat:
+    case let format? where 1...StoreKey.newestFormat ~= format: return format
+    case let format? where format > StoreKey.newestFormat:
       throw newerFormat(format, engine.path)
     default: throw StorageError(.damaged, path: engine.path, "the record of the state's format")
     }
@@ -205,7 +204,7 @@ extension StateStore {
   static func newerFormat(_ format: UInt32, _ path: String) -> StorageError {
     StorageError(
       .newerFormat, path: path,
-      "state format \(format) is newer than \(StoreKey.packedFormat), which this release knows: use the one "
+      "state format \(format) is newer than \(StoreKey.newestFormat), which this release knows: use the one "
         + "that wrote it")
   }
 

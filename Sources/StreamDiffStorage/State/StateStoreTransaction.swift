@@ -15,6 +15,9 @@ public final class StateStoreTransaction: StateTransaction {
   private let batch: any EngineBatch
   /// `nil` in a state without packs.
   private(set) var pieces: PieceBuffer?
+  /// `nil` in a state without packs, and after the commit.
+  private var packs: PackedEngine?
+  private var shared: SharedPlaces
   private var offered: OfferedPieces?
   private var adopted: [AdoptedPacks.Use] = []
   private(set) var keyspaces: [KeyspaceName: KeyspaceRecord]
@@ -63,7 +66,9 @@ public final class StateStoreTransaction: StateTransaction {
   init(_ engine: any StateEngine, _ state: StateStore.Published) {
     open = (engine, engine.latest)
     batch = engine.makeBatch()
-    pieces = state.usesPacks ? PieceBuffer() : nil
+    packs = state.layout > .database ? engine.packs : nil
+    pieces = packs == nil ? nil : PieceBuffer()
+    shared = SharedPlaces(of: packs)
     (keyspaces, writers, needsCopies) = (state.keyspaces, state.writers, state.needsCopies)
     (writtenKeys, versioned) = (state.writtenKeys, state.versioned)
     expiring = state.expiring
@@ -85,7 +90,7 @@ public final class StateStoreTransaction: StateTransaction {
     return open.reads
   }
 
-  func finish() { (open, adopted) = (nil, []) }
+  func finish() { (open, packs, adopted) = (nil, nil, []) }
 
   /// Lets the next puts refer to the log's pack instead of writing their pieces again.
   /// - Parameter operations: the array from which the puts take their values.
@@ -190,7 +195,7 @@ public final class StateStoreTransaction: StateTransaction {
       value.withRawBytes { value in
         if value.count <= TransactionOverlay.keptValueBytes {
           overlay.set(key, in: keyspace.id, hash: hash, to: record, keeping: value)
-        } else if PackPolicy.packs(key: key.bytes, valueBytes: value.count, in: keyspace.kind),
+        } else if packs?.takes(key: key.bytes, valueBytes: value.count, in: keyspace) == true,
           let placed = offered?.place(of: value).map(record.with) ?? pieces?.add(value, record)
         {
           overlay.set(key, in: keyspace.id, hash: hash, to: placed)
@@ -223,6 +228,39 @@ public final class StateStoreTransaction: StateTransaction {
     if losses.isEmpty || losses.last?.file?.path != loss.file?.path { losses.append(loss) }
   }
 
+  /// Gives the entry the place of a committed piece. A damaged pack gets no further records, so that it can be emptied.
+  public func share(
+    _ source: DigestRecord, in origin: KeyspaceRecord, as entry: DigestRecord, in keyspace: KeyspaceRecord
+  ) throws(StorageError) -> Bool {
+    guard let packs, packs.layout == .packsWithHistory,
+      packs.takes(key: entry.key.span.bytes, valueBytes: entry.valueBytes, in: keyspace),
+      source.key.withBytes({ overlay.find($0, in: origin.id) }) == nil,
+      let stored = try digestRecord(of: source.key.span, in: origin), stored.digest == source.digest,
+      let place = stored.place, !packs.files.isDamaged(place.pack)
+    else { return false }
+    // A draft may have put a piece again that its discard now restores.
+    if keyspace.kind == .directory, let replaced = try digestRecord(of: entry.key.span, in: keyspace) {
+      packedGrowth.add(replaced, isHistory: false, times: -1)
+      entry.key.withBytes { write($0, in: keyspace.id, nil) }
+    }
+    operations += 1
+    let record = StoredDigest(digest: entry.digest, valueBytes: entry.valueBytes).with(place)
+    entry.key.withBytes { key in
+      let hash = TransactionOverlay.hash(key, keyspace.id)
+      writtenKeys.insert(hash: hash, in: keyspace.id)
+      overlay.set(key, in: keyspace.id, hash: hash, to: record)
+    }
+    shared.add(record, at: entry.key, in: keyspace.id, from: StoreKey.prefix(.digests, origin.id) + source.key)
+    packedGrowth.shared += Int(place.length)
+    return true
+  }
+
+  /// See `SharedPlaces.settle`.
+  func settleSharedPlaces(in batch: any EngineBatch) throws(StorageError) -> [PlacedDigest] {
+    guard let packs else { return [] }
+    return try shared.settle(in: batch, overlay, of: packs)
+  }
+
   /// Puts entries whose records have preliminary places in `buffer`. The transaction must have no other pieces.
   func put(
     _ placed: [(key: [UInt8], record: StoredDigest)], of buffer: PieceBuffer, in keyspace: KeyspaceRecord
@@ -242,8 +280,13 @@ public final class StateStoreTransaction: StateTransaction {
   public func delete(key: Span<UInt8>, in keyspace: KeyspaceRecord) throws(StorageError) {
     // The size is only an estimate: an entry whose record is damaged can be deleted too.
     let record = try? digestRecord(of: key, in: keyspace)
-    if let record { packedGrowth.add(record, times: -1) }
-    remove(key, valueBytes: record?.valueBytes, from: keyspace)
+    if let record { packedGrowth.add(record, isHistory: keyspace.kind != .directory, times: -1) }
+    guard let place = record?.place, place == shared.lastPlace else {
+      return remove(key, valueBytes: record?.valueBytes, from: keyspace)
+    }
+    // Another record has just taken the piece over, so its bytes are no garbage.
+    packedGrowth.shared -= Int(place.length)
+    remove(key, valueBytes: 0, from: keyspace)
   }
 
   public func delete(key: Span<UInt8>, valueBytes: Int, in keyspace: KeyspaceRecord) throws(StorageError) {
@@ -332,7 +375,9 @@ public final class StateStoreTransaction: StateTransaction {
         guard let record else { return batch.delete(stored) }
         guard record.place != nil, let pieces else { return record.withBytes { batch.put(stored, $0) } }
         pieces.put(record, at: stored, in: batch, from: start)
-        if start != nil || record.place?.isPreliminary == false { packedGrowth.add(record) }
+        if start != nil || record.place?.isPreliminary == false {
+          packedGrowth.add(record, isHistory: packs?.isHistory(keyspace) == true)
+        }
       }
     }
     sessions.write(to: batch)
@@ -345,7 +390,7 @@ public final class StateStoreTransaction: StateTransaction {
 
   private func writeCopies() {
     if needsCopies {
-      let format: UInt32 = pieces == nil ? StoreKey.currentFormat : StoreKey.packedFormat
+      let format: UInt32 = (packs?.layout ?? .database).stateFormat
       batch.put(SystemCopies.key(of: StoreKey.format), [UInt8](littleEndian: format))
     }
     if needsCopies || sessions.tableChanged {

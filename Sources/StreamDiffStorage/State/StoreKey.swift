@@ -60,6 +60,9 @@ enum StoreKey {
   static let currentFormat: UInt32 = 3
   /// The format of a state whose digest records may have places. It never falls.
   static let packedFormat: UInt32 = 4
+  /// The format of a state in which histories may have places too, and several records the same one.
+  static let packedHistoryFormat: UInt32 = 5
+  static let newestFormat: UInt32 = packedHistoryFormat
 
   /// Size of the area and keyspace id before a client's key.
   static let prefixBytes = 5
@@ -96,6 +99,25 @@ enum StoreKey {
 
   static func keyspace(_ name: KeyspaceName) -> [UInt8] { keyspaces + Array(name.description.utf8) }
   static func writer(_ name: KeyspaceName) -> [UInt8] { writers + Array(name.description.utf8) }
+}
+
+extension PieceLayout {
+  /// - Parameter stateFormat: `nil` in a new state.
+  init(stateFormat: UInt32?) {
+    switch stateFormat {
+    case StoreKey.packedFormat: self = .packs
+    case StoreKey.packedHistoryFormat: self = .packsWithHistory
+    default: self = .database
+    }
+  }
+
+  var stateFormat: UInt32 {
+    switch self {
+    case .database: StoreKey.currentFormat
+    case .packs: StoreKey.packedFormat
+    case .packsWithHistory: StoreKey.packedHistoryFormat
+    }
+  }
 }
 
 /// Builds store keys in memory that is reused.

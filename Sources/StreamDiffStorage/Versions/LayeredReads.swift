@@ -44,14 +44,14 @@ struct LayeredReads: EngineReads {
 
   func iterator(below upper: [UInt8]?) -> any EngineIterator { LayeredIterator(self, below: upper) }
 
-  fileprivate func split(_ key: UnsafeRawBufferPointer) -> (area: StoreKey.Area, userKey: [UInt8]) {
+  func split(_ key: UnsafeRawBufferPointer) -> (area: StoreKey.Area, userKey: [UInt8]) {
     if let key = key.withinArea(.entries, keyspace) { return (.entries, Array(key)) }
     if let key = key.withinArea(.digests, keyspace) { return (.digests, Array(key)) }
     preconditionFailure("a version of keyspace \(keyspace) has only its entries and digest records")
   }
 
   /// The value that the store had in `area`; `nil` if the key was absent.
-  fileprivate func storedForm(
+  func storedForm(
     of record: UndoRecord, key: [UInt8], in area: StoreKey.Area, using hash: inout SHA256
   ) throws(StorageError) -> [UInt8]? {
     guard let saved = record.digestRecord(of: key, using: &hash) else { return nil }

@@ -41,7 +41,7 @@ extension Repo {
       let meter = ScanMeter()
       let result = try await TerminalObserver(showsProgress: !output.json).show(.scan(meter)) {
         try await DirectoryRestore.run(
-          source, into: dataDir, withVersions: history.versions, withPacks: packs.appliesToNewDirectory,
+          source, into: dataDir, withVersions: history.versions, layout: packs.newLayout,
           meter: meter)
       }
       report(source, from: opened, result)

@@ -119,7 +119,7 @@ extension Snapshot {
       let meter = ScanMeter()
       let summary = try await TerminalObserver(showsProgress: !json).show(.scan(meter)) {
         try await DirectoryRestore.run(
-          into: dataDir, withVersions: history.versions, withPacks: packs.appliesToNewDirectory, meter: meter
+          into: dataDir, withVersions: history.versions, layout: packs.newLayout, meter: meter
         ) {
           [file = export.file] in
           try ExportReader(argument: file)

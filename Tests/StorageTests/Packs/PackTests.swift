@@ -24,7 +24,7 @@ struct PackTests {
 
   private func open(turningOnPacks: Bool = true) throws -> StateStore {
     var options = StateStore.Options()
-    options.turnsOnPacks = turningOnPacks
+    options.layout = turningOnPacks ? .packs : .database
     return try StateStore.open(path, options: options)
   }
 
