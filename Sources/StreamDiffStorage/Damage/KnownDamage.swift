@@ -63,6 +63,32 @@ extension StateStore {
     for file in files { _ = try view.get(file.key, in: keyspace) }
   }
 
+  /// Reads the long values that a revert to the version would restore. Where history is in packs, neither the push that
+  /// replaced them nor the revert reads them. Blocks.
+  /// - Throws: `.damaged`, naming the file.
+  package func checkSavedValues(of version: VersionNumber, in name: KeyspaceName) throws {
+    guard layout == .packsWithHistory else { return }
+    let view = try view()
+    guard let versioned = try view.versioned(name), versioned.keyspace.kind == .directory,
+      versioned.state.retained.contains(version)
+    else { return }
+    let (layers, reads) = (versioned.layers(of: version), versioned.reads(of: version))
+    var next: [UInt8]? = []
+    do {
+      while let lower = next {
+        let page = try layers.page(from: lower, below: nil, limit: UndoLayers.pageRecords)
+        let keys = page.records.filter { $0.record.valueBytes ?? 0 > UndoRecord.inlineBytes }.map(\.key)
+        try EntryBatchReader.read(keys, in: versioned.keyspace, from: reads, hashesPacked: false, using: nil) {
+          _, _ in
+        }
+        next = page.next
+      }
+    } catch let error as StorageError {
+      if let file = error.file { damagedFiles.add(file) }
+      throw error
+    }
+  }
+
   /// Reads the damaged values again, and forgets those that were healed, deleted or put back. Blocks.
   /// - Returns: whether some damage has ended.
   @discardableResult

@@ -102,9 +102,10 @@ package struct PackCollector {
     defer { engine.survivors.close() }
     var emptied: [UInt32] = []
     var failure: StorageError?
-    for pack in packs where !isCancelled() {
+    for pack in packs {
       do throws(StorageError) {
-        if try empty(pack, scanned: pieces.removeValue(forKey: pack) ?? []) { emptied.append(pack) }
+        let scanned = pieces.removeValue(forKey: pack) ?? []
+        if try empty(pack, scanned: scanned, isCancelled: isCancelled) { emptied.append(pack) }
       } catch {
         failure = error
         if error.code != .damaged { break }
@@ -142,9 +143,10 @@ package struct PackCollector {
 
   /// - Returns: whether no record names the pack any more. None can from then on, because a place is only shared with a record
   ///   that has it.
-  private func empty(_ pack: UInt32, scanned: [Piece]) throws(StorageError) -> Bool {
+  private func empty(_ pack: UInt32, scanned: [Piece], isCancelled: () -> Bool) throws(StorageError) -> Bool {
     var pieces = scanned + lateRecords(in: pack)
     for _ in 0..<Self.moveRounds where !pieces.isEmpty {
+      guard !isCancelled() else { return false }
       try move(pieces.sorted { $0.place.precedes($1.place) })
       pieces = lateRecords(in: pack)
     }

@@ -190,7 +190,10 @@ struct VersionService: Sendable {
     if let target = history.records.version(selector)?.number, target != history.state.head,
       replica.store.isOnlyCopy
     {
-      try await pool.run { try replica.store.checkKnownDamage(in: target, of: history.keyspace.name) }
+      try await pool.run {
+        try replica.store.checkKnownDamage(in: target, of: history.keyspace.name)
+        try replica.store.checkSavedValues(of: target, in: history.keyspace.name)
+      }
     }
     return try await attempt.run(propose)
   }
