@@ -27,7 +27,9 @@ extension DataDirectory {
   }
 
   /// The layout that the states of the directory get.
-  package static func layout(in path: String, _ fileSystem: any FileSystem) throws(StorageError) -> PieceLayout {
+  package static func layout(in path: String, _ fileSystem: any FileSystem) throws(StorageError)
+    -> PieceLayout
+  {
     let usesPacks = try usesPacks(in: path, fileSystem)
     if try format(of: path, fileSystem) ?? 0 >= packedHistoryFormat { return .packsWithHistory }
     return usesPacks ? .packs : .database

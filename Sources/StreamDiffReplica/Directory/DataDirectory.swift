@@ -173,7 +173,8 @@ public struct DataDirectory: Sendable {
     try raise(to: copyFormat, path, fileSystem)
   }
 
-  static func allow(_ layout: PieceLayout, in path: String, _ fileSystem: any FileSystem) throws(StorageError) {
+  static func allow(_ layout: PieceLayout, in path: String, _ fileSystem: any FileSystem) throws(StorageError)
+  {
     if let format = layout.directoryFormat { try raise(to: format, path, fileSystem) }
   }
 

@@ -78,7 +78,8 @@ extension StateStore {
       while let lower = next {
         let page = try layers.page(from: lower, below: nil, limit: UndoLayers.pageRecords)
         let keys = page.records.filter { $0.record.valueBytes ?? 0 > UndoRecord.inlineBytes }.map(\.key)
-        try EntryBatchReader.read(keys, in: versioned.keyspace, from: reads, hashesPacked: false, using: nil) {
+        try EntryBatchReader.read(keys, in: versioned.keyspace, from: reads, hashesPacked: false, using: nil)
+        {
           _, _ in
         }
         next = page.next

@@ -49,7 +49,8 @@ struct PackCensus {
     let skipped = skipsPlain ? keyspaces.histories.union(keyspaces.plain) : keyspaces.histories
     let isCurrent: (UInt32) -> Bool = { !skipped.contains($0) }
     try reads.forEachPlace(in: isCurrent) { _, record, place in
-      count(record, at: place, isHistory: false, isShared: oldOffsets[place.pack]?.contains(place.offset) == true)
+      count(
+        record, at: place, isHistory: false, isShared: oldOffsets[place.pack]?.contains(place.offset) == true)
     }
   }
 

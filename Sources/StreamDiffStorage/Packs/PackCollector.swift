@@ -161,7 +161,8 @@ package struct PackCollector {
   private func move(_ pieces: [Piece]) throws(StorageError) {
     var start: Int = 0
     var bytes: Int = 0
-    for index in pieces.indices where index == pieces.count - 1 || pieces[index].place != pieces[index + 1].place {
+    for index in pieces.indices
+    where index == pieces.count - 1 || pieces[index].place != pieces[index + 1].place {
       bytes += Int(pieces[index].place.length)
       guard bytes >= Self.moveBytes || index == pieces.count - 1 else { continue }
       try moveAtOnce(Array(pieces[start...index]))

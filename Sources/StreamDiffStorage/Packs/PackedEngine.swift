@@ -57,7 +57,7 @@ package final class PackedEngine: StateEngine {
     // A crash keeps a prefix of the batches, so no state has a place without this format.
     let batch: any EngineBatch = base.makeBatch()
     for key in [StoreKey.format, SystemCopies.key(of: StoreKey.format)] {
-      batch.put(key, [UInt8](littleEndian: self.layout.stateFormat))
+      batch.put(key, [UInt8](littleEndian: self.layout.formatOfState))
     }
     try base.writeFormat(batch)
   }

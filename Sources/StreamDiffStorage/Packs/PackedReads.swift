@@ -101,7 +101,9 @@ struct PackedReads: EngineReads, PieceReads {
     guard key.first == StoreKey.Area.entries.rawValue, let keyspace = StoreKey.keyspace(in: key) else {
       return false
     }
-    if HistoryKey.isValue(UnsafeRawBufferPointer(rebasing: key[StoreKey.prefixBytes...]).bytes) { return true }
+    if HistoryKey.isValue(UnsafeRawBufferPointer(rebasing: key[StoreKey.prefixBytes...]).bytes) {
+      return true
+    }
     // The key of an undo record ends like that of its piece.
     return PackPolicy.isPiece(key.bytes) && !engine.isHistory(keyspace)
   }

@@ -110,7 +110,9 @@ extension EngineReads {
   /// `nil` in a state without packs.
   fileprivate var pieceReads: (any PieceReads)? {
     guard let layered = self as? LayeredReads else { return self as? PackedReads }
-    return (layered.layers.stored.reads as? PackedReads).map { LayeredPieceReads(layered: layered, packed: $0) }
+    return (layered.layers.stored.reads as? PackedReads).map {
+      LayeredPieceReads(layered: layered, packed: $0)
+    }
   }
 }
 

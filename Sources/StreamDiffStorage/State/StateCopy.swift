@@ -51,7 +51,8 @@ public final class StateCopy: @unchecked Sendable {  // one thread at a time use
   public convenience init(
     in directory: String, beginningWith former: StateStore?, usesPacks: Bool = false, isTrusted: Bool = true
   ) throws(StorageError) {
-    try self.init(in: directory, beginningWith: former, layout: usesPacks ? .packs : .database, isTrusted: isTrusted)
+    try self.init(
+      in: directory, beginningWith: former, layout: usesPacks ? .packs : .database, isTrusted: isTrusted)
   }
 
   /// - Parameter layout: the copy gets the higher of this and the layout of `former`.

@@ -250,7 +250,8 @@ public final class StateStoreTransaction: StateTransaction {
       writtenKeys.insert(hash: hash, in: keyspace.id)
       overlay.set(key, in: keyspace.id, hash: hash, to: record)
     }
-    shared.add(record, at: entry.key, in: keyspace.id, from: StoreKey.prefix(.digests, origin.id) + source.key)
+    shared.add(
+      record, at: entry.key, in: keyspace.id, from: StoreKey.prefix(.digests, origin.id) + source.key)
     packedGrowth.shared += Int(place.length)
     return true
   }
@@ -390,7 +391,7 @@ public final class StateStoreTransaction: StateTransaction {
 
   private func writeCopies() {
     if needsCopies {
-      let format: UInt32 = (packs?.layout ?? .database).stateFormat
+      let format: UInt32 = (packs?.layout ?? .database).formatOfState
       batch.put(SystemCopies.key(of: StoreKey.format), [UInt8](littleEndian: format))
     }
     if needsCopies || sessions.tableChanged {

@@ -111,7 +111,7 @@ extension PieceLayout {
     }
   }
 
-  var stateFormat: UInt32 {
+  var formatOfState: UInt32 {
     switch self {
     case .database: StoreKey.currentFormat
     case .packs: StoreKey.packedFormat

@@ -55,7 +55,9 @@ struct LayeredPieceReads: PieceReads {
   private func placedPiece(of record: UndoRecord) throws(StorageError) -> StoredDigest? {
     guard case .separate(let digest, let valueBytes, let layer) = record else { return nil }
     let key = StoreKey.prefix(.digests, layered.layers.history.id) + HistoryKey.value(digest, savedIn: layer)
-    guard let saved = try packed.records.digestRecord(at: key), saved.valueBytes == valueBytes else { return nil }
+    guard let saved = try packed.records.digestRecord(at: key), saved.valueBytes == valueBytes else {
+      return nil
+    }
     return saved.place.map(StoredDigest(digest: digest, valueBytes: valueBytes).with)
   }
 }
