@@ -7,7 +7,8 @@ import Simulator
   static let configuration = CommandConfiguration(
     commandName: "simulate", abstract: "Runs replicas on virtual time, with the code that serves.",
     subcommands: [
-      Histories.self, Groups.self, Versions.self, Packs.self, Expiry.self, Linearizable.self, Quorum.self,
+      Histories.self, Groups.self, Versions.self, Packs.self, PackedVersions.self, Expiry.self,
+      Linearizable.self, Quorum.self,
       Speed.self,
     ]
       + fleet)

@@ -16,3 +16,18 @@ struct Packs: ParsableCommand {
     }
   }
 }
+
+struct PackedVersions: ParsableCommand {
+  static let configuration = CommandConfiguration(
+    abstract: "Runs one state with old versions in packs, whose commits race collections and healings.")
+
+  @OptionGroup var runs: WorkloadRuns
+
+  func run() throws {
+    try runs.tally { _, seed in
+      var history = try PackedVersionHistory(seed: seed)
+      try history.run()
+      return history.counts
+    }
+  }
+}

@@ -64,6 +64,11 @@ struct MemoryTable: Sendable {
     if area == 1, PackPolicy.packs(key: key.span.bytes, valueBytes: value.count - 8, in: .directory) {
       return 0
     }
+    // A pack may also hold a long value of a history. Members may differ in their format.
+    if area == 1, value.count - 8 >= 2048, HistoryKey.digest(ofValueAt: Array(key.dropFirst(5))) != nil {
+      return 0
+    }
+    if key == [4, 0] { return 0 }
     var digest = RunDigest()
     digest.fold(key)
     digest.fold(

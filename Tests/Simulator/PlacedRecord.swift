@@ -1,3 +1,4 @@
+import StreamDiffCore
 import StreamDiffStorage
 import Synchronization
 
@@ -14,13 +15,24 @@ package struct PlacedRecord: Hashable, Sendable {
   /// Where the pack has the piece.
   package let range: Range<Int>
 
+  struct Place: Hashable {
+    let pack: String
+    let range: Range<Int>
+  }
+
+  var place: Place { Place(pack: pack, range: range) }
+  /// Whether it belongs to a history.
+  var isOld: Bool { HistoryKey.digest(ofValueAt: key) != nil }
+
+  static func name(ofPack number: Int) -> String { String(String(1_000_000 + number).dropFirst()) + ".pack" }
+
   fileprivate init?(_ record: MemoryTable.Record) {
     guard record.value.count > Self.placeStart else { return nil }
     func field(_ index: Int) -> Int {
       record.value[(Self.placeStart + 4 * index)...].prefix(4).reversed().reduce(0) { $0 << 8 | Int($1) }
     }
     key = Array(record.key.dropFirst(5))
-    pack = String(String(1_000_000 + field(0)).dropFirst()) + ".pack"
+    pack = Self.name(ofPack: field(0))
     range = field(1)..<field(1) + field(2)
   }
 }

@@ -503,6 +503,36 @@ PACK_MUTATIONS = [
         "packs: a new one takes the number of a missing one",
         f"{PACKS}/PackedEngine.swift", "files.reserve(through: census.lastPack)", "", "LostPieceTests/missingPack",
     ),
+    (
+        "packs: history: a shared piece gets another digest than a copy",
+        "Sources/StreamDiffStorage/State/StateStoreTransaction.swift",
+        "entry.digest, valueBytes: entry.valueBytes).with(place)", "source.digest, valueBytes: entry.valueBytes).with(place)", "PackedVersionTests",
+    ),
+    (
+        "packs: history: a commit names the place that a piece has left",
+        f"{PACKS}/SharedPlaces.swift", "engine.leases.generation != generation", "engine.leases.generation < generation", "PackedVersionTests",
+    ),
+    (
+        "packs: history: one goes although a commit has shared a place in it since the scan",
+        f"{PACKS}/EmptyingPacks.swift", "guard !records.isEmpty else", "guard records.isEmpty else", "PackedVersionTests",
+    ),
+    (
+        "packs: history: a survey counts a shared place twice",
+        f"{PACKS}/PackCensus.swift", "guard !isShared else { return size.shared += Int(place.length) }", "", "PackedVersionTests",
+    ),
+    (
+        "packs: history: a move copies a shared piece for each record",
+        f"{PACKS}/PackCollector.swift", "try move(pieces.sorted { $0.place.precedes($1.place) })",
+        "for piece in pieces { try move([piece]) }", "PackedVersionTests",
+    ),
+    (
+        "packs: history: a damaged pack gets further records",
+        "Sources/StreamDiffStorage/State/StateStoreTransaction.swift", ", !packs.files.isDamaged(place.pack)", "", "PackedVersionTests",
+    ),
+    (
+        "packs: history: a state of the former format gets old pieces",
+        f"{PACKS}/PackedEngine.swift", "max(stored, layout, .packs)", "max(stored, layout, .packsWithHistory)", "PackedVersionTests",
+    ),
 ]  # fmt: skip
 
 

@@ -50,7 +50,7 @@ def groups(first, count):
 
 
 def workload(name: str, first: int, count: int, result: str) -> None:
-    """Runs groups with a further workload in parts, and prints how often each thing happened."""
+    """Runs the seeds of a workload in parts, and prints how often each thing happened."""
     part = 250
     parts = [(start, min(part, first + count - start)) for start in range(first, first + count, part)]
     events: collections.Counter[str] = collections.Counter()
@@ -59,7 +59,7 @@ def workload(name: str, first: int, count: int, result: str) -> None:
             events.update({event: int(times) for times, event in re.findall(r"^(\d+) × (.*)$", run, re.MULTILINE)})
     for event, times in events.items():
         print(f"{times} × {event}")
-    print(f"{count} groups with {result}", flush=True)
+    print(f"{count} {result}", flush=True)
 
 
 def law():
@@ -81,8 +81,8 @@ def law():
         require(rate == 1 or cost <= 100, f"{cost} µs of CPU a put; wanted 100")
     print(simulate("histories", "--seeds", options.histories))
     print("with packs:", simulate("histories", "--packs", "--seeds", options.packs))
-    workload("versions", options.first, options.versions, "a versioned keyspace: readers saw only published versions")
-    workload("expiry", options.first, options.expiry, "skewed clocks: no key went before its last deadline")
+    workload("versions", options.first, options.versions, "groups with a versioned keyspace: readers saw only published versions")
+    workload("expiry", options.first, options.expiry, "groups with skewed clocks: no key went before its last deadline")
     return groups(options.first, options.groups)
 
 

@@ -33,6 +33,7 @@ extension VirtualGroup {
       else { return }
       disk.rot(state + "/" + record.pack, within: record.range, using: &random)
       noteDamage(.rottenState)
+      if record.isOld { packs?.count(.rottenHistory) }
     }
   }
 
@@ -158,20 +159,25 @@ extension VirtualGroup {
     try open(position, adopting: StateRecord(number: former.number + 1, base: base, isUnjudged: !isJudged))
   }
 
+  private func copy(in path: String, of position: Int) throws -> StateCopy {
+    let (disk, layout) = (members[position].disk, packs?.layout(of: position) ?? .packs)
+    return StateCopy(on: try PackWorkload.engine(over: disk.engine(path), on: disk, layout: layout))
+  }
+
   /// Begins a copy with the member's records, and with links to its packs.
   private func clone(_ position: Int, into path: String) throws -> StateCopy {
     let (disk, state) = (members[position].disk, members[position].statePath)
     disk.plantState(members[position].state?.current() ?? EngineImage(), in: path)
     for pack in disk.packs(in: state) { try disk.link(state + "/" + pack, to: path + "/" + pack, .packLink) }
     try disk.syncDirectory(path, .packName)
-    return StateCopy(on: try PackWorkload.engine(over: disk.engine(path), on: disk))
+    return try copy(in: path, of: position)
   }
 
   /// Begins a copy with what can be read of the member's state.
   private func salvage(_ position: Int, into path: String) throws -> StateCopy {
     let disk = members[position].disk
     disk.plantState(EngineImage(), in: path)
-    let copy = StateCopy(on: try PackWorkload.engine(over: disk.engine(path), on: disk))
+    let copy = try copy(in: path, of: position)
     guard let former = members[position].process?.replica.store else { return copy }
     let salvage = try StateSalvage(from: former, into: copy)
     while try salvage.step() != nil {}

@@ -8,10 +8,13 @@ package enum PackEvent: String, CaseIterable, Sendable {
   case tagMove = "a tag move acknowledged"
   case slowRead = "a slow read of pieces that had been deleted or moved"
   case rewrite = "a pack rewritten"
+  case oldRewrite = "a pack with old pieces rewritten"
+  case sharedPlace = "a collection beside records that share a place"
   case heldPack = "a dead pack kept for a view"
   case removalBesideView = "a pack removed while an older view was open"
   case failedCall = "a failure planned for a call on a pack"
   case rottenState = "a rotten bit in a live piece"
+  case rottenHistory = "a rotten bit in a piece of an old version"
   case rottenLog = "a rotten bit in a pack of a log"
   case missingPack = "a start without the newest pack"
   case packBesideMissing = "a new pack while a record named a missing one"
@@ -61,6 +64,8 @@ struct GroupPackWorkload {
 
   /// The only member whose packs get damaged. Its log may keep a damaged pack long after a repair.
   let victim: Int
+  /// The position of a member that copies its history out of the packs, if the group has that position.
+  let keepsFormat: Int
   var hasDamage = false
   var missing: MissingPack?
   /// Packs that came back, by path. A process that has started without one does not collect it.
@@ -75,7 +80,9 @@ struct GroupPackWorkload {
   let acknowledgedMoves = AsyncCondition<[Int]>([])
   var counts: [PackEvent: Int] = [:]
 
-  init(victim: Int) { self.victim = victim }
+  init(victim: Int, keepsFormat: Int) { (self.victim, self.keepsFormat) = (victim, keepsFormat) }
+
+  func layout(of position: Int) -> PieceLayout { position == keepsFormat ? .packs : .packsWithHistory }
 
   mutating func count(_ event: PackEvent) { counts[event, default: 0] += 1 }
 

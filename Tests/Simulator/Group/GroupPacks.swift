@@ -91,12 +91,16 @@ extension VirtualGroup {
       let collector = PackCollector(of: process.replica.store)
     else { return }
     let before = member.disk.packs(in: member.statePath)
+    let records = member.disk.placedRecords(in: member.statePath)
+    if Set(records.map(\.place)).count < records.count { packs?.count(.sharedPlace) }
     do throws(StorageError) {
       let survey = try collector.survey()
       if let damage = survey.damage { throw damage }
       let chosen = collector.rewritable(survey.packs).filter { _ in random.oneIn(3) }
       try collector.rewrite(chosen)
       if !chosen.isEmpty { packs?.count(.rewrite) }
+      let names = chosen.map { PlacedRecord.name(ofPack: Int($0.number)) }
+      if records.contains(where: { $0.isOld && names.contains($0.pack) }) { packs?.count(.oldRewrite) }
       try collector.removeRetired()
     } catch {
       if member.disk.isDead { return crash(position, losesPower: random.oneIn(2)) }

@@ -160,7 +160,7 @@ package struct VirtualGroup {
       }
     }
     if usesPacks {
-      packs = GroupPackWorkload(victim: random.below(replicas))
+      packs = GroupPackWorkload(victim: random.below(replicas), keepsFormat: Int(seed.number % 6))
       for action in GroupPackWorkload.Action.first { simulation.add(.packs(action), after: .seconds(1)) }
     }
     self.random = random
@@ -246,10 +246,12 @@ package struct VirtualGroup {
     configuration.seed = random.next()
     configuration.fileSystem = disk
     configuration.openState = { (path, _) throws(StorageError) in try StateStore.open(on: disk.engine(path)) }
-    if packs != nil {
+    if let layout = packs?.layout(of: position) {
       let views = OpenViews()
       members[position].views = views
-      configuration.openState = { (path, _) throws(StorageError) in try views.open(path, on: disk) }
+      configuration.openState = { (path, _) throws(StorageError) in
+        try views.open(path, on: disk, layout: layout)
+      }
     }
     configuration.removeState = { path in disk.erase(path) }
     configuration.wallClock = expiry?.wallClock(of: position, on: clock)
