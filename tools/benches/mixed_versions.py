@@ -29,7 +29,7 @@ import snapshots
 from altered_state import Alteration
 from load import Load
 from mixed_backups import check_backups, check_exports_with_deadlines
-from mixed_formats import check_downgrade, check_packs
+from mixed_formats import check_downgrade, check_history_in_packs, check_packs
 from mixed_health import check_health
 from mixed_history import check_history, check_restore
 from mixed_pulls import check_pulls, check_queued_pulls
@@ -285,6 +285,7 @@ CHECKS = [
     *for_releases(V0_2, V0_3, ("downgrade from packs by an export", check_packs, (OLD,))),
     *for_releases(V0_3, V0_3, ("reports of pulls: an old member", mixed_reports.check_old_member, (OLD, NEW))),
     *for_releases(V0_4, V0_4, ("intervals, gates and scoped roles", mixed_reports.check_fleet_features, (OLD, NEW))),
+    *for_releases(V0_4, V0_4, ("data formats 9 and 10", check_history_in_packs, (OLD,))),
     *for_releases(V0_4, V0_4, ("patches after mishaps", mixed_patches.check_mishaps, (OLD, NEW))),
     *for_releases(V0_4, V0_4, ("patches of models", mixed_patches.check_models, (OLD, NEW))),
 ]

@@ -1,10 +1,11 @@
-"""What a release without versions or packs does with the data directories and exports of this one."""
+"""What a release without versions, packs or history in packs does with the data directories and exports of this one."""
 
 from pathlib import Path
 
+from atomic_pushes import data_format, pulled, release, tree
 from held_drafts import edition
 from snapshots import WHOLE_CHUNKS, roots, write_entries, write_tree
-from streamdiff_tools import Server, require, run, run_json, status
+from streamdiff_tools import BINARY, Server, require, require_data, run, run_json, status
 
 
 def check_downgrade(work: Path, old: Path) -> None:
@@ -38,8 +39,37 @@ def check_packs(work: Path, old: Path) -> None:
         server.stop()
     for command in (["serve", "--listen", "127.0.0.1:0"], ["check"]):
         done = run(*command, "--data-dir", data, binary=old, codes=None, timeout=60)
-        require(done.returncode != 0 and "data format 9 is newer" in done.stderr, f"an unclear refusal: {done.stderr}")
+        require(done.returncode != 0 and "data format 10 is newer" in done.stderr, f"an unclear refusal: {done.stderr}")
     run("check", "--data-dir", data)
     run("snapshot", "restore", work / "export", "--data-dir", work / "restored", "--no-packs")
     with Server(work / "restored", binary=old) as server:
         run("verify", source, server=server, binary=old)
+
+
+def check_history_in_packs(work: Path, old: Path) -> None:
+    """It takes turns at a directory of format 9, refuses format 10, and serves an export restored with format 9."""
+    data, releases = work / "data", [release(name, 8) for name in "abcd"]
+
+    def publish(number: int, server: Server) -> None:
+        source = tree(work / "source", releases[number])
+        run("push", source, "--atomic", "--tag", f"round-{number}", *WHOLE_CHUNKS, server=server)
+        for earlier in range(number + 1):
+            require_data(pulled(server, work, "--at", f"round-{earlier}") == releases[earlier], "a version differs")
+        server.stop()
+
+    for number, binary in enumerate((old, BINARY, old)):
+        with Server(data, binary=binary) as server:
+            publish(number, server)
+            require(data_format(server) == 9, "a start without the flag has changed the format")
+        run("check", "--data-dir", data, binary=old)
+    with Server(data, "--data-format", "10") as server:
+        publish(3, server)
+        run("snapshot", "export", work / "export", server=server.start())
+    for command in (["serve", "--listen", "127.0.0.1:0"], ["check"]):
+        done = run(*command, "--data-dir", data, binary=old, codes=None, timeout=60)
+        require(done.returncode != 0 and "data format 10 is newer" in done.stderr, f"an unclear refusal: {done.stderr}")
+    run("check", "--data-dir", data)
+    run("snapshot", "restore", work / "export", "--data-dir", work / "restored", "--versions", "--data-format", "9")
+    with Server(work / "restored", binary=old) as server:
+        for number, files in enumerate(releases):
+            require_data(pulled(server, work, "--at", f"round-{number}") == files, "a restored version differs")

@@ -67,7 +67,7 @@ def described(server):
 
 
 @each_kind
-@pytest.mark.parametrize(("flags", "number"), [((), 9), (("--no-packs",), 6)], ids=["packs", "no_packs"])
+@pytest.mark.parametrize(("flags", "number"), [((), 10), (("--no-packs",), 6)], ids=["packs", "no_packs"])
 def test_a_restore_has_the_tagged_versions_and_continues_their_history(server, tmp_path, kind, flags, number):
     publish(server, tmp_path, site("a"), "--tag=stable", "--message=première")
     publish(server, tmp_path, site("b"))

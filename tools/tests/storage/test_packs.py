@@ -267,7 +267,7 @@ def test_a_restore_chooses_the_layout(kind, flags, server, tmp_path):
     run(*backup.restore, "--data-dir", tmp_path / "restored", "--versions", *flags)
     with Server(tmp_path / "restored") as restored:
         assert (pack_bytes(restored) > MIB) == (not flags) and state_bytes(restored) > 3 * MIB
-        assert ((restored.data_dir / "format").read_text() == "streamdiff data 9\n") == (not flags)
+        assert ((restored.data_dir / "format").read_text() == "streamdiff data 10\n") == (not flags)
         assert pulled(restored, tmp_path / "head") == read_tree(trees[1])
         assert pulled(restored, tmp_path / "tagged", "--at", "old") == read_tree(trees[0])
 
@@ -320,7 +320,7 @@ def test_recorded_format_9_opens(tmp_path):
 def record(work):
     """One keyspace is in the state, and one in the log."""
     for name, end in (("flushed", Server.stop), ("logged", Server.kill)):
-        with Server(work / "data") as server:
+        with Server(work / "data", "--packs") as server:
             push(write_tree(work / name, recorded_files(name)), "--keyspace", name, server=server)
             end(server)
     FIXTURE.parent.mkdir(exist_ok=True)
