@@ -19,7 +19,7 @@ from streamdiff_tools import ROOT, Server, run, run_json, scratch, status, wait_
 from test_disk_space import MIB, tree
 from test_healing import content, heal, publish, release
 from test_pack_space import space
-from test_packs import pack_bytes, pulled, written_bytes
+from test_packs import pack_bytes, packs, pulled, written_bytes
 from test_tagged_backups import Export, Repository
 from versions import repair
 
@@ -107,12 +107,9 @@ def test_members_of_three_formats_agree_and_a_repair_keeps_the_format(tmp_path):
         for source in (old, new):
             eventually("push", source, "--atomic", "--delete-anyway", *WHOLE_CHUNKS, server=group)
         eventually("version", "revert", "v1", server=group)
-        for member, number in zip(group.replicas, (10, 9), strict=False):
-            group.agreed()
-            run("compact", server=member)  # so that the bit is flipped in a live copy of the piece
-            piece = ((new if number == 10 else old) / "000").read_bytes()
-            repair(group, member, lambda each, piece=piece: flip_in(each.data_dir, piece))
-            assert data_format(member) == number
+        repair(group, group.replicas[0], lambda each: flip_in(each.data_dir, (new / "000").read_bytes()))
+        repair(group, group.replicas[1], lambda each: packs(each)[-1].unlink())
+        assert [data_format(member) for member in group.replicas] == [10, 9, 6]
         member = group.replicas[0]
         member.stop()
         assert database_bytes(member) < MIB
