@@ -480,7 +480,8 @@ def leave_above_floor(server, mebibytes):
 
 
 def test_a_revert_that_fills_the_disk_blocks_neither_keep_nor_discard(small_disk, tmp_path):
-    with Server(small_disk(256) / "data", "--http", "127.0.0.1:0") as server:
+    # In format 10, a revert copies no piece that is in a pack.
+    with Server(small_disk(256) / "data", "--http", "127.0.0.1:0", "--data-format=9") as server:
         publish(server, tree(tmp_path / "oldest", 1))
         for name in ("old", "head"):
             publish(server, tree(tmp_path / name, 30))
