@@ -49,6 +49,10 @@ struct PatchEncoding {
   /// Adds a job for each selection of recent pulls that leaves out a part of the change.
   /// - Returns: whether anybody is likely to want the whole patch.
   private func addSelections(from old: ReplicaContent, to new: ReplicaContent) throws -> Bool {
+    // Receivers wait for a watched version, and can get its footprint at any time.
+    if job.origin == .watch, state.withLock({ $0.selections(in: job.keyspace.id).allSatisfy(\.isEmpty) }) {
+      return true
+    }
     guard let (footprint, all) = try selections(from: old, to: new) else { return true }
     let omissions = Set(all.map(\.shared))
     for omitted in omissions where footprint.hasBase(omitting: omitted) && !omitted.isEmpty {

@@ -241,7 +241,7 @@ struct FileContent: Sendable {
 
   private static func keyOrder(of pieces: [Piece]) -> [UInt32] {
     guard pieces.count > 1 else { return pieces.isEmpty ? [] : [0] }
-    let sorted = pieces.indicesSorted(by: \.digest)
+    let sorted = Digest.order(of: pieces.map(\.digest))
     var order: [UInt32] = []
     order.reserveCapacity(sorted.count)
     for index in sorted

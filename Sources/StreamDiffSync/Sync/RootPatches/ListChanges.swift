@@ -20,11 +20,16 @@ struct ListChanges: Equatable {
         from: KeyOrder.precedes(range.lower, key) ? key : range.lower,
         to: [range.upper, whole.upper].compactMap(\.self).min { KeyOrder.precedes($0, $1) })
     }
-    try new.forEachDifference(from: old, in: own) { changed, before, after in
-      // A decoder replaces the record, whatever it was.
-      if let before, changed != key { removed.add(put: before) }
-      if let after { added.add(put: after) }
-    }
+    try new.forEachDifference(from: old, in: own) { note($0, from: $1, to: $2) }
+  }
+
+  init() {}
+
+  /// Adds a difference between the two contents.
+  mutating func note(_ key: [UInt8], from before: DigestRecord?, to after: DigestRecord?) {
+    // A decoder replaces the record, whatever it was.
+    if let before, !DirectoryKey.isRecord(key) { removed.add(put: before) }
+    if let after { added.add(put: after) }
   }
 
   /// Derives the differences as a decoder does.

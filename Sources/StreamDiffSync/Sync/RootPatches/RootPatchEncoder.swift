@@ -8,6 +8,8 @@ package struct RootPatchEncoder {
   /// A long list of another file serves as a source if it has at most this many pieces for each one of the new file.
   /// Indexing it for every small file would take too long.
   private static let longSourceRatio = 64
+  /// The files whose changes the first pass sums up, in about 5 MiB. Those of further files are read again.
+  private static let summedFiles: Int = 16 << 10
 
   /// Decides the level unless a call names one.
   package var effort: PatchEffort = .thorough
@@ -21,6 +23,8 @@ package struct RootPatchEncoder {
   private let abilities: PatchAbilities
   private let omitted: Set<[UInt8]>
   private let files: ChangedFiles
+  /// By record key.
+  private let summed: [[UInt8]: ListChanges]
   private let search: BaseSearch?
 
   /// Compares the contents, without reading values.
@@ -44,15 +48,23 @@ package struct RootPatchEncoder {
     var files = ChangedFiles(
       memory: SessionLimits.pulledChangesBytes,
       sampledBeyond: limits.short + limits.short / PieceList.minimumPageItems + 1)
+    var summed: [(key: [UInt8], changes: ListChanges)] = []
     try new.forEachDifference(from: old, in: ranges) { key, before, record in
       guard !omitted.hasPath(of: key) else { return }
       sample.add(from: before, to: record, in: kind)
       if let record { totals.add(put: record) } else { totals.add(deletionOf: key) }
       guard kind == .directory else { return }
+      if DirectoryKey.isRecord(key), record != nil, summed.count < Self.summedFiles {
+        summed.append((key, ListChanges()))
+      }
+      if let last = summed.indices.last, key.starts(with: summed[last].key) {
+        summed[last].changes.note(key, from: before, to: record)
+      }
       let change = record.map { PlannedOperation.Change.put(valueBytes: $0.valueBytes) } ?? .delete
       files.add([PlannedOperation(key: key, change: change, expectation: .any)])
     }
     self.files = files
+    self.summed = Dictionary(summed) { first, _ in first }
     self.sample = sample
     search =
       searches && kind == .directory
@@ -165,7 +177,7 @@ package struct RootPatchEncoder {
     guard let file = try FileList(prefix, in: new).map(IndexedFile.init) else { return nil }
     let own = try base.file(prefix).map(IndexedFile.init)
     guard let changes = try ListChanges(from: own, to: file),
-      try changes == ListChanges(under: prefix, from: old, to: new, in: ranges)
+      try changes == summed[prefix] ?? ListChanges(under: prefix, from: old, to: new, in: ranges)
     else { return nil }
     var sources = own.map { [$0] } ?? []
     let (previous, others) = files.origins(of: file.list.path)

@@ -68,7 +68,7 @@ final class FileAssembly {
         return (item, offset, false, false)
       }
       for index in written.indices where written[index] { pieces[index].isWritten = true }
-      order = items.indicesSorted(by: \.digest)
+      order = Digest.order(of: items.map(\.digest))
     }
 
     func indices(of digest: Digest) -> ArraySlice<Int> {
