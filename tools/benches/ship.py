@@ -74,6 +74,8 @@ MODES = ("plain", "base")
 # In Mbit/s.
 MAIN_LINK = 200
 LINKS = (MAIN_LINK, 20, 1000)
+# What a link carries in a second.
+BYTES_PER_MBIT = 125_000
 RESULTS = ROOT / ".build/ship.json"
 
 # The bounds for the weights with a base.
@@ -119,7 +121,7 @@ def measure(case: Case, versions: Versions, options: argparse.Namespace) -> dict
     with Lab("--rate", f"{case.link}mbit", "--rtt", "20ms") as lab:
         for mode in options.modes:
             with workspace() as work, Pipeline(work, versions, lab, ROWS[case.row].flags) as pipeline:
-                pipeline.start()
+                pipeline.start(0 if options.unknown_link else case.link * BYTES_PER_MBIT)
                 runs[mode] = pipeline.update(mode == "base", profile(mode))
                 if mode == options.modes[-1] and not (options.no_rollback or case.is_tenth):
                     runs["rollback"] = pipeline.roll_back(profile("rollback"))
@@ -196,6 +198,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--repeats", type=int, default=1, help="runs of each kind, of which the median counts (1)")
     parser.add_argument("--no-rsync", action="store_true")
     parser.add_argument("--no-rollback", action="store_true")
+    parser.add_argument("--unknown-link", action="store_true", help="no earlier transfer has crossed the link")
     parser.add_argument("--scaling", action="store_true", help="also ship a tenth of each generated row")
     parser.add_argument("--scale", type=float, default=1.0, help="shrinks generated rows for a trial without targets")
     parser.add_argument("--perf", choices=ROLES, help="record this process in each timed run, beside the results")

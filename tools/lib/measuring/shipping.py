@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 from background_command import BackgroundCommand
 from follower_bytes import link_bytes
 from lab import Host, Lab, served
-from local_files import wait_until_cacheable
+from local_files import wait_until_cacheable, write_tree
 from process_usage import Usage, profiled, settle, usage
 from rsync import Rsync
 from streamdiff_tools import BINARY, require, require_data, scratch
@@ -98,28 +98,34 @@ class Pipeline(contextlib.ExitStack):
         self.source, self.dest = work / "source", work / "dest"
         self.pushing = ("push", self.source, "--atomic", "--tag", TAG, "--move", *flags)
 
-    def start(self) -> None:
-        """The first copies bypass the link. The follower then connects through it, and so sees no other speed."""
+    def start(self, earlier_bytes: int) -> None:
+        """The first copies bypass the link, which saves minutes.
+
+        In their place, the client pushes `earlier_bytes` to another keyspace through it, so that the server knows its rate.
+        """
         self.server, remote = self.enter_context(served(self.lab, self.work / "state"))
         self.common = (*remote, "--json")
         pulling = ("pull", self.dest, "--atomic", "--at", TAG, *self.flags)
         fresh_copy(self.old, self.source)
-        self.old_version = self.run_beside_server("client", *self.pushing)["version"]
-        self.run_beside_server("follower", *pulling)
+        self.old_version = self.run_on(self.lab.right, "client", *self.pushing)["version"]
+        self.run_on(self.lab.right, "follower", *pulling)
+        if earlier_bytes:
+            earlier = write_tree(self.work / "earlier", {"file": os.urandom(earlier_bytes)})
+            self.run_on(self.lab.left, "client", "push", earlier, "--keyspace", "earlier")
         # A push that changes nothing and the follower's first round fill the scan caches.
         wait_until_cacheable()
         prefix = self.prefix(self.lab.left, "follower")
         follower = BackgroundCommand(self.work, *pulling, "--follow", *self.common, prefix=prefix)
         self.follower = self.enter_context(follower)
-        self.run_beside_server("client", *self.pushing)
+        self.run_on(self.lab.right, "client", *self.pushing)
         self.follower.wait_until(self.follower.lines, "its first round")
 
     def prefix(self, host: Host, role: str) -> list[str]:
         """Each role has its own cache, as on separate machines."""
         return list(host.command("env", f"STREAMDIFF_CACHE_DIR={self.work / f'{role}-cache'}"))
 
-    def run_beside_server(self, role: str, *arguments: object) -> Any:
-        line = [*self.prefix(self.lab.right, role), str(BINARY), *map(str, arguments), *self.common]
+    def run_on(self, host: Host, role: str, *arguments: object) -> Any:
+        line = [*self.prefix(host, role), str(BINARY), *map(str, arguments), *self.common]
         done = subprocess.run(line, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
         require(done.returncode == 0, f"{line}: exit {done.returncode}: {done.stderr}")
         return json.loads(done.stdout)
