@@ -6,7 +6,8 @@ struct PackedVersionTests {
   @Test("power cuts, collections and healings leave the entries and roots of a state without packs")
   func races() throws {
     var counts: [PackedVersionEvent: Int] = [:]
-    let seeds = Seed.chosen(count: 40)
+    // The mutations ask a debug build for 2,000 seeds, which would outlast their timeout. `simulate packed-versions` runs more.
+    let seeds = Seed.chosen(count: 40).prefix(60)
     for seed in seeds {
       do {
         var history = try PackedVersionHistory(seed: seed)
