@@ -8,8 +8,9 @@ a new tree, each followed by `sync`. Each run starts from a new server, and ends
   base      the same with --base, a copy of the old version that the client has never scanned
   rollback  `version tag` moves the tag back, after the last of those modes
 
-Without --rows and --links, it measures all rows but `step` at 200 Mbit/s, `libraries` at the other rates, and a
-tenth of `files` and `weights`. The targets are for medians at 200 Mbit/s. `tools/bench chart` draws the results.
+Without --rows and --links, it measures all rows but `step` and `json-large` at 200 Mbit/s, `libraries` at the other
+rates, and a tenth of `files` and `weights`. The targets are for medians at 200 Mbit/s. `tools/bench chart` draws the
+results.
 
 A process's cell is CPU seconds (MB read / written by system calls), until the process is idle again. The MB of each hop
 are the program's own count; those on the link include packet headers.
@@ -34,7 +35,7 @@ from process_usage import Usage
 from real_models import rounded_fine_tune, sparse_step
 from shipping import ROLES, Pipeline, Profile, Shipment, ship_with_rsync, workspace
 from streamdiff_tools import ROOT, main, require
-from update_data import Versions, json_tree, libraries, small_files, source_tree
+from update_data import Versions, json_tree, json_tree_step, libraries, small_files, source_tree
 
 
 class Row(NamedTuple):
@@ -53,7 +54,8 @@ def fixed(versions: Callable[[Path], Versions]) -> Callable[[Path, float], Versi
 
 ROWS = {
     "django": Row("Source tree\nDjango 5.1 to 5.2", fixed(source_tree)),
-    "json": Row("JSON tree\nbotocore 1.43.100 to 1.44.5", fixed(json_tree), {"plain": 1.0, "base": 0.75}),
+    "json": Row("JSON tree\nbotocore 1.44.0 to 1.44.5", fixed(json_tree_step), {"plain": 1.0, "base": 0.75}),
+    "json-large": Row("JSON tree\nbotocore 1.43.100 to 1.44.5", fixed(json_tree)),
     "libraries": Row(
         "Shared libraries\nNumPy 2.1.3 to 2.2.0",
         fixed(libraries),
@@ -67,7 +69,7 @@ ROWS = {
     "model": Row("DistilBERT in bf16, 134 MB\nto its real SST-2 fine-tune", fixed(rounded_fine_tune)),
     "step": Row("DistilBERT in bf16, 134 MB\na generated sparse step", fixed(sparse_step)),
 }
-MAIN_ROWS = [name for name in ROWS if name != "step"]
+MAIN_ROWS = [name for name in ROWS if name not in ("step", "json-large")]
 ROW_ON_ALL_LINKS = "libraries"
 SCALED_ROWS = ("files", "weights")
 MODES = ("plain", "base")

@@ -183,14 +183,14 @@ def _unpack(wheel, destination):
         path.unlink()
 
 
-def trees():
+def trees(old=OLD):
     """The old and the new source tree: botocore's wheels, or a tree of this machine and a changed copy.
 
     Returns (old, new, name). Kept in the cache directory, made whole before they get their names.
     """
     cache = cache_directory()
     found = []
-    for version in (OLD, NEW):
+    for version in (old, NEW):
         destination = cache / f"botocore-{version}"
         if not destination.is_dir():
             with scratch() as work:
