@@ -13,7 +13,7 @@ import pytest
 from background_command import BackgroundCommand
 from broken_disk_shim import shim
 from proxy_faults import Hold
-from streamdiff_tools import run, run_json, status
+from streamdiff_tools import run, run_json
 from tcp_proxy import Proxy
 from unfinished_pushes import described, is_marked, write_release
 
