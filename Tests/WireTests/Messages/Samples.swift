@@ -56,6 +56,7 @@ enum Samples {
     (session.bytesSent, session.bytesReceived, session.inFlight, session.number) = (1, 2, 4, 5)
     session.report = report
     session.report?.rejectedSettings = ""  // part of the reason
+    session.report?.linkRate = 0  // only for the receiver of the session
     status.sessions = [session, .init()]
     status.counters = [.init("requests", .max)]
     return status

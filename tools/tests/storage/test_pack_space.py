@@ -35,13 +35,17 @@ def test_a_slow_pull_holds_nothing_that_was_written_after_it_began(flags, server
             if flags and number == 0:
                 run("version", "keep", "1", server=server)
         push(tree(tmp_path / "next", 1), "--keyspace", "site", "--delete-anyway", server=server)
+        if flags:
+            run("version", "keep", "1", "--keyspace", "site", server=server)
 
         def is_small():
             run("compact", server=server)
-            return state_bytes(server) < (50 if flags else 30) * MIB
+            return state_bytes(server) < 30 * MIB
 
         wait_until(is_small, 60, "the removal of four builds")
-        assert "open transfers" in run("compact", server=server).stdout and command.process.poll() is None
+        # A job of the server forgets the old version.
+        wait_until(lambda: "open transfers" in run("compact", server=server).stdout, 60, "garbage that the pull holds")
+        assert is_small() and command.process.poll() is None
         hold.resume()
         assert command.process.wait(60) == 0
     assert read_tree(tmp_path / "far") == read_tree(site)
