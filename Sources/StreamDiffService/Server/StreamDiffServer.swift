@@ -375,7 +375,9 @@ public final class StreamDiffServer: Sendable {
       followerReads: followerReads, migrations: MigrationRouter(migrationHost), snapshots: snapshots)
     var router = keyValue.router
     router.merge(
-      WatchService(keyValue: keyValue, background: background, network: supervisor.membership?.network).router
+      WatchService(
+        keyValue: keyValue, background: background, network: supervisor.membership?.network, tuning: tuning
+      ).router
     )
     router.merge(FileService(keyValue: keyValue).router)
     router.merge(BackupService(records: backups.repositories).router)

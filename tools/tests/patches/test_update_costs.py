@@ -15,7 +15,7 @@ from monitoring import HTTP_FLAGS, metrics
 from process_usage import usage
 from proxy_faults import Hold
 from streamdiff_tools import Server, run, run_json, wait_until
-from tcp_proxy import Proxy
+from tcp_proxy import Fault, Proxy
 
 SIZE = 12_000_000
 
@@ -151,4 +151,26 @@ def test_a_patch_is_small_unless_few_wait_behind_fast_links(monitored, texts, tm
         for machine in fleet:
             machine.wait_until(machine.lines, "the first copy")
         wait_until(lambda: metrics(server)["watchers"] == 8, 60, "eight watchers")
+        assert pushes.patch_bytes(*flags) < 1.01 * small
+
+
+class OtherHost(Fault):
+    def admits(self, connection):
+        connection.server.bind(("127.0.0.2", 0))
+        return True
+
+
+def test_a_follower_that_has_never_pulled_counts_as_slow(monitored, texts, tmp_path):
+    """Its tree comes from an image, so the server knows only its watch."""
+    server, pushes = monitored, Pushes(monitored, texts)
+    small = pushes.patch_bytes(*pushes.seed(), "--delta", "always")
+    flags = pushes.seed()
+    run("version", "tag", "v1", "stable", *flags, server=server)
+    pull = ("pull", tmp_path / "machine", "--atomic", "--at", "stable", "--json", *flags)
+    run(*pull, server=server)
+    with (
+        Proxy(server.address, OtherHost(), delay=0.04) as distant,
+        BackgroundCommand(tmp_path, *pull, "--follow", server=distant) as follower,
+    ):
+        follower.wait_until(lambda: follower.lines() and metrics(server)["watchers"], "the watch")
         assert pushes.patch_bytes(*flags) < 1.01 * small

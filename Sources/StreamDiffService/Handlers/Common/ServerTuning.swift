@@ -64,6 +64,8 @@ final class ServerTuning: Sendable {
     }
   }
 
+  func settings(for peer: String) -> AdaptationSettings { table.settings(for: TuningPeer(connection: peer)) }
+
   func end(_ number: UInt64) { state.withLock { $0.sessions[number] = nil } }
 
   /// - Returns: the peers of open sessions.

@@ -12,6 +12,7 @@ struct WatchService: Sendable {
   let background: ReadPool
   /// `nil` for a single server.
   let network: PeerNetwork?
+  let tuning: ServerTuning
 
   private var replica: Replica { keyValue.replica }
   private var counters: ServiceCounters { keyValue.counters }
@@ -60,6 +61,8 @@ struct WatchService: Sendable {
           + "`streamdiff migrate status` is open")
     }
     try await checkPosition(of: request, for: read)
+    // A follower whose tree is current pulls only after its next patch has been started.
+    replica.patches.notePull(of: keyspace, by: stream.peer, with: tuning.settings(for: stream.peer))
     var filter = WatchFilter(keyspace: keyspace, prefix: request.prefix, keysOnly: request.keysOnly)
     filter.tag = request.tag
     let watch = ReplicaWatch(replica, filter, pool: background)
