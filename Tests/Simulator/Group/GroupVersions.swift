@@ -175,7 +175,9 @@ extension VirtualGroup {
       pusher.phase = .sealing
       return call(.seal(Self.site), by: &pusher, on: process)
     }
-    let count = 1 + random.below(3)
+    var count = 1 + random.below(3)
+    // Three of the largest pieces do not fit a record of the small simulated segments.
+    if try EncodedOperations(Array(operations.prefix(count))).bytes.count > 7200 { count -= 1 }
     let batch = OperationBatch(
       keyspace: Self.site, kind: kind, session: pusher.session, firstOrdinal: pusher.lastOrdinal + 1,
       fence: pusher.fence, operations: try EncodedOperations(Array(operations.prefix(count))))
