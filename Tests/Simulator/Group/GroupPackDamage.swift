@@ -119,6 +119,13 @@ extension VirtualGroup {
       return
     }
     missing.records.formIntersection(disk.placedRecords(in: missing.directory))
+    if disk.packs(in: missing.directory).contains(missing.name) {
+      // Once its records are gone, the number is free, and the same piece may get the same place again.
+      let (new, old) = (disk.contents(missing.path), missing.bytes)
+      missing.records = missing.records.filter {
+        !new.dropFirst($0.range.lowerBound).starts(with: old[$0.range])
+      }
+    }
     guard !missing.records.isEmpty else { return }
     guard !disk.packs(in: missing.directory).contains(missing.name) else {
       throw Broken("replica \(victim + 1) has a new \(missing.path), although records name the missing one")
