@@ -16,7 +16,7 @@ from streamdiff_tools import main
 def run_all() -> str:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seeds", type=int, default=2000, help="of single states")
-    parser.add_argument("--groups", type=int, default=2000, help="seeds of groups, of 60 virtual seconds each")
+    parser.add_argument("--groups", type=int, default=500, help="seeds of groups, of 60 virtual seconds each")
     parser.add_argument("--first", type=int, default=0, help="the first seed")
     options = parser.parse_args()
     workload("packed-versions", options.first, options.seeds, "states had the entries and roots of one without packs")
