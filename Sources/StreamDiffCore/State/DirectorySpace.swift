@@ -9,7 +9,7 @@ package struct DirectorySpace: Hashable, Sendable {
     /// The current pieces in packs, as stored and before compression.
     package var livePacked: UInt64 = 0
     package var livePackedPlain: UInt64 = 0
-    /// The same for old versions. A piece that several versions share is stored once, and counts as content if it is current.
+    /// The pieces of old versions in packs, as stored and before compression. A piece that is also current counts as content.
     package var historyPacked: UInt64 = 0
     package var historyPackedPlain: UInt64 = 0
     /// Replaced values in blob files.

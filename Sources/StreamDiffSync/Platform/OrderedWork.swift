@@ -40,7 +40,7 @@ private enum SpareCores {
   private static let threads: Int = min(7, System.coreCount - 1)
   /// The jobs of one caller whose results it has not taken: one for each thread and the caller, and one that waits.
   static let window: Int = threads + 2
-  /// The same for all callers, which bounds the memory. A caller without a slot works alone.
+  /// The jobs that all callers together may still share, which bounds the memory. A caller without a slot works alone.
   private static let slots: Atomic<Int> = Atomic(threads > 0 ? 2 * window : 0)
 
   static let pool: NIOThreadPool = {

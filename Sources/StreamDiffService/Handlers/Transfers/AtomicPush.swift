@@ -148,7 +148,7 @@ final class AtomicPush: Sendable {
     let view = try await writer.view()
     let head = try await published(in: view)
     if head.tree.root != checked.tree.root {
-      // Whoever resumes a shared draft skips the deletion guard, so such a draft must replace nothing.
+      // A push that resumes a shared draft skips the deletion guard, so such a draft must replace nothing.
       if isShared {
         throw SyncProtocolError(.busy, "another push has published in keyspace \(keyspace) meanwhile")
       }
