@@ -228,11 +228,14 @@ let package = Package(
     .target(
       name: "ReleasedAPI_0_4", dependencies: ["StreamDiffSync", "StreamDiffService"],
       path: "Tests/Fixtures/f445578c/API", packageAccess: false),
+    .target(
+      name: "ReleasedAPI_0_5", dependencies: ["StreamDiffSync"], path: "Tests/Fixtures/c9c617ca/API",
+      packageAccess: false),
     .target(name: "CTestWidth", path: "Tests/CTestWidth"),
     .testTarget(
       name: "ServiceTests",
       dependencies: [
-        "CTestWidth", "ReleasedAPI", "ReleasedAPI_0_3", "ReleasedAPI_0_4",
+        "CTestWidth", "ReleasedAPI", "ReleasedAPI_0_3", "ReleasedAPI_0_4", "ReleasedAPI_0_5",
         "Simulator", "StreamDiffService", "StreamDiffTransport", "StreamDiffReplica", "StreamDiffWire",
         "StreamDiffStorage", "StreamDiffCore",
         .product(name: "NIOCore", package: "swift-nio"),

@@ -55,6 +55,12 @@ def _channels(outputs: Outputs, server: Server, site: Path, work: Path) -> None:
     outputs.run("pull", work / "web", "--atomic", "--at=stable", "--shared=uploads/", "--name=web-1", server=server)
     outputs.run("rollout wait", "stable", "--count=1", server=server)
     outputs.run("rollout status", "--all", server=server)
+    outputs.run("rollout wait", "stable", "--all", "--timeout=0s", server=server, code=1)
+    failing = ("--atomic", "--name=web-2", "--rollback-on-failure", '--exec=test ! -e "$STREAMDIFF_TREE/new"')
+    run("pull", work / "failing", "--at=v1", *failing, server=server)
+    outputs.run("pull", work / "failing", "--at=v2", *failing, server=server, code=1)
+    outputs.run("rollout status", "--all", server=server)
+    outputs.run("rollout forget", "web-2", "absent", server=server, code=1)
 
 
 def _bases(outputs: Outputs, work: Path) -> None:

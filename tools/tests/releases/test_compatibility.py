@@ -19,6 +19,7 @@ import former_release
 import output_scenarios
 import public_interface
 import recorded_channel
+import recorded_fleet
 import snapshots
 import version_scenarios
 from altered_state import Alteration
@@ -162,6 +163,14 @@ def test_released_snapshots_mirror_drain_and_migration_continue(release, tmp_pat
 @pytest.mark.parametrize("part", recorded_channel.PARTS)
 def test_released_channel_continues(release, part, tmp_path):
     archive = FIXTURES / release / recorded_channel.ARCHIVE
+    subprocess.run(["tar", "--no-same-owner", "-xpf", archive, "-C", tmp_path], check=True)
+    part(tmp_path)
+
+
+@pytest.mark.parametrize("release", releases_with(recorded_fleet.ARCHIVE))
+@pytest.mark.parametrize("part", recorded_fleet.PARTS)
+def test_released_fleet_continues(release, part, tmp_path):
+    archive = FIXTURES / release / recorded_fleet.ARCHIVE
     subprocess.run(["tar", "--no-same-owner", "-xpf", archive, "-C", tmp_path], check=True)
     part(tmp_path)
 
@@ -315,7 +324,7 @@ def record_group(folder, work):
 
 def record(folder):
     former_release.record(folder)
-    for record_data in (record_group, record_deployment, recorded_channel.record):
+    for record_data in (record_group, record_deployment, recorded_channel.record, recorded_fleet.record):
         with scratch() as work:
             record_data(folder, Path(work))
     record_interfaces(folder)
