@@ -215,7 +215,7 @@ def test_a_reader_goes_on_anonymously_if_the_containers_credentials_fail(repo, s
 
     agent.arm(lambda _: Reply(403, SECRET.encode()))
     said = run("pull", tmp_path / "anonymous", *repo.reading).stderr
-    assert read_tree(tmp_path / "anonymous") == release(1) and len(agent.requests) == 1
+    assert read_tree(tmp_path / "anonymous") == release(1) and len(agent.requests) == 3
     assert "reading anonymously" in said and "hunter2" not in said
     source = write_tree(tmp_path / "source", {"new": b"1"})
     refused = run("push", source, "--repo", repo.url, *repo.writing, codes=(5,))

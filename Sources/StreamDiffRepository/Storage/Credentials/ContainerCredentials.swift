@@ -10,8 +10,9 @@ package struct ContainerCredentials: Equatable, Sendable {
   /// The agents of ECS and of EKS. As in botocore, cleartext may go only to them and to loopback.
   private static let agents: [String] = ["169.254.170.2", "169.254.170.23", "fd00:ec2::23"]
   private static let timeout: Duration = .seconds(2)
+  /// The attempts and the pause between them are those of botocore's `ContainerMetadataFetcher`.
   private static let attempts: Int = 3
-  private static let pause: Duration = .milliseconds(200)
+  private static let pause: Duration = .seconds(1)
 
   /// `nil` if the variables name an address that is not allowed.
   package let url: String?
@@ -40,7 +41,12 @@ package struct ContainerCredentials: Equatable, Sendable {
     }
   }
 
-  func fetch(in environment: StorageEnvironment, sender: any HTTPSender) async throws -> IssuedCredentials {
+  /// Asks again after any failure but an untrusted certificate, since an agent that is starting may also answer 400. The last
+  /// attempt decides the error.
+  package func fetch(
+    in environment: StorageEnvironment, sender: any HTTPSender,
+    sleep: (Duration) async throws -> Void = { try await Task.sleep(for: $0) }
+  ) async throws -> IssuedCredentials {
     guard let url else {
       throw Self.failure(
         "is not allowed: it must use https, loopback, or one of \(Self.agents.joined(separator: ", "))")
@@ -48,21 +54,36 @@ package struct ContainerCredentials: Equatable, Sendable {
     var request = HTTPRequest(url: url)
     request.headers["Authorization"] = try token(in: environment)
     (request.responseLimit, request.agentTimeout) = (StorageLimits.credentialBytes, Self.timeout)
-    var problem = ""
-    for attempt in 0..<Self.attempts {
-      try await Task.sleep(for: Self.pause * attempt)
+    var attemptsLeft = Self.attempts
+    while true {
+      attemptsLeft -= 1
       do {
-        let response = try await sender.send(request)
-        if response.status == 200 { return try IssuedCredentials(containerResponse: response.body) }
-        problem = "answers with HTTP status \(response.status)"
-        if RetryPolicy.setback(status: response.status, code: nil) == nil { break }
+        return try Self.credentials(in: try await sender.send(request))
       } catch let failure as HTTPFailure {
-        problem = "does not answer (\(failure.detail))"
-      } catch let malformed as IssuedCredentials.Malformed {
-        throw Self.failure("sent a response that \(malformed.reason)")
+        guard attemptsLeft > 0, failure.cause != .certificate else { throw Self.explain(failure) }
+      } catch let error as ObjectStoreError {
+        guard attemptsLeft > 0 else { throw error }
       }
+      try await sleep(Self.pause)
     }
-    throw Self.failure(problem)
+  }
+
+  private static func credentials(in response: HTTPResponse) throws(ObjectStoreError) -> IssuedCredentials {
+    guard response.status == 200 else {
+      let problem = "answers with HTTP status \(response.status)"
+      throw response.status >= 500 || [408, 429].contains(response.status)
+        ? outage(problem) : failure(problem)
+    }
+    do { return try IssuedCredentials(containerResponse: response.body) } catch {
+      throw failure("sent a response that \(error.reason)")
+    }
+  }
+
+  private static func explain(_ error: HTTPFailure) -> ObjectStoreError {
+    switch error.cause {
+    case .network, .timeout: outage("does not answer (\(error.detail))")
+    case .certificate, .permanent: failure("cannot be used (\(error.detail))")
+    }
   }
 
   /// Reads the file anew, because the kubelet replaces it.
@@ -78,6 +99,12 @@ package struct ContainerCredentials: Equatable, Sendable {
       throw Self.failure("needs a token that is one line of ASCII")
     }
     return token
+  }
+
+  private static func outage(_ problem: String) -> ObjectStoreError {
+    ObjectStoreError(
+      .transient,
+      "\(source) \(problem); try again, or check the agent and the variables that begin with AWS_CONTAINER_")
   }
 
   private static func failure(_ problem: String) -> ObjectStoreError {

@@ -9,6 +9,8 @@ package final class CredentialCache: Sendable {
     var held: IssuedCredentials?
     var askedAt = 0.0
     var renewAt = 0.0
+    /// How and when the last renewal ended, if it failed.
+    var failure: (error: ObjectStoreError, time: Double)?
   }
 
   /// How long before their expiration credentials are renewed, unless that is more than half of their lifetime.
@@ -38,9 +40,10 @@ package final class CredentialCache: Sendable {
 
   /// Credentials stay in use until they expire, even if their renewal fails.
   package func current() async throws -> AWSCredentials {
-    try await withState { state in
+    let arrival = now()
+    return try await withState { state in
       if let held = state.held, now() < state.renewAt { return held.credentials }
-      do { return try await renew(&state) } catch let error as ObjectStoreError {
+      do { return try await renew(&state, since: arrival) } catch let error as ObjectStoreError {
         guard let held = state.held, let end = held.expiration.map({ Double($0) }), now() < end else {
           throw error
         }
@@ -54,21 +57,30 @@ package final class CredentialCache: Sendable {
   /// - Parameter areInvalid: whether the server has named the credentials as the cause. Ceph does not.
   /// - Returns: whether there are others now.
   package func replace(_ refused: AWSCredentials?, areInvalid: Bool) async throws -> Bool {
-    try await withState { state in
+    let arrival = now()
+    return try await withState { state in
       guard state.held?.credentials == refused else { return true }
       guard areInvalid || now() >= state.askedAt + Self.denialPeriod else { return false }
-      do { return try await renew(&state) != refused } catch is ObjectStoreError where !areInvalid {
+      do {
+        return try await renew(&state, since: arrival) != refused
+      } catch is ObjectStoreError where !areInvalid {
         return false
       }
     }
   }
 
-  private func renew(_ state: inout State) async throws -> AWSCredentials {
+  /// - Parameter arrival: when the caller began to wait. It shares the failure of a renewal that has ended since, so that
+  ///   parallel requests do not sit through the issuer's retries one after another.
+  private func renew(_ state: inout State, since arrival: Double) async throws -> AWSCredentials {
+    if let failure = state.failure, arrival < failure.time, failure.time <= now() { throw failure.error }
+    state.failure = nil
     state.askedAt = now()
     let issued: IssuedCredentials
-    do { issued = try await issue() } catch let error as ObjectStoreError where state.held != nil {
-      // The settings have worked, so a follower waits for the issuer to recover.
-      throw ObjectStoreError(.transient, error.detail)
+    do { issued = try await issue() } catch let error as ObjectStoreError {
+      // If the settings have worked, a follower waits for the issuer to recover.
+      let reported = state.held == nil ? error : ObjectStoreError(.transient, error.detail)
+      state.failure = (reported, now())
+      throw reported
     }
     let lifetime = issued.expiration.map { Double($0) - now() } ?? .infinity
     state.held = issued

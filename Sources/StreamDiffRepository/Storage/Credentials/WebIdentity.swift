@@ -28,10 +28,7 @@ package struct WebIdentity: Equatable, Sendable {
     let subject = "cannot assume \(source) at \(endpoint)"
     let response = try await HTTPObjects(address: address, dialect: dialect, sender: sender)
       .send(request, subject: subject) { $0 == 200 }
-    do { return try IssuedCredentials(stsResponse: response.body) } catch {
-      throw ObjectStoreError(
-        .intercepted, "\(subject): the response \(error.reason); \(STSDialect.checkEndpoint)")
-    }
+    return try STSDialect.credentials(in: response, subject: subject)
   }
 
   /// An error omits the path, because the user may have given the token in its place.
@@ -58,6 +55,14 @@ private struct STSDialect: HTTPDialect {
   let token: String
   let authoritiesVariable = "AWS_CA_BUNDLE"
 
+  static func credentials(in response: HTTPResponse, subject: String) throws(ObjectStoreError)
+    -> IssuedCredentials
+  {
+    do { return try IssuedCredentials(stsResponse: response.body) } catch {
+      throw ObjectStoreError(.intercepted, "\(subject): the response \(error.reason); \(checkEndpoint)")
+    }
+  }
+
   func url(of name: String) -> String { "\(endpoint)/\(name)" }
   func prepare(_ request: inout HTTPRequest) {}
   func errorCode(in response: HTTPResponse) -> String? { S3Fault(stsXML: response.body)?.code }
@@ -65,7 +70,9 @@ private struct STSDialect: HTTPDialect {
 
   func interception(in response: HTTPResponse, to request: HTTPRequest, subject: String) -> ObjectStoreError?
   {
-    nil
+    guard response.status == 200 else { return nil }
+    do { _ = try Self.credentials(in: response, subject: subject) } catch { return error }
+    return nil
   }
 
   func error(for response: HTTPResponse, to request: HTTPRequest, subject: String) -> ObjectStoreError {
