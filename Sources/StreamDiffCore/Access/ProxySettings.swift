@@ -1,3 +1,44 @@
+/// The parts of a proxy variable, `[SCHEME://][USER[:PASSWORD]@]HOST[:PORT][/PATH]`. The login ends at the last `@`, so a
+/// password need not be percent-encoded.
+package struct ProxyURL: Sendable {
+  /// In lower case.
+  package let scheme: String?
+  /// `USER[:PASSWORD]`, as it is written.
+  package let login: String?
+  /// All that follows the scheme and the login.
+  package let location: String
+
+  package init(_ text: String) {
+    var rest = text.withoutOuterSpace[...]
+    if let end = rest.firstRange(of: "://"), !rest[..<end.lowerBound].contains(":") {
+      scheme = rest[..<end.lowerBound].lowercased()
+      rest = rest[end.upperBound...]
+    } else {
+      scheme = nil
+    }
+    // A SOCKS proxy may listen on a Unix socket, whose path may contain `@`.
+    let isSocket = scheme?.hasPrefix("socks") == true && rest.hasPrefix("localhost/")
+    if !isSocket, let end = rest.lastIndex(of: "@") {
+      login = String(rest[..<end])
+      rest = rest[end...].dropFirst()
+    } else {
+      login = nil
+    }
+    location = String(rest)
+  }
+
+  /// Whether the login is percent-encoded UTF-8. Otherwise a percent sign in it stands for itself.
+  package var isLoginEncoded: Bool { login?.percentDecoded != nil }
+
+  /// `nil` unless this is an HTTP proxy with a valid host and port.
+  package var httpAddress: (host: String, port: Int?)? {
+    guard scheme == nil || scheme == "http", let address = HostAndPort(location.prefix { $0 != "/" }) else {
+      return nil
+    }
+    return (address.host, address.port)
+  }
+}
+
 /// An HTTP proxy that opens tunnels with CONNECT. Its description leaves the credentials out.
 package struct HTTPProxy: Hashable, Sendable, CustomStringConvertible {
   package let host: String
@@ -9,20 +50,13 @@ package struct HTTPProxy: Hashable, Sendable, CustomStringConvertible {
 
   /// Reads `[http://][USER[:PASSWORD]@]HOST[:PORT][/]`. The password need not be percent-encoded.
   package init?(_ url: String) {
-    var rest = url.withoutOuterSpace[...]
-    if let scheme = rest.firstRange(of: "://") {
-      guard rest[..<scheme.lowerBound].lowercased() == "http" else { return nil }
-      rest = rest[scheme.upperBound...]
-    }
-    if let end = rest.lastIndex(of: "@") {
-      let login = rest[..<end] + (rest[..<end].contains(":") ? "" : ":")
-      authorization = "Basic \(Base64.encode(Array((login.percentDecoded ?? String(login)).utf8)))"
-      rest = rest[end...].dropFirst()
-    } else {
-      authorization = nil
-    }
-    guard let address = HostAndPort(rest.prefix { $0 != "/" }) else { return nil }
+    let parts = ProxyURL(url)
+    guard let address = parts.httpAddress else { return nil }
     (host, port) = (address.host, address.port ?? 80)
+    authorization = parts.login.map { written in
+      let login: String = written.contains(":") ? written : written + ":"
+      return "Basic \(Base64.encode(Array((login.percentDecoded ?? login).utf8)))"
+    }
   }
 }
 
@@ -30,23 +64,40 @@ package struct HTTPProxy: Hashable, Sendable, CustomStringConvertible {
 package struct ProxySettings: Sendable {
   /// `nil` if the variable cannot be read. That is an error only when a client needs the proxy.
   package let proxy: HTTPProxy?
-  private let exceptions: [Substring]
+  private let exceptions: ProxyExceptions
 
   /// - Returns: `nil` if no proxy is set.
   package init?(environment: (String) -> String?) {
-    func value(_ name: String) -> String? {
-      [name, name.uppercased()].compactMap(environment).first { !$0.withoutOuterSpace.isEmpty }
-    }
-    guard let url = value("https_proxy") else { return nil }
+    guard let url = Self.value(of: "https_proxy", in: environment) else { return nil }
     proxy = HTTPProxy(url)
-    exceptions = (value("no_proxy") ?? "").split { $0 == "," || $0.isWhitespace }
+    exceptions = ProxyExceptions(environment: environment)
+  }
+
+  /// The value of a variable, whose name may also be in upper case. A blank variable counts as unset.
+  package static func value(of name: String, in environment: (String) -> String?) -> String? {
+    [name, name.uppercased()].compactMap(environment).first { !$0.withoutOuterSpace.isEmpty }
   }
 
   package func applies(to host: String, port: Int) -> Bool {
+    let name = ProxyExceptions.normalized(host.prefix { $0 != "%" })
+    return IPAddress(name)?.isLocal != true && !".\(name)".hasSuffix(".localhost")
+      && !exceptions.cover(host, port: port)
+  }
+}
+
+/// The servers that `no_proxy` lists.
+package struct ProxyExceptions: Sendable {
+  private let entries: [Substring]
+
+  package init(environment: (String) -> String?) {
+    let list = ProxySettings.value(of: "no_proxy", in: environment) ?? ""
+    entries = list.split { $0 == "," || $0.isWhitespace }
+  }
+
+  package func cover(_ host: String, port: Int) -> Bool {
     let name = Self.normalized(host.prefix { $0 != "%" })
     let address = IPAddress(name)
-    return address?.isLocal != true
-      && !(exceptions + ["localhost"]).contains { Self.covers($0, name, address, port) }
+    return entries.contains { Self.covers($0, name, address, port) }
   }
 
   private static func covers(_ exception: Substring, _ name: String, _ address: IPAddress?, _ port: Int)
@@ -63,7 +114,7 @@ package struct ProxySettings: Sendable {
     return ".\(name)".hasSuffix(".\(normalized(entry.host[...]))")
   }
 
-  private static func normalized(_ name: Substring) -> String {
+  fileprivate static func normalized(_ name: Substring) -> String {
     name.dropLast(name.hasSuffix(".") ? 1 : 0).lowercased()
   }
 }

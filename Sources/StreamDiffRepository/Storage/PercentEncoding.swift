@@ -2,9 +2,13 @@
 enum PercentEncoding {
   /// Encodes everything except the unreserved characters and those in `kept`.
   static func encode(_ text: String, keeping kept: String = "") -> String {
+    encode(bytes: text.utf8, keeping: kept)
+  }
+
+  static func encode(bytes: some Sequence<UInt8>, keeping kept: String) -> String {
     let digits = Array("0123456789ABCDEF".utf8)
     var encoded: [UInt8] = []
-    for byte in text.utf8 {
+    for byte in bytes {
       if byte.isASCIIAlphanumeric || "-._~".utf8.contains(byte) || kept.utf8.contains(byte) {
         encoded.append(byte)
       } else {

@@ -19,17 +19,22 @@ extension RepositoryAddress {
     guard headerFile == nil || isWeb else {
       throw ClientFailure(.refused, "--header-file needs an http:// or https:// address: omit it for \(self)")
     }
+    func routedSender(_ authorities: CertificateAuthorities) -> any HTTPSender {
+      let sender = makeSender(authorities)
+      guard let routes = ProxyRoutes(environment: environment.variable) else { return sender }
+      return ProxySender(routes: routes, sender: sender)
+    }
     switch location {
     case .directory(let path): return DirectoryStore(address: self, path: path)
     case .web(let url):
-      var sender = makeSender(CertificateAuthorities(environment))
+      var sender = routedSender(CertificateAuthorities(environment))
       if let headerFile {
-        sender = try PrivateHeaderSender(headersAt: headerFile, for: url, in: environment, sender: sender)
+        sender = try PrivateHeaderSender(headersAt: headerFile, in: environment, sender: sender)
       }
       return WebStore(address: self, url: url, sender: sender)
     case .s3(let bucket, let prefix):
       let settings = try AWSSettings(environment)
-      let sender = makeSender(CertificateAuthorities(environment, preferred: settings.certificateFile))
+      let sender = routedSender(CertificateAuthorities(environment, preferred: settings.certificateFile))
       settings.warnings.forEach(environment.warn)
       let fallback: AnonymousFallback? =
         if case .container = settings.issuer { .init(sender, warn: environment.warn) } else { nil }

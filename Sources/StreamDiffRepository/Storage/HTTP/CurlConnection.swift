@@ -118,7 +118,9 @@ final class CurlConnection: @unchecked Sendable {
         cause: .permanent, wasSent: true,
         detail: "the response has over \(StorageLimits.overheadBytes) bytes in its headers or in a redirect")
     }
-    guard code == CURLE_OK || code == CURLE_WRITE_ERROR && receiver.exceedsLimit else { throw failure(code) }
+    guard code == CURLE_OK || code == CURLE_WRITE_ERROR && receiver.exceedsLimit else {
+      throw failure(code, proxy: request.proxy)
+    }
     var response = HTTPResponse(
       status: streamdiff_curl_get_long(easy, CURLINFO_RESPONSE_CODE), body: receiver.body,
       exceedsLimit: receiver.exceedsLimit)
@@ -150,6 +152,8 @@ final class CurlConnection: @unchecked Sendable {
 
   private func configure(_ request: HTTPRequest) throws(HTTPFailure) {
     try set(CURLOPT_URL, request.url)
+    // With an empty text, libcurl uses no proxy, whatever the variables say.
+    try set(CURLOPT_PROXY, request.proxy ?? "")
     if request.method != .get { try set(CURLOPT_CUSTOMREQUEST, request.method.rawValue) }
     // If a reused connection closes before the response, libcurl silently sends the request again.
     if !request.isRepeatable { try set(CURLOPT_FRESH_CONNECT, 1) }
@@ -160,7 +164,6 @@ final class CurlConnection: @unchecked Sendable {
       try set(CURLOPT_PASSWORD, credentials.secretKey)
     }
     if let timeout = request.agentTimeout {
-      try set(CURLOPT_NOPROXY, "*")
       try set(CURLOPT_TIMEOUT, Int(timeout.components.seconds))
     }
     if request.followsRedirects {
@@ -236,7 +239,7 @@ final class CurlConnection: @unchecked Sendable {
     guard code == CURLE_OK else { throw failure(code) }
   }
 
-  private func failure(_ code: CURLcode) -> HTTPFailure {
+  private func failure(_ code: CURLcode, proxy: String? = nil) -> HTTPFailure {
     let cause: HTTPFailure.Cause =
       switch code {
       case CURLE_OPERATION_TIMEDOUT: .timeout
@@ -247,7 +250,14 @@ final class CurlConnection: @unchecked Sendable {
       default: .permanent
       }
     var text = String(cString: errorText)
-    // A message about a malformed proxy address quotes its password.
+    // A message about a malformed proxy address quotes its password, and may be cut off within it.
+    if let proxy, text.firstRange(of: proxy.prefix(32)) != nil {
+      return HTTPFailure(
+        cause: .permanent, wasSent: false,
+        detail:
+          "https_proxy, http_proxy and all_proxy must have the form [SCHEME://][USER:PASSWORD@]HOST:PORT, "
+          + "with a scheme that libcurl supports")
+    }
     if text.isEmpty || text.contains("@") { text = String(cString: curl.easy_strerror(code)!) }
     return HTTPFailure(
       cause: cause, wasSent: streamdiff_curl_get_long(easy, CURLINFO_REQUEST_SIZE) > 0,

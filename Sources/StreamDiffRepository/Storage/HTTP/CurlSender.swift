@@ -3,7 +3,7 @@ import StreamDiffCore
 import StreamDiffSync
 import Synchronization
 
-/// Sends requests with libcurl, on threads of its own. libcurl reads the proxy variables.
+/// Sends requests with libcurl, on threads of its own.
 final class CurlSender: HTTPSender {
   private static let threads = ReadPool(threads: StorageLimits.connections, queued: 0)
 
@@ -46,8 +46,10 @@ final class CurlSender: HTTPSender {
       try await Self.threads.run { [self] in
         let connection = try idle.withLock { $0.popLast() } ?? CurlConnection(authorities: authorities)
         cancellation.attach(connection)
-        defer { if cancellation.detach() { idle.withLock { $0.append(connection) } } }
-        return try connection.perform(request)
+        let result = Result { try connection.perform(request) }
+        // A failure ends the handle's use: after a malformed proxy, libcurl 7.88 refuses the options of the next request.
+        if cancellation.detach(), case .success = result { idle.withLock { $0.append(connection) } }
+        return try result.get()
       }
     } onCancel: {
       cancellation.cancel()

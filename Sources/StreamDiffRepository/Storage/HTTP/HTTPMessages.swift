@@ -22,6 +22,8 @@ package struct HTTPRequest: Sendable {
   package var signer: (credentials: AWSCredentials, region: String)?
   /// For an agent beside this machine: the request uses no proxy, and takes at most this long.
   package var agentTimeout: Duration?
+  /// The URL of the proxy, which may hold a password; `nil` for a direct connection.
+  package var proxy: String?
   /// Counts the bytes of the response as they arrive.
   var meter: StorageMeter?
 }
