@@ -205,7 +205,7 @@ import Testing
       #expect(files?.entries == 0)
       var options = try Self.options("files", .directory)
       options.order = .byKey
-      _ = try await sync.push(content, options: options)
+      _ = try await sync.push(MapContent([Array("d/\0".utf8): PeerOperation.directory]), options: options)
       await expectFailure((any Error).self) {
         try await sync.pull(into: MapSink(), options: Self.options("files"))
       }

@@ -1,0 +1,63 @@
+package import StreamDiffCore
+
+/// The check that a server makes before it logs operations on a directory keyspace.
+package enum DirectoryPuts {
+  /// Reads each put with the decoders of a pull. Deletions are not checked, so that a client can remove an entry that an
+  /// earlier release has accepted. Neither is the fit between entries: a push sends pieces before their record.
+  ///
+  /// - Throws: `.protocolViolation` for the first put that a pull would refuse.
+  package static func check(_ operations: EncodedOperations, in keyspace: KeyspaceName)
+    throws(SyncProtocolError)
+  {
+    func refusal(of put: OperationLayout, _ cause: String) -> SyncProtocolError {
+      let key: String = printable(operations.bytes[put.key].prefix(shownKeyBytes))
+      let more: String = put.key.count > shownKeyBytes ? "…" : ""
+      return SyncProtocolError(
+        .protocolViolation,
+        "keyspace \(keyspace) holds a directory, and no pull could read the entry \"\(key)\(more)\" (\(cause)): "
+          + "write files with `streamdiff push`, and other keys to a plain keyspace; "
+          + "if the source has this entry, delete it there")
+    }
+
+    var previous: DirectoryKey?
+    var contents: [(put: OperationLayout, digest: Digest)] = []
+    for put in operations where put.kind == .put {
+      do throws(FileError) {
+        let key: DirectoryKey = try decode(put, in: operations.bytes, after: previous)
+        previous = key
+        switch key.tail {
+        case .record: break
+        case .page(let digest), .piece(let digest): contents.append((put, digest))
+        }
+      } catch {
+        throw refusal(of: put, error.detail)
+      }
+    }
+    let ranges: [Range<Int>] = contents.map { $0.put.value }
+    let bytes = operations.bytes.span
+    let digests: [Digest] = SHA256.digests(of: bytes.bytes, in: ranges)
+    for (content, digest) in zip(contents, digests) where content.digest != digest {
+      throw refusal(of: content.put, "content that does not have the digest in its key")
+    }
+  }
+
+  /// Keeps a message within the size of a gRPC status.
+  private static let shownKeyBytes: Int = 100
+
+  /// Decodes the key, and the value of a record or a page.
+  private static func decode(_ put: OperationLayout, in operations: [UInt8], after previous: DirectoryKey?)
+    throws(FileError) -> DirectoryKey
+  {
+    let bytes = operations.span
+    let key = try DirectoryKey(decoding: bytes.extracting(put.key), after: previous)
+    switch key.tail {
+    case .record: _ = try DirectoryRecord(decoding: Array(operations[put.value]), path: key.path)
+    case .page:
+      guard PieceList.decode(page: Array(operations[put.value])) != nil else {
+        throw FileError(.malformed, "a part that is no list of pieces")
+      }
+    case .piece: break
+    }
+    return key
+  }
+}
