@@ -14,13 +14,15 @@ struct StatusSnapshot {
     expiry: ExpiryStatus = ExpiryStatus(), of replica: Replica?, for rights: Rights
   ) {
     func visible(_ rows: [StatusRow]) -> [StatusRow] { rows.filter { rights.maySee($0.text("keyspace")) } }
+    func visibleAlarms(_ report: StatusReport) -> [StatusRow] {
+      visible(report.alarms).map { rights.concealingDamage(inAlarm: $0) }
+    }
 
     response = status
     report = collected
-    response.keyspaces.removeAll { !rights.maySee($0.name) }
-    response.sessions.removeAll { !rights.maySee($0.keyspace) }
+    response.restrict(to: rights)
     // `alarm` omits conditions that have fields of their own, such as a silent member.
-    let problems = [status.alarm] + visible(collected.alarms).compactMap { $0.text("problem") }
+    let problems = [response.alarm] + visibleAlarms(collected).compactMap { $0.text("problem") }
     response.alarm = problems.filter { !$0.isEmpty }.joined(separator: "; ")
     versions.report(to: &report, for: rights)
     if let replica {
@@ -30,8 +32,9 @@ struct StatusSnapshot {
       replica.space.report(to: &report)
       ReplicaAlarms(replica: replica, status: response).report(to: &report)
     }
-    let critical = visible(report.alarms).filter { $0.health == .critical }
-    let warnings = visible(report.alarms).filter { $0.health != .critical }
+    let raised = visibleAlarms(report)
+    let critical = raised.filter { $0.health == .critical }
+    let warnings = raised.filter { $0.health != .critical }
     let alarms = Metric.gauge("alarms", "Problems that status lists now.")
     report.add(alarms, critical.count, ["level": "critical"])
     report.add(alarms, warnings.count, ["level": "warning"])
@@ -41,6 +44,21 @@ struct StatusSnapshot {
     response.tables = report.tables.map { StatusTable(name: $0.name, rows: visible($0.rows)) }
     response.tables.append(StatusTable(name: StatusTable.alarms, rows: critical + warnings))
     response.counters = report.counters.map { StatusResponse.Counter($0.name, $0.value) }
+  }
+}
+
+extension StatusResponse {
+  /// Removes what concerns keyspaces that the caller may not read.
+  mutating func restrict(to rights: Rights) {
+    keyspaces.removeAll { !rights.maySee($0.name) }
+    sessions.removeAll { !rights.maySee($0.keyspace) }
+    readOnly = rights.concealingDamage(in: readOnly)
+    alarm = rights.concealingDamage(in: alarm)
+    // A member that is being repaired gives its reason for every keyspace.
+    for index in keyspaces.indices {
+      let damage: String = keyspaces[index].damage
+      keyspaces[index].damage = rights.concealingDamage(in: damage)
+    }
   }
 }
 

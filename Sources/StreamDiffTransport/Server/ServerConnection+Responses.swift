@@ -105,7 +105,12 @@ extension ServerConnection {
   /// Ends a call with a status: in trailers after what was sent, or alone.
   func end(_ call: ServerCall, _ status: GRPCStatus, _ trailers: Metadata = Metadata()) {
     guard !call.hasStatus else { return }
+    var status = status
     if status.code == .ok { guard sendHead(call, Metadata()) else { return } }
+    // A denial repeats the keyspace that the caller has asked for, whatever its name is.
+    if status.code != .ok, status.code != .permissionDenied {
+      status.message = call.admission.caller.rights.concealingDamage(in: status.message)
+    }
     let trailers = addingPushback(to: trailers, of: status)
     if call.hasSentHead {
       session.finish(call.stream, trailers: GRPCResponse.trailers(status, trailers))

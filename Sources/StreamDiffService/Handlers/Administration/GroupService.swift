@@ -153,7 +153,7 @@ public struct GroupService: Sendable {
     var status = builder.status(with: keyspaces, listsSessions: !isBrief)
     if let view { status.applied = view.index }
     if isBrief {
-      status.keyspaces.removeAll { !call.caller.rights.maySee($0.name) }
+      status.restrict(to: call.caller.rights)
     } else {
       if let view { replica.space.measureIfDue(replica, view) }
       let versions = view.map(VersionStatus.init) ?? VersionStatus()
