@@ -7,6 +7,8 @@ package enum RolloutLimits {
   package static let reports: Int = 50_000
   /// Reports of one certificate identity on one member. A whole fleet may share a certificate.
   package static let reportsPerIdentity: Int = 20_000
+  /// Keyspaces whose refused reports a member tells apart. Clients choose the names.
+  package static let refusedKeyspaces: Int = 1000
   /// Rows of counts in a status, so that its summary fits one message.
   package static let groups: Int = 1000
   /// Machines that one request can name.

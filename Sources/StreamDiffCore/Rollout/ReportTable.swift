@@ -21,7 +21,7 @@ package struct ReportTable: Sendable {
   private let limit: Int
   private let limitPerIdentity: Int
   private var lists: [ReporterIdentity: ReportList] = [:]
-  private var lastRefusal: Duration?
+  private var refusalTimes: RefusalTimes = RefusalTimes()
   private var nextSweep: Duration = .zero
 
   package init(limit: Int = RolloutLimits.reports, limitPerIdentity: Int = RolloutLimits.reportsPerIdentity) {
@@ -46,7 +46,7 @@ package struct ReportTable: Sendable {
         evicted += 1
       } else {
         refused += 1
-        lastRefusal = now
+        refusalTimes.add(in: keyspace, now: now)
         return list.count < limitPerIdentity ? .tableIsFull : .identityIsFull
       }
     }
@@ -73,9 +73,10 @@ package struct ReportTable: Sendable {
     remove { $0.keyspace == keyspace && selection.contains($1.held(from: .anonymous, now: now)) }
   }
 
-  /// Whether a machine that is still trying to report may be missing.
-  package func isRefusing(now: Duration) -> Bool {
-    lastRefusal.map { now - $0 < RolloutLimits.silence } ?? false
+  /// Where a machine that is still trying to report may be missing.
+  /// - Parameter keyspace: `nil` for all.
+  package func refusals(in keyspace: KeyspaceName?, now: Duration) -> ReportRefusals {
+    refusalTimes.recent(in: keyspace, now: now)
   }
 
   /// - Parameter keyspace: `nil` for all.
@@ -102,6 +103,49 @@ package struct ReportTable: Sendable {
       lists[identity] = rest.isEmpty ? nil : ReportList(rest)
       changes += 1
     }
+  }
+}
+
+/// The keyspaces in which a member has refused a report within `RolloutLimits.silence`.
+package struct ReportRefusals: Hashable, Sendable {
+  package var keyspaces: Set<KeyspaceName> = []
+  /// Whether the member cannot name all of them. Any keyspace may then lack a machine.
+  package var concernsAll: Bool = false
+
+  package init() {}
+
+  package func concerns(_ keyspace: KeyspaceName) -> Bool { concernsAll || keyspaces.contains(keyspace) }
+}
+
+/// The time of the last refusal in each keyspace.
+private struct RefusalTimes: Sendable {
+  /// Limits the work that refused machines can cause.
+  private static let sweepInterval: Duration = .seconds(1)
+
+  private var times: [KeyspaceName: Duration] = [:]
+  /// The last refusal that found no room in `times`.
+  private var unlisted: Duration?
+  private var nextSweep: Duration = .zero
+
+  mutating func add(in keyspace: KeyspaceName, now: Duration) {
+    if now >= nextSweep {
+      times = times.filter { now - $0.value < RolloutLimits.silence }
+      nextSweep = now + Self.sweepInterval
+    }
+    if times[keyspace] != nil || times.count < RolloutLimits.refusedKeyspaces {
+      times[keyspace] = now
+    } else {
+      unlisted = now
+    }
+  }
+
+  func recent(in keyspace: KeyspaceName?, now: Duration) -> ReportRefusals {
+    var refusals = ReportRefusals()
+    if let unlisted { refusals.concernsAll = now - unlisted < RolloutLimits.silence }
+    for (name, time) in times where now - time < RolloutLimits.silence {
+      if keyspace == nil || name == keyspace { refusals.keyspaces.insert(name) }
+    }
+    return refusals
   }
 }
 

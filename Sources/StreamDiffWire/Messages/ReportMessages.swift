@@ -104,6 +104,32 @@ package struct CollectResponse: WireMessage {
   }
 }
 
+/// How refusals travel in the answer to `Rollout.Collect`; rollout.proto has the rule.
+extension ReportRefusals {
+  /// - Parameter pages: the messages with a member's reports; at least one.
+  /// - Returns: the whole answer. The named keyspaces come last, because releases up to 0.5.0 take the flag of the last
+  ///   message for all keyspaces.
+  package func marking(_ pages: [CollectResponse]) -> [CollectResponse] {
+    var marked: [CollectResponse] = pages
+    for index in marked.indices { marked[index].isRefusing = concernsAll }
+    for keyspace in keyspaces.sorted() {
+      var page = CollectResponse()
+      (page.keyspace, page.isRefusing) = (keyspace.description, true)
+      marked.append(page)
+    }
+    return marked
+  }
+
+  package mutating func add(_ page: CollectResponse) {
+    guard page.isRefusing else { return }
+    if page.reports.isEmpty, !page.keyspace.isEmpty, let keyspace = KeyspaceName(page.keyspace) {
+      keyspaces.insert(keyspace)
+    } else {
+      concernsAll = true
+    }
+  }
+}
+
 extension HeldReport {
   /// A short report has many empty fields, which take memory but no bytes.
   static let amplification: Int = 64

@@ -66,10 +66,40 @@ import Testing
     var table: ReportTable = ReportTable(limit: 1)
     _ = table.store(report("a"), in: .default, from: identities[1], now: .zero)
     #expect(table.store(report("a"), in: .default, from: identities[2], now: .seconds(99)) == .tableIsFull)
-    #expect(table.isRefusing(now: .seconds(128)) && !table.isRefusing(now: .seconds(129)))
+    #expect(table.refusals(in: nil, now: .seconds(128)).concerns(.default))
+    #expect(!table.refusals(in: nil, now: .seconds(129)).concerns(.default))
     let outcome: ReportTable.Outcome = table.store(
       report("a"), in: .default, from: identities[2], now: RolloutLimits.retention)
     #expect(outcome == .stored(isNameShared: false))
+  }
+
+  @Test("A refusal at either limit concerns only the keyspace of the refused report", arguments: [1, 2])
+  func refusalScope(limit: Int) throws {
+    let other: KeyspaceName = try #require(KeyspaceName("other"))
+    var table: ReportTable = ReportTable(limit: limit, limitPerIdentity: 3 - limit)
+    _ = table.store(report("a"), in: .default, from: identities[1], now: .zero)
+    let outcome: ReportTable.Outcome = table.store(report("b"), in: other, from: identities[1], now: .zero)
+    #expect(outcome == (limit == 1 ? .tableIsFull : .identityIsFull))
+    #expect(table.refusals(in: other, now: .seconds(1)).concerns(other))
+    #expect(table.refusals(in: nil, now: .seconds(1)).keyspaces == [other])
+    #expect(table.refusals(in: .default, now: .seconds(1)) == ReportRefusals())
+  }
+
+  @Test("Refusals in more keyspaces than the table tells apart concern all keyspaces, until they are old")
+  func refusalOverflow() throws {
+    var table: ReportTable = ReportTable(limit: 0)
+    for number in 0...RolloutLimits.refusedKeyspaces {
+      if number == RolloutLimits.refusedKeyspaces {
+        #expect(!table.refusals(in: nil, now: .zero).concernsAll)
+      }
+      let keyspace: KeyspaceName = try #require(KeyspaceName("k\(number)"))
+      _ = table.store(report("a"), in: keyspace, from: .anonymous, now: .zero)
+    }
+    #expect(table.refusals(in: .default, now: .seconds(29)).concerns(.default))
+    #expect(table.refusals(in: nil, now: .zero).keyspaces.count == RolloutLimits.refusedKeyspaces)
+    _ = table.store(report("a"), in: .default, from: .anonymous, now: .seconds(30))
+    let later: ReportRefusals = table.refusals(in: nil, now: .seconds(30))
+    #expect(later.keyspaces == [.default] && !later.concernsAll)
   }
 
   @Test("A delayed report does not replace a later one of its process")

@@ -40,7 +40,11 @@ final class ReportStore: Sendable {
   private var now: Duration { start.duration(to: .now) }
 
   var isEmpty: Bool { table.withLock { $0.count == 0 } }
-  var isRefusing: Bool { table.withLock { $0.isRefusing(now: now) } }
+
+  /// - Parameter keyspace: `nil` for all.
+  func refusals(in keyspace: KeyspaceName?) -> ReportRefusals {
+    table.withLock { $0.refusals(in: keyspace, now: now) }
+  }
 
   func store(_ report: MachineReport, in keyspace: KeyspaceName, from identity: ReporterIdentity)
     -> ReportTable.Outcome

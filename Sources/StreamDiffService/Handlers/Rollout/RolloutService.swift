@@ -55,8 +55,9 @@ struct RolloutService: Sendable {
   @Sendable private func collect(_ bytes: ByteBuffer, _ stream: ServerStream) async throws {
     let keyspace: KeyspaceName? = try CollectRequest(decoding: bytes).keyspace.map(KeyValueService.keyspace)
     let answer: RolloutSurvey.Answer = survey.ownAnswer(about: keyspace)
-    for var page in answer.reports.isEmpty ? [CollectResponse()] : CollectResponse.pages(of: answer.reports) {
-      (page.isStarting, page.isRefusing) = (answer.member.isStarting, answer.member.isRefusing)
+    let pages = answer.reports.isEmpty ? [CollectResponse()] : CollectResponse.pages(of: answer.reports)
+    for var page in answer.refusals.marking(pages) {
+      page.isStarting = answer.member.isStarting
       try await Self.send(page, to: stream)
     }
   }

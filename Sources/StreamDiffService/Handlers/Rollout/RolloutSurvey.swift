@@ -12,6 +12,7 @@ final class RolloutSurvey: Sendable {
   struct Answer: Sendable {
     var member: RolloutStatus.Member
     var reports: [KeyspaceName: [HeldReport]] = [:]
+    var refusals: ReportRefusals = ReportRefusals()
   }
 
   static let collectPath: String = "/streamdiff.v1.Rollout/Collect"
@@ -43,8 +44,8 @@ final class RolloutSurvey: Sendable {
     let own: GroupMember? = replica.members?[replica.raft.id]
     var member: RolloutStatus.Member = .init(node: own?.node.rawValue ?? 0, address: own?.address ?? "")
     member.isStarting = opened.duration(to: .now) < RolloutLimits.silence
-    member.isRefusing = store.isRefusing
-    return Answer(member: member, reports: store.reports(in: keyspace))
+    return Answer(
+      member: member, reports: store.reports(in: keyspace), refusals: store.refusals(in: keyspace))
   }
 
   /// Needs no quorum. Without one, the status says that its versions may be stale.
@@ -138,6 +139,7 @@ final class RolloutSurvey: Sendable {
       status.members = answers.map { answer in
         var member: RolloutStatus.Member = answer.member
         member.reports = answer.reports[keyspace]?.count ?? 0
+        member.isRefusing = answer.refusals.concerns(keyspace)
         return member
       }
       return status
@@ -217,7 +219,7 @@ final class RolloutSurvey: Sendable {
     while let bytes = try await stream.next() {
       let page: CollectResponse = try CollectResponse(decoding: bytes)
       answer.member.isStarting = page.isStarting
-      answer.member.isRefusing = page.isRefusing
+      answer.refusals.add(page)
       guard !page.reports.isEmpty else { continue }
       answer.reports[try KeyValueService.keyspace(page.keyspace), default: []] += page.reports
     }

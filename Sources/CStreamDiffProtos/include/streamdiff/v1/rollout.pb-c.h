@@ -385,7 +385,7 @@ struct  Streamdiff__V1__RolloutMember
    */
   protobuf_c_boolean starting;
   /*
-   * it has refused a report within the last 30 s, because it holds too many
+   * it holds too many reports, and has refused one for this keyspace within the last 30 s
    */
   protobuf_c_boolean refusing;
   /*
@@ -524,6 +524,10 @@ struct  Streamdiff__V1__CollectResponse
    * as in RolloutMember
    */
   protobuf_c_boolean starting;
+  /*
+   * In a message with a keyspace and no reports, the member has refused a report for that keyspace. Such messages come
+   * last. In any other message, the refusal may concern every keyspace.
+   */
   protobuf_c_boolean refusing;
 };
 #define STREAMDIFF__V1__COLLECT_RESPONSE__INIT \
