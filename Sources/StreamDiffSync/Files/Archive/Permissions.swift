@@ -13,6 +13,8 @@ struct Permissions: Equatable, Sendable {
   let group: gid_t
   var mode: UInt16
   let accessList: AccessList?
+  /// Whether the file is a program with capabilities, which no new file takes over.
+  let hasCapabilities: Bool
   /// `nil` if this user may not read them.
   private let extended: [FileAttributes.Extended]?
 
@@ -23,6 +25,7 @@ struct Permissions: Equatable, Sendable {
     group = status.st_gid
     mode = UInt16(status.st_mode & 0o7777)
     accessList = try file.accessList(path: path)
+    hasCapabilities = FileCapabilities.haveEffect(mode: status.st_mode) && file.hasCapabilities
     extended = Self.extendedAttributes(of: file, path: path)
   }
 

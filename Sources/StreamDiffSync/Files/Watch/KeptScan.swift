@@ -64,6 +64,7 @@ struct KeptScan: Sendable {
     scan.skipped = scan.skipped.filter { !part.covers($0) } + walk.skipped
     scan.partialFiles = scan.partialFiles.filter { !part.covers($0) } + walk.partialFiles
     scan.setIDFiles = scan.setIDFiles.filter { !part.covers($0) } + walk.setIDFiles
+    scan.capabilityFiles = scan.capabilityFiles.filter { !part.covers($0) } + walk.capabilityFiles
     scan.links.replace(where: part.covers, with: walk.links)
     scan.excluded.replace(names: part.names, directories: part.subtrees, with: walk.excluded)
   }

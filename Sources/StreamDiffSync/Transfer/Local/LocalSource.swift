@@ -80,6 +80,7 @@ enum LocalSource {
   var omitsAttributes: Bool {
     if case .directory(let source) = self {
       !source.skipped.isEmpty || !source.setIDFiles.isEmpty || !source.accessListPaths.isEmpty
+        || !source.capabilityFiles.isEmpty
     } else {
       false
     }
@@ -92,6 +93,9 @@ enum LocalSource {
     guard case .directory(let source) = self else { return }
     for name in source.skipped { observer.warn("skipped: \(name) is not a file, directory or link") }
     observer.warn(ofRights: source.setIDFiles)
+    for name in source.capabilityFiles {
+      observer.warn("\(name): capabilities are not transferred without --archive")
+    }
     let listed = source.accessListPaths
     if let first = listed.first {
       observer.warn(

@@ -35,6 +35,8 @@ struct DirectoryScan {
   var partialFiles: [[UInt8]]
   /// Files that are setuid or setgid; these bits are not transferred.
   var setIDFiles: [[UInt8]]
+  /// Programs of a source that have capabilities, which are not transferred.
+  var capabilityFiles: [[UInt8]]
   var excluded: ExcludedPaths
   /// The links that a watched scan has followed.
   var links: LinkStamps
@@ -86,7 +88,8 @@ struct DirectoryScan {
   ) -> DirectoryScan {
     DirectoryScan(
       content: content, unread: unread, skipped: walk.skipped, partialFiles: walk.partialFiles,
-      setIDFiles: walk.setIDFiles, excluded: ExcludedPaths(walk.excluded), links: walk.links, cache: cache)
+      setIDFiles: walk.setIDFiles, capabilityFiles: walk.capabilityFiles,
+      excluded: ExcludedPaths(walk.excluded), links: walk.links, cache: cache)
   }
 }
 
@@ -98,9 +101,11 @@ struct DirectoryWalk {
   private(set) var skipped: [[UInt8]] = []
   private(set) var partialFiles: [[UInt8]] = []
   private(set) var setIDFiles: [[UInt8]] = []
+  private(set) var capabilityFiles: [[UInt8]] = []
   private(set) var excluded: [[UInt8]] = []
   private(set) var links = LinkStamps()
   private var loops = LoopGuard()
+  private var probe = CapabilityProbe()
   private let options: ScanOptions
 
   /// Begins a walk over parts of a tree, whose results are in the order of its calls.
@@ -239,6 +244,9 @@ struct DirectoryWalk {
     case S_IFREG:
       if !options.isArchive, status.st_mode & mode_t(DirectoryRecord.setIDBits) != 0 {
         setIDFiles.append(path)
+      }
+      if options.isSource, !options.isArchive, probe.hasCapabilities(path, status, in: tree) {
+        capabilityFiles.append(path)
       }
     case S_IFDIR:
       path.append(UInt8(ascii: "/"))

@@ -16,6 +16,8 @@ public struct DirectorySource: SyncSource {
   public let skipped: [String]
   /// Files that are setuid or setgid; these bits are not transferred. Printable.
   public let setIDFiles: [String]
+  /// Programs that have capabilities, which are not transferred. Printable.
+  package let capabilityFiles: [String]
   /// The number of partial files of an interrupted pull, which are left out.
   public let partialFiles: Int
 
@@ -55,6 +57,7 @@ public struct DirectorySource: SyncSource {
       options: options,
       skipped: scan.skipped.map { printable($0) },
       setIDFiles: scan.setIDFiles.map { printable($0) },
+      capabilityFiles: scan.capabilityFiles.map { printable($0) },
       partialFiles: scan.partialFiles.count)
   }
 

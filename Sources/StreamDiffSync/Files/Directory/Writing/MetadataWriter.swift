@@ -104,6 +104,7 @@ final class MetadataWriter {
         throw error
       }
       var all = lost + (oldMode == old.mode ? [] : ["set-id bits"])
+      if old.hasCapabilities { all.append("capabilities") }
       if old.accessList != nil, record.accessList == nil, (old.mode ^ mode) & 0o70 != 0 {
         all.append("ACL mask")
       }
