@@ -1,4 +1,5 @@
 import ArgumentParser
+import Glibc
 import StreamDiffCore
 import StreamDiffService
 import StreamDiffStores
@@ -40,6 +41,8 @@ struct Push: AsyncParsableCommand {
       Symbolic links travel as links, with a warning if relative ones leave SOURCE. --copy-links sends what they lead \
       to, as a snapshot of the Hugging Face cache needs. Dead links, loops and links to this command's credentials \
       then count as unreadable. Any other file that you can read may be sent, so use it only on a SOURCE that you trust.
+
+      If SOURCE holds a credential of this command, or a private key beside its CA file, the push warns and sends it.
 
       A new keyspace remembers --archive, so later pushes need not repeat it.
 
@@ -175,13 +178,18 @@ struct Push: AsyncParsableCommand {
     return patterns
   }
 
-  /// The credentials that flags and variables name, whether or not this push needs them. A repository adds its own.
+  /// The credentials and CA files that flags, variables and the remote name, whether or not this push needs them. A repository
+  /// adds its own.
   var secrets: [PullInput] {
-    let files = [
+    let tls: TLSFiles? = try? server.security.files(remote: Remotes.selected)
+    let tracing = try? TracingSettings(environment: { getenv($0).map { String(cString: $0) } })
+    let files: [(String, String?)] = [
       ("--sign-key", repository.keys.signKey), ("--encrypt-key", repository.keys.reading.encryptKey),
-      ("the TLS key", try? server.security.files(remote: Remotes.selected)?.key),
+      ("the TLS key", tls?.key), ("the TLS key for tracing", tracing?.keyFile),
     ]
-    return files.compactMap { PullInput($0, $1, isSecret: true) }
+    let authorities: [String?] = [tls?.ca, tracing?.caFile]
+    let keys: [PullInput] = files.compactMap { PullInput($0, $1, isSecret: true) }
+    return keys + authorities.compactMap { PullInput("the TLS CA", $0, isAuthority: true) }
   }
 
   private var observer: TerminalObserver {

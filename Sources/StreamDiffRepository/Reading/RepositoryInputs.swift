@@ -12,7 +12,8 @@ extension Repository {
         PullInput("--repo", $0, isRepository: true)
       }
     case .s3, .web:
-      inputs += ["CURL_CA_BUNDLE", "SSL_CERT_FILE", "SSL_CERT_DIR"].map { PullInput($0, environment[$0]) }
+      inputs += ["CURL_CA_BUNDLE", "SSL_CERT_FILE"].map { PullInput($0, environment[$0], isAuthority: true) }
+      inputs.append(PullInput("SSL_CERT_DIR", environment["SSL_CERT_DIR"]))
       if !store.address.isWeb { inputs += AWSSettings.inputs(environment) }
     }
     return inputs.compactMap(\.self)
@@ -34,7 +35,8 @@ extension AWSSettings {
       files.append(("the container's token", environment[ContainerCredentials.tokenFileVariable]))
     case nil: break
     }
+    let bundle: String? = settings?.certificateFile.map { expanded($0, environment) }
     return files.map { name, path in PullInput(name, path.map { expanded($0, environment) }, isSecret: true) }
-      + [PullInput("the AWS CA bundle", settings?.certificateFile.map { expanded($0, environment) })]
+      + [PullInput("the AWS CA bundle", bundle, isAuthority: true)]
   }
 }

@@ -35,7 +35,9 @@ package final class RepositoryPush: PushClient {
     guard case .directory(let path) = address.location else { return address.description }
     return PathText.resolved(path) ?? path
   }
-  package var secrets: [PullInput] { writer.repository.inputs.filter { $0.isSecret || $0.isRepository } }
+  package var secrets: [PullInput] {
+    writer.repository.inputs.filter { $0.isSecret || $0.isRepository || $0.isAuthority }
+  }
   package var sendsPatches: Bool { false }
   package var baseFallback: String { "is not used, so the push downloads what its patch needs" }
   package var acceptsEarlyPush: (@Sendable (KeyspaceName) async throws -> Bool)? { nil }

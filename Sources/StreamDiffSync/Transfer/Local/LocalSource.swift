@@ -12,11 +12,13 @@ enum LocalSource {
   /// - Parameter keyspace: the keyspace to take from an export.
   /// - Parameter isComplete: throws for the first entry that cannot be read. Otherwise `unread` lists such entries.
   /// - Parameter isBase: whether the content only serves as the base of a patch. See `ScanOptions.isSource`.
+  /// - Parameter credentials: warns of the credentials in the content, before `willRead`.
   /// - Parameter willRead: see `ScanOptions`.
   static func scan(
     _ opened: OpenedSource, keyspace: KeyspaceName, as format: SourceFormat,
     excluding exclusions: Exclusions = .none, cache: ScanCache = ScanCache(directory: nil), isComplete: Bool,
-    isBase: Bool = false, observer: any TransferObserver, willRead: (@Sendable (GrowingSource) -> Void)? = nil
+    isBase: Bool = false, observer: any TransferObserver, credentials: CredentialCheck? = nil,
+    willRead: (@Sendable (GrowingSource) -> Void)? = nil
   ) async throws -> LocalSource {
     let meter = ScanMeter()
     let activity: ProgressReading.Activity = isBase ? .readingBase : .reading
@@ -32,16 +34,23 @@ enum LocalSource {
       }
       return .export(source)
     case .lines(let path):
+      if let credentials, path != StandardStream.name {
+        await FileThreads.run { credentials.warn(ofLinesIn: path) }
+      }
       return try await observer.show(.scan(meter, as: activity)) {
         var file = EntryFile(path: path, exclusions: exclusions, meter: meter, bounds: SortBounds())
         if case .records(let key) = format { file.format = .records(field: Array(key.utf8)) }
         return try await entries(of: file, observer)
       }
     case .tree(let location):
-      let options = ScanOptions(
+      var options = ScanOptions(
         exclusions: exclusions, isArchive: format == .archive, cache: cache, isSource: !isBase,
         willRead: willRead)
-      let source = try await observer.show(.scan(meter, as: activity)) {
+      if let credentials {
+        let isDirectory: Bool = location.file == nil
+        options.didWalk = { credentials.warn(of: $0, canBeExcluded: isDirectory) }
+      }
+      let source = try await observer.show(.scan(meter, as: activity)) { [options] in
         try await DirectorySource.scan(location, options, meter: meter)
       }
       if let file = location.file, source.files == 0 {

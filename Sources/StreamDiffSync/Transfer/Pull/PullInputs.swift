@@ -9,13 +9,19 @@ package struct PullInput: Sendable {
   package let path: String
   /// A keyspace may update any other input, but never a part of the repository that the pull reads.
   package let isRepository: Bool
-  /// Whether it may hold a credential, so that a push must not follow a link to it.
+  /// Whether it may hold a credential, so that a push warns of it, and must not follow a link to it.
   package let isSecret: Bool
+  /// Whether it is a CA file, so that a push warns of the private keys beside it.
+  package let isAuthority: Bool
 
   /// - Returns: `nil` without a path.
-  package init?(_ name: String, _ path: String?, isRepository: Bool = false, isSecret: Bool = false) {
+  package init?(
+    _ name: String, _ path: String?, isRepository: Bool = false, isSecret: Bool = false,
+    isAuthority: Bool = false
+  ) {
     guard let path else { return nil }
     (self.name, self.path, self.isRepository, self.isSecret) = (name, path, isRepository, isSecret)
+    self.isAuthority = isAuthority
   }
 
   /// The entries that opening the path relies on and that lie in `destination`: each link on the way, and the input itself.
@@ -63,7 +69,9 @@ package struct PullInput: Sendable {
 }
 
 extension CopiedLinks {
-  init(sparing inputs: [PullInput]) { self.init(secrets: inputs.map { ($0.name, $0.path) }) }
+  init(sparing inputs: [PullInput]) {
+    self.init(secrets: inputs.filter { !$0.isAuthority }.map { ($0.name, $0.path) })
+  }
 }
 
 private let slash = UInt8(ascii: "/")

@@ -10,7 +10,8 @@ package protocol PushClient: TransferClient {
   var hasVersionsPerKeyspace: Bool { get }
   /// Tells the servers or the repository from others, for what a push remembers about a keyspace.
   var destination: String { get }
-  /// The local files that a push must not follow a link to: this client's credentials, and a repository's directory.
+  /// The local files that a push must not follow a link to: this client's credentials, and a repository's directory. The list
+  /// also has the client's CA files, for `CredentialCheck`.
   var secrets: [PullInput] { get }
   /// Whether a base makes the upload a patch. Otherwise it only saves a download.
   var sendsPatches: Bool { get }
@@ -48,7 +49,10 @@ extension StreamDiffClient: PushClient {
   package var hasVersionsPerKeyspace: Bool { true }
   package var destination: String { connection.servers.map(\.description).sorted().joined(separator: ",") }
   package var secrets: [PullInput] {
-    [PullInput("the TLS key", tls?.files.key, isSecret: true)].compactMap(\.self)
+    [
+      PullInput("the TLS key", tls?.files.key, isSecret: true),
+      PullInput("the TLS CA", tls?.files.ca, isAuthority: true),
+    ].compactMap(\.self)
   }
   package var sendsPatches: Bool { true }
   package var baseFallback: String { "gives no patch, so the push compares" }

@@ -19,7 +19,7 @@ public struct PushOptions: Sendable {
   /// Sends the files and directories that symbolic links lead to, and reads a base in the same way. Dead links, loops and
   /// links to the client's TLS key count as unreadable. Any other file that the process can read may be sent.
   public var copiesLinks = false
-  /// The credentials that the client does not know of, for `copiesLinks`.
+  /// The credentials and CA files that the client does not know of, for `copiesLinks` and `CredentialCheck`.
   package var secrets: [PullInput] = []
   public var cache = ScanCache.standard
   /// Makes the keyspace versioned, so that readers see none or all of this push and of every later one.
@@ -51,6 +51,8 @@ public struct PushOptions: Sendable {
   package var settleTime = Duration.zero
   /// Shared by the rounds of a continuous push.
   let history = AsyncCondition(HistoryWarnings())
+  /// The paths of the credentials that a continuous push has warned of.
+  var reportedCredentials: AsyncCondition<Set<[UInt8]>>?
 
   public init(deletions: SyncOptions.Deletions = .guarded, exclude: [String] = [], isDryRun: Bool = false) {
     self.deletions = deletions
@@ -118,6 +120,8 @@ struct PushTransfer {
   let keyspace: KeyspaceName
   let options: PushOptions
   let observer: any TransferObserver
+  /// The paths of the credentials that the scans of a single push have warned of.
+  let reportedCredentials = AsyncCondition<Set<[UInt8]>>([])
 
   func run(_ client: any PushClient) async throws -> PushResult {
     let start = TransferStart(client)
@@ -194,9 +198,13 @@ struct PushTransfer {
     after previous: PushedRound?,
     _ client: any PushClient
   ) async throws -> PushAttempt? {
+    let credentials = CredentialCheck(
+      inputs: options.secrets + client.secrets, reported: options.reportedCredentials ?? reportedCredentials,
+      observer: observer)
     let local = try await ClientFailure.readingSource {
       try await scan(
-        as: format, excluding: exclusions, copying: options.copiedLinks(for: client), beside: candidate)
+        as: format, excluding: exclusions, copying: options.copiedLinks(for: client), checking: credentials,
+        beside: candidate)
     }
     let early = candidate?.scanEnded(with: local) == true ? candidate : nil
     try await options.afterScan?()
@@ -319,7 +327,7 @@ struct PushTransfer {
 
   private func scan(
     as format: SourceFormat, excluding exclusions: Exclusions, copying links: CopiedLinks?,
-    beside early: EarlyPush?
+    checking credentials: CredentialCheck, beside early: EarlyPush?
   ) async throws -> LocalSource {
     for _ in 0..<Self.maximumScans {
       let opened = try await OpenedSource.open(source, as: format, copying: links)
@@ -338,7 +346,8 @@ struct PushTransfer {
       do {
         let local = try await LocalSource.scan(
           opened, keyspace: options.exportedKeyspace ?? keyspace, as: format, excluding: exclusions,
-          cache: options.cache, isComplete: false, observer: observer, willRead: { early?.scanBegins($0) })
+          cache: options.cache, isComplete: false, observer: observer, credentials: credentials,
+          willRead: { early?.scanBegins($0) })
         if !opened.isSuperseded { return local }
       } catch is FileError where opened.isSuperseded {}
       early?.abandon()

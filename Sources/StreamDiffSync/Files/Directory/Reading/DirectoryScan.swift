@@ -20,6 +20,9 @@ struct ScanOptions: Sendable {
   var borrowedModes: BorrowedModes?
   /// Watches each directory before it is listed.
   var watcher: DirectoryWatcher?
+  /// Receives the entries that a walk has found, before any is read. An update of a watched tree finds only those that may
+  /// have changed. The function may block.
+  var didWalk: (@Sendable ([FoundEntry]) -> Void)?
   /// Called before files are read, if every name could be listed.
   var willRead: (@Sendable (GrowingSource) -> Void)?
 }
@@ -57,6 +60,7 @@ struct DirectoryScan {
     }
     async let loading = FileThreads.run { options.cache.readsEverything ? nil : cache?.load() }
     let walk = try await FileThreads.run { try DirectoryWalk(RootedDirectory(opening: location), options) }
+    if let didWalk = options.didWalk { await FileThreads.run { didWalk(walk.found) } }
     let earlier = await loading.map { loaded in
       var loaded = loaded
       loaded.isForSource = options.isSource

@@ -1,0 +1,86 @@
+/// A credential in the source of a push. The push sends it, as a backup must, but warns first.
+package struct ExposedCredential: Equatable, Sendable {
+  package enum Kind: Equatable, Sendable {
+    /// A credential of the command, with its flag or a description such as "the TLS key".
+    case own(String)
+    /// A private key in the directory of this CA file. The path is printable.
+    case besideAuthority(String)
+  }
+
+  /// The path in the keyspace.
+  package let path: [UInt8]
+  package let kind: Kind
+
+  package init(path: [UInt8], kind: Kind) { (self.path, self.kind) = (path, kind) }
+
+  /// - Parameter canBeExcluded: false if the file is the entire source.
+  package func warning(canBeExcluded: Bool) -> String {
+    let what: String
+    switch kind {
+    case .own(let name): what = name.hasPrefix("--") ? "the file of \(name)" : name
+    case .besideAuthority(let authority): what = "a private key beside the CA file \(authority)"
+    }
+    let fact = "warning: \(printable(path)) is \(what), and the push gives it to every reader of the keyspace"
+    return canBeExcluded ? "\(fact): to leave it out, add --exclude \(Self.shellWord(pattern))" : fact
+  }
+
+  /// A pattern that excludes the file. A "?" stands for each character that a terminal or an argument cannot carry.
+  package var pattern: String {
+    let anchored = "/" + Self.escaped(path)
+    guard anchored.utf8.count > Glob.maximumBytes else { return anchored }
+    return "**/" + Self.escaped(Array(path.split(separator: UInt8(ascii: "/")).last ?? []))
+  }
+
+  private static func escaped(_ path: [UInt8]) -> String {
+    let hidden: [Unicode.GeneralCategory] = [.control, .format, .privateUse]
+    var text = ""
+    for character in Glob.characters(of: path) {
+      guard let scalar = Unicode.Scalar(character), !hidden.contains(scalar.properties.generalCategory) else {
+        text += "?"
+        continue
+      }
+      if "*?[]{}\\".unicodeScalars.contains(scalar) { text += "\\" }
+      text.unicodeScalars.append(scalar)
+    }
+    return text
+  }
+
+  /// Quotes text for a POSIX shell.
+  private static func shellWord(_ text: String) -> String {
+    let parts: [String] = text.unicodeScalars.map { $0 == "'" ? "'\\''" : String($0) }
+    return "'\(parts.joined())'"
+  }
+}
+
+/// Recognizes the private keys among the files beside a CA file.
+package enum PrivateKeyFile {
+  /// A larger file is not read. An RSA key of 8,192 bits with a chain of certificates has about half of this.
+  package static let maximumBytes = 32 << 10
+  /// In a directory with more entries, only files with the names of keys are read, so that a CA file in a directory of data
+  /// does not defeat the scan cache.
+  package static let maximumNames = 1000
+
+  /// The suffixes of keys that need not be PEM.
+  private static let keySuffixes = [".key", ".p12", ".pfx"]
+
+  /// Chooses the names in a directory that are worth examining.
+  package static func candidates(among names: [[UInt8]]) -> [[UInt8]] {
+    guard names.count > maximumNames else { return names }
+    let suffixes = keySuffixes + [".pem"]
+    return names.filter { name in suffixes.contains { ends(name, with: $0) } }
+  }
+
+  /// A PEM file (RFC 7468) is judged by its labels, and any other by its name.
+  package static func holdsKey(_ content: [UInt8], named name: [UInt8]) -> Bool {
+    let lines: [ArraySlice<UInt8>] = content.split { $0 == UInt8(ascii: "\n") || $0 == UInt8(ascii: "\r") }
+    let labels: [ArraySlice<UInt8>] = lines.filter { $0.starts(with: "-----BEGIN ".utf8) }
+    guard labels.isEmpty else {
+      return labels.contains { String(decoding: $0, as: UTF8.self).firstRange(of: "PRIVATE KEY") != nil }
+    }
+    return !content.isEmpty && keySuffixes.contains { ends(name, with: $0) }
+  }
+
+  private static func ends(_ name: [UInt8], with suffix: String) -> Bool {
+    name.suffix(suffix.utf8.count).elementsEqual(suffix.utf8)
+  }
+}

@@ -1,0 +1,97 @@
+import Glibc
+import StreamDiffCore
+
+/// Warns of the files of a source that are the command's credentials, or private keys beside one of its CA files.
+///
+/// Like `LinkResolver`, it knows them by their inodes, so no linked directory or hard link hides one. Each call looks them up
+/// anew, because keys are issued and renewed while a push follows its source. All functions block.
+struct CredentialCheck: Sendable {
+  /// A file beside a CA file.
+  private struct Neighbor {
+    let path: String
+    let name: [UInt8]
+    let authority: String
+  }
+
+  let inputs: [PullInput]
+  /// The paths that have had their warning.
+  let reported: AsyncCondition<Set<[UInt8]>>
+  let observer: any TransferObserver
+
+  /// - Parameter canBeExcluded: false if the source is a single file.
+  func warn(of found: [FoundEntry], canBeExcluded: Bool) {
+    guard !inputs.isEmpty, found.contains(where: { $0.kind == .file }) else { return }
+    var own: [FileStamp.Identity: String] = [:]
+    var neighbors: [FileStamp.Identity: [Neighbor]] = [:]
+    var listed: Set<String> = []
+    for input in inputs {
+      if input.isSecret, let stamp = Self.stamp(ofFile: input.path) { own[stamp.identity] = input.name }
+      guard input.isAuthority else { continue }
+      for directory in Self.directories(of: input.path) where listed.insert(directory).inserted {
+        for (identity, neighbor) in Self.neighbors(of: input.path, in: directory) {
+          neighbors[identity, default: []].append(neighbor)
+        }
+      }
+    }
+    for entry in found where entry.kind == .file {
+      let kind: ExposedCredential.Kind
+      if let name = own[entry.stamp.identity] {
+        kind = .own(name)
+      } else if let key = neighbors[entry.stamp.identity]?.first(where: Self.holdsKey) {
+        kind = .besideAuthority(printable(PathText.bytes(key.authority)))
+      } else {
+        continue
+      }
+      let isNew: Bool = reported.withLock { $0.insert(entry.path).inserted }
+      guard isNew else { continue }
+      observer.warn(ExposedCredential(path: entry.path, kind: kind).warning(canBeExcluded: canBeExcluded))
+    }
+  }
+
+  /// Checks a source that is a file of NDJSON.
+  func warn(ofLinesIn path: String) {
+    var status = stat()
+    guard stat(PathText.cString(path), &status) == 0 else { return }
+    warn(of: [FoundEntry(PathText.bytes(path), status, isArchive: false)], canBeExcluded: false)
+  }
+
+  /// - Returns: `nil` unless the path leads to a regular file.
+  private static func stamp(ofFile path: String) -> FileStamp? {
+    var status = stat()
+    guard stat(PathText.cString(path), &status) == 0, status.st_mode & S_IFMT == S_IFREG else { return nil }
+    return FileStamp(status)
+  }
+
+  /// The directory of a path, and that of the file to which it leads.
+  private static func directories(of path: String) -> [String] {
+    let paths: [String] = [path, PathText.resolved(path) ?? path]
+    return paths.compactMap { PathText.resolved(PathText.split($0).directory) }
+  }
+
+  private static func neighbors(of authority: String, in directory: String)
+    -> [(FileStamp.Identity, Neighbor)]
+  {
+    guard let tree = try? RootedDirectory(opening: TreeLocation(directory: directory)),
+      let names = try? tree.names(in: [])
+    else { return [] }
+    var neighbors: [(FileStamp.Identity, Neighbor)] = []
+    for name in PrivateKeyFile.candidates(among: names) {
+      let path = "\(directory)/\(PathText.string(name))"
+      guard let stamp = stamp(ofFile: path), stamp.size <= UInt64(PrivateKeyFile.maximumBytes) else {
+        continue
+      }
+      neighbors.append((stamp.identity, Neighbor(path: path, name: name, authority: authority)))
+    }
+    return neighbors
+  }
+
+  /// A file that cannot be read is not sent either.
+  private static func holdsKey(_ neighbor: Neighbor) -> Bool {
+    let descriptor = open(PathText.cString(neighbor.path), O_RDONLY | O_NONBLOCK | O_CLOEXEC)
+    guard descriptor >= 0 else { return false }
+    let file = OpenFile(owning: descriptor)
+    var bytes = [UInt8](repeating: 0, count: PrivateKeyFile.maximumBytes)
+    let count: Int = bytes.withUnsafeMutableBytes { (try? file.read(into: $0, at: 0, path: "")) ?? 0 }
+    return PrivateKeyFile.holdsKey(Array(bytes[..<count]), named: neighbor.name)
+  }
+}

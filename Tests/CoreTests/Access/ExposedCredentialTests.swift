@@ -1,0 +1,57 @@
+import StreamDiffCore
+import Testing
+
+struct ExposedCredentialTests {
+  private static func pem(_ label: String) -> String {
+    "-----BEGIN \(label)-----\r\nAAAA\r\n-----END \(label)-----\r\n"
+  }
+
+  private static let files: [(String, String, Bool)] = [
+    ("ca.key", pem("PRIVATE KEY"), true), ("old", pem("EC PRIVATE KEY"), true),
+    ("locked.pem", pem("ENCRYPTED PRIVATE KEY"), true), ("id_ed25519", pem("OPENSSH PRIVATE KEY"), true),
+    ("both.crt", pem("CERTIFICATE") + pem("RSA PRIVATE KEY"), true), ("der.key", "0\u{1}", true),
+    ("store.p12", "0\u{1}", true), ("ca.crt", pem("CERTIFICATE"), false),
+    ("public.key", pem("PUBLIC KEY"), false), ("empty.key", "", false),
+    ("notes", "A key starts with -----BEGIN PRIVATE KEY-----\n", false),
+  ]
+
+  @Test("a key is known by its PEM label, or else by its name", arguments: files)
+  func recognition(name: String, content: String, isKey: Bool) {
+    #expect(PrivateKeyFile.holdsKey(Array(content.utf8), named: Array(name.utf8)) == isKey)
+  }
+
+  @Test("in a large directory only the names of keys are examined")
+  func candidates() {
+    let data: [[UInt8]] = (0..<PrivateKeyFile.maximumNames).map { Array("\($0).json".utf8) }
+    let keys: [[UInt8]] = [Array("a.key".utf8), Array("b.pem".utf8)]
+    #expect(PrivateKeyFile.candidates(among: data) == data)
+    #expect(PrivateKeyFile.candidates(among: data + keys) == keys)
+  }
+
+  @Test("the suggested pattern excludes the file, whatever bytes its path has")
+  func patternMatches() throws {
+    var random = SplitMix64(seed: 96)
+    var parts: [[UInt8]] = "*?[]{},\\!-'\" $a\n\u{7f}é\u{301}\u{202e}".unicodeScalars.map { Array($0.utf8) }
+    parts += [[0xff], [0xc3], Array("a/a".utf8)]
+    for round in 0..<500 {
+      var path: [UInt8] = round % 50 == 0 ? Array(String(repeating: "deep/", count: 300).utf8) : []
+      for _ in 0..<Int.random(in: 1...8, using: &random) { path += parts.randomElement(using: &random)! }
+      let pattern = ExposedCredential(path: path, kind: .own("the TLS key")).pattern
+      let exclusions = try Exclusions([pattern])
+      #expect(exclusions.contains(path) && !exclusions.contains(path + [UInt8(ascii: "x")]), "\(pattern)")
+      #expect(exclusions.matchingNoPath == nil && Braces.doubt(about: pattern) == nil, "\(pattern)")
+      #expect(printable(pattern.utf8) == pattern)
+    }
+  }
+
+  @Test("a warning names the file, and quotes its pattern for a shell")
+  func warning() {
+    let key = ExposedCredential(path: Array("bob's/[a]*.key".utf8), kind: .besideAuthority("ca.crt"))
+    #expect(key.warning(canBeExcluded: true).hasPrefix("warning: bob's/[a]*.key is a private key beside"))
+    #expect(key.warning(canBeExcluded: true).hasSuffix(#"--exclude '/bob'\''s/\[a\]\*.key'"#))
+    let single = ExposedCredential(path: Array("k".utf8), kind: .own("--sign-key"))
+    #expect(
+      single.warning(canBeExcluded: false)
+        == "warning: k is the file of --sign-key, and the push gives it to every reader of the keyspace")
+  }
+}
