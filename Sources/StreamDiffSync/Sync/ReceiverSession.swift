@@ -16,39 +16,22 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
     /// Conflicts of the session, over all its connections.
     var conflicts: UInt64
     var failure: (any Error)?
-    /// The newest acknowledgement that is not sent yet.
-    var acknowledgement: SyncMessage?
     /// The content of the last hint, or of the next one where that is due.
     var hint = AdaptationHint()
-    var isHintDue = false
-    var outgoing: Deque<SyncMessage> = []
+    var outgoing = OutgoingMessages()
     /// `nil` before the sender's hello.
     var verdict: Handshake.Verdict?
     var isOver = false
 
-    var hasOutgoing: Bool { isHintDue || acknowledgement != nil || !outgoing.isEmpty }
-
     mutating func hint(credit: Int) {
       guard hint.credit != credit else { return }
       hint.credit = UInt64(credit)
-      isHintDue = true
+      outgoing.add(.hint(hint))
     }
 
     mutating func hint(_ pace: ReceiverPace) {
       (hint.decodeBytesPerSecond, hint.applyBytesPerSecond) = (pace.decode, pace.apply)
-      isHintDue = true
-    }
-
-    /// The hello is first. A hint comes before everything else, so that a sender that learns of the end has all requested
-    /// settings; then what is applied is acknowledged.
-    mutating func takeOutgoing() -> SyncMessage? {
-      var isHelloDue = false
-      if case .hello = outgoing.first { isHelloDue = true }
-      if isHintDue, !isHelloDue {
-        isHintDue = false
-        return .hint(hint)
-      }
-      return acknowledgement.take() ?? outgoing.popFirst()
+      outgoing.add(.hint(hint))
     }
   }
 
@@ -172,7 +155,7 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
     case (.rootPatch(let question), nil):
       guard let answer = options.handshake.answer else { break }
       let reply = try await FileThreads.run { () throws in try answer(PatchQuestion(decoding: question)) }
-      try await transport.send(.rootPatch(reply))
+      try await enqueue(.rootPatch(reply))
       return false
     case (.chunk, .acceptAfterOutline?): state.withLock { $0.verdict = .leave }
     default: break
@@ -285,7 +268,7 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
         state.hint(credit: SyncLimits.openCredit)
         let actions = state.machine.applied(
           through: run.lastOrdinal, index: applied.index, conflicts: state.conflicts)
-        for case .send(let message) in actions { state.acknowledgement = message }
+        for case .send(let message) in actions { state.outgoing.add(message) }
       case .failure(let error): if state.failure == nil { state.failure = error }
       }
     }
@@ -310,22 +293,22 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
       let settings = options.tuning.requestedSettings.limited(toChunks: resumeState.chunkLimit)
       guard state.hint.settings != settings else { return }
       state.hint.settings = settings
-      state.isHintDue = true
+      state.outgoing.add(.hint(state.hint))
     }
   }
 
   private func enqueue(_ message: SyncMessage) async throws {
-    try await wait { $0.outgoing.count < SessionLimits.receiverMessages }
-    state.update { $0.outgoing.append(message) }
+    try await wait { $0.outgoing.queued < SessionLimits.receiverMessages }
+    state.update { $0.outgoing.add(message) }
   }
 
   private func sendAll() async throws {
     while true {
-      await state.wait { $0.isOver || $0.failure != nil || $0.hasOutgoing ? () : nil }
+      await state.wait { $0.isOver || $0.failure != nil || $0.outgoing.isReady ? () : nil }
       // Taken by this task and not by who lets it go: so an acknowledgement is the newest when it is sent.
       let message = try state.update { state in
         if let failure = state.failure { throw failure }
-        return state.takeOutgoing()
+        return state.outgoing.take()
       }
       guard let message else { return }
       // A sender that is done, or whose connection is lost, accepts nothing. Why arrives where messages are received,

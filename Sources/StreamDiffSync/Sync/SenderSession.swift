@@ -1,8 +1,9 @@
 import StreamDiffCore
 
-/// Drives a `SyncSender`: four tasks around the machine, which is stepped under a lock.
+/// Drives a `SyncSender`: five tasks around the machine, which is stepped under a lock. All send through one `SenderOutbox`.
 ///
-///     receive ─ messages ─▶ machine ─┬─ control ─▶ sends; reads records on the pool, hands them to the machine
+///                                    ┌─ posts ───▶ sends
+///     receive ─ messages ─▶ machine ─┼─ reads ───▶ reads records on the pool, hands them to the machine
 ///                              ▲     └─ work ────▶ reads values on the pool ─ batches ─▶ compresses, sends
 ///                              └──────────────────── dequeued ───────────────────────────────┘
 ///
@@ -12,13 +13,6 @@ import StreamDiffCore
 /// The source and the transport are existentials. They are called once for a batch, and generic parameters would make
 /// the compiler optimize the whole sender again for each of them.
 final class SenderSession: Sendable {
-  private enum Control: Sendable {
-    case send(SyncMessage)
-    case read(RecordRequest)
-    /// Sends the newest report at that time.
-    case report
-  }
-
   private struct State {
     var machine: SyncSender
     var flight = InFlightWindow(credit: SyncLimits.credit)
@@ -28,13 +22,11 @@ final class SenderSession: Sendable {
     var skipped = 0
     var selected = 0
     var outcome: SyncOutcome?
-    /// The newest report that is not sent yet.
-    var report: AdaptationReport?
     var isOver = false
   }
 
   private let source: any SyncSource
-  private let transport: any SyncTransport
+  private let transport: SenderOutbox
   private let options: SyncOptions
   private let pool: ReadPool
   private let batches = BoundedChannel<SendBatch>(capacity: SessionLimits.waitingBatches)
@@ -45,13 +37,14 @@ final class SenderSession: Sendable {
   private let patch: PushPatchSender?
   /// The sending task waits here for credit.
   private let state: AsyncCondition<State>
-  private let control: AsyncStream<Control>
-  private let controlInput: AsyncStream<Control>.Continuation
+  private let reads: AsyncStream<RecordRequest>
+  private let readInput: AsyncStream<RecordRequest>.Continuation
   private let work: AsyncStream<SendWork>
   private let workInput: AsyncStream<SendWork>.Continuation
 
   init(source: any SyncSource, transport: any SyncTransport, options: SyncOptions, pool: ReadPool) {
-    (self.source, self.transport, self.options, self.pool) = (source, transport, options, pool)
+    let outbox = SenderOutbox(transport)
+    (self.source, self.transport, self.options, self.pool) = (source, outbox, options, pool)
     var configuration = SyncSender.Configuration(
       keyspace: options.keyspace, kind: options.kind, session: options.session, tree: source.tree)
     configuration.index = source.index
@@ -71,22 +64,15 @@ final class SenderSession: Sendable {
     adaptation = options.sharedAdaptation ?? SenderAdaptation(options)
     deadlines = SenderDeadlines(source: source, options: options)
     state = AsyncCondition(State(machine: SyncSender(configuration)))
-    (control, controlInput) = AsyncStream.makeStream()
+    (reads, readInput) = AsyncStream.makeStream()
     (work, workInput) = AsyncStream.makeStream()
-    signatures = SignatureExchange { [controlInput] in controlInput.yield(.send($0)) }
+    signatures = SignatureExchange { outbox.post($0) }
   }
 
   /// - Parameter opening: the receiver's hello, where it has been read already.
   func run(opening: SyncMessage?) async throws -> SyncOutcome {
     try options.feed?.willConnect()
-    if options.knownChanges == nil {
-      step { $0.machine.start() }
-    } else {
-      // Known changes need nothing from the control task, so their chunks could overtake a hello in its queue.
-      for case .send(let hello) in state.withLock({ $0.machine.start() }) {
-        try await transport.send(deadlines.announce(in: hello))
-      }
-    }
+    step { $0.machine.start() }
     if let opening { try await receive(opening) }
     return try await withThrowingTaskGroup(of: Bool.self) { group in
       defer { end() }
@@ -95,7 +81,11 @@ final class SenderSession: Sendable {
         return true
       }
       group.addTask {
-        try await self.runControl()
+        try await self.transport.sendPosted()
+        return false
+      }
+      group.addTask {
+        try await self.readRecords()
         return false
       }
       group.addTask {
@@ -108,7 +98,7 @@ final class SenderSession: Sendable {
         defer { adapting.cancel() }
         try await self.sendBatches()
         adapting.cancel()
-        await self.reportLast(after: adapting)
+        try await self.reportLast(after: adapting)
         return false
       }
       if let feed = options.feed {
@@ -123,7 +113,7 @@ final class SenderSession: Sendable {
 
   /// Waits until everything is sent, then for the peer's end where the transport needs it.
   private func finish(_ group: inout ThrowingTaskGroup<Bool, any Error>) async throws -> SyncOutcome {
-    var sending = options.feed == nil ? 3 : 4
+    var sending = options.feed == nil ? 4 : 5
     var isPeerDone = false
     while sending > 0 {
       guard let wasReceiving = try await group.next() else { break }
@@ -236,15 +226,16 @@ final class SenderSession: Sendable {
 
   private func perform(_ action: SyncAction, _ state: inout State) {
     switch action {
-    case .send(let message): controlInput.yield(.send(deadlines.announce(in: message)))
-    case .readRecords(let request): controlInput.yield(.read(request))
+    case .send(let message): transport.post(deadlines.announce(in: message))
+    case .readRecords(let request): readInput.yield(request)
     case .plan(let operations):
       options.meter.begin(round: state.machine.round)
       workInput.yield(.plan(operations, round: state.machine.round))
     case .seal: workInput.yield(.seal)
     case .finish(let outcome):
       state.outcome = outcome
-      controlInput.finish()
+      transport.close()
+      readInput.finish()
       workInput.finish()
     }
   }
@@ -284,18 +275,10 @@ final class SenderSession: Sendable {
     }
   }
 
-  private func runControl() async throws {
-    for await action in control {
-      switch action {
-      case .send(let message): try await transport.send(message)
-      case .read(let request):
-        let source = source
-        let (records, isEnd) = try await pool.run { try source.read(request) }
-        step { $0.machine.recordsRead(request.id, records, isEnd: isEnd) }
-      case .report:
-        // A receiver that is done accepts none; the reason for its end arrives where messages are received.
-        if let report = state.withLock({ $0.report.take() }) { try? await transport.send(.report(report)) }
-      }
+  private func readRecords() async throws {
+    for await request in reads {
+      let (records, isEnd) = try await pool.run { [source] in try source.read(request) }
+      step { $0.machine.recordsRead(request.id, records, isEnd: isEnd) }
     }
     try Task.checkCancellation()
   }
@@ -305,21 +288,19 @@ final class SenderSession: Sendable {
   private func adapt() async throws {
     guard options.sharedAdaptation == nil else { return }
     try await adaptation.run(transport.link) { report in
-      state.update { state in
-        guard let report else { return }
-        if state.report == nil { controlInput.yield(.report) }
-        state.report = report
-      }
+      // A decision may have raised the limit for which the sending task waits.
+      state.update { _ in }
+      if let report { transport.post(.report(report)) }
     }
   }
 
   /// Reports to a pulling client which requested settings were not applied. It reads until the server returns. A server
   /// that receives a push has nobody to tell, and no longer reads.
-  private func reportLast(after adapting: Task<Void, any Error>) async {
+  private func reportLast(after adapting: Task<Void, any Error>) async throws {
     guard transport.endsByReturning, state.withLock({ $0.outcome != nil }) else { return }
     _ = await adapting.result
     guard let report = await adaptation.lastReport(transport.link) else { return }
-    try? await transport.send(.report(report))
+    try await transport.send(.report(report))
   }
 
   private func sendBatches() async throws {
@@ -441,7 +422,8 @@ final class SenderSession: Sendable {
 
   /// Ends all waits.
   private func end() {
-    controlInput.finish()
+    transport.close()
+    readInput.finish()
     workInput.finish()
     batches.finish()
     if options.sharedAdaptation == nil { adaptation.flow.leave() }
