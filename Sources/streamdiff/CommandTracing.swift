@@ -17,10 +17,12 @@ extension StreamDiff {
     let arguments = RawArguments.checked()
     var parsed: any ParsableCommand
     do { parsed = try await asyncParseAsRoot(arguments) } catch {
+      try BuiltInFlags.checkVersionRequest(error, in: arguments)
       guard let message = UsageHint.fullMessage(for: error, in: arguments) else { throw error }
       Output.note(message)
       throw ExitCode.validationFailure
     }
+    try BuiltInFlags.checkHelpRequest(parsed, in: arguments)
     guard let command = parsed as? any AsyncParsableCommand else { return try parsed.run() }
     let name = CommandLine.arguments.dropFirst().first ?? ""
     // `serve` starts the exporter itself, with its logger.

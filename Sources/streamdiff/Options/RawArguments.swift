@@ -38,7 +38,8 @@ enum RawArguments {
       default: return []
       }
     } catch {
-      StreamDiff.exit(withError: error)
+      // The caller parses them again, and reports the mistake.
+      return arguments
     }
   }
 }
