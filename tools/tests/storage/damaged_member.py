@@ -77,8 +77,10 @@ def disputed(group, alter):
     compared(group, 3)
     wait_until(lambda: group.status(group.leader())["alarm"], 30, "an alarm")
     copies = [group.status(replica)["counters"]["copies_taken"] for replica in group.replicas]
+    # Both stop first. Once one is right again, a majority agrees, and the other would begin a repair.
     for replica in (first, second):
         replica.stop()
+    for replica in (first, second):
         alter(replica, b"key3", b"3")
         group.rejoin(replica)
     wait_until(lambda: whole(group), 60, "a whole group")
