@@ -61,7 +61,7 @@ class Group:
     def _polling(self):
         """Yields a function that returns a replica's `RaftStatus`, or None where only `status` can tell.
 
-        A wait starts the program only when these polls no longer rule its condition out.
+        A wait starts the program only for what these polls cannot tell.
         """
         with contextlib.ExitStack() as stack:
             connections = {
@@ -78,10 +78,8 @@ class Group:
             while time.monotonic() < end:
                 for replica in self.replicas:
                     if replica.process and replica.process.poll() is None:
-                        if (polled := poll(replica)) and polled.role != "leader":
-                            continue
-                        status = self.status(replica)
-                        if status and status["role"] == "leader":
+                        polled = poll(replica)
+                        if (polled.role if polled else (self.status(replica) or {}).get("role")) == "leader":
                             return replica
                 time.sleep(self.election_pause)
         raise Failure(f"no leader within {seconds} s: " + "".join(replica.messages() for replica in self.replicas))
@@ -97,7 +95,7 @@ class Group:
 
         def has_leader():
             polled = poll(replica)
-            return (not polled or polled.leader) and (self.status(replica) or {"leader": 0})["leader"]
+            return polled.leader if polled else (self.status(replica) or {"leader": 0})["leader"]
 
         with self._polling() as poll:
             wait_until(has_leader, seconds, f"a leader of node {replica.number}")
