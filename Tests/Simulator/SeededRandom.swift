@@ -18,7 +18,7 @@ public struct Seed: Hashable, Sendable, CustomStringConvertible {
 
   /// The command that repeats one run.
   public func replay(_ suite: String) -> String {
-    "replay: STREAMDIFF_SEED=\(number) swift test --filter \(suite)"
+    "replay: STREAMDIFF_SEED=\(number) tools/test \(suite)"
   }
 
   private static func value(_ name: String) -> UInt64? {

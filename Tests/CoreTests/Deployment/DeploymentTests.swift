@@ -50,7 +50,7 @@ import Testing
     for seed in seeds {
       var simulation = DeploymentSimulation(seed: seed)
       do { try simulation.run(rounds: 50) } catch {
-        Issue.record("\(error); replay: STREAMDIFF_SEED=\(seed) swift test --filter DeploymentTests")
+        Issue.record("\(error); replay: STREAMDIFF_SEED=\(seed) tools/test DeploymentTests")
       }
       seen.formUnion(simulation.seen)
     }

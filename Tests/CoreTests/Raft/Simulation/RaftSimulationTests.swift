@@ -31,7 +31,7 @@ struct RaftSimulationTests {
         counts.merge(group.promises.counts, uniquingKeysWith: +)
         counts["answer", default: 0] += group.clients.answers
       } catch {
-        Issue.record("\(error); replay: STREAMDIFF_SEED=\(seed) swift test --filter RaftSimulationTests")
+        Issue.record("\(error); replay: STREAMDIFF_SEED=\(seed) tools/test RaftSimulationTests")
         return
       }
     }
