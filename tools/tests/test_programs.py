@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from selection import TIMED, VARIANTS, programs
+from selection import FEWER_ROUNDS, TIMED, VARIANTS, programs
 from verdicts import REPEATABLE_STATUS, DataVerdict, Unsettled
 
 # Fewer rounds and fixed seeds, with every kind of fault. `tools/bench fire` runs the full sizes.
@@ -78,9 +78,16 @@ def run_program(name, arguments, capfd):
 
 @pytest.mark.parametrize("name", list(cases()))
 def test_program(name, capfd):
+    run_program(name, f"{ARGUMENTS.get(name, '')} {FEWER_ROUNDS.get(name, '')}", capfd)
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("name", [case for case in cases() if case.values[0] in FEWER_ROUNDS])
+def test_more_rounds(name, capfd):
     run_program(name, ARGUMENTS.get(name, ""), capfd)
 
 
+@pytest.mark.main_rows("kill9-0")
 @pytest.mark.parametrize(("name", "number"), [(name, n) for name in VARIANTS for n in range(len(VARIANTS[name]))])
 def test_variant(name, number, capfd):
     run_program(name, f"{ARGUMENTS[name]} {VARIANTS[name][number]}", capfd)

@@ -19,6 +19,15 @@ PRODUCT = re.compile(r'BINARY\.(?:parent / |with_name\()"([\w-]+)"')
 TIMED = {"drain": "--timed", "hostile_peers": "--only silent_crowd", "linklab": "--timed", "proxies": "--timed"}
 # Further runs of a program, each with these arguments added.
 VARIANTS = {"kill9": ["--tree", "--tree --no-packs"]}
+# Arguments that shorten a program. `tools/test --all` also runs it without them.
+FEWER_ROUNDS = {
+    "bulk_memory": "--only files",
+    "careful_push": "--every 5",
+    "check_damage": "--flips 1",
+    "replayed_seeds": "--histories 5 --groups 1",
+    "setup": "--once",
+    "simulated_groups": "--seeds 2",
+}
 
 
 def programs() -> dict[str, Path]:
@@ -45,7 +54,8 @@ def sources(name: str) -> list[Path]:
 def pytest_arguments(source: Path) -> list[str]:
     if source.match("test_*"):
         return [str(source)]
-    tests = ["test_program", *(["test_timed_part"] if source.stem in TIMED else [])]
+    further = {"test_timed_part": TIMED, "test_more_rounds": FEWER_ROUNDS}
+    tests = ["test_program", *(test for test, names in further.items() if source.stem in names)]
     cases = [f"{test}[{source.stem}]" for test in tests]
     cases += [f"test_variant[{source.stem}-{number}]" for number in range(len(VARIANTS.get(source.stem, [])))]
     return [f"{TOOLS}/tests/test_programs.py::{case}" for case in cases]

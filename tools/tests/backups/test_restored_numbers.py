@@ -29,6 +29,7 @@ def restore(how, server, work):
     return work / "data", warnings
 
 
+@pytest.mark.main_rows("ways0")
 @pytest.mark.parametrize("ways", [("repository", "export"), ("export", "repository")])
 def test_numbers_continue_after_two_restores(server, tmp_path, ways):
     publish(server, tmp_path, "a", "--tag=stable")

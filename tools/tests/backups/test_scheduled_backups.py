@@ -48,6 +48,7 @@ def shell(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
+@pytest.mark.main_rows("localhost", "127.0.0.2")
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost", "127.0.0.2"])
 def test_the_scheduled_recipe_backs_up_a_quiet_server(host, shell, tmp_path):
     authority = Authority(tmp_path / "certs")

@@ -159,6 +159,7 @@ def faulty_server(tmp_path, call, path, **fault):
     return Server(tmp_path / "data", environment={"BREAK_CALL": call, "BREAK_PATH": path, **environment})
 
 
+@pytest.mark.main_rows("fdatasync-/SNAPSHOT-5")
 @pytest.mark.parametrize(
     ("call", "path", "code"),
     [
@@ -185,6 +186,7 @@ def test_failures_are_undone_and_open_the_breaker(call, path, code, tmp_path):
         assert [good, create(server)] == kept(server)
 
 
+@pytest.mark.main_rows("/SNAPSHOT")
 @pytest.mark.parametrize("path", ["/snapshots/", "/SNAPSHOT"])
 def test_a_hanging_snapshot_blocks_no_write_and_a_kill_leaves_none_of_it(path, tmp_path):
     log = tmp_path / "calls"
@@ -206,6 +208,7 @@ def test_a_hanging_snapshot_blocks_no_write_and_a_kill_leaves_none_of_it(path, t
         assert run("get", "k", "--at", good, server=server).stdout == "old"
 
 
+@pytest.mark.main_rows("*.pack", "SNAPSHOT")
 @pytest.mark.parametrize("pattern", ["*.pack", pytest.param("*.blob", marks=pytest.mark.no_packs), "SNAPSHOT"])
 def test_a_damaged_snapshot_is_reported_and_spares_the_live_state(pattern, server, tmp_path):
     run("push", write_tree(tmp_path / "site", 4, 50_000), *WHOLE_CHUNKS, server=server)

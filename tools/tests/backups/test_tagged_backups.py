@@ -66,6 +66,7 @@ def described(server):
     return [{field: each[field] for field in KEPT_FIELDS} for each in history(server)]
 
 
+@pytest.mark.main_rows("packs-Repository", "no_packs-Export")
 @each_kind
 @pytest.mark.parametrize(("flags", "number"), [((), 10), (("--no-packs",), 6)], ids=["packs", "no_packs"])
 def test_a_restore_has_the_tagged_versions_and_continues_their_history(server, tmp_path, kind, flags, number):
@@ -105,6 +106,7 @@ def test_a_restore_has_the_tagged_versions_and_continues_their_history(server, t
     run("check", "--data-dir", tmp_path / "all")
 
 
+@pytest.mark.main_rows("Repository")
 @each_kind
 def test_long_keys_large_values_and_an_empty_newest_version(server, tmp_path, kind):
     numbers = random.Random(1)
@@ -129,6 +131,7 @@ def test_long_keys_large_values_and_an_empty_newest_version(server, tmp_path, ki
             assert {each["key"]: each["value"] for each in map(json.loads, lines)} == content
 
 
+@pytest.mark.main_rows("Export")
 @each_kind
 def test_a_backup_has_the_tags_of_its_start(server, tmp_path, kind):
     old = release("old", 60)

@@ -95,6 +95,7 @@ def test_an_edited_tree_is_replaced_even_if_the_edit_hides_its_time(site):
     assert read_tree(site.current) == read_tree(site.source)
 
 
+@pytest.mark.main_rows("flags0")
 @pytest.mark.parametrize("flags", [["--atomic"], []])
 def test_a_reader_never_sees_two_versions(site, server, tmp_path, flags):
     seen, mixed, done = set(), [], threading.Event()

@@ -160,6 +160,7 @@ def test_one_of_eight_racing_moves_wins(group, tmp_path):
     assert moves(group) == [(1, winner)]
 
 
+@pytest.mark.exhaustive
 def test_a_follower_deploys_only_tagged_versions_under_kills_and_a_repair(tmp_path):
     group = Group(tmp_path, arguments=("--log-keep", "1MiB"))
     use_small_disks(tmp_path, *group.replicas)

@@ -10,6 +10,8 @@ import sys
 import threading
 import urllib.request
 
+import pytest
+
 from background_command import BackgroundCommand
 from file_trees import read_tree
 from local_files import write_tree
@@ -49,7 +51,9 @@ os.execv(sys.executable, [sys.executable, "app.py", *sys.argv[1:]])
 """
 
 
-def test_twenty_releases_and_reverts_lose_no_row_and_no_upload(server, tmp_path):
+@pytest.mark.main_rows("5")
+@pytest.mark.parametrize("releases", [5, 20])
+def test_releases_and_reverts_lose_no_row_and_no_upload(releases, server, tmp_path):
     source, dest, pid = tmp_path / "source", tmp_path / "app", tmp_path / "pid"
 
     def publish(number):
@@ -95,7 +99,7 @@ def test_twenty_releases_and_reverts_lose_no_row_and_no_upload(server, tmp_path)
         stack.callback(customer.join)
         stack.callback(done.set)
         await_release(1)
-        for number in range(2, 21):
+        for number in range(2, releases + 1):
             if number % 4 == 0:
                 run("version", "revert", f"v{number - 2}", server=server)
             else:

@@ -53,6 +53,7 @@ def site(server, tmp_path):
     )
 
 
+@pytest.mark.main_rows("wal")
 @pytest.mark.parametrize("mode", ["wal", "delete"])
 def test_an_excluded_database_in_use_stops_the_switch_until_it_is_shared(site, mode):
     site.push(release(1))

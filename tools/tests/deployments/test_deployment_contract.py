@@ -34,6 +34,7 @@ def hold_check(machine, number):
     return gate
 
 
+@pytest.mark.main_rows("follower", "repository")
 def test_a_withdrawn_version_does_not_go_live_but_an_overtaken_one_does(machine):
     machine.flags += ["--exec-grace=10m"]
     machine.deploy(1)
@@ -52,6 +53,7 @@ def test_a_withdrawn_version_does_not_go_live_but_an_overtaken_one_does(machine)
     assert machine.ran("exec") == [1, 3, 5, 6, 7]
 
 
+@pytest.mark.main_rows("repository")
 def test_a_source_that_does_not_answer_does_not_hold_the_switch(machine, server):
     with Proxy(server.address) as proxy:
         machine.route = machine.server and proxy
@@ -62,6 +64,7 @@ def test_a_source_that_does_not_answer_does_not_hold_the_switch(machine, server)
     assert machine.result(2)["switched"]
 
 
+@pytest.mark.main_rows("follower")
 @only("single", "follower")
 def test_a_withdrawal_stops_the_download(machine, server):
     hold = Hold(200_000, replies=True)
@@ -78,6 +81,7 @@ def test_a_withdrawal_stops_the_download(machine, server):
         assert proxy.carried < 6_000_000 and machine.ran("check") == [1]
 
 
+@pytest.mark.main_rows("follower")
 def test_a_failed_version_is_rolled_back_and_waits_for_the_tag_to_move(machine):
     machine.flags += ["--rollback-on-failure", "--keep=1", "--exclude=*.env", "--shared=data"]
     machine.deploy(1)
@@ -110,6 +114,7 @@ def test_a_failed_version_is_rolled_back_and_waits_for_the_tag_to_move(machine):
     assert machine.ran("exec") == [1, 2, 1, 2]
 
 
+@pytest.mark.main_rows("single")
 def test_a_rollback_needs_no_source_and_survives_a_kill(machine, server):
     machine.flags += ["--rollback-on-failure"]
     with Proxy(server.address) as proxy:
@@ -188,6 +193,7 @@ def test_a_command_that_is_ended_causes_no_rollback(machine):
     assert machine.ran("exec") == [1, 2, 3, 3]
 
 
+@pytest.mark.main_rows("follower-()", "repository-('--archive',)")
 @pytest.mark.parametrize("pushing", [(), ("--archive",)], ids=str)
 def test_going_back_to_a_kept_tree_costs_no_download(machine, pushing):
     machine.flags += ["--exclude=.env"]
@@ -238,6 +244,7 @@ def test_a_version_that_does_not_fit_waits_for_space(machine, small_disk):
     assert read_tree(machine.current) == release(2, 2_000_000)
 
 
+@pytest.mark.main_rows("follower")
 def test_spread_delays_only_the_switch_to_a_newer_version(machine):
     machine.flags += ["--spread=1000h", "--name=web-1"]
     machine.publish(1)

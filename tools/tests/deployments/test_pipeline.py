@@ -43,6 +43,7 @@ def group(tmp_path, authority):
         yield group
 
 
+@pytest.mark.exhaustive
 def test_two_pipelines_race_while_the_leader_is_killed(group, authority, outside, tmp_path):
     (tmp_path / "bin").mkdir()
     (tmp_path / "bin/streamdiff").symlink_to(BINARY.resolve())

@@ -109,6 +109,7 @@ def test_a_directory_does_not_change_its_owner_silently(deploy, tmp_path):
     assert f"uploads/ belongs to user {OTHER}" in said and "--shared" in said
 
 
+@pytest.mark.main_rows("--exclude")
 @pytest.mark.parametrize("flag", ["--disposable", "--exclude"])
 def test_only_the_foreign_file_of_an_old_tree_stays(deploy, tmp_path, flag):
     deploy()

@@ -57,6 +57,7 @@ def machine(request, tmp_path, server):
         yield made
 
 
+@pytest.mark.main_rows("server")
 @pytest.mark.parametrize("machine", ["server", "repository"], indirect=True)
 def test_an_update_looks_at_each_file_once_and_links_none(machine, tmp_path):
     log = tmp_path / "calls"

@@ -143,6 +143,7 @@ def lose_the_latest_version(machine, how):
     machine.says(HOLD)
 
 
+@pytest.mark.main_rows("copy-True", "unversioned-False", "export-False")
 @pytest.mark.parametrize(
     ("how", "has_tag"), [("export", True), ("export", False), ("unversioned", False), ("repo", True), ("copy", True)]
 )
@@ -159,6 +160,7 @@ def test_it_holds_at_a_restored_server_until_a_version_is_published(machine, how
     machine.reports("current")
 
 
+@pytest.mark.main_rows("True")
 @pytest.mark.parametrize("is_online", [True, False])
 def test_an_operator_can_tag_restored_content(machine, server, is_online):
     lose_the_latest_version(machine, "export")
@@ -173,6 +175,7 @@ def test_an_operator_can_tag_restored_content(machine, server, is_online):
     machine.wait(lambda: machine.ran("exec") == [1, 2, 1], "the tagged version")
 
 
+@pytest.mark.main_rows("['--at=stable']")
 @pytest.mark.parametrize("selection", [[], ["--at=stable"]], ids=str)
 def test_an_operator_can_confirm_the_version_of_a_copy(machine, selection):
     machine.flags = ["--unattended", *selection]

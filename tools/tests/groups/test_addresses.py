@@ -59,6 +59,7 @@ def restored(original, directory):
     return Server(directory, "--force-new-group", run_json("check", "--data-dir", directory)["group"], *ELECTION)
 
 
+@pytest.mark.main_rows("True")
 @pytest.mark.parametrize("advertises", [True, False])
 def test_forced_group_redirects_to_its_own_address(stopped, tmp_path, advertises):
     copy = restored(stopped.replicas[0], tmp_path / "restored")

@@ -30,6 +30,7 @@ def run_leader_commands(servers, work):
     assert (work / "copy/file").read_text() == "content"
 
 
+@pytest.mark.main_rows("leader")
 @pytest.mark.parametrize("role", [pytest.param("leader", marks=pytest.mark.quick), "follower"])
 def test_a_frozen_member_is_bypassed(tmp_path, role):
     # The election that replaces a frozen leader counts against the time limit of the first command.

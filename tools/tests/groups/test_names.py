@@ -64,6 +64,7 @@ def test_hanging_name_does_not_block_other_members(named, publish):
         assert run("get", "k", server=named).stdout == "v"
 
 
+@pytest.mark.main_rows("hangs")
 @pytest.mark.parametrize("outage", [{"seconds": FOREVER}, {"address": None}], ids=["hangs", "unknown"])
 def test_members_reconnect_to_the_last_address_during_an_outage(named, publish, outage):
     with named:

@@ -1,6 +1,8 @@
 #!/usr/bin/env python3
 """`tools/setup` installs into the tree that it belongs to, wherever that was copied from, and remembers only what can
 be imported from there. Reaches no network: what it is told to install is a wheel made here.
+
+  --once   makes only the first environment
 """
 
 import pathlib
@@ -62,6 +64,8 @@ def law():
         one = checkout(work / "one", first)
         require("pip install" in well(one, "1").stdout, "the first setup installs")
         require(well(one, "1").stdout == "", "where nothing is missing there is nothing to do")
+        if "--once" in sys.argv:
+            return
 
         # Copied: the scripts of its environment name the tree that it was copied from.
         two = work / "two"

@@ -73,6 +73,7 @@ def test_a_test_that_fails_again_fails_the_run(tmp_path):
     assert (tmp_path / "runs").read_text() == "xx"
 
 
+@pytest.mark.main_rows("4-1")
 @pytest.mark.parametrize(("count", "status"), [(3, 0), (4, 1)])
 def test_at_most_three_tests_are_repeated(tmp_path, count, status):
     source = f"""

@@ -84,6 +84,7 @@ def test_consent_does_not_extend_to_a_newer_keyspace(server):
     assert run("get", "key", server=server).stdout == "newer"
 
 
+@pytest.mark.main_rows("plain-False", "directory-True")
 @pytest.mark.parametrize("reconnects", [False, True])
 @pytest.mark.parametrize("kind", ["directory", "plain"])
 def test_drop_ends_a_running_push(kind, reconnects, server, tmp_path):

@@ -9,6 +9,7 @@ from streamdiff_tools import run, status
 server = own_keyspace
 
 
+@pytest.mark.main_rows(".epoch.1", ".held-expiry.0")
 @pytest.mark.parametrize(
     "name",
     [".epoch.1", ".unfinished.1", ".mirror-history.0", ".cluster-nodes.1", ".restored-versions.0", ".held-expiry.0"],

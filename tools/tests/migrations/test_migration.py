@@ -57,6 +57,7 @@ def refusal(server, *arguments, code=5):
     return run(*arguments, server=server, codes=(code,)).stderr
 
 
+@pytest.mark.main_rows("redis", "cluster")
 @pytest.mark.parametrize("store", ["etcd", pytest.param("redis", marks=pytest.mark.quick), "cluster"], indirect=True)
 def test_moving_in_with_a_rollback_fails_no_call(store, server, modules):
     unusual = {b"app/empty": b"", b"app/large": b"x" * (1 << 20), b"app/\0\r\n": b"\0"}
@@ -75,6 +76,7 @@ def test_moving_in_with_a_rollback_fails_no_call(store, server, modules):
     run("put", "any key", "value", server=server)
 
 
+@pytest.mark.main_rows("etcd")
 @each_store
 def test_moving_out_tells_clients_the_new_address(store, server, modules):
     entries = {b"app/%d" % number: b"value" for number in range(OVER_ONE_BATCH)}
@@ -99,6 +101,7 @@ def test_moving_out_tells_clients_the_new_address(store, server, modules):
     run("put", "app/1", "anew", server=server)
 
 
+@pytest.mark.main_rows("etcd")
 @each_product
 def test_calls_reach_the_owning_store(store, server, modules):
     move_in(server, store)
@@ -155,6 +158,7 @@ def test_start_refuses_what_would_lose_data(store, server):
     assert "share keys" in refusal(server, "migrate", *start(store), "--keyspace=b")
 
 
+@pytest.mark.main_rows("redis")
 @each_product
 def test_a_planted_value_prevents_the_switch_until_it_is_repaired(store, server):
     push(server, ENTRIES)
@@ -206,6 +210,7 @@ def test_keys_that_expire_have_to_be_skipped(store, server):
     assert store.dump(b"app/locks/") == {b"app/locks/a": b"held", b"app/locks/b": b"changed"}
 
 
+@pytest.mark.main_rows("store-etcd", "group-redis")
 @each_product
 @pytest.mark.parametrize("keeps", ["group", "store"])
 def test_a_wiped_source_is_not_copied(store, server, keeps):
@@ -238,6 +243,7 @@ def test_a_deleted_prefix_is_not_copied(store, server, is_watched):
     assert (pull(server), store.dump()) == (ENTRIES, {b"app/new": b"still forwarded"})
 
 
+@pytest.mark.main_rows("etcd")
 @each_product
 def test_a_wiped_copy_is_filled_again(store, server):
     move_in(server, store)

@@ -73,6 +73,7 @@ def test_a_cutover_leaves_an_etcd_that_has_become_full(etcd, server):
     assert etcd.migration_keys() == []
 
 
+@pytest.mark.main_rows("rollback")
 @pytest.mark.parametrize("way_out", ["space", "rollback"])
 def test_a_new_leader_reads_a_full_etcd_and_names_ways_out(way_out, etcd, tmp_path):
     with Server(tmp_path / "data") as server:
@@ -168,6 +169,7 @@ def refuse_writes(store, code):
     return "save", ""
 
 
+@pytest.mark.main_rows("redis-MISCONF-repair")
 @pytest.mark.parametrize(
     ("kind", "code", "way_out"),
     [("redis", "MISCONF", "repair"), ("redis", "MISCONF", "rollback"), ("cluster", "NOREPLICAS", "repair")],
@@ -215,6 +217,7 @@ def test_a_redis_that_refuses_writes_is_not_followed_after_a_loss(lost, tmp_path
             assert keyspace_entries(server) == ENTRIES
 
 
+@pytest.mark.main_rows("redis")
 @pytest.mark.parametrize("kind", ["redis", "cluster"])
 def test_start_names_each_missing_right_in_redis(kind, tmp_path):
     (tmp_path / "credentials").write_text("user = mover\npassword = secret\n")

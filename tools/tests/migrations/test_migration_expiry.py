@@ -110,6 +110,7 @@ def with_window(command):
     return [argument.replace("--window=0s", "--window=500ms") for argument in command]
 
 
+@pytest.mark.main_rows("--from")
 @pytest.mark.parametrize("direction", ["--from", "--to"])
 def test_sessions_go_through_a_cutover_and_a_rollback(store, server, modules, direction):
     if direction == "--from":

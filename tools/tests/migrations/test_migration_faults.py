@@ -79,6 +79,7 @@ def group(tmp_path):
         yield running
 
 
+@pytest.mark.main_rows("etcd---from")
 @pytest.mark.parametrize(("store", "direction"), KILLED_MIGRATIONS, indirect=["store"])
 def test_the_leader_dies_in_every_phase(store, direction, group, modules):
     if direction == "--to":
@@ -105,6 +106,7 @@ def test_the_leader_dies_in_every_phase(store, direction, group, modules):
     assert_both_sides_hold(ENTRIES | counters.entries(), group, store)
 
 
+@pytest.mark.main_rows("redis")
 @each_store
 def test_the_link_is_cut_under_either_owner(store, server, modules):
     start(server, store)
@@ -149,6 +151,7 @@ def test_etcd_is_compacted_and_restarted_during_the_tail(store, server, modules)
     assert_both_sides_hold(dict(list(ENTRIES.items())[1:]) | counters.entries(), server, store)
 
 
+@pytest.mark.main_rows("etcd", "redis")
 @each_store
 def test_a_forwarded_write_takes_effect_once(store, server, modules):
     start(server, store)

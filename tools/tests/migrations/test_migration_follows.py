@@ -88,6 +88,7 @@ def test_a_new_address_that_lacks_writes_needs_accept_loss(pair, server):
     finish(server, new, {})
 
 
+@pytest.mark.main_rows("Redis")
 @pytest.mark.parametrize("kind", [Etcd, Redis])
 def test_a_new_address_must_lead_to_the_same_store(kind, server, tmp_path):
     with kind(tmp_path, proxied=True) as store, kind(tmp_path) as other:

@@ -88,6 +88,7 @@ def suspend_copying(server, store):
     status_when(server, lambda status: status["phase"] == "suspended")
 
 
+@pytest.mark.main_rows("redis")
 @each_product
 def test_a_watch_reports_the_writes_that_a_scan_has_missed(server, store, client):
     store.load(LARGE)
@@ -148,6 +149,7 @@ def test_a_watch_reports_each_of_many_concurrent_writes_once(server, store, clie
     assert len(puts) == len(set(puts)) and SMALL | dict(puts) == store.dump()
 
 
+@pytest.mark.main_rows("cutover")
 @pytest.mark.parametrize("commands", [[CUTOVER], [CUTOVER, ROLLBACK]], ids=["cutover", "rollback"])
 def test_a_scan_keeps_its_state_when_the_owner_changes(server, store, client, commands):
     store.load(LARGE)
@@ -167,6 +169,7 @@ def test_a_scan_keeps_its_state_when_the_owner_changes(server, store, client, co
     assert cache == LARGE | {b"app/0000": b"after the switch", b"app/0599": b"after the switch", b"app/end": b""}
 
 
+@pytest.mark.main_rows("redis")
 @each_product
 def test_a_proof_has_the_value_that_the_store_acknowledged(server, store, client):
     store.load(SMALL)

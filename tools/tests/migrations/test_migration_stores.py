@@ -158,6 +158,7 @@ def grant_documented_rights(store, password):
     store.require_password("the administrator's")
 
 
+@pytest.mark.main_rows("etcd")
 @on("etcd", "cluster")
 def test_the_documented_rights_suffice_and_the_password_is_stored_nowhere(store, modules, tmp_path):
     password = "Qz7-hunter2-Xk9"

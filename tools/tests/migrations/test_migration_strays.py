@@ -50,6 +50,7 @@ def stale_copies(migration):
     return [key for note in migration["notes"] if "is stale" in note for key in note.rpartition(": ")[2].split(", ")]
 
 
+@pytest.mark.main_rows("redis")
 @each_product
 def test_a_slow_wipe_can_be_undone_from_the_named_snapshot(store, tmp_path):
     eager = ("--snapshot-entries=1", "--snapshot-interval=1s", "--snapshot-keep=1")
@@ -124,6 +125,7 @@ def test_a_new_leader_tells_forwarded_deletions_from_direct_ones(store, server, 
         wait_until(lambda: pull(server, "--keyspace=default.migration") == {}, 60, "an empty journal", pause=0.1)
 
 
+@pytest.mark.main_rows("etcd")
 @each_product
 def test_a_new_leader_saves_direct_writes_and_not_its_own_older_values(store, server):
     move_in(server, store)
@@ -144,6 +146,7 @@ def test_a_new_leader_saves_direct_writes_and_not_its_own_older_values(store, se
     assert pull(server, "--keyspace=default.strays") == strays
 
 
+@pytest.mark.main_rows("redis")
 @each_product
 def test_a_direct_write_that_expires_is_saved(store, server):
     move_in(server, store)
@@ -176,6 +179,7 @@ def test_a_batch_that_arrives_after_its_leader_died_is_no_stray(store, server):
     assert store.get(b"app/00") == b"latest"
 
 
+@pytest.mark.main_rows("redis")
 @each_product
 def test_copies_of_skipped_keys_are_listed_and_stay(store, server):
     move_in(server, store)

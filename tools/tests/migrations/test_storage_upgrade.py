@@ -2,6 +2,8 @@
 
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 from migration_workload import CUTOVER, ROLLBACK, Counters, is_verified, migrate, status_when
 from peer_network import PeerNetwork
 from replica_group import Group
@@ -34,6 +36,7 @@ def hit_the_leader(group, network, counters, key):
     counters.advance()
 
 
+@pytest.mark.exhaustive
 def test_a_migration_survives_a_partition_a_kill_and_an_upgrade(tmp_path):
     network = PeerNetwork()
     with KINDS["etcd"](tmp_path) as store, Group(tmp_path, network=network) as group:

@@ -117,6 +117,7 @@ def test_rounds_are_published_whole_while_mirrors_and_leaders_are_killed(server,
     run("verify", "--group", server=group)
 
 
+@pytest.mark.main_rows("auto")
 @pytest.mark.parametrize("delta", ["auto", "never"])
 def test_a_detach_during_a_round_keeps_the_last_version_and_allows_a_failback(server, target, tmp_path, delta):
     old = release("old", 4)

@@ -72,6 +72,7 @@ def value_in(export, work, key):
         return run("get", key, server=server).stdout
 
 
+@pytest.mark.main_rows("server")
 @pytest.mark.parametrize("kind", ["server", "group"])
 def test_a_watch_refuses_a_rolled_back_directory_whose_index_has_passed(kind, request, tmp_path):
     target = request.getfixturevalue(kind)

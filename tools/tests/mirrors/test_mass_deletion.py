@@ -66,6 +66,7 @@ def await_mirror(process, root):
     assert process.process.poll() is None, process.errors.read_text()
 
 
+@pytest.mark.main_rows("plain")
 def test_pull_warns_once_or_stops(tmp_path, server, source):
     root = source.keep(COUNT)
     with (
@@ -86,6 +87,7 @@ def test_pull_warns_once_or_stops(tmp_path, server, source):
     assert (size(tmp_path / "warned"), size(tmp_path / "kept")) == (14, 24)
 
 
+@pytest.mark.main_rows("directory")
 def test_mirror_stops_also_after_a_restart_or_warns(tmp_path, server, target, source):
     source.keep(COUNT)
     with FollowingMirror(tmp_path, server, target, STOP) as process:

@@ -76,6 +76,7 @@ def load(group, modules):
         yield indexes
 
 
+@pytest.mark.exhaustive
 def test_groups_converge_under_load_while_leaders_and_mirror_are_killed(tmp_path, group, modules):
     (tmp_path / "other").mkdir()
     ndjson(tmp_path / "entries", 500)
@@ -224,6 +225,7 @@ def test_refused_first_copy_leaves_the_target_alone(tmp_path, server, target):
     run("drop", "default", "--yes", server=target)
 
 
+@pytest.mark.main_rows("auto")
 @pytest.mark.parametrize("delta", ["auto", "never"])
 def test_files_stay_complete_when_rounds_are_cut(tmp_path, server, target, delta):
     numbers = random.Random(2)

@@ -92,6 +92,7 @@ def test_a_pull_leaves_the_queue_when_it_is_cancelled_or_the_server_stops(narrow
     assert narrow.process.wait(60) == 0
 
 
+@pytest.mark.main_rows("True")
 @pytest.mark.parametrize("secure", [False, True])
 def test_heartbeats_have_their_own_connections(tmp_path, secure):
     authority = Authority(tmp_path / "ca") if secure else None

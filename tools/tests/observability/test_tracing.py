@@ -54,6 +54,7 @@ def await_path(collector, path, index):
     return found()
 
 
+@pytest.mark.main_rows("grpc")
 @both_protocols
 def test_one_trace_reaches_from_the_client_to_every_member(tmp_path, collector, export, protocol):
     export(collector.environment(protocol), OTEL_RESOURCE_ATTRIBUTES="site=a%2Cb", OTEL_EXPORTER_OTLP_HEADERS="K=a%20b")
@@ -141,6 +142,7 @@ def test_an_https_collector_is_verified(tmp_path, server, export, protocol):
         assert collector.named("streamdiff put")
 
 
+@pytest.mark.main_rows("absent-grpc", "silent-http/protobuf", "rejecting-grpc")
 @both_protocols
 @pytest.mark.parametrize("fault", ["absent", "silent", "rejecting"])
 def test_a_bad_collector_costs_only_counted_spans(tmp_path, collector, modules, protocol, fault):

@@ -84,6 +84,7 @@ def test_auto_stops_requesting_signatures_that_match_nothing(update):
     assert 0.1 * all_signatures < push["bytes_received"] < 0.6 * all_signatures
 
 
+@pytest.mark.main_rows("z")
 @pytest.mark.parametrize("name", ["a", "z"])
 def test_a_renamed_directory_sends_no_content(update, name):
     files = {f"{number}": noise(11_000_000 if number == 7 else 20_000, number) for number in range(50)}

@@ -49,6 +49,7 @@ def pull(dest, files, *flags, server=None):
     return result
 
 
+@pytest.mark.main_rows("flags1")
 @pytest.mark.parametrize("flags", [(), ("--atomic",)])
 def test_dense_edits_cost_a_hundredth_in_pulls_and_mirrors(server, tmp_path, flags):
     old, new = model(0), model(1)

@@ -76,6 +76,7 @@ def dest(origin, tmp_path):
     return tmp_path / "dest"
 
 
+@pytest.mark.main_rows("server-excluded", "server-kept", "repository-deleted")
 @pytest.mark.quick
 @pytest.mark.parametrize("flags", [[], ["--no-delete"], ["--exclude", "*.log"]], ids=["deleted", "kept", "excluded"])
 def test_local_files_keep_patches_on(origin, dest, flags):
@@ -97,6 +98,7 @@ def test_local_files_may_be_in_the_way_or_have_new_content(origin, dest):
     assert read_tree(dest) == release(2) | {"new": b"copy"}
 
 
+@pytest.mark.main_rows("server")
 def test_the_guard_counts_local_files_before_the_first_write(origin, dest):
     write_tree(dest, {f"mine/{number}": b"%d" % number for number in range(100, 120)})
     before, changed = read_entries(dest), dest.stat().st_mtime_ns
@@ -107,6 +109,7 @@ def test_the_guard_counts_local_files_before_the_first_write(origin, dest):
     origin.pull_like_a_comparison(dest, "--delete-anyway", patches=1)
 
 
+@pytest.mark.main_rows("server")
 def test_no_patch_writes_an_excluded_path(origin, dest):
     write_tree(dest, LOCAL)
     for number, more in ((2, {"d0/app.log": b"of the keyspace", "d1/new.log": b"new"}), (3, {})):
@@ -116,6 +119,7 @@ def test_no_patch_writes_an_excluded_path(origin, dest):
         assert read_tree(dest) == release(number) | LOCAL
 
 
+@pytest.mark.main_rows("server-edited", "server-cut list", "repository-removed", "repository-damaged list")
 @pytest.mark.parametrize("fault", ["edited", "removed", "damaged list", "cut list"])
 def test_another_state_than_the_last_pull_left_is_patched_and_compared(origin, dest, tmp_path, fault):
     write_tree(dest, LOCAL | ({"d0/0": b"edited"} if fault == "edited" else {}))
@@ -160,6 +164,7 @@ def test_an_archive_gets_the_times_of_its_directories_back(origin, tmp_path):
     assert (dest / "d0").stat().st_mtime_ns == (source / "d0").stat().st_mtime_ns
 
 
+@pytest.mark.main_rows("server")
 def test_a_deployment_with_data_of_its_application_takes_patches(origin, tmp_path):
     dest, current = tmp_path / "dest", tmp_path / "dest/current"
     flags = ["--atomic", "--shared", "var/uploads/", "--disposable", "*.pyc", "--exclude", "*.log"]

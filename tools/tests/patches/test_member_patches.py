@@ -49,6 +49,7 @@ def assert_stored(group, source, keyspace):
     assert read_tree(copy) == read_tree(source)
 
 
+@pytest.mark.main_rows("atomic", "no-deltas")
 @pytest.mark.parametrize("flags", [(), ("--delta", "never"), ("--atomic",)], ids=["default", "no-deltas", "atomic"])
 def test_changed_files_travel_as_patches(forced, tmp_path, flags):
     tree = ChangingTree(tmp_path / "tree")
@@ -61,6 +62,7 @@ def test_changed_files_travel_as_patches(forced, tmp_path, flags):
     assert_stored(forced, tree.path, tmp_path.name)
 
 
+@pytest.mark.exhaustive
 def test_a_renamed_directory_travels_as_patches(forced, tmp_path):
     tree = ChangingTree(tmp_path / "tree")
     push = ("push", tree.path, "--keyspace", "renamed", "--delete-anyway")

@@ -83,6 +83,7 @@ class Keyspace:
         return result
 
 
+@pytest.mark.main_rows("shards", "tuned fp32 beside")
 @pytest.mark.parametrize("name", UPDATES)
 def test_the_client_each_member_and_a_pull_get_a_small_patch(metered, tmp_path, name):
     old, new, most = UPDATES[name]
@@ -101,6 +102,7 @@ def test_the_client_each_member_and_a_pull_get_a_small_patch(metered, tmp_path, 
     assert pulled["patches"] == 1 and pulled["carried"] < most
 
 
+@pytest.mark.main_rows("beside")
 @pytest.mark.parametrize("name", ["beside", "tuned bf16"])
 def test_the_server_encodes_such_patches_for_mirrors(server, tmp_path, name):
     old, new, most = UPDATES[name]
@@ -115,6 +117,7 @@ def test_the_server_encodes_such_patches_for_mirrors(server, tmp_path, name):
     assert status(server)["counters"]["patch_sent_bytes"] < 2 * most
 
 
+@pytest.mark.main_rows("tuned bf16")
 @pytest.mark.parametrize("name", ["shards", "beside", "tuned bf16"])
 def test_a_repository_gets_them_from_a_writer_with_a_base(tmp_path, name):
     old, new, most = UPDATES[name]
@@ -163,6 +166,7 @@ def test_a_patch_of_which_nothing_fits_the_keyspace_ends_in_a_comparison(shared,
     model.pull(BOTH)
 
 
+@pytest.mark.main_rows("unversioned")
 @pytest.mark.parametrize("is_atomic", [True, False], ids=["versioned", "unversioned"])
 def test_a_pull_that_excludes_the_file_which_a_patch_reads_gets_another_patch(shared, tmp_path, is_atomic):
     # The patch has one frame, so the pull waits for it however slow the encoder is.
@@ -181,6 +185,7 @@ def test_a_pull_that_excludes_the_file_which_a_patch_reads_gets_another_patch(sh
     assert pulled["patches"] == 1 and MB / 2 < pulled["carried"] < MB
 
 
+@pytest.mark.exhaustive
 def test_other_mishaps_leave_the_kept_checkpoint_as_the_base(shared, tmp_path):
     optimizers = [{f"checkpoint-{number}/optimizer": numbers(number, 300_000)} for number in (500, 1000)]
     model = Keyspace(shared, tmp_path)
@@ -206,6 +211,7 @@ def test_an_edited_kept_checkpoint_is_not_read_and_costs_no_other_file(shared, t
     assert pulled["patches"] == 1 and pulled["carried"] < MB + SMALL
 
 
+@pytest.mark.main_rows("server")
 @pytest.mark.parametrize("place", ["server", "repository"])
 def test_a_deployment_fetches_the_patch_of_the_next_checkpoint_once(shared, tmp_path, place):
     if place == "repository":
@@ -221,6 +227,7 @@ def test_a_deployment_fetches_the_patch_of_the_next_checkpoint_once(shared, tmp_
     assert is_equal and pulled["patches"] == 1 and pulled["carried"] < 0.37 * len(MODEL)
 
 
+@pytest.mark.exhaustive
 def test_a_deployment_continues_the_download_of_the_next_checkpoint(shared, tmp_path):
     model, link = Keyspace(shared, tmp_path), Link(tmp_path, shared.address)
     pull = ("pull", tmp_path / "dest", "--atomic", "--delta", "never", "--codec", "none", *model.flags)

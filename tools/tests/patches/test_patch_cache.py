@@ -70,6 +70,7 @@ def test_equal_roots_do_not_lead_to_another_keyspace(server, tmp_path):
     assert counter(server, "patch_hits") == 1
 
 
+@pytest.mark.main_rows("20kB")
 @pytest.mark.parametrize("size", ["0", "20kB"])
 def test_a_patch_beyond_the_cache_is_not_kept(tmp_path, size):
     with Server(tmp_path / "data", "--patch-cache", size, "--patch-disk", "0") as server:
@@ -111,6 +112,7 @@ def test_any_retained_version_gets_one_patch_after_a_restart(server, tmp_path):
     assert pull(server, tmp_path / "v1", "--at", "v2") == 1
 
 
+@pytest.mark.main_rows("flags0")
 @pytest.mark.parametrize("flags", [(), ("--atomic",)])
 def test_a_mirror_takes_patches_in_its_first_and_later_rounds(server, target, tmp_path, flags):
     push(server, tmp_path, version(1), *flags)

@@ -34,6 +34,7 @@ def base():
     return {"large": noise(0, 6 * SIZE), "file": noise(1), "notes": b"one\n"}
 
 
+@pytest.mark.main_rows("added and removed")
 @pytest.mark.parametrize("case", ["added and removed", "removed and restored", "rewritten"])
 def test_a_chain_that_mostly_cancels_is_not_sent(server, tmp_path, base, case):
     last = base | {"notes": b"one\ntwo\n"}

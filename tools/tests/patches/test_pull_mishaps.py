@@ -82,6 +82,7 @@ def keyspace(shared, tmp_path):
     return Keyspace(shared, tmp_path)
 
 
+@pytest.mark.main_rows("unversioned")
 @pytest.mark.quick
 @pytest.mark.parametrize("is_atomic", [True, False], ids=["versioned", "unversioned"])
 def test_clients_with_the_same_selection_share_one_patch(keyspace, tmp_path, is_atomic):
@@ -104,6 +105,7 @@ def test_clients_with_the_same_selection_share_one_patch(keyspace, tmp_path, is_
     assert keyspace.counter("patches_encoded") - before == (1 if is_atomic else 2)
 
 
+@pytest.mark.main_rows("versioned")
 @pytest.mark.parametrize("is_atomic", [True, False], ids=["versioned", "unversioned"])
 def test_changes_to_files_that_the_patch_does_not_use_keep_the_shared_patch(keyspace, is_atomic):
     before = keyspace.counter("patches_encoded")
@@ -204,6 +206,7 @@ def test_a_large_patch_continues_after_a_break_and_after_a_kill(keyspace, large)
     assert keyspace.holds(new, deployed / "current") and not saved_bytes(deployed)
 
 
+@pytest.mark.main_rows("damaged")
 @pytest.mark.parametrize("place", [0, 100_000], ids=["other-patch", "damaged"])
 def test_a_saved_beginning_that_does_not_fit_costs_the_patch_again(keyspace, large, place):
     new, clean = large
@@ -237,6 +240,7 @@ def test_a_pull_of_a_snapshot_is_patched_from_a_later_version(keyspace):
     assert keyspace.holds(old)
 
 
+@pytest.mark.main_rows("15")
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_a_signal_keeps_a_large_partial_file(keyspace, number):
     files = {"weights": weights(1, 12 * MB)}
@@ -322,6 +326,7 @@ def test_a_group_encodes_once_and_starts_when_the_tag_moves(group, tmp_path):
     assert sum(totals("patches_encoded")) == 1
 
 
+@pytest.mark.main_rows("0", "1")
 @pytest.mark.parametrize("seed", range(int(os.environ.get("STREAMDIFF_SEEDS", 8))))
 def test_any_mix_of_mishaps_costs_the_patch_and_the_disturbed_files(keyspace, seed):
     chance = random.Random(seed)

@@ -142,6 +142,7 @@ def test_options_take_a_patch_or_compare(server, trees, tmp_path):
         follow.wait_until(lambda: (copies[2] / "d0/3").read_bytes() == (source / "d0/3").read_bytes(), "its files")
 
 
+@pytest.mark.main_rows("ndjson", "archive")
 @pytest.mark.parametrize("kind", ["ndjson", "values", "file", "archive"])
 def test_other_destinations_take_patches(server, tmp_path, kind):
     source, dest = tmp_path / "source", tmp_path / "dest"
@@ -231,6 +232,7 @@ def damage_patch(flight, keeps_checksum_valid):
     return False
 
 
+@pytest.mark.main_rows("True")
 @pytest.mark.parametrize("keeps_checksum_valid", [False, True])
 def test_a_damaged_patch_leads_to_a_comparison(server, trees, keeps_checksum_valid):
     source, dest = trees
@@ -272,6 +274,7 @@ def test_a_pull_that_fits_only_without_its_patch_compares(server, tmp_path, smal
     assert read_tree(dest) == read_tree(source)
 
 
+@pytest.mark.main_rows("2-1-300000")
 @pytest.mark.parametrize(("pushes", "count", "size"), [(1, 400, 200), (2, 1, 300_000)])
 def test_patches_whose_keys_and_values_exceed_half_of_tmpdir_are_decoded_in_dest(
     server, trees, small_disk, monkeypatch, pushes, count, size

@@ -82,6 +82,7 @@ def assert_fell_back(done, reason):
     assert done.stderr.count("gives no patch, so the push compares") == 1 and reason in done.stderr
 
 
+@pytest.mark.main_rows("--no-delete --atomic", "--archive", "--exclude stays-too")
 @pytest.mark.parametrize(
     "flags",
     [(), ("--atomic",), ("--no-delete",), ("--no-delete", "--atomic"), ("--exclude", "stays-too"), ("--archive",)],

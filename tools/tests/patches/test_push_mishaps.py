@@ -29,6 +29,7 @@ def shared(tmp_path_factory):
         yield running
 
 
+@pytest.mark.main_rows("0", "1")
 @pytest.mark.parametrize("seed", range(6))
 def test_a_disturbed_base_costs_the_files_that_differ(shared, tmp_path, seed):
     chance = random.Random(seed)
@@ -84,6 +85,7 @@ def test_a_large_rest_says_why(shared, tmp_path):
     assert summary["bytes_sent"] < MODEL + SMALL
 
 
+@pytest.mark.main_rows("atomic1")
 @pytest.mark.parametrize("atomic", [(), ("--atomic",)])
 def test_a_push_that_was_killed_halfway_continues_with_a_patch(shared, tmp_path, atomic):
     flags = ("--keyspace", f"killed{len(atomic)}", *atomic)

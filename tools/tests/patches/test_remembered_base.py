@@ -84,6 +84,7 @@ def stored(result):
     return {path.read_bytes(): path for path in Path(result["kept_base"]["path"]).iterdir() if path.name != "index"}
 
 
+@pytest.mark.main_rows("--atomic --exclude tokens")
 @pytest.mark.quick
 @pytest.mark.parametrize("flags", [(), ("--atomic", "--exclude", "tokens"), ("--archive",)], ids=" ".join)
 def test_the_last_source_is_the_next_base(model, flags):
@@ -116,6 +117,7 @@ def test_each_keyspace_and_server_has_its_own_source(model, shared, server, tmp_
         assert_patched(target.push(last))
 
 
+@pytest.mark.main_rows("unrelated", "gone")
 @pytest.mark.parametrize(
     ("mishap", "reason"),
     [
@@ -156,6 +158,7 @@ def test_delta_never_turns_the_remembered_base_off(model):
     assert result["patched"] is False and "--delta never" in result["patch_fallback"] and "patch_hint" not in result
 
 
+@pytest.mark.main_rows("flags0")
 @pytest.mark.parametrize("flags", [(), ("--keep-base",)])
 def test_the_base_is_found_through_another_address_of_the_same_server(shared, tmp_path, flags):
     model = Keyspace(shared, tmp_path)
@@ -235,6 +238,7 @@ def test_a_kept_base_is_private_and_follows_the_source(model, tmp_path, cache):
     assert model.content() == release(3)
 
 
+@pytest.mark.main_rows("exclude")
 @pytest.mark.parametrize(
     ("target", "flags"),
     [("model/weights", ("--file",)), ("", ("--archive",)), ("", ("--exclude", "tokens"))],
@@ -262,6 +266,7 @@ def test_a_follower_patches_against_its_kept_base(model, tmp_path):
     assert model.content() == read_tree(source)
 
 
+@pytest.mark.main_rows("wrong")
 @pytest.mark.parametrize("damage", [Path.unlink, lambda path: path.write_bytes(b"step 7")], ids=["missing", "wrong"])
 def test_a_bad_file_of_the_copy_costs_that_file(model, tmp_path, damage):
     source = write_tree(tmp_path / "checkpoint", release(1))

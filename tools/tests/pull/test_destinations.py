@@ -98,6 +98,7 @@ def test_paths_need_not_be_utf8(server, tmp_path):
     assert listed == ["\\x5cx5cxff", "\\x5cxff", "a\\b", "\\xff"]
 
 
+@pytest.mark.main_rows("flags0")
 @pytest.mark.parametrize("flags", [[], ["--no-delete"], ["--exclude", "new"]])
 def test_a_dry_run_reports_the_size_of_the_pull(trees, server, tmp_path, flags):
     source, dest = trees

@@ -31,6 +31,7 @@ def permissions(path):
     return mode(path), path.stat().st_uid, path.stat().st_gid, attributes
 
 
+@pytest.mark.main_rows("flags0")
 @pytest.mark.parametrize("flags", [[], ["--archive"]])
 def test_a_dropped_acl_grants_nothing(server, tmp_path, flags, monkeypatch):
     monkeypatch.setenv("STREAMDIFF_CACHE_DIR", str(tmp_path / "cache"))

@@ -128,6 +128,7 @@ def test_an_atomic_pull_refuses_to_leave_an_input_in_an_old_tree(server, source,
     assert read_tree(dest / "current") == read_tree(source) | {"patterns": b"*.log\n"} and beside.exists()
 
 
+@pytest.mark.main_rows("home")
 @pytest.mark.parametrize("naming", ["variables", "home"])
 def test_aws_files_stay(s3, source, dest, monkeypatch, naming):
     run("repo", "init", s3.url)

@@ -23,6 +23,7 @@ def test_a_failed_pull_does_not_leave_the_disk_full(server, tmp_path, small_disk
     assert os.listdir(disk / "dest") == ["a"]
 
 
+@pytest.mark.main_rows("zcore")
 @pytest.mark.parametrize("name", ["core", "zcore"])
 def test_the_partial_file_of_a_killed_pull_yields_its_space(server, tmp_path, small_disk, name):
     disk = small_disk(2)

@@ -89,6 +89,7 @@ def swap_remembered_digests(work, file):
     cache.write_bytes(body + crc32c(body).to_bytes(4, "little"))
 
 
+@pytest.mark.main_rows("[]", "['--path', 'd']")
 @pytest.mark.parametrize("flags", [[], ["--delta", "never"], ["--path", "d"], ["--no-delete"]], ids=str)
 def test_the_next_scan_confirms_what_a_pull_wrote(copy, flags):
     for content in (OLD, NEW):
@@ -192,6 +193,7 @@ def test_a_pull_recovers_from_wrong_remembered_pieces(copy):
     assert copy.pull()["mode"] == "equal"
 
 
+@pytest.mark.main_rows("edit-[]", "rot-['--atomic']")
 @pytest.mark.parametrize("flags", [[], ["--atomic"]], ids=str)
 @pytest.mark.parametrize("race", ["edit", "rot"])
 def test_a_wrong_copy_never_gets_the_name(copy, race, flags):

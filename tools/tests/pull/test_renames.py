@@ -42,6 +42,7 @@ def release(root):
     return root
 
 
+@pytest.mark.main_rows("z/deeper")
 @pytest.mark.parametrize("name", ["a", "z/deeper"])
 def test_a_renamed_directory_passes_every_guard(server, tmp_path, name):
     source, dest, followed = tmp_path / "source", tmp_path / "dest", tmp_path / "followed"
@@ -78,6 +79,7 @@ def test_a_new_name_accounts_for_one_deletion_only(server, tmp_path):
     run("verify", old, server=server)
 
 
+@pytest.mark.main_rows("flags0")
 @pytest.mark.parametrize("flags", [[], ["--delta", "never"]])
 def test_renames_need_no_space(server, tmp_path, small_disk, flags):
     one, two, three = (noise(seed, 1_100_000) for seed in range(3))
@@ -174,6 +176,7 @@ def test_a_large_rotation_overwrites_nothing_early(server, tmp_path):
     assert [pulled[name][:5] for name in "abc"] == [b"old a", b"new b", b"new c"]
 
 
+@pytest.mark.main_rows("renameat", "linkat")
 @pytest.mark.parametrize("call", ["renameat", "linkat", "unlinkat"])
 def test_a_pull_that_is_killed_between_two_names(server, tmp_path, call):
     moves = {"log": "log.1", "log.1": "log.2", "x": "y", "y": "x", "file": "file/inner", "folder/inner": "folder"}

@@ -47,6 +47,7 @@ def result_of(worker):
     return worker.lines()[0]
 
 
+@pytest.mark.main_rows("False")
 @pytest.mark.parametrize("is_atomic", [False, True])
 def test_eight_workers_download_once(server, tmp_path, is_atomic):
     run("push", write_tree(tmp_path / "source", model(1)), "--atomic", server=server)
@@ -62,6 +63,7 @@ def test_eight_workers_download_once(server, tmp_path, is_atomic):
         assert hooks.read_text().split() == ["check", "exec"]
 
 
+@pytest.mark.main_rows("repository-False", "server-True")
 @pytest.mark.parametrize("is_atomic", [False, True])
 @pytest.mark.parametrize("origin", ["server", "repository"])
 def test_a_worker_resolves_its_tag_after_the_wait(request, tmp_path, origin, is_atomic):
@@ -112,6 +114,7 @@ def test_a_signal_ends_the_wait(server, tmp_path, flags, number):
         assert worker.process.wait(90) == -number
 
 
+@pytest.mark.main_rows("flags0")
 @pytest.mark.parametrize("flags", [[], ["--file"]])
 def test_a_killed_holder_frees_the_lock(server, tmp_path, flags):
     files = {"weights": model(1)["weights"]}

@@ -161,6 +161,7 @@ def push_version(server, tmp_path, flags, version):
     return content
 
 
+@pytest.mark.main_rows("flags0")
 @as_root
 @pytest.mark.parametrize("flags", [[], ["--values"], ["--file"]])
 def test_a_replaced_file_keeps_its_permissions(server, tmp_path, flags):

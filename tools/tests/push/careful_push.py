@@ -3,6 +3,7 @@ and says what the push then does, and what the push leaves is what the flags say
 deletion, with both numbers; excluded things are neither sent nor deleted; an empty SOURCE makes a keyspace.
 """
 
+import argparse
 import itertools
 import json
 import os
@@ -77,15 +78,15 @@ def counts(result):
     return {name: result[name] for name in ("mode", "entries_total", "entries_changed", "entries_deleted", "conflicts")}
 
 
-def combinations(server, work):
-    done = 0
+def combinations(server, work, every):
+    done, numbers = 0, itertools.count()
     deletions = ([], ["--no-delete"], ["--delete-anyway"])
     for kind, size in itertools.product(("directory", "plain"), ("new", "few")):
         old, new = OLD, NEW if size == "new" else FEW
         first = write(old, work / f"old-{kind}-{size}", kind)
         second = write(new, work / f"new-{kind}-{size}", kind)
         for delete, force, exclude in itertools.product(deletions, ([], ["--force"]), ([], EXCLUDE)):
-            if force and size == "few":
+            if force and size == "few" or next(numbers) % every:
                 continue
             flags = [*delete, *force, *exclude]
             name = f"c{done}"
@@ -225,10 +226,13 @@ def usage(work):
 
 
 def law():
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--every", type=int, default=1, metavar="N", help="try every Nth combination of flags")
+    options = parser.parse_args()
     with scratch() as work:
         work = pathlib.Path(work)
         with Server(work / "data") as server:
-            done = combinations(server, work)
+            done = combinations(server, work, options.every)
             guards(server, work)
             cut_guards(server, work)
             empty_sources(server, work)

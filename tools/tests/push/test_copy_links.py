@@ -126,6 +126,7 @@ def test_links_that_multiply_paths_end_at_a_limit(server, tmp_path):
     assert "over 1000 paths" in done.stderr
 
 
+@pytest.mark.main_rows("remembered")
 @pytest.mark.parametrize("base", ["named", "remembered", "kept"])
 def test_the_next_revision_is_a_patch(server, tmp_path, base):
     old, new = snapshot(tmp_path, 1), snapshot(tmp_path, 2)

@@ -126,6 +126,7 @@ def push_elsewhere(source, server):
     run("push", source, "--keyspace", "other", server=server)
 
 
+@pytest.mark.main_rows("True")
 @pytest.mark.parametrize("exists", [False, True])
 def test_entries_arrive_during_the_scan_and_count_once(held, source, server, tmp_path, exists):
     if exists:
@@ -145,6 +146,7 @@ def test_entries_arrive_during_the_scan_and_count_once(held, source, server, tmp
     assert_complete(source, server)
 
 
+@pytest.mark.main_rows("5")
 @pytest.mark.parametrize("failure", [errno.EIO, errno.ENOMEM])
 def test_a_failed_scan_leaves_the_mark_and_the_next_push_continues(held, source, server, failure):
     with held(source) as push:
@@ -233,6 +235,7 @@ def test_a_keyspace_with_entries_is_not_changed_before_the_guard(held, source, s
     assert not is_marked(server)
 
 
+@pytest.mark.main_rows("--dry-run", "--no-delete")
 @pytest.mark.parametrize(
     "flags", [["--dry-run"], ["--atomic", "--no-delete"], ["--archive"], ["--no-delete"]], ids=" ".join
 )
@@ -258,6 +261,7 @@ def test_a_first_atomic_push_reads_once_and_shows_nothing_before_its_root(held, 
     run("verify", source, "--at", "stable", server=server)
 
 
+@pytest.mark.main_rows("kill", "other source")
 @pytest.mark.parametrize("mishap", ["kill", "unreadable", "other source"])
 def test_the_next_push_continues_the_draft_of_a_first_atomic_push(held, source, server, mishap):
     with held(source, "--atomic") as push:

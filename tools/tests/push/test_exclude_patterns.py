@@ -32,6 +32,7 @@ def test_a_pattern_that_is_probably_mistyped_gets_a_warning(server, tmp_path):
     assert [line.split("'")[1] for line in said.splitlines() if "may match nothing" in line] == mistyped
 
 
+@pytest.mark.main_rows(r"build/\n!build/keep.log", r"/build/*\n!/build/keep.log")
 @pytest.mark.parametrize(
     "lines",
     [

@@ -65,6 +65,7 @@ def test_a_follower_warns_when_its_burst_removes_the_version_before_it(server, t
         assert "has removed v1" in push.stderr.read_text()
 
 
+@pytest.mark.main_rows("300000")
 @pytest.mark.parametrize("size", [300_000, 12_000_000])
 def test_an_edited_bundle_with_a_new_name_is_no_mass_deletion(server, tmp_path, size):
     bundle, other = (random.Random(seed).randbytes(size) for seed in (1, 2))

@@ -87,6 +87,7 @@ def edit(root, numbers, step):
             file.chmod(numbers.choice([0o600, 0o755]))
 
 
+@pytest.mark.main_rows("atomic")
 @pytest.mark.parametrize("flags", [[], ["--atomic"], ["--archive"]], ids=["plain", "atomic", "archive"])
 def test_seeded_edits_with_an_overflow(tmp_path, server, source, flags):
     numbers = random.Random(len(str(flags)))

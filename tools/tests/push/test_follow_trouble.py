@@ -33,6 +33,7 @@ def locked(directory):
         os.close(descriptor)
 
 
+@pytest.mark.main_rows("server-[]")
 @pytest.mark.parametrize(("origin", "flags"), [("server", []), ("server", ["--atomic"]), ("repository", [])], ids=str)
 def test_a_pull_waits_for_the_lock_of_another(tmp_path, server, origin, flags):
     dest = tmp_path / "dest"
@@ -69,6 +70,7 @@ def test_a_push_waits_until_an_emptied_source_is_filled_and_quiet(tmp_path, serv
     assert read_tree(tmp_path / "copy") == build("two")
 
 
+@pytest.mark.main_rows("push")
 @pytest.mark.parametrize("verb", ["push", "backup"])
 def test_a_writer_waits_for_credentials_that_come_late(tmp_path, server, s3, s3_proxy, monkeypatch, verb):
     def issue(key):
@@ -105,6 +107,7 @@ def test_a_writer_waits_for_credentials_that_come_late(tmp_path, server, s3, s3_
     assert read_tree(tmp_path / "copy") == {"page": b"two"}
 
 
+@pytest.mark.main_rows("QuotaExceeded")
 @pytest.mark.parametrize("code", ["QuotaExceeded", "AccessDenied"])
 def test_a_backup_prunes_while_its_uploads_fail(tmp_path, server, s3, s3_proxy, code):
     def is_full_until_a_prune(request):

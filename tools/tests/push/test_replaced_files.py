@@ -94,6 +94,7 @@ def anywhere(request):
 # Successors
 
 
+@pytest.mark.main_rows("place")
 @pytest.mark.quick
 def test_the_next_checkpoint_reaches_deployments_but_no_plain_copy(anywhere, tmp_path):
     anywhere.push(checkpoint(500), "--atomic")
@@ -139,6 +140,7 @@ def test_a_version_that_would_be_forgotten_has_no_successors(place):
     place.push(checkpoint(3))
 
 
+@pytest.mark.main_rows("place")
 def test_each_deleted_file_needs_a_successor_of_its_size(anywhere):
     def shards(step, count, size):
         return {f"model-{number:05}-of-{count:05}": noise(f"{step} {number}", size) for number in range(count)}
@@ -157,6 +159,7 @@ def test_the_size_of_a_small_file_is_compared_too(place):
     place.push({"app-1.1.jar": noise(2, 1600)})
 
 
+@pytest.mark.main_rows("True")
 @pytest.mark.parametrize("is_whole", [True, False])
 def test_a_patch_has_successors_too(place, tmp_path, is_whole):
     def release(step):
@@ -218,6 +221,7 @@ def test_followers_take_one_checkpoint_after_another(server, tmp_path):
 # Edited copies
 
 
+@pytest.mark.main_rows("flags0")
 @pytest.mark.parametrize("flags", [("--delta", "never"), ("--delta", "always"), ("--exclude", "*.log")])
 def test_a_pull_takes_an_edited_copy(place, tmp_path, flags):
     place.push(site(0, 1_500_000) | {"build.log": b"0"}, "--atomic")
@@ -237,6 +241,7 @@ def test_a_pull_takes_an_edited_copy_of_a_file_with_pages(place, tmp_path):
     assert read_tree(tmp_path / "copy") == site(1, 12_000_000)
 
 
+@pytest.mark.main_rows("repository")
 def test_one_edited_copy_accounts_for_one_file(anywhere, tmp_path):
     anywhere.push(site(0))
     anywhere.run("pull", tmp_path / "copy")
@@ -286,6 +291,7 @@ def linked(root, names, target="../../blobs/{}"):
     return root
 
 
+@pytest.mark.main_rows("place-files", "repository-pieces")
 @pytest.mark.parametrize("names", [["weights"], ["config.json", "README"]], ids=["pieces", "files"])
 def test_a_file_that_a_link_out_of_the_tree_replaces_is_deleted(anywhere, tmp_path, names):
     anywhere.push(MODEL)

@@ -66,6 +66,7 @@ def reports(*command, server=None, codes=(0,)):
     return is_reported
 
 
+@pytest.mark.main_rows("9")
 @pytest.mark.parametrize("how", [signal.SIGTERM, signal.SIGKILL])
 def test_readers_report_an_interrupted_push_until_one_completes(tmp_path, site, old, new, how):
     def readers(verify_code):
@@ -92,6 +93,7 @@ def test_readers_report_an_interrupted_push_until_one_completes(tmp_path, site, 
     assert read_tree(tmp_path / "copy") == read_tree(new)
 
 
+@pytest.mark.main_rows("flags0")
 @pytest.mark.parametrize("flags", [(), ("--no-delete",), ("--exclude", "file-01")])
 def test_any_completed_push_clears_the_mark(tmp_path, site, new, flags):
     interrupt_push(new, site)

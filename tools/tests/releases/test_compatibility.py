@@ -31,7 +31,7 @@ from replica_group import Group
 from retries import eventually
 from stores import Etcd
 from streamdiff_tools import Server, cache_directory, run, run_json, scratch, status
-from versions import repair
+from versions import RELEASES, repair
 
 
 @functools.cache
@@ -58,6 +58,7 @@ INTERFACES = {
 # kernel's ephemeral range.
 PORTS = [27401, 27402, 27403]
 ETCD_PORT = 27404
+NEWEST = RELEASES[max(RELEASES)]
 MIGRATED = {b"app/%d" % number: b"value %d" % number for number in range(100)}
 
 
@@ -109,6 +110,7 @@ def test_json_fields_and_metrics_only_grow(tmp_path):
     check_only_grows(tmp_path, "json-fields.txt", "metrics.txt")
 
 
+@pytest.mark.main_rows(RELEASES[min(RELEASES)], NEWEST)
 @pytest.mark.parametrize("release", releases_with("group.tar.xz"))
 def test_released_group_opens_and_accepts_writes(release, tmp_path):
     with tarfile.open(FIXTURES / release / "group.tar.xz") as archive:
@@ -139,6 +141,7 @@ def test_released_group_opens_and_accepts_writes(release, tmp_path):
         run("verify", tmp_path / "tree", "--keyspace", "tree", server=group)
 
 
+@pytest.mark.main_rows(NEWEST)
 @pytest.mark.parametrize("release", releases_with("deployment.tar.xz"))
 def test_released_snapshots_mirror_drain_and_migration_continue(release, tmp_path):
     with tarfile.open(FIXTURES / release / "deployment.tar.xz") as archive:

@@ -21,6 +21,7 @@ def succeed(*command, **options):
     return done.stderr
 
 
+@pytest.mark.main_rows("qemu64")
 @pytest.mark.skipif(platform.machine() != "x86_64", reason="emulates x86-64 processors")
 @pytest.mark.parametrize("processor", ["Nehalem", "qemu64"])
 def test_an_old_processor_pushes_and_pulls(server, tmp_path, processor):

@@ -192,6 +192,7 @@ def test_pip_installs_and_removes_the_wheel(wheel, tmp_path):
     assert not list(tmp_path.rglob("*streamdiff*"))
 
 
+@pytest.mark.exhaustive
 def test_pip_installs_the_wheel_for_musl_into_a_directory(wheel, tmp_path):
     flags = ["--no-index", "--platform=musllinux_1_1_x86_64", "--only-binary=:all:", "--target", tmp_path]
     subprocess.run([*PIP, "install", *flags, wheel], check=True)

@@ -53,6 +53,7 @@ def work(tmp_path):
     return tmp_path
 
 
+@pytest.mark.main_rows("pushed", "encrypted")
 @pytest.mark.parametrize("name", NAMES)
 def test_each_version_is_pulled_from_layers_and_by_patches(work, name):
     run("repo", "verify", work / name, *keys(work, name))
@@ -71,6 +72,7 @@ def test_each_version_is_pulled_from_layers_and_by_patches(work, name):
     assert "has been pruned" in run("pull", work / "v1", *flags, "--at", "v1", codes=(1,)).stderr
 
 
+@pytest.mark.main_rows("encrypted")
 @pytest.mark.parametrize("name", NAMES[1:])
 def test_a_backup_is_restored_and_continued(work, name):
     run("repo", "restore", work / name, "--data-dir", work / "data", *keys(work, name))

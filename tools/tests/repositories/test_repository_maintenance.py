@@ -213,6 +213,7 @@ def test_rebuild_replaces_only_a_lost_or_damaged_head(site):
     assert site.restorable() == [1, 2, 3, 4]
 
 
+@pytest.mark.main_rows("kill", "writer")
 @pytest.mark.parametrize("fault", PRUNE_FAULTS)
 def test_a_fault_at_each_request_of_a_prune_leaves_every_version_intact(tmp_path, s3, s3_proxy, machine, fault):
     """A kill before a request equals one after the request before it. The Swift tests have both."""

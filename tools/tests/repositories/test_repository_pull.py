@@ -84,6 +84,7 @@ def test_at_takes_a_version_or_a_time(repo, dest):
     assert read_tree(dest) == release(2)
 
 
+@pytest.mark.main_rows("True")
 @pytest.mark.parametrize("is_patched", [False, True])
 def test_the_guards_and_filters_of_a_pull_apply(repo, dest, is_patched):
     repo.push(release(1))

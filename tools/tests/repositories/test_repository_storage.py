@@ -92,6 +92,7 @@ def test_listing_continues_on_the_next_page(s3, s3_proxy, source):
     assert last not in s3.names()
 
 
+@pytest.mark.main_rows("lose request", "lose reply")
 @pytest.mark.parametrize("fault", [THROTTLE, s3_error(500, "InternalError"), "lose request", "lose reply"], ids=str)
 def test_push_outlasts_one_fault_at_every_request(s3, s3_proxy, source, fault):
     run("repo", "init", s3.url)

@@ -113,6 +113,7 @@ def test_a_prune_on_another_machine_deletes_an_upload_that_has_failed(s3, s3_pro
     assert pulled(tmp_path, s3.url) == read_tree(tmp_path / "source")
 
 
+@pytest.mark.main_rows("AccessDenied")
 @pytest.mark.parametrize("code", ["QuotaExceeded", "AccessDenied"])
 def test_a_push_that_is_denied_midway_deletes_its_uploads(s3, s3_proxy, tmp_path, code):
     run("repo", "init", s3.url)

@@ -57,6 +57,7 @@ def test_repeated_pieces_and_equal_files_arrive(server, tmp_path):
     assert read_tree(tmp_path / "copy") == files
 
 
+@pytest.mark.main_rows(".pack")
 @each_suffix
 def test_a_pull_reads_each_piece_once_and_ahead_or_in_runs(suffix, tmp_path):
     files = {"large": random.Random(3).randbytes(8 * MIB)}
@@ -72,6 +73,7 @@ def test_a_pull_reads_each_piece_once_and_ahead_or_in_runs(suffix, tmp_path):
         assert len(results(tmp_path / "trace", "pread64", suffix)) < 100  # for about 500 pieces
 
 
+@pytest.mark.main_rows(".pack")
 @each_suffix
 def test_a_pull_reads_neighbouring_small_files_together(suffix, tmp_path):
     files = {f"{number:03}": random.Random(number).randbytes(30_000) for number in range(200)}
@@ -82,6 +84,7 @@ def test_a_pull_reads_neighbouring_small_files_together(suffix, tmp_path):
     assert sum(reads) > 5_000_000 and len(reads) < len(files)
 
 
+@pytest.mark.main_rows(".pack")
 @each_suffix
 def test_a_file_that_is_cut_while_it_is_open_fails_the_pull(suffix, tmp_path):
     files = {f"{number:03}": random.Random(number).randbytes(30_000) for number in range(50)}
@@ -95,6 +98,7 @@ def test_a_file_that_is_cut_while_it_is_open_fails_the_pull(suffix, tmp_path):
     assert all(arrived[name] == files[name] for name in arrived.keys() & files.keys())
 
 
+@pytest.mark.main_rows(".pack")
 @each_suffix
 def test_a_snapshot_is_read_from_its_own_files(suffix, tmp_path):
     files = {name: random.Random(name).randbytes(500_000) for name in "ab"}

@@ -65,6 +65,7 @@ def test_an_incomplete_state_is_refused_until_the_file_is_back(fault, server, tm
     run("verify", "--deep", server=server)
 
 
+@pytest.mark.main_rows("value")
 @pytest.mark.parametrize("fault", ["value", "header", "missing"])
 def test_a_group_repairs_a_blob_file(fault, group, tmp_path):
     run("push", tree(tmp_path / "source"), server=group)
@@ -76,6 +77,7 @@ def test_a_group_repairs_a_blob_file(fault, group, tmp_path):
     run("check", "--data-dir", member.data_dir)
 
 
+@pytest.mark.exhaustive
 def test_a_pull_survives_damage_on_the_follower_that_serves_it(group, tmp_path):
     run("push", tree(tmp_path / "source"), server=group)
     leader = group.leader()

@@ -89,6 +89,7 @@ def test_a_scan_is_not_finished_from_another_state(group, tmp_path):
     assert 0 < len(entries) <= 900 and entries == list(ENTRIES.items())[: len(entries)]
 
 
+@pytest.mark.exhaustive
 def test_another_member_finishes_the_scan_of_a_killed_one(group):
     # More than the client and the server buffer.
     large = {f"user/{number:04d}": f"{number:050000d}" for number in range(300)}
@@ -101,6 +102,7 @@ def test_another_member_finishes_the_scan_of_a_killed_one(group):
     assert sum(group.status(replica)["counters"]["requests_ok_scan"] for replica in others) == 1
 
 
+@pytest.mark.main_rows("proof")
 @pytest.mark.parametrize("command", [("scan",), ("get", DAMAGED, "--proof")], ids=["scan", "proof"])
 def test_a_damaged_leader_leaves_the_read_to_its_successor(group, tmp_path, command):
     push(group, ENTRIES)
@@ -112,6 +114,7 @@ def test_a_damaged_leader_leaves_the_read_to_its_successor(group, tmp_path, comm
         assert result["value"] == ENTRIES[DAMAGED]
 
 
+@pytest.mark.main_rows("get")
 @pytest.mark.parametrize("command", ["scan", "get", "pull"])
 def test_a_directory_is_read_through_a_damaged_follower(group, tmp_path, command):
     numbers = random.Random(1)

@@ -93,6 +93,7 @@ def test_compact_reclaims_overwritten_values_on_each_listed_replica(group, tmp_p
     run("verify", tmp_path / "second", server=group)
 
 
+@pytest.mark.main_rows("drop")
 @pytest.mark.parametrize("way_out", ["drop", "push", pytest.param("drop", marks=pytest.mark.no_packs, id="no_packs")])
 def test_a_group_that_filled_its_disks_recovers(way_out, layout, small_disk, tmp_path):
     kept, large = tree(tmp_path / "kept", 6), tree(tmp_path / "large", 55)

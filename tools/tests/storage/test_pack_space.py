@@ -23,6 +23,7 @@ def space(server):
     return row
 
 
+@pytest.mark.main_rows("versioned")
 @pytest.mark.parametrize("flags", [(), ("--atomic",)], ids=["plain", "versioned"])
 def test_a_slow_pull_holds_nothing_that_was_written_after_it_began(flags, server, tmp_path):
     site = tree(tmp_path / "site", 20)

@@ -116,6 +116,7 @@ def test_members_of_three_formats_agree_and_a_repair_keeps_the_format(tmp_path):
         run("check", "--data-dir", member.data_dir)
 
 
+@pytest.mark.main_rows("Export")
 @pytest.mark.parametrize("kind", [Export, Repository])
 def test_a_restore_has_the_format_that_it_is_given(kind, server, tmp_path):
     backup, old = kind(tmp_path), tree(tmp_path / "old", 1)

@@ -69,6 +69,7 @@ def test_a_directory_keeps_its_format_until_the_flag_and_then_keeps_packs(tmp_pa
     run("check", "--data-dir", data)
 
 
+@pytest.mark.main_rows("atomic")
 @pytest.mark.parametrize("flags", [(), ("--atomic",)], ids=["plain", "atomic"])
 def test_each_member_writes_a_piece_once(flags, group, tmp_path):
     source, leader = tree(tmp_path / "source", 12), group.leader()
@@ -113,6 +114,7 @@ def test_a_member_that_was_down_gets_its_entries_from_packs(group, tmp_path):
     run("verify", "--deep", server=member)
 
 
+@pytest.mark.main_rows("missing")
 @pytest.mark.parametrize("fault", ["value", "missing"])
 def test_a_member_that_cannot_replay_its_log_is_repaired(fault, group, tmp_path):
     eventually("push", tree(tmp_path / "source", 3), *WHOLE_CHUNKS, server=group)
@@ -240,6 +242,7 @@ def test_a_single_server_names_the_files_of_a_damaged_pack_and_a_push_heals_them
     assert pulled(server, tmp_path / "copy") == read_tree(source)
 
 
+@pytest.mark.main_rows("value")
 @pytest.mark.parametrize("fault", ["value", "missing"])
 def test_a_member_with_packs_is_repaired_by_members_without(fault, tmp_path):
     source = tree(tmp_path / "source", 3)
@@ -257,6 +260,7 @@ def test_a_member_with_packs_is_repaired_by_members_without(fault, tmp_path):
         run("check", "--data-dir", member.data_dir)
 
 
+@pytest.mark.main_rows("flags0-Export", "flags1-Repository")
 @pytest.mark.parametrize("kind", [Export, Repository])
 @pytest.mark.parametrize("flags", [(), ("--no-packs",)])
 def test_a_restore_chooses_the_layout(kind, flags, server, tmp_path):
@@ -272,6 +276,7 @@ def test_a_restore_chooses_the_layout(kind, flags, server, tmp_path):
         assert pulled(restored, tmp_path / "tagged", "--at", "old") == read_tree(trees[0])
 
 
+@pytest.mark.main_rows("Export")
 @pytest.mark.parametrize("kind", [Export, Repository])
 def test_a_restore_writes_a_large_file_in_the_order_in_which_a_pull_reads_it(kind, server, tmp_path):
     files = {"large": random.Random(1).randbytes(20 * MIB), "small": random.Random(2).randbytes(MIB)}

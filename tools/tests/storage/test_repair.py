@@ -80,6 +80,7 @@ def wait_until_healthy(group, replica):
     return status
 
 
+@pytest.mark.main_rows("several")
 @pytest.mark.parametrize(
     "offsets",
     [pytest.param((500_000,), marks=pytest.mark.quick), (3000, 700_000, 705_000, 1_900_000), (-60_000,)],
@@ -93,6 +94,7 @@ def test_bad_blocks_cost_only_their_entries(group, member, offsets):
     assert counters["copy_bytes"] < 0.1 * ENTRIES * VALUE_BYTES
 
 
+@pytest.mark.main_rows("index")
 @pytest.mark.parametrize("offset", [-1, -5000], ids=["footer", "index"])
 def test_damaged_table_metadata_is_repaired(group, member, offset):
     flip(largest_table(member), offset)
@@ -100,6 +102,7 @@ def test_damaged_table_metadata_is_repaired(group, member, offset):
     wait_until_healthy(group, member)
 
 
+@pytest.mark.main_rows("True")
 @pytest.mark.parametrize("at_start", [False, True])
 def test_read_error_is_repaired(group, member, tmp_path, at_start):
     table = largest_table(member)

@@ -82,6 +82,7 @@ def skipped(result):
     return {entry["path"]: entry["reason"] for entry in result["skipped"]}
 
 
+@pytest.mark.main_rows("redis")
 @each_topology
 def test_deadlines_make_a_round_trip_and_travel_alone(store, server):
     load(store, {f"s{number}": HOUR_MS + number for number in range(50)} | {"plain": None, "gains": None})
@@ -293,6 +294,7 @@ def test_the_rights_in_the_manual_suffice(store, server, monkeypatch):
     assert database(store, 2).pttl("app:a") == -1
 
 
+@pytest.mark.main_rows("redis")
 @each_topology
 def test_a_migration_follows_and_writes_deadlines_with_the_rights_in_the_manual(store, tmp_path):
     rights = "~app:* +@read +set +del +eval ~!streamdiff-migration/* &__redis__:invalidate +hset +hdel +append +info"

@@ -91,6 +91,7 @@ def await_equal(push, writer, server):
     push.wait_until(lambda: scan(server) == writer.content, "equal content")
 
 
+@pytest.mark.main_rows("archive-and-blobs")
 @pytest.mark.parametrize(
     "options", ["", "WAL_ttl_seconds=600;wal_dir={}/wal;enable_blob_files=true"], ids=["default", "archive-and-blobs"]
 )
@@ -338,6 +339,7 @@ def test_a_torn_last_record_and_a_checkpoint_are_read(writer, server):
     assert scan(server) == flushed
 
 
+@pytest.mark.main_rows("recycled WAL")
 @pytest.mark.parametrize(
     "options",
     [

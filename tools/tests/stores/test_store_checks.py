@@ -39,6 +39,7 @@ def pull(server, store, *flags, code=0):
     return run("pull", store.url, "--prefix=app/", *flags, server=server, codes=(code,)).stderr
 
 
+@pytest.mark.main_rows("redis")
 @pytest.mark.parametrize("kind", ["redis", "cluster"])
 def test_a_pull_that_does_not_fit_into_a_cache_is_refused(kind, server, tmp_path):
     # One shard gets all of these keys, which an even share of the total would hide.

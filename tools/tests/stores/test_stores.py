@@ -50,6 +50,7 @@ def numbered(prefix, count, value=b"v"):
     return {b"%s%d" % (prefix, number): value for number in range(count)}
 
 
+@pytest.mark.main_rows("etcd", "cluster")
 def test_binary_entries_make_a_round_trip_and_only_differences_travel(store, server):
     rng = random.Random(1)
     entries = {rng.randbytes(rng.randint(1, 20)): rng.randbytes(rng.randint(0, 200)) for _ in range(3000)}
@@ -82,6 +83,7 @@ def test_binary_entries_make_a_round_trip_and_only_differences_travel(store, ser
     assert pushed["entries_changed"] == 1 and pushed["bytes_sent"] < 50_000
 
 
+@pytest.mark.main_rows("etcd-/app/", r"redis-a*[b]\\\xe9:")
 @pytest.mark.parametrize("prefix", ["/app/", "a*[b]\\é:"])
 def test_keys_outside_the_prefix_stay_on_both_sides(store, server, prefix):
     inside = numbered(prefix.encode(), 10)
@@ -99,6 +101,7 @@ def test_keys_outside_the_prefix_stay_on_both_sides(store, server, prefix):
     assert store.dump() == theirs | inside
 
 
+@pytest.mark.main_rows("etcd", "redis")
 def test_a_base_does_not_delete_keys_outside_the_prefix(store, server, tmp_path):
     fill(server, {b"p/1": b"old", b"other": b"ours"})
     run("pull", tmp_path / "base.ndjson", server=server)
@@ -108,6 +111,7 @@ def test_a_base_does_not_delete_keys_outside_the_prefix(store, server, tmp_path)
     assert content(server) == {b"p/1": b"new", b"other": b"ours"}
 
 
+@pytest.mark.main_rows("etcd", "redis")
 def test_unsupported_keys_are_listed_and_stay_on_both_sides(store, server):
     store.load({b"plain": b"1", b"large": bytes(MIB + 1), b"k" * 8193: b""})
     store.put_expiring(b"expiring", b"theirs")
@@ -126,6 +130,7 @@ def test_unsupported_keys_are_listed_and_stay_on_both_sides(store, server):
         assert content(server) == ours | {b"plain": b"1"}
 
 
+@pytest.mark.main_rows("etcd-pull", "redis-push")
 @pytest.mark.parametrize("command", ["push", "pull"])
 def test_the_deletion_guard_counts_within_the_prefix(store, server, command):
     others = numbered(b"other/", 100)
@@ -157,6 +162,7 @@ def test_a_pull_keeps_what_another_client_writes_meanwhile(store, server):
     assert [store.get(key) for key in keys] == [b"theirs", b"theirs", b"old", b"pulled value"]
 
 
+@pytest.mark.main_rows("etcd", "redis")
 def test_an_interrupted_transfer_deletes_nothing_and_can_be_repeated(store, server):
     entries = numbered(b"k", 10, b"pulled value")
     fill(server, entries)
@@ -171,6 +177,7 @@ def test_an_interrupted_transfer_deletes_nothing_and_can_be_repeated(store, serv
     assert store.dump() == entries
 
 
+@pytest.mark.main_rows("Redis-10")
 @pytest.mark.parametrize(("kind", "mebibytes"), [(Etcd, 26), (Redis, 10)])
 def test_values_that_overflow_a_page(kind, mebibytes, server, tmp_path):
     """A message from etcd has at most 24 MiB, and a page about 4 MiB."""
@@ -206,6 +213,7 @@ def test_a_cluster_is_not_read_while_a_slot_moves(server, tmp_path):
     assert content(server) == entries
 
 
+@pytest.mark.main_rows("etcd", "cluster")
 @pytest.mark.parametrize("kind", KINDS)
 def test_tls_and_passwords(kind, server, tmp_path):
     authority = Authority(tmp_path / "ca")

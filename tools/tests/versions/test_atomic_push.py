@@ -93,6 +93,7 @@ def test_if_root_is_checked_before_anything_is_sent_and_with_equal_roots(server,
     assert pulled(server, tmp_path) == release("a", 4)
 
 
+@pytest.mark.main_rows("True")
 @pytest.mark.parametrize("is_new", [True, False])
 def test_one_of_eight_racing_pushes_wins(server, tmp_path, is_new):
     sources = [write_entries(tmp_path / f"lines-{number}", entries(str(number), 4)) for number in range(9)]
@@ -125,6 +126,7 @@ def test_a_rerun_sends_the_rest_and_counts_deletions_against_the_head(server, tm
     assert pulled(server, tmp_path) == new
 
 
+@pytest.mark.main_rows("flags0")
 @pytest.mark.parametrize("flags", [["--no-delete"], ["--exclude", "draft-*"]])
 def test_an_abandoned_draft_of_another_source_is_discarded(server, tmp_path, flags):
     old = release("old", 4)
@@ -200,6 +202,7 @@ def test_a_source_that_changes_during_the_push_is_published_as_read_last(server,
     assert pulled(server, tmp_path) == files
 
 
+@pytest.mark.main_rows("True")
 @pytest.mark.parametrize("kills_leader", [False, True])
 def test_a_lost_reply_neither_fails_nor_publishes_twice(group, tmp_path, kills_leader):
     sources = [write_entries(tmp_path / f"lines-{number}", {"a": str(number)}) for number in range(3)]

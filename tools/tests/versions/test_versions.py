@@ -286,6 +286,7 @@ def test_a_revert_whose_answer_is_lost_does_not_undo_a_later_push(server, tmp_pa
     assert numbers(server) == [5, 4, 3, 2, 1]
 
 
+@pytest.mark.main_rows("flags0")
 @pytest.mark.parametrize("flags", [["--at", "first"], []])
 def test_a_read_of_several_calls_stays_at_its_version(server, tmp_path, flags):
     publish(server, write_tree(tmp_path / "v1", RELEASES[0]), "--tag", "first")
