@@ -54,14 +54,13 @@ enum BuiltInFlags {
 
   private static func advice(for command: any ParsableCommand.Type) -> String {
     let help = StreamDiff.helpMessage(for: command)
+    let guess = help.contains("\n  --versions") ? "Did you mean --versions? " : ""
     if help.contains("\n  --tag <") {
       return "To name the version that you publish, use --atomic --tag NAME."
     }
-    if help.contains("\n  --at <") { return "To select a version, use --at." }
-    if command is Rollout.Wait.Type {
-      return "The version is the operand: streamdiff rollout wait v12. Only a pull takes --at."
-    }
-    return "A push names a version with --tag, and a pull selects one with --at."
+    if help.contains("\n  --at <") { return guess + "To select a version, use --at." }
+    return guess
+      + "Give a version as an operand to `version` and `rollout wait`, with --tag to `push`, and with --at to `pull`."
   }
 
   private static func refuse(_ message: String, in command: any ParsableCommand.Type) -> ExitCode {

@@ -18,6 +18,7 @@ from streamdiff_tools import run
         (["verify", "--version", "v1"], "--at"),
         (["rollout", "wait", "--version", "v1", "--count", "3"], "--at"),
         (["version", "revert", "--version", ""], "--at"),
+        (["snapshot", "restore", "backup", "--version"], "--versions?"),
         (["--version", "push", "site"], "--tag"),
         (["push", "site", "-avh"], "'-avh'"),
         (["put", "level", "-high"], "then --,"),
