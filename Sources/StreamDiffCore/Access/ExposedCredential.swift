@@ -21,7 +21,8 @@ package struct ExposedCredential: Equatable, Sendable {
     case .besideAuthority(let authority): what = "a private key beside the CA file \(authority)"
     }
     let fact = "warning: \(printable(path)) is \(what), and the push gives it to every reader of the keyspace"
-    return canBeExcluded ? "\(fact): to leave it out, add --exclude \(Self.shellWord(pattern))" : fact
+    return canBeExcluded
+      ? "\(fact): if that is a mistake, replace the key and add --exclude \(Self.shellWord(pattern))" : fact
   }
 
   /// A pattern that excludes the file. A "?" stands for each character that a terminal or an argument cannot carry.

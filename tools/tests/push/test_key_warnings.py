@@ -36,7 +36,7 @@ def test_a_project_with_its_certificates_is_sent_with_warnings_whose_patterns_wo
         again = run("push", project, "--remote", "prod", "--dry-run", "--json")
         assert again.stderr == done.stderr and json.loads(again.stdout)["root"] == json.loads(done.stdout)["root"]
 
-        pasted = [word for line in done.stderr.splitlines() for word in shlex.split(line.partition(", add ")[2])]
+        pasted = [word for line in done.stderr.splitlines() for word in shlex.split(line.partition(" and add ")[2])]
         assert run("push", project, "--remote", "prod", "--keyspace", "clean", *pasted).stderr == ""
         run("pull", tmp_path / "copy", "--remote", "prod", "--keyspace", "clean")
     assert read_tree(tmp_path / "copy").keys() == read_tree(project).keys() - keys
