@@ -69,6 +69,7 @@ extension StreamDiff {
   static func shortHelp(for error: any Error) -> String? {
     guard exitCode(for: error).isSuccess, !CommandLine.arguments.contains("--help-hidden") else { return nil }
     let message = fullMessage(for: error)
+    guard message != version else { return nil }
     return configuration.subcommands.lazy.compactMap { $0 as? any ShortHelpCommand.Type }
       .first { helpMessage(for: $0) == message }?.shortHelp
   }
