@@ -332,17 +332,20 @@ def test_a_push_does_not_continue_across_a_drop(held, source, server):
     assert not described(server).get("entries")
 
 
-def test_a_seal_with_another_root_leaves_the_mark(late, source, server):
+def test_a_piece_that_changes_behind_its_checksum_is_refused(late, source, server):
     """Adding the polynomial of CRC32C to a piece changes it behind the check of the sender."""
     with late(source, "large-0") as (push, hold):
         file = source / "large-0"
         start = file.read_bytes()[:5]
         with file.open("r+b") as opened:
             opened.write(bytes(a ^ b for a, b in zip(start, bytes.fromhex("f176ec0501"), strict=True)))
+        scanned = push.bytes_read("large-0")
         hold.resume()
-        push.wait_for_entries()
-        assert push.finish() != 0
-    assert is_marked(server)
+        push.command.wait_until(lambda: push.bytes_read("large-0") > scanned, "the session's own read")
+        assert push.finish() == 1
+    assert "does not have the digest in its key" in push.errors
+    # Earlier entries may have arrived on their own.
+    assert not described(server).get("entries") or is_marked(server)
 
 
 def test_a_push_through_a_follower_begins_early_and_survives_its_leader(held, source, group):
