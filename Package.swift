@@ -246,8 +246,9 @@ let package = Package(
   ]
 )
 
-// Optimizing these tests takes longer than running them unoptimized. CoreTests contains simulations.
-for target in package.targets where target.isTest && target.name != "CoreTests" {
+// Optimizing the tests takes longer than running them unoptimized, except for the full sweeps of CoreTests.
+let sweepsFully = Context.environment["STREAMDIFF_SWEEPS"] == "full"
+for target in package.targets where target.isTest && !(sweepsFully && target.name == "CoreTests") {
   target.swiftSettings?.append(.unsafeFlags(["-Onone"], .when(configuration: .release)))
 }
 

@@ -60,7 +60,7 @@ struct HistoryTests {
     "a failed sync is final: the replica stops, names file and call, and does not retry; a restart has everything",
     arguments: SyncPoint.withoutPacks, [StorageError.Code.io, .noSpace])
   func failedSync(point: SyncPoint, code: StorageError.Code) throws {
-    try fail(.sync(point), with: code, times: testSize(5, debug: 1))
+    try fail(.sync(point), with: code, times: testSize(5, sample: 1))
   }
 
   @Test(
@@ -68,7 +68,7 @@ struct HistoryTests {
     // One replica alone takes no copies.
     arguments: ChangePoint.withoutPacks.filter { $0 != .stateCopyBatch }, [StorageError.Code.io, .noSpace])
   func failedChange(point: ChangePoint, code: StorageError.Code) throws {
-    try fail(.change(point), with: code, times: testSize(5, debug: 1))
+    try fail(.change(point), with: code, times: testSize(5, sample: 1))
   }
 
   private func fail(_ call: DiskCall, with code: StorageError.Code, times: Int) throws {

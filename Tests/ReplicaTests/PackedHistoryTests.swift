@@ -38,7 +38,7 @@ struct PackedHistoryTests {
       .sync(.packData), .sync(.packName),
     ])
   func failedCall(call: DiskCall) throws {
-    var times = testSize(5, debug: 1)
+    var times = testSize(5, sample: 1)
     for number in 0..<200 as Range<UInt64> where times > 0 {
       var history = ReplicaHistory(seed: Seed(number), usesPacks: true)
       history.disk.fail(call)

@@ -9,11 +9,12 @@ public struct Seed: Hashable, Sendable, CustomStringConvertible {
 
   /// The seeds to run: one if `STREAMDIFF_SEED=N` is set, N if `STREAMDIFF_SEEDS=N` is set, else `count`.
   /// A debug build runs a 25th of `count`.
-  public static func chosen(count: Int) -> [Seed] {
+  public static func chosen(count: Int, sample: Int? = nil) -> [Seed] {
     if let one = value("STREAMDIFF_SEED") { return [Seed(one)] }
-    return (0..<(value("STREAMDIFF_SEEDS") ?? UInt64(testSize(count, debug: (count + 24) / 25)))).map {
-      Seed($0)
-    }
+    return (0..<(value("STREAMDIFF_SEEDS") ?? UInt64(testSize(count, sample: sample ?? (count + 24) / 25))))
+      .map {
+        Seed($0)
+      }
   }
 
   /// The command that repeats one run.

@@ -116,7 +116,7 @@ import Testing
 
   @Test(
     "a cap applies to every interval, except for one burst, and is used in full",
-    arguments: 0..<testSize(10, debug: 3))
+    arguments: 0..<testSize(10, sample: 3))
   func caps(seed: Int) {
     var random = SplitMix64(seed: seed)
     var node = GovernedNode(seed: seed)

@@ -98,7 +98,7 @@ import Testing
 
   @Test(
     "transfers are as fast behind a proxy, and at least half as fast with PINGs that lie",
-    arguments: 0..<testSize(40, debug: 4))
+    arguments: 0..<testSize(40, sample: 4))
   func transfers(seed: Int) {
     var random = SplitMix64(seed: seed)
     let now = SweepTests.conditions(&random)

@@ -8,7 +8,7 @@ struct SweepTests {
   private static let scale =
     ProcessInfo.processInfo.environment["STREAMDIFF_SWEEPS"].flatMap { Int($0) } ?? 1
 
-  private static func seeds(_ count: Int) -> Range<Int> { 0..<testSize(count, debug: count / 10) * scale }
+  private static func seeds(_ count: Int) -> Range<Int> { 0..<testSize(count, sample: count / 10) * scale }
 
   typealias Conditions = VirtualTransfer.Conditions
 
@@ -45,7 +45,7 @@ struct SweepTests {
     var ratios: [Double] = []
     var restless = 0
     // The fifth percentile needs a larger sample than the other sweeps.
-    for seed in 0..<testSize(400, debug: 120) * Self.scale {
+    for seed in 0..<testSize(400, sample: 120) * Self.scale {
       var random = SplitMix64(seed: seed)
       let now = Self.conditions(&random)
       var transfer = VirtualTransfer(seed: seed)

@@ -44,7 +44,7 @@ import Testing
   @Test("under any faults, the machine runs only good versions, reports the truth, and ends at the tag")
   func histories() {
     let environment = ProcessInfo.processInfo.environment
-    let count = environment["STREAMDIFF_SEEDS"].flatMap { UInt64($0) } ?? testSize(500, debug: 100)
+    let count = environment["STREAMDIFF_SEEDS"].flatMap { UInt64($0) } ?? testSize(500, sample: 100)
     let seeds = environment["STREAMDIFF_SEED"].flatMap { UInt64($0) }.map { $0..<$0 + 1 } ?? 0..<count
     var seen: Set<DeploymentSimulation.Sighting> = []
     for seed in seeds {
@@ -184,7 +184,7 @@ import Testing
     record.hold = DeploymentRecord(unreadableAt: "é").hold
     let intact = record.encode()
     #expect(DeploymentRecord(decoding: intact) == record && record.rejection != nil)
-    for _ in 0..<testSize(20_000, debug: 2000) {
+    for _ in 0..<testSize(20_000, sample: 2000) {
       var body = Array(
         intact.dropLast(Bool.random(using: &random) ? 4 : .random(in: 4..<intact.count, using: &random)))
       body[.random(in: body.indices, using: &random)] ^= .random(in: 1...255, using: &random)

@@ -33,10 +33,10 @@ import Testing
   @Test(
     "on a ground path of depth 2 000 a change costs the path, a refresh reads a few leaves, nothing recurses")
   func deepPath() throws {
-    let chain = GroundKeys.chain(of: testSize(1 << 20, debug: 1 << 16), seed: 3)
+    let chain = GroundKeys.chain(of: testSize(1 << 20, sample: 1 << 16), seed: 3)
     var records = SortedRecords(chain)
     var tree = records.built()
-    try #require(tree.depth > testSize(1800, debug: 400), "the ground path is only \(tree.depth) deep")
+    try #require(tree.depth > testSize(1800, sample: 400), "the ground path is only \(tree.depth) deep")
     let frozen = tree
     let strong = GroundKeys.strong(4, seed: 9).map(\.key)
     // The deepest leaf, keys that cut above everything, and the path's own cuts from its ends and middle.

@@ -14,7 +14,7 @@ import Testing
 
   @Test(
     "refresh, rebuild and definition agree after any changes, and storage can follow",
-    arguments: 0..<testSize(40, debug: 5))
+    arguments: 0..<testSize(40, sample: 5))
   func agreement(seed: Int) throws {
     var random = SplitMix64(seed: seed)
     var keyspace = ReferenceKeyspace()
@@ -57,7 +57,7 @@ import Testing
     }
   }
 
-  @Test("the order of changes does not matter", arguments: 0..<testSize(10, debug: 2))
+  @Test("the order of changes does not matter", arguments: 0..<testSize(10, sample: 2))
   func order(seed: Int) throws {
     var random = SplitMix64(seed: seed)
     var keys = (0..<1000).map { Array("key \($0)".utf8) }

@@ -67,7 +67,7 @@ import Testing
     var keyspace = keyspace(5000)
     var tree = keyspace.rebuilt()
     let before = tree.leaves
-    for number in 0..<testSize(40, debug: 5) {
+    for number in 0..<testSize(40, sample: 5) {
       let key = Array("key-\(number)-new".utf8)
       for isPut in [true, false] {
         if isPut { keyspace.put(key, []) } else { keyspace.delete(key) }
@@ -141,7 +141,7 @@ import Testing
   /// Keys whose priorities only get weaker make the deepest tree that so many keys can make.
   @Test("a path of keys searched for their priorities is slow, and correct")
   func groundPath() throws {
-    let depth = testSize(700, debug: 200)
+    let depth = testSize(700, sample: 200)
     var hash = SHA256()
     var keys: [[UInt8]] = []
     for level in 0..<depth {

@@ -5,7 +5,7 @@ import Testing
 struct MigrationSafetyTests {
   @Test("no schedule loses or repeats a write")
   func safety() {
-    let seeds: UInt64 = testSize(300, debug: 30)
+    let seeds: UInt64 = testSize(300, sample: 30)
     var switches = 0
     var writes = 0
     var aborts: Set<String> = []

@@ -5,7 +5,7 @@ import Testing
 struct StoreFaultTests {
   @Test("no acknowledged write is lost without a suspension, and no copied write is reverted or deleted")
   func safety() {
-    let seeds: UInt64 = testSize(2000, debug: 200)
+    let seeds: UInt64 = testSize(2000, sample: 200)
     var losses: [SimulatedStore.Fault: Int] = [:]
     var verdicts: Set<StoreProof.Verdict> = []
     var suspensions = 0

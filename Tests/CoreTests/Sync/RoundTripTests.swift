@@ -16,7 +16,7 @@ struct RoundTripTests {
 
   @Test("a hundredth of all entries, scattered, is found within the depth of the tree and three more")
   func scattered() throws {
-    let (source, target) = Self.scattered(testSize(100_000, debug: 40_000))
+    let (source, target) = Self.scattered(testSize(100_000, sample: 40_000))
     let pair = DistantPair(from: source, to: target)
     try pair.run()
     #expect(Set(pair.planned.map(\.key)) == source.differences(from: target))
@@ -26,7 +26,7 @@ struct RoundTripTests {
 
   @Test(
     "a block that the receiver lacks, among scattered changes, is planned in its place",
-    arguments: testSize([0, 2, 5], debug: [2]))
+    arguments: testSize([0, 2, 5], sample: [2]))
   func block(seed: Int) throws {
     let (source, changed) = Self.scattered(40_000)
     var target = changed.values

@@ -43,7 +43,7 @@ struct SyncTests {
 
   @Test(
     "the receiver ends equal, by exactly the operations that it lacked", arguments: shapes,
-    0..<testSize(4, debug: 3))
+    0..<testSize(4, sample: 3))
   func endsEqual(shape: String, seed: Int) throws {
     var random = SplitMix64(seed: seed)
     let (source, target) = Self.contents(shape, &random, size: [40, 300, 1500, 4000][seed])
@@ -142,7 +142,7 @@ struct SyncTests {
   /// After an interruption the next connection compares again: that must cost little, however often it happens.
   @Test(
     "what a receiver has of an interrupted transfer is found for a few kilobytes",
-    arguments: testSize([30, 700, 5000, 20_000, 39_000], debug: [20_000]))
+    arguments: testSize([30, 700, 5000, 20_000, 39_000], sample: [20_000]))
   func beginning(of count: Int) throws {
     let source = Content.numbered(0..<40_000) { [UInt8(truncatingIfNeeded: $0)] }
     let beginning = Content.numbered(0..<count) { [UInt8(truncatingIfNeeded: $0)] }
@@ -162,7 +162,7 @@ struct SyncTests {
     "planning stays one window ahead of a caller that takes operations late, whatever differs",
     arguments: testSize(
       ["to empty", "from empty", "disjoint", "interleaved", "many changed", "every value"],
-      debug: ["interleaved"]))
+      sample: ["interleaved"]))
   func bounded(shape: String) throws {
     var random = SplitMix64(seed: 5)
     var (source, target) = Self.contents(shape, &random, size: 30_000)
@@ -204,7 +204,7 @@ struct SyncTests {
 
   @Test(
     "a path that somebody made deep costs a round trip for 63 of its levels",
-    arguments: 0..<testSize(3, debug: 1))
+    arguments: 0..<testSize(3, sample: 1))
   func deepPath(seed: Int) throws {
     let chain = GroundKeys.chain(of: 1 << 18, seed: seed)
     let source = Content(Dictionary(uniqueKeysWithValues: chain.map { ($0, [1]) }))

@@ -7,7 +7,7 @@ struct VersionModelTests {
     "every retained version reads as published after every entry, and forgetting leaves nothing behind")
   func randomHistories() throws {
     var seen: Set<VersionModel.Event> = []
-    for seed in 0..<testSize(60, debug: 12) {
+    for seed in 0..<testSize(60, sample: 12) {
       let model = try VersionModel(seed: seed)
       for _ in 0..<150 { try model.act() }
       try model.cancelRevert()

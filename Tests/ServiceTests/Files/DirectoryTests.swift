@@ -154,7 +154,7 @@ import Testing
 
   @Test(
     "a file of thousands of pieces has its list of pieces in pages, and a change sends few of them",
-    .enabled(if: testSize(true, debug: false), "100 MiB take too long in a debug build"))
+    .enabled(if: testSize(true, sample: false), "100 MiB take too long for a sample"))
   func pieceListPages() async throws {
     var numbers = SeededRandom(seed: 5)
     var bytes = numbers.bytes(100 << 20)

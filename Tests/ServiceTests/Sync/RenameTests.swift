@@ -51,7 +51,8 @@ import Testing
   }
 
   @Test(
-    "a keyspace has such content under some name wherever a push can end", arguments: Seed.chosen(count: 150))
+    "a keyspace has such content under some name wherever a push can end",
+    arguments: Seed.chosen(count: 150, sample: 18))
   func pushes(seed: Seed) async throws {
     var editor = TreeEditor(seed: seed.number)
     // Without deltas a receiver takes no atomic groups, so that every cycle needs a spare name.
@@ -80,7 +81,8 @@ import Testing
 
   @Test(
     "a log that grew before its rotation is written before its old name is replaced",
-    arguments: [(100, "log.1"), (100, "log-2026-01-31"), (200_000, "z/archived")], [false, true])
+    arguments: [(100, "log.1"), (100, "log-2026-01-31"), (testSize(200_000, sample: 60_000), "z/archived")],
+    [false, true])
   func grownLog(file: (bytes: Int, name: String), replacesOlderLog: Bool) async throws {
     var random = SplitMix64(seed: 1)
     let grown = (0..<file.bytes + 50).map { _ in UInt8.random(in: 0...255, using: &random) }
@@ -120,7 +122,7 @@ import Testing
 
   @Test(
     "DEST has such content under some name after cut connections, abandoned pulls and skipped names",
-    arguments: Seed.chosen(count: 100))
+    arguments: Seed.chosen(count: 100, sample: 12))
   func pulls(seed: Seed) async throws {
     let replay = Comment(rawValue: seed.replay("RenameTests"))
     var editor = TreeEditor(seed: seed.number)

@@ -7,7 +7,7 @@ import Testing
 struct LogCrashTests {
   @Test(
     "no crash leaves a truncation without the term that caused it, also where the record begins a segment",
-    arguments: 1...16)
+    arguments: 1...testSize(16, sample: 4))
   func truncation(filled: Int) throws {
     for calls in 0..<12 {
       let disk = VirtualDisk(seed: UInt64(filled))

@@ -111,7 +111,7 @@ struct LogPackTests {
     let intact = PlacedEntry.encode(places, head: encoded.head, operations: try #require(encoded.operations))
     var outcomes: Set<String> = []
     var random = SeededRandom(seed: 1)
-    for _ in 0..<testSize(20_000, debug: 2000) {
+    for _ in 0..<testSize(20_000, sample: 2000) {
       var bytes = intact
       for _ in 0...random.below(3) {
         bytes[random.below(88)] = UInt8(random.below(random.oneIn(2) ? 4 : 256))

@@ -38,7 +38,7 @@ struct PackHistoryTests {
     ], [StorageError.Code.io, .noSpace])
   func failedCall(call: DiskCall, code: StorageError.Code) throws {
     var failures = 0
-    for seed in 0..<testSize(8, debug: 2) as Range<UInt64> {
+    for seed in 0..<testSize(8, sample: 2) as Range<UInt64> {
       var history = try PackHistory(seed: seed)
       history.disk.fail(call, with: code)
       try history.run()

@@ -73,7 +73,7 @@ import Testing
 
   @Test(
     "Credit covers released messages and the received part of an incomplete one",
-    arguments: 0..<testSize(20, debug: 4))
+    arguments: 0..<testSize(20, sample: 4))
   func credit(seed: Int) throws {
     var random = SplitMix64(seed: UInt64(seed))
     var deframer = MessageDeframer(limit: 5_000)

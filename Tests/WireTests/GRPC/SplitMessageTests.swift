@@ -65,7 +65,7 @@ import Testing
     }
   }
 
-  @Test("Damaged messages decode to the same result, split or not", arguments: 0..<testSize(20, debug: 4))
+  @Test("Damaged messages decode to the same result, split or not", arguments: 0..<testSize(20, sample: 4))
   func damage(seed: Int) throws {
     var random = SplitMix64(seed: UInt64(seed))
     let messages = (0..<20).map { _ in

@@ -179,7 +179,7 @@ import Testing
 
   @Test(
     "Messages of all sizes arrive complete and in order, however the bytes are divided",
-    arguments: 0..<testSize(20, debug: 3))
+    arguments: 0..<testSize(20, sample: 3))
   func anySizes(seed: Int) throws {
     var random = SplitMix64(seed: UInt64(seed))
     var settings = HTTP2Settings()

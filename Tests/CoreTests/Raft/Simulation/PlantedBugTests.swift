@@ -63,7 +63,7 @@ enum Mistake: CaseIterable {
 struct PlantedBugTests {
   /// Mistakes in membership changes take too many seeds for a debug build.
   static let mistakes = testSize(
-    Mistake.allCases, debug: Mistake.allCases.filter { !Mistake.ofMembers.contains($0) })
+    Mistake.allCases, sample: Mistake.allCases.filter { !Mistake.ofMembers.contains($0) })
 
   @Test("the simulation finds a broken rule", arguments: mistakes)
   func found(mistake: Mistake) {

@@ -8,7 +8,7 @@ struct RaftSimulationTests {
   static let seeds: Range<Int> = {
     let environment = ProcessInfo.processInfo.environment
     if let one = environment["STREAMDIFF_SEED"].flatMap({ Int($0) }) { return one..<one + 1 }
-    return 0..<(environment["STREAMDIFF_SEEDS"].flatMap { Int($0) } ?? testSize(60, debug: 5))
+    return 0..<(environment["STREAMDIFF_SEEDS"].flatMap { Int($0) } ?? testSize(60, sample: 5))
   }()
 
   @Test("faults break no promise, and a healed group takes a write within ten seconds", arguments: [3, 5])
