@@ -9,13 +9,13 @@ package enum DirectoryPuts {
   package static func check(_ operations: EncodedOperations, in keyspace: KeyspaceName)
     throws(SyncProtocolError)
   {
-    func refusal(of put: OperationLayout, _ cause: String) -> SyncProtocolError {
+    func refusal(of put: OperationLayout, _ cause: String, hint: String = "") -> SyncProtocolError {
       let key: String = printable(operations.bytes[put.key].prefix(shownKeyBytes))
       let more: String = put.key.count > shownKeyBytes ? "…" : ""
       return SyncProtocolError(
         .protocolViolation,
         "keyspace \(keyspace) holds a directory, and no pull could read the entry \"\(key)\(more)\" (\(cause)): "
-          + "write files with `streamdiff push`, and other keys to a plain keyspace; "
+          + hint + "write files with `streamdiff push`, and other keys to a plain keyspace; "
           + "if the source has this entry, delete it there")
     }
 
@@ -37,7 +37,9 @@ package enum DirectoryPuts {
     let bytes = operations.bytes.span
     let digests: [Digest] = SHA256.digests(of: bytes.bytes, in: ranges)
     for (content, digest) in zip(contents, digests) where content.digest != digest {
-      throw refusal(of: content.put, "content that does not have the digest in its key")
+      throw refusal(
+        of: content.put, "content that does not have the digest in its key",
+        hint: "if a file has changed during a push, push again; otherwise ")
     }
   }
 
