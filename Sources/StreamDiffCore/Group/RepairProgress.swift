@@ -26,6 +26,9 @@ package struct RepairProgress: Sendable {
   /// Attempts that may fail after doing work. Beyond that, they probably repeat the same work.
   package static let maximumSetbacks = 5
 
+  /// Attempts that may fail in a row while no member is whole. A damaged leader needs about a second to hand over.
+  package static let attemptsWithoutSource: Int = 3
+
   package private(set) var preparation: Preparation
   private var work: UInt64 = 0
   private var lastProgress: Duration
@@ -33,6 +36,7 @@ package struct RepairProgress: Sendable {
   private var failing: ClosedRange<Duration>?
   private var setbacks = 0
   private var lastError: String?
+  private var failuresWithoutSource: Int = 0
 
   /// - Parameter isDamaged: `false` for a state that is only behind.
   package init(isDamaged: Bool, now: Duration) {
@@ -52,7 +56,13 @@ package struct RepairProgress: Sendable {
     failing = nil
   }
 
-  package mutating func failed(_ failure: Failure, reason: String, now: Duration) {
+  /// Whether no other member can supply what this one lacks, so that it is more useful in service.
+  package var isFutile: Bool { failuresWithoutSource >= Self.attemptsWithoutSource }
+
+  package mutating func failed(
+    _ failure: Failure, reason: String, others: OtherCopies = .unknown, now: Duration
+  ) {
+    failuresWithoutSource = others == .unusable ? failuresWithoutSource + 1 : 0
     let hasWorked = failing == nil && work > 0
     if hasWorked || failure != .other { setbacks += 1 }
     failing = (failing?.lowerBound ?? now)...now

@@ -45,17 +45,16 @@ extension RaftCore {
   public func repeater(now: Duration) -> HeartbeatRepeater {
     let speaks = isTermDurable && !hasFailed
     let heartbeats = leadership?.peers.map { peer -> Envelope in
-      let heartbeat = Heartbeat(
+      var heartbeat = Heartbeat(
         term: term, commit: min(commit, peer.match), round: 0, isLeftBehind: peer.state == .behindLog)
+      heartbeat.isDamaged = isDamaged || needsCopy
       return Envelope(to: peer.id, .heartbeat(heartbeat))
     }
     let follows = leadership == nil && leader != .none
     return HeartbeatRepeater(
       heartbeats: speaks ? heartbeats ?? [] : [], interval: timers.heartbeat,
       next: leadership?.nextHeartbeat ?? now, leader: leader,
-      answer: speaks && follows
-        ? HeartbeatAnswer(
-          term: term, round: 0, hasRoom: hasRoom, needsCopy: needsCopy, takesDeletions: takesDeletions) : nil,
+      answer: speaks && follows ? heartbeatAnswer(round: 0) : nil,
       now: now)
   }
 }

@@ -73,6 +73,8 @@ public struct Heartbeat: Hashable, Sendable {
   public var isLeftBehind: Bool
   /// The first entry of that, by what the receiver has told this leader of its log; zero if it has not.
   public var lacking: LogIndex
+  /// Whether the leader's state is damaged or withdrawn, so that nobody can count on a copy of it.
+  package var isDamaged: Bool = false
 
   public init(
     term: Term, commit: LogIndex, round: UInt64, shared: LogIndex = .zero, isLeftBehind: Bool = false,
@@ -92,6 +94,8 @@ public struct HeartbeatAnswer: Hashable, Sendable {
   public var takesDeletions: Bool
   /// Whether the follower's state has to be replaced by a copy of another one.
   public var needsCopy: Bool
+  /// Whether the follower cannot read all of its state.
+  package var isDamaged: Bool = false
 
   public init(
     term: Term, round: UInt64, hasRoom: Bool = true, needsCopy: Bool = false, takesDeletions: Bool = false

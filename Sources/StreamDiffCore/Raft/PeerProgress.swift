@@ -34,6 +34,8 @@ struct PeerProgress: Sendable {
   var takesDeletions = false
   /// Whether it has said that its state has to be replaced by a copy.
   var needsCopy = false
+  /// When it last answered a heartbeat, and what it said of its state.
+  var health: (heard: Duration, isDamaged: Bool)?
   /// The last entry that the member had when a copy was found cheaper than the log behind that; `nil` while it is to take the log.
   private(set) var takesCopyBehind: LogIndex?
   /// When it last received bytes of entries, or lacked none.
@@ -52,10 +54,12 @@ struct PeerProgress: Sendable {
   }
 
   func status(isVoter: Bool) -> PeerStatus {
-    PeerStatus(
+    var status = PeerStatus(
       id: id, isVoter: isVoter, match: match, lastContact: lastContact, hasRoom: hasRoom,
       isLeftBehind: state == .behindLog,
       needsCopy: needsCopy || state == .behindLog, takesDeletions: takesDeletions)
+    status.isDamaged = health?.isDamaged == true
+    return status
   }
 
   mutating func heard(now: Duration) {

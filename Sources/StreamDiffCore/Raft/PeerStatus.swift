@@ -15,6 +15,8 @@ public struct PeerStatus: Hashable, Sendable {
   public var isLeftBehind: Bool
   /// Whether a copy has to take the place of its state. Unless it is left behind, it takes entries all the same.
   public var needsCopy: Bool
+  /// Whether it cannot read all of its state. Unless it needs a copy, it serves the rest.
+  package var isDamaged: Bool = false
 
   public init(
     id: NodeID, isVoter: Bool, match: LogIndex, lastContact: Duration?, hasRoom: Bool, isLeftBehind: Bool,
@@ -54,9 +56,9 @@ public struct PeerStatus: Hashable, Sendable {
 }
 
 extension [PeerStatus] {
-  /// Who should lead next: the voter with the longest log, and of several the one heard last.
+  /// Who should lead next: the healthy voter with the longest log, and of several the one heard last.
   public func successor(now: Duration) -> NodeID? {
-    filter { $0.isVoter && $0.condition(now: now) == .follower }
+    filter { $0.isVoter && !$0.isDamaged && $0.condition(now: now) == .follower }
       .max { ($0.match, $0.lastContact ?? .zero) < ($1.match, $1.lastContact ?? .zero) }?.id
   }
 }

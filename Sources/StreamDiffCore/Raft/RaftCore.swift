@@ -63,6 +63,10 @@ public struct RaftCore: Sendable {
   public var takesDeletions = false
   /// Whether this replica's state has to be replaced by a copy of another one. Leaders learn it likewise.
   public var needsCopy = false
+  /// Whether this replica cannot read all of its state. Heartbeats and their answers tell the other members.
+  package var isDamaged: Bool = false
+  /// When the last heartbeat arrived, and what it said of the leader's state.
+  var leaderHealth: (heard: Duration, isDamaged: Bool)?
   /// Since when leaders have said that their logs no longer have what this replica lacks; `nil` if the last one did not.
   var leftBehindSince: Duration?
   /// The first entry that the leader's log no longer has, by what this replica told it; zero where it did not say so.

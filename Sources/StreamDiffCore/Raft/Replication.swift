@@ -30,15 +30,21 @@ extension RaftCore {
     heardSharedLog = max(heardSharedLog, min(heartbeat.shared, commit))
     leftBehindSince = heartbeat.isLeftBehind ? leftBehindSince ?? now : nil
     heardLacking = heartbeat.isLeftBehind ? heartbeat.lacking : .zero
+    leaderHealth = (now, heartbeat.isDamaged)
     answer(round: heartbeat.round, to: sender)
   }
 
   /// - Parameter round: 0 for the leader of an older term. It learns that there is a newer one, and nothing else: it may lead that
   ///   one itself by now, where its rounds are counted anew.
   private mutating func answer(round: UInt64, to leader: NodeID) {
-    let answer = HeartbeatAnswer(
+    ready.messages.append(Envelope(to: leader, .heartbeatAnswer(heartbeatAnswer(round: round))))
+  }
+
+  func heartbeatAnswer(round: UInt64) -> HeartbeatAnswer {
+    var answer = HeartbeatAnswer(
       term: term, round: round, hasRoom: hasRoom, needsCopy: needsCopy, takesDeletions: takesDeletions)
-    ready.messages.append(Envelope(to: leader, .heartbeatAnswer(answer)))
+    answer.isDamaged = isDamaged
+    return answer
   }
 
   private mutating func receive(_ append: Append, from sender: NodeID, log: some RaftLog, now: Duration) {
@@ -108,6 +114,7 @@ extension RaftCore {
     guard let position = positionOfPeer(sender, answeringIn: answer.term, now: now) else { return }
     leadership?.peers[position].hasRoom = answer.hasRoom
     leadership?.peers[position].takesDeletions = answer.takesDeletions
+    leadership?.peers[position].health = (now, answer.isDamaged)
     // A copy has taken the place of its state: what it lacks now is another question.
     let hasCopy = leadership?.peers[position].needsCopy == true && !answer.needsCopy
     leadership?.peers[position].needsCopy = answer.needsCopy
@@ -188,6 +195,11 @@ extension RaftCore {
     leadership?.peers[position].probe(tail.last, as: .behindLog, now: now)
   }
 
+  /// Reports that the log has the entries that `append` asked for, but cannot read them. The state must cover them.
+  package mutating func failedToRead(_ append: PendingAppend, now: Duration) {
+    if append.term == term { takeCopy(append.to, now: now) }
+  }
+
   /// Has a member take a copy of the state, because that is cheaper than the log entries that it lacks.
   public mutating func takeCopy(_ peer: NodeID, now: Duration) {
     guard let position = leadership?.position(of: peer) else { return }
@@ -238,9 +250,10 @@ extension RaftCore {
     leadership.begin(round: leadership.round)
     heardSharedLog = max(heardSharedLog, leadership.peers.map(\.match).min() ?? .zero)
     for peer in leadership.peers {
-      let heartbeat = Heartbeat(
+      var heartbeat = Heartbeat(
         term: term, commit: min(commit, peer.match), round: leadership.round, shared: heardSharedLog,
         isLeftBehind: peer.state == .behindLog, lacking: peer.lacking)
+      heartbeat.isDamaged = isDamaged || needsCopy
       ready.messages.append(Envelope(to: peer.id, .heartbeat(heartbeat)))
     }
     self.leadership = leadership

@@ -70,7 +70,7 @@ public protocol StateTransaction: EntrySource {
   func valueBytes(of key: [UInt8], in keyspace: KeyspaceRecord) throws(StoreError) -> Int?
 
   /// Stores an entry under its true digest although its value could not be read. Reads of it then fail as damaged.
-  /// - Throws: `cause`, unless that is damage and no other member could repair it.
+  /// - Throws: `cause`, unless a wrong checksum has proved the loss.
   mutating func putLost(_ entry: DigestRecord, in keyspace: KeyspaceRecord, cause: StoreError)
     throws(StoreError)
 

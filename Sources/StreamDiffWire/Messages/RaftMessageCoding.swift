@@ -19,19 +19,21 @@ extension Message {
       self = .voteAnswer(try VoteAnswer(message.vote_answer.pointee))
     case STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_HEARTBEAT:
       let heartbeat = message.heartbeat.pointee
-      self = .heartbeat(
-        Heartbeat(
-          term: try ProtoCoding.term(heartbeat.term, "term"),
-          commit: try ProtoCoding.index(heartbeat.commit, "commit"), round: try round(heartbeat.round),
-          shared: try ProtoCoding.index(heartbeat.shared, "shared"), isLeftBehind: heartbeat.left_behind != 0,
-          lacking: try ProtoCoding.index(heartbeat.lacking, "lacking")))
+      var decoded = Heartbeat(
+        term: try ProtoCoding.term(heartbeat.term, "term"),
+        commit: try ProtoCoding.index(heartbeat.commit, "commit"), round: try round(heartbeat.round),
+        shared: try ProtoCoding.index(heartbeat.shared, "shared"), isLeftBehind: heartbeat.left_behind != 0,
+        lacking: try ProtoCoding.index(heartbeat.lacking, "lacking"))
+      decoded.isDamaged = heartbeat.damaged != 0
+      self = .heartbeat(decoded)
     case STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_HEARTBEAT_ANSWER:
       let answer = message.heartbeat_answer.pointee
-      self = .heartbeatAnswer(
-        HeartbeatAnswer(
-          term: try ProtoCoding.term(answer.term, "term"), round: try round(answer.round),
-          hasRoom: answer.has_room != 0, needsCopy: answer.needs_copy != 0,
-          takesDeletions: answer.takes_deletions != 0))
+      var decoded = HeartbeatAnswer(
+        term: try ProtoCoding.term(answer.term, "term"), round: try round(answer.round),
+        hasRoom: answer.has_room != 0, needsCopy: answer.needs_copy != 0,
+        takesDeletions: answer.takes_deletions != 0)
+      decoded.isDamaged = answer.damaged != 0
+      self = .heartbeatAnswer(decoded)
     case STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_APPEND:
       self = .append(try Append(message.append.pointee, entries: message.entries, count: entries))
     case STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_APPEND_ANSWER:
@@ -69,6 +71,7 @@ extension Message {
         (message.term, message.commit) = (heartbeat.term.rawValue, heartbeat.commit.rawValue)
         (message.round, message.shared) = (heartbeat.round, heartbeat.shared.rawValue)
         (message.left_behind, message.lacking) = (heartbeat.isLeftBehind ? 1 : 0, heartbeat.lacking.rawValue)
+        message.damaged = heartbeat.isDamaged ? 1 : 0
       }
     case .heartbeatAnswer(let answer):
       message.message_case = STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_HEARTBEAT_ANSWER
@@ -77,6 +80,7 @@ extension Message {
         message.has_room = answer.hasRoom ? 1 : 0
         message.takes_deletions = answer.takesDeletions ? 1 : 0
         message.needs_copy = answer.needsCopy ? 1 : 0
+        message.damaged = answer.isDamaged ? 1 : 0
       }
     case .append(let append):
       message.message_case = STREAMDIFF__V1__PEER_MESSAGE__MESSAGE_APPEND

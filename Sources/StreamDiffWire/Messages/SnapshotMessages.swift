@@ -286,10 +286,14 @@ package struct ExportRequest: WireMessage {
   package var rollback: String
   package var readsDeadlines: Bool
   package var readsVersions: Bool
+  package var skipsDamaged: Bool
+  package var checksFirst: Bool
 
   package init(
-    isLocal: Bool = false, rollback: String = "", readsDeadlines: Bool = true, readsVersions: Bool = true
+    isLocal: Bool = false, rollback: String = "", readsDeadlines: Bool = true, readsVersions: Bool = true,
+    skipsDamaged: Bool = false, checksFirst: Bool = false
   ) {
+    (self.skipsDamaged, self.checksFirst) = (skipsDamaged, checksFirst)
     self.readsDeadlines = readsDeadlines
     self.readsVersions = readsVersions
     self.isLocal = isLocal
@@ -301,7 +305,8 @@ package struct ExportRequest: WireMessage {
       message throws(WireError) in
       Self(
         isLocal: message.local != 0, rollback: try ProtoCoding.string(message.rollback, "rollback"),
-        readsDeadlines: message.reads_deadlines != 0, readsVersions: message.reads_versions != 0)
+        readsDeadlines: message.reads_deadlines != 0, readsVersions: message.reads_versions != 0,
+        skipsDamaged: message.skips_damaged != 0, checksFirst: message.checks_first != 0)
     }
   }
 
@@ -311,6 +316,7 @@ package struct ExportRequest: WireMessage {
       $0.rollback = $1.string(rollback)
       $0.reads_deadlines = readsDeadlines ? 1 : 0
       $0.reads_versions = readsVersions ? 1 : 0
+      ($0.skips_damaged, $0.checks_first) = (skipsDamaged ? 1 : 0, checksFirst ? 1 : 0)
     }
   }
 }

@@ -83,8 +83,10 @@ package struct VersionChangeResponse: WireMessage {
   package var log: VersionLog
   package var version: UInt64
   package var hasChanged: Bool
+  package var damage: String
 
-  package init(_ log: VersionLog, version: UInt64 = 0, hasChanged: Bool = false) {
+  package init(_ log: VersionLog, version: UInt64 = 0, hasChanged: Bool = false, damage: String = "") {
+    self.damage = damage
     self.log = log
     self.version = version
     self.hasChanged = hasChanged
@@ -94,7 +96,9 @@ package struct VersionChangeResponse: WireMessage {
     self = try ProtoCoding.decode(bytes, streamdiff__v1__version_change__unpack) {
       message throws(WireError) in
       guard let log = message.log else { throw WireError(.malformed, "a version change has no log") }
-      return Self(try VersionLog(log.pointee), version: message.version, hasChanged: message.changed != 0)
+      return Self(
+        try VersionLog(log.pointee), version: message.version, hasChanged: message.changed != 0,
+        damage: try ProtoCoding.string(message.damage, "damage"))
     }
   }
 
@@ -103,6 +107,7 @@ package struct VersionChangeResponse: WireMessage {
       $0.log = $1.message(streamdiff__v1__version_log__init, log.fill)
       $0.version = version
       $0.changed = hasChanged ? 1 : 0
+      $0.damage = $1.string(damage)
     }
   }
 }

@@ -2535,7 +2535,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__vote_answer__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__vote_answer__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__heartbeat__field_descriptors[6] =
+static const ProtobufCFieldDescriptor streamdiff__v1__heartbeat__field_descriptors[7] =
 {
   {
     "term",
@@ -2609,9 +2609,22 @@ static const ProtobufCFieldDescriptor streamdiff__v1__heartbeat__field_descripto
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "damaged",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Heartbeat, damaged),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__heartbeat__field_indices_by_name[] = {
   1,   /* field[1] = commit */
+  6,   /* field[6] = damaged */
   5,   /* field[5] = lacking */
   4,   /* field[4] = left_behind */
   2,   /* field[2] = round */
@@ -2621,7 +2634,7 @@ static const unsigned streamdiff__v1__heartbeat__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__heartbeat__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 6 }
+  { 0, 7 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__heartbeat__descriptor =
 {
@@ -2631,14 +2644,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__heartbeat__descriptor =
   "Streamdiff__V1__Heartbeat",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__Heartbeat),
-  6,
+  7,
   streamdiff__v1__heartbeat__field_descriptors,
   streamdiff__v1__heartbeat__field_indices_by_name,
   1,  streamdiff__v1__heartbeat__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__heartbeat__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__heartbeat_answer__field_descriptors[5] =
+static const ProtobufCFieldDescriptor streamdiff__v1__heartbeat_answer__field_descriptors[6] =
 {
   {
     "term",
@@ -2700,8 +2713,21 @@ static const ProtobufCFieldDescriptor streamdiff__v1__heartbeat_answer__field_de
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "damaged",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__HeartbeatAnswer, damaged),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__heartbeat_answer__field_indices_by_name[] = {
+  5,   /* field[5] = damaged */
   2,   /* field[2] = has_room */
   3,   /* field[3] = needs_copy */
   1,   /* field[1] = round */
@@ -2711,7 +2737,7 @@ static const unsigned streamdiff__v1__heartbeat_answer__field_indices_by_name[] 
 static const ProtobufCIntRange streamdiff__v1__heartbeat_answer__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 5 }
+  { 0, 6 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__heartbeat_answer__descriptor =
 {
@@ -2721,7 +2747,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__heartbeat_answer__descriptor =
   "Streamdiff__V1__HeartbeatAnswer",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__HeartbeatAnswer),
-  5,
+  6,
   streamdiff__v1__heartbeat_answer__field_descriptors,
   streamdiff__v1__heartbeat_answer__field_indices_by_name,
   1,  streamdiff__v1__heartbeat_answer__number_ranges,

@@ -1205,7 +1205,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__draft__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__draft__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__version_change__field_descriptors[3] =
+static const ProtobufCFieldDescriptor streamdiff__v1__version_change__field_descriptors[4] =
 {
   {
     "log",
@@ -1243,16 +1243,29 @@ static const ProtobufCFieldDescriptor streamdiff__v1__version_change__field_desc
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "damage",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__VersionChange, damage),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__version_change__field_indices_by_name[] = {
   2,   /* field[2] = changed */
+  3,   /* field[3] = damage */
   0,   /* field[0] = log */
   1,   /* field[1] = version */
 };
 static const ProtobufCIntRange streamdiff__v1__version_change__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 3 }
+  { 0, 4 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__version_change__descriptor =
 {
@@ -1262,7 +1275,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__version_change__descriptor =
   "Streamdiff__V1__VersionChange",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__VersionChange),
-  3,
+  4,
   streamdiff__v1__version_change__field_descriptors,
   streamdiff__v1__version_change__field_indices_by_name,
   1,  streamdiff__v1__version_change__number_ranges,

@@ -500,10 +500,14 @@ struct  Streamdiff__V1__Heartbeat
    * the first entry of that, by what the receiver said itself; 0: it has not
    */
   uint64_t lacking;
+  /*
+   * the leader's state is damaged or withdrawn: a damaged follower stays in service
+   */
+  protobuf_c_boolean damaged;
 };
 #define STREAMDIFF__V1__HEARTBEAT__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__heartbeat__descriptor) \
-    , 0, 0, 0, 0, 0, 0 }
+    , 0, 0, 0, 0, 0, 0, 0 }
 
 
 struct  Streamdiff__V1__HeartbeatAnswer
@@ -523,10 +527,14 @@ struct  Streamdiff__V1__HeartbeatAnswer
    * without has_room: the disk still takes entries that only delete
    */
   protobuf_c_boolean takes_deletions;
+  /*
+   * the replica cannot read all of its state
+   */
+  protobuf_c_boolean damaged;
 };
 #define STREAMDIFF__V1__HEARTBEAT_ANSWER__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__heartbeat_answer__descriptor) \
-    , 0, 0, 0, 0, 0 }
+    , 0, 0, 0, 0, 0, 0 }
 
 
 /*

@@ -266,10 +266,18 @@ struct  Streamdiff__V1__ExportRequest
    * adds the tagged versions to the file, unless `rollback` is set
    */
   protobuf_c_boolean reads_versions;
+  /*
+   * lets the last copy leave out keyspaces that it knows to be damaged; the file names them
+   */
+  protobuf_c_boolean skips_damaged;
+  /*
+   * with `skips_damaged`: reads each keyspace beforehand, as after a DATA_LOSS
+   */
+  protobuf_c_boolean checks_first;
 };
 #define STREAMDIFF__V1__EXPORT_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__export_request__descriptor) \
-    , 0, (char *)protobuf_c_empty_string, 0, 0 }
+    , 0, (char *)protobuf_c_empty_string, 0, 0, 0, 0 }
 
 
 /*

@@ -248,10 +248,14 @@ struct  Streamdiff__V1__VersionChange
    * in the last message: false if this call found nothing to do
    */
   protobuf_c_boolean changed;
+  /*
+   * in the last message of a rollback: why this server cannot read all of that version
+   */
+  char *damage;
 };
 #define STREAMDIFF__V1__VERSION_CHANGE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__version_change__descriptor) \
-    , NULL, 0, 0 }
+    , NULL, 0, 0, (char *)protobuf_c_empty_string }
 
 
 struct  Streamdiff__V1__DiffRequest
