@@ -34,6 +34,8 @@ public struct StorageError: Error, Hashable, Sendable, CustomStringConvertible {
   public var detail: String
   /// The user's file that has lost content, if that is known.
   package var file: DamagedFile?
+  /// Whether the bytes were read, and are wrong.
+  var isMismatch: Bool = false
 
   public init(_ code: Code, path: String? = nil, offset: UInt64? = nil, _ detail: String) {
     self.code = code

@@ -4,7 +4,8 @@ import Simulator
 struct Packs: ParsableCommand {
   static let configuration = CommandConfiguration(
     abstract:
-      "Runs groups that store pieces in packs, with tag moves, slow readers, collections and damaged packs.")
+      "Runs groups that store pieces in packs, with tag moves, slow readers, collections and damaged packs. Then runs servers "
+      + "whose packs vanish, fail and rot while members join.")
 
   @OptionGroup var runs: WorkloadRuns
 
@@ -13,6 +14,11 @@ struct Packs: ParsableCommand {
       var group = try VirtualGroup(replicas: size, usesPacks: true, seed: seed)
       try group.run(for: .seconds(runs.seconds))
       return group.packCounts
+    }
+    try runs.tally { _, seed in
+      var site = try DamagedSite(seed: seed)
+      try site.run()
+      return site.counts
     }
   }
 }

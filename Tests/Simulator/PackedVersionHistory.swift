@@ -10,7 +10,7 @@ package enum PackedVersionEvent: String, CaseIterable, Sendable {
   case shareDuringMove = "a place shared between a collection's scan and its move"
   case healingDuringTransaction = "a place healed between a transaction's read and its commit"
   case rottenOldPiece = "a rotten bit in an old piece, found and healed"
-  case copyFromDamagedPack = "a piece copied because its pack is damaged"
+  case sharedInDamagedPack = "a place shared in a pack that is known to be damaged"
   case heldPack = "a dead pack kept for a view"
   case powerCut = "a power cut with old pieces in packs"
   case diskDeath = "a disk that died within a commit, a collection or a healing"
@@ -176,11 +176,7 @@ package struct PackedVersionHistory {
       guard try !damagedValues(in: store).isEmpty else { throw Broken("a search misses a rotten piece") }
       try store.recheckDamage()
       guard !store.knownDamage.files.isEmpty else { throw Broken("a damaged pack names no file") }
-      let before = records.filter { $0.pack == rotten.pack && !$0.isOld }
-      guard try !apply(to: store).contains(where: { $0.pack == rotten.pack }) else {
-        throw Broken("a pack that is known to be damaged has got a further record")
-      }
-      if !Set(records).isSuperset(of: before) { count(.copyFromDamagedPack) }
+      if try apply(to: store).contains(where: { $0.pack == rotten.pack }) { count(.sharedInDamagedPack) }
     }
     try healDurably(store)
     if rotten.isOld { count(.rottenOldPiece) }

@@ -43,6 +43,8 @@ public final class VirtualDisk: FileSystem {
     var failed: [FailedCall] = []
     /// Suffixes of keys whose records in the state are damaged.
     var damaged: [[UInt8]] = []
+    /// The directory in which reads of packs fail.
+    var unreadable: String?
     var locks: Set<String> = []
     var calls: [DiskCall] = []
     /// Largest number of bytes that one sync of each point had to write.
@@ -102,6 +104,9 @@ extension VirtualDisk {
   /// Makes reads of the state fail at keys with this suffix, until `repair`.
   public func damage(keysEndingWith end: String) { with { $0.damaged.append(Array(end.utf8)) } }
   public func repair() { with { $0.damaged = [] } }
+
+  /// Makes reads of the packs in a directory fail as a bad sector does; `nil` ends that.
+  package func failReadsOfPacks(in directory: String?) { with { $0.unreadable = directory } }
 
   /// Ends all faults that a test has planned.
   func heal() {

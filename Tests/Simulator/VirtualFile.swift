@@ -205,6 +205,9 @@ final class OpenVirtualFile: File {
     nonisolated(unsafe) let buffer = buffer
     return try disk.withState { state throws(StorageError) in
       state.time?.spendOnRead()
+      if let directory = state.unreadable, path.hasPrefix(directory + "/"), path.hasSuffix(".pack") {
+        throw StorageError(.damaged, path: path, offset: offset, "read: Input/output error")
+      }
       let bytes = shared.node.current
       guard offset < UInt64(bytes.count) else { return 0 }
       let count = min(buffer.count, bytes.count - Int(offset))

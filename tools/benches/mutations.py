@@ -157,7 +157,8 @@ GROUP_MUTATIONS = [
     ),
     (
         "copies: a damaged replica serves after a restart",
-        f"{REPLICA}/Startup/SteppedReplica.swift", "if log.state.needsCopy {", "if log.state.needsCopy, !hasPeers {",
+        f"{REPLICA}/Startup/SteppedReplica.swift", "if let cause = recovery.withdrawal {",
+        "if let cause = recovery.withdrawal, !hasPeers {",
     ),
     (
         "copies: one on which nobody has agreed is a witness",
@@ -312,7 +313,7 @@ class Simulation:
     def find(self, *tests):
         """- Returns: what the simulation says about the first run that goes wrong; None if all go well."""
         command = ["timeout", str(SECONDS), *self.command(*tests)]
-        environment = {"STREAMDIFF_SEEDS": str(SEEDS)}
+        environment = {"STREAMDIFF_SEEDS": str(SEEDS), "STREAMDIFF_SWEEPS": "full"}
         process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, env=environment)
         with process:
             for line in process.stdout:
@@ -526,8 +527,18 @@ PACK_MUTATIONS = [
         "for piece in pieces { try move([piece]) }", "PackedVersionTests",
     ),
     (
-        "packs: history: a damaged pack gets further records",
-        "Sources/StreamDiffStorage/State/StateStoreTransaction.swift", ", !packs.files.isDamaged(place.pack)", "", "PackedVersionTests",
+        "packs: damage: a missing pack or a failed read counts as a loss",
+        "Sources/StreamDiffStorage/State/StateStoreTransaction.swift", "guard cause.provesLoss else", "guard cause.code == .damaged else",
+        "DamagedSiteTests",
+    ),
+    (
+        "packs: damage: the last copy withdraws",
+        "Sources/StreamDiffReplica/Node/DamageResponse.swift", "rule.shouldWithdraw(isDamaged: reason != nil, raft, now: now), ", "",
+        "DamagedSiteTests",
+    ),
+    (
+        "packs: damage: a member waits for entries that the log cannot read",
+        "Sources/StreamDiffReplica/Node/MemberFeed.swift", "raft.failedToRead(", "raft.dropped(", "DamagedSiteTests",
     ),
     (
         "packs: history: a state of the former format gets old pieces",
@@ -546,7 +557,7 @@ class PackTests(UnitTests):
     generated = {"Package.swift": package}
     copied = [*GroupSimulation.copied[:-1], "Tests/StorageTests"] + [
         f"Tests/ReplicaTests/{name}.swift"
-        for name in ("PackedHistoryTests", "PackCollectionTests", "LostPieceTests", "SteppedServer")
+        for name in ("PackedHistoryTests", "PackCollectionTests", "LostPieceTests", "DamagedSiteTests", "SteppedServer")
     ]
 
 

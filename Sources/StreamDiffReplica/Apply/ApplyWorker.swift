@@ -23,6 +23,8 @@ final class ApplyWorker {
   /// The end of the log when it was opened.
   private let replayEnd: LogIndex
   private var hasReplayed = false
+  /// The entry whose read has halted the state, and when to try it again.
+  private var waiting: (entry: CommittedEntry, retry: Duration)?
   let changes: ChangeFeed
   let pushes = PushViews()
   /// Called with the state at exactly the mark.
@@ -46,17 +48,19 @@ final class ApplyWorker {
     changes = ChangeFeed(applied: store.recoveredIndex)
   }
 
-  func step() -> Step {
+  func step(now: Duration) -> Step {
+    if let waiting, now >= waiting.retry { retry(waiting.entry, now: now) }
     if !hasReplayed, settled >= replayEnd { replayed() }
     switch queue.take() {
-    case .entries(let entries): apply(entries)
+    case .entries(let entries): apply(entries, now: now)
     case .obstacle(let error):
       status.halt(
-        error.isPackDamage ? "the log cannot be replayed" : "the log is ahead of this release", error)
+        error.isPackDamage ? "the log cannot be replayed" : "the log is ahead of this release", error,
+        retries: error.isPackDamage)
     case .finished:
       trees.close(status.failure ?? ReplicaError(.unavailable, "the replica has stopped"))
       return .ended
-    case nil: return .idle(until: nil)
+    case nil: return .idle(until: waiting?.retry)
     }
     return .again
   }
@@ -77,11 +81,13 @@ final class ApplyWorker {
     let cause: StorageError
     /// The versioned keyspace whose damage is the cause.
     var keyspace: KeyspaceName?
+    /// Whether a read has failed. A failed write is final.
+    var isRead = false
   }
 
   /// Applies entries up to the first that cannot be applied. The same log must give the same state everywhere, so that
-  /// entry and all later ones are skipped for the rest of the process's life.
-  private func apply(_ entries: [CommittedEntry]) {
+  /// entry and all later ones are skipped until the replica is opened again.
+  private func apply(_ entries: [CommittedEntry], now: Duration) {
     var count = status.halt == nil ? entries.count : 0
     var done = 0
     var obstacle: Obstacle?
@@ -94,7 +100,8 @@ final class ApplyWorker {
       }
     }
     if let obstacle {
-      status.halt(obstacle.doing, obstacle.cause, stuck: store.members == nil ? obstacle.keyspace : nil)
+      status.halt(obstacle.doing, obstacle.cause, stuck: obstacle.keyspace, retries: obstacle.isRead)
+      if obstacle.isRead { waiting = (entries[count], now + DamageResponse.retryPause) }
       // So that the next start replays nothing before the obstacle. If the state cannot be written, the flush fails.
       flush.hurry()
     }
@@ -102,6 +109,15 @@ final class ApplyWorker {
     node.applied(
       Node.Progress(
         settled: settled, bytes: entries.reduce(0) { $0 + $1.bytes }, clock: store.sessions.clock))
+  }
+
+  /// Tries the entry without committing it. Later entries were skipped, so only a replay of the log can continue.
+  private func retry(_ entry: CommittedEntry, now: Duration) {
+    guard (try? store.checkWritable()) != nil, (try? prepare([entry])) != nil else {
+      return waiting = (entry, now + DamageResponse.retryPause)
+    }
+    waiting = nil
+    status.requestReopening(.replay)
   }
 
   /// Commits one batch.
@@ -195,7 +211,7 @@ final class ApplyWorker {
       let failed = entries[entries.startIndex + outcomes.count]
       throw Obstacle(
         applicable: outcomes.count, doing: "entry \(failed.id.index.rawValue) of the log cannot be applied",
-        cause: error, keyspace: error.code == .damaged ? failed.command.versionedKeyspace : nil)
+        cause: error, keyspace: error.code == .damaged ? failed.command.versionedKeyspace : nil, isRead: true)
     }
   }
 
@@ -205,12 +221,9 @@ final class ApplyWorker {
     let uncertain = ReplicaError(
       .uncertain, (status.halt ?? status.failure)?.detail ?? "the replica has stopped")
     for entry in entries {
-      if let completion = entry.completion {
-        completion(.failure(uncertain))
-      } else {
-        // An earlier process may have applied and acknowledged it.
-        unapplied.note(entry.command)
-      }
+      // An earlier process or another member may have applied it, and served the result.
+      if entry.completion == nil || !store.isOnlyCopy { unapplied.note(entry.command) }
+      entry.completion?(.failure(uncertain))
     }
     settled = last.id.index
   }

@@ -65,6 +65,10 @@ public struct ReplicaConfiguration: Sendable {
     (@Sendable (SnapshotMark, StateStore, ReplicaError?, _ diskFloor: UInt64) -> Void)?
   /// See `StuckKeyspace`.
   package var dropsBeforeReplay: KeyspaceRecord?
+  /// Whether a state that has withdrawn for unreadable bytes serves again. That of a group's only voter always does.
+  package var returnsToService: Bool = false
+  /// The damage that this process has found in the state before it opens it again; `nil` if there is none.
+  package var earlierDamage: KnownDamage?
 
   public init(directory: String) { self.directory = directory }
 

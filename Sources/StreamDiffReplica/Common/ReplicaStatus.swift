@@ -32,6 +32,7 @@ package final class ReplicaStatus: Sendable {
   private static let loggedDamages = 1000
 
   package let counters: ReplicaCounters
+  package let repair: RepairStatus = RepairStatus()
   /// The group's members, as far as they are committed; `nil` for a group of one that was never formed.
   package var members: GroupMembers? { content.withLock { $0.group } }
   /// `members` with the addresses in use, which differ from the stored ones while the group moves.
@@ -200,32 +201,48 @@ package final class ReplicaStatus: Sendable {
   /// The versioned keyspace whose damage has halted a single server.
   package var stuckKeyspace: KeyspaceName? { content.withLock { $0.stuckKeyspace } }
 
-  /// Freezes the state for the rest of this process. The first reason counts.
+  /// Freezes the state until the replica is opened again. The first reason counts.
   /// - Parameters:
   ///   - cause: the error that `doing` met.
-  ///   - stuck: the versioned keyspace whose damage stops a single server.
-  func halt(_ doing: String, _ cause: StorageError, stuck: KeyspaceName? = nil) {
-    let remedy =
+  ///   - stuck: the versioned keyspace whose damage is the cause.
+  ///   - retries: whether the replica continues by itself if the cause passes.
+  func halt(_ doing: String, _ cause: StorageError, stuck: KeyspaceName? = nil, retries: Bool = false) {
+    let isAlone = (members?.members.count ?? 1) == 1
+    var remedy =
       switch cause.code {
-      case .damaged where stuck != nil: stuck.map(StuckKeyspace.remedy) ?? ""
+      case .damaged where stuck != nil: stuck.map(isAlone ? StuckKeyspace.remedy : DamagedFile.remedy) ?? ""
       case .damaged:
         "restore the state from a copy, or fill an empty directory; `streamdiff check` on the stopped server names "
           + "all that is damaged"
       case .newerFormat: "start this replica with that release"
       default: "start again when the disk is healed"
       }
+    if retries, !cause.provesLoss { remedy = "writes resume when the read succeeds; if it cannot, " + remedy }
     // In a group, the client should try another member.
-    let isAlone = (members?.members.count ?? 1) == 1
     var error = ReplicaError(
       isAlone ? .halted : .unavailable, "read-only: \(doing): \(cause); reads go on; \(remedy)")
     error.isDamage = cause.code == .damaged
     let isFirst = content.withLock { state in
       guard state.halt == nil else { return false }
-      (state.halt, state.stuckKeyspace) = (error, stuck)
+      (state.halt, state.stuckKeyspace) = (error, isAlone ? stuck : nil)
       hasHalted.store(true, ordering: .releasing)
       return true
     }
     if isFirst { logger.critical("\(error.detail)") }
+  }
+
+  /// Asks the owner of a halted replica to open it again. The owner waits for `state`.
+  /// - Returns: false if somebody has asked before.
+  @discardableResult
+  package func requestReopening(_ reopening: Reopening) -> Bool {
+    guard repair.request(reopening) else { return false }
+    content.withLock { state in
+      guard let former = state.halt else { return }
+      state.halt = ReplicaError(.unavailable, "this replica opens again to resume writes: try again")
+      state.halt?.isDamage = former.isDamage
+    }
+    state.update { _ in }
+    return true
   }
 
   /// Why this replica answers no client although it votes and keeps the log; `nil` while it does. Cheap enough for every

@@ -10,7 +10,7 @@ public import StreamDiffStorage
 ///              rises when a directory first needs it, and never falls
 ///     layout   only if new pieces go to packs: "packs\n"
 ///     mode     from format 4 on: "group\n" for a member of a group, else "alone\n". Before, only members had format 2 or 3
-///     identity, members, incomplete   see DirectoryIdentity
+///     identity, members, incomplete, withdrawn   see DirectoryIdentity
 ///     wal/     the log and its packs, see WriteAheadLog
 ///     state/   the state, see StateStore; state-N/ after copies of other members' states have taken its place N times
 ///     snapshots/   see SnapshotDirectory; earlier releases ignore it
@@ -105,6 +105,11 @@ public struct DataDirectory: Sendable {
   /// Checks that this release can serve the directory, without locking or creating it.
   package static func checkFormat(of path: String, _ fileSystem: any FileSystem) throws(StorageError) {
     if try !fileSystem.names(in: path).isEmpty { _ = try format(of: withoutSlash(path), fileSystem) }
+  }
+
+  /// - Throws: `.locked` if another process serves the directory.
+  package static func checkUnlocked(_ path: String) throws(StorageError) {
+    do { _ = try DataDirectory(inspecting: path) } catch { if error.code == .locked { throw error } }
   }
 
   private static func withoutSlash(_ path: String) -> String {

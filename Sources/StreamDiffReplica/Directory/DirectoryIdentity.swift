@@ -11,6 +11,8 @@ public import StreamDiffStorage
 ///     addresses    only there if the group has moved: the new addresses (AddressOverride.encode)
 ///     left         only there if the replica has given up groups (`LostGroup`): their ids, one a line
 ///     incomplete   only there if entries are missing that the directory has promised to keep: why
+///     withdrawn    only there while a member waits for a repair: "state NUMBER CAUSE\n" (`WithdrawalCause`). The log says
+///                  only that it does; earlier releases ignore the file. It becomes `withdrawn.last` afterwards
 ///
 /// Directories of earlier releases have none.
 extension DataDirectory {
@@ -151,6 +153,27 @@ struct DirectoryNotes: Sendable {
   func allow(_ level: FeatureLevel) throws(StorageError) {
     try DataDirectory.allow(level, in: path, fileSystem)
   }
+
+  /// Without a note, the next start has to find the cause (`WithdrawalReview`). A wrong note must not stay.
+  func note(_ cause: WithdrawalCause, ofState number: UInt64) {
+    let text = Array("state \(number) \(cause.rawValue)\n".utf8)
+    do { try fileSystem.replaceFile(withdrawalPath, with: text) } catch { forgetWithdrawal() }
+  }
+
+  var withdrawal: (state: UInt64, cause: WithdrawalCause)? {
+    guard let bytes = try? fileSystem.readFile(withdrawalPath, limit: 4096) else { return nil }
+    let words = String(decoding: bytes.dropLast(), as: UTF8.self).split(separator: " ").map(String.init)
+    guard words.count == 3, let state = UInt64(words[1]), let cause = WithdrawalCause(rawValue: words[2])
+    else {
+      return nil
+    }
+    return (state, cause)
+  }
+
+  /// A rename also works on a full disk.
+  func forgetWithdrawal() { try? fileSystem.renameDurably(withdrawalPath, to: withdrawalPath + ".last") }
+
+  private var withdrawalPath: String { path + "/withdrawn" }
 
   /// Notes the group's members, which state and log have too.
   func note(_ members: GroupMembers) { try? DataDirectory.note(members, in: path, fileSystem) }

@@ -13,9 +13,11 @@ package enum LostGroup {
   /// - Returns: the new group; `nil`, and nothing has changed, if the replica has left `group` before.
   /// - Throws: `.foreign` for a directory that was never in `group`, and for a replica that cannot go on alone.
   package static func leave(
-    _ group: GroupID, _ directory: DataDirectory, _ fileSystem: any FileSystem, address: String? = nil,
-    segmentBytes: Int = WriteAheadLog.defaultSegmentBytes, drawing draw: () -> GroupID
+    _ group: GroupID, _ directory: DataDirectory, _ configuration: ReplicaConfiguration,
+    address: String? = nil,
+    drawing draw: () -> GroupID
   ) throws(StorageError) -> GroupMembers? {
+    let (fileSystem, segmentBytes) = (configuration.fileSystem, configuration.limits.segmentBytes)
     let hasLeft = try directory.leftGroups(fileSystem).contains(group)
     func stranger(to owner: String) -> StorageError {
       StorageError(
@@ -46,11 +48,7 @@ package enum LostGroup {
       throw StorageError(
         .foreign, path: directory.path, "this replica has nothing of the group yet: choose another survivor")
     }
-    guard !log.state.needsCopy else {
-      throw StorageError(
-        .foreign, path: directory.path,
-        "this replica needs a copy of the group's state: choose another survivor")
-    }
+    try checkSurvivor(log, directory, configuration)
     member.role = .voter
     member.address = address ?? member.address
     guard GroupMember.isAddress(member.address) else {
@@ -67,5 +65,26 @@ package enum LostGroup {
     try log.sync()
     try DataDirectory.note(next, in: directory.path, fileSystem)
     return next
+  }
+
+  /// A state that has only lost some bytes can go on alone. It has to open, and its log to replay, before anything changes.
+  private static func checkSurvivor(
+    _ log: WriteAheadLog, _ directory: DataDirectory, _ configuration: ReplicaConfiguration
+  ) throws(StorageError) {
+    let obstacle: String? =
+      switch try WithdrawalReview(log: log, directory: directory, configuration: configuration).cause() {
+      case nil, .unreadable: nil
+      case .diverged: "its own differs from what the group has agreed on"
+      case .leftBehind: "it was left behind"
+      case .unknown: "its own is incomplete or cannot be confirmed"
+      }
+    if let obstacle {
+      throw StorageError(
+        .foreign, path: directory.path,
+        "this replica needs a copy of the group's state, because \(obstacle): choose another survivor")
+    }
+    let store = try ReplicaRecovery.openState(beside: log, directory, configuration)
+    defer { try? store.close() }
+    try log.checkPacks(after: store.recoveredIndex)
   }
 }

@@ -54,6 +54,7 @@ final class CompactionWorker {
   private var lastStart: Duration?
   /// `nil` before the first check.
   private var wasBelowFloor: Bool?
+  private var isDamaged = false
   private var hasWarned = false
   private var expiredKeys: UInt64 = 0
 
@@ -107,7 +108,9 @@ final class CompactionWorker {
     guard let files = StateFiles(of: store) else { return .idle(until: nil) }
     guard now >= nextCheck else { return .idle(until: nextCheck) }
     nextCheck = now + Self.period
-    if (try? store.recheckDamage()) == true {
+    let hasEnded = (try? store.recheckDamage()) == true
+    // Another thread may have been the one to find the end.
+    if exchange(&isDamaged, with: !store.knownDamage.isEmpty) && !isDamaged || hasEnded {
       packs.needsSurvey = true
       onHealed?()
     }

@@ -179,7 +179,7 @@ final class RootWorker {
 
   private func withdraw(_ root: GroupRoot) {
     node.withdraw(
-      .damaged,
+      .diverged,
       ReplicaError(
         .unavailable,
         "the state of this replica differs from what its group agreed on at entry \(root.entry.index.rawValue): it "

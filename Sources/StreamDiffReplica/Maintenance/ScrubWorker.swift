@@ -2,8 +2,8 @@ import StreamDiffCore
 package import StreamDiffStorage
 import Synchronization
 
-/// Reads what nobody asks for: all of the state once in a period, a part now and then. A member of a group that finds damage goes out
-/// of service, and a copy repairs it. Where nobody else has the data, an alarm tells people.
+/// Reads what nobody asks for: all of the state once in a period, a part now and then. It tells the node of damage, which
+/// withdraws if a copy can repair it. Where nobody else has the data, an alarm tells people.
 final class ScrubWorker {
   private struct Content: Sendable {
     /// Passes that others made.
@@ -19,7 +19,7 @@ final class ScrubWorker {
 
   /// Bytes read at once: some milliseconds of a disk.
   private static let partBytes = 1 << 20
-  /// Time between two looks whether others need the disk less, or whether a member can help.
+  /// Time between two looks whether others need the disk less, or whether damage has ended.
   private static let pause = Duration.seconds(1)
   /// How long nothing is read after a start, which has other things to do.
   private static let initialPause = Duration.seconds(60)
@@ -48,8 +48,12 @@ final class ScrubWorker {
   private var isUrgent = false
   /// How many findings of this pass were reported.
   private var reported = 0
-  /// The first that was found, until a pass finds none.
+  /// The first that was found and that the state does not track, until a pass finds none.
   private var damage: StorageError?
+  /// The first that the state tracks, until it has none left.
+  private var tracked: StorageError?
+  /// Whether the state had damage before it was opened, and no pass has ended since.
+  private var isSuspect = false
   private var damagedSince: Duration?
   /// How long a member waits for others that can repair it before people are told.
   private static let patience = Duration.seconds(10)
@@ -64,6 +68,12 @@ final class ScrubWorker {
     due = now + min(Self.initialPause, refreshPeriod)
     pace = ScrubPace(period: period, start: due)
     mailbox = Mailbox(Content(), call: call)
+  }
+
+  /// Finds out at once what is damaged. Call it before the first step.
+  func suspectDamage(now: Duration) {
+    (isSuspect, isUrgent, due) = (true, true, now)
+    status.repair.damage = .suspected
   }
 
   /// Reads nothing while `isBusy` returns true.
@@ -102,6 +112,7 @@ final class ScrubWorker {
         report(pass.findings.damages)
         if pass.isComplete { end(pass, now) }
       }
+      tellNode()
       return .again
     }
     // A copy takes the place of this state, and of this worker.
@@ -119,18 +130,15 @@ final class ScrubWorker {
         (scrub, reported, due) = (StateScrub(), 0, pace.endPass(now: now))
       }
     }
+    tellNode()
     if let damage {
-      guard !canBeRepaired(now) else {
-        node.withdraw(.damaged, Self.withdrawal(damage))
-        return .idle(until: now + Self.pause)
-      }
       // After a start or an election, a moment passes before others are known to answer.
       damagedSince = damagedSince ?? now
       if !hasPeers || now - (damagedSince ?? now) >= Self.patience {
         status.alarm(ofDamage: Self.alarm(damage, hasPeers: hasPeers))
       }
     }
-    let next = hasPeers && damage != nil ? min(due, now + Self.pause) : due
+    let next = hasPeers && (damage ?? tracked) != nil ? min(due, now + Self.pause) : due
     guard now >= due else { return .idle(until: next) }
     if makesWay.current?() == true { return .idle(until: now + Self.pause) }
     guard now < nextRefresh else {
@@ -154,6 +162,7 @@ final class ScrubWorker {
   private func end(_ pass: StateScrub, _ now: Duration) {
     status.counters.scrubs.add(1)
     status.lastScrub = now
+    isSuspect = false
     guard pass.findings.damageCount == 0 else { return }
     (damage, damagedSince) = (nil, nil)
     status.alarm(ofDamage: nil)
@@ -169,23 +178,19 @@ final class ScrubWorker {
     }
   }
 
-  /// Without another member, damaged files have an alarm of their own, which ends with the damage.
+  /// Damaged files and packs have an alarm of their own, which ends with the damage.
   private func keep(_ found: StorageError) {
-    if damage == nil, !(found.isTrackedDamage && store.isOnlyCopy) { damage = found }
+    let isTracked = found.isTrackedDamage && found.path?.hasPrefix(store.path) == true
+    if isTracked { tracked = tracked ?? found } else { damage = damage ?? found }
   }
 
-  /// Whether another member can be expected to have what is damaged here. A leader that hands over needs a successor.
-  private func canBeRepaired(_ now: Duration) -> Bool {
-    guard hasPeers else { return false }
-    let raft = status.raft
-    return raft.role == .leader ? status.peers.successor(now: now) != nil : raft.leader != .none
-  }
-
-  private static func withdrawal(_ damage: StorageError) -> ReplicaError {
-    ReplicaError(
-      .unavailable,
-      "the state of this replica is damaged: it answers nobody until a copy of another replica has taken its place: \(damage)"
-    )
+  private func tellNode() {
+    if tracked != nil, store.knownDamage.isEmpty { tracked = nil }
+    let known: RepairStatus.Damage =
+      (damage ?? tracked).map { .found($0) } ?? (isSuspect ? .suspected : .none)
+    guard hasPeers, known != status.repair.damage else { return }
+    status.repair.damage = known
+    node.wake()
   }
 
   private static func alarm(_ damage: StorageError, hasPeers: Bool) -> String {

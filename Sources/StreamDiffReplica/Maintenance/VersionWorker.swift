@@ -137,7 +137,7 @@ final class VersionWorker {
         }
       }
     } else if let work = state.pendingWork {
-      if store.isOnlyCopy, let keyspace = store.keyspace(named: name) {
+      if status.repair.isLastCopy, let keyspace = store.keyspace(named: name) {
         try versions.check(work, size: stepSize, in: keyspace)
       }
       do {

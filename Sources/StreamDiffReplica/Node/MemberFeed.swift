@@ -87,8 +87,11 @@ final class MemberFeed {
       switch result.entries {
       case .success(let entries):
         if let message = Self.message(result.append, entries, &raft) { messages.append(message) }
+      case .failure(let error) where result.first <= status.applied:
+        // The member takes a copy instead. The state may have been healed, so its own reads decide whether it is damaged.
+        status.noteDamage(error, isInState: false)
+        raft.failedToRead(result.append, now: now)
       case .failure(let error):
-        // The member gets a copy of the state instead. Nothing else needs this part of the log, but the state shares its packs.
         status.noteDamage(error, isInState: error.isPackDamage)
         raft.dropped(result.append, now: now)
       }

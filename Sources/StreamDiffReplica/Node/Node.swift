@@ -46,7 +46,7 @@ final class Node {
 
   /// Takes the state out of service: a copy of another one has to take its place.
   struct Withdrawal: Sendable {
-    var condition: StateRecord.Condition
+    var cause: WithdrawalCause
     /// What to tell clients and operators.
     var reason: ReplicaError
   }
@@ -64,6 +64,7 @@ final class Node {
   private var reads = WaitingReads()
   private var followerReads: FollowerReads
   private var transfer = LeadershipHandover()
+  private var damage = DamageResponse()
   private var maintenance: LogMaintenance
   private let clock: GroupClock
   private let disk: DiskSpaceMonitor
@@ -108,10 +109,9 @@ final class Node {
     guard !hasEnded else { return nil }
     do {
       if let progress = events.progress { note(progress, now) }
-      if let withdrawal = events.withdrawal {
+      if let withdrawal = events.withdrawal { try withdraw(withdrawal) }
+      if members != nil, let withdrawal = damage.withdrawal(&raft, status, now: now) {
         try withdraw(withdrawal)
-      } else if members != nil, let halt = status.halt, halt.isDamage {
-        try withdraw(Withdrawal(condition: .damaged, reason: halt))
       }
       if events.isJudgedWhole, log.disk.state.isUnjudged { try note { $0.isUnjudged = false } }
       // Who only lacks a newer release, or a copy, goes on logging and voting.
@@ -140,6 +140,7 @@ final class Node {
       followerReads.advance(&raft, applied: status.applied, now: now)
       if let request = events.transfer.take() { transfer.begin(request, &raft, status, now) }
       let hasWritten = try settle(now)
+      damage.retryReplay(of: feed, from: log, status, now: now)
       maintenance.answerWatchers()
       maintenance.prepareSpares(afterWrite: hasWritten, now: now)
     } catch {
@@ -147,7 +148,8 @@ final class Node {
       return nil
     }
     if events.isLast { end() }
-    return Self.earlier(maintenance.spareTime, Self.earlier(raft.deadline, followerReads.deadline))
+    let upkeep = Self.earlier(maintenance.spareTime, damage.nextRetry)
+    return Self.earlier(upkeep, Self.earlier(raft.deadline, followerReads.deadline))
   }
 
   private static func earlier(_ first: Duration?, _ second: Duration?) -> Duration? {
@@ -168,11 +170,17 @@ final class Node {
   /// The state cannot be trusted any more. The log and the vote can: this replica goes on as a member, and hands its leadership
   /// over. No restart forgets it.
   private func withdraw(_ withdrawal: Withdrawal) throws {
+    let (known, cause) = (status.repair.cause, withdrawal.cause)
+    // Any other cause ends the trust in a state that has only lost some bytes.
+    if known == nil || known == .unreadable && cause != known {
+      if known != nil || cause != .leftBehind { directory.note(cause, ofState: log.disk.state.number) }
+      status.repair.cause = cause
+    }
     guard !raft.needsCopy else { return }
-    status.withdraw(withdrawal.reason, isFault: withdrawal.condition != .leftBehind)
+    status.withdraw(withdrawal.reason, isFault: cause != .leftBehind)
     (raft.needsCopy, raft.yieldsLeadership) = (true, true)
     // From here on somebody may fetch a copy.
-    try note { if !$0.needsCopy { $0.condition = withdrawal.condition } }
+    try note { if !$0.needsCopy { $0.condition = cause.condition } }
   }
 
   /// Changes durably what the log says of the state.
@@ -209,10 +217,10 @@ final class Node {
       status.fail("its group has lost entries", error)
       throw error
     }
-    if !raft.needsCopy, raft.isLeftBehind(now: now) {
+    if !raft.needsCopy || status.repair.cause == .unreadable, raft.isLeftBehind(now: now) {
       try withdraw(
         Withdrawal(
-          condition: .leftBehind,
+          cause: .leftBehind,
           reason: ReplicaError(
             .unavailable,
             "the logs of its group no longer have what this replica lacks, or a copy is cheaper: it answers nobody until what "

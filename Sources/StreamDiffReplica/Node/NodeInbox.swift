@@ -123,10 +123,10 @@ final class NodeInbox: Sendable {
   }
 
   /// This replica answers no client any more, and needs a copy of another one.
-  func withdraw(_ condition: StateRecord.Condition, _ reason: ReplicaError) {
+  func withdraw(_ cause: WithdrawalCause, _ reason: ReplicaError) {
     mailbox.add { content in
-      content.events.withdrawal =
-        content.events.withdrawal ?? Node.Withdrawal(condition: condition, reason: reason)
+      guard content.events.withdrawal?.cause ?? .unreadable == .unreadable else { return }
+      content.events.withdrawal = Node.Withdrawal(cause: cause, reason: reason)
     }
   }
 

@@ -44,6 +44,10 @@ struct StateFeed {
     pending = []
   }
 
+  func canReadNext(from log: NodeLog) -> Bool {
+    (try? log.entries(from: next, through: committed, maximumBytes: limits.replayBytes)) != nil
+  }
+
   /// Nothing follows.
   func close() { queue.close() }
 

@@ -24,7 +24,7 @@ package enum IndexSkip {
     let next = StateRecord(number: log.state.number + 1, base: base)
     let store = try cloneState(beside: log, to: directory.statePath(next.number), directory, configuration)
     try store.startCompaction()
-    try replay(log, into: store)
+    try replay(log, into: store, through: log.lastIndex)
     try store.commit(try store.transaction(), appliedIndex: base.index, term: base.term)
     try store.close()
     try DataDirectory.allowCopies(in: directory.path, configuration.fileSystem)
@@ -53,10 +53,10 @@ package enum IndexSkip {
       .open(at: EntryID(former.appliedIndex, term: former.appliedTerm), isTrusted: true)
   }
 
-  private static func replay(_ log: WriteAheadLog, into store: StateStore) throws {
+  static func replay(_ log: WriteAheadLog, into store: StateStore, through end: LogIndex) throws {
     var machine = StateMachine()
-    while store.appliedIndex < log.lastIndex {
-      let entries = try log.entries(store.appliedIndex + 1..<log.lastIndex + 1, maximumBytes: batchBytes)
+    while store.appliedIndex < end {
+      let entries = try log.entries(store.appliedIndex + 1..<end + 1, maximumBytes: batchBytes)
       guard let last = entries.last else {
         throw StorageError(.damaged, "the log lacks the entry after \(store.appliedIndex.rawValue)")
       }

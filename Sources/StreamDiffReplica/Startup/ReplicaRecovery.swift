@@ -9,6 +9,10 @@ struct ReplicaRecovery {
   let limits: ReplicaLimits
   let log: WriteAheadLog
   let store: StateStore
+  /// `nil` if the state serves.
+  let withdrawal: WithdrawalCause?
+  /// Whether the state serves again after it had withdrawn for unreadable bytes.
+  let suspectsDamage: Bool
 
   /// `SteppedReplica.init` describes the parameters.
   init(
@@ -38,9 +42,13 @@ struct ReplicaRecovery {
       try DataDirectory.allowCopies(in: directory.path, configuration.fileSystem)
       try log.begin(with: copy)
     }
-    try directory.raise(to: configuration.minimumLayout, configuration.fileSystem)
-    let store = try Self.openState(beside: log, directory, configuration, logger)
-    try Self.checkPacks(of: log, after: store.recoveredIndex, directory, configuration, logger)
+    let reviewed = try Self.reviewWithdrawal(log, directory, configuration, logger)
+    let (store, isComplete) = try Self.openRaising(beside: log, directory, configuration, logger)
+    withdrawal = isComplete ? reviewed : .unknown
+    let notes = DirectoryNotes(path: directory.path, fileSystem: configuration.fileSystem)
+    let noted = withdrawal == nil ? notes.withdrawal : nil
+    suspectsDamage = copy == nil && noted?.cause == .unreadable
+    if noted != nil { notes.forgetWithdrawal() }
     if let stuck = configuration.dropsBeforeReplay { try StuckKeyspace.drop(stuck, from: store, log) }
     // A repair can bring a level whose entry this log never had.
     try DataDirectory.allow(store.featureLevel, in: directory.path, configuration.fileSystem)
@@ -54,60 +62,121 @@ struct ReplicaRecovery {
     self.store = store
   }
 
-  /// Opens the state that belongs to the log. In a group, one that is missing or cannot be opened is moved aside: an empty one stands
-  /// in its place, and serves nobody, until there is a copy of another member's.
-  private static func openState(
+  /// Puts a state back into service that has only lost some bytes, if no repair can be expected.
+  /// - Returns: why the state stays withdrawn.
+  private static func reviewWithdrawal(
+    _ log: WriteAheadLog, _ directory: DataDirectory, _ configuration: ReplicaConfiguration, _ logger: Logger
+  ) throws(StorageError) -> WithdrawalCause? {
+    let cause = try WithdrawalReview(log: log, directory: directory, configuration: configuration).cause()
+    guard cause == .unreadable else { return cause }
+    if !configuration.returnsToService, try directory.hasOtherVoters(configuration.fileSystem) {
+      return cause
+    }
+    var record = log.state
+    record.condition = .whole
+    try log.begin(with: record)
+    logger.warning(
+      "no other member can repair this replica, so it serves again; `streamdiff status` names its damage")
+    return nil
+  }
+
+  /// Opens the state in the configured layout. It raises the directory's format only after a trial, so that the former release
+  /// can still open a directory that this one refuses.
+  /// - Returns: also whether the state and the log have everything that the replica needs to serve.
+  private static func openRaising(
     beside log: WriteAheadLog, _ directory: DataDirectory, _ configuration: ReplicaConfiguration,
     _ logger: Logger
-  ) throws(StorageError) -> StateStore {
-    let (path, files, bounds) = (
-      directory.statePath(log.state.number), configuration.fileSystem, bounds(of: log, directory)
-    )
+  ) throws(StorageError) -> (store: StateStore, isComplete: Bool) {
+    var isComplete = true
     func open() throws(StorageError) -> StateStore {
-      try directory.settleState(at: path, beside: bounds, files)
-      let store = try configuration.openState(path, bounds)
-      try bounds.validate(store.recoveredIndex)
+      let (store, isStandIn) = try openStateOrStandIn(beside: log, directory, configuration, logger)
+      let canReplay = try checkPacks(of: log, after: store.recoveredIndex, directory, configuration, logger)
+      if isStandIn || !canReplay { isComplete = false }
       return store
     }
+    let files = configuration.fileSystem
+    if log.lastIndex > .zero, configuration.minimumLayout > .database,
+      try DataDirectory.layout(in: directory.path, files) < configuration.minimumLayout
+    {
+      let trial = try open()
+      defer { try? trial.close() }
+      _ = try GroupFounding.identity(of: directory, trial, log, configuration)
+      report(nil, trial.replaced, logger)
+    }
+    try directory.raise(to: configuration.minimumLayout, files)
+    let store = try open()
+    return (store, isComplete)
+  }
+
+  /// Opens the state that belongs to the log.
+  static func openState(
+    beside log: WriteAheadLog, _ directory: DataDirectory, _ configuration: ReplicaConfiguration
+  ) throws(StorageError) -> StateStore {
+    let (path, bounds) = (directory.statePath(log.state.number), bounds(of: log, directory))
+    try directory.settleState(at: path, beside: bounds, configuration.fileSystem)
+    let store = try configuration.openState(path, bounds)
+    try bounds.validate(store.recoveredIndex)
+    return store
+  }
+
+  /// If the group has another voter, a state that is missing or cannot be opened is moved aside: an empty one stands in its
+  /// place, and serves nobody, until there is a copy of another member's.
+  private static func openStateOrStandIn(
+    beside log: WriteAheadLog, _ directory: DataDirectory, _ configuration: ReplicaConfiguration,
+    _ logger: Logger
+  ) throws(StorageError) -> (store: StateStore, isStandIn: Bool) {
+    let (path, files) = (directory.statePath(log.state.number), configuration.fileSystem)
     let damage: StorageError
-    do throws(StorageError) { return try open() } catch { damage = error }
-    guard damage.code == .damaged, damage.path?.hasPrefix(path) == true,
+    do throws(StorageError) { return (try openState(beside: log, directory, configuration), false) } catch {
+      damage = error
+    }
+    guard damage.code == .damaged, damage.path?.hasPrefix(path) == true, try directory.hasOtherVoters(files),
       let members = try directory.notedMembers(files)
     else { throw damage }
     let before = LogIndex(log.firstIndex.rawValue - 1)
     guard let term = log.term(at: before) else { throw damage }
     logger.critical(
       "the state cannot be opened, and a copy of another member's has to take its place: \(damage)")
-    var record = log.state
-    record.condition = .damaged
-    try DataDirectory.allowCopies(in: directory.path, files)
-    try log.begin(with: record)
-    if try !files.names(in: path).isEmpty { _ = try StateStore.moveAside(path, files) }
+    // A directory that was missing leaves nothing aside by which a review could recognize the stand-in.
+    let hasFiles = try !files.names(in: path).isEmpty
+    try withdraw(log, because: hasFiles ? .unreadable : .unknown, directory, files)
+    if hasFiles { _ = try StateStore.moveAside(path, files) }
     try files.createDirectory(path)
     let empty = try configuration.openState(path, .none)
     let transaction = try empty.transaction()
     try transaction.setMembers(members)
     try empty.commit(transaction, appliedIndex: before, term: term)
     try empty.close()
-    return try open()
+    return (try openState(beside: log, directory, configuration), true)
   }
 
   /// Finds damaged pieces in the entries that the state lacks. A member then needs a repair, and lets the others lead: it could
   /// not send them those entries.
+  /// - Returns: whether the log can be replayed.
   private static func checkPacks(
     of log: WriteAheadLog, after applied: LogIndex, _ directory: DataDirectory,
     _ configuration: ReplicaConfiguration, _ logger: Logger
-  ) throws(StorageError) {
+  ) throws(StorageError) -> Bool {
     do throws(StorageError) { try log.checkPacks(after: applied) } catch {
-      guard error.isPackDamage, try directory.notedMembers(configuration.fileSystem) != nil else {
-        throw error
-      }
+      guard error.isPackDamage, try directory.hasOtherVoters(configuration.fileSystem) else { throw error }
       logger.critical("the log cannot be replayed, so this member needs a repair: \(error)")
-      var record: StateRecord = log.state
-      record.condition = .damaged
-      try DataDirectory.allowCopies(in: directory.path, configuration.fileSystem)
-      if record != log.state { try log.begin(with: record) }
+      try withdraw(log, because: .unreadable, directory, configuration.fileSystem)
+      return false
     }
+    return true
+  }
+
+  private static func withdraw(
+    _ log: WriteAheadLog, because cause: WithdrawalCause, _ directory: DataDirectory, _ files: any FileSystem
+  ) throws(StorageError) {
+    var record = log.state
+    if record.condition != .damaged || cause != .unreadable {
+      DirectoryNotes(path: directory.path, fileSystem: files)
+        .note(record.condition == .leftBehind ? .leftBehind : cause, ofState: record.number)
+    }
+    record.condition = .damaged
+    try DataDirectory.allowCopies(in: directory.path, files)
+    if record != log.state { try log.begin(with: record) }
   }
 
   private static func report(_ tail: TornTail?, _ replaced: ReplacedState?, _ logger: Logger) {

@@ -198,9 +198,12 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
     apply.onVersionCommand = versions.applied
     apply.onDeadlines = expiry.scheduled
     for damage in store.damagedLeaves { status.noteDamage(damage) }
-    if log.state.needsCopy {
+    for file in configuration.earlierDamage?.files ?? [] { store.damagedFiles.add(file) }
+    if recovery.suspectsDamage || configuration.earlierDamage != nil { scrub.suspectDamage(now: now) }
+    if let cause = recovery.withdrawal {
+      status.repair.cause = cause
       inbox.withdraw(
-        log.state.condition,
+        cause,
         ReplicaError(
           .unavailable,
           "the state of this replica cannot be trusted: it answers nobody until a copy of another replica has "
@@ -213,7 +216,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
   package func step(_ part: ReplicaPart, now: Duration) -> Step {
     switch part {
     case .log: stepNode(now)
-    case .apply: apply.step()
+    case .apply: apply.step(now: now)
     case .trees: trees.step(now: now)
     case .flush: flush.step(now: now)
     case .compaction: compaction.step(now: now)

@@ -51,7 +51,8 @@ struct Membership: Sendable {
     var isForced = false
     if let lost = configuration.lostGroup,
       let group = try LostGroup.leave(
-        lost, directory, files, address: configuration.canonicalAddress, drawing: { GroupID(using: &random) })
+        lost, directory, configuration, address: configuration.canonicalAddress,
+        drawing: { GroupID(using: &random) })
     {
       isForced = true
       logger.critical(
@@ -165,11 +166,14 @@ struct Membership: Sendable {
     return replica
   }
 
-  /// Opens a replica again with a copy in the place of its state. The connections with the others stay.
-  func reopen(_ replica: Replica, adopting copy: StateRecord) async throws -> Replica {
+  /// Opens a replica again, with a copy in the place of its state if there is one. The connections with the others stay.
+  func reopen(_ replica: Replica, _ configuration: ReplicaConfiguration, adopting copy: StateRecord?)
+    async throws
+    -> Replica
+  {
     peers.serve(nil)
-    let (configuration, logger, start, network) = (configuration, logger, start, network)
-    // An error here tells what is wrong with the former state, which the copy replaces.
+    let (logger, start, network) = (logger, start, network)
+    // An error here is the reason for which it has halted.
     try await NIOThreadPool.singleton.runIfActive { try? replica.stop() }
     let next = try await Self.whenReleased {
       try Replica(opening: configuration, adopting: copy, logger: logger, start: start) { _, _ in network }
@@ -182,7 +186,7 @@ struct Membership: Sendable {
   static func open(
     _ replica: Replica, in group: GroupMembers, dialer: Dialer, logger: Logger
   ) async throws -> (Replica, Membership) {
-    let configuration = replica.configuration
+    let configuration = replica.nextConfiguration
     try await NIOThreadPool.singleton.runIfActive { try replica.stop() }
     let opened = try await whenReleased {
       try DataDirectory(configuration.directory, fileSystem: configuration.fileSystem)
@@ -194,14 +198,13 @@ struct Membership: Sendable {
   }
 
   /// Opens a replica that was never in a group again.
-  static func reopenAlone(_ replica: Replica, dropping stuck: KeyspaceRecord?, logger: Logger) async throws
+  static func reopenAlone(_ replica: Replica, _ configuration: ReplicaConfiguration, logger: Logger)
+    async throws
     -> Replica
   {
-    var configuration = replica.configuration
-    configuration.dropsBeforeReplay = stuck
     // The error is the reason for which it has halted.
     try await NIOThreadPool.singleton.runIfActive { try? replica.stop() }
-    return try await whenReleased { [configuration] in try Replica(opening: configuration, logger: logger) }
+    return try await whenReleased { try Replica(opening: configuration, logger: logger) }
   }
 
   private static let releasePatience = Duration.seconds(10)

@@ -39,8 +39,9 @@ final class StateFetch: Sendable {
       State(progress: RepairProgress(isDamaged: replica.state.condition != .leftBehind, now: replica.now)))
   }
 
-  /// - Returns: the record with which the log adopts the new state.
-  func run() async throws(CancellationError) -> StateRecord {
+  /// - Returns: the record with which the log adopts the new state; `nil` if the present one should serve again,
+  ///   because it has only lost some bytes and no member is whole.
+  func run() async throws(CancellationError) -> StateRecord? {
     // Unstructured, so that it does not run on the repair's threads: a hung disk blocks those.
     let watchdog = Task { try await watch() }
     defer { watchdog.cancel() }
@@ -54,7 +55,12 @@ final class StateFetch: Sendable {
         let reason = ClientFailure(error).detail
         if logged != reason { logger.notice("no copy of the group's state yet: \(reason)") }
         logged = reason
-        state.withLock { $0.progress.failed(Self.classify(error), reason: reason, now: replica.now) }
+        let isFutile = state.withLock { state in
+          state.progress.failed(
+            Self.classify(error), reason: reason, others: replica.otherCopies, now: replica.now)
+          return state.progress.isFutile
+        }
+        if isFutile, replica.canBeHealed { return nil }
       }
       do { try await Task.sleep(for: state.withLock { $0.progress.retryDelay }) } catch {
         throw CancellationError()

@@ -72,8 +72,8 @@ extension Replica {
   ) async throws {
     let entries = try store.latestEntries()
     let keyspace = store.keyspace(named: batch.keyspace)
-    let parts = try await Self.historyReads.run { [store] in
-      if store.isOnlyCopy, let keyspace {
+    let parts = try await Self.historyReads.run { [store, isLastCopy] in
+      if isLastCopy, let keyspace {
         try store.storedVersions(of: keyspace.name)?.checkReplacing(batch.operations, in: keyspace)
       }
       // Other members may have to copy the pieces that this one leaves in their packs.

@@ -18,8 +18,8 @@ import Synchronization
 /// replica reports why and accepts nothing more. When the state cannot be written, or cannot be read where an entry
 /// needs it, the replica becomes read-only.
 public final class Replica: Sendable {
-  /// Has the server open its halted replica again, and returns the new one. It may drop a keyspace before the replay.
-  typealias Reopening = @Sendable (_ dropping: KeyspaceRecord?) async throws -> Replica
+  /// Has the server open its halted replica again without a keyspace, and returns the new replica.
+  typealias StuckDrop = @Sendable (KeyspaceRecord) async throws -> Replica
 
   public let configuration: ReplicaConfiguration
   let parts: SteppedReplica
@@ -256,12 +256,10 @@ public final class Replica: Sendable {
 
   /// Which state the log names.
   var state: StateRecord { status.state.withLock { $0 } }
-  /// Returns when a copy of another member's state has to take the place of this one's.
-  func untilCopyIsNeeded() async throws(CancellationError) {
-    try await status.state.waitUnlessCancelled { $0.needsCopy ? () : nil }
-  }
   /// Set while the repair makes no progress.
   let repairAlarm = Mutex<String?>(nil)
+  /// The calls of `push --repair` that are running, and whether one has ended.
+  let healings = AsyncCondition<(running: Int, hasEnded: Bool)>((0, false))
   func nextStep(of target: inout RepairTarget) -> RepairTarget.Step { parts.nextStep(of: &target, now: now) }
   /// Where that copy grows.
   var copyPath: String { parts.copyPath }

@@ -6,15 +6,14 @@ import StreamDiffTransport
 import StreamDiffWire
 import Synchronization
 
-/// Owns a server's current `Replica`. It opens a new one when a group forms, when a single server becomes a group, and
-/// after each repair. Anything that must outlive those transitions belongs here.
+/// Owns a server's current `Replica`. It opens a new one when a group forms, when a single server becomes a group, after
+/// each repair, and when a halted one can continue. Anything that must outlive those transitions belongs here.
 final class ReplicaSupervisor: Sendable {
   private struct State: Sendable {
     var replica: Replica?
     var membership: Membership?
     /// Whether a single server is becoming a group that others can join.
     var isFounding = false
-    var isReopening = false
     var failure: (any Error)?
     var onFailure: [@Sendable (any Error) -> Void] = []
     var onChange: (@Sendable (Replica?) -> Void)?
@@ -27,8 +26,10 @@ final class ReplicaSupervisor: Sendable {
   /// Low-priority threads for repairs.
   private let background: ReadPool
   private let logger: Logger
-  /// Waits for the group to form, then runs repairs as they are needed.
+  /// Waits for the group to form, then replaces the replica whenever it needs that.
   private let opening = Mutex<Task<Void, Never>?>(nil)
+  /// Counts new replicas and failures.
+  private let changes = AsyncCondition<UInt64>(0)
 
   /// `nil` until the group has formed.
   var replica: Replica? { state.withLock { $0.replica } }
@@ -49,16 +50,13 @@ final class ReplicaSupervisor: Sendable {
   {
     state.withLock { $0.onChange = onChange }
     if let replica { take(replica) }
-    guard let membership else { return }
-    membership.connect(listeningOn: address)
+    membership?.connect(listeningOn: address)
     keepOpen(replica, membership)
   }
 
   /// Ends a running repair, transfers leadership and disconnects from the peers. The replica stays open.
   func leaveGroup() async {
-    let opening = opening.withLock { $0 }
-    opening?.cancel()
-    await opening?.value
+    await stopOpening()
     if let replica { await Membership.handOver(replica) }
     await membership?.leave()
     state.withLock { $0.onChange = nil }
@@ -66,14 +64,23 @@ final class ReplicaSupervisor: Sendable {
 
   private func announce(_ replica: Replica?) { state.withLock { $0.onChange }?(replica) }
 
-  /// - Parameter replica: `nil` while its group forms.
-  private func keepOpen(_ replica: Replica?, _ membership: Membership) {
+  private func stopOpening() async {
+    let opening = opening.withLock { $0 }
+    opening?.cancel()
+    await opening?.value
+  }
+
+  /// - Parameters:
+  ///   - replica: `nil` while its group forms.
+  ///   - membership: `nil` for a single server.
+  private func keepOpen(_ replica: Replica?, _ membership: Membership?) {
     let task = Task {
       do {
         var open = replica
         while true {
-          let next =
-            if let open { try await exchange(open, membership) } else { try await membership.form() }
+          let opened: Replica? =
+            if let open { try await successor(of: open, membership) } else { try await membership?.form() }
+          guard let next = opened else { return }
           if open == nil { logGroup(of: next, isFounder: next.members?.version == 0) }
           announce(next)
           take(next)
@@ -88,15 +95,34 @@ final class ReplicaSupervisor: Sendable {
     opening.withLock { $0 = task }
   }
 
-  /// Waits until a replica needs a copy of its group's state, fetches one, and opens the replica with it.
-  private func exchange(_ replica: Replica, _ membership: Membership) async throws -> Replica {
-    try await replica.untilCopyIsNeeded()
-    let fetch = StateFetch(
-      replica: replica, network: membership.network, pool: background, dialer: dialer, counters: counters,
-      logger: logger)
-    let copy = try await withTaskExecutorPreference(background) { try await fetch.run() }
+  /// Waits until a replica has to be opened again, and does that. One that has withdrawn gets a copy of its group's state
+  /// first, or returns to service if no member can supply one.
+  private func successor(of replica: Replica, _ membership: Membership?) async throws -> Replica {
+    let reopening = try await replica.untilReopeningIsNeeded()
+    var copy: StateRecord?
+    if reopening == nil {
+      // Only a member withdraws.
+      guard let membership else { throw CancellationError() }
+      let fetch = StateFetch(
+        replica: replica, network: membership.network, pool: background, dialer: dialer, counters: counters,
+        logger: logger)
+      copy = try await withTaskExecutorPreference(background) { try await fetch.run() }
+    }
+    if copy == nil { try await replica.untilHealingsEnd() }
+    var configuration = replica.nextConfiguration
+    switch reopening {
+    case .replay: logger.notice("the entry that has stopped writes can be applied now")
+    case .drop(let stuck):
+      logger.notice("dropping keyspace \(stuck.name), whose damage has stopped all writes")
+      configuration.dropsBeforeReplay = stuck
+    case nil where copy == nil: configuration.returnsToService = true
+    case nil: configuration.earlierDamage = nil
+    }
     announce(nil)
-    return try await membership.reopen(replica, adopting: copy)
+    guard let membership else {
+      return try await Membership.reopenAlone(replica, configuration, logger: logger)
+    }
+    return try await membership.reopen(replica, configuration, adopting: copy)
   }
 
   /// The replica as a member of a group, and its connections with the others. One that was always alone becomes a group.
@@ -115,6 +141,7 @@ final class ReplicaSupervisor: Sendable {
     else { throw MemberRefusal(.unavailable, "the members are being changed: try again") }
     defer { state.withLock { $0.isFounding = false } }
     let group = try await foundGroup(replica, for: others, at: address)
+    await stopOpening()
     announce(nil)
     do {
       let (next, membership) = try await Membership.open(replica, in: group, dialer: dialer, logger: logger)
@@ -131,28 +158,17 @@ final class ReplicaSupervisor: Sendable {
     }
   }
 
-  /// Opens a single server's replica again, so that it replays the log entry at which it has halted.
-  /// - Parameter stuck: a keyspace to drop before the replay.
-  func reopen(_ halted: Replica, dropping stuck: KeyspaceRecord?) async throws -> Replica {
-    guard state.withLock({ $0.replica === halted && !Swift.exchange(&$0.isReopening, with: true) }) else {
+  /// Has a halted replica opened again without the keyspace whose damage has stopped it.
+  func drop(_ stuck: KeyspaceRecord, from halted: Replica) async throws -> Replica {
+    guard halted.parts.status.requestReopening(.drop(stuck)) else {
       throw GRPCStatus(.unavailable, "this replica opens: try again")
     }
-    defer { state.withLock { $0.isReopening = false } }
-    announce(nil)
-    do {
-      // In a new task, because the caller may hang up.
-      let next = try await Task { [logger] in
-        try await Membership.reopenAlone(halted, dropping: stuck, logger: logger)
+    let next = try await changes.waitUnlessCancelled { [self] _ -> Result<Replica, any Error>? in
+      state.withLock { state in
+        state.failure.map { .failure($0) } ?? state.replica.flatMap { $0 === halted ? nil : .success($0) }
       }
-      .value
-      if let stuck { logger.notice("dropped keyspace \(stuck.name), whose damage had stopped all writes") }
-      announce(next)
-      take(next)
-      return next
-    } catch {
-      fail(error)
-      throw error
     }
+    return try next.get()
   }
 
   private func logGroup(of replica: Replica, isFounder: Bool) {
@@ -165,6 +181,7 @@ final class ReplicaSupervisor: Sendable {
 
   private func take(_ replica: Replica) {
     state.withLock { $0.replica = replica }
+    changes.update { $0 += 1 }
     replica.whenFailed { self.fail(self.membership?.peers.refusal ?? $0) }
   }
 
@@ -174,6 +191,7 @@ final class ReplicaSupervisor: Sendable {
       defer { state.onFailure = [] }
       return state.onFailure
     }
+    changes.update { $0 += 1 }
     for listener in listeners { listener(error) }
   }
 

@@ -366,7 +366,7 @@ public final class StreamDiffServer: Sendable {
       replication: supervisor.membership?.network.replication, snapshots: snapshots,
       followerReads: followerReads,
       version: configuration.version, sources: statusSources, lagClock: LagClock(replica),
-      reopen: { [supervisor] in try await supervisor.reopen(replica, dropping: $0) },
+      dropStuck: { [supervisor] in try await supervisor.drop($0, from: replica) },
       address: { [weak self] in self?.address.description ?? "" })
     monitoring.follow(group)
     let migrationHost = migrations.host(for: replica, pool: pool, sessions: registry, zones: zones)

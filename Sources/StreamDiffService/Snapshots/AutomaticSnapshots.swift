@@ -115,6 +115,7 @@ struct AutomaticSnapshots {
     // A replica that cannot read which snapshots a migration holds keeps all of them within the budget.
     let held = replica.health.isWithdrawn ? nil : try? context.heldSnapshots(replica)
     let expiring = Set(replica.store.keyspaces.compactMap(\.name.deadlinesOwner))
+    let damage = replica.store.knownDamage
     return automatic.map { manifest in
       let pinned = tables[manifest.index, default: [:]].filter {
         live[$0.key] == nil && !manual.contains($0.key)
@@ -126,7 +127,9 @@ struct AutomaticSnapshots {
           expiring: expiring)
       }
       candidate.isLeased = leased.contains(manifest.index)
-      candidate.isHeld = held?.contains(manifest.index) ?? true
+      candidate.isHeld =
+        held?.contains(manifest.index) ?? true
+        || catalog.directory.holdsMissingPack(manifest.index, of: damage)
       return candidate
     }
   }

@@ -204,7 +204,9 @@ final class SnapshotKeeper: Sendable {
   private func create(_ checkpoint: Checkpoint, _ kind: SnapshotManifest.Kind) {
     do throws(StorageError) {
       let manifest = try catalog.directory.create(from: checkpoint, kind: kind)
-      catalog.add(SnapshotInfo(manifest))
+      var snapshot = SnapshotInfo(manifest)
+      snapshot.damage = checkpoint.sharedDamage()
+      catalog.add(snapshot)
       createdCount.add(1)
       state.withLock { $0.breaker.succeeded(now: catalog.now) }
       logger.log(level: kind == .manual ? .info : .debug, "took snapshot \(manifest.index.rawValue)")

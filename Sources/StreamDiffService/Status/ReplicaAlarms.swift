@@ -14,7 +14,7 @@ struct ReplicaAlarms {
 
   func report(to report: inout StatusReport) {
     addOwn(to: &report)
-    if replica.store.isOnlyCopy { add(replica.store.knownDamage, to: &report) }
+    if replica.isLastCopy { add(replica.store.knownDamage, to: &report) }
     if status.leader == .none {
       report.alarm(
         .critical, "node \(status.nodeID.rawValue) has no leader and cannot accept writes",
@@ -63,14 +63,17 @@ struct ReplicaAlarms {
     }
   }
 
-  /// A member of a group repairs itself instead, and has the alarms of that.
+  /// A member that another one can repair withdraws instead, and has the alarms of that.
   private func add(_ damage: KnownDamage, to report: inout StatusReport) {
     for (keyspace, files) in Dictionary(grouping: damage.files, by: \.keyspace).sorted(by: { $0.key < $1.key }
     ) {
       let names = files.prefix(Self.listedFiles).map { "\"\(printable($0.path))\"" }.joined(separator: ", ")
       let more = files.count > Self.listedFiles ? " and \(files.count - Self.listedFiles) more" : ""
+      let versions = VersionLabel.suffix(for: files.flatMap(\.versions))
       report.alarm(
-        .critical, "keyspace \(keyspace) has damaged content in \(names)\(more)",
+        .critical,
+        "keyspace \(keyspace) has damaged content in \(names)\(more)"
+          + (versions.isEmpty ? "" : ",\(versions)"),
         remedy:
           "To heal it, \(DamagedFile.remedy(in: keyspace)), or remove the files and the versions that have them.",
         keyspace: keyspace.description)
@@ -80,7 +83,8 @@ struct ReplicaAlarms {
       report.alarm(
         .critical, "a pack is damaged: \(StorageError(pack.code, path: pack.path, pack.detail))",
         remedy:
-          "List the files with `streamdiff verify --deep`, and heal them with `streamdiff push --repair`.")
+          "Put the pack back, or list its files with `streamdiff verify --deep` and heal them with `streamdiff push --repair`."
+      )
     }
   }
 

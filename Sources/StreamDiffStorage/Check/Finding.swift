@@ -24,7 +24,10 @@ public struct Finding: Hashable, Sendable {
   /// `detail`, and the remedy for a damaged file.
   package var advice: String {
     guard let file else { return detail }
-    return detail + (keyspace == nil ? "; this affects \(file)" : "") + "; " + file.remedy
+    let affected =
+      keyspace == nil
+      ? "; this affects \(file)" : file.versions.isEmpty ? "" : ",\(VersionLabel.suffix(for: file.versions))"
+    return detail + affected + "; " + file.remedy
   }
 
   public init(

@@ -1,49 +1,25 @@
 package import StreamDiffCore
 import Synchronization
 
-/// The files in which reads have found damage, each with one value that failed.
-package final class DamagedFiles: Sendable {
-  /// The most files that are remembered. Each costs some reads at every check.
-  private static let limit: Int = 256
-
-  private struct Name: Hashable {
-    let keyspace: KeyspaceName
-    let path: [UInt8]
-
-    init(_ file: DamagedFile) { (keyspace, path) = (file.keyspace, file.path) }
-  }
-
-  private let files: Mutex<[Name: DamagedFile]> = Mutex([:])
-
-  var all: [DamagedFile] {
-    files.withLock { Array($0.values) }.sorted {
-      $0.keyspace == $1.keyspace ? KeyOrder.precedes($0.key, $1.key) : $0.keyspace < $1.keyspace
-    }
-  }
-
-  package func add(_ file: DamagedFile) {
-    files.withLock { if $0.count < Self.limit || $0[Name(file)] != nil { $0[Name(file)] = file } }
-  }
-
-  func remove(_ file: DamagedFile) { files.withLock { if $0[Name(file)] == file { $0[Name(file)] = nil } } }
-}
-
 /// The damage that this process has found in a state, and that has not ended since.
 package struct KnownDamage: Sendable {
   /// Sorted by keyspace and path.
   package let files: [DamagedFile]
   /// One error for each damaged pack.
   package let packs: [StorageError]
+
+  package var isEmpty: Bool { files.isEmpty && packs.isEmpty }
 }
 
 extension StateStore {
   /// Reads nothing.
   package var knownDamage: KnownDamage {
     let packs = (try? current().0.packs?.files.damage) ?? [:]
-    return KnownDamage(files: damagedFiles.all, packs: packs.sorted { $0.key < $1.key }.map(\.value.error))
+    return KnownDamage(
+      files: damagedFiles.all.map(\.file), packs: packs.sorted { $0.key < $1.key }.map(\.value.error))
   }
 
-  /// Whether a read has met a damaged table or blob file. The state then gives no snapshot.
+  /// Whether a read has met a damaged table or blob file.
   package var hasMetDamagedTable: Bool {
     (try? current().0.database?.hasMetDamage.load(ordering: .relaxed)) ?? false
   }
@@ -56,11 +32,13 @@ extension StateStore {
   /// Blocks.
   /// - Throws: `.damaged` if the version has a value that is known to be lost.
   package func checkKnownDamage(in version: VersionNumber, of name: KeyspaceName) throws(StorageError) {
-    let files = damagedFiles.all.filter { $0.keyspace == name }
-    guard !files.isEmpty, let view = try view().pinned(to: version, of: name),
+    // A start knows a missing pack, but not yet its files.
+    if !knownDamage.packs.isEmpty { try recheckDamage() }
+    let keys = damagedFiles.all.filter { $0.name.keyspace == name }.flatMap(\.keys)
+    guard !keys.isEmpty, let view = try view().pinned(to: version, of: name),
       let keyspace = view.keyspace(named: name)
     else { return }
-    for file in files { _ = try view.get(file.key, in: keyspace) }
+    for key in keys { _ = try view.get(key, in: keyspace) }
   }
 
   /// Reads the long values that a revert to the version would restore. Where history is in packs, neither the push that
@@ -94,12 +72,18 @@ extension StateStore {
   /// - Returns: whether some damage has ended.
   @discardableResult
   package func recheckDamage() throws(StorageError) -> Bool {
-    let known = knownDamage
-    guard !known.files.isEmpty || !known.packs.isEmpty else { return false }
-    let view = try view().stored
-    let intact = known.files.filter { (try? view.read(allVersionsOf: $0)) != nil }
-    for file in intact { damagedFiles.remove(file) }
-    return try recheckPacks(in: view) || !intact.isEmpty
+    guard !knownDamage.isEmpty else { return false }
+    let view = try view()
+    defer { findAffectedVersions(in: view) }
+    var hasEnded = false
+    for entry in damagedFiles.all {
+      let intact = entry.keys.prefix {
+        (try? view.stored.read(allVersionsOf: $0, in: entry.name.keyspace)) != nil
+      }
+      damagedFiles.remove(Array(intact), of: entry.name)
+      if intact.count == entry.keys.count { hasEnded = true }
+    }
+    return try recheckPacks(in: view.stored) || hasEnded
   }
 
   /// A pack stays damaged while its witness fails. Otherwise all of its live pieces are read.
@@ -161,13 +145,13 @@ extension StoredView {
     }
   }
 
-  /// Reads the file's damaged key in the stored entries and in every layer.
-  fileprivate func read(allVersionsOf file: DamagedFile) throws(StorageError) {
-    guard let keyspace = keyspace(named: file.keyspace) else { return }
-    _ = try get(file.key, in: keyspace)
+  /// Reads a key in the stored entries and in every layer.
+  fileprivate func read(allVersionsOf key: [UInt8], in name: KeyspaceName) throws(StorageError) {
+    guard let keyspace = keyspace(named: name) else { return }
+    _ = try get(key, in: keyspace)
     guard let versioned = try VersionReader(keyspace, in: self) else { return }
     for layer in versioned.state.allLayers.map({ versioned.layers([$0]) }) {
-      if let record = try layer.record(of: file.key) { _ = try layer.value(of: record) }
+      if let record = try layer.record(of: key) { _ = try layer.value(of: record) }
     }
   }
 }

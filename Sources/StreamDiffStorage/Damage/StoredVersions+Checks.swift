@@ -1,6 +1,6 @@
 package import StreamDiffCore
 
-/// Reads what a command will read when it is applied. A single server proposes no command that would halt it.
+/// Reads what a command will read when it is applied. The last copy of a state proposes no command that would halt it.
 extension StoredVersions {
   /// - Throws: `.damaged` if a draft could not save the values that the operations replace.
   package func checkReplacing(_ operations: EncodedOperations, in keyspace: KeyspaceRecord)
@@ -19,39 +19,66 @@ extension StoredVersions {
   {
     guard let (layers, cursor) = state.nextRecords(of: work) else { return }
     let page = try entries.undoRecords(layers: layers, from: cursor, limit: Int(size.records), in: history)
-    guard work == .revert else { return }
+    guard work != .forget else { return }
     var hash = SHA256()
     var bytes = 0
     for (key, record) in page.records where bytes < size.bytes {
-      let restored = record.digest(of: key, using: &hash)
-      if let replaced = try checkReplacing(key, in: keyspace, unless: restored, &hash) {
-        bytes += replaced + (record.valueBytes ?? 0)
+      if work == .revert {
+        let restored = record.digest(of: key, using: &hash)
+        guard let replaced = try checkReplacing(key, in: keyspace, unless: restored, &hash) else { continue }
+        bytes += replaced
       }
+      try checkRestoring(record, of: key, in: keyspace)
+      bytes += record.valueBytes ?? 0
     }
   }
 
   /// - Parameter unchanged: the digest with which the key would stay as it is.
-  /// - Returns: the size of the value that is replaced, if there is one.
+  /// - Returns: the size of the value that is replaced, or 0 for an absent key; `nil` if the key stays as it is.
   @discardableResult
   private func checkReplacing(
     _ key: [UInt8], in keyspace: KeyspaceRecord, unless unchanged: Digest? = nil, _ hash: inout SHA256
   ) throws(StorageError) -> Int? {
     do throws(StorageError) {
-      guard let stored = try entries.reads.digestRecord(at: StoreKey.prefix(.digests, keyspace.id) + key),
-        stored.digest != unchanged
-      else { return nil }
+      let stored = try entries.reads.digestRecord(at: StoreKey.prefix(.digests, keyspace.id) + key)
+      guard stored?.digest != unchanged else { return nil }
+      guard let stored else { return 0 }
       let record = DigestRecord(key: key, digest: stored.digest, valueBytes: stored.valueBytes)
-      if UndoRecord.valueDigest(inKeyOf: record, using: &hash) == nil {
-        _ = try entries.value(of: key, in: keyspace)
+      let isPiece = UndoRecord.valueDigest(inKeyOf: record, using: &hash) != nil
+      if isPiece, staysInPlace(stored) { return stored.valueBytes }
+      do throws(StorageError) { _ = try entries.value(of: key, in: keyspace) } catch
+        where isPiece && error.provesLoss
+      {
+        // The history records the piece as lost.
       }
       return stored.valueBytes
     } catch  where error.code == .damaged {
       var refusal = error
-      refusal.detail += "; the next version of keyspace \(keyspace.name) would have to save this value"
+      refusal.detail += "; a new version of keyspace \(keyspace.name) has to copy this value into the history"
       if refusal.file == nil {
         refusal.detail += ": \(DamagedFile.remedy(in: keyspace.name)), or drop the keyspace"
       }
       throw refusal
     }
+  }
+
+  private func checkRestoring(_ record: UndoRecord, of key: [UInt8], in keyspace: KeyspaceRecord)
+    throws(StorageError)
+  {
+    guard case .separate(let digest, _, let layer) = record else { return }
+    let saved = StoreKey.prefix(.digests, history.id) + HistoryKey.value(digest, savedIn: layer)
+    do throws(StorageError) {
+      if keyspace.kind == .directory, try entries.reads.digestRecord(at: saved).map(staysInPlace) == true {
+        return
+      }
+      _ = try entries.oldValue(of: record, in: history)
+    } catch {
+      if !error.provesLoss { throw error.affecting(key, in: keyspace) }
+    }
+  }
+
+  /// Whether a transaction shares the piece's place instead of reading it.
+  private func staysInPlace(_ piece: StoredDigest) -> Bool {
+    piece.place != nil && (entries.reads as? PackedReads)?.engine.layout == .packsWithHistory
   }
 }

@@ -75,6 +75,8 @@ final class LoadedPieces {
   }
 
   private func damage(at place: PackPlace, _ detail: String) -> StorageError {
-    files.noteDamage(in: place.pack, at: UInt64(place.offset), detail)
+    var error = files.noteDamage(in: place.pack, at: UInt64(place.offset), detail)
+    error.isMismatch = true
+    return error
   }
 }

@@ -1,11 +1,14 @@
 import StreamDiffCore
+import Synchronization
 
 /// Makes a state with the same files in another directory, by hard links.
 struct StateClone: Sendable {
   /// If not, the caller holds a view of the flushed state.
   var flushes: Bool = true
-  /// Whether the caller checks every piece of the clone, and so can use damaged packs.
+  /// Whether the clone may share damaged packs, and lack missing ones.
   var acceptsDamagedPacks: Bool = false
+  /// Whether it may share a damaged table or blob file. RocksDB cannot compact such a clone, so it is only good for reading.
+  var acceptsDamagedTables: Bool = false
   /// The free disk space to leave when packs cannot be linked and are copied; `nil` to fail instead.
   var diskFloor: UInt64?
 
@@ -22,6 +25,9 @@ struct StateClone: Sendable {
   /// - Parameter tablesLinked: called before the packs, which may take long. The database may flush from then on.
   func make(in directory: String, tablesLinked: () -> Void = {}) throws(StorageError) {
     guard let database = engine.database else { return }
+    guard acceptsDamagedTables || !database.hasMetDamage.load(ordering: .relaxed) else {
+      throw StorageError(.damaged, path: database.path, "a database with a damaged file cannot be cloned")
+    }
     guard let packs = engine.packs else { return try database.clone(to: directory, flushes: flushes) }
     if !acceptsDamagedPacks, let damage = packs.files.damage.min(by: { $0.key < $1.key }) {
       throw damage.value.error
@@ -45,6 +51,8 @@ struct StateClone: Sendable {
   }
 
   private func add(_ packs: PackedEngine, to directory: String) throws(StorageError) {
+    // A missing pack may just have been put back.
+    for pack in packs.files.damage.keys where !packs.files.contains(pack) { packs.files.measure(pack) }
     let sizes = packs.files.sizes.filter { !retired.contains($0.key) }
     var remainingBytes = sizes.values.reduce(0, +)
     for (pack, bytes) in sizes {
@@ -52,8 +60,9 @@ struct StateClone: Sendable {
         try add(pack, of: packs.files, to: directory, remainingBytes: remainingBytes)
       } catch  where error.code == .notFound {
         // A collection may just have removed it.
-        if !acceptsDamagedPacks, !packs.leases.retired.contains(pack), packs.files.contains(pack) {
-          throw packs.files.noteDamage(in: pack, "this file is missing: put it back")
+        if !packs.leases.retired.contains(pack), packs.files.contains(pack) {
+          let damage = packs.files.noteDamage(in: pack, "this file is missing: put it back")
+          if !acceptsDamagedPacks { throw damage }
         }
       }
       remainingBytes -= bytes

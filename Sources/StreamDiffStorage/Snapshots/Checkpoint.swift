@@ -27,6 +27,8 @@ package final class Checkpoint: Sendable {
     self.database = database
     var clone = StateClone(of: try store.current().0)
     (clone.flushes, clone.diskFloor) = (false, diskFloor)
+    // Damage in one version must not stop the backups of all others.
+    (clone.acceptsDamagedPacks, clone.acceptsDamagedTables) = (true, true)
     self.clone = clone
     refresh = try store.beginRefresh()
     ticket = database.gate.close()
@@ -56,6 +58,14 @@ package final class Checkpoint: Sendable {
       throw StorageError(
         .locked, path: directory, "a concurrent flush moved the files on to entry \(found.rawValue)")
     }
+  }
+
+  /// The damage that the snapshot is known to share with the state. Blocks.
+  package func sharedDamage() -> String? {
+    _ = try? store.recheckDamage()
+    let known = store.knownDamage
+    guard let first = known.files.first else { return known.packs.first?.description }
+    return "it cannot read \(first)" + (known.files.count > 1 ? ", and \(known.files.count - 1) more" : "")
   }
 
   /// The roots at `index`. They come from a view of the same records, whose cost depends only on recent changes; loading the

@@ -114,6 +114,14 @@ package struct SnapshotDirectory: Sendable {
     return view
   }
 
+  /// Whether a snapshot has the only link to a pack that the state misses.
+  package func holdsMissingPack(_ index: LogIndex, of damage: KnownDamage) -> Bool {
+    damage.packs.compactMap(\.path).contains { missing in
+      guard access(missing, F_OK) != 0, let slash = missing.lastIndex(of: "/") else { return false }
+      return access(path(of: index) + missing[slash...], F_OK) == 0
+    }
+  }
+
   /// The sizes of the tables, blob files and packs in a snapshot or a state, by inode.
   package static func tables(in directory: String) throws(StorageError) -> [UInt64: UInt64] {
     var sizes: [UInt64: UInt64] = [:]

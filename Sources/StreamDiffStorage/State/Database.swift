@@ -293,11 +293,7 @@ package final class Database: StateEngine, @unchecked Sendable {
   }
 
   /// Makes a database with the same files in `directory`, by hard links. It is there completely or not at all.
-  /// - Throws: `.damaged` if a call has met a bad file, which the clone would share.
   func clone(to directory: String, flushes: Bool = true) throws(StorageError) {
-    guard !hasMetDamage.load(ordering: .relaxed) else {
-      throw StorageError(.damaged, path: path, "a database with a damaged file cannot be cloned")
-    }
     let checkpoint = try check { rocksdb_checkpoint_object_create(handle, $0) }.unwrapped(path)
     defer { rocksdb_checkpoint_object_destroy(checkpoint) }
     try check { rocksdb_checkpoint_create(checkpoint, directory, flushes ? 0 : .max, $0) }

@@ -33,7 +33,7 @@ package struct EngineEntries: EntrySource, Sendable {
     return entries
   }
 
-  package func damage(_ detail: String) -> StorageError { StorageError(.damaged, path: reads.path, detail) }
+  package func damage(_ detail: String) -> StorageError { StorageError(mismatchAt: reads.path, detail) }
 
   /// The size of a stored value, without reading it; `nil` if the key is absent.
   /// - Parameter countsPacked: if not, a piece in a pack has the size 0.

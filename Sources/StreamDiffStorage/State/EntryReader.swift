@@ -44,17 +44,17 @@ extension StorageError {
     -> StorageError
   {
     if keyspace.kind == .directory {
-      return StorageError(.damaged, path: path, "a value is not what its digest says").affecting(
+      return StorageError(mismatchAt: path, "a value is not what its digest says").affecting(
         key, in: keyspace)
     }
     if let owner = keyspace.name.historyOwner, HistoryKey.digest(ofValueAt: Array(key)) != nil {
       return StorageError(
-        .damaged, path: path, "a value in an old version of keyspace \(owner) is not what its digest says")
+        mismatchAt: path, "a value in an old version of keyspace \(owner) is not what its digest says")
     }
     let digits = Array("0123456789abcdef".utf8)
     let hex = key.prefix(64).flatMap { [digits[Int($0 >> 4)], digits[Int($0 & 15)]] }
     return StorageError(
-      .damaged, path: path,
+      mismatchAt: path,
       "value of key \(String(decoding: hex, as: UTF8.self))\(key.count > 64 ? "…" : "") (hex) in keyspace "
         + "\(keyspace.name) is not what its digest says; do not use it, restore it from another copy")
   }

@@ -3,12 +3,17 @@ public import StreamDiffCore
 extension StateView {
   /// A digest of everything that whole replicas have in common at this index.
   public func groupRoot() throws(StorageError) -> GroupRoot {
+    try groupRoot(after: EntryID(index, term: term))
+  }
+
+  /// The root that the state had after an entry, provided that no later one has changed it.
+  package func groupRoot(after entry: EntryID) throws(StorageError) -> GroupRoot {
     var found: [GroupRoot.Keyspace] = []
     for keyspace in stored.keyspaces {
       found.append(GroupRoot.Keyspace(keyspace, root: try stored.tree(of: keyspace).root))
     }
     return GroupRoot(
-      after: EntryID(index, term: term), members: members, sessions: try digestOfSessions(), found)
+      after: entry, members: members, sessions: try digestOfSessions(), found)
   }
 
   /// SHA-256 of the record of all sessions, and of those of single sessions and writers, each as length u32 | key | length u32 |

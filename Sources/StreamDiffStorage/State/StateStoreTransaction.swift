@@ -215,7 +215,7 @@ public final class StateStoreTransaction: StateTransaction {
   public func putLost(_ entry: DigestRecord, in keyspace: KeyspaceRecord, cause: StorageError)
     throws(StorageError)
   {
-    guard cause.code == .damaged, members?.hasOneMember ?? true else { throw cause }
+    guard cause.provesLoss else { throw cause }
     operations += 1
     let record = StoredDigest(digest: entry.digest, valueBytes: entry.valueBytes)
     entry.key.withBytes { key in
@@ -228,7 +228,7 @@ public final class StateStoreTransaction: StateTransaction {
     if losses.isEmpty || losses.last?.file?.path != loss.file?.path { losses.append(loss) }
   }
 
-  /// Gives the entry the place of a committed piece. A damaged pack gets no further records, so that it can be emptied.
+  /// Gives the entry the place of a committed piece. It does so in a damaged or missing pack too, whose bytes may come back.
   public func share(
     _ source: DigestRecord, in origin: KeyspaceRecord, as entry: DigestRecord, in keyspace: KeyspaceRecord
   ) throws(StorageError) -> Bool {
@@ -236,10 +236,15 @@ public final class StateStoreTransaction: StateTransaction {
       packs.takes(key: entry.key.span.bytes, valueBytes: entry.valueBytes, in: keyspace),
       source.key.withBytes({ overlay.find($0, in: origin.id) }) == nil,
       let stored = try digestRecord(of: source.key.span, in: origin), stored.digest == source.digest,
-      let place = stored.place, !packs.files.isDamaged(place.pack)
+      let place = stored.place
     else { return false }
     // A draft may have put a piece again that its discard now restores.
     if keyspace.kind == .directory, let replaced = try digestRecord(of: entry.key.span, in: keyspace) {
+      if replaced.digest == entry.digest, replaced.place?.pack != place.pack,
+        packs.files.isDamaged(place.pack)
+      {
+        return true
+      }
       packedGrowth.add(replaced, isHistory: false, times: -1)
       entry.key.withBytes { write($0, in: keyspace.id, nil) }
     }

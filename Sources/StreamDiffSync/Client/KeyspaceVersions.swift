@@ -130,7 +130,8 @@ public struct KeyspaceVersions: Sendable {
       number: response.version, version: response.log.versions.first { $0.number == response.version },
       move: response.hasChanged
         ? response.log.moves.first { $0.to == response.version }
-          ?? VersionLog.Move(from: nil, to: response.version) : nil)
+          ?? VersionLog.Move(from: nil, to: response.version) : nil,
+      damage: response.damage.isEmpty ? nil : printable(response.damage.utf8))
   }
 
   /// The version that a tag names, and the tag's latest moves.
@@ -292,6 +293,8 @@ package struct MovedTag: Sendable {
   package let version: VersionLog.Version?
   /// `nil` if the tag named that version already.
   package let move: VersionLog.Move?
+  /// After a rollback, why the server cannot read all of that version.
+  package let damage: String?
 }
 
 extension VersionChangeResponse {

@@ -112,6 +112,11 @@ extension VersionSubcommand {
     ]
     print((moved.version?.json ?? [("version", .number(moved.number))]) + fields, or: text)
     if let warning = moved.version?.warning { Output.complain(warning) }
+    if let damage = moved.damage {
+      Output.complain(
+        "only machines that still have v\(moved.number) can go back to it, because the server cannot read it: \(damage)"
+      )
+    }
   }
 }
 

@@ -21,7 +21,7 @@ public struct GroupService: Sendable {
   let version: String
   let sources: StatusSources
   let lagClock: LagClock
-  let reopen: Replica.Reopening
+  let dropStuck: Replica.StuckDrop
   /// The address that the server listens on.
   let address: @Sendable () -> String
 
@@ -30,8 +30,8 @@ public struct GroupService: Sendable {
       "/\(Self.name)/Status": .unary(status), "/\(Self.name)/TransferLeadership": .unary(transferLeadership),
       "/\(Self.name)/Verify": .unary(verify),
     ])
-    router.merge(MaintenanceService(replica: replica, sessions: sessions, reopen: reopen).router)
-    router.merge(HealService(replica: replica, pool: pool, reopen: reopen).router)
+    router.merge(MaintenanceService(replica: replica, sessions: sessions, dropStuck: dropStuck).router)
+    router.merge(HealService(replica: replica, pool: pool).router)
     return router
   }
 

@@ -14,25 +14,24 @@ struct HealService: Sendable {
 
   let replica: Replica
   let pool: ReadPool
-  let reopen: Replica.Reopening
 
   var router: RPCRouter { RPCRouter(["/\(GroupService.name)/Heal": .stream(heal)]) }
 
   @Sendable private func heal(_ stream: ServerStream) async throws {
     do {
       let name = try KeyValueService.keyspace(await Self.request(on: stream).keyspace)
-      if let reason = replica.health.readRefusal { throw reason }
+      if let reason = replica.health.readRefusal, !replica.canBeHealed { throw reason }
       guard let keyspace = replica.store.keyspace(named: name) else {
         throw GRPCStatus(missing: name)
       }
-      var result = try await search(keyspace, stream)
-      try await pool.run { try replica.didHeal() }
-      // An interrupted call may have healed everything already.
-      if replica.stuckKeyspace == name, result.healed > 0 || result.remaining == 0 {
-        _ = try await reopen(nil)
+      // The replica must stay open until the result has left.
+      try await replica.healing {
+        var result = try await search(keyspace, stream)
+        try await pool.run { try replica.didHeal() }
+        await replica.untilHaltIsRetried()
+        result.isComplete = true
+        try await stream.send(result.encode())
       }
-      result.isComplete = true
-      try await stream.send(result.encode())
     } catch {
       throw RPCError(mapping: error)
     }

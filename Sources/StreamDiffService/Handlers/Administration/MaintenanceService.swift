@@ -10,7 +10,7 @@ struct MaintenanceService: Sendable {
 
   let replica: Replica
   let sessions: SyncRegistry
-  let reopen: Replica.Reopening
+  let dropStuck: Replica.StuckDrop
 
   var router: RPCRouter {
     RPCRouter([
@@ -64,7 +64,7 @@ struct MaintenanceService: Sendable {
 
   /// A halted replica applies no proposal, so the drop takes effect while the replica opens again.
   private func drop(stuck keyspace: KeyspaceRecord) async throws -> DropKeyspaceResponse {
-    let next = try await reopen(keyspace)
+    let next = try await dropStuck(keyspace)
     guard next.store.keyspace(named: keyspace.name)?.id != keyspace.id else {
       throw GRPCStatus(.failedPrecondition, "keyspace \(keyspace.name) is in use by a mirror or a migration")
     }

@@ -72,12 +72,52 @@ struct ScrubService: Sendable {
       }
     }
     replica.take(pass)
+    // A bad block of a table or a blob file names no key.
+    let isUnnamed = pass.findings.damages.contains { $0.keyspace == nil && $0.file == nil }
+    let values = isUnnamed && replica.isLastCopy ? try await unreadableValues(stream, progress: response) : []
     response.isComplete = pass.isComplete
-    response.damages = pass.findings.damages.prefix(Self.listed).map { finding in
-      ScrubResponse.Damage(
-        keyspace: finding.keyspace ?? "", key: finding.key ?? [],
-        detail: finding.keyspace == nil ? finding.error.description : finding.advice)
+    response.damages = try await pool.run { [findings = pass.findings] in
+      // So that no alarm outlasts a pass that has found nothing.
+      _ = try? replica.store.recheckDamage()
+      return (findings.damages + values).prefix(Self.listed).map(describe)
     }
     try await stream.send(response.encode())
+  }
+
+  /// Reads each value by its key, and lists one finding for each file or key that fails.
+  private func unreadableValues(_ stream: ServerStream, progress: ScrubResponse) async throws -> [Finding] {
+    var (findings, reported): ([Finding], ContinuousClock.Instant) = ([], .now)
+    for keyspace in replica.store.keyspaces where !keyspace.name.isHidden {
+      var search = DamageSearch(in: keyspace.name)
+      while !search.isComplete, findings.count < Self.listed {
+        let part = try await pool.run { [search] () -> (DamageSearch, [DamagedValue])? in
+          var next = search
+          // Without its digest records, a keyspace cannot list its values.
+          return (try? next.read(replica.view())).map { (next, $0) }
+        }
+        guard let (next, values) = part else { break }
+        search = next
+        for value in values {
+          var finding = Finding(value.error)
+          (finding.keyspace, finding.key) = (keyspace.name.description, finding.file?.path ?? value.entry.key)
+          if !findings.contains(where: { ($0.keyspace, $0.key) == (finding.keyspace, finding.key) }) {
+            findings.append(finding)
+          }
+        }
+        guard reported.duration(to: .now) >= Self.reportPeriod else { continue }
+        try await stream.send(progress.encode())
+        reported = .now
+      }
+    }
+    return findings
+  }
+
+  /// Blocks.
+  private func describe(_ found: Finding) -> ScrubResponse.Damage {
+    var finding = found
+    finding.file = found.file.map(replica.store.namingVersions(of:))
+    return ScrubResponse.Damage(
+      keyspace: finding.keyspace ?? "", key: finding.key ?? [],
+      detail: finding.keyspace == nil ? finding.error.description : finding.advice)
   }
 }

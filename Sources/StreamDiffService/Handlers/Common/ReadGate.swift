@@ -121,12 +121,12 @@ final class ReadGate: Sendable {
     return view
   }
 
-  /// Notes damage that a read has met. The replica then withdraws, so the client is told to try another member.
+  /// Notes damage that a read has met. If another member is whole, this one withdraws, so the client is told to try again.
   /// - Returns: the error for the client.
   func failure(_ error: any Error, of read: ReadCall) -> any Error {
-    replica.noteDamage(error)
+    let error = replica.noting(error)
     let isDamage = (error as? StorageError)?.code == .damaged || (error as? ReplicaError)?.code == .damaged
-    guard isDamage, read.consistency == .linearizable, replica.hasOtherVoters else { return error }
+    guard isDamage, read.consistency != .local, !replica.isLastCopy else { return error }
     return ReplicaError(
       .unavailable,
       "this member found damaged data and needs a repair (\(GRPCStatus(mapping: error).message)): try again")

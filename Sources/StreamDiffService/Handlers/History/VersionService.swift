@@ -32,7 +32,7 @@ struct VersionService: Sendable {
       "/\(Self.name)/Revert": handler(revert),
       "/\(Self.name)/Tag": handler(tag),
       "/\(Self.name)/Move": handler { try await move($0, $1, to: VersionSelector(requested: $0.version)) },
-      "/\(Self.name)/Rollback": handler { try await move($0, $1, to: nil) },
+      "/\(Self.name)/Rollback": handler(warnsOfDamage: true) { try await move($0, $1, to: nil) },
       "/\(Self.name)/Untag": handler(untag),
       "/\(Self.name)/Discard": handler(discard),
       "/\(Self.name)/Keep": handler(keep),
@@ -187,15 +187,29 @@ struct VersionService: Sendable {
       if case .revert(_, _, let logged) = $0 { logged.session == note.session } else { false }
     }
     if let earlier, !history.records.retainsAll(after: earlier.start) { throw attempt.overtaken("revert") }
-    if let target = history.records.version(selector)?.number, target != history.state.head,
-      replica.store.isOnlyCopy
-    {
-      try await pool.run {
-        try replica.store.checkKnownDamage(in: target, of: history.keyspace.name)
-        try replica.store.checkSavedValues(of: target, in: history.keyspace.name)
-      }
+    if let target = history.records.version(selector)?.number, target != history.state.head {
+      try await checkWhole(target, in: history.keyspace.name)
     }
     return try await attempt.run(propose)
+  }
+
+  /// - Throws: `.damaged` if this is the last copy, and it is known to lack some of the version.
+  private func checkWhole(_ version: VersionNumber, in name: KeyspaceName) async throws {
+    guard replica.isLastCopy else { return }
+    try await pool.run {
+      try replica.store.checkKnownDamage(in: version, of: name)
+      try replica.store.checkSavedValues(of: version, in: name)
+    }
+  }
+
+  /// A rollback goes ahead in spite of damage, because machines may still have that tree.
+  /// - Returns: the warning; empty without known damage.
+  private func knownDamage(in version: VersionNumber?, of name: KeyspaceName) async -> String {
+    guard let version, replica.isLastCopy, !replica.store.knownDamage.isEmpty else { return "" }
+    do { try await pool.run { try replica.store.checkKnownDamage(in: version, of: name) } } catch {
+      if (error as? StorageError)?.code == .damaged { return "\(replica.noting(error))" }
+    }
+    return ""
   }
 
   @Sendable private func tag(_ request: VersionRequest, _ history: VersionHistory) async throws -> Outcome {
@@ -248,6 +262,7 @@ struct VersionService: Sendable {
       throw VersionFailure(refusal: .version(name, error))
     }
     guard !planned.tags.contains(change.tag) else { return (planned.number, false) }
+    if target != nil { try await checkWhole(planned.number, in: name) }
     try await replica.require(.channels)
     let named: VersionNumber? = try await attempt.run { try await replica.move(change, in: name) }
     if let own = ownMove(in: try await self.history(of: name, tag: change.tag)) { return (own.to, true) }
@@ -312,18 +327,19 @@ struct VersionService: Sendable {
     }
   }
 
-  private func handler(_ change: @escaping Change) -> RPCHandler {
+  private func handler(warnsOfDamage: Bool = false, _ change: @escaping Change) -> RPCHandler {
     .stream { stream in
-      do { try await run(change, for: stream) } catch let failure as VersionFailure {
+      do { try await run(change, for: stream, warnsOfDamage: warnsOfDamage) } catch let failure
+        as VersionFailure
+      {
         throw Self.error(for: failure.refusal)
       } catch {
-        replica.noteDamage(error)
-        throw RPCError(mapping: error)
+        throw RPCError(mapping: replica.noting(error))
       }
     }
   }
 
-  private func run(_ change: @escaping Change, for stream: ServerStream) async throws {
+  private func run(_ change: @escaping Change, for stream: ServerStream, warnsOfDamage: Bool) async throws {
     var request = try VersionRequest(decoding: await Self.request(of: stream))
     if request.writer.isEmpty { request.writer = stream.peer }
     let name = try KeyValueService.keyspace(request.keyspace)
@@ -350,7 +366,8 @@ struct VersionService: Sendable {
     }
     let response = VersionChangeResponse(
       try await currentLog(of: name, tag: tag), version: outcome.version?.rawValue ?? 0,
-      hasChanged: outcome.hasChanged)
+      hasChanged: outcome.hasChanged,
+      damage: warnsOfDamage ? await knownDamage(in: outcome.version, of: name) : "")
     try await stream.send(response.encode())
   }
 

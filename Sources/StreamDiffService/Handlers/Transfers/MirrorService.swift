@@ -92,7 +92,7 @@ struct MirrorService: Sendable {
         try await body(start, stream, options)
       }
     } catch {
-      if error is StorageError { replica.noteDamage(error) }
+      let error = error is StorageError ? replica.noting(error) : error
       guard case .tooManyDeletions? = (error as? SyncLocalError)?.code else { throw RPCError(mapping: error) }
       throw RPCError.status(
         GRPCStatus(.failedPrecondition, "\(error)"), trailers: Metadata(fields: [MirrorMessage.guardTrailer]))

@@ -92,8 +92,7 @@ struct SyncService: Sendable {
       if opening.role == .receiver { try await stream.waitWhileSendSpaceIsScarce() }
     } catch {
       if let currentRead { throw RPCError(mapping: reads.failure(error, of: currentRead)) }
-      if error is StorageError { replica.noteDamage(error) }
-      throw RPCError(mapping: error)
+      throw RPCError(mapping: error is StorageError ? replica.noting(error) : error)
     }
   }
 
