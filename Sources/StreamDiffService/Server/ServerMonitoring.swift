@@ -56,13 +56,27 @@ final class ServerMonitoring: Sendable {
         await endpoints.respond(to: $0)
       }
     } catch {
-      let reason = (error as? IOError).map { String(cString: strerror($0.errnoCode)) } ?? "\(error)"
-      throw ClientFailure(.failed, "cannot listen on --http \(wanted): \(reason)")
+      throw Self.failure(error, toListenOn: wanted)
     }
     listening.withLock { $0 = server }
     let bound = ServerAddress(host: server.host, port: server.port)
     logger.info("serving the status page and metrics at \(dialer.tls == nil ? "http" : "https")://\(bound)/")
     configuration.onHTTPBound?(bound)
+  }
+
+  /// Checks that `listen` could succeed now. Blocks.
+  func checkAddress() throws(ClientFailure) {
+    guard let wanted = configuration.http else { return }
+    do {
+      try ListeningSockets.shared.checkAvailable(name: "http", host: wanted.host, port: wanted.port)
+    } catch {
+      throw Self.failure(error, toListenOn: wanted)
+    }
+  }
+
+  private static func failure(_ error: any Error, toListenOn address: ServerAddress) -> ClientFailure {
+    let reason = (error as? IOError).map { String(cString: strerror($0.errnoCode)) } ?? "\(error)"
+    return ClientFailure(.failed, "cannot listen on --http \(address): \(reason)")
   }
 
   /// Call this before the replica closes.

@@ -122,6 +122,7 @@ public final class StreamDiffServer: Sendable {
       let tuning = try ServerTuning(
         flags: configuration.tunables, directory: configuration.replica.directory,
         fileSystem: configuration.replica.fileSystem, logger: logger)
+      try checkAddresses(of: configuration, monitoring)
       var settings = configuration.replica
       settings.counters = monitoring.counters
       settings.limits.watchHistory = configuration.watchHistory
@@ -172,6 +173,21 @@ public final class StreamDiffServer: Sendable {
     server.reports.startSaving()
     try await server.startHooks()
     return server
+  }
+
+  /// Opening the directory may raise its format, force a new group or store addresses. A busy port must be found before.
+  private static func checkAddresses(of configuration: ServerConfiguration, _ monitoring: ServerMonitoring)
+    throws
+  {
+    do {
+      try ListeningSockets.shared.checkAvailable(
+        name: "grpc", host: configuration.host, port: configuration.port)
+      try monitoring.checkAddress()
+    } catch {
+      // A second start of the same server is told that the first one runs.
+      try DataDirectory.checkUnlocked(configuration.replica.directory)
+      throw error
+    }
   }
 
   private func reportStatus() {

@@ -47,6 +47,23 @@ package final class ListeningSockets: Sendable {
     return channel
   }
 
+  /// Checks that `bind` could succeed now. The socket never listens, so no client reaches it. Blocks.
+  /// - Throws: what `bind` would.
+  package func checkAvailable(name: String, host: String, port: Int) throws {
+    guard descriptors[name] == nil else { return }
+    try SocketAddress.makeAddressResolvingHost(host, port: port).withSockAddr { address, length in
+      let descriptor = socket(
+        CInt(address.pointee.sa_family), CInt(SOCK_STREAM.rawValue | SOCK_CLOEXEC.rawValue), 0)
+      guard descriptor >= 0 else { throw IOError(errnoCode: errno, reason: "socket") }
+      defer { close(descriptor) }
+      var reuses: CInt = 1
+      setsockopt(descriptor, SOL_SOCKET, SO_REUSEADDR, &reuses, socklen_t(MemoryLayout<CInt>.size))
+      guard Glibc.bind(descriptor, address, socklen_t(length)) == 0 else {
+        throw IOError(errnoCode: errno, reason: "bind")
+      }
+    }
+  }
+
   /// Lets as many connections wait as `net.core.somaxconn` allows.
   package func widenBacklogs() {
     for descriptor in descriptors.values { listen(descriptor, .max) }
