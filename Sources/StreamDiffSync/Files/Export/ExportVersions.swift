@@ -117,11 +117,13 @@ extension ExportReader {
   func visitChanges(ofVersion offset: Int, in name: KeyspaceName, _ visit: ([VersionChange]) throws -> Void)
     throws
   {
-    for range in versionSection?.blocks[name]?[offset] ?? [] {
-      let block = Block(range: range, firstKey: [])
-      guard let changes = VersionChange.list(decoding: try plain(of: block)) else { throw malformed(block) }
-      try visit(changes)
-    }
+    for range in versionSection?.blocks[name]?[offset] ?? [] { try visit(changes(in: range)) }
+  }
+
+  func changes(in range: Range<Int>) throws -> [VersionChange] {
+    let block = Block(range: range, firstKey: [])
+    guard let changes = VersionChange.list(decoding: try plain(of: block)) else { throw malformed(block) }
+    return changes
   }
 
   /// Reads the whole file, and checks every checksum and the root of every version.

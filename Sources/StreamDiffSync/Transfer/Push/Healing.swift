@@ -21,6 +21,7 @@ package final class Healing: Sendable {
   private let options: PushOptions
   private let observer: any TransferObserver
   private let scanned: Mutex<(any SyncSource)?> = Mutex(nil)
+  private let older: Mutex<OlderValues?> = Mutex(nil)
 
   /// - Parameter options: only those that say how to read the source have an effect.
   package init(
@@ -70,17 +71,35 @@ package final class Healing: Sendable {
     let source = try await source(for: response)
     return try await FileThreads.run { () throws in
       var values: [HealRequest.Value] = []
+      var missing: [(position: Int, digest: Digest)] = []
       for (position, entry) in response.damaged.enumerated() {
         var records: [DigestRecord] = []
         try source.readRecords(from: entry.key, to: entry.key + [0], limit: 1, into: &records)
-        guard records.first?.digest == entry.digest else { continue }
+        guard records.first?.digest == entry.digest else {
+          missing.append((position, entry.digest))
+          continue
+        }
         try source.readValues(of: [entry.key]) { _, value in
           values.append(
             HealRequest.Value(position: UInt32(position), bytes: value.withUnsafeBytes { [UInt8]($0) }))
         }
       }
+      let older = try self.olderValues(of: missing.map(\.digest))
+      for (position, digest) in missing {
+        if let bytes = older[digest] {
+          values.append(HealRequest.Value(position: UInt32(position), bytes: bytes))
+        }
+      }
       return values
     }
+  }
+
+  /// Searches the tagged versions if the source is an export. Blocks.
+  private func olderValues(of digests: [Digest]) throws -> [Digest: [UInt8]] {
+    guard !digests.isEmpty, case .export(let reader) = opened else { return [:] }
+    let index = try older.withLock { $0 } ?? OlderValues(of: options.exportedKeyspace ?? keyspace, in: reader)
+    older.withLock { $0 = index }
+    return try index.values(of: digests)
   }
 
   private func source(for response: HealResponse) async throws -> any SyncSource {
