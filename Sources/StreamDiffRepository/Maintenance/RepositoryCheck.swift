@@ -23,6 +23,8 @@ package struct RepositoryCheck {
     package var damages: [Damage] = []
     /// The objects that the storage withholds. Each has a `denial`.
     package var unavailable: [Damage] = []
+    /// What the latest version lacks because of damage on its server.
+    package var gaps: BackupGaps = BackupGaps()
     package var objects = 0
     package var bytes = 0
 
@@ -54,6 +56,7 @@ package struct RepositoryCheck {
   private var patches: [RepositoryManifest.Patch: [Damage]] = [:]
   private var contents: [KeyspaceName: RepositoryContent] = [:]
   private var histories = HistoryCheck()
+  private var gaps: BackupGaps = BackupGaps()
 
   /// - Parameter isQuick: read only manifests and tables, and check the size of all other objects.
   package static func run(on repository: Repository, isQuick: Bool, meter: ScanMeter = ScanMeter())
@@ -91,6 +94,7 @@ package struct RepositoryCheck {
         }
       }
     }
+    result.gaps = check.gaps
     result.unavailable = result.damages.filter { $0.denial != nil }
     result.damages.removeAll { $0.denial != nil }
     (result.objects, result.bytes) = (check.counted.count, check.counted.reduce(0) { $0 + $1.bytes })
@@ -108,10 +112,12 @@ package struct RepositoryCheck {
 
   private mutating func damages(of version: RepositoryHead.Version) async throws -> [Damage] {
     count([version.manifest])
+    gaps = BackupGaps()
     let manifest: RepositoryManifest
     do { manifest = try await catalog.manifest(of: version) } catch {
       return [try Damage(error, in: version.manifest)]
     }
+    gaps = manifest.gaps
     let (earlierLayers, earlierContents) = (exchange(&layers, with: [:]), exchange(&contents, with: [:]))
     var damages: [Damage] = []
     for keyspace in manifest.storedKeyspaces {

@@ -19,6 +19,8 @@ package struct RepositoryPull: Sendable {
     let keyspace: RepositoryManifest.Keyspace
     let deadlines: RepositoryManifest.Keyspace?
     let isPushed: Bool
+    /// What the version lacks of this keyspace.
+    var warnings: [String] = []
   }
 
   private static let listedNames = 10
@@ -60,6 +62,11 @@ package struct RepositoryPull: Sendable {
       let names = manifest.keyspaces.map(\.name.description)
       let list = names.prefix(Self.listedNames).joined(separator: ", ")
       let more = names.count > Self.listedNames ? " and \(names.count - Self.listedNames) more" : ""
+      if let keyspace, manifest.gaps[keyspace].contains(.keyspace) {
+        let warnings = manifest.gaps.warnings(
+          about: "v\(manifest.version) of \(repository.store.address)", in: keyspace)
+        throw RepositoryError(.notFound, warnings[0])
+      }
       let problem = keyspace.map { "no keyspace \($0)" } ?? "\(names.count) keyspaces"
       throw RepositoryError(
         .notFound,
@@ -68,7 +75,8 @@ package struct RepositoryPull: Sendable {
     }
     return Choice(
       catalog: catalog, version: manifest.version, keyspace: listed,
-      deadlines: manifest[listed.name.deadlines], isPushed: manifest.origin == .push)
+      deadlines: manifest[listed.name.deadlines], isPushed: manifest.origin == .push,
+      warnings: manifest.gaps.warnings(about: "v\(manifest.version)", in: listed.name))
   }
 
   /// Searches the manifests, from the latest one back. An unreadable one matters only if no other has the root.

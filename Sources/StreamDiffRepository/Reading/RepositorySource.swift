@@ -28,6 +28,8 @@ package final class RepositorySource: VersionSource {
     var counts: StorageCounts?
     var opened: (keyspace: RepositoryKeyspace, counts: StorageCounts)?
     var isTagMissing: Bool = false
+    /// Those of the choice that the latest round has read.
+    var warnings: [String] = []
     var unfinishedSince: ContinuousClock.Instant?
   }
 
@@ -75,6 +77,7 @@ package final class RepositorySource: VersionSource {
     let stored = state.withLock { state in
       let stored = state.pull.open(choice, reusing: state.opened?.keyspace.reusableContent, since: counts)
       (state.opened, state.announced) = ((stored, counts), Content(choice))
+      state.warnings = choice.warnings
       return stored
     }
     return (VersionReader(stored), position)
@@ -93,6 +96,7 @@ package final class RepositorySource: VersionSource {
     guard let (stored, counts) = state.withLock(\.opened) else {
       preconditionFailure("a result without a round")
     }
+    state.withLock(\.warnings).forEach(warn)
     if let reason = pulled.patchFailure {
       warn("read the layers, because the repository's patch did not apply: \(reason)")
     }

@@ -13,6 +13,8 @@ package struct BackupRunner {
   private let pruner: Pruner?
   private let warn: @Sendable (String) -> Void
   private var hasFailedToReport = false
+  /// Those of the last round.
+  private var gaps = BackupGaps()
   private var nextPrune = ContinuousClock.now
 
   package var onBackup: (BackupResult) -> Void = { _ in }
@@ -29,8 +31,10 @@ package struct BackupRunner {
   }
 
   /// Makes one backup, and outlasts an election or a restart of the server.
+  /// - Throws: `.verification` after a backup that lacks what the server could not read. It prunes nothing then.
   package mutating func runOnce() async throws {
     try await firstRound(every: nil)
+    if !gaps.isEmpty { throw ClientFailure.incompleteBackup }
     try await prune()
   }
 
@@ -77,9 +81,12 @@ package struct BackupRunner {
 
   private mutating func round(every interval: Duration?) async throws {
     let result = try await backup.run()
-    await tellGroup {
-      try await $0.current(through: result.index, age: .now - result.readAt, every: interval)
+    let warnings = result.gaps.warnings(about: "the backup")
+    await tellGroup { reporter in
+      guard warnings.isEmpty else { return try await reporter.failed(warnings[0], every: interval) }
+      try await reporter.current(through: result.index, age: .now - result.readAt, every: interval)
     }
+    if exchange(&gaps, with: result.gaps) != result.gaps { warnings.forEach(warn) }
     onBackup(result)
   }
 

@@ -30,6 +30,8 @@ package struct BackupResult: Sendable {
   package let readAt: ContinuousClock.Instant
   /// The keyspaces whose content or deadlines differ from the version before.
   package var changed: [KeyspaceName] = []
+  /// What the round could not read from the server.
+  package var gaps: BackupGaps = BackupGaps()
   /// The round's traffic with the storage.
   package var requests = 0
   package var bytesUploaded = 0
@@ -64,6 +66,27 @@ package final class GroupBackup: Sendable {
     var withOmittedTags: Set<KeyspaceName> = []
     /// The last point at which the server still had the content of a version.
     var confirmed: (version: UInt64, point: Succession.Point)?
+    var damaged = DamagedKeyspaces()
+  }
+
+  /// What the keyspaces of one new version share.
+  private struct Round {
+    let view: LeasedView
+    let latest: VersionWriter.Latest
+    let lost: LostObjects?
+    let options: BackupOptions
+    let meter: SyncMeter
+    let uploader: ObjectUploader
+
+    /// The entry on which the new one builds.
+    func base(of name: KeyspaceName) -> RepositoryManifest.Keyspace? {
+      options.isFull || lost?.keyspaces.contains(name) == true ? nil : latest.manifest?[name]
+    }
+
+    /// The latest version, unless the storage has lost objects of this keyspace.
+    func intactCopy(of name: KeyspaceName) -> RepositoryManifest? {
+      [name, name.deadlines].contains { lost?.keyspaces.contains($0) == true } ? nil : latest.manifest
+    }
   }
 
   let writer: VersionWriter
@@ -151,7 +174,9 @@ package final class GroupBackup: Sendable {
       let point = Succession.Point(view)
       let isCurrent =
         (previous?.storedKeyspaces ?? []).elementsEqual(stored) { $0.describes($1, in: view) }
-      if isCurrent, gap == nil, lost == nil, !options.isFull || previous == nil {
+      if isCurrent, gap == nil, lost == nil, previous?.gaps.isEmpty ?? true,
+        !options.isFull || previous == nil
+      {
         state.withLock { $0.confirmed = previous.map { ($0.version, point) } }
         return BackupResult(manifest: previous, isNew: false, index: point.index, readAt: readAt)
       }
@@ -168,15 +193,21 @@ package final class GroupBackup: Sendable {
               + "again; `streamdiff repo verify` lists all damaged versions")
         }
       }
-      let keyspaces = try await write(stored, of: view, pull, after: latest, lost: lost, options)
+      let (keyspaces, gaps) = try await write(selected, of: view, pull, after: latest, lost: lost, options)
+      let message = RepositoryManifest.message(options.message, with: gaps)
+      if !gaps.isEmpty, gap == nil, let previous, previous.storedKeyspaces == keyspaces,
+        previous.message == message
+      {
+        return BackupResult(manifest: previous, isNew: false, index: point.index, readAt: readAt, gaps: gaps)
+      }
       let manifest = try await writer.publish(
         keyspaces, after: latest, origin: .backup(index: point.index, history: point.history),
-        message: options.message)
-      let changed = selected.filter {
-        $0.position != previous?[$0.name]?.position || $0.deadlines != previous?[$0.name.deadlines]?.position
+        message: message)
+      let changed = manifest.keyspaces.map(\.name).filter { name in
+        [name, name.deadlines].contains { manifest[$0]?.position != previous?[$0]?.position }
       }
       return BackupResult(
-        manifest: manifest, isNew: true, index: point.index, readAt: readAt, changed: changed.map(\.name))
+        manifest: manifest, isNew: true, index: point.index, readAt: readAt, changed: changed, gaps: gaps)
     }
   }
 
@@ -237,44 +268,92 @@ package final class GroupBackup: Sendable {
     }
   }
 
-  /// Uploads what the keyspaces need beyond the latest version.
+  /// Uploads what the keyspaces need beyond the latest version. Damage on the server stops only its own keyspace.
+  /// - Returns: the entries of the new version, sorted by name, and what they lack.
   private func write(
     _ selected: [SnapshotManifest.Keyspace], of view: LeasedView, _ pull: BackupSource.Pull,
     after latest: VersionWriter.Latest, lost: LostObjects?, _ options: BackupOptions
-  ) async throws -> [RepositoryManifest.Keyspace] {
-    let previous = options.isFull ? nil : latest.manifest
+  ) async throws -> ([RepositoryManifest.Keyspace], BackupGaps) {
     let meter = SyncMeter()
     // Differences are found on the way, so only a first backup knows its size.
-    let total = previous == nil ? UInt64(selected.reduce(0) { $0 + $1.bytes }) : 0
+    let bytes = selected.reduce(0) { $0 + $1.bytes + ($1.deadlines?.bytes ?? 0) }
+    let total = options.isFull || latest.manifest == nil ? UInt64(bytes) : 0
     return try await observer.show(.uploading(meter, of: total)) {
       try await withUploads(to: writer.repository.store) { uploader in
-        var entries: [RepositoryManifest.Keyspace] = []
+        let round = Round(
+          view: view, latest: latest, lost: lost, options: options, meter: meter, uploader: uploader)
+        var (entries, gaps): ([RepositoryManifest.Keyspace], BackupGaps) = ([], BackupGaps())
         for keyspace in selected {
-          let old = lost?.keyspaces.contains(keyspace.name) == true ? nil : previous?[keyspace.name]
-          var entry: RepositoryManifest.Keyspace
-          if let old, old.kind == keyspace.kind, old.position == keyspace.position {
-            entry = old.describing(keyspace, in: view)
-          } else {
-            let update = KeyspaceUpdate(
-              of: keyspace.name, keyspace.kind, after: old, in: latest.catalog, cache: writer.cache)
-            let content = try await copy(keyspace, pull, with: update, meter, uploader)
-            let patches = options.writesPatches && !keyspace.name.isHidden
-            entry = try await update.entry(for: content, patches: patches, uploader: uploader).describing(
-              keyspace, in: view)
-            if keyspace.hasUnfinishedPush { observer.warn(Self.warning(ofUnfinishedPushIn: keyspace.name)) }
+          do {
+            entries += try await write(keyspace, in: round, pull, &gaps)
+          } catch let failure as ClientFailure where failure.isStoredDamage {
+            for name in [keyspace.name, keyspace.name.deadlines] { writer.cache.forget(name) }
+            entries += DamagedKeyspaces.keep(
+              keyspace.name, from: round.intactCopy(of: keyspace.name), noting: &gaps)
+            if entries.isEmpty, keyspace == selected.last { throw failure }
           }
-          if let history = view.histories[keyspace.name] {
-            let update = HistoryUpdate(
-              history: history, keyspace: entry, catalog: latest.catalog, cache: writer.cache,
-              uploader: uploader, meter: meter)
-            entry.history = try await update.run(after: old, pull) { observer.warn($0) }
-          }
-          entries.append(entry)
-          if !options.isContinuous { writer.cache.forget(keyspace.name) }
         }
-        return entries
+        return (entries.sorted { $0.name < $1.name }, gaps)
       }
     }
+  }
+
+  /// Uploads a keyspace with its deadlines and its tagged versions.
+  /// - Throws: the server's damage, unless only tagged versions have it and the repository has no whole copy to keep.
+  private func write(
+    _ keyspace: SnapshotManifest.Keyspace, in round: Round, _ pull: BackupSource.Pull,
+    _ gaps: inout BackupGaps
+  ) async throws -> [RepositoryManifest.Keyspace] {
+    let name = keyspace.name
+    let recent = state.withLock { $0.damaged.recentAttempt(at: name) }
+    let hasWholeCopy = DamagedKeyspaces.isWhole(name, in: round.intactCopy(of: name))
+    if let recent, hasWholeCopy || !recent.isOnlyInHistory { throw recent.failure }
+    var entries: [RepositoryManifest.Keyspace] = []
+    defer { if !round.options.isContinuous { for entry in entries { writer.cache.forget(entry.name) } } }
+    func write(_ history: TaggedHistory?) async throws -> StoredHistory? {
+      guard let history else { return nil }
+      let update = HistoryUpdate(
+        history: history, keyspace: entries[0], catalog: round.latest.catalog, cache: writer.cache,
+        uploader: round.uploader, meter: round.meter)
+      return try await update.run(after: round.base(of: name), pull) { observer.warn($0) }
+    }
+    let history = round.view.histories[name]
+    do {
+      for stored in [keyspace, keyspace.deadlineKeyspace].compactMap(\.self) {
+        entries.append(try await entry(for: stored, in: round, pull))
+      }
+      if let recent { throw recent.failure }
+      let stored = try await write(history)
+      entries[0].history = stored
+      state.withLock { $0.damaged.forget(name) }
+    } catch let failure as ClientFailure where failure.isStoredDamage {
+      let attempt = DamagedKeyspaces.Attempt(
+        failure: failure, isOnlyInHistory: history != nil && !entries.isEmpty)
+      if failure != recent?.failure, state.withLock({ $0.damaged.note(attempt, at: name) }) {
+        observer.warn(failure.detail)
+      }
+      guard let history, attempt.isOnlyInHistory, !hasWholeCopy else { throw failure }
+      let stored = try await write(TaggedHistory(of: [history.head], keep: history.keep))
+      entries[0].history = stored
+      if !history.older.isEmpty { gaps.add(.versions(history.older.map(\.number)), of: name) }
+    }
+    return entries
+  }
+
+  private func entry(for keyspace: SnapshotManifest.Keyspace, in round: Round, _ pull: BackupSource.Pull)
+    async throws -> RepositoryManifest.Keyspace
+  {
+    let old = round.base(of: keyspace.name)
+    if let old, old.kind == keyspace.kind, old.position == keyspace.position {
+      return old.describing(keyspace, in: round.view)
+    }
+    let update = KeyspaceUpdate(
+      of: keyspace.name, keyspace.kind, after: old, in: round.latest.catalog, cache: writer.cache)
+    let content = try await copy(keyspace, pull, with: update, round.meter, round.uploader)
+    let patches = round.options.writesPatches && !keyspace.name.isHidden
+    let entry = try await update.entry(for: content, patches: patches, uploader: round.uploader)
+    if keyspace.hasUnfinishedPush { observer.warn(Self.warning(ofUnfinishedPushIn: keyspace.name)) }
+    return entry.describing(keyspace, in: round.view)
   }
 
   /// Pulls a keyspace over the layers that it keeps. One pull thus writes the changes, and replaces the other layers.

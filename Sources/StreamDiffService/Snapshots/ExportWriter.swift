@@ -1,5 +1,6 @@
 public import StreamDiffCore
 import StreamDiffStorage
+import StreamDiffSync
 import StreamDiffWire
 
 /// Returns whether an export includes an entry. In a directory keyspace it gets the path, so that files stay complete.
@@ -24,6 +25,8 @@ struct ExportWriter {
   let group: GroupID?
   let filter: ExportFilter?
   let includesVersions: Bool
+  /// `manifest` already lacks the keyspaces among them.
+  let gaps: BackupGaps
   let pool: ReadPool
 
   func write(to send: (ExportResponse) async throws -> Void) async throws {
@@ -38,7 +41,9 @@ struct ExportWriter {
       data: ExportFormat.header(format), bytesRead: 0, bytesTotal: UInt64(manifest.storedBytes))
     try await send(message)
     for keyspace in manifest.keyspaces {
-      var history = includesVersions ? try await pool.run { try view.taggedHistory(of: keyspace.name) } : nil
+      var history =
+        includesVersions
+        ? try await pool.run { try view.taggedHistory(of: keyspace.name)?.without(gaps[keyspace.name]) } : nil
       let decisions = filter.map {
         FilterDecisions($0, of: keyspace, in: view, remembers: history?.older.isEmpty == false)
       }
@@ -61,7 +66,8 @@ struct ExportWriter {
     let restored = try await pool.run { try view.lastVersions(of: manifest) }.filter {
       versions[$0.key] == nil
     }
-    let encoded = index.encode(with: written, origin: origin, versions: versions, restored: restored)
+    let encoded = index.encode(
+      with: written, origin: origin, versions: versions, restored: restored, gaps: gaps)
     guard !histories.isEmpty else {
       return try await write(ExportFormat.tail(index: encoded, at: index.end), &message, to: send)
     }

@@ -76,6 +76,9 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
     if case .missingKeyspace(let name) = statusReason { name } else { nil }
   }
 
+  /// Whether the server could not read its own data.
+  package var isStoredDamage: Bool { statusReason == .storedDamage }
+
   package func caused(by cause: FailureCause) -> Self {
     var failure = self
     failure.cause = cause

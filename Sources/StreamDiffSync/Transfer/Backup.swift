@@ -14,6 +14,9 @@ public struct ExportSummary: Sendable {
   public let versions: [KeyspaceName: VersionNumber]
   /// The tagged versions of those keyspaces, unless release 0.3.0 took part in the export.
   package let histories: [KeyspaceName: TaggedHistory]
+  package let gaps: BackupGaps
+  /// Where an export with gaps was written, if the file that it was given has content.
+  package fileprivate(set) var divertedPath: String?
   /// After a restore with versions, those of each versioned keyspace.
   package var restoredVersions: [KeyspaceName: [VersionRecord]] = [:]
   /// The earlier file, if the export that replaced it has kept it under another name.
@@ -30,6 +33,7 @@ public struct ExportSummary: Sendable {
     history = reader.content.history
     versions = reader.versions
     histories = reader.histories
+    gaps = reader.gaps
   }
 
   /// Reads a whole export file, and checks its checksums and roots. It needs no server.
@@ -54,12 +58,27 @@ public struct ExportSummary: Sendable {
   }
 }
 
+extension ClientFailure {
+  /// How a backup with `BackupGaps` ends.
+  package static let incompleteBackup: ClientFailure = ClientFailure(
+    .verification,
+    "the backup is incomplete: list the damage with `streamdiff verify --deep`, and heal it with `streamdiff push --repair`"
+  )
+}
+
 extension StreamDiffClient {
   /// Writes all keyspaces, as they are at one index, to a file on this machine. A failure leaves an existing file as it was.
   /// An earlier export that the new one does not supersede is kept under another name: see `ExportSummary.kept`.
+  /// - Throws: `.verification` if the server has damaged data. The rest is saved then, and the error names that file.
   @discardableResult
   public func export(to path: String) async throws(ClientFailure) -> ExportSummary {
-    try await export(to: path, observer: WarningObserver { _ in })
+    let summary = try await export(to: path, observer: WarningObserver { _ in })
+    guard summary.gaps.isEmpty else {
+      let name = printable((summary.divertedPath ?? path).utf8)
+      let lines = summary.gaps.warnings(about: name) + [ClientFailure.incompleteBackup.detail]
+      throw ClientFailure(.verification, lines.joined(separator: "; "))
+    }
+    return summary
   }
 
   /// Makes a keyspace equal to what it was in a snapshot, with the rules and guards of a push.
@@ -81,8 +100,7 @@ extension StreamDiffClient {
       return try await observer.guarding {
         pending.abandon()
       } during: {
-        let reader = try await download(
-          ExportRequest(isLocal: readsLocally), into: pending.file, path, observer)
+        let reader = try await downloadReadable(into: pending.file, path, observer)
         let summary = try await FileThreads.run { () throws in
           try reader.verifyChecksums()
           var summary = ExportSummary(reader)
@@ -92,8 +110,11 @@ extension StreamDiffClient {
               "\(printable(path.utf8)) now has mode 0600, because it cannot keep its \(lost.joined(separator: ", "))"
             )
           }
-          try pending.publish { () throws(FileError) in
-            summary.kept = try KeptExport.keep(pending.path, unlessSupersededBy: reader.content)
+          let isDiverted = !reader.gaps.isEmpty && pending.wouldReplace
+          let suffix = isDiverted ? ".incomplete-\(reader.manifest.index.rawValue)" : ""
+          if isDiverted { summary.divertedPath = pending.path + suffix }
+          try pending.publish(suffix: suffix) { () throws(FileError) in
+            summary.kept = try KeptExport.keep(pending.path + suffix, unlessSupersededBy: reader.content)
           }
           return summary
         }
@@ -115,7 +136,8 @@ extension StreamDiffClient {
     do {
       try await connection.run(classify: { hasBegun ? nil : ServerFailure($0) }) { rpc in
         export.withLock { $0 = ExportStream(path: "the server's answer") }
-        try await Self.receive(ExportRequest(isLocal: readsLocally), from: rpc, observer) { response, _ in
+        let request = ExportRequest(isLocal: readsLocally, skipsDamaged: true)
+        try await Self.receive(request, from: rpc, observer) { response, _ in
           let offset = Int(clamping: response.versionsOffset)
           observer.output(try export.withLock { try $0.receive(response.data, versionsOffset: offset) })
         }
@@ -145,6 +167,20 @@ extension StreamDiffClient {
       return try await push(.export(export), to: keyspace, options: options, observer: observer)
     } catch {
       throw ClientFailure(error)
+    }
+  }
+
+  /// An export that meets damage starts again, and the server then leaves out what it cannot read.
+  private func downloadReadable(into file: OpenFile, _ path: String, _ observer: any TransferObserver)
+    async throws
+    -> ExportReader
+  {
+    var request = ExportRequest(isLocal: readsLocally, skipsDamaged: true)
+    do { return try await download(request, into: file, path, observer) } catch let error as RPCError
+      where error.status.code == .dataLoss
+    {
+      request.checksFirst = true
+      return try await download(request, into: file, path, observer)
     }
   }
 

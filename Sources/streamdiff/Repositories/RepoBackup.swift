@@ -15,6 +15,8 @@ extension Repo {
       A backup that does not continue the latest version is refused with exit code 5: one from another group, or from \
       this group after a restore or a rollback. --after-restore accepts it.
 
+      A keyspace that the server cannot read keeps its last whole copy. The others are saved, and the exit code is 3.
+
       --follow starts a round at every --interval, and outlasts outages of the group and the storage. With a --keep \
       flag, the command also prunes. `streamdiff status` shows the age of the backup.
       """,
@@ -131,11 +133,12 @@ extension BackupResult {
           ("unfinished_push", .bool(keyspace.hasUnfinishedPush)),
         ] + (manifest?[keyspace.name.deadlines]?.position.deadlinesJSON ?? []))
     }
-    return .object([
-      ("version", manifest.map { .number($0.version) } ?? .null), ("new_version", .bool(isNew)),
-      ("index", .number(index.rawValue)), ("keyspaces", .array(keyspaces)), ("requests", .number(requests)),
-      ("bytes_uploaded", .number(bytesUploaded)), ("bytes_downloaded", .number(bytesDownloaded)),
-      ("seconds", .decimal(duration.seconds)),
-    ])
+    return .object(
+      [
+        ("version", manifest.map { .number($0.version) } ?? .null), ("new_version", .bool(isNew)),
+        ("index", .number(index.rawValue)), ("keyspaces", .array(keyspaces)), ("requests", .number(requests)),
+        ("bytes_uploaded", .number(bytesUploaded)), ("bytes_downloaded", .number(bytesDownloaded)),
+        ("seconds", .decimal(duration.seconds)),
+      ] + gaps.json)
   }
 }

@@ -81,7 +81,8 @@ extension Repo {
         names.prefix(3).joined(separator: ",") + (names.count > 3 ? " and \(names.count - 3) more" : "")
       let bytes = manifest.keyspaces.reduce(0) { $0 + $1.position.bytes }
       return start + [index(of: manifest).map { "\($0)" } ?? "-", readable(bytes: bytes), shown]
-        + (manifest.message.isEmpty ? [] : [printable(manifest.message.utf8)])
+        + (manifest.userMessage.isEmpty ? [] : [printable(manifest.userMessage.utf8)])
+        + manifest.gaps.warnings(about: "it")
     }
 
     private static func json(_ version: RepositoryHead.Version, _ state: ManifestState) -> JSON {
@@ -97,7 +98,7 @@ extension Repo {
       return .object([
         ("version", .number(version.number)), ("time", .string(readable(timestamp: version.time))),
         ("index", manifest.flatMap(index).map { .number($0) } ?? .null),
-        ("message", manifest.map { .string($0.message) } ?? .null),
+        ("message", manifest.map { .string($0.userMessage) } ?? .null),
         ("keyspaces", keyspaces.map { .array($0) } ?? .null),
       ])
     }
@@ -129,6 +130,7 @@ extension Repo {
         try await RepositoryCheck.run(on: opened, isQuick: quick, meter: meter)
       }
       Output.print(output.json ? json(result).text : text(result).joined(separator: "\n"))
+      result.gaps.warn(about: "the latest version")
       if !result.damages.isEmpty { throw Exit.verification }
       guard let denial = result.unavailable.first?.denial else { return }
       throw ClientFailure(

@@ -60,12 +60,14 @@ extension Repo {
         Output.complain("--versions cannot restore the tags of keyspace \(name), because \(symptom)")
       }
       source.manifest.warnOfUnfinishedPushes(in: "v\(version.version)")
+      version.gaps.warn(about: "v\(version.version)")
       guard !output.json else {
-        let own: [(String, JSON)] = [
-          ("version", .number(version.version)), ("requests", .number(counts.requests)),
-          ("bytes_received", .number(counts.bytesRead)),
-          ("no_longer_versioned", .array(unversioned.map { .string($0.description) })),
-        ]
+        let own: [(String, JSON)] =
+          [
+            ("version", .number(version.version)), ("requests", .number(counts.requests)),
+            ("bytes_received", .number(counts.bytesRead)),
+            ("no_longer_versioned", .array(unversioned.map { .string($0.description) })),
+          ] + version.gaps.json
         return Output.print(
           JSON.object(source.manifest.json + own + tags.json + source.manifest.json(ofDueKeys: due)).text)
       }

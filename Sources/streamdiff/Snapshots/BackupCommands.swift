@@ -9,7 +9,8 @@ extension Snapshot {
       "export",
       "Write all keyspaces to a file on this machine.",
       "The file holds the state at one index, while writes continue. An export that fails leaves FILE as it was. "
-        + "If FILE has a higher index, a keyspace that the export lacks or another history, it is kept as FILE.kept-INDEX.",
+        + "If FILE has a higher index, a keyspace that the export lacks or another history, it is kept as FILE.kept-INDEX. "
+        + "If the server has damaged data, the export saves the rest, replaces no file, and exits with 3.",
       example: "export backup.sdx")
 
     @OptionGroup var server: ServerOptions
@@ -30,7 +31,14 @@ extension Snapshot {
       let summary = try await withClient {
         try await $0.export(to: file, observer: server.observer)
       }
-      summary.print("exported \(file)", isJSON: server.json)
+      summary.print("exported \(summary.divertedPath ?? file)", isJSON: server.json)
+      try checkComplete(summary)
+    }
+
+    private func checkComplete(_ summary: ExportSummary) throws(ClientFailure) {
+      guard !summary.gaps.isEmpty else { return }
+      let note = at.map { "; a repair does not mend snapshot \($0), so export a new one afterwards" } ?? ""
+      throw ClientFailure(.verification, ClientFailure.incompleteBackup.detail + note)
     }
 
     private func withClient(_ body: (StreamDiffClient) async throws -> ExportSummary) async throws
@@ -62,6 +70,7 @@ extension Snapshot {
         throw ClientFailure(.failed, "syncing standard output: \(String(cString: strerror(errno)))")
       }
       summary.print("exported to standard output", isJSON: server.json) { Output.note($0 + "\n") }
+      try checkComplete(summary)
     }
   }
 

@@ -52,6 +52,25 @@ extension SnapshotManifest {
   fileprivate var timestamp: String { readable(timestamp: created) }
 }
 
+extension BackupGaps {
+  func warn(about backup: String) { for line in warnings(about: backup) { Output.complain(line) } }
+
+  /// No members for a complete backup.
+  var json: [(String, JSON)] {
+    let list: [JSON] = listed.map { gap in
+      let loss: [(String, JSON)] =
+        switch gap.loss {
+        case .keyspace: [("missing", .string("keyspace"))]
+        case .versions(let numbers):
+          [("missing", .string("versions")), ("versions", .array(numbers.map { .number($0.rawValue) }))]
+        case .changes(let version): [("missing", .string("changes")), ("since_version", .number(version))]
+        }
+      return .object([("keyspace", .string(gap.keyspace.description))] + loss)
+    }
+    return isEmpty ? [] : [("incomplete", .array(list))]
+  }
+}
+
 extension KeyspacePosition {
   /// The members that describe the deadlines of a keyspace in a backup.
   var deadlinesJSON: [(String, JSON)] {
@@ -116,12 +135,14 @@ extension ExportSummary {
     let isPartial = manifest.kind == .partialExport
     if isPartial { Output.complain("this export is partial: the server's hook has filtered it") }
     manifest.warnOfUnfinishedPushes(in: "this export")
+    gaps.warn(about: "this export")
     var own: [(String, JSON)] = [("partial", .bool(isPartial)), ("file_bytes", .number(fileBytes))]
     let versions = versions.sorted { $0.key < $1.key }
     if !versions.isEmpty {
       own.append(("versions", .object(versions.map { ($0.key.description, .number($0.value.rawValue)) })))
     }
-    own += versionsOutput.json
+    own += versionsOutput.json + gaps.json
+    if let divertedPath { own.append(("path", .string(divertedPath))) }
     if let history { own += [("group_id", .string("\(history.group)")), ("history", .string("\(history)"))] }
     if let kept {
       own.append(("kept", .object([("path", .string(kept.path)), ("reason", .string(kept.reason))])))

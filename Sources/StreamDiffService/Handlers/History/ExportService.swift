@@ -3,6 +3,7 @@ import NIOCore
 import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffStorage
+import StreamDiffSync
 import StreamDiffTransport
 import StreamDiffWire
 
@@ -21,6 +22,8 @@ struct ExportService: Sendable {
   let backups: BackupMonitor
   let filter: @Sendable (SnapshotManifest) async throws -> ExportFilter?
   private let exports = AsyncCondition(0)
+  /// Whether the last export has met damage. One that goes to a pipe cannot start again, so the next one checks first.
+  private let hasMetDamage = AsyncCondition(false)
 
   var router: RPCRouter {
     RPCRouter([
@@ -53,17 +56,15 @@ struct ExportService: Sendable {
         }
         let view = try await reads.admitView(
           ReadCall(.export, of: nil, stream.metadata, isLocal: request.isLocal))
-        for keyspace in view.keyspaces {
-          if let refusal = replica.refusal(of: keyspace.name) { throw refusal }
-        }
         let manifest = SnapshotManifest(
           index: view.index, kind: .export, created: UInt64(clamping: time(nil)),
           keyspaces: try await pool.run { try view.manifestKeyspaces() })
         try await send(view, manifest, request, stream, timeout)
       }
     } catch {
-      replica.noteDamage(error)
-      throw RPCError(mapping: error)
+      let failure = RPCError(mapping: reads.failure(error, of: ReadCall(.export, of: nil, stream.metadata)))
+      if failure.status.code == .dataLoss { hasMetDamage.withLock { $0 = true } }
+      throw failure
     }
   }
 
@@ -102,20 +103,56 @@ struct ExportService: Sendable {
     if !request.readsDeadlines, let keyspace = manifest.keyspaces.first(where: { $0.deadlines != nil }) {
       throw Self.oldClient(of: keyspace.name)
     }
+    let isLive = all.kind == .export
+    @Sendable func send(_ response: ExportResponse) async throws {
+      // A view of the live state would keep the replica from reopening, after a repair or the first `member add`.
+      guard !isLive || StateFiles(of: replica.store) != nil else {
+        throw GRPCStatus(.unavailable, "the replica is reopening its state: try again")
+      }
+      try await stream.send(response.encode())
+      timeout.touch()
+    }
+    let gaps = try await gaps(in: manifest, of: view, isLive: isLive, request) {
+      try await send(ExportResponse(data: [], bytesRead: 0, bytesTotal: 0))
+    }
+    manifest.keyspaces.removeAll { gaps[$0.name].contains(.keyspace) }
     let writer = ExportWriter(
       view: view, manifest: manifest, group: await replica.groupID(pool: pool), filter: chosen,
-      includesVersions: request.readsVersions && request.rollback.isEmpty, pool: background)
-    try await withTaskExecutorPreference(background) {
-      try await writer.write { response in
-        // A view of the live state would keep the replica from reopening, after a repair or the first `member add`.
-        guard all.kind != .export || StateFiles(of: replica.store) != nil else {
-          throw GRPCStatus(.unavailable, "the replica is reopening its state: try again")
-        }
-        try await stream.send(response.encode())
-        timeout.touch()
-      }
+      includesVersions: request.readsVersions && request.rollback.isEmpty, gaps: gaps, pool: background)
+    try await withTaskExecutorPreference(background) { try await writer.write(to: send) }
+    if request.rollback.isEmpty, gaps.isEmpty { await backups.exportSent(manifest) }
+  }
+
+  /// Finds what the export has to leave out. It reads nothing unless damage is known.
+  /// - Throws: the damage if another member can export everything, or if nothing is left.
+  private func gaps(
+    in manifest: SnapshotManifest, of view: StateView, isLive: Bool, _ request: ExportRequest,
+    progress: @escaping () async throws -> Void
+  ) async throws -> BackupGaps {
+    let refusals = manifest.keyspaces.map { isLive ? replica.refusal(of: $0.name) : nil }
+    let maySkip = request.skipsDamaged && request.rollback.isEmpty && (!isLive || replica.isLastCopy)
+    if let refusal = refusals.compactMap(\.self).first(where: { !maySkip || $0.code != .damaged }) {
+      throw refusal
     }
-    if request.rollback.isEmpty { await backups.exportSent(manifest) }
+    let isDamaged =
+      hasMetDamage.withLock { $0 } || !replica.store.knownDamage.isEmpty || refusals.contains { $0 != nil }
+    guard maySkip, request.checksFirst || isDamaged else { return BackupGaps() }
+    var check = ExportCheck(
+      view: view, includesVersions: request.readsVersions, pool: background, progress: progress)
+    for (keyspace, refusal) in zip(manifest.keyspaces, refusals) {
+      if refusal == nil { try await check.check(keyspace) } else { check.leaveOut(keyspace.name) }
+    }
+    hasMetDamage.withLock { $0 = !check.errors.isEmpty }
+    if manifest.keyspaces.allSatisfy({ check.gaps[$0.name].contains(.keyspace) }) {
+      if let error = check.errors.first { throw error }
+      if let refusal = refusals.compactMap(\.self).first { throw refusal }
+    }
+    if isLive {
+      for error in check.errors { _ = replica.noting(error) }
+    } else if let error = check.errors.first {
+      keeper.catalog.setDamage("\(error.withoutRemedy)", of: manifest.index)
+    }
+    return check.gaps
   }
 
   private func prove(_ call: UnaryCall) async throws -> ProveResponse {

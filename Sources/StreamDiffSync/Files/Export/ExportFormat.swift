@@ -7,10 +7,12 @@ package import StreamDiffCore
 ///     block*   frame length u32 | plain length u32 | zstd frame | zeros | CRC32C u32
 ///     index    `SnapshotManifest.encode` | in version 2: `SnapshotManifest.encodeDeadlines`
 ///              | for each keyspace: number of blocks u32 | for each block: its length u32 | key length u16 | its first key
-///              | [`ExportOrigin.encode` | `SnapshotManifest.encodePushMarks` | versions | restored] | zeros | CRC32C u32
+///              | [`ExportOrigin.encode` | `SnapshotManifest.encodePushMarks` | versions | restored | gaps] | zeros | CRC32C u32
 ///     versions number of versioned keyspaces u32 | for each: its position in the manifest u32 | its version u64
 ///     restored number of keyspaces that were versioned before a restore u32 | for each: its position u32 | `LastVersion`:
 ///              number u64 | time u64
+///     gaps     length u32 | `BackupGaps.encoded` | the kind of the manifest u8. The manifest itself says `partialExport`, so
+///              that releases up to 0.5.0, which skip this part, warn
 ///     [`ExportVersions`]
 ///     footer   magic | offset of the index u64 | with `ExportVersions`: the offsets of its blocks and its list u64 each
 ///              | zeros | CRC32C u32
@@ -105,9 +107,11 @@ package struct ExportIndex: Sendable {
   ///   - restored: the keyspaces that have not been versioned again since a restore.
   package func encode(
     with manifest: SnapshotManifest, origin: ExportOrigin?, versions: [KeyspaceName: VersionNumber] = [:],
-    restored: [KeyspaceName: LastVersion] = [:]
+    restored: [KeyspaceName: LastVersion] = [:], gaps: BackupGaps = BackupGaps()
   ) -> [UInt8] {
-    var bytes = manifest.encode()
+    var marked = manifest
+    if !gaps.isEmpty { marked.kind = .partialExport }
+    var bytes = marked.encode()
     if format == .deadlines { bytes += manifest.encodeDeadlines() }
     for keyspace in manifest.storedKeyspaces {
       bytes.append(littleEndian: keyspaces[keyspace.name]?.blocks ?? 0)
@@ -115,7 +119,7 @@ package struct ExportIndex: Sendable {
     }
     guard let origin else { return bytes }
     bytes += origin.encode()
-    let hasNumbers = !versions.isEmpty || !restored.isEmpty
+    let hasNumbers = !versions.isEmpty || !restored.isEmpty || !gaps.isEmpty
     if manifest.hasUnfinishedPush || hasNumbers { bytes += manifest.encodePushMarks() }
     guard hasNumbers else { return bytes }
     bytes.append(littleEndian: UInt32(manifest.keyspaces.count { versions[$0.name] != nil }))
@@ -124,14 +128,16 @@ package struct ExportIndex: Sendable {
       bytes.append(littleEndian: UInt32(position))
       bytes.append(littleEndian: version.rawValue)
     }
-    guard !restored.isEmpty else { return bytes }
+    guard !restored.isEmpty || !gaps.isEmpty else { return bytes }
     bytes.append(littleEndian: UInt32(manifest.keyspaces.count { restored[$0.name] != nil }))
     for (position, keyspace) in manifest.keyspaces.enumerated() {
       guard let last = restored[keyspace.name] else { continue }
       bytes.append(littleEndian: UInt32(position))
       for number in [last.number, last.time] { bytes.append(littleEndian: number) }
     }
-    return bytes
+    guard !gaps.isEmpty else { return bytes }
+    let text = Array(gaps.encoded().utf8)
+    return bytes + [UInt8](littleEndian: UInt32(text.count)) + text + [manifest.kind.rawValue]
   }
 }
 

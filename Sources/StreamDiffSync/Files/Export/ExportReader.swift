@@ -21,6 +21,7 @@ package struct ExportReader: Sendable {
   /// The version that the export holds of each keyspace that was versioned.
   package private(set) var versions: [KeyspaceName: VersionNumber] = [:]
   package private(set) var lastVersions: [KeyspaceName: LastVersion] = [:]
+  package private(set) var gaps: BackupGaps = BackupGaps()
   private var origin: ExportOrigin?
   private(set) var versionSection: ExportVersions?
   let path: String
@@ -120,6 +121,11 @@ package struct ExportReader: Sendable {
       else { throw malformed }
       lastVersions[manifest.keyspaces[Int(position)].name] = LastVersion(number: number, time: time)
     }
+    guard let length = reader.u32(), length > 0 else { return }
+    guard let text = reader.take(Int(length)),
+      let kind = reader.u8().flatMap({ SnapshotManifest.Kind(rawValue: $0) })
+    else { throw malformed }
+    (gaps, self.manifest.kind) = (BackupGaps(decoding: String(decoding: text, as: UTF8.self)), kind)
   }
 
   /// Checks the header and the footer.

@@ -25,7 +25,9 @@ final class ExportSource: SyncSource {
   ) throws {
     guard let keyspace = reader.manifest[name] else {
       let names = reader.manifest.keyspaces.prefix(20).map(\.name.description).joined(separator: ", ")
-      throw FileError(.incomplete, path: reader.path, "the export has no keyspace \(name); it has: \(names)")
+      let problem =
+        reader.gaps.warnings(about: "the export", in: name).first ?? "the export has no keyspace \(name)"
+      throw FileError(.incomplete, path: reader.path, "\(problem); it has: \(names)")
     }
     try self.init(reader, keyspace, exclusions, meter)
   }

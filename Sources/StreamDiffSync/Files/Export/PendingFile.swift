@@ -58,8 +58,17 @@ final class PendingFile: Sendable {
     return lost
   }
 
-  /// - Parameter keepFormer: called when the content is durable, just before it replaces the destination.
-  func publish(after keepFormer: () throws(FileError) -> Void = {}) throws(FileError) {
+  /// Whether the destination is a file with content.
+  var wouldReplace: Bool {
+    var status = stat()
+    return stat(path, &status) == 0 && status.st_size > 0
+  }
+
+  /// - Parameters:
+  ///   - suffix: added to the name of the destination.
+  ///   - keepFormer: called when the content is durable, just before it replaces the destination.
+  func publish(suffix: String = "", after keepFormer: () throws(FileError) -> Void = {}) throws(FileError) {
+    let path = path + suffix
     guard fsync(file.descriptor) == 0 else { throw .system("sync", path: path) }
     try keepFormer()
     guard
