@@ -1,7 +1,7 @@
 /// What a member knows of the other copies of its group's state. A repair needs a leader with a whole state, so learners do not
 /// count.
 package enum OtherCopies: UInt8, Sendable {
-  /// This member has not heard from a leader.
+  /// This member has not heard from a leader, or leads during a change of the members.
   case unknown
   /// The leader has a whole state, or this leader can hand over to a voter that has one.
   case whole
@@ -16,6 +16,8 @@ extension RaftCore {
       guard leader != .none, let leaderHealth, leaderHealth.heard >= time else { return .unknown }
       return leaderHealth.isDamaged ? .unusable : .whole
     }
+    // A learner whose promotion is not committed may never learn that it can lead.
+    guard lists.last <= commit else { return .unknown }
     let hasWhole = leadership.peers.contains { peer in
       guard let health = peer.health, health.heard >= time, !health.isDamaged else { return false }
       return !peer.needsCopy && peer.state != .behindLog && peer.hasRoom && members.isVoter(peer.id)

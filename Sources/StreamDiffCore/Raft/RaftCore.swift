@@ -21,7 +21,7 @@ public struct RaftCore: Sendable {
   public typealias TermOpening = @Sendable (_ term: Term, _ previous: Term) -> [[UInt8]]
 
   let id: NodeID
-  private var lists: MemberHistory
+  private(set) var lists: MemberHistory
   public var members: Members { lists.members }
   var canLead: Bool { lists.canLead(id) }
   var isSoleVoter: Bool {
