@@ -68,6 +68,12 @@ struct MemoryTable: Sendable {
     if area == 1, value.count - 8 >= 2048, HistoryKey.digest(ofValueAt: Array(key.dropFirst(5))) != nil {
       return 0
     }
+    // Only the member that could not read a piece stores its check without the bytes.
+    if area == 1, value.count == 8,
+      PackPolicy.isPiece(key.span.bytes) || HistoryKey.digest(ofValueAt: Array(key.dropFirst(5))) != nil
+    {
+      return 0
+    }
     if key == [4, 0] { return 0 }
     var digest = RunDigest()
     digest.fold(key)
