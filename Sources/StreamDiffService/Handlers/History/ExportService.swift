@@ -54,15 +54,19 @@ struct ExportService: Sendable {
             try await send($0, read.manifest, request, stream, timeout)
           }
         }
-        let view = try await reads.admitView(
-          ReadCall(.export, of: nil, stream.metadata, isLocal: request.isLocal))
-        let manifest = SnapshotManifest(
-          index: view.index, kind: .export, created: UInt64(clamping: time(nil)),
-          keyspaces: try await pool.run { try view.manifestKeyspaces() })
-        try await send(view, manifest, request, stream, timeout)
+        let read = ReadCall(.export, of: nil, stream.metadata, isLocal: request.isLocal)
+        do {
+          let view = try await reads.admitView(read)
+          let manifest = SnapshotManifest(
+            index: view.index, kind: .export, created: UInt64(clamping: time(nil)),
+            keyspaces: try await pool.run { try view.manifestKeyspaces() })
+          try await send(view, manifest, request, stream, timeout)
+        } catch {
+          throw reads.failure(error, of: read)
+        }
       }
     } catch {
-      let failure = RPCError(mapping: reads.failure(error, of: ReadCall(.export, of: nil, stream.metadata)))
+      let failure = RPCError(mapping: error)
       if failure.status.code == .dataLoss { hasMetDamage.withLock { $0 = true } }
       throw failure
     }
