@@ -1,11 +1,13 @@
 """Readers, repairs and snapshots take only the disk space that they need, and `status` shows where it is."""
 
+import contextlib
 import shutil
 import subprocess
 
 import pytest
 
-from background_command import held_command
+from background_command import BackgroundCommand
+from broken_disk_shim import shim
 from file_trees import read_tree
 from retries import eventually
 from rotten_bits import flip_in
@@ -23,13 +25,25 @@ def space(server):
     return row
 
 
+@contextlib.contextmanager
+def held_at_its_disk(work, *pull, server):
+    """Unlike a proxy that holds the bytes, this pull answers the server's pings, so its session lasts on a slow machine."""
+    switch, calls = work / "hold", work / "held-calls"
+    switch.touch()
+    settings = {"CALL": "write", "PATH": pull[1], "WHILE": switch, "HOLD": 1, "LOG": calls}
+    prefix = ["env", f"LD_PRELOAD={shim(work)}", *(f"BREAK_{name}={value}" for name, value in settings.items())]
+    with BackgroundCommand(work, *pull, server=server, prefix=prefix) as command:
+        command.wait_until(lambda: calls.exists() and "held" in calls.read_text(), "a held write")
+        yield command, switch.unlink
+
+
 @pytest.mark.main_rows("versioned")
 @pytest.mark.parametrize("flags", [(), ("--atomic",)], ids=["plain", "versioned"])
 def test_a_slow_pull_holds_nothing_that_was_written_after_it_began(flags, server, tmp_path):
     site = tree(tmp_path / "site", 20)
     push(site, "--keyspace", "site", *flags, server=server)
     pull = ("pull", tmp_path / "far", "--keyspace", "site")
-    with held_command(tmp_path, *pull, server=server, after=100_000, replies=True) as (command, hold):
+    with held_at_its_disk(tmp_path, *pull, server=server) as (command, resume):
         run("compact", server=server)
         for number in range(5):
             push(tree(tmp_path / f"build-{number}", 4), "--delete-anyway", *flags, server=server)
@@ -47,7 +61,7 @@ def test_a_slow_pull_holds_nothing_that_was_written_after_it_began(flags, server
         # A job of the server forgets the old version.
         wait_until(lambda: "open transfers" in run("compact", server=server).stdout, 60, "garbage that the pull holds")
         assert is_small() and command.process.poll() is None
-        hold.resume()
+        resume()
         assert command.process.wait(60) == 0
     assert read_tree(tmp_path / "far") == read_tree(site)
 
