@@ -4,6 +4,9 @@ import StreamDiffStorage
 
 /// Opens the log and the state of a data directory, and checks that they belong together.
 struct ReplicaRecovery {
+  /// An empty file in the directory of a state that only stands in for one that could not be opened.
+  static let standInMark: String = "STAND-IN"
+
   let directory: DataDirectory
   /// The configured limits, lowered to fit the disk.
   let limits: ReplicaLimits
@@ -95,15 +98,18 @@ struct ReplicaRecovery {
       return store
     }
     let files = configuration.fileSystem
-    if log.lastIndex > .zero, configuration.minimumLayout > .database,
-      try DataDirectory.layout(in: directory.path, files) < configuration.minimumLayout
-    {
+    let layout = configuration.minimumLayout
+    if !directory.isNew, layout > .database, try DataDirectory.layout(in: directory.path, files) < layout {
       let trial = try open()
       defer { try? trial.close() }
       _ = try GroupFounding.identity(of: directory, trial, log, configuration)
       report(nil, trial.replaced, logger)
+      logger.notice(
+        layout == .packs
+          ? "turning packs on in \(directory.path); release 0.3.0 cannot open it afterwards"
+          : "raising \(directory.path) to data format 10; release 0.4.0 cannot open it afterwards")
     }
-    try directory.raise(to: configuration.minimumLayout, files)
+    try directory.raise(to: layout, files)
     let store = try open()
     return (store, isComplete)
   }
@@ -137,16 +143,19 @@ struct ReplicaRecovery {
     guard let term = log.term(at: before) else { throw damage }
     logger.critical(
       "the state cannot be opened, and a copy of another member's has to take its place: \(damage)")
-    // A directory that was missing leaves nothing aside by which a review could recognize the stand-in.
-    let hasFiles = try !files.names(in: path).isEmpty
-    try withdraw(log, because: hasFiles ? .unreadable : .unknown, directory, files)
-    if hasFiles { _ = try StateStore.moveAside(path, files) }
+    let notes = DirectoryNotes(path: directory.path, fileSystem: files)
+    let wasRight = !log.state.needsCopy || notes.withdrawal?.cause == .unreadable
+    try withdraw(log, because: .unknown, directory, files)
+    if try !files.names(in: path).isEmpty { _ = try StateStore.moveAside(path, files) }
     try files.createDirectory(path)
     let empty = try configuration.openState(path, .none)
     let transaction = try empty.transaction()
     try transaction.setMembers(members)
     try empty.commit(transaction, appliedIndex: before, term: term)
     try empty.close()
+    try files.replaceFile(path + "/" + standInMark, with: [])
+    // The mark leaves with the stand-in if an operator puts the former state back.
+    if wasRight { notes.note(.unreadable, ofState: log.state.number) }
     return (try openState(beside: log, directory, configuration), true)
   }
 

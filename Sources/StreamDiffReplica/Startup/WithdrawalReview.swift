@@ -4,7 +4,7 @@ import StreamDiffStorage
 /// Finds out why the state of a stopped directory has withdrawn. The log stores unreadable bytes and a wrong root alike, and
 /// release 0.5.0 wrote no note beside it.
 struct WithdrawalReview {
-  private enum Comparison { case agrees, differs, unknown }
+  private enum Comparison { case agrees, differs, neverJudged, unknown }
 
   /// No mark or verdict is longer.
   private static let verdictBytes: Int = 256
@@ -23,7 +23,7 @@ struct WithdrawalReview {
     guard log.state.condition == .damaged else { return log.state.needsCopy ? .leftBehind : nil }
     let noted = notes.withdrawal.flatMap { $0.state == log.state.number ? $0.cause : nil }
     if let noted, noted != .unreadable { return noted }
-    guard try !isStandIn() else { return .unknown }
+    guard try !isMarkedAsStandIn() else { return .unknown }
     if noted != nil { return noted }
     guard let store = try? ReplicaRecovery.openState(beside: log, directory, configuration) else {
       return .unknown
@@ -33,18 +33,30 @@ struct WithdrawalReview {
       switch try compare(store) {
       case .agrees: .unreadable
       case .differs: .diverged
-      case .unknown where try isOnlyVoters(store): .unreadable
+      case _ where try mayBeStandIn(store): .unknown
+      case .neverJudged: .unreadable
+      // A verdict needs a majority, so the only voter cannot differ from one.
+      case .unknown where try !directory.hasOtherVoters(configuration.fileSystem): .unreadable
       case .unknown: try hasDamage(store) ? .unreadable : .unknown
       }
     if cause != .unknown { notes.note(cause, ofState: log.state.number) }
     return cause
   }
 
-  /// Whether an empty state has replaced one that could not be opened.
-  private func isStandIn() throws(StorageError) -> Bool {
+  private func isMarkedAsStandIn() throws(StorageError) -> Bool {
+    let names = try configuration.fileSystem.names(in: directory.statePath(log.state.number))
+    return log.firstIndex > LogIndex(1) && names.contains(ReplicaRecovery.standInMark)
+  }
+
+  /// Release 0.5.0 did not mark a stand-in. It lacks the epochs from before the log's first entry, and the state that it has
+  /// replaced is usually still beside it.
+  private func mayBeStandIn(_ store: StateStore) throws(StorageError) -> Bool {
     guard log.firstIndex > LogIndex(1) else { return false }
     let prefix = directory.statePath(log.state.number).dropFirst(directory.path.count + 1) + "-damaged-"
-    return try configuration.fileSystem.names(in: directory.path).contains { $0.hasPrefix(prefix) }
+    let hasPredecessor = try configuration.fileSystem.names(in: directory.path).contains {
+      $0.hasPrefix(prefix)
+    }
+    return hasPredecessor || !store.history.epochs.epochs.contains { $0.start < log.firstIndex }
   }
 
   /// Compares the state's root with the last verdict that it can reach.
@@ -55,7 +67,7 @@ struct WithdrawalReview {
     let applied = store.appliedIndex
     guard let verdict = verdicts.last(where: { $0.entry.index <= applied }),
       verdict.entry.index >= log.state.base.index
-    else { return log.firstIndex <= log.state.base.index + 1 ? .agrees : .unknown }
+    else { return log.firstIndex <= log.state.base.index + 1 ? .neverJudged : .unknown }
     guard let root = try? store.refreshedView().groupRoot(after: verdict.entry) else { return .unknown }
     if root == verdict { return .agrees }
     let mark = verdict.entry.index
@@ -82,13 +94,6 @@ struct WithdrawalReview {
       next = last.index + 1
     }
     return (verdicts, changes)
-  }
-
-  /// Whether it is the original state of a group's only voter, which cannot differ from a majority. A stand-in would lack the
-  /// epochs from before the log's first entry.
-  private func isOnlyVoters(_ store: StateStore) throws(StorageError) -> Bool {
-    guard try !directory.hasOtherVoters(configuration.fileSystem) else { return false }
-    return log.firstIndex <= LogIndex(1) || store.history.epochs.epochs.contains { $0.start < log.firstIndex }
   }
 
   private func hasDamage(_ store: StateStore) throws(StorageError) -> Bool {

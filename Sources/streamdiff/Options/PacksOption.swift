@@ -44,15 +44,11 @@ struct PacksOption: ParsableArguments {
 
   var newLayout: PieceLayout { requestedLayout ?? .packsWithHistory }
 
-  /// Logs a change of format, which an operator cannot undo by restarting, and a flag that asks for an older format. The server
-  /// starts all the same, so that a group's members can get that flag before they are replaced one by one.
+  /// Logs a flag that asks for an older format. The server starts all the same, so that a group's members can get that flag
+  /// before they are replaced one by one.
   func logEffect(on directory: String, logger: Logger) {
     guard let requested = requestedLayout, let present = Replica.layout(in: directory) else { return }
     switch requested {
-    case .packsWithHistory where present < requested:
-      logger.notice("raising \(directory) to data format 10; release 0.4.0 cannot open it afterwards")
-    case .packs where present < requested:
-      logger.notice("turning packs on in \(directory); release 0.3.0 cannot open it afterwards")
     case .packs where present > requested && dataFormat != nil:
       logger.warning(
         """

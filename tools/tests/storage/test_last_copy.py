@@ -3,19 +3,25 @@
 Running this file with release 0.5.0 as STREAMDIFF_BIN records the directory of a server that has withdrawn.
 """
 
+import random
+import shutil
 import tarfile
 from pathlib import Path
 
 import pytest
 
+from broken_disk_shim import use_small_disks
 from damaged_member import Disk
 from file_trees import read_tree
+from lagging_member import SmallChurn
 from local_files import write_tree
+from replica_group import Group
 from retries import eventually
 from rotten_bits import flip_in, rot
 from snapshots import WHOLE_CHUNKS
 from streamdiff_tools import ROOT, Server, run, run_json, scratch, status, wait_until
 from test_healing import content, heal, publish, pulled, release
+from test_repair import wait_until_healthy
 
 FIXTURE = ROOT / "Tests/Fixtures/c9c617ca/withdrawn.tar.xz"
 WITHDRAWAL = "it answers nobody until a copy of another replica"
@@ -27,6 +33,11 @@ def other_value(server, *flags):
 
 def names_the_file(server):
     return any('"model"' in alarm["problem"] for alarm in status(server)["alarms"])
+
+
+def wait_for_failed_repair(member):
+    """The withdrawal is logged before it is durable, and the repair begins afterwards."""
+    wait_until(lambda: "no copy of the group's state yet" in member.log_text(), 60, "an attempt at a repair")
 
 
 def small_release(work, name, seed):
@@ -106,7 +117,7 @@ def test_a_withdrawn_member_that_has_lost_its_group_has_a_way_out(way_out, group
     # A file in the place of the copy keeps the repair from ending.
     (survivor.data_dir / "state-1").touch()
     run("verify", "--deep", server=survivor, codes=(3,))
-    wait_until(lambda: WITHDRAWAL in survivor.log_text(), 60, "the withdrawal")
+    wait_for_failed_repair(survivor)
     for member in group.replicas:
         member.kill()
     (survivor.data_dir / "state-1").unlink()
@@ -131,7 +142,7 @@ def test_a_member_that_has_diverged_stays_withdrawn(group, tmp_path):
     group.rejoin(member)
     (member.data_dir / "state-1").touch()
     run("verify", "--group", server=group, codes=(3,))
-    wait_until(lambda: WITHDRAWAL in member.log_text(), 60, "the withdrawal")
+    wait_for_failed_repair(member)
     note = member.data_dir / "withdrawn"
     assert "answers nobody" in heal(small_release(tmp_path, "source", "b"), member, codes=(4,))["failure"]
     for each in group.replicas:
@@ -143,6 +154,33 @@ def test_a_member_that_has_diverged_stays_withdrawn(group, tmp_path):
         refusal = run("serve", "--data-dir", member.data_dir, "--listen=127.0.0.1:0", *force, codes=(5,)).stderr
         assert "differs from what the group has agreed on" in refusal
         note.unlink()
+
+
+def test_an_empty_stand_in_is_never_forced_but_the_state_that_is_put_back_is(tmp_path):
+    group = Group(tmp_path, arguments=("--log-keep", "1MiB"))
+    use_small_disks(tmp_path, *group.replicas)
+    with group:
+        run("put", "key", "value", "--keyspace", "other", server=group)
+        group.agreed()
+        # The log of a member that has caught up by a copy cannot rebuild its state.
+        member = group.replicas[2]
+        member.kill()
+        SmallChurn(tmp_path, random.Random(1))(group)
+        member.start()
+        assert wait_until_healthy(group, member)["counters"]["copies_taken"] == 1
+        for each in group.replicas:
+            each.stop()
+        force = ("--force-new-group", run_json("check", "--data-dir", member.data_dir)["group"])
+        state = member.data_dir / "state-1"
+        original = state.rename(tmp_path / "original")
+        member.start().stop()
+        assert (state / "STAND-IN").exists()
+        refusal = run("serve", "--data-dir", member.data_dir, "--listen=127.0.0.1:0", *force, codes=(5,), timeout=60)
+        assert "incomplete" in refusal.stderr
+        shutil.rmtree(state)
+        original.rename(state)
+        member.arguments = (*member.arguments, *force)
+        assert other_value(member.start()) == "value"
 
 
 def record(work):

@@ -136,5 +136,6 @@ def test_a_start_that_fails_keeps_the_format(obstacle, tmp_path):
         if flags.pop("state", None):
             (server.data_dir / "state/CURRENT").unlink()
         code, cause = (3, "CURRENT") if obstacle == "state" else (1, "in use")
-        assert cause in run(*serve, *(f"{flag}={value}" for flag, value in flags.items()), codes=(code,)).stderr
+        failure = run(*serve, *(f"{flag}={value}" for flag, value in flags.items()), codes=(code,)).stderr
+        assert cause in failure and "raising" not in failure
         assert data_format(server) == 9
