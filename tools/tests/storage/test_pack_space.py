@@ -27,7 +27,7 @@ def space(server):
 
 @contextlib.contextmanager
 def held_at_its_disk(work, *pull, server):
-    """Unlike a proxy that holds the bytes, this pull answers the server's pings, so its session lasts on a slow machine."""
+    """Unlike one behind a holding proxy, this pull answers pings, so its session lasts on a slow machine."""
     switch, calls = work / "hold", work / "held-calls"
     switch.touch()
     settings = {"CALL": "write", "PATH": pull[1], "WHILE": switch, "HOLD": 1, "LOG": calls}
