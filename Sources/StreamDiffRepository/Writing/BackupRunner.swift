@@ -109,8 +109,9 @@ package struct BackupRunner {
     nextPrune = .now + min(interval * Self.pruneRounds, Self.longestPrunePeriod)
   }
 
+  /// While the backup is incomplete, an older version may have the only copy of what it lacks.
   private func prune() async throws {
-    guard let pruner else { return }
+    guard let pruner, gaps.isEmpty else { return }
     if backup.writer.remembered == nil { _ = try await backup.writer.read() }
     try await backup.writer.maintain { catalog, now in
       let result = try await pruner.prune(catalog, now: now, onlyIfDue: true)

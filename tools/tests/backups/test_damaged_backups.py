@@ -134,6 +134,22 @@ def test_a_continuous_backup_goes_on_with_the_other_keyspaces(server, tmp_path):
         assert follower.stderr.read_text().count("the backup lacks keyspace default") == 1
 
 
+def test_a_continuous_backup_prunes_nothing_while_it_is_incomplete(server, tmp_path):
+    backup = Repository(tmp_path)
+    run("put", "key", "before", "--keyspace", "other", server=server)
+    run(*backup.backup, server=server)
+    two_versions(server, tmp_path)
+    flip_in(server.data_dir, content("c"))
+    follow = (*backup.backup, "--follow", "--interval", "50ms", "--keep-last", "1")
+    with BackgroundCommand(tmp_path, *follow, server=server) as follower:
+        follower.wait_until(lambda: "backed up v2" in follower.stdout.read_text(), "an incomplete version")
+        # The first prune is due between the first two rounds.
+        run("put", "key", "second", "--keyspace", "other", server=server)
+        follower.wait_until(lambda: "backed up v3" in follower.stdout.read_text(), "the next version")
+        assert "lacks keyspace default" in follower.stderr.read_text()
+    assert len(run_json("repo", "log", *backup.repo.reading[1:])["versions"]) == 3
+
+
 def test_an_export_continues_on_another_member_if_only_the_leader_is_damaged(group, tmp_path):
     eventually("push", release(tmp_path, "source", model="b"), *WHOLE_CHUNKS, server=group)
     group.agreed()
