@@ -73,7 +73,7 @@ public struct Heartbeat: Hashable, Sendable {
   public var isLeftBehind: Bool
   /// The first entry of that, by what the receiver has told this leader of its log; zero if it has not.
   public var lacking: LogIndex
-  /// Whether the leader's state is damaged or withdrawn, so that nobody can count on a copy of it.
+  /// Whether the leader's state is damaged or withdrawn, so that followers cannot repair from it.
   package var isDamaged: Bool = false
 
   public init(

@@ -232,7 +232,7 @@ package final class ReplicaStatus: Sendable {
   }
 
   /// Asks the owner of a halted replica to open it again. The owner waits for `state`.
-  /// - Returns: false if somebody has asked before.
+  /// - Returns: false if a reopening was already requested.
   @discardableResult
   package func requestReopening(_ reopening: Reopening) -> Bool {
     guard repair.request(reopening) else { return false }

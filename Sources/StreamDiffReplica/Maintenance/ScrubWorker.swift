@@ -2,8 +2,8 @@ import StreamDiffCore
 package import StreamDiffStorage
 import Synchronization
 
-/// Reads what nobody asks for: all of the state once in a period, a part now and then. It tells the node of damage, which
-/// withdraws if a copy can repair it. Where nobody else has the data, an alarm tells people.
+/// Reads the whole state once in each period, in small parts, and reports damage to the node. The node withdraws if another
+/// member can repair it. Otherwise an alarm tells the operator.
 final class ScrubWorker {
   private struct Content: Sendable {
     /// Passes that others made.
