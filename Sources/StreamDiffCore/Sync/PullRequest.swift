@@ -18,7 +18,7 @@ package struct PullRequest: Hashable, Sendable {
   /// The part of some patches that the receiver has already.
   package var received: PatchPosition?
   /// Why the receiver takes no patches in this call.
-  package var fallback: PatchFallback?
+  package var fallback: Fallback?
 
   package init(
     wantsOutline: Bool, takesPatches: Bool, isSingleRound: Bool, abilities: PatchAbilities = .all
@@ -60,7 +60,7 @@ package struct PullResponse: Hashable, Sendable {
   /// The root of the entire keyspace, if the hello has that of a part.
   package var completeRoot: Digest?
   /// Why there are no patches, or why they leave out files that the receiver needs.
-  package var fallback: PatchFallback?
+  package var fallback: Fallback?
 
   package init(isArchive: Bool, patchSizes: [UInt64] = []) {
     self.isArchive = isArchive

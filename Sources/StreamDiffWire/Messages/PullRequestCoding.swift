@@ -14,7 +14,7 @@ extension PullRequest {
     lastRoot = try ProtoCoding.digest(message.last_root, "last_root")
     isIntact = message.intact != 0
     if let position = message.received?.pointee { received = try PatchPosition(position) }
-    fallback = PatchFallback(rawValue: try ProtoCoding.string(message.fallback, "fallback"))
+    fallback = Fallback(label: try ProtoCoding.string(message.fallback, "fallback"))
   }
 
   func encoded(in arena: inout MessageArena) -> UnsafeMutablePointer<Streamdiff__V1__PullRequest>? {
@@ -30,7 +30,7 @@ extension PullRequest {
       message.last_root = arena.bytes(lastRoot?.bytes ?? [])
       message.intact = isIntact ? 1 : 0
       message.received = received?.encoded(in: &arena)
-      if let fallback { message.fallback = arena.string(fallback.rawValue) }
+      if let fallback { message.fallback = arena.string(fallback.label) }
     }
   }
 }
@@ -42,7 +42,7 @@ extension PullResponse {
     isPartial = message.partial != 0
     if let position = message.start?.pointee { start = try PatchPosition(position) }
     completeRoot = try ProtoCoding.digest(message.complete_root, "complete_root")
-    fallback = PatchFallback(rawValue: try ProtoCoding.string(message.fallback, "fallback"))
+    fallback = Fallback(label: try ProtoCoding.string(message.fallback, "fallback"))
   }
 
   func encoded(in arena: inout MessageArena) -> UnsafeMutablePointer<Streamdiff__V1__PullResponse>? {
@@ -53,7 +53,7 @@ extension PullResponse {
       message.partial = isPartial ? 1 : 0
       message.start = start?.encoded(in: &arena)
       message.complete_root = arena.bytes(completeRoot?.bytes ?? [])
-      if let fallback { message.fallback = arena.string(fallback.rawValue) }
+      if let fallback { message.fallback = arena.string(fallback.label) }
     }
   }
 }

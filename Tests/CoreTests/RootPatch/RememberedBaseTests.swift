@@ -65,12 +65,13 @@ import Testing
   @Test(
     "a former source pays if a patch saves a megabyte, a fair share, and more than its scan costs",
     arguments: [
-      (2e6, 2e6, 10, 2_000_000, nil), (9e5, 9e5, 1, 0, .smallGain), (9e6, 2e6, 10, 0, .smallGain),
+      (2e6, 2e6, 10, 2_000_000, nil), (9e5, 9e5, 1, 0, .littleResemblance),
+      (9e6, 2e6, 10, 0, .littleResemblance),
       (2e6, 2e6, 10, 1 << 30, .costlyScan), (2e6, 2e6, 100_000, 0, .costlyScan),
       (3e8, 3e8, 100_000, 1 << 30, nil),
-    ] as [(Double, Double, Int, UInt64, MissingBase?)])
-  func pays(changed: Double, patchable: Double, entries: Int, uncached: UInt64, expected: MissingBase?) {
-    var reason: MissingBase?
+    ] as [(Double, Double, Int, UInt64, Fallback?)])
+  func pays(changed: Double, patchable: Double, entries: Int, uncached: UInt64, expected: Fallback?) {
+    var reason: Fallback?
     do {
       try BasePolicy.check(
         BasePolicy.Changes(bytes: changed, patchable: patchable), entries: entries, uncachedBytes: uncached)

@@ -1,28 +1,3 @@
-/// Why a push without `--base` has no base for a patch.
-package enum MissingBase: Error, Equatable, Sendable, CustomStringConvertible {
-  case off
-  case notFiles
-  case unknown
-  case overwritten
-  case unreadable
-  case unresponsive
-  case smallGain
-  case costlyScan
-
-  package var description: String {
-    switch self {
-    case .off: "patches are turned off by --delta never"
-    case .notFiles: "records and exports travel as a patch only with `push --base`"
-    case .unknown: "no copy of the keyspace's content is known on this machine"
-    case .overwritten: "the last push came from the same path, and its content has been overwritten"
-    case .unreadable: "the source of the last push is gone or unreadable"
-    case .unresponsive: "the source of the last push did not respond in time"
-    case .smallGain: "too few of the changes resemble large files in the source of the last push"
-    case .costlyScan: "reading the source of the last push would take longer than a patch saves"
-    }
-  }
-}
-
 /// Decides whether the source of the last push pays as a base, and what a push without a patch tells its user.
 ///
 /// The speed of the link plays no part. It is unknown before the push begins, and the server hands the patch on to pulls.
@@ -50,7 +25,7 @@ package enum BasePolicy {
 
   /// Whether a source with so many bytes in large files can ever pay as a base.
   package static func isWorthRemembering(largeBytes: UInt64) -> Bool {
-    largeBytes >= PatchFallback.notableBytes
+    largeBytes >= Fallback.notableBytes
   }
 
   /// Whether a source has grown so much that its changes need no closer look.
@@ -60,10 +35,10 @@ package enum BasePolicy {
   ///   - entries: the number of names that a scan of the base lists.
   ///   - uncachedBytes: what that scan must read.
   /// - Throws: the reason to compare instead.
-  package static func check(_ changes: Changes, entries: Int, uncachedBytes: UInt64) throws(MissingBase) {
+  package static func check(_ changes: Changes, entries: Int, uncachedBytes: UInt64) throws(Fallback) {
     // New content passes through a patch more slowly than through a comparison.
-    guard changes.patchable >= Double(PatchFallback.notableBytes), changes.patchable >= changes.bytes / 4
-    else { throw .smallGain }
+    guard changes.patchable >= Double(Fallback.notableBytes), changes.patchable >= changes.bytes / 4
+    else { throw .littleResemblance }
     guard changes.patchable * scanRatio >= Double(uncachedBytes) + Double(entries) * bytesPerEntry else {
       throw .costlyScan
     }
@@ -78,6 +53,6 @@ package enum BasePolicy {
   ///   - reused: the bytes that deltas have saved in all files.
   package static func hasResent(fileOf size: UInt64, changed: UInt64, reused: UInt64) -> Bool {
     let resent = min(changed, size) - min(changed, size, reused)
-    return resent >= PatchFallback.notableBytes && resent > size / 2
+    return resent >= Fallback.notableBytes && resent > size / 2
   }
 }

@@ -47,17 +47,17 @@ struct PatchSearch {
   /// - Parameters:
   ///   - root: the receiver's.
   ///   - isFiltered: whether the content has paths that the receiver excludes.
-  /// - Throws: `PatchFallback`, or a failure of the call.
+  /// - Throws: `Fallback`, or a failure of the call.
   mutating func run(from root: Digest, isFiltered: Bool) async throws -> Found {
     let mayBePartial = request.takesPartialPatches && keyspace.kind == .directory
     if !isFiltered {
-      do { return Found(patches: try await chain(from: root, omitting: [])) } catch PatchFallback.unknownBase
+      do { return Found(patches: try await chain(from: root, omitting: [])) } catch Fallback.unknownBase
         where mayBePartial
       {}
     }
-    guard mayBePartial else { throw keyspace.kind == .plain ? PatchFallback.excludedKeys : .olderPeer }
+    guard mayBePartial else { throw keyspace.kind == .plain ? Fallback.excludedKeys : .olderPeer }
     guard content.tree.bytes >= PatchFootprint.leastBytes, let route = try await chooseRoute() else {
-      throw PatchFallback.unknownBase
+      throw Fallback.unknownBase
     }
     var patches: [RootPatch] = []
     for step in route.steps {
@@ -65,7 +65,7 @@ struct PatchSearch {
         excluding: { exclusions.contains($0) }, lacking: route.lacking)
       if step.footprint.entries.allSatisfy({ own.contains($0.path) }) { continue }
       guard shared.isEmpty || route.wanted.hasBase(omitting: route.lacking) else {
-        throw route.lacking.isEmpty ? PatchFallback.smallGain : .otherFiles
+        throw route.lacking.isEmpty ? Fallback.smallGain : .otherFiles
       }
       let common = try await chain(of: step, omitting: shared)
       // A patch that cannot be read fails in the usual way when it is sent.
@@ -74,8 +74,8 @@ struct PatchSearch {
       }
       patches += isUsable ? common : try await chain(of: step, omitting: own)
     }
-    guard !patches.isEmpty else { throw PatchFallback.otherFiles }
-    guard RootPatchPolicy(patchBytes: .max).pays(patches) else { throw PatchFallback.smallGain }
+    guard !patches.isEmpty else { throw Fallback.otherFiles }
+    guard RootPatchPolicy(patchBytes: .max).pays(patches) else { throw Fallback.smallGain }
     return Found(patches: patches, isPartial: true, leavesRest: !request.isIntact)
   }
 

@@ -18,7 +18,7 @@ struct PeerPatchService: Sendable {
   func fetch(through forwarding: LeaderForwarding) {
     replica.patches.leader.set { [weak replica] request, receive in
       guard let target = replica?.redirect.flatMap({ Redirect(RPCError(mapping: $0)) }) else {
-        throw PatchFallback.unknownBase
+        throw Fallback.unknownBase
       }
       let leader = try await forwarding.connect(to: target)
       defer { withExtendedLifetime(leader) {} }
@@ -39,7 +39,7 @@ struct PeerPatchService: Sendable {
       }
       let patch = try await find(PatchRequest(decoding: bytes)) { prospect, steps in
         // A member that no longer leads may be fetching this patch itself.
-        guard replica.redirect == nil else { throw PatchFallback.unknownBase }
+        guard replica.redirect == nil else { throw Fallback.unknownBase }
         var reply = PatchReply()
         (reply.steps, reply.progress) = (steps, prospect?.wait.progress ?? RootPatchProgress())
         try await stream.send(reply.encode())
@@ -50,7 +50,7 @@ struct PeerPatchService: Sendable {
         reply.data = try await pool.run { try patch.read(from: offset, count: Self.partBytes) }
         try await stream.send(reply.encode())
       }
-    } catch let fallback as PatchFallback {
+    } catch let fallback as Fallback {
       throw RPCError(fallback == .smallGain ? .outOfRange : .notFound, fallback.description)
     } catch {
       throw RPCError(mapping: error)
@@ -60,7 +60,7 @@ struct PeerPatchService: Sendable {
   private func find(_ request: PatchRequest, _ judge: RootPatchKeeper.Judge) async throws -> RootPatch {
     let (keeper, name) = (replica.patches, request.keyspace)
     guard let keyspace = replica.store.keyspace(named: name), request.from != request.to else {
-      throw PatchFallback.unknownBase
+      throw Fallback.unknownBase
     }
     guard replica.store.isVersioned(name) else {
       let key = RootPatchCache.Key(
@@ -72,7 +72,7 @@ struct PeerPatchService: Sendable {
     let content = try await pool.run {
       try replica.store.view().pinned(to: request.to, of: name).map { try ReplicaContent($0, keyspace: name) }
     }
-    guard let content else { throw PatchFallback.unknownBase }
+    guard let content else { throw Fallback.unknownBase }
     return try await keeper.chain(
       from: request.from, to: content, request.abilities, omitting: request.omitted, on: pool, judge)[0]
   }

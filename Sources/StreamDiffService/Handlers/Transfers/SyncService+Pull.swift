@@ -29,7 +29,7 @@ extension SyncService {
           in: RootPatch.identity(of: patches), of: patches.reduce(0) { $0 + $1.byteCount },
           after: request.received)
       }
-    } catch let fallback as PatchFallback {
+    } catch let fallback as Fallback {
       response.fallback = fallback
     }
     transport.pullResponse = response
@@ -47,7 +47,7 @@ extension SyncService {
   }
 
   /// - Returns: `nil` if the client takes no patches, needs a first copy, or is up to date.
-  /// - Throws: `PatchFallback`, or a failure of the call.
+  /// - Throws: `Fallback`, or a failure of the call.
   private func findPatches(
     for hello: Hello, _ request: PullRequest, to source: ReplicaContent, part: Digest,
     _ transport: ServerSyncTransport, _ tuning: SessionTuning
@@ -60,8 +60,8 @@ extension SyncService {
       keeper.state.withLock { $0.note(exclusions, in: keyspace.id) }
     }
     guard request.takesPatches, root != part, root != KeyspacePosition.empty.root else { return nil }
-    guard tuning.settings.delta != .never else { throw PatchFallback.off }
-    guard !hello.carriesDeadlines || source.deadlines == nil else { throw PatchFallback.deadlines }
+    guard tuning.settings.delta != .never else { throw Fallback.off }
+    guard !hello.carriesDeadlines || source.deadlines == nil else { throw Fallback.deadlines }
     var waiter = PatchWaiter(tuning.settings, targetBytes: source.tree.bytes)
     if request.takesSignsOfLife { waiter.sign = { try await transport.send(.rootPatch([])) } }
     if request.takesPartialPatches { waiter.measure = { try await transport.measureReceiver(tuning) } }
@@ -76,7 +76,7 @@ extension SyncService {
 
   /// Counts a comparison that has sent much in place of a patch.
   func countFallback(of hello: Hello, _ transport: ServerSyncTransport, _ meter: SyncMeter) {
-    guard meter.payloadBytes.value >= PatchFallback.notableBytes,
+    guard meter.payloadBytes.value >= Fallback.notableBytes,
       let reason = transport.pullResponse?.fallback ?? hello.pullRequest?.fallback
     else { return }
     replica.patches.counts.count(reason)

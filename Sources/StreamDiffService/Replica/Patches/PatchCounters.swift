@@ -11,7 +11,7 @@ final class PatchCounters: Sendable {
   let skipped = Count()
   let mirrorRounds = (decoded: Count(), declined: Count())
   let pushPatches = (decoded: Count(), declined: Count())
-  private let fallbacks: Mutex<[PatchFallback: Int]> = Mutex([:])
+  private let fallbacks: Mutex<[String: Int]> = Mutex([:])
 
   /// Counts the answer to a receiver that has asked for patches.
   func count(_ patches: [RootPatch]) {
@@ -20,15 +20,15 @@ final class PatchCounters: Sendable {
   }
 
   /// Counts an update that has moved much by comparison.
-  func count(_ fallback: PatchFallback) { fallbacks.withLock { $0[fallback, default: 0] += 1 } }
+  func count(_ fallback: Fallback) { fallbacks.withLock { $0[fallback.label, default: 0] += 1 } }
 
   func report(to report: inout StatusReport) {
     let counted = fallbacks.withLock { $0 }
-    for reason in PatchFallback.allCases {
+    for reason in Fallback.labelled {
       report.add(
         .counter(
           "patch_fallbacks", "Updates that moved a megabyte or more by comparison instead of by a patch."),
-        counted[reason] ?? 0, ["reason": reason.rawValue])
+        counted[reason.label] ?? 0, ["reason": reason.label])
     }
     report.add(.counter("patches_fetched", "Patches that were fetched from the leader."), fetched.value)
     report.add(.counter("patch_hits", "Pulls and mirror rounds that were given patches."), hits.value)

@@ -25,13 +25,13 @@ struct PatchWaiter {
   }
 
   /// A `RootPatchKeeper.Judge`.
-  /// - Throws: `PatchFallback.slowEncoder` when comparing is quicker.
+  /// - Throws: `Fallback.slowEncoder` when comparing is quicker.
   mutating func judge(_ prospect: PatchProspect?, steps: UInt64) async throws {
     stalled = (steps, steps == stalled.steps ? stalled.looks + 1 : 0)
     if !isWorthwhile(prospect), let measure = measure.take() { receiver = try await measure() }
     guard isWorthwhile(prospect), stalled.looks < Self.stalledLooks,
       sign != nil || .now - began < Self.longestSilence
-    else { throw PatchFallback.slowEncoder }
+    else { throw Fallback.slowEncoder }
     try await keepAlive()
   }
 

@@ -22,13 +22,13 @@ extension RootPatchKeeper {
 
   /// The patches that lead a receiver from `root` to `content`, all of them from the keyspace of `content`.
   /// - Parameter omitted: paths to leave out. There is then one patch.
-  /// - Throws: `PatchFallback` if the receiver has to compare, and what `judge` throws.
+  /// - Throws: `Fallback` if the receiver has to compare, and what `judge` throws.
   func chain(
     from root: Digest, to content: ReplicaContent, _ abilities: PatchAbilities,
     omitting omitted: Set<[UInt8]> = [],
     on pool: ReadPool, _ judge: Judge
   ) async throws -> [RootPatch] {
-    guard let keyspace = content.keyspace else { throw PatchFallback.unknownBase }
+    guard let keyspace = content.keyspace else { throw Fallback.unknownBase }
     let key = RootPatchCache.Key(
       keyspace: keyspace.id, from: root, to: content.tree.root, abilities: abilities, omitting: omitted)
     guard let view = content.publishedView, view.isVersioned(keyspace.name) else {
@@ -41,7 +41,7 @@ extension RootPatchKeeper {
         // A snapshot lacks the versions that came after it.
         try view.pinned(to: root, of: keyspace.name) ?? store.view().pinned(to: root, of: keyspace.name)
       }
-      guard let old, old.keyspace(named: keyspace.name) == keyspace else { throw PatchFallback.unknownBase }
+      guard let old, old.keyspace(named: keyspace.name) == keyspace else { throw Fallback.unknownBase }
       let job = PatchJob(keyspace: keyspace, origin: .request, key: key, omitted: omitted) {
         (try ReplicaContent(old, keyspace: keyspace.name), content)
       }
@@ -75,7 +75,7 @@ extension RootPatchKeeper {
   func patch(from old: ReplicaContent, to new: ReplicaContent, _ abilities: PatchAbilities, _ judge: Judge)
     async throws -> [RootPatch]
   {
-    guard let keyspace = new.keyspace, old.keyspace == keyspace else { throw PatchFallback.unknownBase }
+    guard let keyspace = new.keyspace, old.keyspace == keyspace else { throw Fallback.unknownBase }
     let key = RootPatchCache.Key(
       keyspace: keyspace.id, from: old.tree.root, to: new.tree.root, abilities: abilities)
     if !state.withLock({ $0.cache.knows(key) }),
@@ -128,7 +128,7 @@ extension RootPatchKeeper {
   {
     state.withLock { _ = $0.seenAbilities.insert(key.abilities) }
     if isAwaited { hurry(keyspace: key.keyspace) }
-    let result: Result<[RootPatch], PatchFallback> = try await wait(judge) { state in
+    let result: Result<[RootPatch], Fallback> = try await wait(judge) { state in
       if let chain = state.cache.chain(key, atMost: length) { return (.success(chain), []) }
       let jobs = state.jobs(towards: key, atMost: length)
       guard jobs.isEmpty else { return (nil, jobs) }

@@ -154,9 +154,9 @@ final class RootPatchKeeper: Sendable {
 
   /// - Returns: why the job is not going to run.
   @discardableResult
-  func add(_ job: PatchJob) -> PatchFallback? {
+  func add(_ job: PatchJob) -> Fallback? {
     defer { bell.ring() }
-    let refusal: PatchFallback? = state.withLock { state in
+    let refusal: Fallback? = state.withLock { state in
       guard !state.isStopped else { return .off }
       return replica.isBelowDiskFloor ? .noSpace : state.add(job) ? nil : .busy
     }

@@ -17,22 +17,22 @@ struct FormerSource: Sendable {
 
   /// Estimates what a patch to `source` would save, from the record, a few pieces and the statuses of the files.
   /// - Returns: the pinned location, if it is worth a scan.
-  /// - Throws: `MissingBase`, or `CancellationError`.
+  /// - Throws: `Fallback`, or `CancellationError`.
   func location(asBaseOf source: DirectorySource) async throws -> TreeLocation {
     guard !BasePolicy.isMostlyNew(bytes: source.fileBytes, formerly: record.bytes) else {
-      throw MissingBase.smallGain
+      throw Fallback.littleResemblance
     }
     let (changes, pieces) = await FileThreads.run { self.changes(in: source.content) }
     try BasePolicy.check(changes, entries: source.files, uncachedBytes: 0)
     // A mount that hangs must hold neither the push nor one of its few `FileThreads`.
-    let outcome = AsyncCondition<Result<TreeLocation, MissingBase>?>(nil)
+    let outcome = AsyncCondition<Result<TreeLocation, Fallback>?>(nil)
     DispatchQueue.global().async {
       let result = Result { try inspect(pieces, of: source, changes) }
-      outcome.update { $0 = result.mapError { $0 as? MissingBase ?? .unreadable } }
+      outcome.update { $0 = result.mapError { $0 as? Fallback ?? .baseGone } }
     }
     let timer = Task {
       try await Task.sleep(for: BasePolicy.timeout(entries: source.files))
-      outcome.update { $0 = $0 ?? .failure(.unresponsive) }
+      outcome.update { $0 = $0 ?? .failure(.baseUnresponsive) }
     }
     defer { timer.cancel() }
     return try await outcome.waitUnlessCancelled { $0 }.get()
@@ -40,19 +40,19 @@ struct FormerSource: Sendable {
 
   /// The base for a push from the same path as the last one: the source without its new large files. That pays if they resemble
   /// the large files that stay, as the next checkpoint does. Blocks.
-  /// - Throws: `MissingBase`.
+  /// - Throws: `Fallback`.
   func stayingFiles(of source: DirectorySource) throws -> DirectorySource {
     let former = Set(record.largeFiles.map(\.path))
     let added = source.content.entries.filter {
       $0.file?.size ?? 0 >= BasePolicy.largeFileBytes && !former.contains($0.path)
     }
     let staying = record.largeFiles.filter { source.content.entry($0.path)?.file?.size == $0.size }
-    guard !added.isEmpty, !staying.isEmpty else { throw MissingBase.overwritten }
+    guard !added.isEmpty, !staying.isEmpty else { throw Fallback.baseOverwritten }
     var (changes, pieces) = changes(in: source.content) { !former.contains($0.path) }
     let tree = try RootedDirectory(opening: source.location)
     changes.patchable *= movedShare(of: pieces, in: tree, changes, among: staying, of: tree)
     guard (try? BasePolicy.check(changes, entries: 0, uncachedBytes: 0)) != nil else {
-      throw MissingBase.overwritten
+      throw Fallback.baseOverwritten
     }
     // A directory without any former large file is probably new as well. If not, it only stays out of the patch.
     let directories = Set(added.flatMap { Self.directories(above: $0.path) })
@@ -98,7 +98,7 @@ struct FormerSource: Sendable {
     of pieces: [ChangedPiece], in new: RootedDirectory, _ changes: BasePolicy.Changes,
     among files: [SourceRecord.File], of old: RootedDirectory
   ) -> Double {
-    guard changes.patchable >= Double(PatchFallback.notableBytes),
+    guard changes.patchable >= Double(Fallback.notableBytes),
       let sample = MovedSample(
         available: pieces.count, changedBytes: changes.patchable,
         oldSizes: files.map { Int(min($0.size, 1 << 44)) })

@@ -127,11 +127,10 @@ package final class PushBase: Sendable {
   /// Takes the size of all patches and chunks that the push has sent.
   func finish(payloadBytes: UInt64) {
     state.withLock { state in
-      if state.lacksLongLists, state.sentBytes >= max(Int(PatchFallback.notableBytes), state.contentBytes / 2)
-      {
-        state.fallback = state.fallback ?? PatchFallback.olderPeer.description
+      if state.lacksLongLists, state.sentBytes >= max(Int(Fallback.notableBytes), state.contentBytes / 2) {
+        state.fallback = state.fallback ?? Fallback.olderPeer.description
       }
-      guard payloadBytes >= UInt64(state.sentBytes) + PatchFallback.notableBytes else { return }
+      guard payloadBytes >= UInt64(state.sentBytes) + Fallback.notableBytes else { return }
       state.fallback = state.fallback ?? state.omission
     }
   }

@@ -267,7 +267,7 @@ final class PushPatchSender: Sendable {
       var encoder = try RootPatchEncoder(
         from: old, to: source, kind: kind, abilities: receiver.patchAbilities, omitting: omitted)
       if receiver.patchEffort == .quick { encoder.effort = adaptation.patchEffort }
-      let omission = receiver.isAtBase(of: offer) ? nil : PatchFallback.otherFiles.description
+      let omission = receiver.isAtBase(of: offer) ? nil : Fallback.otherFiles.description
       let isLong = kind == .directory && source.tree.count - 2 * source.countedEntries > 1 << 20
       base.noteBegun(
         contentBytes: encoder.header.putBytes, omission: omission,

@@ -17,7 +17,7 @@ final class PullPatches: Sendable {
 
   /// Why patches that had begun to arrive were not used.
   struct Failure: Sendable {
-    let reason: PatchFallback
+    let reason: Fallback
     let detail: String
   }
 
@@ -28,7 +28,7 @@ final class PullPatches: Sendable {
     var attempts = 0
     var decoded: Decoded?
     var failure: Failure?
-    var fallback: PatchFallback?
+    var fallback: Fallback?
     /// The bytes of patches that have travelled.
     var bytes: UInt64 = 0
   }
@@ -60,7 +60,7 @@ final class PullPatches: Sendable {
   /// Why the pull has fetched much by comparison; `nil` if it has not.
   var notableFallback: String? {
     state.withLock { state in
-      guard options.meter.payloadBytes.value >= state.bytes + PatchFallback.notableBytes else { return nil }
+      guard options.meter.payloadBytes.value >= state.bytes + Fallback.notableBytes else { return nil }
       return state.failure?.detail ?? state.fallback?.description
     }
   }
@@ -130,7 +130,7 @@ final class PullPatches: Sendable {
 
   /// Notes that decoded patches could not be written.
   func fail(after cause: any Error) {
-    let reason: PatchFallback =
+    let reason: Fallback =
       cause is NoSpoolSpace || (cause as? FileError)?.code == .noSpace ? .noSpace : .failed
     let failure = Failure(reason: reason, detail: ClientFailure(cause).detail)
     state.withLock { ($0.isWanted, $0.failure, $0.fallback) = (false, failure, reason) }

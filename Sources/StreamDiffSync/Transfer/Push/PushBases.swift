@@ -7,7 +7,7 @@ import StreamDiffCore
 struct PushBases: Sendable {
   /// What a scan of the source has led to.
   struct Choice: Sendable {
-    var base: Result<PushBase, MissingBase> = .failure(.unknown)
+    var base: Result<PushBase, Fallback> = .failure(.noKnownBase)
     fileprivate var memory: Memory?
     /// The source's path without symbolic links, as of its scan.
     fileprivate var path: String?
@@ -20,7 +20,7 @@ struct PushBases: Sendable {
       guard case .directory(let source) = local else { return [] }
       let (deleted, known) = (former.filter { source.content.entry($0) == nil }, Set(former))
       let added = source.content.entries.filter {
-        $0.file?.size ?? 0 >= PatchFallback.notableBytes && !known.contains($0.path)
+        $0.file?.size ?? 0 >= Fallback.notableBytes && !known.contains($0.path)
       }.map(\.path)
       return Set(FileSuccession.namesakes(of: deleted, among: added).map { added[$0.new] })
     }
@@ -95,7 +95,7 @@ struct PushBases: Sendable {
       choice.base = .success(PushBase(.success(content), isFiltered: !exclusions.isEmpty) { _ in })
     } catch {
       try Task.checkCancellation()
-      choice.base = .failure(error as? MissingBase ?? .unreadable)
+      choice.base = .failure(error as? Fallback ?? .baseGone)
     }
     return choice
   }
@@ -141,9 +141,9 @@ struct PushBases: Sendable {
   private func rememberedBase(
     for local: LocalSource, as format: SourceFormat, _ choice: Choice, beside early: EarlyPush?
   ) async throws -> any SyncSource {
-    guard options.settings.delta != .never else { throw MissingBase.off }
-    guard case .directory(let source) = local else { throw MissingBase.notFiles }
-    guard let memory = choice.memory, early?.hasFoundEmptyKeyspace != true else { throw MissingBase.unknown }
+    guard options.settings.delta != .never else { throw Fallback.deltaNever }
+    guard case .directory(let source) = local else { throw Fallback.notFiles }
+    guard let memory = choice.memory, early?.hasFoundEmptyKeyspace != true else { throw Fallback.noKnownBase }
     if client.sendsPatches, let other = await FileThreads.run({ memory.other() }),
       let base = try? await base(
         in: other, of: source, as: format, choice, beside: early, confirming: isKeyspaceRoot)
@@ -170,22 +170,22 @@ struct PushBases: Sendable {
       await FileThreads.run { (memory.kept.content(asBaseOf: source.content, meter: check), memory.load()) }
     }
     if let kept, kept.tree.root != source.tree.root, try await isCurrent(kept.tree.root) { return kept }
-    guard let record, record.root != source.tree.root else { throw MissingBase.unknown }
+    guard let record, record.root != source.tree.root else { throw Fallback.noKnownBase }
     let scan = ScanOptions(
       exclusions: exclusions, isArchive: format == .archive,
       cache: ScanCache(directory: options.cache.directory))
     let former = FormerSource(record: record, options: scan)
     guard record.path != choice.path.map(PathText.bytes) else {
-      guard client.sendsPatches else { throw MissingBase.overwritten }
+      guard client.sendsPatches else { throw Fallback.baseOverwritten }
       let staying = try await FileThreads.run { () throws in try former.stayingFiles(of: source) }
-      guard try await isCurrent(record.root) else { throw MissingBase.unknown }
+      guard try await isCurrent(record.root) else { throw Fallback.noKnownBase }
       return staying
     }
     let location = try await former.location(asBaseOf: source)
     // The keyspace may have been dropped. An early push may be filling it again.
     let isEmpty = try? await client.acceptsEarlyPush?(keyspace)
     guard isEmpty != true, early?.hasFoundEmptyKeyspace != true, try await isCurrent(record.root) else {
-      throw MissingBase.unknown
+      throw Fallback.noKnownBase
     }
     let meter = ScanMeter()
     return try await observer.show(.scan(meter, as: .readingBase)) {
@@ -199,7 +199,7 @@ struct PushBases: Sendable {
   /// - Parameter result: has its byte counts.
   func explain(_ choice: Choice, in result: inout PushResult, of local: LocalSource, plan: PlanSummary) {
     let moved = client.sendsPatches ? result.summary.bytesSent : result.summary.bytesReceived
-    let isLarge = moved >= PatchFallback.notableBytes && result.summary.mode != .full
+    let isLarge = moved >= Fallback.notableBytes && result.summary.mode != .full
     let successors = isLarge && plan.deleted > 0 ? choice.successors(in: local) : []
     switch choice.base {
     case .success(let base):
@@ -209,7 +209,7 @@ struct PushBases: Sendable {
         ? base.fallback
         : isLarge ? base.fallback.map { "with the last push's content as the base, \($0)" } : nil
     case .failure(let reason):
-      guard isLarge, plan.replacedBytes >= PatchFallback.notableBytes || !successors.isEmpty else { return }
+      guard isLarge, plan.replacedBytes >= Fallback.notableBytes || !successors.isEmpty else { return }
       result.patchFallback = reason.description
     }
     result.isFallbackLarge = isLarge && result.patchFallback != nil
@@ -218,7 +218,7 @@ struct PushBases: Sendable {
     else { return }
     let reused = result.summary.bytesReused
     let resent = source.content.entries.first { entry in
-      guard let size = entry.file?.size, size >= PatchFallback.notableBytes else { return false }
+      guard let size = entry.file?.size, size >= Fallback.notableBytes else { return false }
       let changed =
         successors.contains(entry.path) ? plan.bytes(of: entry.path) : plan.replacedBytes(of: entry.path)
       return BasePolicy.hasResent(fileOf: size, changed: changed, reused: reused)

@@ -15,7 +15,7 @@ package struct PushPatchHooks: Sendable {
   package var verified: @Sendable (RootPatch?) -> Void = { _ in }
   package var refused: @Sendable (any Error) -> Void = { _ in }
   /// Called when a push has sent much of an update by comparison.
-  package var compared: @Sendable (PatchFallback) -> Void = { _ in }
+  package var compared: @Sendable (Fallback) -> Void = { _ in }
 
   package init() {}
 }

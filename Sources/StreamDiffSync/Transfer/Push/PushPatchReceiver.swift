@@ -33,7 +33,7 @@ final class PushPatchReceiver: Sendable {
     var lastSequence: UInt64 = 0
     /// The bytes of the chunks that the client has sent, and why it has not sent them as a patch.
     var comparedBytes: UInt64 = 0
-    var fallback = PatchFallback.otherFiles
+    var fallback = Fallback.otherFiles
     /// Why the client's messages have ended.
     var failure: (any Error)?
   }
@@ -90,7 +90,7 @@ final class PushPatchReceiver: Sendable {
       while try await group.next() == false {}
     }
     let fallback = state.withLock {
-      $0.comparedBytes >= PatchFallback.notableBytes && $0.hello?.entries != 0 ? $0.fallback : nil
+      $0.comparedBytes >= Fallback.notableBytes && $0.hello?.entries != 0 ? $0.fallback : nil
     }
     fallback.map(hooks.compared)
   }
@@ -265,7 +265,7 @@ extension SyncSession {
       _ = try await runReceiver(
         sink: sink, over: transport, options: options, pool: pool, opening: .hello(hello))
       guard isUpdate.load(ordering: .relaxed), options.kind == .directory || hello.patchOffer != nil,
-        options.meter.payloadBytes.value >= PatchFallback.notableBytes
+        options.meter.payloadBytes.value >= Fallback.notableBytes
       else { return }
       patches.compared(hello.patchOffer == nil ? .unknownBase : .off)
     }
