@@ -2,11 +2,10 @@ import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffStorage
 
-/// Finds the patches for one pull.
+/// Finds out what `PatchChoice` needs to know for one pull, and gets the patches that it has chosen.
 ///
-/// A receiver whose root is known gets whole patches. Any other directory gets the patches from the earlier content that it
-/// resembles most, without the paths that it excludes or at which it has something else. Receivers that leave out the same
-/// paths share an encoding, and those that leave out none of the changed ones share the whole patch.
+/// Partial patches leave out the paths that the receiver excludes, or at which it has something else. Receivers that leave out
+/// the same paths share an encoding, and those that leave out none of the changed ones share the whole patch.
 struct PatchSearch {
   struct Found: Sendable {
     var patches: [RootPatch]
@@ -14,22 +13,6 @@ struct PatchSearch {
     /// Whether the patches leave out files that the receiver needs.
     var leavesRest: Bool = false
   }
-
-  /// A way from an earlier root to the content.
-  private struct Route {
-    let steps: [FootprintCache.Step]
-    /// Without the excluded paths.
-    let wanted: PatchFootprint
-    /// The wanted paths at which the receiver has something else.
-    var lacking: Set<[UInt8]> = []
-
-    var usableBytes: Int { wanted.oldBytes(omitting: lacking) }
-  }
-
-  /// The earlier roots that are tried for a receiver without a usable record of its last pull.
-  private static let maximumCandidates: Int = 8
-  /// The largest changed files of each, by which the best one is chosen.
-  private static let sampledFiles: Int = 128
 
   let keeper: RootPatchKeeper
   let content: ReplicaContent
@@ -49,23 +32,47 @@ struct PatchSearch {
   ///   - isFiltered: whether the content has paths that the receiver excludes.
   /// - Throws: `Fallback`, or a failure of the call.
   mutating func run(from root: Digest, isFiltered: Bool) async throws -> Found {
-    let mayBePartial = request.takesPartialPatches && keyspace.kind == .directory
-    if !isFiltered {
-      do { return Found(patches: try await chain(from: root, omitting: [])) } catch Fallback.unknownBase
-        where mayBePartial
-      {}
+    var situation = PatchChoice.Situation(
+      request, of: keyspace.kind, from: root, to: content.tree.position, at: .server)
+    situation.isFiltered = isFiltered
+    var steps: [Digest: [FootprintCache.Step]] = [:]
+    while true {
+      switch PatchChoice.next(in: situation) {
+      case .whole:
+        do { return Found(patches: try await chain(from: root, omitting: [])) } catch Fallback.unknownBase {
+          situation.lacksWholePatches = true
+        }
+      case .partial(let start):
+        guard let way = situation.way(from: start), let steps = steps[start] else {
+          preconditionFailure("the chosen way was not looked up")
+        }
+        return try await partialPatches(along: steps, way)
+      case .compare(let fallback): throw fallback
+      case .listRoots: situation.earlierRoots = try await earlierRoots()
+      case .lookUp(let roots):
+        for start in roots {
+          steps[start] = try await self.steps(from: start)
+          situation.record(steps[start].map(way), from: start)
+        }
+      case .ask(let question):
+        let held = try await PatchQuestion.held(among: question.files, ask: transport.ask)
+        situation.record(held: held, for: question)
+      }
     }
-    guard mayBePartial else { throw keyspace.kind == .plain ? Fallback.excludedKeys : .olderPeer }
-    guard content.tree.bytes >= PatchFootprint.leastBytes, let route = try await chooseRoute() else {
-      throw Fallback.unknownBase
-    }
+  }
+
+  private mutating func partialPatches(along steps: [FootprintCache.Step], _ way: PatchChoice.Way)
+    async throws
+    -> Found
+  {
+    let lacking = way.lacking ?? []
     var patches: [RootPatch] = []
-    for step in route.steps {
+    for step in steps {
       let (shared, own) = step.footprint.omissions(
-        excluding: { exclusions.contains($0) }, lacking: route.lacking)
+        excluding: { exclusions.contains($0) }, lacking: lacking)
       if step.footprint.entries.allSatisfy({ own.contains($0.path) }) { continue }
-      guard shared.isEmpty || route.wanted.hasBase(omitting: route.lacking) else {
-        throw route.lacking.isEmpty ? Fallback.smallGain : .otherFiles
+      guard shared.isEmpty || way.wanted.hasBase(omitting: lacking) else {
+        throw lacking.isEmpty ? Fallback.smallGain : .otherFiles
       }
       let common = try await chain(of: step, omitting: shared)
       // A patch that cannot be read fails in the usual way when it is sent.
@@ -100,48 +107,7 @@ struct PatchSearch {
     }
   }
 
-  // MARK: Choosing the base
-
-  private mutating func chooseRoute() async throws -> Route? {
-    guard request.isIntact || request.answersQuestions else { return nil }
-    let roots = try await earlierRoots()
-    var best: Route?
-    if let last = request.lastRoot, roots.contains(last), let route = try await route(from: last) {
-      if request.isIntact { return route }
-      best = try await questioning(route)
-    }
-    guard request.answersQuestions,
-      best.map({ 2 * $0.usableBytes < $0.wanted.oldBytes(omitting: []) }) ?? true
-    else {
-      return best
-    }
-    var others: [Route] = []
-    for root in roots.filter({ $0 != request.lastRoot }).prefix(Self.maximumCandidates) {
-      // A chain may hold content that was deleted since. Only a receiver that knows its first root gets it.
-      if let route = try await route(from: root), route.steps.count == 1 { others.append(route) }
-    }
-    let samples = others.map { route in
-      route.wanted.entries.filter { $0.oldBytes >= PatchFootprint.leastBytes }.sorted {
-        $0.oldBytes > $1.oldBytes
-      }
-      .prefix(Self.sampledFiles)
-    }
-    let asked = Set(samples.joined()).sorted { KeyOrder.precedes($0.path, $1.path) }
-    let held = asked.isEmpty ? [] : try await PatchQuestion.held(among: asked, ask: transport.ask)
-    let scores = samples.map { $0.reduce(0) { $0 + (held.contains($1) ? $1.oldBytes : 0) } }
-    guard let top = scores.max(), let index = scores.firstIndex(of: top),
-      top > best?.usableBytes ?? 0 || asked.isEmpty && request.lastRoot == nil
-    else { return best }
-    return try await questioning(others[index])
-  }
-
-  private func questioning(_ route: Route) async throws -> Route {
-    var route = route
-    let files = route.wanted.entries + route.wanted.unchanged
-    route.lacking = route.wanted.omissions(
-      unlessHeld: try await PatchQuestion.held(among: files, ask: transport.ask))
-    return route
-  }
+  // MARK: Earlier roots
 
   /// The roots from which there may be patches, nearest first.
   private mutating func earlierRoots() async throws -> [Digest] {
@@ -164,14 +130,17 @@ struct PatchSearch {
     keeper.state.withLock { $0.footprints.routes(to: content.tree.root, in: keyspace.id) }
   }
 
-  private mutating func route(from root: Digest) async throws -> Route? {
+  private mutating func steps(from root: Digest) async throws -> [FootprintCache.Step]? {
     try await waiter.keepAlive()
-    let steps =
-      try await versioned == nil
-      ? pushRoutes.first { $0[0].from == root } : step(fromVersion: root).map { [$0] }
-    guard let steps else { return nil }
+    guard versioned != nil else { return pushRoutes.first { $0[0].from == root } }
+    return try await step(fromVersion: root).map { [$0] }
+  }
+
+  private func way(of steps: [FootprintCache.Step]) -> PatchChoice.Way {
     let footprint = steps.count == 1 ? steps[0].footprint : PatchFootprint(chaining: steps.map(\.footprint))
-    return Route(steps: steps, wanted: footprint.removing { exclusions.contains($0) })
+    var way = PatchChoice.Way(steps: steps.count)
+    way.wanted = footprint.removing { exclusions.contains($0) }
+    return way
   }
 
   private func step(fromVersion root: Digest) async throws -> FootprintCache.Step? {

@@ -22,14 +22,15 @@ struct StoredSession {
     if let root = hello.root, let request = hello.pullRequest, request.takesPatches,
       root != stored.position.root
     {
-      let (patches, isPartial) = choosePatches(from: root, request, isComplete: isComplete(hello))
-      if (1...PatchStream.maximumPatches).contains(patches.count), isPartial || hello.paths.isEmpty {
+      do {
+        let (patches, isPartial) = try choosePatches(from: root, request, for: hello)
         let parts = Self.rest(of: patches, after: request.received, &response)
         (response.isPartial, response.fallback) = (isPartial, isPartial ? .otherFiles : nil)
         try await transport.send(.hello(answer(to: hello, with: response)))
         return try await send(parts)
+      } catch let fallback as Fallback {
+        response.fallback = fallback
       }
-      response.fallback = .unknownBase
     }
     let content = try await stored.content()
     let planned = PlannedReads(content, kind: stored.kind, pushState: stored.pushState)
@@ -48,20 +49,34 @@ struct StoredSession {
       source: source, over: transport, options: options, pool: pool, opening: .hello(hello))
   }
 
-  /// A stored patch cannot leave out files, so a destination that has been changed, or that is a part, tries the patches
-  /// that follow its last pull. Without a record of that, it tries the newest one. The client checks the paths in them.
-  private func choosePatches(from root: Digest, _ request: PullRequest, isComplete: Bool)
+  /// - Throws: `Fallback` if the session has to compare.
+  private func choosePatches(from root: Digest, _ request: PullRequest, for hello: Hello) throws
     -> (patches: [StoredPatch], isPartial: Bool)
   {
-    let mayBePartial = request.takesPartialPatches && stored.trustsPatches
-    let exact = stored.patches(from: root)
-    guard exact.isEmpty, mayBePartial else { return (exact, mayBePartial && !isComplete) }
-    guard request.answersQuestions || request.isIntact else { return ([], false) }
-    if let last = request.lastRoot, last != stored.position.root { return (stored.patches(from: last), true) }
-    let newest = stored.patchedRoots.last.map(stored.patches) ?? []
-    // A destination that was up to date has more likely been edited than put back, so the try must cost little.
-    let isCheap = newest.reduce(0) { $0 + $1.size } <= stored.position.bytes / 50
-    return (request.lastRoot == nil || isCheap && !request.isIntact ? newest : [], true)
+    var situation = PatchChoice.Situation(
+      request, of: stored.kind, from: root, to: stored.position,
+      at: .repository(isTrusted: stored.trustsPatches))
+    situation.isFiltered = hello.isPartial
+    situation.selectsPaths = !hello.paths.isEmpty
+    situation.lacksWholePatches = way(from: root) == nil
+    while true {
+      switch PatchChoice.next(in: situation) {
+      case .whole: return (stored.patches(from: root), false)
+      case .partial(let start): return (stored.patches(from: start), true)
+      case .compare(let fallback): throw fallback
+      case .listRoots: situation.earlierRoots = stored.patchedRoots.reversed()
+      case .lookUp(let roots): for start in roots { situation.record(way(from: start), from: start) }
+      case .ask: preconditionFailure("a repository asks no questions")
+      }
+    }
+  }
+
+  private func way(from root: Digest) -> PatchChoice.Way? {
+    let patches = stored.patches(from: root)
+    guard (1...PatchStream.maximumPatches).contains(patches.count) else { return nil }
+    var way = PatchChoice.Way(steps: patches.count)
+    way.bytes = patches.reduce(0) { $0 + $1.size }
+    return way
   }
 
   /// Announces patches in a response.
