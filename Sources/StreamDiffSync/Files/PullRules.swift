@@ -37,6 +37,9 @@ public struct PullRules: Sendable {
   /// What the scan of the destination leaves out.
   var scanExclusions: Exclusions { sparesLostAndFound ? exclusions.sparingLostAndFound : exclusions }
 
+  /// What a sink says when it refuses removals that the plan before the pull did not have.
+  static let lateRefusal: String = "the keyspace has changed meanwhile; nothing is deleted now"
+
   public init() {}
 
   /// Checks a path that the server sent: a server that knows exclusions sends none that is excluded.
@@ -167,29 +170,4 @@ struct ExpectedChanges: Sendable {
   var leaving: Set<[UInt8]>
   /// Those of them whose content the keyspace is known to have under no other path.
   var expendable: Set<[UInt8]>
-}
-
-/// Limits what a sink removes. The comparison before the pull checked the same; this counts what others have pushed
-/// since.
-struct DeletionLimit {
-  private let files: Int
-  private let records: Int
-  private var deletedFiles = 0
-  private var deletedRecords = 0
-
-  /// - Parameters:
-  ///   - files: files and links, or lines, before the first change.
-  ///   - records: all digest records before the first change.
-  init(files: Int, records: Int) { (self.files, self.records) = (files, records) }
-
-  /// Counts entries that are about to be removed.
-  ///
-  /// - Throws: `.tooManyDeletions`; none of them may then be removed.
-  mutating func check(files: Int, records: Int, noun: String) throws(SyncLocalError) {
-    deletedFiles += files
-    deletedRecords += records
-    let state = "the keyspace has changed meanwhile; nothing is deleted now"
-    try DeletionGuard.check(deletedFiles, of: self.files, noun, state)
-    try DeletionGuard.check(deletedRecords, of: self.records, DeletionGuard.Round.entryNoun, state)
-  }
 }

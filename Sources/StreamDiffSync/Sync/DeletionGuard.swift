@@ -5,7 +5,7 @@ import Synchronization
 /// as a user counts, in files and links of a directory or in lines, and in entries, so that one file of a million pieces
 /// weighs what it holds.
 ///
-/// All sessions of one push share it, because deletions of several rounds add up. Until a first round has passed, the
+/// All sessions of one push share it, because it keeps their `Clearance`. Until a first round has passed, the
 /// push changes nothing: what it added would make what it deletes look little, to itself after a cut connection and to
 /// the next push.
 ///
@@ -14,65 +14,31 @@ import Synchronization
 public final class DeletionGuard: Sendable {
   /// The deletions that one round plans, and what it shows of the receiver.
   public struct Round: Sendable {
-    let isDirectory: Bool
-    /// Hashes of keys, eight bytes each: a key that a later round deletes again counts once. In a plain keyspace a line is
-    /// one of `files`, and `entries` stays empty.
-    private(set) var files: Set<Int> = []
-    private(set) var entries: Set<Int> = []
+    var plan: ChangePlan
     /// Files that the receiver lacks, and those that only it has, whether they are to go or to stay.
     public var added = 0
     public var extra = 0
-    /// Files of `files` whose names stay, as links that leave the tree.
+    /// Removed files whose names stay, as links that leave the tree.
     private(set) var hollowed: Set<Int> = []
     /// What a refusal says about files that look replaced, but count as deleted.
     var note: String?
-    /// The keys of files that have a successor.
-    fileprivate var succeeded: Set<Int> = []
     /// The path of one file of `hollowed`.
     private var firstHollowed: [UInt8]?
-    /// The records of directories in `entries`.
-    private var directories: Set<Int> = []
 
-    public init(isDirectory: Bool) { self.isDirectory = isDirectory }
+    public init(isDirectory: Bool) { plan = ChangePlan(isDirectory: isDirectory) }
 
     /// - Parameter isFile: whether a user would count it.
     public mutating func delete(_ key: [UInt8], isFile: Bool) {
-      // One round may know a piece by its short key, and the next by its full key.
-      if isDirectory { entries.insert(ContentID.shortened(key).hashValue) }
-      if isFile { files.insert(key.hashValue) }
-      if isDirectory, !isFile, DirectoryKey.isRecord(key) { directories.insert(key.hashValue) }
+      guard plan.isDirectory else { return isFile ? plan.remove(key[...]) : () }
+      let path = DirectoryKey.path(of: key)
+      if DirectoryKey.isRecord(key) { plan.remove(path) } else { plan.remove(parts: 1, of: path) }
     }
 
     /// Counts a file that is replaced by a link out of the tree. No receiver has what such a link names.
     mutating func hollow(_ path: [UInt8]) {
-      delete(DirectoryKey.record(path), isFile: true)
+      plan.remove(path[...])
       hollowed.insert(path.hashValue)
       firstHollowed = firstHollowed ?? path
-    }
-
-    /// Stops counting renamed files. If there are any, directories do not count either, because they may have moved too.
-    mutating func discount(_ moves: [Renames.Move]) { forEachKey(of: moves) { $0.forget($1) } }
-
-    /// Stops counting files that have a successor, in this round and in later ones.
-    mutating func discount(succeeded moves: [Renames.Move]) {
-      forEachKey(of: moves) { round, key in
-        round.forget(key)
-        round.succeeded.insert(key)
-      }
-    }
-
-    fileprivate mutating func forget(_ key: Int) {
-      files.remove(key)
-      entries.remove(key)
-    }
-
-    private mutating func forEachKey(of moves: [Renames.Move], _ body: (inout Round, Int) -> Void) {
-      guard !moves.isEmpty else { return }
-      for key in directories { body(&self, key) }
-      for move in moves {
-        body(&self, DirectoryKey.record(move.oldPath).hashValue)
-        for id in move.contents { body(&self, id.shortKey(at: move.oldPath).hashValue) }
-      }
     }
 
     /// Adds to a refusal why files count that the source seems to have.
@@ -87,20 +53,21 @@ public final class DeletionGuard: Sendable {
       return explained
     }
 
-    var isEmpty: Bool { files.isEmpty && entries.isEmpty }
-    static let entryNoun = "records and pieces of files"
-    var fileNoun: String { isDirectory ? "files" : "entries" }
+    var fileNoun: String { plan.isDirectory ? "files" : "entries" }
+
+    /// The plan of a round that has ended.
+    fileprivate func completed(entries: Int, source: (entries: Int, files: Int)) -> ChangePlan {
+      var plan = plan
+      plan.heldFiles = source.files - added + extra
+      plan.heldRecords = entries
+      plan.isTargetEmpty = source.entries == 0
+      return plan
+    }
   }
 
-  private struct Sent {
-    var files: Set<Int> = []
-    var entries: Set<Int> = []
-    /// After a partial patch, a round may delete a file whose successor has arrived already.
-    var succeeded: Set<Int> = []
-  }
-
-  private let sent = Mutex(Sent())
-  private let hasPassed = Mutex(false)
+  /// `nil` until a round has passed.
+  private let clearance: Mutex<Clearance?> = Mutex(nil)
+  private let wasReceiverEmpty: Atomic<Bool> = Atomic(false)
   private let isWaived = Atomic(false)
   private let hasBegunEmpty = Atomic(false)
   private let source: String
@@ -125,8 +92,8 @@ public final class DeletionGuard: Sendable {
       && receiver.entries == receiver.lastOrdinal.rawValue
     isWaived.store(holdsOnlyOwn || receiver.draft == .resumed, ordering: .relaxed)
     guard receiver.draft == .fresh else { return }
-    hasPassed.withLock { $0 = false }
-    sent.withLock { $0 = Sent() }
+    wasReceiverEmpty.store(false, ordering: .relaxed)
+    clearance.withLock { $0 = nil }
   }
 
   private var isActive: Bool { !isWaived.load(ordering: .relaxed) }
@@ -136,10 +103,8 @@ public final class DeletionGuard: Sendable {
   /// - Parameter entries: how many the receiver holds.
   func allowsChanges(entries: Int) -> Bool {
     guard isActive else { return true }
-    return hasPassed.withLock { hasPassed in
-      if entries == 0 { hasPassed = true }
-      return hasPassed
-    }
+    if entries == 0 { wasReceiverEmpty.store(true, ordering: .relaxed) }
+    return wasReceiverEmpty.load(ordering: .relaxed) || clearance.withLock { $0 != nil }
   }
 
   /// Deletions from which on a round is checked before its end: each takes some 16 bytes of memory.
@@ -152,19 +117,11 @@ public final class DeletionGuard: Sendable {
   ///   - renamable: how many deletions may still turn out to be renames.
   /// - Throws: `.tooManyDeletions` where it plans far too many already.
   func check(_ round: Round, entries: Int, renamable: Int) throws(SyncLocalError) {
-    guard isActive, max(round.files.count, round.entries.count) > Self.earlyCheck + 2 * renamable else {
-      return
-    }
-    try sent.withLock { sent throws(SyncLocalError) in
-      guard round.isDirectory else {
-        return try Self.check(round.files, after: sent.files, there: entries, round.fileNoun)
-      }
-      do throws(SyncLocalError) {
-        try Self.check(round.entries, after: sent.entries, there: entries, Round.entryNoun)
-      } catch {
-        throw round.explaining(error)
-      }
-    }
+    guard isActive, round.plan.removedRecords > Self.earlyCheck + 2 * renamable else { return }
+    var plan = round.plan
+    plan.heldFiles = plan.isDirectory ? nil : entries
+    plan.heldRecords = entries
+    _ = try judge(plan, of: round)
   }
 
   /// Checks a round at its end, before its first deletion. If it passes, its deletions count as done.
@@ -175,62 +132,42 @@ public final class DeletionGuard: Sendable {
   /// - Throws: `.tooManyDeletions`.
   public func pass(_ round: Round, entries: Int, source: (entries: Int, files: Int)) throws(SyncLocalError) {
     guard isActive else { return }
-    try sent.withLock { sent throws(SyncLocalError) in
-      let counted = try count(round, after: sent, entries: entries, source: source)
-      sent.files.formUnion(counted.files)
-      sent.entries.formUnion(counted.entries)
-      sent.succeeded.formUnion(round.succeeded)
-    }
-    hasPassed.withLock { $0 = true }
+    let verdict = try judge(round.completed(entries: entries, source: source), of: round)
+    clearance.withLock { $0 = verdict }
   }
 
   /// Whether `pass` would throw.
   func refuses(_ round: Round, entries: Int, source: (entries: Int, files: Int)) -> Bool {
-    isActive && sent.withLock { (try? count(round, after: $0, entries: entries, source: source)) == nil }
+    isActive && (try? judge(round.completed(entries: entries, source: source), of: round)) == nil
   }
 
-  /// - Returns: the deletions that count.
-  private func count(
-    _ planned: Round, after sent: Sent, entries: Int, source: (entries: Int, files: Int)
-  ) throws(SyncLocalError) -> Round {
-    var round = planned
-    for key in sent.succeeded { round.forget(key) }
-    guard !round.isEmpty else { return round }
-    let files = source.files - round.added + round.extra
-    if source.entries == 0 {
-      throw SyncLocalError(
-        .tooManyDeletions(count: round.files.count, of: files),
-        "\(self.source) is empty: this would delete \(round.files.count) of the \(files) \(round.fileNoun) there; "
-          + "nothing has been changed")
+  /// Whether an earlier round, or the comparison before a patch, has passed all deletions of this round.
+  func hasCleared(_ round: Round) -> Bool {
+    clearance.withLock { $0?.towards(round.plan.target).isExceeded(by: round.plan) == false }
+  }
+
+  private func judge(_ plan: ChangePlan, of round: Round) throws(SyncLocalError) -> Clearance {
+    do { return try Clearance(judging: plan, after: clearance.withLock { $0 }) } catch {
+      throw round.explaining(SyncLocalError(error, source: source))
     }
-    do {
-      try Self.check(round.files, after: sent.files, there: files, round.fileNoun)
-      if round.isDirectory {
-        try Self.check(round.entries, after: sent.entries, there: entries, Round.entryNoun)
-      }
-    } catch {
-      throw round.explaining(error)
-    }
-    return round
   }
 
-  private static func check(
-    _ now: Set<Int>, after before: Set<Int>, there: Int, _ noun: String
-  ) throws(SyncLocalError) {
-    // Those of earlier rounds that are not planned again are gone, and were there.
-    let gone = before.count { !now.contains($0) }
-    let (count, total) = (now.count + gone, there + gone)
-    let state = before.isEmpty ? "nothing has been changed" : "\(before.count) have been deleted before"
-    try check(count, of: total, noun, state)
-  }
-
-  /// Refuses to delete more than half.
+  /// Applies the guard's limit to a change that has only counts, such as that of a file's lines.
   ///
   /// - Parameter state: what has been done already, for the message.
-  static func check(_ count: Int, of total: Int, _ noun: String, _ state: String) throws(SyncLocalError) {
-    guard 2 * count > total else { return }
-    throw SyncLocalError(
-      .tooManyDeletions(count: count, of: total),
-      "this would delete \(count) of the \(total) \(noun) there, more than half; \(state)")
+  static func check(_ count: Int, of total: Int, _ unit: DeletionRefusal.Unit, state: String? = nil)
+    throws(SyncLocalError)
+  {
+    do { try DeletionRefusal.check(count, of: total, unit) } catch {
+      throw SyncLocalError(error, state: state)
+    }
+  }
+}
+
+extension SyncLocalError {
+  init(_ refusal: DeletionRefusal, source: String = "the keyspace", state: String? = nil) {
+    self.init(
+      .tooManyDeletions(count: refusal.count, of: refusal.total),
+      refusal.message(source: source, state: state))
   }
 }

@@ -33,7 +33,7 @@ package final class DeletionTally: Sendable {
   /// Counts a round of a push. A link out of the tree does not make up for the file that it replaces.
   /// - Parameter files: how many the source has.
   func count(_ round: DeletionGuard.Round, leaving files: Int) throws(SyncLocalError) {
-    let before = files - round.added + round.files.count - round.hollowed.count
+    let before = files - round.added + round.plan.removedFiles - round.hollowed.count
     guard !round.hollowed.isEmpty else { return try count(from: before, to: files, noun: round.fileNoun) }
     let links = hollowed.withLock { hollowed in
       hollowed.formUnion(round.hollowed)

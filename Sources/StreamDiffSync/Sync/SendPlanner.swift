@@ -64,7 +64,7 @@ struct SendPlanner: Sendable {
         }
         round.finder?.add(operations)
         try options.deletionGuard.check(
-          round.sorter.deletions, entries: entries(),
+          deletions(of: round), entries: entries(),
           renamable: round.finder?.isComplete == true ? source.tree.count : 0)
         report(sorted, round: number)
         round.pipeline.observe(operations)
@@ -185,16 +185,23 @@ struct SendPlanner: Sendable {
     if let finder = round.finder.take() {
       round.renames = try await pool.run { [source] in try finder.find(reading: source.readDirectoryRecords) }
     }
-    var deletions = round.sorter.deletions
-    deletions.discount(round.renames.moves + round.renames.edits)
+    var deletions = deletions(of: round)
+    deletions.plan.excuse(round.renames)
     let size = (entries: source.tree.count, files: source.countedEntries - round.notCreated)
     let unrelated = exchange(&round.renames.unrelated, with: UnrelatedFiles())
     if options.deletionGuard.refuses(deletions, entries: entries, source: size) {
       try await unrelated.discountSuccessors(
         in: &deletions, of: source, retainedSizes: options.retainedSizes, on: pool)
     }
+    let isCounted = options.deletionGuard.hasCleared(deletions)
     try options.deletionGuard.pass(deletions, entries: entries, source: size)
-    try options.deletionTally?.count(round.sorter.deletions, leaving: source.countedEntries)
+    if !isCounted { try options.deletionTally?.count(deletions, leaving: source.countedEntries) }
+  }
+
+  private func deletions(of round: Round) -> DeletionGuard.Round {
+    var deletions = round.sorter.deletions
+    deletions.plan.target = ChangePlan.Target(source.tree.root)
+    return deletions
   }
 
   /// Sends the operations that waited for the end of the comparison. The records of renamed files come after the others,

@@ -8,16 +8,19 @@ struct TreeOrigin {
   private static let suffix: String = ".origin"
 
   private let files: PrivateDirectory
-  private let deployment: Deployment
+  private let path: String
 
-  init(in deployment: Deployment) {
-    self.deployment = deployment
-    files = PrivateDirectory(deployment.statePath, suffix: Self.suffix)
+  /// Reading needs no lock.
+  init(at path: String) {
+    self.path = path
+    files = PrivateDirectory(Deployment.statePath(in: path), suffix: Self.suffix)
   }
+
+  init(in deployment: Deployment) { self.init(at: deployment.path) }
 
   /// See `PullClient.publisher`.
   func publisher(of tree: TreeName) -> String? {
-    Self.publisher(of: tree, at: deployment.path)
+    Self.publisher(of: tree, at: path)
   }
 
   /// The publisher of a tree of the deployment at `path`. It takes no lock.
@@ -37,29 +40,27 @@ struct TreeOrigin {
     write("publisher", of: tree, Array((text ?? "").utf8))
   }
 
-  /// Applies the deletion guard to those of the deleted files that no pull wrote.
-  func checkOtherFiles(among deleted: Set<[UInt8]>, of tree: TreeName, _ local: LocalPaths) throws {
-    try check(deleting: deleted, of: tree, local, except: Self.read("files", of: tree, in: files) ?? [])
-  }
+  /// The `TreeSeal.pathList` of the files that a pull has written.
+  func pulledFiles(of tree: TreeName) -> [UInt8] { Self.read("files", of: tree, in: files) ?? [] }
 
-  /// Applies the deletion guard to files of a tree, and takes none of them for renamed.
+  /// Plans the removal of files from a tree without reading them. It takes none of them for renamed.
   /// - Parameter list: a `TreeSeal.pathList` of those that do not count.
-  func check(
-    deleting deleted: Set<[UInt8]>, of tree: TreeName, _ local: LocalPaths, except list: [UInt8] = []
-  ) throws {
+  func plan(deleting deleted: Set<[UInt8]>, of tree: TreeName, _ local: LocalPaths, except list: [UInt8] = [])
+    throws -> ChangePlan
+  {
     let written = Set(stride(from: 0, to: list.count - 7, by: 8).map { list[$0..<$0 + 8] })
-    var (all, others): ((files: Int, records: Int), (files: Int, records: Int)) = ((0, 0), (0, 0))
-    let directory = try RootedDirectory(opening: TreeLocation(directory: deployment.path(of: tree)))
-    directory.forEachFile(skipping: local.contains) { path, status in
-      // One record, and about one piece for each 8 KiB.
-      let records: Int = 2 + Int(status.st_size) >> 13
-      all = (all.files + 1, all.records + records)
+    var plan = ChangePlan(isDirectory: true)
+    let location = TreeLocation(directory: Deployment.path(of: tree.description, in: path))
+    try RootedDirectory(opening: location).forEachFile(skipping: local.contains) { path, status in
+      // About one piece for each 8 KiB.
+      let pieces: Int = 1 + Int(status.st_size) >> 13
+      plan.heldFiles = (plan.heldFiles ?? 0) + 1
+      plan.heldRecords += 1 + pieces
       guard deleted.contains(path), !written.contains(SHA256.digest(path).bytes.prefix(8)) else { return }
-      others = (others.files + 1, others.records + records)
+      plan.remove(path[...])
+      plan.remove(parts: pieces, of: path[...])
     }
-    let state = "no pull wrote them, and nothing has been changed"
-    try DeletionGuard.check(others.files, of: all.files, "files", state)
-    try DeletionGuard.check(others.records, of: all.records, DeletionGuard.Round.entryNoun, state)
+    return plan
   }
 
   private static func read(_ name: String, of tree: TreeName, in files: PrivateDirectory) -> [UInt8]? {

@@ -255,8 +255,7 @@ public final class NDJSONSink: SyncSink {
 
   private func check(_ state: State) throws {
     if rules.isGuarded {
-      var limit = DeletionLimit(files: before.tree.count, records: before.tree.count)
-      try limit.check(files: state.deletions, records: 0, noun: "entries")
+      try DeletionGuard.check(state.deletions, of: before.tree.count, .entries, state: PullRules.lateRefusal)
     }
     try rules.lines.check(state.fileEntries)
     try valuesGuard?.check(state.reported, deletions: state.deletions)

@@ -136,7 +136,7 @@ struct ValuesGuard: Sendable {
   }
 
   private func checkLoss(of lines: Int, among total: Int) throws(SyncLocalError) {
-    try DeletionGuard.check(lines, of: total, "lines", "nothing has been changed")
+    try DeletionGuard.check(lines, of: total, .lines)
   }
 
   private func cannotKeep(_ cause: String, remedy: String = "pull to another path") -> FileError {

@@ -29,6 +29,13 @@ struct Renames: Sendable {
   var isComplete = true
 }
 
+extension ChangePlan {
+  /// Stops counting the files that have a new name, with or without an edit.
+  mutating func excuse(_ renames: Renames) {
+    for move in renames.moves + renames.edits { excuse(move.oldPath[...]) }
+  }
+}
+
 /// Finds renames in the operations that a comparison of two directories plans.
 ///
 /// The comparison shows which pieces only the peer has under a path, but not the peer's records. A local file therefore
@@ -259,7 +266,9 @@ struct RenameFinder: Sendable {
       for number in local.anchors[id] ?? [] where number != own {
         let wanted = local.contents[number].ids
         guard wanted.allSatisfy({ remoteOnly.has($0) || common.has($0) }) else { continue }
-        let canMove = (deletingSide == .local || remote.onlySide == .remote) && listed.elementsEqual(wanted)
+        // A file that replaces another one may share pieces with it, which the comparison does not list.
+        let isCopy = !listed.isEmpty && listed.allSatisfy(wanted[...].has)
+        let canMove = (deletingSide == .local || remote.onlySide == .remote) && isCopy
         let partner = canMove ? local.contents[number].unpaired.popFirst() : nil
         local.contents[number].isShared = true
         link(partner ?? local.contents[number].files[0], isMove: partner != nil)

@@ -42,7 +42,7 @@ struct UnrelatedFiles: Sendable {
       }
       return FileSuccession.pairs(of: old, among: new)
     }
-    round.discount(succeeded: pairs.map { candidates[$0.old] })
+    for pair in pairs { round.plan.excuse(candidates[pair.old].oldPath[...]) }
     let paired = Set(pairs.map(\.old))
     let unpaired = candidates.indices.filter { !paired.contains($0) }.map { candidates[$0] }
     guard let largest = unpaired.max(by: { $0.contents.count < $1.contents.count }) else { return }

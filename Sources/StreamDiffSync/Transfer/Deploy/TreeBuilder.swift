@@ -147,17 +147,25 @@ struct TreeBuilder {
     else { return false }
     if let publisher = await FileThreads.run({ origin.publisher(of: current) }) {
       guard try await client.isPublished(keyspace, by: publisher) else { return false }
-      try await FileThreads.run { try origin.checkOtherFiles(among: deleted, of: current, local) }
+      try await check(
+        deleting: deleted, of: current, except: FileThreads.run { origin.pulledFiles(of: current) })
       return true
     }
     // A tree from before the keyspace's first atomic push has no publisher, but its content has become v1.
     guard let seal = await FileThreads.run({ TreeSeal(of: current, at: path) }), seal.version == nil,
       let root = seal.offer.content.root, try await client.hasAdopted(root, in: keyspace)
     else { return false }
-    try await FileThreads.run {
-      try origin.check(deleting: deleted, of: current, local, except: seal.pathList)
-    }
+    try await check(deleting: deleted, of: current, except: seal.pathList)
     return true
+  }
+
+  private func check(deleting deleted: Set<[UInt8]>, of tree: TreeName, except pulled: [UInt8]) async throws {
+    let plan = try await FileThreads.run {
+      try TreeOrigin(at: path).plan(deleting: deleted, of: tree, local, except: pulled)
+    }
+    do { _ = try Clearance(judging: plan) } catch {
+      throw SyncLocalError(error, state: "no pull wrote them, and nothing has been changed")
+    }
   }
 
   private func buildNextIfTrusted(in deployment: Deployment) async throws -> PullResult {
@@ -219,9 +227,7 @@ struct TreeBuilder {
     guard options.deletions == .guarded, !kept.deleted.isEmpty else { return true }
     guard !kept.files.isEmpty, !kept.deleted.contains(where: Deployment.isInNestedState) else { return false }
     do {
-      try await FileThreads.run {
-        try TreeOrigin(in: deployment).check(deleting: kept.deleted, of: current, local)
-      }
+      try await check(deleting: kept.deleted, of: current, except: [])
     } catch {
       return (try? await isTrusted(deleting: kept.deleted, in: deployment)) ?? false
     }

@@ -60,7 +60,7 @@ struct ExternalPull {
 
   private func refusal(deleting count: Int, of total: Int) -> ClientFailure? {
     guard options.deletions == .guarded else { return nil }
-    do { try DeletionGuard.check(count, of: total, "entries", "nothing has been changed") } catch {
+    do { try DeletionGuard.check(count, of: total, .entries) } catch {
       return ClientFailure(error)
     }
     return nil

@@ -20,6 +20,8 @@ struct PullPlan {
   private(set) var changes: [Change] = []
   /// Number of changes that add an entry to DEST.
   private var added = 0
+  /// Whether the keyspace has a file or link that DEST lacks. Not known with `Detail.local`.
+  private var bringsFiles: Bool = false
   /// Bytes of keys and values that only DEST has.
   private var extraBytes = 0
   private var round: DeletionGuard.Round
@@ -28,7 +30,7 @@ struct PullPlan {
   /// The keyspace's index and content.
   private(set) var position = SyncPosition(index: .zero, content: .empty)
   private(set) var isEqual = false
-  /// The server's hello to the comparison.
+  /// The server's hello to the comparison, or to the call that brought the outline or the patches.
   private(set) var server: Hello?
   private var finder: RenameFinder?
   /// `nil` if the comparison did not look for renames.
@@ -93,9 +95,11 @@ struct PullPlan {
   }
 
   /// Begins a plan that `add` and `finishOutline` complete.
-  init(outlining before: ComparedContent, of kind: KeyspaceKind, towards content: KeyspacePosition) {
+  init(outlining before: ComparedContent, of kind: KeyspaceKind, towards server: Hello, root: Digest) {
     self.init(before, kind, .none, .renames)
-    position.content = content
+    self.server = server
+    position.content = KeyspacePosition(
+      root: root, entries: Int(clamping: server.entries), bytes: Int(clamping: server.bytes))
   }
 
   /// Takes the next changes of an outline.
@@ -136,22 +140,14 @@ struct PullPlan {
   private func needsRenames(isGuarded: Bool) -> Bool {
     guard kind == .directory else { return false }
     let replacesMuch = before.countedEntries > 1 && replacedBytes > SessionLimits.unsyncedFiles.bytes
-    return replacesMuch || isGuarded && (try? check()) == nil
+    return replacesMuch || isGuarded && isRefused
   }
 
   private mutating func findRenames() throws {
-    let before = before
-    renames = try finder.take()?.find { paths, visit in
-      for path in paths {
-        guard let record = before.record(of: path) else { preconditionFailure("a compared entry is missing") }
-        visit(record)
-      }
-    } localContents: {
-      before.contentIDs(of: $0)
-    }
+    renames = try finder.take()?.find(in: before)
     guard let renames else { return }
-    round.discount(renames.moves + renames.edits)
-    if (try? check()) == nil { round.note = renames.unrelated.namesakes.first.map(renames.unrelated.note) }
+    round.plan.excuse(renames)
+    if isRefused { round.note = renames.unrelated.namesakes.first.map(renames.unrelated.note) }
   }
 
   private var replacedBytes: UInt64 {
@@ -183,6 +179,7 @@ struct PullPlan {
         extraBytes += operation.bytes
         round.delete(operation.key, isFile: isCounted)
       }
+      if isCounted, operation.change == .delete { bringsFiles = true }
       guard isCounted, detail != .renames || operation.change != .delete else { continue }
       changes.append(Change(path: path, isDeletion: isExtra))
       if operation.change == .delete { added += 1 }
@@ -228,8 +225,24 @@ struct PullPlan {
   /// Number of files and links, or lines, in DEST after the pull.
   var entries: Int { before.countedEntries + added - deleted }
 
+  /// Whether the keyspace has any file or link. Known if the guard refuses the plan.
+  var leavesFiles: Bool { bringsFiles || deleted < before.countedEntries }
+
+  var target: ChangePlan.Target { ChangePlan.Target(position.content.root, within: server?.completeRoot) }
+
+  var change: ChangePlan {
+    var change = round.plan
+    change.target = target
+    change.isTargetEmpty = position.content.entries == 0
+    change.heldFiles = before.countedEntries
+    change.heldRecords = before.tree.count
+    return change
+  }
+
+  private var isRefused: Bool { (try? judge(after: nil)) == nil }
+
   /// - Throws: `SyncLocalError` if the pull would delete too much.
-  func check() throws(SyncLocalError) {
+  func judge(after earlier: Clearance?) throws(SyncLocalError) -> Clearance {
     for change in changes where change.isDeletion {
       guard let nested = Deployment.nested(losing: change.path, in: before) else { continue }
       throw SyncLocalError(
@@ -237,7 +250,13 @@ struct PullPlan {
         "\(printable(nested)) holds the trees and data of `pull --atomic`, and this would delete them: "
           + "--exclude it; nothing has been changed")
     }
-    try DeletionGuard(source: "the keyspace").pass(
-      round, entries: before.tree.count, source: (position.content.entries, before.countedEntries))
+    do { return try Clearance(judging: change, after: earlier) } catch {
+      throw round.explaining(SyncLocalError(error))
+    }
   }
+}
+
+extension Hello {
+  /// The root of the entire keyspace, if a source's hello has that of a part and names both.
+  var completeRoot: Digest? { pullResponse?.completeRoot ?? versionRoot }
 }

@@ -33,6 +33,7 @@ final class PullSession: Sendable {
     var hadPatches = false
     /// The guard's refusal of decoded patches that are trusted. The trust covers no other content.
     var waived: SyncLocalError?
+    var clearance: Clearance?
   }
 
   private let sink: LocalSink
@@ -146,7 +147,9 @@ final class PullSession: Sendable {
 
   /// - Parameter keepsOldFiles: replaces no file before all are written, so that the patches still apply after a kill.
   private func admit(_ plan: PullPlan, keepsOldFiles: Bool = false) throws {
-    do { if rules.isGuarded, state.withLock(\.waived) == nil { try plan.check() } } catch {
+    do {
+      if rules.isGuarded, state.withLock(\.waived) == nil { keep(try plan.judge(after: nil)) }
+    } catch {
       sink.directory?.savedPatch?.remove()
       throw error
     }
@@ -157,8 +160,14 @@ final class PullSession: Sendable {
     gate.open()
   }
 
-  private func emptyPlan(towards content: KeyspacePosition) -> PullPlan {
-    PullPlan(outlining: sink.before, of: sink.kind, towards: content)
+  private func keep(_ clearance: Clearance) {
+    state.withLock { $0.clearance = clearance }
+    sink.directory?.admit(clearance)
+  }
+
+  private func emptyPlan(towards root: Digest) -> PullPlan {
+    guard let hello = options.meter.peer else { preconditionFailure("a plan precedes the hello") }
+    return PullPlan(outlining: sink.before, of: sink.kind, towards: hello, root: root)
   }
 
   // MARK: Patches
@@ -215,16 +224,15 @@ final class PullSession: Sendable {
       try admit(plan, keepsOldFiles: decoded.fitsBesideOldFiles)
       return true
     }
-    let (plan, writesFile) = try await FileThreads.run { [self] () throws in
-      var (plan, writesFile) = (emptyPlan(towards: decoded.content.tree.position), false)
+    let plan = try await FileThreads.run { [self] () throws in
+      var plan = emptyPlan(towards: decoded.target)
       try decoded.content.forEachDifference { operations in
-        writesFile = writesFile || operations.contains(where: \.writesFile)
         try plan.add(operations.compactMap { ChangeOutline.Change($0, in: sink.kind) })
       }
       try plan.finishOutline(isGuarded: rules.isGuarded)
-      return (plan, writesFile)
+      return plan
     }
-    if writesFile || plan.deleted < sink.before.countedEntries { await waiveGuardIfTrusted(plan) }
+    if plan.leavesFiles { await waiveGuardIfTrusted(plan) }
     try await FileThreads.run { [self] () throws in try admit(plan, keepsOldFiles: decoded.fitsBesideOldFiles)
     }
     return true
@@ -235,10 +243,10 @@ final class PullSession: Sendable {
     guard rules.isGuarded, let trusts = rules.trustsVersion, options.meter.peer?.servedVersion != nil else {
       return
     }
-    do { try plan.check() } catch {
+    do { _ = try plan.judge(after: nil) } catch {
       guard (try? await trusts(Set(plan.changes.filter(\.isDeletion).map(\.path)))) == true else { return }
       state.withLock { $0.waived = error }
-      sink.directory?.waiveGuard()
+      (try? Clearance(trusting: plan.change, except: ChangePlan(isDirectory: true))).map(keep)
     }
   }
 
@@ -299,6 +307,7 @@ final class PullSession: Sendable {
     guard let root = hello.root else {
       throw SyncProtocolError(.protocolViolation, "the server's hello has no root")
     }
+    state.withLock(\.clearance).map { keep($0.towards(ChangePlan.Target(root, within: hello.completeRoot))) }
     progress.greeted(by: hello, hasPassedGuard: gate.isOpen)
     try await assumption.check(hello, sharesRoot: root == sink.before.tree.root)
     return root
@@ -315,9 +324,7 @@ final class PullSession: Sendable {
       return .accept
     }
     guard hello.pullResponse != nil else { return .leave }
-    let content = KeyspacePosition(
-      root: root, entries: Int(clamping: hello.entries), bytes: Int(clamping: hello.bytes))
-    let plan = Mutex(emptyPlan(towards: content))
+    let plan = Mutex(emptyPlan(towards: root))
     return .acceptAfterOutline { [self] part in
       progress.add(part)
       try plan.withLock { plan in
@@ -327,12 +334,5 @@ final class PullSession: Sendable {
         try admit(plan)
       }
     }
-  }
-}
-
-extension PlannedOperation {
-  /// Whether it puts the record of a file or link of a directory.
-  fileprivate var writesFile: Bool {
-    change != .delete && DirectoryKey.isRecord(key) && !DirectoryKey.isDirectory(Array(key.dropLast()))
   }
 }

@@ -291,7 +291,7 @@ struct PullTransfer {
     }
     var refusal: ClientFailure?
     if rules.isGuarded {
-      do { try plan.check() } catch { refusal = ClientFailure(error) }
+      do { _ = try plan.judge(after: nil) } catch { refusal = ClientFailure(error) }
     }
     if rules.keepsOthers { plan.keepOthers() }
     let bytes = options.checksOnlyGuard ? 0 : try await plan.measure(rules, in: keyspace, from: client)

@@ -142,8 +142,8 @@ public final class DirectorySink: SyncSink {
     }
   }
 
-  /// Turns the deletion guard off, for a version that is trusted.
-  func waiveGuard() { writer.withLock { $0?.removalGuard.waive() } }
+  /// Lets the sink make the removals that the guard has passed, in any round.
+  func admit(_ clearance: Clearance) { writer.withLock { $0?.removalGuard.clearance = clearance } }
 
   /// Whether the disk was full while it held partial files of an earlier pull, which `close` removes.
   var freesSpaceOnClose: Bool { hasInheritedPartialFiles && isOutOfSpace.load(ordering: .relaxed) }

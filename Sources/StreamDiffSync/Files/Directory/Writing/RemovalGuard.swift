@@ -1,71 +1,111 @@
 import StreamDiffCore
 
-/// Applies the `DeletionLimit` of a pull to the removals that are no renames. As in `RenameFinder`, each written file
-/// accounts for one removed file with the same content, with most of it (`EditedCopies`) or, if it has no pieces, with the
-/// same last name.
+/// Keeps a pull's removals within its `Clearance`. A round has others only if the keyspace has changed since the verdict, or
+/// if the sink has got none. The guard then judges the net change since the scan.
 struct RemovalGuard {
-  /// The number of removed files and links whose content has a new name.
-  private(set) var renamedFiles = 0
-  private var limit: DeletionLimit?
-  private var tally: DeletionTally?
+  var clearance: Clearance?
+  /// The number of removed files and links whose exact content has a new name, for the summary.
+  private(set) var renamedFiles: Int = 0
+  /// The content before the first change; `nil` if the guard is off.
+  private let before: DirectoryContent?
+  private let tally: DeletionTally?
 
   init(_ content: DirectoryContent, isGuarded: Bool, tally: DeletionTally?) {
+    before = isGuarded ? content : nil
     self.tally = tally
-    if isGuarded { limit = DeletionLimit(files: content.files, records: content.tree.count) }
   }
 
-  mutating func waive() { (limit, tally) = (nil, nil) }
-
-  /// Counts the staged removals of a round.
+  /// Checks the staged removals of a round.
   ///
-  /// - Parameter changed: the paths of all files and links that the pull has changed.
-  /// - Throws: `.tooManyDeletions`.
-  mutating func check(_ staged: StagedChanges, changed: Set<[UInt8]>, in reported: PendingContent)
-    throws(SyncLocalError)
-  {
-    // A file that becomes a directory does not count as deleted.
-    let removed = staged.removals.values.filter { reported[$0.path + [UInt8(ascii: "/")]] == nil }
+  /// - Parameter changed: the paths of all files and links that the pull has written or removed.
+  /// - Throws: `.tooManyDeletions`. None of the removals may then be made.
+  mutating func check(_ staged: StagedChanges, changed: Set<[UInt8]>, in reported: PendingContent) throws {
+    let removed = staged.removals.values.filter { !Self.becomesDirectory($0.path, in: reported) }
     guard !removed.isEmpty else { return }
-    var newNames: [Int: Int] = [:]
-    for entry in changed.compactMap({ reported[$0] }) { newNames[Self.key(of: entry), default: 0] += 1 }
-    for (key, names) in staged.newNames { newNames[key, default: 0] += names.count { reported[$0] == nil } }
-    var deleted: [DirectoryEntry] = []
+    // A file stays until its content has its new name, so a name that is still to come counts as written.
+    var written = Dictionary(
+      uniqueKeysWithValues: changed.compactMap { path in reported[path].map { (path, $0) } })
     for entry in removed {
-      let key = Self.key(of: entry)
-      if entry.kind != .directory, newNames[key, default: 0] > 0 {
-        newNames[key, default: 0] -= 1
-      } else {
-        deleted.append(entry)
+      for name in entry.contentKey.flatMap({ staged.newNames[$0] }) ?? [] where reported[name] == nil {
+        written[name] = entry
       }
     }
-    renamedFiles += removed.count - deleted.count
-    if limit != nil { Self.removeEdited(from: &deleted, changed: changed, unclaimed: newNames, in: reported) }
-    if deleted.count < removed.count { deleted.removeAll { $0.kind == .directory } }
-    try limit?.check(
-      files: deleted.count { $0.kind != .directory }, records: deleted.reduce(0) { $0 + $1.recordCount },
-      noun: "files")
-    try tally?.count(removing: removed, leaving: reported)
-  }
-
-  /// - Parameter unclaimed: by key, how many written files account for no removed one yet.
-  private static func removeEdited(
-    from deleted: inout [DirectoryEntry], changed: Set<[UInt8]>, unclaimed: [Int: Int],
-    in reported: PendingContent
-  ) {
-    guard deleted.contains(where: { $0.contentKey != nil }) else { return }
-    var unclaimed = unclaimed
-    var samples: [EditedCopies.Sample] = []
-    for entry in changed.sorted(by: { KeyOrder.precedes($0, $1) }).compactMap({ reported[$0] }) {
-      guard let key = entry.contentKey, unclaimed[key, default: 0] > 0 else { continue }
-      unclaimed[key, default: 0] -= 1
-      samples.append(EditedCopies.Sample(entry.contentIDs[...]))
+    renamedFiles += Self.countRenamed(removed, as: written)
+    if let before, !removed.allSatisfy({ clearance?.covers($0.path[...]) == true }) {
+      let gone = changed.union(removed.map(\.path)).filter {
+        reported[$0] == nil && !Self.becomesDirectory($0, in: reported)
+      }
+      let plan = try plan(from: before, removing: gone, writing: written)
+      do { _ = try Clearance(judging: plan) } catch {
+        throw SyncLocalError(error, state: PullRules.lateRefusal)
+      }
     }
-    var copies = EditedCopies(among: samples)
-    deleted = deleted.sorted { KeyOrder.precedes($0.path, $1.path) }
-      .filter { copies.takeCopy(of: $0.contentIDs[...]) == nil }
+    if clearance?.isTrusted != true { try tally?.count(removing: removed, leaving: reported) }
   }
 
-  private static func key(of entry: DirectoryEntry) -> Int {
-    entry.contentKey ?? DirectoryKey.name(of: entry.path).hashValue
+  private static func becomesDirectory(_ path: [UInt8], in reported: PendingContent) -> Bool {
+    reported[path + [UInt8(ascii: "/")]] != nil
+  }
+
+  private func plan(
+    from before: DirectoryContent, removing gone: Set<[UInt8]>, writing written: [[UInt8]: DirectoryEntry]
+  )
+    throws -> ChangePlan
+  {
+    var plan = ChangePlan(isDirectory: true)
+    plan.heldFiles = before.files
+    plan.heldRecords = before.tree.count
+    // The finder takes the operations that would make the keyspace equal to the scanned directory.
+    var finder = RenameFinder(deletingSide: .local)
+    for path in gone.union(written.keys).sorted(by: { KeyOrder.precedes($0, $1) }) {
+      let old = before.entry(path)
+      let new = written[path]
+      guard old != nil || new != nil else { continue }
+      let change: PlannedOperation.Change = old.map { .put(valueBytes: $0.record.encode().count) } ?? .delete
+      finder.add([
+        PlannedOperation(
+          key: DirectoryKey.record(path), change: change, expectation: new == nil ? .absent : .any)
+      ])
+      let held = old?.contentIDs ?? []
+      let added = new?.contentIDs.filter { !held[...].has($0) } ?? []
+      finder.add(
+        added.map { PlannedOperation(key: $0.shortKey(at: path), change: .delete, expectation: .any) })
+      guard let old, gone.contains(path), clearance?.excuses(path[...]) != true else { continue }
+      plan.remove(path[...])
+      plan.remove(parts: old.recordCount - 1, of: path[...])
+    }
+    plan.excuse(try finder.find(in: ComparedContent(before, files: before.files)))
+    return plan
+  }
+
+  /// Each written file accounts for one removed file with the same content or, if it has no pieces, the same last name.
+  private static func countRenamed(_ removed: [DirectoryEntry], as written: [[UInt8]: DirectoryEntry]) -> Int
+  {
+    func key(of entry: DirectoryEntry) -> Int {
+      entry.contentKey ?? DirectoryKey.name(of: entry.path).hashValue
+    }
+    var newNames: [Int: Int] = [:]
+    for entry in written.values { newNames[key(of: entry), default: 0] += 1 }
+    return removed.count { entry in
+      guard entry.kind != .directory, newNames[key(of: entry), default: 0] > 0 else { return false }
+      newNames[key(of: entry), default: 0] -= 1
+      return true
+    }
+  }
+}
+
+extension RenameFinder {
+  /// Finds the renames of a pull into a directory with this content.
+  func find(in destination: ComparedContent) throws -> Renames {
+    try find { paths, visit in
+      for path in paths {
+        guard let record = destination.record(of: path) else {
+          preconditionFailure("a compared entry is missing")
+        }
+        visit(record)
+      }
+    } localContents: {
+      destination.contentIDs(of: $0)
+    }
   }
 }
