@@ -2,8 +2,6 @@ public import StreamDiffCore
 
 /// What a pull may do to the content of its destination.
 public struct PullRules: Sendable {
-  typealias Trust = @Sendable (_ deleted: Set<[UInt8]>) async throws -> Bool
-
   /// Paths that are neither read nor written nor removed.
   public var exclusions = Exclusions.none
   /// Keeps entries that only the destination has.
@@ -14,8 +12,6 @@ public struct PullRules: Sendable {
   /// The destination is only compared, so nothing in it may change.
   var isDryRun = false
   var deletionTally: DeletionTally?
-  /// Decides whether the guard's refusal of a version that deletes these files can be waived.
-  var trustsVersion: Trust?
   /// Set if the pull waits for the destination's lock.
   var claim: DestinationClaim?
   var cache = ScanCache(directory: nil)

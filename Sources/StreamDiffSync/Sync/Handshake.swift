@@ -7,8 +7,8 @@ package struct Handshake: Sendable {
   /// How a session goes on after the peer's hello. A sender can only accept.
   package enum Verdict: Sendable {
     case accept
-    /// Passes each part of the sender's outline to a function, which may block. The session leaves if operations come first.
-    case acceptAfterOutline(@Sendable (ChangeOutline) throws -> Void)
+    /// Passes each part of the sender's outline to a function. The session leaves if operations come first.
+    case acceptAfterOutline(@Sendable (ChangeOutline) async throws -> Void)
     /// Ends the call without a write, for example because the hook has read the patches that replace the session.
     case leave
   }

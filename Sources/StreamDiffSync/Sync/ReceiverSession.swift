@@ -142,11 +142,9 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
       let verdict = try await options.handshake.onHello(hello, transport)
       state.withLock { $0.verdict = verdict }
     case (.outline(let bytes), .acceptAfterOutline(let add)?):
-      try await FileThreads.run { [state] () throws in
-        let part = try ChangeOutline(decoding: bytes)
-        try add(part)
-        if part.isLast { state.withLock { $0.verdict = .accept } }
-      }
+      let part = try await FileThreads.run { () throws in try ChangeOutline(decoding: bytes) }
+      try await add(part)
+      if part.isLast { state.withLock { $0.verdict = .accept } }
       return false
     // The sender is still encoding a patch.
     case (.rootPatch([]), nil):

@@ -80,12 +80,12 @@ struct TreeBuilder {
     }
     let isContinued = await FileThreads.run { deployment.hasNext }
     let result: PullResult
-    do { result = try await buildNextIfTrusted(in: deployment) } catch
+    do { result = try await buildNext(in: deployment) } catch
       where ClientFailure(error).cause == .diskFull
     {
       guard await trees.freeSpace(in: deployment, preserving: preserved) else { throw error }
       observer.warn("\(path) is full: removed the old trees that the switch would remove; trying again")
-      result = try await buildNextIfTrusted(in: deployment)
+      result = try await buildNext(in: deployment)
     }
     guard let current, !isContinued, !current.matches(root) else { return Build(result: result) }
     // The new version may differ only in excluded paths.
@@ -100,20 +100,14 @@ struct TreeBuilder {
         try claim.require(TreeLocation(directory: path).pinned(), isDryRun: true)
       }
     }
-    var result = try await pull(to: Deployment.currentPath(in: path), isDryRun: true)
+    let current = await FileThreads.run { Deployment.liveTrees(at: path).current }
+    var result = try await pull(
+      to: Deployment.currentPath(in: path), isDryRun: true, replacing: current.map(content))
     guard Deployment.exists(at: path) else { return result }
     do {
       try await FileThreads.run { try SharedLinks.check(local.shared, in: path) }
       if !result.changes.isEmpty { try await trees.checkFilesInUse(warns: true) }
     } catch  where ClientFailure(error).kind == .refused {
-      result.refusal = ClientFailure(error)
-    }
-    guard result.refusal?.reason == .tooManyDeletions else { return result }
-    let deployment = try await FileThreads.run { try Deployment(at: path, under: options.claim) }
-    defer { deployment.release() }
-    do { if try await isTrusted(result, in: deployment) { result.refusal = nil } } catch let error
-      as SyncLocalError
-    {
       result.refusal = ClientFailure(error)
     }
     return result
@@ -130,65 +124,10 @@ struct TreeBuilder {
     try await checkSelection()
   }
 
-  // MARK: Trusted versions
-
-  /// - Parameter plan: a dry run against the current tree.
-  private func isTrusted(_ plan: PullResult, in deployment: Deployment) async throws -> Bool {
-    guard plan.version != nil, plan.summary.entriesTotal > 0 else { return false }
-    return try await isTrusted(deleting: Set(plan.changes.filter(\.isDeletion).map(\.path)), in: deployment)
-  }
-
-  /// Whether a version that the guard has refused comes from the publisher of the current tree, whose own guard has passed it.
-  /// - Throws: `.tooManyDeletions` if it does, and the files that no pull wrote exceed the guard's limit by themselves.
-  private func isTrusted(deleting deleted: Set<[UInt8]>, in deployment: Deployment) async throws -> Bool {
-    let origin = TreeOrigin(in: deployment)
-    guard !options.stopsOnMassDeletion, options.deletionTally?.stops != true,
-      let current = await FileThreads.run({ deployment.current })
-    else { return false }
-    if let publisher = await FileThreads.run({ origin.publisher(of: current) }) {
-      guard try await client.isPublished(keyspace, by: publisher) else { return false }
-      try await check(
-        deleting: deleted, of: current, except: FileThreads.run { origin.pulledFiles(of: current) })
-      return true
-    }
-    // A tree from before the keyspace's first atomic push has no publisher, but its content has become v1.
-    guard let seal = await FileThreads.run({ TreeSeal(of: current, at: path) }), seal.version == nil,
-      let root = seal.offer.content.root, try await client.hasAdopted(root, in: keyspace)
-    else { return false }
-    try await check(deleting: deleted, of: current, except: seal.pathList)
-    return true
-  }
-
-  private func check(deleting deleted: Set<[UInt8]>, of tree: TreeName, except pulled: [UInt8]) async throws {
-    let plan = try await FileThreads.run {
-      try TreeOrigin(at: path).plan(deleting: deleted, of: tree, local, except: pulled)
-    }
-    do { _ = try Clearance(judging: plan) } catch {
-      throw SyncLocalError(error, state: "no pull wrote them, and nothing has been changed")
-    }
-  }
-
-  private func buildNextIfTrusted(in deployment: Deployment) async throws -> PullResult {
-    do { return try await buildNext(in: deployment) } catch
-      where ClientFailure(error).reason == .tooManyDeletions
-    {
-      while true {
-        let plan = try await pull(to: Deployment.currentPath(in: path), isDryRun: true)
-        do { guard try await isTrusted(plan, in: deployment) else { throw error } } catch
-          where ClientFailure(error).reason == .tooManyDeletions
-        {
-          try await FileThreads.run { try deployment.discardNext() }
-          throw error
-        }
-        // A version that is published meanwhile needs its own decision. A repository announces patches with the root of
-        // its entire version, which cannot change.
-        let roots = [plan.summary.root, client.knownRoot ?? plan.summary.root]
-        let outcome = try await options.handshake.refusing(where: { $0.root.map(roots.contains) != true }) {
-          try await buildNext(in: deployment, trusting: $0)
-        }
-        if case .success(let result) = outcome { return result }
-      }
-    }
+  private func content(of current: TreeName) -> DeployedContent {
+    var content = DeployedContent(path: path, tree: current, local: local, keyspace: keyspace, client: client)
+    content.trustsPublisher = !options.stopsOnMassDeletion && options.deletionTally?.stops != true
+    return content
   }
 
   // MARK: Kept trees
@@ -202,7 +141,7 @@ struct TreeBuilder {
     guard let name = names.first(where: { $0 != current && $0.matches(root) }),
       let kept = await trees.keptTree(
         at: deployment.path(of: name), FileThreads.run { TreeSeal(of: name, at: path) }),
-      try await passesGuard(kept, replacing: current, in: deployment)
+      try await passesGuard(kept, replacing: content(of: current))
     else { return nil }
     let copies = try await !client.isArchive(keyspace)
     guard (try? await trees.linkNext(in: deployment, base: (kept, copies))) != nil else { return nil }
@@ -221,15 +160,12 @@ struct TreeBuilder {
   }
 
   /// Counts against the current tree, without a comparison over the network. In doubt, the ordinary pull decides.
-  private func passesGuard(_ kept: KeptTree, replacing current: TreeName, in deployment: Deployment)
-    async throws -> Bool
-  {
+  private func passesGuard(_ kept: KeptTree, replacing current: DeployedContent) async throws -> Bool {
     guard options.deletions == .guarded, !kept.deleted.isEmpty else { return true }
     guard !kept.files.isEmpty, !kept.deleted.contains(where: Deployment.isInNestedState) else { return false }
-    do {
-      try await check(deleting: kept.deleted, of: current, except: [])
-    } catch {
-      return (try? await isTrusted(deleting: kept.deleted, in: deployment)) ?? false
+    guard let plan = try? await current.plan(deleting: kept.deleted) else { return false }
+    guard (try? Clearance(judging: plan)) != nil else {
+      return (try? await current.trust(plan, deleting: kept.deleted)) != nil
     }
     try options.deletionTally?.count(from: kept.currentFiles, to: kept.files.count, noun: "files")
     return true
@@ -261,39 +197,28 @@ struct TreeBuilder {
         + "or choose another DEST")
   }
 
-  /// - Parameter trusted: the handshake that admits only a version for which the guard is off.
-  private func buildNext(in deployment: Deployment, trusting trusted: Handshake? = nil) async throws
-    -> PullResult
-  {
+  private func buildNext(in deployment: Deployment) async throws -> PullResult {
     let (current, hasNext) = await FileThreads.run { (deployment.current, deployment.hasNext) }
     // An interrupted pull is continued, unless the current tree may have gained excluded files since.
     let isSelected = try await unselectedEntry(in: deployment.nextPath) == nil
     let continues = hasNext && isSelected && (!local.hasKept || current == nil)
-    // The interrupted pull may have had other flags or another keyspace, so its tree cannot stand in for the current one.
-    if continues, options.deletions == .guarded, trusted == nil, let current,
-      let refusal = try await pull(to: deployment.path(of: current), isDryRun: true, checksOnlyGuard: true)
-        .refusal
-    {
-      // A trusted version can still continue it.
-      if refusal.reason != .tooManyDeletions { try await FileThreads.run { try deployment.discardNext() } }
-      throw refusal
-    }
     let omitted = continues ? SkippedEntries() : try await trees.linkNext(in: deployment)
     if let first = omitted.listed.first {
       observer.warn(
         "\(omitted.count) entries of the current tree cannot be linked, such as \(printable(first.path)) "
           + "(\(first.reason)): the new tree has them only if the keyspace does")
     }
-    var builder = self
-    if !continues { builder.options.trustsVersion = { try await isTrusted(deleting: $0, in: deployment) } }
-    return try await builder.pullNext(in: deployment, trusting: trusted)
+    var deployed = current.map(content)
+    if continues, let current { deployed?.currentTree = deployment.path(of: current) }
+    return try await pullNext(in: deployment, replacing: deployed)
   }
 
-  private func pullNext(in deployment: Deployment, trusting trusted: Handshake? = nil) async throws
+  private func pullNext(in deployment: Deployment, replacing deployed: DeployedContent? = nil) async throws
     -> PullResult
   {
     do {
-      return try await pull(to: deployment.nextPath, isDryRun: false, trusting: trusted, deployment.nextScan)
+      return try await pull(
+        to: deployment.nextPath, isDryRun: false, replacing: deployed, deployment.nextScan)
     } catch {
       await FileThreads.run { deployment.nextScan.save() }
       let failure = ClientFailure(error)
@@ -307,14 +232,14 @@ struct TreeBuilder {
   }
 
   private func pull(
-    to tree: String, isDryRun: Bool, checksOnlyGuard: Bool = false, trusting trusted: Handshake? = nil,
+    to tree: String, isDryRun: Bool, replacing deployed: DeployedContent? = nil,
     _ nextScan: NextTreeScan? = nil
   ) async throws -> PullResult {
     var options = options
-    (options.isDryRun, options.checksOnlyGuard) = (isDryRun, checksOnlyGuard)
+    options.isDryRun = isDryRun
+    options.deployed = deployed
     // The claim is for DEST, and each tree has a lock of its own.
     options.claim = nil
-    if let trusted { (options.handshake, options.deletions) = (trusted, .allowed) }
     options.cache = Deployment.exists(at: path) ? Deployment.cache(in: path) : ScanCache(directory: nil)
     options.cache.readsEverything = self.options.cache.readsEverything
     options.cache.next = nextScan

@@ -1,7 +1,7 @@
 import StreamDiffCore
 import Synchronization
 
-/// Keeps a pull from writing to its destination until the deletion guard has seen the planned changes.
+/// Keeps a pull from writing to its destination until it has the deletion guard's `Clearance`.
 ///
 /// Before `open`, it offers the destination as it was scanned, and refuses operations.
 final class PullGate: SyncSink {
@@ -20,7 +20,11 @@ final class PullGate: SyncSink {
 
   var isOpen: Bool { stage.withLock { $0 != .closed } }
 
-  func open() { stage.withLock { if $0 == .closed { $0 = .open } } }
+  /// A later clearance replaces this one.
+  func open(with clearance: Clearance) {
+    sink.directory?.admit(clearance)
+    stage.withLock { if $0 == .closed { $0 = .open } }
+  }
 
   func content() async throws -> any SyncContent {
     guard isOpen else { return sink.scanned }

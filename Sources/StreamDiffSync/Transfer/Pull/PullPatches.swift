@@ -1,193 +1,131 @@
 import StreamDiffCore
 import Synchronization
 
-/// What the calls of one pull know about its patches: whether to ask for them, how far they have arrived, and why the pull
-/// compares instead.
+/// Receives the patches of a pull, and keeps their download from one call to the next.
 final class PullPatches: Sendable {
-  /// The destination after the patches.
+  /// The destination after the patches. After partial ones, its root may differ from the source's.
   struct Decoded: Sendable {
     let content: LayeredSource
     let patches: Int
-    /// The root in the source's hello. After partial patches, `content` may have another.
-    let target: Digest
     var fitsBesideOldFiles: Bool = false
     /// The sizes of the files that the patches write; 0 if they are unknown.
     var fileBytes: UInt64 = 0
   }
 
-  /// Why patches that had begun to arrive were not used.
-  struct Failure: Sendable {
-    let reason: Fallback
-    let detail: String
+  enum Reception {
+    case decoded(Decoded)
+    case unusable(PullRoute.PatchFault)
   }
-
-  private struct State {
-    var isWanted: Bool
-    var download: PatchDownload?
-    /// How many downloads have begun at the first byte.
-    var attempts = 0
-    var decoded: Decoded?
-    var failure: Failure?
-    var fallback: Fallback?
-    /// The bytes of patches that have travelled.
-    var bytes: UInt64 = 0
-  }
-
-  /// A source that cannot continue a patch sends it from its start. After so many, a comparison takes over, which keeps what
-  /// has arrived.
-  private static let maximumAttempts: Int = 4
-
-  private let sink: LocalSink
-  private let exclusions: Exclusions
-  private let options: SyncOptions
-  private let state: Mutex<State>
-
-  /// - Parameter failure: from an earlier session of this pull. This one then takes no patches.
-  init(into sink: LocalSink, without exclusions: Exclusions, options: SyncOptions, failure: Failure?) {
-    (self.sink, self.exclusions, self.options) = (sink, exclusions, options)
-    let never = Setting(name: Tunable.delta.rawValue, value: AdaptationSettings.DeltaChoice.never.rawValue)
-    let isOff = options.tuning.requestedSettings.contains(never)
-    let hasBase = sink.before.tree.count > 0
-    state = Mutex(
-      State(
-        isWanted: hasBase && !isOff && failure == nil, failure: failure,
-        fallback: hasBase && isOff ? .off : failure?.reason))
-  }
-
-  var isWanted: Bool { state.withLock(\.isWanted) }
-  var failure: String? { state.withLock { $0.failure?.detail } }
-
-  /// Why the pull has fetched much by comparison; `nil` if it has not.
-  var notableFallback: String? {
-    state.withLock { state in
-      guard options.meter.payloadBytes.value >= state.bytes + Fallback.notableBytes else { return nil }
-      return state.failure?.detail ?? state.fallback?.description
-    }
-  }
-
-  /// Reads what earlier pulls have left. Blocks.
-  /// - Returns: a function that completes the request of each call over this base.
-  func requester(over base: PatchBase) -> @Sendable (inout PullRequest) -> Void {
-    let last =
-      isWanted ? sink.directory?.lastPull?.load(at: base.content.tree.root, without: exclusions) : nil
-    return { [self] request in
-      let state = state.withLock { $0 }
-      request.takesPatches = request.takesPatches && state.isWanted
-      guard request.takesPatches else { return request.fallback = state.fallback }
-      request.received =
-        state.download?.position(over: base) ?? sink.directory?.savedPatch?.reopen()?.position
-      request.takesPartialPatches = sink.kind == .directory
-      request.answersQuestions = sink.kind == .directory && !base.isReduced
-      (request.lastRoot, request.isIntact) = (last?.completeRoot, last?.isIntact ?? false)
-    }
-  }
-
-  /// Takes a source's hello, and reads the rest of the call if that announces patches. A broken connection is thrown as it
-  /// is, so that the client connects again.
-  /// - Returns: whether it announces patches. If they can be used, `takeDecoded` then has their result.
-  func receive(after hello: Hello, _ root: Digest, over base: PatchBase, from transport: any SyncTransport)
-    async throws -> Bool
-  {
-    guard let response = hello.pullResponse, !response.patchSizes.isEmpty else {
-      state.withLock { if $0.isWanted { $0.fallback = hello.pullResponse?.fallback ?? .olderPeer } }
-      return false
-    }
-    guard isWanted else {
-      throw SyncProtocolError(.protocolViolation, "the server sent patches that were not requested")
-    }
-    do {
-      let download = try await FileThreads.run { [self] () throws in
-        let download = try self.download(for: response, over: base)
-        download.showArrival()
-        return download
-      }
-      while let part = try await next(from: transport) {
-        state.withLock { $0.bytes += UInt64(part.count) }
-        if try await run(download, { try download.take(part) }) { options.resumeState.applied(1) }
-      }
-      let decoded = try await run(download) {
-        let content = try download.finish(expecting: root)
-        return Decoded(
-          content: content, patches: download.patches, target: root,
-          fitsBesideOldFiles: download.hasAmpleSpace, fileBytes: download.fileBytes(in: content))
-      }
-      state.withLock { state in
-        state.decoded = decoded
-        (state.isWanted, state.download, state.fallback) = (false, nil, response.fallback)
-      }
-    } catch let broken as BrokenCall {
-      // Also the server's answer when it has lost the patch's file.
-      if ClientFailure(broken.cause).kind == .verification { fail(after: broken.cause, over: base) }
-      throw broken.cause
-    } catch {
-      try Task.checkCancellation()
-      fail(after: error, over: base, isPartial: response.isPartial)
-    }
-    return true
-  }
-
-  func takeDecoded() -> Decoded? { state.withLock { $0.decoded.take() } }
-
-  /// Notes that decoded patches could not be written.
-  func fail(after cause: any Error) {
-    let reason: Fallback =
-      cause is NoSpoolSpace || (cause as? FileError)?.code == .noSpace ? .noSpace : .failed
-    let failure = Failure(reason: reason, detail: ClientFailure(cause).detail)
-    state.withLock { ($0.isWanted, $0.failure, $0.fallback) = (false, failure, reason) }
-  }
-
-  /// Asks for patches again, because the source has moved on from the decoded ones.
-  func restart() { state.withLock { $0.isWanted = $0.attempts < Self.maximumAttempts } }
 
   private struct BrokenCall: Error {
     let cause: any Error
   }
 
+  private let sink: LocalSink
+  private let options: SyncOptions
+  private let download: Mutex<PatchDownload?> = Mutex(nil)
+  private let bytes: Count = Count()
+
+  init(into sink: LocalSink, options: SyncOptions) {
+    self.sink = sink
+    self.options = options
+  }
+
+  /// The bytes of patches that have travelled.
+  var receivedBytes: UInt64 { bytes.value }
+
+  /// How much of some patches this pull has, or an earlier one has saved.
+  func position(over base: PatchBase) -> PatchPosition? {
+    download.withLock { $0 }?.position(over: base) ?? sink.directory?.savedPatch?.reopen()?.position
+  }
+
+  /// Drops the download of an earlier call, unless the response has its rest.
+  /// - Returns: whether it has.
+  func continues(with response: PullResponse, over base: PatchBase) -> Bool {
+    download.withLock { download in
+      if download?.continues(with: response, over: base) != true { download = nil }
+      return download != nil
+    }
+  }
+
+  /// Reads the rest of a call whose hello has announced patches. Call `continues` first.
+  /// - Throws: the error of a broken connection as it is, so that the client connects again.
+  func receive(
+    _ response: PullResponse, leadingTo root: Digest, over base: PatchBase, from transport: any SyncTransport
+  )
+    async throws -> Reception
+  {
+    do {
+      let current = try await FileThreads.run { [self] () throws in
+        let current =
+          try download.withLock { $0 }
+          ?? PatchDownload(response, over: base, into: sink, stage: options.meter.stage)
+        download.withLock { $0 = current }
+        current.showArrival()
+        return current
+      }
+      while let part = try await next(from: transport) {
+        bytes.add(part.count)
+        if try await run(current, { try current.take(part) }) { options.resumeState.applied(1) }
+      }
+      let decoded = try await run(current) {
+        let content = try current.finish(expecting: root)
+        return Decoded(
+          content: content, patches: current.patches, fitsBesideOldFiles: current.hasAmpleSpace,
+          fileBytes: current.fileBytes(in: content))
+      }
+      download.withLock { $0 = nil }
+      return .decoded(decoded)
+    } catch let broken as BrokenCall {
+      throw broken.cause
+    } catch {
+      try Task.checkCancellation()
+      discard()
+      return .unusable(Self.fault(of: error, isPartial: response.isPartial))
+    }
+  }
+
+  /// Drops the download, and what has been saved of it.
+  func discard() {
+    download.withLock { $0 = nil }
+    sink.directory?.savedPatch?.remove()
+  }
+
   private func next(from transport: any SyncTransport) async throws -> [UInt8]? {
     do { return try await PatchStream.next(from: transport, meter: options.meter) } catch {
-      throw error is SyncProtocolError ? error : BrokenCall(cause: error)
+      // A server that has lost the patch's file reports damage.
+      let concernsPatch = error is SyncProtocolError || ClientFailure(error).kind == .verification
+      throw concernsPatch ? error : BrokenCall(cause: error)
     }
   }
 
-  private func download(for response: PullResponse, over base: PatchBase) throws -> PatchDownload {
-    try state.withLock { state in
-      if let download = state.download, download.continues(with: response, over: base) { return download }
-      state.download = nil
-      if response.start?.offset ?? 0 == 0 { state.attempts += 1 }
-      guard state.attempts <= Self.maximumAttempts else {
-        throw ClientFailure(
-          .failed, "the patch was interrupted \(Self.maximumAttempts) times, and could not be continued")
-      }
-      let download = try PatchDownload(response, over: base, into: sink, stage: options.meter.stage)
-      state.download = download
-      return download
-    }
-  }
-
-  private func run<Value: Sendable>(_ download: PatchDownload, _ body: @escaping @Sendable () throws -> Value)
+  private func run<Value: Sendable>(_ current: PatchDownload, _ body: @escaping @Sendable () throws -> Value)
     async throws -> Value
   {
     try await withTaskCancellationHandler {
       try await FileThreads.run(body)
     } onCancel: {
-      download.cancel()
+      current.cancel()
       // Its decoder is unusable now. The saved bytes are not.
-      state.withLock { $0.download = nil }
+      download.withLock { $0 = nil }
     }
   }
 
-  private func fail(after cause: any Error, over base: PatchBase, isPartial: Bool = false) {
-    state.withLock { $0.download = nil }
-    sink.directory?.savedPatch?.remove()
-    switch cause {
-    case is PatchDownload.DamagedBeginning: break
-    // The source may have patches for the entire destination.
-    case is PatchBase.UnsuitablePath:
-      state.withLock { ($0.isWanted, $0.fallback) = (base.isReduced, .smallGain) }
+  private static func fault(of error: any Error, isPartial: Bool) -> PullRoute.PatchFault {
+    switch error {
+    case is PatchDownload.DamagedBeginning: .damagedBeginning
+    case is PatchBase.UnsuitablePath: .unsuitable
     // A repository cannot know which files its reader has.
-    case is RootPatchError where isPartial:
-      state.withLock { ($0.isWanted, $0.fallback) = (false, .lackingFiles) }
-    default: fail(after: cause)
+    case is RootPatchError where isPartial: .lasting(.lackingFiles)
+    default: .lasting(Fallback(patchError: error))
     }
+  }
+}
+
+extension Fallback {
+  init(patchError error: any Error) {
+    let isFull = error is NoSpoolSpace || (error as? FileError)?.code == .noSpace
+    let detail = ClientFailure(error).detail
+    self = isFull ? .patchTookSpace(detail) : .patchFailed(detail)
   }
 }

@@ -39,10 +39,8 @@ public struct PullOptions: Sendable {
   package var inputs: [PullInput] = []
   let inputKeeper = InputKeeper()
   var updatedInputs: Set<[UInt8]> = []
-  /// A dry run that only has to find its refusal, and so need not learn what the destination lacks.
-  var checksOnlyGuard: Bool = false
-  /// Set for a tree that is a fresh copy of a deployment's current one.
-  var trustsVersion: PullRules.Trust?
+  /// Set for the tree that will replace a deployment's current one.
+  var deployed: DeployedContent?
 
   public init(deletions: SyncOptions.Deletions = .guarded, exclude: [String] = [], isDryRun: Bool = false) {
     self.deletions = deletions
@@ -169,8 +167,10 @@ struct PullTransfer {
     if options.isDryRun, !dest.exists {
       return try await preview(.nothing, kind, rules, client)
     }
-    var mayRetry = true
-    var patchFailure: PullPatches.Failure?
+    let tuning = SessionTuning(requested: options.requestedSettings)
+    // The server reports rejected settings only after the seal.
+    let route = AsyncCondition(
+      PullRoute(takesPatches: !tuning.refusesDeltas, isSingleRound: tuning.requestedSettings.isEmpty))
     while true {
       let sink = try await open(assuming: assumption, rules, client)
       do {
@@ -181,19 +181,19 @@ struct PullTransfer {
           }
           await sink.close(keepingPartialFiles: options.isDryRun)
         } during: {
-          var result = try await fetch(into: sink, assumption, rules, client, patchFailure: patchFailure)
+          var result = try await fetch(into: sink, assumption, rules, client, along: route)
           result.isArchive = rules.isArchive
           return result
         }
-      } catch let full as PullSession.PatchesTookSpace {
-        patchFailure = .init(
-          reason: .noSpace, detail: "\(full.cause), while the disk held the decoded patches")
       } catch {
-        guard mayRetry, case .directory(let directory) = sink, directory.freesSpaceOnClose else {
-          throw error
+        let hadPartialFiles = sink.directory?.freesSpaceOnClose == true
+        guard hadPartialFiles || (error as? FileError)?.code == .noSpace else { throw error }
+        let failed = route.withLock(\.action)
+        route.withLock { $0.step(.outOfSpace("\(error)", hadPartialFiles: hadPartialFiles)) }
+        guard route.withLock(\.action) == .scan else { throw error }
+        if failed != .write {
+          observer.warn("\(dest.name) is full: removed the partial files of an earlier pull; trying again")
         }
-        mayRetry = false
-        observer.warn("\(dest.name) is full: removed the partial files of an earlier pull; trying again")
       }
     }
   }
@@ -252,7 +252,6 @@ struct PullTransfer {
     rules.isDryRun = options.isDryRun
     rules.cache = options.cache
     rules.claim = options.claim
-    rules.trustsVersion = options.trustsVersion
     rules.dropsCutLine = true
     return rules
   }
@@ -286,15 +285,19 @@ struct PullTransfer {
   ) async throws -> PullResult {
     var plan = try await observer.show(.unmeasured(.comparing)) {
       try await PullPlan.find(
-        for: before, of: kind, in: keyspace, without: rules.exclusions, isComplete: !options.checksOnlyGuard,
+        for: before, of: kind, in: keyspace, without: rules.exclusions, isComplete: true,
         isGuarded: rules.isGuarded, from: client, options.handshake)
     }
     var refusal: ClientFailure?
     if rules.isGuarded {
-      do { _ = try plan.judge(after: nil) } catch { refusal = ClientFailure(error) }
+      do { _ = try await plan.judge(after: nil, replacing: options.deployed) } catch let error
+        as SyncLocalError
+      {
+        refusal = ClientFailure(error)
+      }
     }
     if rules.keepsOthers { plan.keepOthers() }
-    let bytes = options.checksOnlyGuard ? 0 : try await plan.measure(rules, in: keyspace, from: client)
+    let bytes = try await plan.measure(rules, in: keyspace, from: client)
     let summary = TransferSummary(
       mode: plan.isEqual ? .equal : before.tree.count == 0 ? .full : .merkle, entriesTotal: plan.entries,
       entriesChanged: plan.changes.count, conflicts: 0, bytesLogical: bytes,
@@ -307,7 +310,7 @@ struct PullTransfer {
 
   private func fetch(
     into sink: LocalSink, _ assumption: KeyspaceAssumption, _ rules: PullRules, _ client: any PullClient,
-    patchFailure: PullPatches.Failure?
+    along route: AsyncCondition<PullRoute>
   ) async throws -> PullResult {
     let meter = SyncMeter()
     var sync = SyncOptions(keyspace: keyspace, kind: sink.kind, session: .random())
@@ -316,7 +319,8 @@ struct PullTransfer {
     sync.tuning = SessionTuning(requested: options.requestedSettings)
     sync.exclusionsThere = rules.exclusions
     let session = PullSession(
-      into: sink, rules, options: sync, assuming: assumption, from: client, patchFailure: patchFailure)
+      along: route, into: sink, rules, replacing: options.deployed, options: sync, assuming: assumption,
+      from: client)
     do {
       if options.isDryRun {
         var result = try await preview(sink.before, sink.kind, rules, client)

@@ -1,0 +1,74 @@
+import StreamDiffCore
+
+/// The current tree of a deployment, as the deletion guard of the pull that replaces it sees it.
+struct DeployedContent: Sendable {
+  /// The deployment's directory.
+  let path: String
+  let tree: TreeName
+  let local: LocalPaths
+  let keyspace: KeyspaceName
+  let client: any PullClient
+  /// Whether a version from the tree's own publisher passes the guard.
+  var trustsPublisher: Bool = true
+  /// Set if the pull continues an unfinished tree. That pull may have had other flags or another keyspace, so its tree cannot
+  /// stand in for the current one.
+  var currentTree: String?
+
+  /// Scans the current tree as a pull with these rules would, and changes nothing.
+  func readCurrentTree(like rules: PullRules) async throws -> ComparedContent? {
+    guard let currentTree else { return nil }
+    var rules = rules
+    rules.isDryRun = true
+    rules.cache.next = nil
+    let sink = try await DirectorySink.open(currentTree, rules: rules)
+    await sink.close(keepingPartialFiles: true)
+    return sink.before
+  }
+
+  /// Passes a version that the guard has refused if it comes from the publisher of the current tree, whose own guard has
+  /// passed it.
+  /// - Returns: `nil` if it does not.
+  /// - Throws: `.tooManyDeletions` if it does, and the files that no pull wrote exceed the guard's limit by themselves.
+  func trust(_ plan: ChangePlan, deleting deleted: Set<[UInt8]>) async throws -> Clearance? {
+    guard trustsPublisher, let pulled = try await filesFromPublisher() else { return nil }
+    let foreign = try await self.plan(deleting: deleted, except: pulled)
+    do { return try Clearance(trusting: plan, except: foreign) } catch {
+      throw SyncLocalError(error, state: "no pull wrote them, and nothing has been changed")
+    }
+  }
+
+  /// Plans the removal of files from the current tree, without a comparison.
+  func plan(deleting deleted: Set<[UInt8]>, except pulled: [UInt8] = []) async throws -> ChangePlan {
+    try await FileThreads.run {
+      try TreeOrigin(at: path).plan(deleting: deleted, of: tree, local, except: pulled)
+    }
+  }
+
+  /// - Returns: the `TreeSeal.pathList` of the files that a pull has written; `nil` if the keyspace has another publisher.
+  private func filesFromPublisher() async throws -> [UInt8]? {
+    let origin = TreeOrigin(at: path)
+    if let publisher = await FileThreads.run({ origin.publisher(of: tree) }) {
+      guard try await client.isPublished(keyspace, by: publisher) else { return nil }
+      return await FileThreads.run { origin.pulledFiles(of: tree) }
+    }
+    // A tree from before the keyspace's first atomic push has no publisher, but its content has become v1.
+    guard let seal = await FileThreads.run({ TreeSeal(of: tree, at: path) }), seal.version == nil,
+      let root = seal.offer.content.root, try await client.hasAdopted(root, in: keyspace)
+    else { return nil }
+    return seal.pathList
+  }
+}
+
+extension PullPlan {
+  /// The guard's verdict, for a pull that may replace a deployed tree.
+  /// - Throws: `SyncLocalError` if the pull would delete too much, or why the source cannot name its publisher.
+  func judge(after earlier: Clearance?, replacing deployed: DeployedContent?) async throws -> Clearance {
+    do { return try await FileThreads.run { () throws in try judge(after: earlier) } } catch {
+      let deleted = Set(changes.lazy.filter(\.isDeletion).map(\.path))
+      guard server?.servedVersion != nil, leavesFiles,
+        let clearance = try await deployed?.trust(change, deleting: deleted)
+      else { throw error }
+      return clearance
+    }
+  }
+}
