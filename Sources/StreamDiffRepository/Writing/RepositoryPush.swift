@@ -174,7 +174,7 @@ package final class RepositoryPush: PushClient {
     guard let base = options.base, previous?.position.root != source.tree.root else { return update }
     update.localCopies = [LocalCopy(source)]
     if let content = base.content(standingInFor: previous?.position ?? .empty) {
-      update.localCopies.append(LocalCopy(content) { base.abandon(because: $0) })
+      update.localCopies.append(LocalCopy(content) { base.step(.unusable(.baseUnreadable($0))) })
     }
     return update
   }

@@ -168,7 +168,7 @@ final class SenderSession: Sendable {
           options.resumeState.acknowledged(through: hello.lastOrdinal)
           options.resumeState.connectionBegan()
           adaptation.begin(peerTakesSnappy: hello.takesSnappy, over: hello.knownLink)
-          options.base?.connect(to: hello, from: source)
+          options.base?.step(.greeted(hello))
         }
       case .hint(let hint):
         if hint.credit > 0 { state.flight.credit = Int(clamping: hint.credit) }
@@ -244,9 +244,7 @@ final class SenderSession: Sendable {
   private func sendPatch(_ patch: PushPatchSender) async throws {
     let peer = try await state.waitUnlessCancelled { $0.machine.peer }
     guard state.withLock({ $0.machine.isPatching }) else { return }
-    let isSent = try await patch.send(to: peer, over: transport, adaptation) { [state] in
-      state.withLock { $0.machine.isPatching }
-    }
+    let isSent = try await patch.run(with: peer, over: transport, adaptation)
     if !isSent { step { $0.machine.withdrawPatch() } }
   }
 

@@ -95,8 +95,6 @@ public struct SyncOptions: Sendable {
   package var knownChanges: [PlannedOperation]?
   /// A copy of what the receiver probably has. If so, a patch replaces the first comparison.
   package var base: PushBase?
-  /// Runs another session with the same source and receiver, beside this one.
-  var runBeside: (@Sendable (SyncOptions) async throws -> SyncReport)?
   /// Where the session keeps temporary files.
   package var spool: SpoolSpace = .temporary
   /// Replaces the source's tree and the comparison.

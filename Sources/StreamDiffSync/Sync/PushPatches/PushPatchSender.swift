@@ -2,7 +2,7 @@ import Dispatch
 import StreamDiffCore
 import Synchronization
 
-/// Sends the first round of a push as a patch, on one connection. `PushPatchReceiver` is the other side.
+/// Performs the actions of a `PushRoute` on one connection that offers a patch. `PushPatchReceiver` is the other side.
 ///
 /// If the base equals the receiver's content, a comparison with it in this process finds what the first round would. That
 /// comparison runs the deletion guard and reports the plan. Otherwise the receiver says which files it has, the patch leaves
@@ -17,6 +17,12 @@ final class PushPatchSender: Sendable {
     var reusedBytes = 0
     /// Whether the receiver's next patch message is an answer.
     var isAsking = false
+  }
+
+  /// What a partial patch brings.
+  private struct Part {
+    let footprint: PatchFootprint
+    let omitted: Set<[UInt8]>
   }
 
   /// Bytes of the patch, and the size of the new values in them.
@@ -41,14 +47,14 @@ final class PushPatchSender: Sendable {
 
   /// - Returns: `nil` if the session has no patch to offer.
   init?(source: any SyncSource, options: SyncOptions, pool: ReadPool) {
-    guard !options.isCompareOnly, let kind = options.kind, let base = options.base,
-      let old = base.content(for: source)
-    else { return nil }
+    guard !options.isCompareOnly, let kind = options.kind, let base = options.base else { return nil }
+    base.step(.scanned(source.tree.position, hasDeadlines: source.deadlineSummary != nil))
+    guard base.action == .call(offersPatch: true), let old = base.content else { return nil }
     var offer = PatchOffer(base: old.tree.root)
     offer.keepsExtra = options.deletions == .none
     offer.sparesOthers = options.sparesOthers
     offer.overwrites = options.overwrites
-    offer.mayBePartial = kind == .directory && options.runBeside != nil
+    offer.mayBePartial = kind == .directory
     self.offer = offer
     self.base = base
     self.old = old
@@ -72,7 +78,7 @@ final class PushPatchSender: Sendable {
   func receive(_ message: SyncMessage) {
     switch message {
     case .rootPatch(let reason):
-      base.abandon(because: "the server reports: \(printable(Array(reason.prefix(Self.reasonBytes))))")
+      base.step(.unusable(.patchRefused(printable(Array(reason.prefix(Self.reasonBytes))))))
     case .ack: noteApplied(isSealed: false)
     case .sealResult(let result):
       options.resumeState.sent(result.lastSequence)
@@ -82,25 +88,39 @@ final class PushPatchSender: Sendable {
   }
 
   private func noteApplied(isSealed: Bool) {
-    base.noteApplied(isSealed: isSealed)
+    base.step(.applied(isSealed: isSealed))
     let sent = progress.withLock { exchange(&$0, with: Progress()) }
     options.meter.reusedBytes.add(max(0, sent.reusedBytes))
     guard !sent.named.isEmpty else { return }
     options.onSend?(sent.named.filter { $0.change != .delete } + sent.named.filter { $0.change == .delete })
   }
 
-  /// - Parameter isAwaited: false once the receiver has refused the patch.
   /// - Returns: `false` if the patch is incomplete, so that the session has to compare.
   /// - Throws: the refusals that a comparison would throw, and failures of the transport.
-  func send(
-    to receiver: Hello, over transport: any SyncTransport, _ adaptation: SenderAdaptation,
-    isAwaited: () -> Bool
-  )
-    async throws -> Bool
+  func run(with receiver: Hello, over transport: any SyncTransport, _ adaptation: SenderAdaptation)
+    async throws
+    -> Bool
   {
-    let planned =
-      try await receiver.isAtBase(of: offer) ? planWhole() : planPart(for: receiver, over: transport)
-    guard let omitted = planned else { return false }
+    var part: Part?
+    while true {
+      switch base.action {
+      case .ask:
+        part = try await ask(receiver, over: transport)
+        base.step(.answered(isWorthwhile: part != nil))
+      case .judge(.base): base.step(try await judgeAgainstBase())
+      case .judge(.receiver): base.step(.judged(root: try await judgeAgainstReceiver(), sparesEntries: false))
+      case .send:
+        part.map(report)
+        return try await send(omitting: part?.omitted ?? [], to: receiver, over: transport, adaptation)
+      case .call, .wait, .compare: return false
+      }
+    }
+  }
+
+  private func send(
+    omitting omitted: Set<[UInt8]>, to receiver: Hello, over transport: any SyncTransport,
+    _ adaptation: SenderAdaptation
+  ) async throws -> Bool {
     let (frames, input) = AsyncStream<Frame>.makeStream()
     let room = DispatchSemaphore(value: 0)
     for _ in 0..<Self.waitingFrames { room.signal() }
@@ -110,56 +130,50 @@ final class PushPatchSender: Sendable {
     for await frame in frames {
       progress.withLock { $0.reusedBytes += frame.contentBytes - frame.bytes.count }
       for part in PatchStream.parts(of: frame.bytes) {
-        guard isAwaited() else { return false }
+        guard base.action == .send else { return false }
         try await adaptation.flow.wait(toSend: part.count + SessionLimits.chunkEnvelope)
         try await transport.send(PatchStream.message(part))
         options.meter.payloadBytes.add(part.count)
         options.meter.plainBytes.add(part.count)
         options.meter.stage.advance(.sendingPatch, by: frame.contentBytes * part.count / frame.bytes.count)
-        base.noteSent(part.count)
+        base.step(.sent(bytes: part.count))
       }
       room.signal()
     }
     do { try await encoding } catch {
-      try abandon(after: error)
+      base.step(try failure(error))
       return false
     }
     try Task.checkCancellation()
+    base.step(.written)
     options.meter.stage.begin(.waitingForDecoder)
     return true
   }
 
   /// A comparison handles a source that has changed or cannot be read, and does not need the base.
-  private func abandon(after error: any Error) throws {
+  private func failure(_ error: any Error) throws -> PushRoute.Event {
     try Task.checkCancellation()
-    base.abandon(because: "\(error)")
+    return .unusable(.patchFailed("\(error)"))
   }
 
-  /// - Returns: no omitted paths; `nil` if there can be no patch.
-  private func planWhole() async throws -> Set<[UInt8]>? {
+  private func judgeAgainstBase() async throws -> PushRoute.Event {
     do {
       try await plan(against: old)
     } catch {
       switch (error as? SyncLocalError)?.code {
       case .tooManyDeletions?, .inTheWay?: throw error
-      default: try abandon(after: error)
+      default: return try failure(error)
       }
-      return nil
     }
     // The receiver knows no other reason to keep an entry, such as a key outside the prefix of another database.
-    let growth = progress.withLock { $0.growth }
-    guard offer.keepsExtra || offer.sparesOthers || old.tree.count + growth == source.tree.count else {
-      base.abandon(because: "the base has entries that this push leaves alone")
-      return nil
-    }
-    return []
+    let reachesSource = old.tree.count + progress.withLock(\.growth) == source.tree.count
+    return .judged(
+      root: old.tree.root, sparesEntries: !(offer.keepsExtra || offer.sparesOthers || reachesSource))
   }
 
-  /// - Returns: the paths that the patch leaves out; `nil` if the rest is not worth a patch.
-  private func planPart(for receiver: Hello, over transport: any SyncTransport) async throws -> Set<[UInt8]>?
-  {
+  /// - Returns: `nil` if the files that the receiver has are not worth a patch.
+  private func ask(_ receiver: Hello, over transport: any SyncTransport) async throws -> Part? {
     guard let footprint = try await pool.run({ [self] in try? PatchFootprint(from: old, to: source) }) else {
-      base.withdraw(because: base.obstacle(at: receiver, source))
       return nil
     }
     // A kept base may have paths that this push excludes. The receiver does not know the patterns, and would delete them.
@@ -179,45 +193,43 @@ final class PushPatchSender: Sendable {
       }
       return (omitted, resembles)
     }
-    guard resembles || footprint.oldBytes(omitting: omitted) >= PatchFootprint.leastBytes,
-      try await passesGuard(of: receiver)
-    else {
-      base.withdraw(because: base.obstacle(at: receiver, source))
-      return nil
-    }
-    let operations = footprint.entries.compactMap { entry -> PlannedOperation? in
+    guard resembles || footprint.oldBytes(omitting: omitted) >= PatchFootprint.leastBytes else { return nil }
+    return Part(footprint: footprint, omitted: omitted)
+  }
+
+  /// Tells the caller what a partial patch changes.
+  private func report(_ part: Part) {
+    let operations = part.footprint.entries.compactMap { entry -> PlannedOperation? in
       // A deletion that the receiver leaves to the next round, or does not make, is not reported here.
       let stays = offer.keepsExtra || offer.sparesOthers || DirectoryKey.isDirectory(entry.path)
-      guard !omitted.contains(entry.path), !entry.isDeleted || !stays else { return nil }
+      guard !part.omitted.contains(entry.path), !entry.isDeleted || !stays else { return nil }
       return PlannedOperation(
         key: DirectoryKey.record(entry.path), change: entry.isDeleted ? .delete : .put(valueBytes: 0),
         expectation: entry.before == nil ? .absent : .any)
     }
     options.onPlan?(1, operations)
     if options.onSend != nil { progress.withLock { $0.named = operations } }
-    return omitted
   }
 
   /// Runs the deletion guard for the entire push, by a comparison with the receiver.
-  /// - Returns: `false` if that was not possible.
-  private func passesGuard(of receiver: Hello) async throws -> Bool {
-    // A resumed draft has passed it.
-    guard receiver.draft != .resumed else { return true }
-    guard let runBeside = options.runBeside else { return false }
+  /// - Returns: the root that it has compared; `nil` if it has found no slot.
+  private func judgeAgainstReceiver() async throws -> Digest? {
     var check = comparison()
     var settings = options.tuning.settings
     // Short keys, on every link.
     settings.delta = .always
     check.tuning = SessionTuning(settings)
     check.onPlan = nil
-    return try await withThrowingTaskGroup(of: Bool.self) { [check] group in
+    return try await withThrowingTaskGroup(of: Digest?.self) { [check, base, source] group in
       defer { group.cancelAll() }
-      group.addTask { try await runBeside(check).outcome.position.content.root == receiver.root }
+      group.addTask {
+        try await base.receiver.compare(with: source, options: check).outcome.position.content.root
+      }
       group.addTask {
         repeat { try await Task.sleep(for: Self.slotWait) } while check.meter.peer != nil
-        return false
+        return nil
       }
-      return try await group.next() ?? false
+      return try await group.next() ?? nil
     }
   }
 
@@ -267,11 +279,9 @@ final class PushPatchSender: Sendable {
       var encoder = try RootPatchEncoder(
         from: old, to: source, kind: kind, abilities: receiver.patchAbilities, omitting: omitted)
       if receiver.patchEffort == .quick { encoder.effort = adaptation.patchEffort }
-      let omission = receiver.isAtBase(of: offer) ? nil : Fallback.otherFiles.description
       let isLong = kind == .directory && source.tree.count - 2 * source.countedEntries > 1 << 20
-      base.noteBegun(
-        contentBytes: encoder.header.putBytes, omission: omission,
-        lacksLongLists: isLong && !receiver.patchAbilities.contains(.longLists))
+      let lacksLongLists = isLong && !receiver.patchAbilities.contains(.longLists)
+      base.step(.encoding(contentBytes: encoder.header.putBytes, lacksLongLists: lacksLongLists))
       options.meter.stage.begin(.sendingPatch, of: UInt64(encoder.header.putBytes))
       try encoder.encode { bytes, contentBytes in
         room.wait()

@@ -28,6 +28,8 @@ struct PushAttempt {
   }
 
   var hasBegun: Bool { session != nil }
+  /// The size of all patches and chunks that it has sent.
+  var payloadBytes: UInt64 { meter.payloadBytes.value }
   /// Whether a dry run has compared with a version.
   var hasFoundVersion: Bool { meter.peer?.servedVersion != nil }
 
@@ -48,7 +50,6 @@ struct PushAttempt {
         return try await send(in: session, to: client)
       }
       (outcome, conflicts) = (report.outcome, report.conflicts)
-      session.base?.finish(payloadBytes: meter.payloadBytes.value)
     } catch let failure as ClientFailure where options.isCompareOnly && failure.reason == .tooManyDeletions {
       refusal = failure
       outcome = try await compare(log, client).outcome
@@ -91,7 +92,6 @@ struct PushAttempt {
     var session = session
     session.sparesOthers = isIncomplete
     session.publish?.isIncomplete = isIncomplete
-    session.runBeside = { [local] in try await local.push(to: client, options: $0) }
     if session.publish?.needsVersions == true, isIncomplete { throw ClientFailure(unpublished: local.unread) }
     do { return try await local.push(to: client, options: session) } catch {
       throw session.resumeState.writesDraft && isIncomplete ? ClientFailure(unpublished: local.unread) : error

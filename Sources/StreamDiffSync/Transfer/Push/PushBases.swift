@@ -92,7 +92,8 @@ struct PushBases: Sendable {
     }
     do {
       let content = try await rememberedBase(for: local, as: format, choice, beside: early)
-      choice.base = .success(PushBase(.success(content), isFiltered: !exclusions.isEmpty) { _ in })
+      choice.base = .success(
+        PushBase(.success(content), isFiltered: !exclusions.isEmpty, of: client) { _ in })
     } catch {
       try Task.checkCancellation()
       choice.base = .failure(error as? Fallback ?? .baseGone)
@@ -112,7 +113,7 @@ struct PushBases: Sendable {
   private func scanBase(at path: String, for local: LocalSource, as format: SourceFormat) async throws
     -> PushBase
   {
-    let content: Result<any SyncSource, any Error>
+    let content: Result<any SyncSource, Fallback>
     do {
       guard !path.isEmpty else { throw ClientFailure(.failed, "its path is empty") }
       var fileName: [UInt8]?
@@ -130,9 +131,9 @@ struct PushBases: Sendable {
       content = .success(base.content)
     } catch {
       try Task.checkCancellation()
-      content = .failure(ClientFailure(error))
+      content = .failure(.baseUnreadable(ClientFailure(error).detail))
     }
-    return PushBase(content, isFiltered: !exclusions.isEmpty) {
+    return PushBase(content, isFiltered: !exclusions.isEmpty, of: client) {
       [observer, fallback = client.baseFallback] reason in
       observer.warn("--base \(path.isEmpty ? "''" : PathText.display(path)) \(fallback): \(reason)")
     }
@@ -197,17 +198,20 @@ struct PushBases: Sendable {
 
   /// Says how the changes have travelled, and why a large part of them had no patch.
   /// - Parameter result: has its byte counts.
-  func explain(_ choice: Choice, in result: inout PushResult, of local: LocalSource, plan: PlanSummary) {
+  func explain(_ choice: Choice, in result: inout PushResult, of attempt: PushAttempt) {
+    let local = attempt.local
+    let plan = attempt.log
     let moved = client.sendsPatches ? result.summary.bytesSent : result.summary.bytesReceived
     let isLarge = moved >= Fallback.notableBytes && result.summary.mode != .full
     let successors = isLarge && plan.deleted > 0 ? choice.successors(in: local) : []
     switch choice.base {
     case .success(let base):
       result.isPatched = base.isUsed
+      let fallback = base.fallback(payloadBytes: attempt.payloadBytes)
       result.patchFallback =
         options.base != nil
-        ? base.fallback
-        : isLarge ? base.fallback.map { "with the last push's content as the base, \($0)" } : nil
+        ? fallback?.description
+        : isLarge ? fallback.map { "with the last push's content as the base, \($0)" } : nil
     case .failure(let reason):
       guard isLarge, plan.replacedBytes >= Fallback.notableBytes || !successors.isEmpty else { return }
       result.patchFallback = reason.description

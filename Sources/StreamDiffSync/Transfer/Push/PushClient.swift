@@ -3,7 +3,7 @@ import StreamDiffTransport
 import StreamDiffWire
 
 /// Where a push sends its source: `StreamDiffClient` calls a server, and a repository needs none.
-package protocol PushClient: TransferClient {
+package protocol PushClient: TransferClient, ComparedReceiver {
   /// Whether a push can give keys their deadlines, which takes more than one session.
   var storesDeadlines: Bool { get }
   /// Whether each keyspace numbers its own versions, so that a gap shows another writer.
@@ -100,6 +100,10 @@ extension StreamDiffClient: PushClient {
 }
 
 extension PushClient {
+  package func compare(with source: some SyncSource, options: SyncOptions) async throws -> SyncReport {
+    try await push(source, options: options)
+  }
+
   package func push(
     _ source: TransferLocation, to keyspace: KeyspaceName, options: PushOptions,
     observer: any TransferObserver

@@ -166,7 +166,7 @@ struct PushTransfer {
         await warnOfHistory(after: result.version, client)
         start.finish(&result.summary)
         guard !attempt.options.isCompareOnly else { return result }
-        bases.explain(choice, in: &result, of: attempt.local, plan: attempt.log)
+        bases.explain(choice, in: &result, of: attempt)
         if result.isComplete { try await bases.remember(attempt.local, choice, in: &result) }
         return result
       } catch let failure as ClientFailure where failure.reason == .sourceChanged {
