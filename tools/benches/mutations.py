@@ -2,7 +2,7 @@
 a simulation of 2000 seeds find it. A rule that it does not miss is a rule that nothing checks.
 
 The rules of the Raft core are broken in the core's own simulation (CoreTests/Raft/Simulation), which builds in seconds; those of
-the replica around it in the simulation of groups; those of cutovers, mirrors, deltas, packs and deployments in a debug build of their unit tests.
+the replica around it in the simulation of groups; those of cutovers, mirrors, deltas, packs, deployments and routes in a debug build of their unit tests.
 Words choose the mutations whose names contain one of them. The sources are copied to .build/mutations, where later runs build
 incrementally; nothing in the tree changes.
 """
@@ -588,7 +588,35 @@ class DeploymentTests(UnitTests):
     copied += ["Tests/CoreTests/Deployment", "Tests/CoreTests/TestSize.swift"]
 
 
-SIMULATIONS = (CoreSimulation, GroupSimulation, UnitTests, PackTests, DeploymentTests)
+# What breaks; the file in Core/Transfer; the text of the source; what takes its place.
+ROUTE_RULES = [
+    ("a later round forgets the renames", "Clearance", "earlier?.towards(plan.target) ??", "earlier?.towards(nil) ??"),
+    ("a rename is excused for other content", "Clearance", "guard !holds(for: other) else", "guard target == nil else"),
+    ("earlier rounds do not count", "Clearance", "removals.formUnion(gone)", ""),
+    ("trust covers files that no pull wrote", "Clearance", "_ = try Clearance(judging: foreign)", ""),
+    ("a comparison writes before its verdict", "PullRoute", "if mayWrite || greeting.isAtDestination {", "if hasOutline {"),
+    ("a partial patch is its own plan", "PullRoute", "isWhole ? .layers : .comparison", ".layers"),
+    ("patches pass with another root's verdict", "PullRoute", "decoded != nil, target?.matches(found) != true", "decoded != nil, target == nil"),
+    ("trust outlasts its version", "PullRoute", "needsRenewal(for: found) == true", "needsRenewal(for: found) == true, !mayWrite"),
+    ("a pull's attempts have no bound", "PullRoute", "return attempts <= Self.maximumAttempts", "return true"),
+    ("a scratch tree stands in for the current one", "PullRoute", "if destination.isScratchTree, clearance == nil {", "if attempts < 0 {"),
+    ("a partial patch leaves without a verdict", "PushRoute", "receiver?.draft == .resumed ? .send : .judge(.receiver)", ".send"),
+    ("a verdict about other content lets a patch leave", "PushRoute", "root != receiver?.root ?", "root == nil ?"),
+    ("a push's attempts have no bound", "PushRoute", " && attempts < Self.maximumAttempts", ""),
+    ("a stranger gets a chain", "PatchChoice", "$0.steps == 1 ?", "$0.steps >= 1 ?"),
+]  # fmt: skip
+
+
+class RouteTests(UnitTests):
+    mutations = [
+        (f"routes: {name}", f"{CORE}/Transfer/{file}.swift", line, broken, f"{file}Tests")
+        for name, file, line, broken in ROUTE_RULES
+    ]
+    copied = [name for name in UnitTests.copied if name.startswith("Sources")]
+    copied += ["Tests/CoreTests/Transfer", "Tests/CoreTests/TestSize.swift"]
+
+
+SIMULATIONS = (CoreSimulation, GroupSimulation, UnitTests, PackTests, DeploymentTests, RouteTests)
 
 
 def stale_patterns(mutations: list[tuple[str, ...]]) -> list[str]:
