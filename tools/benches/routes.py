@@ -1,4 +1,4 @@
-"""tools/bench routes [--first N] [--seeds N]: runs seeded updates on every route of a push and a pull, with the guard on.
+"""tools/bench routes [--first N] [--seeds N]: runs seeded updates on every route of a transfer, with the guard on.
 
 The routes of a family must give the same exit code and the same files, and a refusal must change nothing.
 `tools/test` runs a few of the seeds.

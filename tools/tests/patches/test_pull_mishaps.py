@@ -345,7 +345,7 @@ def test_any_mix_of_mishaps_costs_the_patch_and_the_disturbed_files(keyspace, se
     )
     selection = flags
     is_atomic = chance.random() < 0.4
-    flags += ("--delete-anyway", *["--atomic"] * is_atomic)
+    flags += ("--atomic",) * is_atomic
     tree = keyspace.dest / "current" if is_atomic else keyspace.dest
     keyspace.update(old, new, *flags)
     # A file that is renamed into the selection is new to it, also in an undisturbed pull.

@@ -191,7 +191,8 @@ final class PushPatchSender: Sendable {
         resembles = (try? encoder?.estimate()).map { $0.content > 0 && !$0.savesLittle } ?? false
         return resembles
       }
-      return (omitted, resembles)
+      let needed = try? footprint.unfinishedRenames(omitting: omitted, from: old, to: source)
+      return (omitted.union(needed ?? []), resembles)
     }
     guard resembles || footprint.oldBytes(omitting: omitted) >= PatchFootprint.leastBytes else { return nil }
     return Part(footprint: footprint, omitted: omitted)

@@ -5,7 +5,7 @@ import Synchronization
 final class PullPatches: Sendable {
   /// The destination after the patches. After partial ones, its root may differ from the source's.
   struct Decoded: Sendable {
-    let content: LayeredSource
+    var content: LayeredSource
     let patches: Int
     var fitsBesideOldFiles: Bool = false
     /// The sizes of the files that the patches write; 0 if they are unknown.

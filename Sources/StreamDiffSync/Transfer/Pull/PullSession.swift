@@ -129,7 +129,9 @@ final class PullSession: Sendable {
         ? sink.directory?.lastPull?.load(at: base.content.tree.root, without: rules.exclusions) : nil
     }
     var options = options
-    options.handshake = options.handshake.followed { try await self.greet($0, over: base, from: $1) }
+    options.handshake = options.handshake.followed {
+      try await self.greet($0, in: call, over: base, from: $1)
+    }
     options.handshake.answer = { try $0.answer(from: base.content) }
     options.handshake.completeHello = { [self] hello in
       // The client repeats a call that has broken, and begins with this hello.
@@ -159,7 +161,7 @@ final class PullSession: Sendable {
   private func request(over base: PatchBase) -> PullRequest {
     let route = route.withLock { $0 }
     guard case .call(let call) = route.action else {
-      preconditionFailure("a call begins during \(route.action)")
+      return PullRequest(wantsOutline: false, takesPatches: false, isSingleRound: false)
     }
     var request = PullRequest(
       wantsOutline: call.wantsOutline, takesPatches: call.takesPatches, isSingleRound: call.isSingleRound)
@@ -173,9 +175,17 @@ final class PullSession: Sendable {
     return request
   }
 
-  private func greet(_ hello: Hello, over base: PatchBase, from transport: any SyncTransport) async throws
+  private func greet(
+    _ hello: Hello, in call: PullRoute.Call, over base: PatchBase, from transport: any SyncTransport
+  ) async throws
     -> Handshake.Verdict
   {
+    // A timeout may have made the client repeat a call that the route was just leaving.
+    guard case .call(let next) = action, next.base == call.base,
+      next.isOnlyForPatches == call.isOnlyForPatches
+    else {
+      throw ClientFailure(.failed, "a call has timed out at its end: pull again").caused(by: .outage)
+    }
     try hello.check(is: .sender, of: options.keyspace, kind: sink.kind)
     guard let root = hello.root else {
       throw SyncProtocolError(.protocolViolation, "the server's hello has no root")
@@ -243,6 +253,10 @@ final class PullSession: Sendable {
       for: content, of: sink.kind, in: options.keyspace, without: rules.exclusions, isComplete: false,
       isGuarded: isJudged, from: client, options.handshake)
     options.meter.update(peer: plan.server)
+    if let partial = work.withLock(\.decoded) {
+      let kept = try await partial.keepingUnfinishedRenames(of: plan, in: content, options.keyspace, client)
+      work.withLock { $0.decoded = kept }
+    }
     await adopt(plan, from: evidence)
   }
 

@@ -401,7 +401,7 @@ final class DirectoryWriter {
     try staged.nameSyncedFiles(waiting: true)
     try handleSetbacks()
     partialFiles.removeAll()
-    try removalGuard.check(staged, changed: changedFiles, in: reported)
+    try removalGuard.check(staged, changed: changedFiles, deleted: deletedFiles, in: reported)
     var commit = RoundCommit(staged, postponed: postponed)
     try commit.run()
     tree.forget()

@@ -17,9 +17,13 @@ struct RemovalGuard {
 
   /// Checks the staged removals of a round.
   ///
-  /// - Parameter changed: the paths of all files and links that the pull has written or removed.
+  /// - Parameters:
+  ///   - changed: the paths of all files and links that the pull has changed.
+  ///   - deleted: those that earlier rounds have removed.
   /// - Throws: `.tooManyDeletions`. None of the removals may then be made.
-  mutating func check(_ staged: StagedChanges, changed: Set<[UInt8]>, in reported: PendingContent) throws {
+  mutating func check(
+    _ staged: StagedChanges, changed: Set<[UInt8]>, deleted: Set<[UInt8]>, in reported: PendingContent
+  ) throws {
     let removed = staged.removals.values.filter { !Self.becomesDirectory($0.path, in: reported) }
     guard !removed.isEmpty else { return }
     // A file stays until its content has its new name, so a name that is still to come counts as written.
@@ -32,7 +36,7 @@ struct RemovalGuard {
     }
     renamedFiles += Self.countRenamed(removed, as: written)
     if let before, !removed.allSatisfy({ clearance?.covers($0.path[...]) == true }) {
-      let gone = changed.union(removed.map(\.path)).filter {
+      let gone = deleted.union(removed.map(\.path)).filter {
         reported[$0] == nil && !Self.becomesDirectory($0, in: reported)
       }
       let plan = try plan(from: before, removing: gone, writing: written)

@@ -1,0 +1,47 @@
+import StreamDiffCore
+
+/// The large files that a partial patch would delete. If the patch leaves out the new name of one, that file must stay until
+/// the comparison, which could otherwise not take the content from it.
+struct UnfinishedRenames: Sendable {
+  /// A patch that leaves out more files is not searched, because a pull reads each record from its source.
+  static let maximumOmitted: Int = 1024
+
+  /// For the pages or pieces in each record, the path of that file.
+  private var owners: [Digest: [UInt8]] = [:]
+  /// The files that must stay.
+  private(set) var needed: Set<[UInt8]> = []
+
+  var isEmpty: Bool { owners.isEmpty }
+
+  mutating func add(deleted path: [UInt8], _ record: DirectoryRecord) {
+    guard record.size >= PatchFootprint.leastBytes, case .file(_, _, let items) = record.content else {
+      return
+    }
+    for item in items { owners[item.digest] = path }
+  }
+
+  /// Takes the source's record of a path that the patch leaves out.
+  mutating func add(omitted record: DirectoryRecord) {
+    guard case .file(_, _, let items) = record.content else { return }
+    let shared = items.compactMap { owners[$0.digest] }
+    if 2 * shared.count >= items.count { needed.formUnion(shared) }
+  }
+}
+
+extension PatchFootprint {
+  /// The deleted files of the base that a push must leave out of its patch, beside `omitted`. Blocks.
+  func unfinishedRenames(omitting omitted: Set<[UInt8]>, from base: any SyncSource, to source: any SyncSource)
+    throws
+    -> Set<[UInt8]>
+  {
+    let missed = entries.filter { !$0.isDeleted && omitted.contains($0.path) }.map(\.path)
+    guard (1...UnfinishedRenames.maximumOmitted).contains(missed.count) else { return [] }
+    var renames = UnfinishedRenames()
+    for entry in entries
+    where entry.isDeleted && entry.oldBytes >= Self.leastBytes && !omitted.contains(entry.path) {
+      try base.readDirectoryRecords([entry.path]) { renames.add(deleted: entry.path, $0) }
+    }
+    if !renames.isEmpty { try source.readDirectoryRecords(missed) { renames.add(omitted: $0) } }
+    return renames.needed
+  }
+}
