@@ -89,6 +89,8 @@ public struct Hello: Hashable, Sendable {
   package var paths: [[UInt8]] = []
   /// Server: it obeys `paths`.
   package var takesPaths = false
+  /// Sender: its comparison would begin with `Expand.ofRoot`. Receiver: it responds to that request without waiting for it.
+  package var expandsRoot: Bool = false
   /// Receiver: the mark at which it wants the content; zero: as it is now.
   public var mark = LogIndex.zero
   /// Receiver: how many Expands it takes before the response to the first of them; 0 counts as 1.

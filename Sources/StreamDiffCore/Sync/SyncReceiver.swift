@@ -28,6 +28,8 @@ public struct SyncReceiver: Sendable {
     /// The caller answers signature requests and rebuilds delta groups.
     package var takesDeltas = false
     package var pushState = PushState.unknown
+    /// The sender's hello, if it has arrived before this side's.
+    package var opening: Hello?
 
     public init(keyspace: KeyspaceName, kind: KeyspaceKind?, tree: MerkleTree, salt: UInt64) {
       precondition(tree.isClean, "a tree with changes that are not in its root")
@@ -83,7 +85,13 @@ public struct SyncReceiver: Sendable {
     if configuration.takesDeltas { hello.patchAbilities = .all }
     hello.takesSnappy = true
     hello.pushState = configuration.pushState
+    hello.expandsRoot = expandsRoot
     return [.send(.hello(hello))]
+  }
+
+  private var expandsRoot: Bool {
+    guard let sender = configuration.opening, sender.expandsRoot, let root = sender.root else { return false }
+    return root != configuration.tree.root && configuration.tree.count > MerkleTree.leafCapacity
   }
 
   // MARK: Events
@@ -174,7 +182,7 @@ public struct SyncReceiver: Sendable {
     peer = hello
     guard hello.root == configuration.tree.root else {
       phase = .open
-      return []
+      return expandsRoot ? try responder.respond(to: .ofRoot) : []
     }
     phase = .finished
     let index = max(hello.index, configuration.index)

@@ -38,6 +38,8 @@ public struct SyncSender: Sendable {
     package var isFed = false
     /// If the receiver accepts it, the caller sends a patch in place of the first comparison.
     package var patchOffer: PatchOffer?
+    /// The receiver reads this side's hello before it sends its own, so it can add the first frontier.
+    package var greetsFirst: Bool = false
 
     public init(keyspace: KeyspaceName, kind: KeyspaceKind?, session: SessionID, tree: MerkleTree) {
       precondition(tree.isClean, "a tree with changes that are not in its root")
@@ -99,7 +101,16 @@ public struct SyncSender: Sendable {
     hello.pushState = configuration.pushState
     hello.publish = configuration.publish
     hello.patchOffer = configuration.patchOffer
+    hello.expandsRoot = asksForRoot
     return [.send(.hello(hello))]
+  }
+
+  /// Whether to ask for the first frontier in the hello. The first round must then be a comparison.
+  private var asksForRoot: Bool {
+    let compares =
+      configuration.patchOffer == nil && configuration.knownChanges == nil && !configuration.isFed
+    let needsOnlyHello = configuration.ignoresExtraEntries && configuration.tree.count == 0
+    return configuration.greetsFirst && compares && !needsOnlyHello
   }
 
   // MARK: Events
@@ -110,6 +121,8 @@ public struct SyncSender: Sendable {
     switch (message, phase) {
     case (.hello(let hello), .greeting): return try greet(hello)
     case (.frontier(let frontier), .comparing): return advance(try comparison?.receive(frontier) ?? [])
+    // The hello has shown that an earlier connection completed the push.
+    case (.frontier, .finished) where peer?.expandsRoot == true && round == 0: break
     case (.ack(let ack), _): try acknowledge(ack)
     case (.sealResult(let result), .sealing), (.sealResult(let result), .patching): return try finish(result)
     // The receiver's refusal may arrive after the caller has withdrawn the patch.
@@ -196,7 +209,12 @@ public struct SyncSender: Sendable {
       return []
     }
     guard let changes = configuration.knownChanges else {
-      return startRound(peerEntries: hello.entries, salt: hello.salt)
+      let actions = startRound(peerEntries: hello.entries, salt: hello.salt)
+      guard hello.expandsRoot else { return actions }
+      guard asksForRoot, actions.count == 1, case .send(.expand(.ofRoot)) = actions[0] else {
+        throw .violation("the receiver expands its root, which was not requested")
+      }
+      return []
     }
     phase = .sealing
     round = 1

@@ -365,3 +365,8 @@ struct TreeDescent: Sendable {
     releases.append(source)
   }
 }
+
+extension Expand {
+  /// The first request of a comparison with a receiver whose root is no leaf.
+  static let ofRoot: Expand = Expand(request: 1, source: 0, mode: .tree, runs: [0..<1], release: [0])
+}

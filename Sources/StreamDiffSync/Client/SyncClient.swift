@@ -21,7 +21,9 @@ public struct SyncClient: Sendable {
   /// - Throws: `RPCError`, `SyncProtocolError`, `SyncLocalError`, or what the source throws.
   public func push(_ source: some SyncSource, options: SyncOptions) async throws -> SyncReport {
     let claim = try await pool.run { try ArchiveClaim(sending: source, options) }
-    return try await retrying(options, claim) { transport in
+    var options = options
+    options.greetsFirst = true
+    return try await retrying(options, claim) { [options] transport in
       try await SyncSession.runSender(source: source, over: transport, options: options, pool: pool)
     }
   }

@@ -47,8 +47,10 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
   /// The sending task waits here for messages, the receiving task for the sink or for room to send.
   private let state: AsyncCondition<State>
 
+  /// - Parameter sender: its hello, where that has been read already.
   init(
-    sink: Sink, opening: SinkOpening, transport: Transport, options: SyncOptions, pool: ReadPool
+    sink: Sink, opening: SinkOpening, sender: Hello?, transport: Transport, options: SyncOptions,
+    pool: ReadPool
   ) {
     self.sink = sink
     self.transport = transport
@@ -69,6 +71,7 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
     configuration.exclude = options.exclusionsThere.texts
     configuration.paths = options.exclusionsThere.selection?.paths ?? []
     configuration.mark = options.mark
+    configuration.opening = sender
     // An empty receiver has nothing to reuse.
     let deltas = content.tree.count > 0 && resumeState.allowsDeltas ? DeltaReceiver(content) : nil
     configuration.takesDeltas = deltas != nil

@@ -57,6 +57,7 @@ final class SenderSession: Sendable {
     configuration.acknowledged = options.resumeState.acknowledged
     configuration.writer = options.writer
     configuration.knownChanges = options.knownChanges
+    configuration.greetsFirst = options.greetsFirst
     configuration.isFed = options.feed != nil
     configuration.publish = options.isCompareOnly ? nil : options.publish
     patch = PushPatchSender(source: source, options: options, pool: pool)

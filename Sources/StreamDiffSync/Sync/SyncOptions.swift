@@ -93,6 +93,8 @@ public struct SyncOptions: Sendable {
   public var trace: AdaptationTrace?
   /// Operations in key order that replace the first comparison.
   package var knownChanges: [PlannedOperation]?
+  /// See `SyncSender.Configuration.greetsFirst`.
+  var greetsFirst: Bool = false
   /// A copy of what the receiver probably has. If so, a patch replaces the first comparison.
   package var base: PushBase?
   /// Where the session keeps temporary files.
@@ -239,7 +241,7 @@ public enum SyncSession {
     let start = try await sink.open(for: sender)
     try await options.onOpen?(start.content)
     let session = ReceiverSession(
-      sink: sink, opening: start, transport: transport, options: options, pool: pool)
+      sink: sink, opening: start, sender: sender, transport: transport, options: options, pool: pool)
     var report = try await report(of: options.meter) { try await session.run(opening: opening) }
     report.hasLeft = session.hasLeft
     return report

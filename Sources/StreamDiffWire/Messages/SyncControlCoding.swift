@@ -44,6 +44,7 @@ extension Hello {
     if let response = message.pull_response?.pointee { pullResponse = try PullResponse(response) }
     paths = (0..<message.n_paths).map { [UInt8](message.paths[$0]) }
     takesPaths = message.takes_paths != 0
+    expandsRoot = message.expands_root != 0
     if let offer = message.patch_offer?.pointee { patchOffer = try PatchOffer(offer) }
     takesPatch = message.takes_patch != 0
     if message.takes_long_lists != 0 { patchAbilities.insert(.longLists) }
@@ -101,6 +102,7 @@ extension Hello {
     message.n_paths = paths.count
     message.paths = arena.array(copying: paths.map { arena.bytes($0) })
     message.takes_paths = takesPaths ? 1 : 0
+    message.expands_root = expandsRoot ? 1 : 0
     message.patch_offer = patchOffer?.encoded(in: &arena)
     message.takes_patch = takesPatch ? 1 : 0
     message.takes_long_lists = patchAbilities.contains(.longLists) ? 1 : 0

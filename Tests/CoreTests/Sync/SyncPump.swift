@@ -54,16 +54,21 @@ final class SyncPump {
   private var conflicts: UInt64 = 0
   private var lastPlannedKey: [UInt8]?
 
-  init(from source: Content, to target: Content, seed: Int, compareOnly: Bool = false) throws {
+  /// - Parameter greetsFirst: whether the receiver has read the sender's hello when it sends its own.
+  init(
+    from source: Content, to target: Content, seed: Int, compareOnly: Bool = false, greetsFirst: Bool = false
+  ) throws {
     (self.source, self.target) = (source, target)
     random = SplitMix64(seed: seed)
     var sending = SyncSender.Configuration(
       keyspace: Content.name, kind: .plain, session: SessionID(high: 1, low: 2), tree: source.tree)
     sending.isCompareOnly = compareOnly
+    sending.greetsFirst = greetsFirst
     sender = SyncSender(sending)
     var receiving = SyncReceiver.Configuration(
       keyspace: Content.name, kind: nil, tree: target.tree, salt: 0x0102_0304_0506_0708)
     receiving.index = index
+    if greetsFirst, case .send(.hello(let hello))? = sender.start().first { receiving.opening = hello }
     receiver = SyncReceiver(receiving)
     writer = ChunkWriter()
     reader = ChunkReader()

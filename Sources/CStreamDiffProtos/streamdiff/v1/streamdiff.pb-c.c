@@ -1399,7 +1399,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__chunk_header__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__chunk_header__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[42] =
+static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[43] =
 {
   {
     "role",
@@ -1905,6 +1905,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[4
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "expands_root",
+    67,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Hello, expands_root),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   16,   /* field[16] = awaits_turn */
@@ -1917,6 +1929,7 @@ static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   22,   /* field[22] = draft */
   6,   /* field[6] = entries */
   14,   /* field[14] = exclude */
+  42,   /* field[42] = expands_root */
   8,   /* field[8] = index */
   2,   /* field[2] = keyspace */
   3,   /* field[3] = kind */
@@ -1957,7 +1970,7 @@ static const ProtobufCIntRange streamdiff__v1__hello__number_ranges[5 + 1] =
   { 40, 32 },
   { 50, 34 },
   { 60, 35 },
-  { 0, 42 }
+  { 0, 43 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
 {
@@ -1967,7 +1980,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
   "Streamdiff__V1__Hello",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__Hello),
-  42,
+  43,
   streamdiff__v1__hello__field_descriptors,
   streamdiff__v1__hello__field_indices_by_name,
   5,  streamdiff__v1__hello__number_ranges,

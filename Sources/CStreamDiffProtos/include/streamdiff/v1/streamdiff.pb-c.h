@@ -503,10 +503,14 @@ struct  Streamdiff__V1__Hello
    * and that report's min_rtt_us
    */
   uint64_t link_rtt_us;
+  /*
+   * sender: its first message would be Expand{request 1, source 0, TREE, the root, release 0}.
+   */
+  protobuf_c_boolean expands_root;
 };
 #define STREAMDIFF__V1__HELLO__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__hello__descriptor) \
-    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, 0, 0,NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, 0, 0,NULL, 0, NULL, STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED, NULL, NULL, NULL, 0, {0,NULL}, STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNSPECIFIED, NULL, 0, 0, NULL, 0, 0, 0, 0, 0, 0 }
+    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, 0, 0,NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, 0, 0,NULL, 0, NULL, STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED, NULL, NULL, NULL, 0, {0,NULL}, STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNSPECIFIED, NULL, 0, 0, NULL, 0, 0, 0, 0, 0, 0, 0 }
 
 
 /*
