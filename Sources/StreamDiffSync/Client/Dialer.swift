@@ -46,16 +46,18 @@ package struct Dialer: Sendable {
     )
   }
 
+  /// - Parameter awaitsAcceptance: see `RPCClient.connect`. A connection through a proxy always waits.
   /// - Throws: as `check` does, `TLSError` if one side refuses the other, or `RPCError.unreachable`.
   package func connect(
     to server: ServerAddress, limits: RPCLimits = RPCLimits(), timeout: Duration, isControl: Bool = false,
-    handshakes: Int = 1
+    handshakes: Int = 1, awaitsAcceptance: Bool = true
   ) async throws -> RPCClient {
     try check(server)
     @Sendable func open(through proxy: HTTPProxy?) async throws -> RPCClient {
       try await RPCClient.connect(
         host: server.host, port: server.port, tls: tls, limits: limits, connectTimeout: timeout, group: loops,
-        isControl: isControl, proxy: proxy, handshakes: handshakes)
+        isControl: isControl, proxy: proxy, handshakes: handshakes,
+        awaitsAcceptance: awaitsAcceptance || proxy != nil)
     }
     guard let proxies, proxies.applies(to: server.host, port: server.port) else {
       return try await open(through: nil)
@@ -70,13 +72,17 @@ extension Dialer {
 
   /// Connects to an address that may be a load balancer's. Until that has noticed a failed member, it passes on connections that
   /// close or stay silent.
-  func connect(toOnly server: ServerAddress, limits: RPCLimits) async throws -> RPCClient {
+  func connect(toOnly server: ServerAddress, limits: RPCLimits, awaitsAcceptance: Bool) async throws
+    -> RPCClient
+  {
     let outcome = AsyncCondition<Result<RPCClient, any Error>?>(nil)
     let attempts = [true, false].map { isFirst in
       Task {
         do {
           if !isFirst { try await Task.sleep(for: Self.secondAttemptDelay) }
-          let rpc = try await connect(to: server, limits: limits, timeout: .seconds(10), handshakes: 4)
+          let rpc = try await connect(
+            to: server, limits: limits, timeout: .seconds(10), handshakes: 4,
+            awaitsAcceptance: awaitsAcceptance)
           outcome.update { $0 = $0 ?? .success(rpc) }
         } catch {
           if isFirst { outcome.update { $0 = $0 ?? .failure(error) } }

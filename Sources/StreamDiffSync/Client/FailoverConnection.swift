@@ -40,6 +40,9 @@ final class FailoverConnection: Sendable {
     var relays: RelayChoice<ServerAddress> = RelayChoice()
     /// The snapshot that all calls read, and the metadata that says so.
     var pin: (snapshot: SnapshotManifest, metadata: Metadata)?
+    /// Whether a new connection waits until the server has accepted the client's certificate. That costs a round trip, and
+    /// tells why a connection that did not wait has ended.
+    var awaitsAcceptance: Bool = false
     /// Socket bytes of earlier connections.
     var sent: UInt64 = 0
     var received: UInt64 = 0
@@ -86,10 +89,14 @@ final class FailoverConnection: Sendable {
     notify: @escaping @Sendable (ClientNotice) -> Void
   ) throws(ClientFailure) {
     (self.servers, self.isPatient, self.notify) = (servers, isPatient, notify)
-    race = ConnectionRace { try await Self.dial($0, with: dialer, hasAlternative: servers != [$0]) }
+    state = AsyncCondition(State(server: servers[0]))
+    race = ConnectionRace { [state] in
+      try await Self.dial(
+        $0, with: dialer, hasAlternative: servers != [$0],
+        awaitsAcceptance: state.withLock(\.awaitsAcceptance))
+    }
     self.dialer = dialer
     version = nil
-    state = AsyncCondition(State(server: servers[0]))
     for server in servers { try dialer.check(server) }
   }
 
@@ -159,7 +166,7 @@ final class FailoverConnection: Sendable {
     guard version == nil else { return }
     race.abandon()
     let rpc = state.withLock { $0.leave() }
-    await rpc?.close()
+    await rpc?.leave()
   }
 
   /// Makes attempts at an operation until one succeeds, another cannot help, or patience is over.
@@ -216,7 +223,17 @@ final class FailoverConnection: Sendable {
         }
         (attempt, last, server) = (connected, connected.rpc, connected.server)
         return try await body(version.map { connected.rpc.adding($0.fields) } ?? connected.rpc)
-      } catch {
+      } catch var error {
+        if let rpc = attempt?.rpc, rpc.isRefused || rpc.isUnconfirmed && Self.isLoss(error) {
+          leave(rpc)
+          state.withLock { $0.awaitsAcceptance = true }
+          if let refusal = await rpc.refusal() {
+            error = refusal
+            attempt = nil
+          } else if classify(error) != nil {
+            continue
+          }
+        }
         // The next operation must not reach the same error page, if the address leads to the server by then.
         if case RPCError.refused = error, let attempt { leave(attempt.rpc) }
         let isNamedByGroup = redirected?.to == server || !servers.contains(server)
@@ -301,6 +318,13 @@ final class FailoverConnection: Sendable {
     }
   }
 
+  private static func isLoss(_ error: any Error) -> Bool {
+    switch error as? RPCError {
+    case .unreachable, .lost: true
+    default: false
+    }
+  }
+
   /// Whether an address leads to no member of the group, or to one that this client may not talk to.
   private static func isOutOfReach(_ error: any Error, in attempt: Attempt?) -> Bool {
     guard let attempt else { return !Task.isCancelled }
@@ -313,16 +337,22 @@ final class FailoverConnection: Sendable {
   }
 
   /// - Parameter hasAlternative: whether another server could take over. The client then gives up on this one sooner.
-  private static func dial(_ server: ServerAddress, with dialer: Dialer, hasAlternative: Bool) async throws
+  private static func dial(
+    _ server: ServerAddress, with dialer: Dialer, hasAlternative: Bool, awaitsAcceptance: Bool
+  ) async throws
     -> RPCClient
   {
     var limits = RPCLimits()
     limits.keepaliveInterval = .seconds(hasAlternative ? 1 : 5)
     limits.keepaliveTimeout = .seconds(hasAlternative ? 4 : 10)
-    guard hasAlternative else { return try await dialer.connect(toOnly: server, limits: limits) }
+    guard hasAlternative else {
+      return try await dialer.connect(toOnly: server, limits: limits, awaitsAcceptance: awaitsAcceptance)
+    }
     // Where others may respond, a machine that is gone gets two SYNs: the second leaves after 1 s (RFC 6298 §2).
-    let rpc = try await dialer.connect(to: server, limits: limits, timeout: .seconds(2))
-    await rpc.untilGreeted(timeout: .seconds(10))
+    let rpc = try await dialer.connect(
+      to: server, limits: limits, timeout: .seconds(2), awaitsAcceptance: awaitsAcceptance)
+    // A TLS handshake has shown already that the server is not frozen.
+    if !rpc.usesTLS { await rpc.untilGreeted(timeout: .seconds(10)) }
     return rpc
   }
 

@@ -65,7 +65,7 @@ extension StreamDiffClient {
       [server], dialer: connection.dialer, isPatient: false, readsLocally: false, notify: { _ in })
     let status = try await client.closing { client in
       try await withDeadline(.now + timeout) {
-        try await client.open()
+        try await client.checkAccess()
         return try await client.status(roots: false)
       }
     }

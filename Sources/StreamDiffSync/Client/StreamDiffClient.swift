@@ -64,7 +64,7 @@ public final class StreamDiffClient: Sendable {
       servers, dialer: Dialer(allowsCleartext: isInsecure, files: tls), isPatient: isPatient,
       readsLocally: readsLocally, zone: zone,
       notify: notify
-    ).opened()
+    ).opened(awaitingAcceptance: true)
   }
 
   /// Connects, runs `body`, and closes the client, also if `body` throws.
@@ -75,9 +75,17 @@ public final class StreamDiffClient: Sendable {
     try await connect(servers, tls: tls, isInsecure: isInsecure).closing(after: body)
   }
 
-  /// Connects unless a connection is open, trying each server once.
-  package func open() async throws(ClientFailure) {
-    do { try await reads.connection.run(isPatient: false) { _ in } } catch {
+  /// Connects unless a connection is open, trying each server once. If the server refuses this client's certificate, the
+  /// first call reports that.
+  package func open() async throws(ClientFailure) { try await open { _ in } }
+
+  /// Like `open`, and also waits until the server has accepted this client's certificate.
+  package func checkAccess() async throws(ClientFailure) {
+    try await open { try await $0.waitForAcceptance() }
+  }
+
+  private func open(_ check: (RPCClient) async throws -> Void) async throws(ClientFailure) {
+    do { try await reads.connection.run(isPatient: false, check) } catch {
       var failure = ClientFailure(error)
       if connection.servers.count == 1 {
         failure.unreachedServer = connection.servers[0]
@@ -87,8 +95,8 @@ public final class StreamDiffClient: Sendable {
   }
 
   /// Connects a new client, and closes it if that fails.
-  package func opened() async throws(ClientFailure) -> StreamDiffClient {
-    do { try await open() } catch {
+  package func opened(awaitingAcceptance: Bool = false) async throws(ClientFailure) -> StreamDiffClient {
+    do { if awaitingAcceptance { try await checkAccess() } else { try await open() } } catch {
       await close()
       throw error
     }

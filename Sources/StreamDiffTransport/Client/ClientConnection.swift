@@ -12,6 +12,11 @@ final class ClientConnection: HTTP2Connection {
   private var onGreeting: (() -> Void)?
   /// Set when the peer does not speak HTTP/2.
   private var refusal: GRPCStatus?
+  private var isHandshakeRefused: Bool = false
+  private var startedCalls: Int = 0
+  /// The value of `startedCalls` when this side last reset a call, until the server has answered a later one.
+  private var unconfirmedReset: Int?
+  private var onShutDown: [() -> Void] = []
 
   init(limits: RPCLimits, queue: EventLoopQueue, bytes: ByteCounters) throws(WireError) {
     try super.init(role: .client, limits: limits, queue: queue, bytes: bytes)
@@ -22,11 +27,15 @@ final class ClientConnection: HTTP2Connection {
 
   override func connectionEnded(_ reason: String) {
     goingAway = goingAway ?? reason
-    for call in calls.values { end(call, refusal.map { .refused($0) } ?? .lost(reason)) }
+    let loss: RPCError = isHandshakeRefused ? .unreachable(reason) : .lost(reason)
+    for call in calls.values { end(call, refusal.map { .refused($0) } ?? loss) }
     calls = [:]
     streams = [:]
     onGreeting.take()?()
   }
+
+  /// The server has read none of the calls that have begun, so they may be repeated.
+  func noteRefusedHandshake() { isHandshakeRefused = true }
 
   /// Calls `body` when the server's first bytes have arrived or the connection has ended, which it does after `timeout`.
   func whenGreeted(timeout: TimeAmount, _ body: @escaping () -> Void) {
@@ -53,8 +62,10 @@ final class ClientConnection: HTTP2Connection {
     }
     do throws(WireError) {
       let stream = try session.submitRequest(head.fields)
+      startedCalls += 1
       calls[stream] = ClientCall(
-        stream: stream, pipe: pipe, deadline: deadline, messageBytes: limits.messageBytes)
+        stream: stream, number: startedCalls, pipe: pipe, deadline: deadline,
+        messageBytes: limits.messageBytes)
       streams[ObjectIdentifier(pipe)] = stream
       watchDeadline(deadline)
       scheduleFlush()
@@ -71,7 +82,7 @@ final class ClientConnection: HTTP2Connection {
     let work = pipe.takeWork()
     guard let stream = streams[ObjectIdentifier(pipe)], let call = calls[stream] else { return }
     if case .cancel = work.ending {
-      if !call.hasEnded { session.reset(stream, .cancel) }
+      if !call.hasEnded { reset(call) }
       return end(call, RPCError(.cancelled, "the call was cancelled"))
     }
     if work.consumedBytes > 0 {
@@ -99,12 +110,29 @@ final class ClientConnection: HTTP2Connection {
       if deadline > now {
         next = min(next, deadline)
       } else {
-        session.reset(call.stream, .cancel)
+        reset(call)
         end(call, RPCError(.deadlineExceeded, "the deadline has passed"))
       }
     }
     return next
   }
+
+  private func reset(_ call: ClientCall) {
+    session.reset(call.stream, .cancel)
+    unconfirmedReset = startedCalls
+  }
+
+  /// Shuts down, and calls `done` when the process may exit. An exit can destroy the last output, so after a reset that may
+  /// not have arrived, that is only when the server has closed too.
+  func shutDown(then done: @escaping () -> Void) {
+    guard channel != nil else { return done() }
+    onShutDown.append(done)
+    shutDown()
+  }
+
+  override func outputClosed() { if unconfirmedReset == nil { closed() } }
+
+  override func closed() { for done in exchange(&onShutDown, with: []) { done() } }
 
   /// Lets open calls end, then closes.
   func shutDown() {
@@ -196,6 +224,7 @@ final class ClientConnection: HTTP2Connection {
   private func finish(_ call: ClientCall, _ end: GRPCEnd) {
     guard !call.hasEnded else { return }
     call.hasEnded = true
+    if let reset = unconfirmedReset, call.number > reset { unconfirmedReset = nil }
     var failure = RPCError(end)
     if failure == nil, call.deframer.isMidMessage {
       failure = RPCError(.internal, "the response ends within a message")
@@ -227,6 +256,8 @@ final class ClientConnection: HTTP2Connection {
 /// A call of a client connection, from its request until its stream closes.
 final class ClientCall {
   let stream: StreamID
+  /// Counts the calls of the connection, from 1.
+  let number: Int
   let pipe: CallPipe
   let deadline: NIODeadline?
   var deframer: MessageDeframer
@@ -234,8 +265,9 @@ final class ClientCall {
   /// Whether the pipe knows how the call ended. What comes later changes nothing.
   var hasEnded = false
 
-  init(stream: StreamID, pipe: CallPipe, deadline: NIODeadline?, messageBytes: Int) {
+  init(stream: StreamID, number: Int, pipe: CallPipe, deadline: NIODeadline?, messageBytes: Int) {
     self.stream = stream
+    self.number = number
     self.pipe = pipe
     self.deadline = deadline
     deframer = MessageDeframer(limit: messageBytes)

@@ -14,7 +14,7 @@ public final class RPCClient: Sendable {
   private let authority: String
   private let scheme: String
   /// `nil` for cleartext.
-  private let handshake: EventLoopFuture<TLSConnector.Outcome>?
+  private let handshake: TLSHandshake?
   private let bytes: ByteCounters
   private let commonMetadata = Mutex(Metadata())
   /// The client that owns the connection, unless this one does.
@@ -22,7 +22,7 @@ public final class RPCClient: Sendable {
 
   private init(
     channel: any Channel, queue: EventLoopQueue, connection: NIOLoopBound<ClientConnection>,
-    limits: RPCLimits, authority: String, scheme: String, handshake: EventLoopFuture<TLSConnector.Outcome>?,
+    limits: RPCLimits, authority: String, scheme: String, handshake: TLSHandshake?,
     bytes: ByteCounters, owner: RPCClient? = nil
   ) {
     self.owner = owner
@@ -52,10 +52,13 @@ public final class RPCClient: Sendable {
   /// - Parameters:
   ///   - isControl: whether the connection belongs to the `ControlLane`.
   ///   - handshakes: the attempts to make while the other side closes the connection during the handshake.
+  ///   - awaitsAcceptance: `false` returns a round trip sooner, when this side has accepted the server. If a call then fails,
+  ///     `isUnconfirmed` and `refusal` tell whether the server has refused this side.
   /// - Throws: `TLSError` if one side refuses the other, or `RPCError.unreachable`.
   package static func connect(
     host: String, port: Int, tls: TLSCredentials?, limits: RPCLimits, connectTimeout: Duration,
-    group: any EventLoopGroup, isControl: Bool = false, proxy: HTTPProxy? = nil, handshakes: Int = 1
+    group: any EventLoopGroup, isControl: Bool = false, proxy: HTTPProxy? = nil, handshakes: Int = 1,
+    awaitsAcceptance: Bool = true
   ) async throws -> RPCClient {
     var handshakes = handshakes
     func open(with tls: TLSCredentials?) async throws -> RPCClient {
@@ -65,14 +68,10 @@ public final class RPCClient: Sendable {
     }
     guard let tls else { return try await open(with: nil) }
     while true {
-      let contexts = tls.contexts
       let client = try await open(with: tls)
       guard let handshake = client.handshake else { preconditionFailure("a TLS connection has a handshake") }
-      let outcome = try await withTaskCancellationHandler {
-        try await handshake.get()
-      } onCancel: {
-        client.channel.close(promise: nil)
-      }
+      let outcome = (try? await handshake.wait(forAcceptance: awaitsAcceptance)) ?? .closed
+      if case .closed = outcome { client.channel.close(promise: nil) }
       switch outcome {
       case .established: return client
       case .broken(let reason): throw RPCError.unreachable("\(client.authority): \(reason)")
@@ -88,16 +87,30 @@ public final class RPCClient: Sendable {
         }
         return try await open(with: nil)
       case .refused(let reason):
-        // The files may have been replaced since the last poll. A server retries by itself.
-        if tls.purpose == .client { await tls.reload() }
-        guard tls.contexts === contexts else { continue }
-        // The server's alert does not say that the dates are the cause.
-        let own = contexts.chain.first?.timeProblem.map { "; our certificate \($0)" } ?? ""
-        throw TLSError(
-          "TLS with \(client.authority) failed: \(reason)\(own)",
-          isFromUntrustedPeer: reason.isFromUntrustedPeer)
+        if let refusal = await handshake.explain(reason, at: client.authority) { throw refusal }
       }
     }
+  }
+
+  package var usesTLS: Bool { handshake != nil }
+
+  /// Whether the server has yet to show that it accepts this side's certificate.
+  package var isUnconfirmed: Bool { if case .established? = handshake?.outcome { false } else { usesTLS } }
+
+  /// Whether the server has refused this side's certificate.
+  package var isRefused: Bool { if case .refused? = handshake?.outcome { true } else { false } }
+
+  /// The error with which `connect` would have failed, had it awaited the server's acceptance.
+  /// - Returns: `nil` if the server has refused nothing, or if another connection may succeed.
+  package func refusal() async -> TLSError? {
+    guard case .refused(let reason)? = handshake?.outcome else { return nil }
+    return await handshake?.explain(reason, at: authority)
+  }
+
+  /// - Throws: `RPCError.lost` if the connection ends before the server has accepted this side.
+  package func waitForAcceptance() async throws {
+    _ = try await handshake?.wait(forAcceptance: true)
+    if isUnconfirmed { throw RPCError.lost("the connection closed during the TLS handshake") }
   }
 
   /// Opens the socket, and starts the handshake if there is one.
@@ -121,7 +134,7 @@ public final class RPCClient: Sendable {
         .channelOption(.recvAllocator, value: AdaptiveRecvByteBufferAllocator.forConnections)
       typealias Parts = (
         channel: any Channel, connection: NIOLoopBound<ClientConnection>,
-        handshake: EventLoopFuture<TLSConnector.Outcome>?
+        handshake: TLSHandshake?
       )
       @Sendable func addHandlers(to channel: any Channel) throws -> Parts {
         try prepare?(channel)
@@ -133,7 +146,7 @@ public final class RPCClient: Sendable {
             timeout: Duration(limits.prefaceTimeout), isControl: isControl)
         }
         try channel.pipeline.syncOperations.addHandler(connection)
-        return (channel, NIOLoopBound(connection, eventLoop: channel.eventLoop), connector?.outcome)
+        return (channel, NIOLoopBound(connection, eventLoop: channel.eventLoop), connector?.handshake)
       }
       let parts: Parts
       if let proxy {
@@ -254,6 +267,14 @@ public final class RPCClient: Sendable {
   public func close() async {
     queue.post { [connection] in connection.value.shutDown() }
     try? await channel.closeFuture.get()
+  }
+
+  /// Like `close`, but does not wait for the server's close if the server is known to have read all that matters to it.
+  package func leave() async {
+    guard channel.isActive else { return }
+    await withCheckedContinuation { (continuation: CheckedContinuation<Void, Never>) in
+      queue.post { [connection] in connection.value.shutDown { continuation.resume() } }
+    }
   }
 }
 

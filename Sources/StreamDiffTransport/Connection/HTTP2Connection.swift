@@ -75,6 +75,8 @@ class HTTP2Connection: ChannelInboundHandler {
   func flushed(now: NIODeadline) {}
   /// Called once when the connection is over, and every call with it.
   func connectionEnded(_ reason: String) {}
+  /// Called when the socket has taken the last output of a gentle close.
+  func outputClosed() {}
 
   // MARK: For subclasses to use
 
@@ -153,6 +155,7 @@ class HTTP2Connection: ChannelInboundHandler {
     context.writeAndFlush(wrapOutboundOut(last)).assumeIsolated().whenComplete { [weak self] _ in
       self?.context?.close(mode: .output, promise: nil)
       self?.close(in: Self.linger)
+      self?.outputClosed()
     }
     close(in: limits.keepaliveTimeout)
   }

@@ -9,17 +9,7 @@ import StreamDiffCore
 final class TLSConnector: ChannelInboundHandler {
   typealias InboundIn = ByteBuffer
 
-  enum Outcome: Sendable {
-    case established
-    /// The server answered with a cleartext HTTP/2 frame, so no certificate was exchanged.
-    case cleartext
-    case refused(TLSError)
-    case broken(String)
-    case closed
-  }
-
-  let outcome: EventLoopFuture<Outcome>
-  private var promise: EventLoopPromise<Outcome>?
+  let handshake: TLSHandshake
   private let timeout: Duration
   private let connection: ClientConnection
   private var timer: Scheduled<Void>?
@@ -32,18 +22,19 @@ final class TLSConnector: ChannelInboundHandler {
     on channel: any Channel, for connection: ClientConnection, host: String, credentials: TLSCredentials,
     timeout: Duration, isControl: Bool
   ) throws {
-    let promise = channel.eventLoop.makePromise(of: Outcome.self)
-    self.promise = promise
+    let contexts = credentials.contexts
+    handshake = TLSHandshake(credentials, contexts)
     self.timeout = timeout
     self.connection = connection
-    outcome = promise.futureResult
-    let contexts = credentials.contexts
     let monitor = TLSPeerMonitor(credentials, contexts, peerIs: .server) { [self] event in
       switch event {
-      case .accepted: isServerTrusted = true
+      case .accepted:
+        isServerTrusted = true
+        handshake.noteTrust()
       case .confirmed: finish(.established)
       case .refused(let reason):
         credentials.log.refused(.connection, "TLS with \(host) failed: \(reason)")
+        if handshake.outcome == nil { connection.noteRefusedHandshake() }
         finish(.refused(TLSError(reason.description, isFromUntrustedPeer: !isServerTrusted)))
         // A failing handshake first sends its alert.
         channel.eventLoop.assumeIsolated().scheduleTask(in: .milliseconds(1)) {
@@ -68,11 +59,11 @@ final class TLSConnector: ChannelInboundHandler {
     try channel.pipeline.syncOperations.addHandlers([self, handler, monitor])
   }
 
-  deinit { promise?.succeed(.broken("the TLS handshake did not start")) }
+  deinit { handshake.finish(.broken("the TLS handshake did not start")) }
 
-  private func finish(_ outcome: Outcome) {
+  private func finish(_ outcome: TLSHandshake.Outcome) {
     timer?.cancel()
-    promise.take()?.succeed(outcome)
+    handshake.finish(outcome)
   }
 
   func handlerAdded(context: ChannelHandlerContext) { if context.channel.isActive { startTimer(context) } }

@@ -22,6 +22,8 @@ package protocol PushClient: TransferClient, ComparedReceiver {
 
   /// Fails early if the destination cannot be reached. A push calls it after each scan.
   func open() async throws(ClientFailure)
+  /// Like `open`, and also fails if the destination refuses this client. It may take a round trip more.
+  func checkAccess() async throws(ClientFailure)
   /// Makes the keyspace equal to `source`, or only compares.
   func push(_ source: some SyncSource, options: SyncOptions) async throws(ClientFailure) -> SyncReport
   /// The history of a versioned keyspace; `nil` for any other, and for a repository.
@@ -100,6 +102,8 @@ extension StreamDiffClient: PushClient {
 }
 
 extension PushClient {
+  package func checkAccess() async throws(ClientFailure) { try await open() }
+
   package func compare(with source: some SyncSource, options: SyncOptions) async throws -> SyncReport {
     try await push(source, options: options)
   }

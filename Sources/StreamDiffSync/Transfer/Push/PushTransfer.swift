@@ -127,7 +127,7 @@ struct PushTransfer {
     let start = TransferStart(client)
     let exclusions = try options.exclusions(for: source)
     // An unreachable server is reported before another database is read.
-    if case .external = source { try await client.open() }
+    if case .external = source { try await client.checkAccess() }
     var queue = WriterQueue(patience: options.wait, client: client, observer: observer)
     let previous = options.cache.watched?.pushed
     var format = options.cache.watched?.isArchive == true ? .archive : options.format
