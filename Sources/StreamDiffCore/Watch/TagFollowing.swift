@@ -1,7 +1,7 @@
 /// Decides when the follower of a tag needs a round.
 ///
 /// It learns of the tag in two ways: from its watch, which may lag and may skip a short-lived move, and from the
-/// linearizable read with which each round begins. The observation with the higher log index wins.
+/// linearizable reads that a round makes. The observation with the higher log index wins.
 package struct TagFollowing: Sendable {
   /// What the tag names; `nil` before the first observation.
   package private(set) var target: TagTarget?

@@ -30,6 +30,9 @@ final class FollowedHistory: Sendable {
     seen.withLock { seen in seen.group.map { (HistoryID(group: $0, epoch: seen.epoch), seen.minimumIndex) } }
   }
 
+  /// Whether the latest index that the pull has seen covers what a log shows.
+  func hasReached(_ log: VersionLog?) -> Bool { position.map { $0.index >= log?.index ?? .zero } ?? false }
+
   func note(_ update: WatchUpdate) { seen.withLock { $0.advance(past: update) } }
 
   /// Every session of a round calls this first. The watch alone may notice too late, since it reconnects separately.

@@ -166,7 +166,12 @@ public struct KeyspaceVersions: Sendable {
 
   /// - Parameter name: `nil` for the newest version.
   func resolve(_ name: String?) async throws(ClientFailure) -> VersionLog.Version {
-    guard let version = try await log(of: name.map(Self.nonEmpty) ?? "").head else {
+    try subject(of: await log(of: name.map(Self.nonEmpty) ?? ""))
+  }
+
+  /// The version that a request for one version has found.
+  func subject(of log: VersionLog) throws(ClientFailure) -> VersionLog.Version {
+    guard let version = log.head else {
       throw ClientFailure(.failed, "\(keyspace) has no version yet: its first push has not finished")
     }
     return version
@@ -308,10 +313,10 @@ extension VersionChangeResponse {
 struct VersionPin: Sendable {
   let keyspace: KeyspaceName
   let version: VersionLog.Version
-  /// `nil` unless a follower reads the version.
+  /// `nil` unless the pull of a tag reads the version.
   var followed: Followed?
 
-  /// What a follower knows already. Each question that it saves is one that a whole fleet would ask at once.
+  /// What that pull knows already. Each question that it saves is one that a whole fleet would ask at once.
   struct Followed: Sendable {
     let kind: KeyspaceKind
     let history: FollowedHistory

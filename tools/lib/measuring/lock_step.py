@@ -5,6 +5,7 @@ A slow machine only makes it wait longer. The TCP handshake is not counted.
 """
 
 import contextlib
+import os
 import socket
 import subprocess
 import tempfile
@@ -12,6 +13,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Self
 
 from streamdiff_tools import BINARY, Server, require
 
@@ -90,31 +92,63 @@ def _deliver(held: bytearray, target: socket.socket) -> None:
     held.clear()
 
 
-def run_in_lock_step(
-    *arguments: object, server: Server, alter: Callable[[bytearray], None] | None = None, binary: Path = BINARY
-) -> Result:
-    """Runs a client command that must succeed. `alter` may change each flight of bytes from the server."""
-    with contextlib.ExitStack() as stack:
-        relay = _Relay(server, stack)
-        out, err = (stack.enter_context(tempfile.TemporaryFile("w+")) for _ in range(2))
-        address = f"127.0.0.1:{relay.listener.getsockname()[1]}"
+class LockStep:
+    """A client command whose bytes pass only during `run`. The end of the `with` block kills it."""
+
+    def __init__(self, *arguments: object, server: Server, binary: Path = BINARY) -> None:
+        self._stack = contextlib.ExitStack()
+        self._relay = _Relay(server, self._stack)
+        self._outputs = [self._stack.enter_context(tempfile.TemporaryFile()) for _ in range(2)]
+        address = f"127.0.0.1:{self._relay.listener.getsockname()[1]}"
         words = [str(binary), *map(str, arguments), "--server", address]
-        command = stack.enter_context(subprocess.Popen(words, stdout=out, stderr=err))
-        stack.callback(command.kill)
+        self.command = subprocess.Popen(words, stdout=self._outputs[0], stderr=self._outputs[1])
+        self._stack.enter_context(self.command)
+        self._stack.callback(self.command.kill)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._stack.close()
+
+    @property
+    def output(self) -> list[str]:
+        """Standard output and standard error so far."""
+        return [os.pread(each.fileno(), 1 << 24, 0).decode() for each in self._outputs]
+
+    def run(self, until: Callable[[], object] = bool, alter: Callable[[bytearray], None] | None = None) -> int:
+        """Returns the number of flights from the server until the command ends, or `until` holds while all is idle.
+
+        `alter` may change each of those flights.
+        """
+        relay, command = self._relay, self.command
         deadline = time.monotonic() + 300
-        round_trips = 0
+        flights = 0
         while command.poll() is None:
             relay.wait_until_idle(command, deadline)
+            if until():
+                break
             for connection in relay.connections:
                 _deliver(connection.up, connection.server)
             relay.wait_until_idle(command, deadline)
-            round_trips += command.poll() is None and any(each.down for each in relay.connections)
+            flights += command.poll() is None and any(each.down for each in relay.connections)
             for connection in relay.connections:
                 if alter:
                     alter(connection.down)
                 _deliver(connection.down, connection.client)
-        out.seek(0)
-        err.seek(0)
-        result = Result(round_trips, out.read(), err.read())
-        require(command.returncode == 0, f"{words}: exit {command.returncode}: {result.stderr}")
+        return flights
+
+    @property
+    def is_quiet(self) -> bool:
+        """Whether the relay holds no bytes."""
+        return not any(each.up or each.down for each in self._relay.connections)
+
+
+def run_in_lock_step(
+    *arguments: object, server: Server, alter: Callable[[bytearray], None] | None = None, binary: Path = BINARY
+) -> Result:
+    """Runs a client command that must succeed. `alter` may change each flight of bytes from the server."""
+    with LockStep(*arguments, server=server, binary=binary) as link:
+        result = Result(link.run(alter=alter), *link.output)
+        require(link.command.returncode == 0, f"{arguments}: exit {link.command.returncode}: {result.stderr}")
         return result

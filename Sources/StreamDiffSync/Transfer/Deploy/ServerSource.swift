@@ -18,6 +18,10 @@ package final class ServerSource: VersionSource {
     var naming: Lineage.Naming?
     /// The index of the last update from a server that cannot watch tags.
     var polled: LogIndex?
+    /// Whether no round has begun since the watch reported `target`.
+    var isTargetNew: Bool = false
+    /// The latest log that a round has read, and for an unattended follower the history in which it has read it.
+    var lastRead: (log: VersionLog, history: HistoryID?)?
   }
 
   package let tag: VersionTag?
@@ -55,22 +59,63 @@ package final class ServerSource: VersionSource {
     reader: VersionReader?, position: DeploymentMachine.SourcePosition?
   ) {
     await deadlines?.refresh()
+    if let following, let noticed = resolveFromWatch(for: machine, following) { return noticed }
     if let following, following.isUnattended {
       let found = try await locate(continuing: machine.followed.trail)
+      watched.withLock { $0.lastRead = found.log.map { ($0, found.history.position?.history) } }
       return (reader(of: found.log, in: found.history, following), found.position)
     }
     if tag != nil { try await client.open() }
     let position = machine.needsPosition ? try? await locate(continuing: nil).position : nil
     if let following {
-      return (
-        try reader(of: tag == nil ? nil : await readTag(), in: watched.withLock(\.history), following),
-        position
-      )
+      let log = tag == nil ? nil : try await readTag()
+      watched.withLock { $0.lastRead = log.map { ($0, nil) } }
+      return (reader(of: log, in: watched.withLock(\.history), following), position)
     }
     guard let tag else { return (VersionReader(client, of: keyspace), position) }
-    return (
-      reader(of: try await client.versions(of: keyspace).resolve(tag.description), followed: nil), position
-    )
+    return (try await resolveOnce(tag, needsHistory: machine.settings.isAtomic), position)
+  }
+
+  /// Asks all that a single pull needs to know in one round trip.
+  private func resolveOnce(_ tag: VersionTag, needsHistory: Bool) async throws -> VersionReader {
+    let history = FollowedHistory(of: keyspace)
+    async let member: Void? = try? client.prepareRead(of: keyspace)
+    async let place: Void? = needsHistory ? try? call(history.check) : nil
+    let versions = client.versions(of: keyspace)
+    let log = try await versions.log(of: tag.description)
+    _ = await (member, place)
+    // Without a place in the history, a deployment asks for one after its build.
+    let known = history.hasReached(log) ? history : FollowedHistory(of: keyspace)
+    return reader(
+      of: try versions.subject(of: log),
+      followed: .init(kind: log.kind, history: known, wasArchive: wasArchive))
+  }
+
+  /// Takes a deployment's target from the watch, which saves reading the tag. The round still confirms it before the switch.
+  /// - Returns: `nil` if the round has to ask, for example because it repeats a failed one, or the leader has changed.
+  private func resolveFromWatch(for machine: DeploymentMachine, _ following: Following) -> (
+    reader: VersionReader?, position: DeploymentMachine.SourcePosition?
+  )? {
+    let seen = watched.withLock { watched in
+      defer { watched.isTargetNew = false }
+      return watched
+    }
+    guard machine.settings.isAtomic, seen.isTargetNew, case .version(let number, let root)? = seen.target,
+      following.news.withLock(\.followed.target) == seen.target, let (log, history) = seen.lastRead
+    else { return nil }
+    var position: DeploymentMachine.SourcePosition?
+    if machine.needsPosition {
+      // Within one epoch, a history only grows.
+      guard let place = seen.history.position, let trail = machine.followed.trail, place.history == history,
+        trail.history == history, trail.index <= place.index
+      else { return nil }
+      var lineage = log.lineage ?? Lineage()
+      lineage.naming = seen.naming
+      position = .server(.init(place.history, index: place.index, lineage: lineage), continues: true)
+    }
+    hasWarnedOfAbsence.store(false, ordering: .relaxed)
+    let followed = VersionPin.Followed(kind: log.kind, history: seen.history, wasArchive: wasArchive)
+    return (reader(of: VersionLog.Version(number: number, root: root), followed: followed), position)
   }
 
   package func state(of tag: VersionTag, deploying content: MachineReport.Content) async throws -> TagState {
@@ -113,7 +158,7 @@ package final class ServerSource: VersionSource {
     return reader
   }
 
-  private func reader(of version: VersionLog.Version, followed: VersionPin.Followed?) -> VersionReader {
+  private func reader(of version: VersionLog.Version, followed: VersionPin.Followed) -> VersionReader {
     let pinned = client.reader(of: version, in: keyspace, followed: followed)
     var reader = VersionReader(pinned, of: keyspace)
     reader.content = MachineReport.Content(version)
@@ -127,8 +172,11 @@ package final class ServerSource: VersionSource {
   ) {
     try await client.open()
     let (log, history, continues) = try await call { rpc in
-      let log = try await self.log(on: rpc, withLineage: true)
       let known = FollowedHistory(of: keyspace, continuing: trail)
+      async let early: Void? = try? known.check(on: rpc)
+      let log = try await self.log(on: rpc, withLineage: true)
+      // An answer from before the log was read may not cover its version.
+      if await early != nil, known.hasReached(log) { return (log, known, true) }
       do { try await known.check(on: rpc) } catch let failure as ClientFailure
         where failure.reason == .historyLost
       {
@@ -222,6 +270,7 @@ package final class ServerSource: VersionSource {
       try await FollowLoop.pause(atMost: $0)
     } classify: { error in
       let failure = ClientFailure(error)
+      watched.withLock { $0.lastRead = nil }
       guard following.isUnattended else { return failure }
       if failure.reason == .historyLost {
         watched.withLock { $0 = Watched(history: FollowedHistory(of: keyspace)) }
@@ -269,6 +318,7 @@ package final class ServerSource: VersionSource {
     let polled = watched.withLock { watched in
       let former = exchange(&watched.target, with: update.tagged)
       if former != update.tagged {
+        watched.isTargetNew = true
         watched.naming = former == nil ? nil : .init(index: update.index, epoch: update.epoch?.low)
       }
       return exchange(&watched.polled, with: update.tagged == nil ? update.index : nil)

@@ -11,6 +11,8 @@ struct TreeBuilder {
   private let trees: TreeSwitcher
   private let client: any PullClient
   private let keyspace: KeyspaceName
+  /// `nil` if only a session can tell.
+  private let version: UInt64?
   private var options: PullOptions
   private let observer: any TransferObserver
   private var path: String { trees.path }
@@ -29,7 +31,8 @@ struct TreeBuilder {
       options.handshake = $0
       return try await body(
         TreeBuilder(
-          trees: trees, client: reader.client, keyspace: reader.keyspace, options: options, observer: observer
+          trees: trees, client: reader.client, keyspace: reader.keyspace, version: reader.content?.version,
+          options: options, observer: observer
         ))
     }
     switch outcome {
@@ -173,13 +176,17 @@ struct TreeBuilder {
 
   // MARK: The next tree
 
-  /// The known root of an entire keyspace, if the current tree is named after it or has a patch. The keyspace then had no
-  /// excluded path at that time, and a session would fetch all indexes only to find that it probably still has none.
+  /// The known root of an entire keyspace, if the current tree is named after it or after an earlier one. The keyspace
+  /// then had no excluded path at that time, and a session would fetch all indexes only to find that it probably still has none.
   private func rootAfterCurrentTree() async -> Digest? {
     guard options.paths.isEmpty, let root = client.knownRoot,
       let tree = await FileThreads.run({ Deployment.settledTree(at: path) })
     else { return nil }
-    return (client.patchedRoots + [root]).contains(where: tree.matches) ? root : nil
+    if (client.patchedRoots + [root]).contains(where: tree.matches) { return root }
+    // Only its exact root finds the kept tree of an earlier version.
+    guard !options.exclude.isEmpty, let deployed = tree.version, deployed < version ?? 0 else { return nil }
+    let sealed = await FileThreads.run { TreeSeal(of: tree, at: path)?.offer.content.root }
+    return sealed.map(tree.matches) == true ? root : nil
   }
 
   /// Some entry of a tree that --path leaves out, and that would therefore stay at its old version.

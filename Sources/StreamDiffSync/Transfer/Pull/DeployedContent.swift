@@ -14,6 +14,9 @@ struct DeployedContent: Sendable {
   /// stand in for the current one.
   var currentTree: String?
 
+  /// Blocks.
+  var seal: TreeSeal? { TreeSeal(of: tree, at: path) }
+
   /// Scans the current tree as a pull with these rules would, and changes nothing.
   func readCurrentTree(like rules: PullRules) async throws -> ComparedContent? {
     guard let currentTree else { return nil }
@@ -52,7 +55,7 @@ struct DeployedContent: Sendable {
       return await FileThreads.run { origin.pulledFiles(of: tree) }
     }
     // A tree from before the keyspace's first atomic push has no publisher, but its content has become v1.
-    guard let seal = await FileThreads.run({ TreeSeal(of: tree, at: path) }), seal.version == nil,
+    guard let seal = await FileThreads.run({ seal }), seal.version == nil,
       let root = seal.offer.content.root, try await client.hasAdopted(root, in: keyspace)
     else { return nil }
     return seal.pathList

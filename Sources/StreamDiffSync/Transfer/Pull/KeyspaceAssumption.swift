@@ -56,8 +56,9 @@ final class KeyspaceAssumption: Sendable {
       return KeyspaceAssumption(.plain, isArchive: false, of: keyspace, client, isKnown: false)
     }
     // An archive has a scan cache of its own.
+    let known = options.cache.watched?.isArchive ?? client.wasArchive ?? options.deployed?.seal?.isArchive
     let cached = [false, true].filter { isArchive in
-      if let known = options.cache.watched?.isArchive ?? client.wasArchive { return isArchive == known }
+      if let known { return isArchive == known }
       let scan = ScanOptions(exclusions: exclusions, isArchive: isArchive, cache: options.cache)
       return ScanCacheFile(of: dest.name, scan)?.exists == true
     }

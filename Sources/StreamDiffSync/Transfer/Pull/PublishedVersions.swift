@@ -12,10 +12,11 @@ extension StreamDiffClient {
     {
       return "\(keyspace) \(seen.history) \(seen.index.rawValue) \(version) \(pin.version.root)"
     }
+    async let log: VersionLog = versions(of: keyspace).log()
     let update: WatchUpdate = try await firstUpdate(
       of: WatchRequest(keyspace: keyspace.description, keysOnly: true))
     guard let history = update.history,
-      let listed = try await versions(of: keyspace).log().versions.first(where: { $0.number == version })
+      let listed = try await log.versions.first(where: { $0.number == version })
     else { return nil }
     return "\(keyspace) \(history) \(update.reachedIndex.rawValue) \(version) \(listed.root)"
   }
