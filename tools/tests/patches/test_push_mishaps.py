@@ -38,7 +38,8 @@ def test_a_disturbed_base_costs_the_files_that_differ(shared, tmp_path, seed):
     run("push", write_tree(tmp_path / "pushed", {**checkpoint(0), "new/x/taken": b"only there"}), *flags, server=shared)
     write_tree(base, chance.choice([{"notes": b"extra"}, {"model/config": b"edited"}, {"tokens": b"edited"}]))
     source = write_tree(tmp_path / "source", {**checkpoint(1, "renamed" if seed >= 3 else "model"), "new/x": b"file"})
-    command = ("push", source, "--base", base, "--verbose", *flags)
+    # A model that is moved and changes in every piece counts as deleted, on every route.
+    command = ("push", source, "--base", base, *["--delete-anyway"] * (seed >= 3), "--verbose", *flags)
     with BackgroundCommand(tmp_path, *command, "--json", server=shared) as push:
         assert push.process.wait(90) == 0
     *changes, summary = push.lines()

@@ -12,8 +12,7 @@ from route_updates import Routes, disagreements, generate
 from streamdiff_tools import run, run_json, status
 
 
-@pytest.mark.main_rows("1-taken")
-@pytest.mark.parametrize(("seed", "verdict"), [(1, "taken")])
+@pytest.mark.parametrize(("seed", "verdict"), [(1, "taken"), (2, "refused")])
 def test_all_routes_agree_with_the_guard_on(server, tmp_path, seed, verdict):
     families = Routes(generate(seed), server, tmp_path).run()
     assert not disagreements(families)
@@ -49,11 +48,10 @@ def test_a_file_that_is_renamed_over_a_stray_one_is_neither_refused_nor_fetched(
 
 
 def test_a_base_that_is_one_release_behind_does_not_split_a_rename(server, tmp_path):
-    """The patch brings the new name, because it resembles a deleted file. The comparison deletes the old name."""
-    edited = MODEL[:500] + b"edited" + MODEL[506:]
-    base = write_tree(tmp_path / "base", {"model-next.bin": MODEL, "library.so": LIBRARY, "gone": weights(3, 40_000)})
-    push(server, tmp_path / "old", read_tree(base) | {"model-next.bin": edited})
-    new = {"model.bin": edited, "library.so": weights(2, 200_000, 1)}
+    """The base has never had the model. Beside its new name, the old one and the other deletion are over half."""
+    base = write_tree(tmp_path / "base", {"library.so": LIBRARY, "gone": weights(3, 500_000)})
+    push(server, tmp_path / "old", read_tree(base) | {"model-next.bin": MODEL})
+    new = {"model.bin": MODEL, "library.so": weights(2, 200_000, 1)}
     pushed = push(server, tmp_path / "new", new, "--base", base)
     assert (pushed["patched"], pushed["entries_deleted"]) == (True, 2)
     run("verify", tmp_path / "new", server=server)
