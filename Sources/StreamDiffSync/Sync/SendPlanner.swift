@@ -185,6 +185,7 @@ struct SendPlanner: Sendable {
     if let finder = round.finder.take() {
       round.renames = try await pool.run { [source] in try finder.find(reading: source.readDirectoryRecords) }
     }
+    options.onRenames?(round.renames.links)
     var deletions = deletions(of: round)
     deletions.plan.excuse(round.renames)
     let size = (entries: source.tree.count, files: source.countedEntries - round.notCreated)

@@ -53,7 +53,7 @@ def test_a_base_that_is_one_release_behind_does_not_split_a_rename(server, tmp_p
     push(server, tmp_path / "old", read_tree(base) | {"model-next.bin": MODEL})
     new = {"model.bin": MODEL, "library.so": weights(2, 200_000, 1)}
     pushed = push(server, tmp_path / "new", new, "--base", base)
-    assert (pushed["patched"], pushed["entries_deleted"]) == (True, 2)
+    assert (pushed["patched"], pushed["entries_deleted"]) == (True, 2) and pushed["bytes_sent"] < 50_000
     run("verify", tmp_path / "new", server=server)
 
 

@@ -22,7 +22,11 @@ final class PushPatchSender: Sendable {
   /// What a partial patch brings.
   private struct Part {
     let footprint: PatchFootprint
-    let omitted: Set<[UInt8]>
+    var omitted: Set<[UInt8]>
+
+    mutating func leaveToComparison(_ renames: [Renames.Link]) {
+      omitted.formUnion(footprint.newNames(among: renames, outOfReachWithout: omitted))
+    }
   }
 
   /// Bytes of the patch, and the size of the new values in them.
@@ -108,7 +112,10 @@ final class PushPatchSender: Sendable {
         part = try await ask(receiver, over: transport)
         base.step(.answered(isWorthwhile: part != nil))
       case .judge(.base): base.step(try await judgeAgainstBase())
-      case .judge(.receiver): base.step(.judged(root: try await judgeAgainstReceiver(), sparesEntries: false))
+      case .judge(.receiver):
+        let (root, renames) = try await judgeAgainstReceiver()
+        part?.leaveToComparison(renames)
+        base.step(.judged(root: root, sparesEntries: false))
       case .send:
         part.map(report)
         return try await send(omitting: part?.omitted ?? [], to: receiver, over: transport, adaptation)
@@ -213,15 +220,17 @@ final class PushPatchSender: Sendable {
   }
 
   /// Runs the deletion guard for the entire push, by a comparison with the receiver.
-  /// - Returns: the root that it has compared; `nil` if it has found no slot.
-  private func judgeAgainstReceiver() async throws -> Digest? {
+  /// - Returns: the root that it has compared, or `nil` if it has found no slot, and the renames that it has found.
+  private func judgeAgainstReceiver() async throws -> (root: Digest?, renames: [Renames.Link]) {
     var check = comparison()
     var settings = options.tuning.settings
     // Short keys, on every link.
     settings.delta = .always
     check.tuning = SessionTuning(settings)
     check.onPlan = nil
-    return try await withThrowingTaskGroup(of: Digest?.self) { [check, base, source] group in
+    let renames = Mutex<[Renames.Link]>([])
+    check.onRenames = { links in renames.withLock { $0 = links } }
+    let root = try await withThrowingTaskGroup(of: Digest?.self) { [check, base, source] group in
       defer { group.cancelAll() }
       group.addTask {
         try await base.receiver.compare(with: source, options: check).outcome.position.content.root
@@ -232,6 +241,7 @@ final class PushPatchSender: Sendable {
       }
       return try await group.next() ?? nil
     }
+    return (root, renames.withLock { $0 })
   }
 
   /// The options of a session that finds what this one would change, and runs its deletion guard.

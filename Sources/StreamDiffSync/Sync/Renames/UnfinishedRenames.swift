@@ -29,6 +29,17 @@ struct UnfinishedRenames: Sendable {
 }
 
 extension PatchFootprint {
+  /// The new paths whose content the receiver has only in files that the patch cannot read, as when the base is a release
+  /// behind. A comparison takes that content from there, and a patch would send it.
+  func newNames(among links: [Renames.Link], outOfReachWithout omitted: Set<[UInt8]>) -> Set<[UInt8]> {
+    guard !links.isEmpty else { return [] }
+    let readable = Set((entries + unchanged).lazy.filter { $0.before != nil }.map(\.path)).subtracting(
+      omitted)
+    let reachable = links.filter { readable.contains($0.remote) }.map(\.local)
+    let added = entries.lazy.filter { $0.before == nil }.map(\.path)
+    return Set(links.map(\.local)).subtracting(reachable).intersection(added)
+  }
+
   /// The deleted files of the base that a push must leave out of its patch, beside `omitted`. Blocks.
   func unfinishedRenames(omitting omitted: Set<[UInt8]>, from base: any SyncSource, to source: any SyncSource)
     throws
