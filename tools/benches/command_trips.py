@@ -1,8 +1,8 @@
 """tools/bench command_trips [--rtt MS] [--repeats N]: the round trips of a small update with TLS, connection included.
 
 Each command runs over a link without delay and over one with it. The difference of the two times is its round trips.
-A follower's time runs from the move of its tag to its switch. TCP paces the larger flights, which adds a fraction of a
-round trip, so only whole ones count against a target. `test_command_trips` counts the flights exactly.
+A follower's time runs from the move of its tag to its switch. Sending the flights takes a fraction of a round
+trip too, so only whole ones count against a target. `test_command_trips` counts the flights exactly.
 """
 
 import argparse

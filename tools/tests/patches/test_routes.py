@@ -16,7 +16,7 @@ from streamdiff_tools import run, run_json, status
 def test_all_routes_agree_with_the_guard_on(server, tmp_path, seed, verdict):
     families = Routes(generate(seed), server, tmp_path).run()
     assert not disagreements(families)
-    outcomes = families["in place"].values()
+    outcomes = [each for family in families.values() for route, each in family.items() if "--atomic" not in route]
     assert {bool(each.code) for each in outcomes} == {verdict == "refused"}
     assert verdict == "refused" or {each.is_patched for each in outcomes} == {True, False}
 
