@@ -23,22 +23,32 @@ def site(tmp_path, monkeypatch):
         site.push = ("push", "--atomic", "--tag=stable", "--move", *tls)
         site.pull = ("pull", tmp_path / "machine", "--atomic", "--at=stable", "--name=web", "--json", *tls)
         site.current = tmp_path / "machine/current"
-        site.rollout = ("rollout", "wait", "--count=1", "--timeout=5s", *tls)
+        site.rollback = ("version", "rollback", "stable", *tls)
         run(*site.push, site.releases[0], server=server)
         run(*site.pull, server=server)
         yield site
 
 
 def test_single_commands_ask_once(site):
-    def trips(*arguments):
-        return run_in_lock_step(*arguments, server=site.server).round_trips
+    def push(*arguments):
+        return run_in_lock_step(*site.push, *arguments, server=site.server).round_trips
 
-    assert trips(*site.push, site.releases[1]) <= 6
-    # The handshake, the tag, the patch, the tag again, and the report.
-    assert trips(*site.pull) == 5
-    run(*site.rollout, "v2", server=site.server)
-    assert trips(*site.push, site.releases[2], "--base", site.releases[1]) == 3
-    assert trips(*site.pull, "--exclude=*.log") == 5
+    def pull(*flags):
+        """Counts up to the switch, because the pull waits only a moment for the answer to its report."""
+        before = site.current.readlink()
+        with LockStep(*site.pull, *flags, server=site.server) as link:
+            trips = link.run(until=lambda: site.current.readlink() != before)
+            link.run()
+            assert link.command.returncode == 0, link.output
+        return trips
+
+    # The handshake, the hello with the first frontier, the entries, their keys, and the changes. Whether deltas add
+    # their signatures depends on the speed of the relay.
+    assert push(site.releases[1], "--delta=never") == 5
+    # The handshake, the tag, the patch, and the tag again.
+    assert pull() == 4
+    assert push(site.releases[2], "--base", site.releases[1]) == 3
+    assert pull("--exclude=*.log") == 4
     assert read_tree(site.current) == read_tree(site.releases[2])
 
 
@@ -61,6 +71,6 @@ def test_a_follower_does_not_switch_to_a_notice_that_is_out_of_date(site):
         before = site.current.readlink()
         run(*site.push, site.releases[1], server=site.server)
         follower.run(until=lambda: (site.current.parent / "trees/.next").exists())
-        run("version", "rollback", "stable", *site.push[-6:], server=site.server)
+        run(*site.rollback, server=site.server)
         follower.run(until=lambda: "v2 is not deployed" in follower.output[1])
         assert site.current.readlink() == before
