@@ -1,8 +1,7 @@
 """tools/bench command_trips [--rtt MS] [--repeats N]: the round trips of a small update with TLS, connection included.
 
 Each command runs over a link without delay and over one with it. The difference of the two times is its round trips.
-A follower's time runs from the move of its tag to its switch. Sending the flights takes a fraction of a round
-trip too, so only whole ones count against a target. `test_command_trips` counts the flights exactly.
+A follower's time runs from the move of its tag to its switch.
 """
 
 import argparse
@@ -22,6 +21,8 @@ from small_update import write_release
 from streamdiff_tools import BINARY, main, require, scratch, wait_until
 
 TARGETS = {"`push --atomic`": 7, "with `--base`": 4, "`pull --atomic --at TAG`": 6, "a follower's switch": 3}
+# The two runs also differ by the noise of their processor time.
+TOLERANCE = 0.3
 
 
 def timed(action: Callable[..., object], *arguments: object) -> float:
@@ -92,7 +93,7 @@ def bench() -> None:
     for row, seconds in far.items():
         trips = (seconds - near[row]) * 1000 / options.rtt
         print(f"| {row} | {trips:.1f} | {TARGETS[row]} | {seconds:.2f} |")
-        missed += [row] * (int(trips) > TARGETS[row])
+        missed += [row] * (trips > TARGETS[row] + TOLERANCE)
     require(not missed, f"over the target: {', '.join(missed)}")
 
 
