@@ -224,7 +224,7 @@ final class FailoverConnection: Sendable {
         (attempt, last, server) = (connected, connected.rpc, connected.server)
         return try await body(version.map { connected.rpc.adding($0.fields) } ?? connected.rpc)
       } catch var error {
-        if let rpc = attempt?.rpc, rpc.isRefused || rpc.isUnconfirmed && Self.isLoss(error) {
+        if let rpc = attempt?.rpc, rpc.isRefused || rpc.isUnconfirmed && ServerFailure(error) == .broken {
           leave(rpc)
           state.withLock { $0.awaitsAcceptance = true }
           if let refusal = await rpc.refusal() {
@@ -315,13 +315,6 @@ final class FailoverConnection: Sendable {
     state.withLock { state in
       state.relays.add(leader, now: Self.uptime)
       updateMetadata(state)
-    }
-  }
-
-  private static func isLoss(_ error: any Error) -> Bool {
-    switch error as? RPCError {
-    case .unreachable, .lost: true
-    default: false
     }
   }
 

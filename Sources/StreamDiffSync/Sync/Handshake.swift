@@ -69,3 +69,8 @@ extension PushState {
     "keyspace \(keyspace) has an unfinished push, so its files may be from two versions until a push completes"
   }
 }
+
+extension Hello {
+  /// The root of the entire keyspace, if a source's hello has that of a part and names both.
+  var completeRoot: Digest? { pullResponse?.completeRoot ?? versionRoot }
+}

@@ -255,8 +255,3 @@ struct PullPlan {
     }
   }
 }
-
-extension Hello {
-  /// The root of the entire keyspace, if a source's hello has that of a part and names both.
-  var completeRoot: Digest? { pullResponse?.completeRoot ?? versionRoot }
-}

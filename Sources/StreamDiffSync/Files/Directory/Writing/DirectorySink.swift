@@ -250,7 +250,7 @@ public final class DirectorySink: SyncSink {
         self.passOn(content)
       }
       if exclusions.selection == nil { cache.appliedPaths.save(content) }
-      let completeRoot = source.pullResponse?.completeRoot ?? source.versionRoot ?? root
+      let completeRoot = source.completeRoot ?? root
       cache.lastPull.save(completeRoot, pulledAs: root, without: exclusions)
     }
   }
