@@ -13,12 +13,13 @@ enum LocalSource {
   /// - Parameter isComplete: throws for the first entry that cannot be read. Otherwise `unread` lists such entries.
   /// - Parameter isBase: whether the content only serves as the base of a patch. See `ScanOptions.isSource`.
   /// - Parameter credentials: warns of the credentials in the content, before `willRead`.
+  /// - Parameter bytecode: examines the Python bytecode of a tree, unless that is read as an archive.
   /// - Parameter willRead: see `ScanOptions`.
   static func scan(
     _ opened: OpenedSource, keyspace: KeyspaceName, as format: SourceFormat,
     excluding exclusions: Exclusions = .none, cache: ScanCache = ScanCache(directory: nil), isComplete: Bool,
     isBase: Bool = false, observer: any TransferObserver, credentials: CredentialCheck? = nil,
-    willRead: (@Sendable (GrowingSource) -> Void)? = nil
+    bytecode: BytecodeCheck? = nil, willRead: (@Sendable (GrowingSource) -> Void)? = nil
   ) async throws -> LocalSource {
     let meter = ScanMeter()
     let activity: ProgressReading.Activity = isBase ? .readingBase : .reading
@@ -46,9 +47,11 @@ enum LocalSource {
       var options = ScanOptions(
         exclusions: exclusions, isArchive: format == .archive, cache: cache, isSource: !isBase,
         willRead: willRead)
-      if let credentials {
-        let isDirectory: Bool = location.file == nil
-        options.didWalk = { credentials.warn(of: $0, canBeExcluded: isDirectory) }
+      if credentials != nil || bytecode != nil {
+        options.didWalk = { found in
+          credentials?.warn(of: found, canBeExcluded: location.file == nil)
+          if format != .archive { bytecode?.examine(found, in: location) }
+        }
       }
       let source = try await observer.show(.scan(meter, as: activity)) { [options] in
         try await DirectorySource.scan(location, options, meter: meter)

@@ -31,7 +31,7 @@ package struct PushFollower: Sendable {
   ) async throws {
     var options = options
     options.cache.watched = tree
-    options.reportedCredentials = AsyncCondition<Set<[UInt8]>>([])
+    options.sourceWarnings = SourceWarnings()
     let loop = FollowLoop(.push, warn: observer.base.warn)
     var last: PushResult?
     var wasRefused = false

@@ -51,8 +51,8 @@ public struct PushOptions: Sendable {
   package var settleTime = Duration.zero
   /// Shared by the rounds of a continuous push.
   let history = AsyncCondition(HistoryWarnings())
-  /// The paths of the credentials that a continuous push has warned of.
-  var reportedCredentials: AsyncCondition<Set<[UInt8]>>?
+  /// Shared by the rounds of a continuous push.
+  var sourceWarnings: SourceWarnings?
 
   public init(deletions: SyncOptions.Deletions = .guarded, exclude: [String] = [], isDryRun: Bool = false) {
     self.deletions = deletions
@@ -111,6 +111,13 @@ public struct PushResult: Sendable {
   public var isComplete: Bool { !stillDiffers && unread.isEmpty && refusal == nil }
 }
 
+/// Keeps the scans of a push from repeating a warning about the files of its source.
+struct SourceWarnings: Sendable {
+  /// The paths of the credentials that have had their warning.
+  let credentials = AsyncCondition<Set<[UInt8]>>([])
+  let bytecode = BytecodeCheck()
+}
+
 /// Scans a source and pushes it. Its loop handles the failures that reading the source again can cure.
 struct PushTransfer {
   /// How often a directory is scanned whose path keeps being switched to another.
@@ -120,8 +127,10 @@ struct PushTransfer {
   let keyspace: KeyspaceName
   let options: PushOptions
   let observer: any TransferObserver
-  /// The paths of the credentials that the scans of a single push have warned of.
-  let reportedCredentials = AsyncCondition<Set<[UInt8]>>([])
+  /// Serves a push that is not a round of a continuous one.
+  let ownWarnings = SourceWarnings()
+
+  private var warnings: SourceWarnings { options.sourceWarnings ?? ownWarnings }
 
   func run(_ client: any PushClient) async throws -> PushResult {
     let start = TransferStart(client)
@@ -163,6 +172,7 @@ struct PushTransfer {
         if !attempt.hasBegun { try await limitDeletions(of: &attempt, onlyCompares: onlyCompares, client) }
         var result = try await attempt.run(client)
         complete(&result, from: attempt.local, onlyCompares: onlyCompares, after: previous, client)
+        if format != .archive { warnings.bytecode.warn(observer) }
         await warnOfHistory(after: result.version, client)
         start.finish(&result.summary)
         guard !attempt.options.isCompareOnly else { return result }
@@ -199,8 +209,7 @@ struct PushTransfer {
     _ client: any PushClient
   ) async throws -> PushAttempt? {
     let credentials = CredentialCheck(
-      inputs: options.secrets + client.secrets, reported: options.reportedCredentials ?? reportedCredentials,
-      observer: observer)
+      inputs: options.secrets + client.secrets, reported: warnings.credentials, observer: observer)
     let local = try await ClientFailure.readingSource {
       try await scan(
         as: format, excluding: exclusions, copying: options.copiedLinks(for: client), checking: credentials,
@@ -347,7 +356,7 @@ struct PushTransfer {
         let local = try await LocalSource.scan(
           opened, keyspace: options.exportedKeyspace ?? keyspace, as: format, excluding: exclusions,
           cache: options.cache, isComplete: false, observer: observer, credentials: credentials,
-          willRead: { early?.scanBegins($0) })
+          bytecode: warnings.bytecode, willRead: { early?.scanBegins($0) })
         if !opened.isSuperseded { return local }
       } catch is FileError where opened.isSuperseded {}
       early?.abandon()
