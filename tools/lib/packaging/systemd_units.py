@@ -10,6 +10,6 @@ def systemd_units() -> dict[str, str]:
     units = {"streamdiff.service": (FILES / "streamdiff.service").read_text()}
     template = (FILES / "follow.service.in").read_text()
     for command in ("push", "pull", "mirror"):
-        sandbox = "" if command == "pull" else (FILES / "follow-sandbox.conf").read_text()
-        units[f"streamdiff-{command}@.service"] = template.format(command=command, sandbox=sandbox)
+        specific = FILES / ("follow-commands.conf" if command == "pull" else "follow-sandbox.conf")
+        units[f"streamdiff-{command}@.service"] = template.format(command=command, specific=specific.read_text())
     return units

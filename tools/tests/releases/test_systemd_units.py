@@ -25,6 +25,12 @@ def test_the_pull_unit_allows_sudo_and_jit_compilers() -> None:
     assert [name for name in settings("streamdiff-pull@") if BLOCKS_SUDO.match(name)] == []
 
 
+def test_the_pull_unit_outlasts_a_command_without_memory_and_leaves_no_command_behind() -> None:
+    unit = settings("streamdiff-pull@")
+    assert unit["OOMPolicy"] == "continue"
+    assert unit["KillMode"] == "control-group"
+
+
 @pytest.mark.parametrize("unit", ["streamdiff", "streamdiff-push@", "streamdiff-mirror@"])
 def test_the_other_units_keep_their_sandbox(unit: str) -> None:
     for name in ("NoNewPrivileges", "MemoryDenyWriteExecute", "PrivateDevices", "RestrictNamespaces"):
