@@ -163,15 +163,17 @@ struct Pull: AsyncParsableCommand {
       let location = try store.location(dest, server, for: .pull(allowsEviction: flags.allowEviction))
       // A signal cancels these pulls, which also ends the command of --exec.
       let isCancelled = flags.follow || deployment.atomic
+      let signals = SignalHandler.signalsWithHangUp
       let observer = TerminalObserver(
-        showsProgress: !server.json, listsChanges: flags.verbose, handlesSignals: !isCancelled)
+        showsProgress: !server.json, listsChanges: flags.verbose, handlesSignals: !isCancelled,
+        signals: signals)
       if flags.follow {
-        return try await SignalHandler.ending { [options] in
+        return try await SignalHandler.ending(on: signals) { [options] in
           try await follow(to: location, options, observer, beforeRound: check)
         }.get()
       }
       let once = { @Sendable [options] in try await pull(to: location, options, observer) }
-      let result = isCancelled ? try await SignalHandler.ending(once).get() : try await once()
+      let result = isCancelled ? try await SignalHandler.ending(on: signals, once).get() : try await once()
       if let refusal = result.refusal { throw refusal }
       if result.skippedCount > 0 { throw Exit.partial }
       if result.deployed?.activationFailure != nil { throw Exit.failed }

@@ -9,21 +9,21 @@ package final class ShellCommand: Sendable {
   /// `POSIX_SPAWN_SETSID`, which glibc declares only under `_GNU_SOURCE`.
   private static let newSession: Int32 = 0x80
 
-  /// The time between SIGTERM and SIGKILL. It fits into the 10 s that Docker gives a container to stop.
-  private static let terminationGrace = Duration.seconds(5)
   private static let pollInterval = Duration.milliseconds(10)
-  /// The number of commands that have received SIGTERM and have not ended yet.
+  /// The number of commands whose termination has begun and is not over.
   private static let terminating = AsyncCondition(0)
 
   private struct State {
     /// `nil` until the first process has been reaped.
     var result: Result<Void, ClientFailure>?
-    var killTime: ContinuousClock.Instant?
+    var termination: SessionTermination?
+    var terminationStart = ContinuousClock.now
+    var survivors: [pid_t] = []
     /// From then on the id may belong to other processes.
     var isOver = false
   }
 
-  /// The id of the first process, and of the group.
+  /// The id of the first process, of its group and of the session.
   private let process: pid_t
   private let state = Mutex(State())
 
@@ -65,21 +65,24 @@ package final class ShellCommand: Sendable {
     process = id
   }
 
-  /// Waits for the commands that have received SIGTERM, but not for one that even SIGKILL cannot end. Call it before exiting.
+  /// Waits for the commands that are being ended, but not for one that even SIGKILL cannot end. Call it before exiting.
   package static func finishTerminations() async {
     guard terminating.withLock({ $0 > 0 }) else { return }
-    _ = try? await withDeadline(.now + terminationGrace + .seconds(1)) {
+    _ = try? await withDeadline(.now + SessionTermination.limit + .seconds(1)) {
       try await terminating.waitUnlessCancelled { $0 == 0 ? true : nil }
     }
   }
 
-  /// Cancellation sends SIGTERM to the process group, waits until the group is empty, and kills what outlasts the grace.
-  /// - Parameter endsGroupOnFailure: also ends the processes that a failed command leaves behind.
-  package func wait(endsGroupOnFailure: Bool = false) async throws {
+  /// The processes that even SIGKILL had not ended when `wait` returned.
+  package var survivors: [Int32] { state.withLock { $0.survivors } }
+
+  /// Cancellation ends every process of the command's session, and waits for that as `SessionTermination` decides.
+  /// - Parameter endsSessionOnFailure: also ends the processes that a failed command leaves behind.
+  package func wait(endsSessionOnFailure: Bool = false) async throws {
     // A task of its own is not cancelled, so it reaps a killed process too.
     let reaper = Task {
       while true {
-        if let result = state.withLock({ poll(&$0, endsGroupOnFailure) }) { return try result.get() }
+        if let result = state.withLock({ poll(&$0, endsSessionOnFailure) }) { return try result.get() }
         try await Task.sleep(for: Self.pollInterval)
       }
     }
@@ -93,25 +96,66 @@ package final class ShellCommand: Sendable {
   }
 
   private func terminate(_ state: inout State) {
-    guard !state.isOver, state.killTime == nil else { return }
-    state.killTime = .now + Self.terminationGrace
+    guard !state.isOver, state.termination == nil else { return }
+    state.termination = SessionTermination(leader: process)
+    state.terminationStart = .now
     Self.terminating.update { $0 += 1 }
-    kill(-process, SIGTERM)
-    kill(-process, SIGCONT)
   }
 
-  private func poll(_ state: inout State, _ endsGroupOnFailure: Bool) -> Result<Void, ClientFailure>? {
+  /// - Returns: `nil` until the command is over.
+  private func poll(_ state: inout State, _ endsSessionOnFailure: Bool) -> Result<Void, ClientFailure>? {
     state.result = state.result ?? reap()
-    if endsGroupOnFailure, case .failure = state.result { terminate(&state) }
-    // The shell may be gone while a script that it has started still cleans up.
-    if let killTime = state.killTime, kill(-process, 0) == 0 {
-      guard killTime <= .now else { return nil }
-      kill(-process, SIGKILL)
+    if endsSessionOnFailure, case .failure = state.result { terminate(&state) }
+    let elapsed = state.terminationStart.duration(to: .now)
+    let isReaped = state.result != nil
+    switch state.termination?.step(census(isReaped: isReaped), elapsed: elapsed) {
+    case nil: state.isOver = isReaped
+    case .terminate(let groups):
+      for group in groups { kill(-group, SIGTERM) }
+      for group in groups { kill(-group, SIGCONT) }
+    case .wait: break
+    case .kill(let groups):
+      for group in groups { kill(-group, SIGKILL) }
+    case .finish(let survivors):
+      state.survivors = survivors
+      state.isOver = true
+      if !isReaped { reapLater() }
+      Self.terminating.update { $0 -= 1 }
     }
-    guard let result = state.result else { return nil }
-    state.isOver = true
-    if state.killTime != nil { Self.terminating.update { $0 -= 1 } }
-    return result
+    guard state.isOver else { return nil }
+    return state.result ?? .failure(ClientFailure(.failed, "SIGKILL did not end it"))
+  }
+
+  /// Without a usable `/proc`, the census knows only of the first process group.
+  private func census(isReaped: Bool) -> SessionCensus {
+    guard ProcFileSystem.showsOwnNamespace else {
+      let isRunning = !isReaped || kill(-process, 0) == 0
+      return SessionCensus(listing: { isRunning ? [process] : [] }, examining: { .running(group: $0) })
+    }
+    return SessionCensus {
+      // The newest processes are the likeliest to end soon. `hidepid` may hide the first one.
+      (ProcFileSystem.numbers(in: "/proc") ?? []).reversed() + [process]
+    } examining: {
+      $0 == process && !isReaped ? .running(group: process) : examine($0)
+    }
+  }
+
+  private func examine(_ id: pid_t) -> SessionCensus.Finding {
+    let session = getsid(id)
+    guard session == process else { return session < 0 && errno == ESRCH ? .gone : .outside }
+    let group = getpgid(id)
+    guard group > 1 else { return .gone }
+    // A process whose main thread has exited looks like a zombie, although its other threads run.
+    let statistics = ProcFileSystem.statistics(of: "\(id)")
+    let isZombie = statistics[.state] == "Z" && statistics[.threads] == "1"
+    return isZombie ? .zombie(group: group) : .running(group: group)
+  }
+
+  /// Keeps a first process that has outlasted its termination from staying a zombie.
+  private func reapLater() {
+    Task {
+      while reap() == nil, (try? await Task.sleep(for: .seconds(1))) != nil {}
+    }
   }
 
   private func reap() -> Result<Void, ClientFailure>? {

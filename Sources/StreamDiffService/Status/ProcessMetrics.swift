@@ -5,9 +5,6 @@ import StreamDiffCore
 /// The `process_` metrics that Prometheus client libraries export, under their standard names. A figure that `/proc` does
 /// not provide is left out.
 enum ProcessMetrics {
-  /// Fields of `/proc/self/stat`, numbered as in proc(5).
-  private enum Field: Int { case threads = 20, startTicks = 22, virtualBytes = 23, residentPages = 24 }
-
   /// Computed once, so that it does not jitter. It avoids `/proc/stat`, which `ProcSubset=pid` hides.
   private static let startTime: Double? = readStatistics()[.startTicks].map { ticks in
     let start = seconds(on: CLOCK_REALTIME) - seconds(on: CLOCK_BOOTTIME)
@@ -36,23 +33,8 @@ enum ProcessMetrics {
     }
   }
 
-  private static func readStatistics() -> [Field: UInt64] {
-    let descriptor = open("/proc/self/stat", O_RDONLY | O_CLOEXEC)
-    guard descriptor >= 0 else { return [:] }
-    defer { close(descriptor) }
-    var buffer = [UInt8](repeating: 0, count: 2048)
-    let line = buffer.withUnsafeMutableBytes {
-      Array($0.prefix(max(0, read(descriptor, $0.baseAddress, $0.count))))
-    }
-    // Field 2 is the command in parentheses, and can itself contain spaces and parentheses.
-    guard let command = line.lastIndex(of: UInt8(ascii: ")")) else { return [:] }
-    var statistics: [Field: UInt64] = [:]
-    for (number, text) in zip(3..., line[(command + 1)...].split(separator: UInt8(ascii: " "))) {
-      if let field = Field(rawValue: number) {
-        statistics[field] = UInt64(String(decoding: text, as: UTF8.self))
-      }
-    }
-    return statistics
+  private static func readStatistics() -> [ProcFileSystem.Field: UInt64] {
+    ProcFileSystem.statistics(of: "self").compactMapValues { UInt64($0) }
   }
 
   private static func openDescriptors() -> UInt64? {

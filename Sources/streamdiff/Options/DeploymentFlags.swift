@@ -78,8 +78,13 @@ struct DeploymentFlags: ParsableArguments {
   {
     let values = ["VERSION=\(tree.version.map(String.init) ?? "")", "ROOT=\(tree.root)", "TREE=\(tree.path)"]
     let process = try ShellCommand(command, variables: values.map { "STREAMDIFF_" + $0 })
+    defer {
+      for id in process.survivors {
+        Output.complain("warning: cannot end process \(id) of \(isCheck ? "--check" : "--exec")")
+      }
+    }
     let ended: Void? = try await withDeadline(.now + timeout) {
-      try await process.wait(endsGroupOnFailure: isCheck)
+      try await process.wait(endsSessionOnFailure: isCheck)
     }
     if ended == nil { throw ClientFailure(.failed, "killed after \(TimeSpan(timeout))") }
   }

@@ -1,4 +1,5 @@
 import Glibc
+import StreamDiffService
 
 /// A path, and the file that it led to when this value was made.
 struct Executable: Equatable {
@@ -63,15 +64,6 @@ struct Executable: Equatable {
   }
 
   private static func openDescriptors() -> [CInt] {
-    guard let directory = opendir("/proc/self/fd") else { return Array(0..<min(getdtablesize(), 1 << 20)) }
-    defer { closedir(directory) }
-    var descriptors: [CInt] = []
-    while let entry = readdir(directory) {
-      let name = withUnsafeBytes(of: &entry.pointee.d_name) {
-        String(decoding: $0.prefix { $0 != 0 }, as: UTF8.self)
-      }
-      if let descriptor = CInt(name) { descriptors.append(descriptor) }
-    }
-    return descriptors
+    ProcFileSystem.numbers(in: "/proc/self/fd") ?? Array(0..<min(getdtablesize(), 1 << 20))
   }
 }

@@ -3,14 +3,26 @@ import StreamDiffService
 import Synchronization
 import UnixSignals
 
-/// Lets a command clean up after SIGINT or SIGTERM.
+/// Lets a command clean up after a signal that ends it.
 enum SignalHandler {
+  static let standardSignals: [UnixSignal] = [.sigint, .sigterm]
+
+  /// The standard signals and SIGHUP, unless the parent has ignored that, as `nohup` does.
+  static var signalsWithHangUp: [UnixSignal] {
+    var action = sigaction()
+    sigaction(SIGHUP, nil, &action)
+    let handler = unsafeBitCast(action.__sigaction_handler.sa_handler, to: Int.self)
+    let isIgnored = handler == unsafeBitCast(SIG_IGN, to: Int.self)
+    return isIgnored ? standardSignals : standardSignals + [.sighup]
+  }
+
   /// Runs `body`. On a signal it runs `cleanUp`, then ends the process by that signal, so that a shell sees the
   /// reason.
   static func guarding<Value>(
-    _ cleanUp: @escaping @Sendable () async -> Void, during body: () async throws -> Value
+    on trapped: [UnixSignal], _ cleanUp: @escaping @Sendable () async -> Void,
+    during body: () async throws -> Value
   ) async throws -> Value {
-    let signals = await UnixSignalsSequence(trapping: .sigint, .sigterm)
+    let signals = await UnixSignalsSequence(trapping: trapped)
     let state = State()
     let watcher = Task {
       for await signal in signals {
@@ -18,9 +30,8 @@ enum SignalHandler {
         await cleanUp()
         await ShellCommand.finishTerminations()
         Output.complain("interrupted")
-        let number = signal == .sigint ? SIGINT : SIGTERM
-        Glibc.signal(number, SIG_DFL)
-        kill(getpid(), number)
+        Glibc.signal(signal.rawValue, SIG_DFL)
+        kill(getpid(), signal.rawValue)
       }
     }
     let result: Result<Value, any Error>
@@ -33,12 +44,12 @@ enum SignalHandler {
 
   /// Runs `body` in a task that a signal cancels. The task has two seconds to end its session at the server.
   static func ending<Value: Sendable>(
-    _ body: @escaping @Sendable () async throws -> Value
+    on trapped: [UnixSignal] = standardSignals, _ body: @escaping @Sendable () async throws -> Value
   ) async -> Result<Value, any Error> {
     let work = Task { try await body() }
     do {
       return .success(
-        try await guarding {
+        try await guarding(on: trapped) {
           work.cancel()
           let limit = Task { try await Task.sleep(for: .seconds(2)) }
           Task {

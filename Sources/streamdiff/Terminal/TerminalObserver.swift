@@ -1,14 +1,16 @@
 import StreamDiffCore
 import StreamDiffService
 import Synchronization
+import UnixSignals
 
-/// Shows a transfer's progress and warnings on standard error, and cleans up after SIGINT and SIGTERM.
+/// Shows a transfer's progress and warnings on standard error, and cleans up after a signal.
 struct TerminalObserver: TransferObserver {
   let showsProgress: Bool
   /// Whether the command lists changes while it works. A bar would garble that list; lines in a log do not.
   var listsChanges = false
   /// `false` if the command cancels the transfer on a signal, so that the transfer cleans up by itself.
   var handlesSignals = true
+  var signals = SignalHandler.standardSignals
   /// Runs ahead of the session's count of received bytes, which advances only when whole objects have arrived.
   var downloadedBytes: (@Sendable () -> UInt64)?
 
@@ -32,7 +34,7 @@ struct TerminalObserver: TransferObserver {
     _ cleanUp: @escaping @Sendable () async -> Void, during body: () async throws -> Value
   ) async throws -> Value {
     guard handlesSignals else { return try await body() }
-    return try await SignalHandler.guarding(cleanUp, during: body)
+    return try await SignalHandler.guarding(on: signals, cleanUp, during: body)
   }
 }
 

@@ -1,8 +1,11 @@
 """How `--check` and `--exec` end, and the client as a container's process 1."""
 
+import contextlib
+import fcntl
 import os
 import signal
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -10,7 +13,7 @@ import pytest
 from background_command import BackgroundCommand
 from channels import publish
 from shared_server import own_keyspace
-from streamdiff_tools import BINARY, wait_until
+from streamdiff_tools import BINARY, run, wait_until
 
 server = own_keyspace
 PULL = ("pull", "dest", "--atomic")
@@ -27,6 +30,110 @@ def is_running(pid):
         return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] != "Z"
     except OSError:
         return False
+
+
+@pytest.fixture
+def session():
+    """Kills what is left of the session whose id a command writes to the file `session`."""
+    yield
+    leader = int(Path("session").read_text())
+    Path("stop").touch()
+    for entry in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(ProcessLookupError):
+            if os.getsid(int(entry.name)) == leader:
+                os.kill(int(entry.name), signal.SIGKILL)
+
+
+def holding(step):
+    """A script whose processes all inherit a lock on the file `held`. `step` creates `ready` once it is in place."""
+    return f"echo $$ > session; exec 9> held; flock 9; {step} & until [ -e ready ]; do sleep 0.02; done"
+
+
+def is_held():
+    with open("held") as file:
+        try:
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return True
+    return False
+
+
+def python(code):
+    return f"{sys.executable} -c 'import ctypes, os, signal, threading, time\nos.setpgid(0, 0)\n{code}'"
+
+
+UNDER_TIMEOUT = "timeout 600 sh -c 'touch ready; sleep 600'"
+# Each of these steps runs outside the command's first process group.
+STEPS = {
+    "timeout": UNDER_TIMEOUT,
+    "job": "bash -c 'set -m; sleep 600 & touch ready'",
+    # One process at a time lives, and each is soon replaced by its child in a new group.
+    "forking": python(
+        "signal.signal(signal.SIGTERM, signal.SIG_IGN)\n"
+        'open("ready", "w")\n'
+        'while not os.path.exists("stop") and not os.fork(): os.setpgid(0, 0); time.sleep(0.005)\n'
+        "os._exit(0)"
+    ),
+    "without main thread": python(
+        "signal.signal(signal.SIGTERM, signal.SIG_IGN)\n"
+        "threading.Thread(target=time.sleep, args=[600]).start()\n"
+        'open("ready", "w")\n'
+        "ctypes.CDLL(None).pthread_exit(None)"
+    ),
+}
+
+
+@pytest.mark.parametrize("step", STEPS)
+def test_a_failed_check_leaves_no_process_of_its_session(server, session, step):
+    check = holding(STEPS[step]) + "; exec 9>&-; flock -n held true || exit 7"
+    stderr = run(*PULL, "--check", f"exec > log 2>&1; {check}", server=server, codes=(1,)).stderr
+    assert "exit code 7" in stderr and "cannot end" not in stderr
+    assert not is_held()
+
+
+def test_a_stopped_process_is_continued_so_that_it_can_clean_up(server, session):
+    # The kernel would continue a stopped group that loses its parent, so the parent ends first.
+    Path("step").write_text("trap 'touch cleaned; exit' TERM; echo $$ > pid; while :; do sleep 0.05; done")
+    start = "bash -c 'set -m; sh step &'; until [ -s pid ]; do sleep 0.02; done"
+    stop = "kill -STOP $(cat pid); until grep -q stopped /proc/$(cat pid)/status; do sleep 0.02; done"
+    run(*PULL, "--check", f"echo $$ > session; exec > log 2>&1; {start}; {stop}; exit 1", server=server, codes=(1,))
+    assert Path("cleaned").exists() and not is_running(int(Path("pid").read_text()))
+
+
+def test_a_rollback_waits_until_the_steps_of_the_failed_command_have_ended(server, tmp_path, session):
+    run(*PULL, "--exec=true", server=server)
+    publish(server, tmp_path, 2)
+    Path("step").write_text("trap 'trap \"\" TERM; sleep 1; echo 2 >> order; exit' TERM; touch ready; sleep 600 & wait")
+    bad = holding("timeout 600 sh step") + "; wait"
+    command = f'exec > log 2>&1; if [ "$STREAMDIFF_VERSION" = 1 ]; then echo 1 >> order; else {bad}; fi'
+    done = run(*PULL, "--exec", command, "--exec-timeout=3s", "--rollback-on-failure", server=server, codes=(1,))
+    assert "killed after 3s" in done.stderr
+    assert Path("order").read_text().split() == ["2", "1"] and not is_held()
+
+
+def test_a_process_that_has_left_the_session_keeps_running(server):
+    check = "setsid sh -c 'echo $$ > pid; exec sleep 600' > log 2>&1 & until [ -s pid ]; do sleep 0.02; done; exit 1"
+    run(*PULL, "--check", check, server=server, codes=(1,))
+    pid = int(Path("pid").read_text())
+    assert is_running(pid)
+    os.kill(pid, signal.SIGKILL)
+
+
+@pytest.mark.parametrize("flags", [(), ("--follow",)])
+def test_sighup_ends_the_command_and_is_no_failure(server, tmp_path, session, flags):
+    arguments = (*PULL, *flags, "--exec", holding(UNDER_TIMEOUT) + "; wait")
+    with BackgroundCommand(tmp_path, *arguments, server=server, prefix=["env", "--default-signal=HUP"]) as pull:
+        pull.wait_until(Path("ready").exists, "the step")
+        pull.process.send_signal(signal.SIGHUP)
+        assert pull.process.wait(90) == -signal.SIGHUP
+    assert not is_held() and "failed" not in pull.stderr.read_text()
+
+
+def test_a_pull_under_nohup_ignores_sighup(server, tmp_path):
+    command = "kill -HUP $PPID; sleep 0.5; touch done"
+    with BackgroundCommand(tmp_path, *PULL, "--exec", command, server=server, prefix=["nohup"]) as pull:
+        assert pull.process.wait(90) == 0
+    assert Path("done").exists()
 
 
 def test_a_command_may_clean_up_and_is_killed_if_it_goes_on(server, tmp_path):
@@ -55,14 +162,42 @@ def test_a_parent_that_ignores_sigchld_hides_no_exit_code(server):
         assert subprocess.run(command, capture_output=True, timeout=120).returncode == code
 
 
-def test_process_1_reaps_orphans_and_exits_on_sigterm(server, tmp_path):
-    container = ["unshare", "--pid", "--fork", "--mount-proc", "--kill-child"]
-    if subprocess.run([*container, "true"], capture_output=True).returncode:
+@pytest.fixture
+def container():
+    prefix = ["unshare", "--pid", "--fork", "--mount-proc", "--kill-child"]
+    if subprocess.run([*prefix, "true"], capture_output=True).returncode:
         pytest.skip("needs the right to make a PID namespace")
+    return prefix
+
+
+def signal_process_1(pull, number):
+    outer = pull.process.pid
+    os.kill(int(Path(f"/proc/{outer}/task/{outer}/children").read_text()), number)
+
+
+def test_process_1_lets_the_command_clean_up_after_sighup(server, tmp_path, container):
+    Path("step").write_text("trap 'trap \"\" TERM; sleep 0.3; rm ready; exit' TERM; touch ready; sleep 600 & wait")
+    prefix = ["env", "--default-signal=HUP", *container]
+    with BackgroundCommand(tmp_path, *PULL, "--exec=timeout 600 sh step; true", server=server, prefix=prefix) as pull:
+        pull.wait_until(Path("ready").exists, "the step")
+        signal_process_1(pull, signal.SIGHUP)
+        assert pull.process.wait(90) == 129
+    assert not Path("ready").exists()
+
+
+def test_the_pull_names_a_process_that_it_may_not_kill_and_goes_on(server, tmp_path, container):
+    # Root without CAP_KILL cannot signal another user's process. The namespace ends that process with the pull.
+    prefix = [*container, "setpriv", "--bounding-set=-kill"]
+    flags = ("--exec=exec setpriv --reuid=65534 sleep 600", "--exec-timeout=2s")
+    with BackgroundCommand(tmp_path, *PULL, *flags, server=server, prefix=prefix) as pull:
+        assert pull.process.wait(90) == 1
+    assert "warning: cannot end process" in pull.stderr.read_text() and "killed after 2s" in pull.stderr.read_text()
+
+
+def test_process_1_reaps_orphans_and_exits_on_sigterm(server, tmp_path, container):
     # `kill -0` also finds a zombie.
     command = "(sleep 0.2 & echo $! > pid); while kill -0 $(cat pid); do sleep 0.05; done; exit 7"
     with BackgroundCommand(tmp_path, *PULL, "--follow", "--exec", command, server=server, prefix=container) as pull:
         pull.wait_until(lambda: "exit code 7" in pull.stderr.read_text(), "the command's status")
-        outer = pull.process.pid
-        os.kill(int(Path(f"/proc/{outer}/task/{outer}/children").read_text()), signal.SIGTERM)
+        signal_process_1(pull, signal.SIGTERM)
         assert pull.process.wait(90) == 143

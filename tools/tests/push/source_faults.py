@@ -259,12 +259,12 @@ def unreadable(server, work):
 
 
 def signals(server, work):
-    """SIGINT and SIGTERM end a pull of a small file with nothing unfinished left."""
+    """SIGINT, SIGTERM and SIGHUP end a pull of a small file with nothing unfinished left."""
     source = work / "big"
     source.mkdir()
     (source / "file").write_bytes(os.urandom(1000 << 10))
     run("push", source, "--keyspace", "big", server=server)
-    for number in (signal.SIGINT, signal.SIGTERM):
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         dest = work / f"interrupted-{number}"
         with Proxy(server.address, Hold(800 << 10, replies=True)) as proxy:
             pull = subprocess.Popen(

@@ -1,0 +1,47 @@
+import Glibc
+
+/// Reads what `/proc` says about processes.
+package enum ProcFileSystem {
+  /// Fields of `/proc/PID/stat`, numbered as in proc(5).
+  enum Field: Int { case state = 3, threads = 20, startTicks = 22, virtualBytes = 23, residentPages = 24 }
+
+  /// False if `/proc` is not mounted, or belongs to another PID namespace.
+  static var showsOwnNamespace: Bool {
+    var target = [CChar](repeating: 0, count: 16)
+    return readlink("/proc/self", &target, target.count - 1) > 0 && atoi(target) == getpid()
+  }
+
+  /// The entries of a directory whose names are numbers, such as processes or descriptors.
+  /// - Returns: `nil` if the directory cannot be opened.
+  package static func numbers(in path: String) -> [CInt]? {
+    guard let directory = opendir(path) else { return nil }
+    defer { closedir(directory) }
+    var numbers: [CInt] = []
+    while let entry = readdir(directory) {
+      let name = withUnsafeBytes(of: &entry.pointee.d_name) {
+        String(decoding: $0.prefix { $0 != 0 }, as: UTF8.self)
+      }
+      if let number = CInt(name) { numbers.append(number) }
+    }
+    return numbers
+  }
+
+  /// - Parameter process: an id, or "self".
+  /// - Returns: nothing if the file cannot be read.
+  static func statistics(of process: String) -> [Field: String] {
+    let descriptor = open("/proc/\(process)/stat", O_RDONLY | O_CLOEXEC)
+    guard descriptor >= 0 else { return [:] }
+    defer { close(descriptor) }
+    var buffer = [UInt8](repeating: 0, count: 2048)
+    let line = buffer.withUnsafeMutableBytes {
+      Array($0.prefix(max(0, read(descriptor, $0.baseAddress, $0.count))))
+    }
+    // Field 2 is the command in parentheses, and can itself contain spaces and parentheses.
+    guard let command = line.lastIndex(of: UInt8(ascii: ")")) else { return [:] }
+    var statistics: [Field: String] = [:]
+    for (number, text) in zip(3..., line[(command + 1)...].split(separator: UInt8(ascii: " "))) {
+      if let field = Field(rawValue: number) { statistics[field] = String(decoding: text, as: UTF8.self) }
+    }
+    return statistics
+  }
+}
