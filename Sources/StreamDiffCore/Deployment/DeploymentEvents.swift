@@ -51,7 +51,7 @@ extension DeploymentMachine {
   /// What DEST holds. Other pulls may change it between two rounds.
   package struct Site: Hashable, Sendable {
     package var current: Tree?
-    /// The last tree for which `--exec` has succeeded.
+    /// The last tree for which `--exec` has succeeded, even if someone has removed it.
     package var activated: Tree?
     package var record: DeploymentRecord = DeploymentRecord()
     /// Where the current tree came from, for a DEST that no unattended follower has used yet.
@@ -64,7 +64,7 @@ extension DeploymentMachine {
   package enum Audit: Hashable, Sendable {
     /// - Parameter other: the tree that another pull has switched to.
     case intact(other: Offer?)
-    case edited(other: Offer?)
+    case edited(TreeEdits, other: Offer?)
     case gone
   }
 
@@ -86,28 +86,46 @@ extension DeploymentMachine {
     /// The driver has ended a command, because another version waits.
     case commandInterrupted(String)
     case switched(to: String)
-    /// The tree to go back to has been edited or removed, or the current one gets no spare copy.
+    /// The tree to switch to, or to link from, no longer matches its seal.
+    case treeEdited(TreeEdits)
+    /// There is no such kept tree, or the current one gets no spare copy.
     case treeUnusable
     case done
     case failed(FailureCause, String, freeBytes: UInt64)
   }
 
+  /// How a machine returns to the content of its activated tree.
+  package enum WayBack: Hashable, Sendable {
+    /// Link a new tree from the activated one.
+    case link
+    /// Switch to the activated tree itself, which needs no disk space.
+    case keptTree
+    /// Pull the content by its root into a new tree.
+    case fetch
+    /// Switch to the activated tree despite its edits.
+    case editedTree
+  }
+
   package enum Action: Hashable, Sendable {
     /// Ask the source for its target. An atomic pull must also learn the target's content; see `offered`.
     case resolve
-    /// Stop early once `isWithdrawn` holds, and answer `done`. The same applies to `delay`.
+    /// Stop early once `isObsolete` holds, and answer `done`. The same applies to `delay`.
     case build(forbidsLoss: Bool)
+    /// Take a kept tree that is equal to the target in place of a new one, for which the disk has no space.
+    case reuseKeptTree
     case check
     case delay(Duration)
-    /// Read the tag, and pass any answer to `observed`.
+    /// Read the tag, and pass any answer to `observed`. Without a tag, call `overtake` if the source has newer content.
     case confirm
     /// Remove the next tree, whose version is withdrawn.
     case discard
+    /// Leave the next tree as the base for a newer version.
+    case giveWay
+    /// Check the seal of the tree, and switch to it.
     case switchTree
     /// Run the command on the current tree, and mark that tree as activated if it succeeds.
     case exec
-    /// Switch to a new tree with the content of the activated one.
-    case goBack
+    case goBack(WayBack)
     case prune(previous: String?)
     /// Link a spare copy of the current tree, so that the next build need not. No answer fails the round.
     case prepare

@@ -2,13 +2,18 @@
 /// result to `step`, until the round finishes. `FollowPolicy` decides when the next round begins.
 ///
 ///     resolve ─▶ build ─▶ check ─▶ delay ─▶ confirm ─▶ switchTree ─▶ exec ─▶ prune ─▶ prepare ─▶ finish
-///                  └────────┴────────┴─────────┴─▶ discard            └─▶ goBack ─▶ exec
+///                  └────────┴────────┴─────────┴─▶ discard, giveWay   └─▶ goBack ─▶ exec
 ///
 /// The process may be killed after any action. A new machine continues from the `Site` alone.
 package struct DeploymentMachine: Sendable {
-  private struct Round {
+  struct Round {
     var target: Offer?
     var isWithdrawn: Bool = false
+    /// Whether the source has gone on to another version.
+    var isOvertaken: Bool = false
+    var resolveTime: Duration = .zero
+    /// Whether the target was chosen before the end of the delay, so that a newer one takes its place.
+    var isEarly: Bool = false
     /// The tree that was current before the last switch.
     var previous: String?
     /// What follows the commands and the pruning.
@@ -16,41 +21,65 @@ package struct DeploymentMachine: Sendable {
     var position: SourcePosition?
     /// Whether an earlier round has left a destination without trees between two versions.
     var wasWriting: Bool = false
+    /// Repairs a tree that was edited before its switch. A round does that once.
+    var repair: Action?
+    /// The failure of a build that has found no disk space.
+    var fullDisk: (detail: String, freeBytes: UInt64)?
+    /// What was edited in the activated tree.
+    var goodEdits: TreeEdits?
+    /// Set from the start of a requested retry to its first step, before which the driver may begin the round again.
+    var isRetry: Bool = false
   }
 
-  /// Limits how often an outage repeats a failing command, since its rounds follow each other closely.
-  private static let offlineExecInterval: Duration = .seconds(30)
+  /// The end of the delay before a switch.
+  private struct Deadline {
+    /// `nil` after the machine has given up the content for which it waited. The next target inherits the time.
+    var content: Content?
+    let time: Duration
+  }
+
   private static let longestGuardPause: Duration = .seconds(3600)
 
   package let settings: Settings
-  package private(set) var site: Site = Site()
+  package internal(set) var site: Site = Site()
   package private(set) var action: Action = .finish(.noTarget(isComplete: true))
   /// Why `--exec` first failed in this round, and whether the round has gone back from that tree.
-  package private(set) var execFailure: (reason: String, hasGoneBack: Bool)?
+  package internal(set) var execFailure: (reason: String, hasGoneBack: Bool)?
 
-  private var round: Round = Round()
+  var round: Round = Round()
   /// Why the source cannot be followed at present.
-  private var obstacle: MachineReport.Failure?
+  private(set) var obstacle: MachineReport.Failure?
   /// The failure of the latest attempt. It stands during a retry.
-  private var failure: MachineReport.Failure?
-  private var checked: Content?
-  private var isWriting: Bool = false
+  var failure: MachineReport.Failure?
+  private(set) var checked: Content?
+  private(set) var isWriting: Bool = false
+  /// `nil` until a command of this process has failed.
+  var offlineExecTime: Duration?
+  /// The content whose commands have too often had no result, and until when they do not run.
+  var suspension: (content: Content, end: Duration)?
+  /// The edits for which the latest rollback had to pull its version again.
+  var repairedEdits: TreeEdits?
+  var audit: Audit = .intact(other: nil)
   private var shortage: SpaceShortage?
   /// What the deletion guard has refused. It decides only after a patch has arrived, so each attempt may cost a download.
   private var guarded: (content: Content?, message: String, since: Duration, retry: Duration)?
   /// A round that is repeated does not wait again.
-  private var switchTime: (content: Content, time: Duration)?
-  /// `nil` until a command of this process has failed.
-  private var offlineExecTime: Duration?
-  private var unusableTree: String?
+  private var deadline: Deadline?
+  private var isRetryRequested: Bool = false
   /// The last tree that got no spare copy. Later rounds do not try again.
   private var unpreparedTree: String?
-  private var audit: Audit = .intact(other: nil)
 
   package init(_ settings: Settings) { self.settings = settings }
 
   package var target: Offer? { round.target }
   package var isWithdrawn: Bool { round.isWithdrawn }
+  /// Whether the running build or delay has lost its purpose.
+  package var isObsolete: Bool { isWithdrawn || mustGiveWay }
+
+  /// When the delay ends; `nil` unless the machine waits for it.
+  package var switchTime: Duration? {
+    if case .delay = action { deadline?.time } else { nil }
+  }
 
   /// What the source must continue. Without a tree there is nothing to protect.
   package var followed: (trail: HistoryTrail?, head: String?) {
@@ -69,59 +98,38 @@ package struct DeploymentMachine: Sendable {
     return shortage?.isOver(free: freeBytes, now: now) ?? false
   }
 
-  // MARK: The report
-
-  /// Sets the fields that describe the destination.
-  package func describe(in report: inout MachineReport) {
-    let (running, drift) = audited
-    report.running = running?.content
-    report.isPartial = running?.isPartial ?? false
-    report.isChecked = running != nil && checked == running?.content
-    report.isExecuted = running != nil && settings.hasExec && !needsExec
-    report.failure =
-      obstacle ?? failure ?? rejection.map { .init(.exec, at: $0.content, fitting: message(for: $0)) }
-      ?? drift
-    let hasExecFailed = report.failure?.stage == .exec && report.failure?.content == running?.content
-    report.isChanging = isWriting || needsExec && (action == .exec || !hasExecFailed)
-  }
-
-  /// What DEST holds by the latest audit.
-  package var audited: (running: Offer?, drift: MachineReport.Failure?) {
-    let own = site.current?.offer
-    func drift(_ problem: String, at offer: Offer?) -> MachineReport.Failure {
-      .init(.pull, at: offer?.content, fitting: "\(problem); restart the follower, or deploy another version")
-    }
-    return switch audit {
-    case .intact(let other): (other ?? own, nil)
-    case .edited(let other):
-      (other ?? own, drift("files in \(settings.link) were edited or removed", at: other ?? own))
-    case .gone:
-      (
-        nil,
-        drift("\(settings.isAtomic ? "\(settings.link) or its tree" : "the destination") is gone", at: own)
-      )
-    }
-  }
-
   // MARK: Inputs
 
-  /// Changes only the report. A repair would undo an emergency fix, or fill the disk below a lost mount.
-  package mutating func note(_ found: Audit) { audit = found }
+  /// Makes the next round try a version that has failed, at an operator's request.
+  package mutating func retry() { isRetryRequested = true }
 
   /// - Parameter found: `nil` for a pull that writes in place.
-  package mutating func begin(at found: Site?) {
+  package mutating func begin(at found: Site?, now: Duration) {
     if let found {
       if found.current?.name != site.current?.name {
         (failure, guarded, audit) = (nil, nil, .intact(other: nil))
       }
       site = found
     }
+    let isRetry = round.isRetry
     round = Round(previous: site.current?.name, wasWriting: isWriting)
     execFailure = nil
+    round.isRetry = exchange(&isRetryRequested, with: false) || isRetry
+    if round.isRetry { forgetFailures() }
     // Another pull has run the command with success after all.
     if mustGoBack, site.current != nil, !needsExec { site.record.rejection = nil }
     // An interrupted rollback needs no server.
-    action = mustGoBack ? .goBack : rejection != nil && needsExec && offlineExecTime == nil ? .exec : .resolve
+    let continuesRollback = rejection != nil && needsExec && offlineExecTime == nil
+    action = starting(mustGoBack ? .goBack(.link) : continuesRollback ? .exec : .resolve, now)
+  }
+
+  private mutating func forgetFailures() {
+    site.record.rejection = nil
+    site.record.attempts.secondChance = nil
+    failure = nil
+    shortage = nil
+    guarded = nil
+    suspension = nil
   }
 
   /// Takes the content that a session of `resolve` or `build` has found.
@@ -136,41 +144,64 @@ package struct DeploymentMachine: Sendable {
   }
 
   package mutating func observed(_ tag: TagState) {
-    if settings.isAtomic, let target = round.target, tag.hasWithdrawn(target.content) {
-      round.isWithdrawn = true
-    }
+    guard settings.isAtomic, let target = round.target?.content else { return }
+    // A revert to what the machine runs leaves nothing to deploy.
+    let isReverted = isRunning(tag.named) && !isRunning(target)
+    if tag.hasWithdrawn(target) || isReverted { round.isWithdrawn = true }
+    round.isOvertaken = tag.named?.version != target.version
   }
+
+  /// Notes that a source without a tag has newer content than the round's target.
+  package mutating func overtake() { round.isOvertaken = true }
 
   /// Takes the result of `action`.
   package mutating func step(_ event: Event, now: Duration) {
-    action =
-      switch (action, event) {
-      case (.build, _) where isWithdrawn, (.check, _) where isWithdrawn, (.delay, _) where isWithdrawn,
-        (.confirm, _) where isWithdrawn:
-        .discard
-      case (.prepare, .done): round.next
-      case (.prepare, _): cannotPrepare()
-      case (_, .failed(let cause, let message, let free)): failed(cause, message, free: free, now)
-      case (.resolve, .resolved(let hasTarget, let position, let free)):
-        resolved(hasTarget, position, free: free, now)
-      case (.build, .skipped(let message)): finish(.pulled, at: .pull, message)
-      case (.build, .built(isNew: true)) where settings.isAtomic: settings.hasCheck ? .check : delay(now)
-      case (.build, .built): accept(tree: site.current?.name ?? "")
-      case (.check, .done): delay(now)
-      case (.check, .commandFailed(let reason)), (.check, .commandInterrupted(let reason)):
-        checkFailed(reason)
-      case (.delay, .done): confirmation
-      case (.confirm, .done): .switchTree
-      case (.discard, .done): .finish(.withdrawn)
-      case (.switchTree, .switched(let tree)): accept(tree: tree)
-      case (.exec, .done): executed()
-      case (.exec, .commandFailed(let reason)): execFailed(reason, mayGoBack: true, now)
-      case (.exec, .commandInterrupted(let reason)): execFailed(reason, mayGoBack: false, now)
-      case (.goBack, .switched(let tree)): wentBack(to: tree)
-      case (.goBack, .treeUnusable): cannotGoBack()
-      case (.prune, .done): needsSpare ? .prepare : round.next
-      default: preconditionFailure("\(event) does not answer \(action)")
+    if let command = action.command { site.record.attempts.end(command) }
+    round.isRetry = false
+    action = starting(next(after: event, now), now)
+    guard case .finish(let outcome) = action else { return }
+    if outcome == .withdrawn {
+      deadline?.content = nil
+    } else if deadline?.content == nil, outcome != .failed || round.target != nil {
+      // Only the direct successor inherits the deadline. Otherwise all machines would switch to a later version at once.
+      deadline = round.target.flatMap { target in
+        deadline.map { .init(content: target.content, time: $0.time) }
       }
+    }
+  }
+
+  private mutating func next(after event: Event, _ now: Duration) -> Action {
+    switch (action, event) {
+    case (.build, _) where isWithdrawn, (.check, _) where isWithdrawn, (.delay, _) where isWithdrawn,
+      (.confirm, _) where isWithdrawn:
+      .discard
+    case (.delay, _) where mustGiveWay, (.confirm, _) where mustGiveWay: .giveWay
+    case (.prepare, .done): round.next
+    case (.prepare, _): cannotPrepare()
+    case (.goBack(let way), _): tried(way, event)
+    case (.build, .failed(.diskFull, let detail, let free)) where settings.isAtomic:
+      lackSpace(detail, free: free)
+    case (.reuseKeptTree, .built): settings.hasCheck ? .check : delay(now)
+    case (.reuseKeptTree, _): waitForSpace(now)
+    case (_, .failed(let cause, let message, _)): failed(cause, message, now)
+    case (.resolve, .resolved(let hasTarget, let position, let free)):
+      resolved(hasTarget, position, free: free, now)
+    case (.build, .skipped(let message)): finish(.pulled, at: .pull, message)
+    case (.build, .built(isNew: true)) where settings.isAtomic: settings.hasCheck ? .check : delay(now)
+    case (.build, .built): accept(tree: site.current?.name ?? "")
+    case (.check, .done): delay(now)
+    case (.check, .commandFailed(let reason)), (.check, .commandInterrupted(let reason)): checkFailed(reason)
+    case (.delay, .done): confirmation
+    case (.confirm, .done): .switchTree
+    case (.discard, .done), (.giveWay, .done): .finish(.withdrawn)
+    case (.switchTree, .switched(let tree)): accept(tree: tree)
+    case (.switchTree, .treeEdited(let edits)): round.repair.take() ?? keepsBeingEdited(edits)
+    case (.exec, .done): executed()
+    case (.exec, .commandFailed(let reason)): execFailed(reason, mayGoBack: true, now)
+    case (.exec, .commandInterrupted(let reason)): execFailed(reason, mayGoBack: false, now)
+    case (.prune, .done): needsSpare ? .prepare : round.next
+    default: preconditionFailure("\(event) does not answer \(action)")
+    }
   }
 
   // MARK: Choosing what to do
@@ -180,6 +211,7 @@ package struct DeploymentMachine: Sendable {
   ) -> Action {
     let content = round.target?.content
     (obstacle, round.position) = (nil, position)
+    round.resolveTime = now
     if settings.isUnattended, let reason = reasonToHold(content) ?? adopt(position, offering: content) {
       let message = "\(reason); one pull without --unattended releases the hold"
       obstacle = .init(.held, at: content, fitting: message)
@@ -188,6 +220,7 @@ package struct DeploymentMachine: Sendable {
     if let rejection {
       guard rejection.content != content else { return keepRejecting(rejection) }
       site.record.rejection = nil
+      site.record.attempts.secondChance = nil
     }
     guard hasTarget else { return finishOffline(.noTarget(isComplete: !needsOfflineExec), now) }
     if let shortage, shortage.content == content, !shortage.isOver(free: free, now: now) {
@@ -196,7 +229,11 @@ package struct DeploymentMachine: Sendable {
     if let guarded, guarded.content == content, now < guarded.retry {
       return finish(.refused(.deletionGuard, guarded.message), at: .held, guarded.message)
     }
-    return .build(forbidsLoss: settings.isUnattended && site.record.hold != nil && !isRunning(content))
+    let build = Action.build(
+      forbidsLoss: settings.isUnattended && site.record.hold != nil && !isRunning(content))
+    round.repair = build
+    if needsExec { site.record.attempts.displacedTree = site.activated?.name }
+    return build
   }
 
   private func reasonToHold(_ content: Content?) -> String? {
@@ -251,22 +288,27 @@ package struct DeploymentMachine: Sendable {
 
   // MARK: Up to the switch
 
-  private mutating func checkFailed(_ reason: String) -> Action {
-    let version = round.target.flatMap { $0.content.version > 0 ? " for \($0.content.name)" : nil } ?? ""
-    let message = "\(settings.link) stays as it is, because --check failed\(version) (\(reason))"
-    return finish(.refused(.switchHeld, message), at: .check, message)
-  }
-
   private mutating func delay(_ now: Duration) -> Action {
     guard let running = site.current?.offer.content, let content = round.target?.content,
       content.version >= running.version, !isRunning(content)
     else { return confirmation }
-    let time = switchTime.flatMap { $0.content == content ? $0.time : nil } ?? now + settings.switchDelay
-    switchTime = (content, time)
-    return time > now ? .delay(time - now) : confirmation
+    let kept = deadline.flatMap { $0.content ?? content == content ? $0.time : nil }
+    let time = kept ?? now + settings.switchDelay
+    deadline = Deadline(content: content, time: time)
+    round.isEarly = settings.switchDelay > .zero && round.resolveTime < time
+    return mustGiveWay ? .giveWay : time > now ? .delay(time - now) : confirmation
   }
 
-  private var confirmation: Action { settings.hasTag ? .confirm : .switchTree }
+  /// A target that was chosen after the deadline stays, so that frequent releases cannot starve the machine.
+  private var mustGiveWay: Bool { round.isEarly && round.isOvertaken }
+
+  private var confirmation: Action { settings.hasTag || round.isEarly ? .confirm : .switchTree }
+
+  private mutating func keepsBeingEdited(_ edits: TreeEdits) -> Action {
+    let message =
+      "\(settings.link) stays as it is, because the new tree changes before each switch (\(edits.advice))"
+    return finish(.refused(.switchHeld, message), at: .pull, message)
+  }
 
   /// Notes that the current tree has the target's content.
   private mutating func accept(tree: String) -> Action {
@@ -274,70 +316,19 @@ package struct DeploymentMachine: Sendable {
     if action == .switchTree {
       round.previous = site.current?.name
       checked = settings.hasCheck ? content : nil
+      if settings.hasExec { site.record.attempts.displacedTree = site.activated?.name }
     }
     site.current = round.target.map { Tree(tree, $0) }
     audit = .intact(other: nil)
     if !needsExec || failure?.stage != .exec || failure?.content != content { failure = nil }
-    (isWriting, shortage, guarded, switchTime, execFailure) = (false, nil, nil, nil, nil)
+    (isWriting, shortage, guarded, deadline, execFailure) = (false, nil, nil, nil, nil)
     (site.record.hold, site.record.rejection) = (nil, nil)
     if !settings.isUnattended, needsPosition { remember(round.position, after: nil) }
     round.next = .finish(.pulled)
     return !settings.isAtomic ? round.next : needsExec ? .exec : .prune(previous: round.previous)
   }
 
-  // MARK: After the switch
-
-  private var needsExec: Bool {
-    settings.hasExec && site.current != nil && site.current?.name != site.activated?.name
-  }
-  private var rejection: DeploymentRecord.Rejection? { settings.rollsBack ? site.record.rejection : nil }
-
-  /// Also holds if the link was removed, or if a release without rollbacks has deployed the version again.
-  private var mustGoBack: Bool {
-    guard let rejection else { return false }
-    guard let current = site.current else { return true }
-    let version = current.offer.content.version
-    return current.name == rejection.tree || isRunning(rejection.content)
-      || current.offer.content.root == nil && version > 0 && version == rejection.content.version
-  }
-
-  private mutating func executed() -> Action {
-    site.activated = site.current
-    if failure?.stage == .exec { failure = nil }
-    return .prune(previous: round.previous)
-  }
-
-  private mutating func execFailed(_ reason: String, mayGoBack: Bool, _ now: Duration) -> Action {
-    guard let current = site.current else { preconditionFailure("a command has run without a tree") }
-    execFailure = execFailure ?? (reason, hasGoneBack: false)
-    offlineExecTime = now + Self.offlineExecInterval
-    if let rejection {
-      failure = .init(
-        .exec, at: rejection.content,
-        fitting: "\(message(for: rejection)); --exec failed there too (\(reason))")
-      return .prune(previous: round.previous)
-    }
-    failure = .init(.exec, at: current.offer.content, fitting: "--exec failed (\(reason))")
-    guard settings.rollsBack, mayGoBack, let good = site.activated, good.name != unusableTree,
-      !isRunning(good.offer.content)
-    else { return .prune(previous: round.previous) }
-    site.record.rejection = .init(content: current.offer.content, tree: current.name, reason: reason)
-    return .goBack
-  }
-
-  private mutating func wentBack(to tree: String) -> Action {
-    round.previous = site.current?.name
-    site.current = site.activated.map { Tree(tree, $0.offer) }
-    audit = .intact(other: nil)
-    execFailure?.hasGoneBack = true
-    failure = nil
-    return .exec
-  }
-
-  private mutating func cannotGoBack() -> Action {
-    (unusableTree, site.record.rejection) = (site.activated?.name, nil)
-    return .prune(previous: round.previous)
-  }
+  // MARK: The spare tree
 
   private var needsSpare: Bool {
     settings.follows && round.next == .finish(.pulled) && site.current?.name != unpreparedTree
@@ -348,36 +339,22 @@ package struct DeploymentMachine: Sendable {
     return round.next
   }
 
-  private mutating func keepRejecting(_ rejection: DeploymentRecord.Rejection) -> Action {
-    let detail = failure.flatMap { $0.stage == .exec ? $0.message : nil } ?? message(for: rejection)
-    round.next = .finish(.refused(needsExec ? .switchHeld : .versionRejected, detail))
-    return needsExec && !mustGoBack && execFailure == nil ? .exec : round.next
-  }
-
-  private func message(for rejection: DeploymentRecord.Rejection) -> String {
-    let cause = "--exec failed for \(rejection.content.name) (\(rejection.reason))"
-    guard !mustGoBack, let running = site.current?.offer.content else { return cause }
-    return "\(cause), so this machine went back to \(running.name) and waits for another version"
-  }
-
   // MARK: Failures
 
-  private mutating func failed(_ cause: FailureCause, _ detail: String, free: UInt64, _ now: Duration)
-    -> Action
-  {
-    if action == .goBack, let rejection {
-      let text = "\(message(for: rejection)), and the rollback has failed: \(detail)"
-      failure = .init(.exec, at: rejection.content, fitting: text)
-      // A failed rollback must not stand in the way of a fix.
-      return round.next
-    }
-    if cause == .diskFull, settings.isAtomic, settings.follows, case .build = action,
-      let target = round.target
-    {
-      let text = "\(detail); \(target.content.name) waits for more disk space"
-      shortage = SpaceShortage(of: target, message: text, free: free, now: now, after: shortage)
-      return finish(.refused(cause, text), at: .pull, text)
-    }
+  private mutating func lackSpace(_ detail: String, free: UInt64) -> Action {
+    round.fullDisk = (detail, free)
+    return .reuseKeptTree
+  }
+
+  private mutating func waitForSpace(_ now: Duration) -> Action {
+    guard let (detail, free) = round.fullDisk else { preconditionFailure("the disk was not full") }
+    guard settings.follows, let target = round.target else { return failed(.diskFull, detail, now) }
+    let text = "\(detail); \(target.content.name) waits for more disk space"
+    shortage = SpaceShortage(of: target, message: text, free: free, now: now, after: shortage)
+    return finish(.refused(.diskFull, text), at: .pull, text)
+  }
+
+  private mutating func failed(_ cause: FailureCause, _ detail: String, _ now: Duration) -> Action {
     if settings.isUnattended, cause == .massDeletion {
       // The deletions of the last hour are forgotten with time, and at a restart.
       site.record.hold = .init(content: round.target?.content, message: site.record.hold?.message ?? detail)
@@ -409,14 +386,14 @@ package struct DeploymentMachine: Sendable {
     }
   }
 
-  private mutating func finish(_ outcome: Outcome, at stage: MachineReport.Failure.Stage, _ message: String)
+  mutating func finish(_ outcome: Outcome, at stage: MachineReport.Failure.Stage, _ message: String)
     -> Action
   {
     failure = .init(stage, at: round.target?.content, fitting: message)
     return .finish(outcome)
   }
 
-  private func isRunning(_ content: Content?) -> Bool {
+  func isRunning(_ content: Content?) -> Bool {
     site.current?.offer.content.hasSameRoot(as: content) ?? false
   }
 }

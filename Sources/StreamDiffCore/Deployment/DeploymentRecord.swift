@@ -28,6 +28,8 @@ package struct DeploymentRecord: Hashable, Sendable {
   package var rejection: Rejection?
   /// The trees that ran when the server lost its history. Each may be the only copy of its version, so no pull removes it.
   package var preserved: [String] = []
+  /// Has its own encoding.
+  package var attempts: AttemptRecord = AttemptRecord()
 
   package init() {}
 

@@ -91,6 +91,21 @@ package final class RepositorySource: VersionSource {
       moves: [.init(from: named.previous, to: named.version)])
   }
 
+  package func newestContent() async throws -> MachineReport.Content? {
+    try await choose(in: readHead()).map { .init(version: $0.version, root: $0.keyspace.position.root) }
+  }
+
+  package func reader(of content: MachineReport.Content) async throws -> VersionReader? {
+    var pull = state.withLock(\.pull)
+    let catalog = try await readHead()
+    let isListed = catalog.head.versions.contains { $0.number == content.version }
+    guard isListed || content.root != nil else { return nil }
+    pull.root = content.root
+    pull.version = content.root == nil ? .number(content.version) : nil
+    let choice = try await pull.choose(in: catalog)
+    return VersionReader(pull.open(choice, reusing: nil, since: repository.store.meter.counts))
+  }
+
   /// Adds the repository's figures to the result of the latest round.
   package func complete(_ pulled: PullResult, warn: (String) -> Void) -> RepositoryPull.Result {
     guard let (stored, counts) = state.withLock(\.opened) else {

@@ -11,21 +11,35 @@ struct DeploymentSimulation {
     case kill, withdrawal, finishAfterForwardMove, rollback, refusedRetry, interruption, historyHold,
       strangerHold
     case restoreFollowed, deletionHold, release, shortage, delay
+    case rollbackInPlace, repair, lastResort, noWayBack, resetRollback, cleanStop, secondChance, retry
+    case keptTreeReused, editBeforeSwitch, gaveWay, revertDuringDelay
   }
 
-  private(set) var seen: Set<Sighting> = []
-  private var random: SplitMix64
-  private var time = 0
-  private var hasFaults = true
-  private var machine: Machine
+  var seen: Set<Sighting> = []
+  var random: SplitMix64
+  private(set) var time = 0
+  private(set) var hasFaults = true
+  var machine: Machine
   private var policy = FollowPolicy(.pull)
-  private var server: SimulatedChannel
+  private(set) var server: SimulatedChannel
   private var backup: SimulatedChannel
   /// The real server, while another group has its address.
   private var displaced: SimulatedChannel?
 
-  private var disk = Machine.Site()
-  private var next: (content: Content, isChecked: Bool)?
+  var disk = Machine.Site()
+  var trees = SimulatedTrees()
+  var commands = Commands()
+  /// Whether the round's failure for lack of a result has been judged.
+  var hasSeenVerdict = false
+  /// Whether kills have ever interrupted `--check`, which may suspend the version's commands.
+  private(set) var hasCheckDied = false
+  /// When the round has resolved its target, and when the machine has chosen its action.
+  private var resolveTime = 0
+  private var decisionTime = 0
+  /// When the delay ends, and whether the machine has just given way to a newer version.
+  private var deadline: (time: Int, isInherited: Bool)?
+  /// Whether the round has waited, and has then learned that the tag names something else.
+  private var wait = (hasWaited: false, isOvertaken: false)
 
   /// The round's version, whether the tag has withdrawn it, and whether the machine could know.
   private var round: (content: Content, isWithdrawn: Bool, isKnown: Bool, hasAsked: Bool)?
@@ -35,10 +49,10 @@ struct DeploymentSimulation {
   private var contact: (family: UInt64, time: Int, trail: HistoryTrail)?
   private var lastOffer: (family: UInt64, time: Int, trail: HistoryTrail)?
   private var restoresSinceContact = 0
-  private var rejected: Content?
+  var rejected: Content?
   private var held: Content?
   /// Runs once the machine's decision is on disk. A kill before that undoes the decision.
-  private var onSave: ((inout Self) -> Void)?
+  var onSave: [(inout Self) -> Void] = []
 
   init(seed: UInt64) {
     random = SplitMix64(seed: seed)
@@ -61,9 +75,12 @@ struct DeploymentSimulation {
   mutating func run(rounds: Int) throws {
     for _ in 0..<rounds {
       if chance(40) { changeServer() }
+      if chance(30) { changeMachine() }
       try chance(4) ? pullByHand() : runRound()
     }
     hasFaults = false
+    trees.isFull = false
+    time += 600
     for _ in 0..<2 { try runRound() }
     try require(
       server.target == nil || isAtTarget || report.failure != nil, "it is behind, and does not say why")
@@ -85,17 +102,17 @@ struct DeploymentSimulation {
   }
   private var now: Duration { .seconds(time) }
 
-  private var report: MachineReport {
+  var report: MachineReport {
     var report = MachineReport(name: "")
     machine.describe(in: &report)
     return report
   }
 
-  private func require(_ condition: Bool, _ complaint: String) throws {
+  func require(_ condition: Bool, _ complaint: String) throws {
     if !condition { throw Violation(description: "\(complaint), at \(time), before \(machine.action)") }
   }
 
-  private mutating func chance(_ percent: UInt64) -> Bool { hasFaults && random.next() % 100 < percent }
+  mutating func chance(_ percent: UInt64) -> Bool { hasFaults && random.next() % 100 < percent }
 
   // MARK: The operator
 
@@ -135,95 +152,163 @@ struct DeploymentSimulation {
 
   private mutating func pullByHand() throws {
     let follower = exchange(&machine, with: Machine(Self.settings(isUnattended: false)))
-    defer { machine = follower }
+    deadline = nil
+    defer {
+      machine = follower
+      deadline = nil
+    }
     try runRound()
   }
 
   // MARK: The driver
 
   private mutating func runRound() throws {
-    (round, onSave) = (nil, nil)
-    machine.begin(at: disk)
+    round = nil
+    onSave = []
+    hasSeenVerdict = false
+    commands.hasFetched = false
+    wait = (false, false)
+    if rejected != nil, chance(10) { requestRetry() }
+    machine.begin(at: disk, now: now)
     while !isKilled() {
-      disk.record = DeploymentRecord(decoding: machine.site.record.encode()) ?? .init(unreadableAt: "")
-      onSave.take()?(&self)
+      save()
+      try judgeStart()
       try require(report.running == disk.current?.offer.content, "the report names other content")
-      let isActivated = disk.current != nil && disk.current?.name == disk.activated?.name
+      let isActivated = disk.current != nil && !commands.isExecOwed
       try require(report.isExecuted == isActivated, "the report is wrong about --exec")
       try require(
         isActivated || disk.current == nil || report.isChanging || report.failure != nil,
         "an unfinished deployment counts")
       try require(rejected == nil || report.failure != nil, "the report hides a rollback")
       if case .finish = machine.action { return }
+      decisionTime = time
       time += 1
       while chance(12) { changeServer() }
+      if chance(8) { changeMachine() }
       let action = machine.action
-      let event = try perform(action)
+      let fault = try fault(in: action)
+      guard let event = try fault ?? perform(action) else { return restart() }
       if isKilled() { return }
       machine.step(event, now: now)
-      try judge(action, event)
+      try judge(action, event, isFault: fault != nil)
+    }
+  }
+
+  private mutating func save() {
+    let record = machine.site.record
+    disk.record = DeploymentRecord(decoding: record.encode()) ?? .init(unreadableAt: "")
+    disk.record.attempts = AttemptRecord(decoding: record.attempts.encode()) ?? AttemptRecord()
+    for change in exchange(&onSave, with: []) { change(&self) }
+    if rejected == nil { commands.hasGoodTreeFailed = false }
+  }
+
+  private mutating func requestRetry() {
+    seen.insert(.retry)
+    machine.retry()
+    onSave.append {
+      $0.rejected = nil
+      $0.commands.excused = nil
     }
   }
 
   private mutating func isKilled() -> Bool {
     guard chance(2) else { return false }
     seen.insert(.kill)
-    machine = Machine(machine.settings)
+    if disk.record.attempts.starts[.check] != nil { hasCheckDied = true }
+    restart()
     return true
   }
 
-  private mutating func perform(_ action: Machine.Action) throws -> Machine.Event {
-    if action != .confirm, chance(8), let cause = FailureCause.allCases.randomElement(using: &random),
-      cause != .massDeletion
-    {
-      try require(policy.failed(cause, now: now, using: &random) != .exit, "\(cause) ends the follower")
-      return .failed(cause, "\(cause)", freeBytes: 0)
-    }
+  private mutating func restart() {
+    machine = Machine(machine.settings)
+    deadline = nil
+  }
+
+  private mutating func fault(in action: Machine.Action) throws -> Machine.Event? {
+    guard action != .confirm, action != .reuseKeptTree, chance(8),
+      let cause = FailureCause.allCases.randomElement(using: &random), cause != .massDeletion
+    else { return nil }
+    try require(policy.failed(cause, now: now, using: &random) != .exit, "\(cause) ends the follower")
+    return .failed(cause, "\(cause)", freeBytes: 0)
+  }
+
+  /// - Returns: `nil` if the process ends.
+  private mutating func perform(_ action: Machine.Action) throws -> Machine.Event? {
     switch action {
     case .resolve:
       (round, hasServerChanged) = (server.target.map { ($0, false, false, false) }, false)
+      resolveTime = time
       if let target = server.target { machine.offered(.init(target, bytes: 1000)) }
       let continues = machine.followed.trail.map(server.continues) ?? true
       return .resolved(
         hasTarget: server.target != nil, .server(server.position, continues: continues),
         freeBytes: hasFaults ? 0 : 1000)
     case .build(let forbidsLoss): return try build(forbidsLoss)
+    case .reuseKeptTree:
+      guard let content = round?.content, let name = trees.intactTree(of: content), name != disk.current?.name
+      else { return .treeUnusable }
+      trees.next = (.init(offer: .init(content)), name, false)
+      return .built(isNew: true)
     case .check:
       if chance(10) { return .commandFailed("exit code 1") }
-      next?.isChecked = true
-    case .delay:
-      seen.insert(.delay)
-      try require(
-        disk.current.map { $0.offer.content.version <= round?.content.version ?? 0 } ?? false,
-        "it waits in vain")
+      trees.next?.isChecked = true
+    case .delay(let rest): try delay(rest)
     case .confirm:
       round?.hasAsked = true
       if !chance(10) { readTag() }
     case .discard:
       try require(round?.isWithdrawn == true || hasServerChanged, "a move forward starves the machine")
       seen.insert(.withdrawal)
-      next = nil
-    case .switchTree:
-      guard let round, let next = next.take() else { throw Violation(description: "no tree to switch to") }
-      try require(next == (round.content, true), "the tree is not verified")
-      try require(round.hasAsked && !round.isKnown, "a withdrawn version goes live")
-      if server.target?.version ?? 0 > round.content.version { seen.insert(.finishAfterForwardMove) }
-      disk.current = .init("\(time)", .init(round.content))
-      return .switched(to: "\(time)")
-    case .exec:
-      try require(disk.current?.offer.content != rejected, "a rejected version runs again")
-      if chance(25) { return chance(25) ? .commandInterrupted("ended") : .commandFailed("exit code 1") }
-      disk.activated = disk.current
-    case .goBack:
-      guard let good = disk.activated, disk.current?.offer.content == rejected else {
-        throw Violation(description: "it goes back without cause")
-      }
-      seen.insert(.rollback)
-      disk.current = .init("\(time)", good.offer)
-      return .switched(to: "\(time)")
-    case .prune, .prepare, .finish: break
+      trees.next = nil
+    case .giveWay:
+      try require(deadline.map { resolveTime < $0.time } ?? true, "frequent releases starve the machine")
+      seen.insert(.gaveWay)
+    case .switchTree: return try switchTree()
+    case .exec: return try exec()
+    case .goBack(let way): return try goBack(way)
+    case .prune(let previous): trees.prune(keeping: [disk.current?.name, disk.activated?.name, previous])
+    case .prepare, .finish: break
     }
     return .done
+  }
+
+  private mutating func delay(_ rest: Duration) throws {
+    seen.insert(.delay)
+    try require(
+      disk.current.map { $0.offer.content.version <= round?.content.version ?? 0 } ?? false,
+      "it waits in vain")
+    let end = decisionTime + Int(rest.seconds)
+    if let deadline, deadline.isInherited { try require(end <= deadline.time, "a newer version waits anew") }
+    deadline = (end, false)
+    wait.hasWaited = true
+    if chance(20), displaced == nil, !hasServerChanged, let root = disk.current?.offer.content.root {
+      seen.insert(.revertDuringDelay)
+      server.publish(at: time, root: root)
+    }
+    if chance(50) { readTag() }
+    if !machine.isObsolete { time = max(time, end) }
+  }
+
+  private mutating func switchTree() throws -> Machine.Event {
+    guard let round, let next = trees.next.take() else {
+      throw Violation(description: "no tree to switch to")
+    }
+    try require(next.tree.offer.content == round.content && next.isChecked, "the tree is not verified")
+    try require(round.hasAsked && !round.isKnown, "a withdrawn version goes live")
+    try require(
+      !wait.hasWaited || !wait.isOvertaken, "a version goes live that was replaced during its delay")
+    guard !next.tree.isEdited else {
+      seen.insert(.editBeforeSwitch)
+      return .treeEdited(SimulatedTrees.edits)
+    }
+    if server.target?.version ?? 0 > round.content.version { seen.insert(.finishAfterForwardMove) }
+    if next.name != nil { seen.insert(.keptTreeReused) }
+    let name = next.name ?? "\(time)"
+    trees.kept[name] = next.tree
+    disk.current = .init(name, next.tree.offer)
+    if name == disk.activated?.name { disk.activated = disk.current }
+    commands.isExecOwed = true
+    return .switched(to: name)
   }
 
   private mutating func build(_ forbidsLoss: Bool) throws -> Machine.Event {
@@ -237,7 +322,8 @@ struct DeploymentSimulation {
     if chance(50) { readTag() }
     if machine.isWithdrawn { return .done }
     if chance(3) { return .skipped("skipped 1") }
-    next = isRunning ? nil : (content, false)
+    if trees.isFull, !isRunning { return .failed(.diskFull, "full", freeBytes: 0) }
+    trees.next = isRunning ? nil : (.init(offer: .init(content)), nil, false)
     if isRunning { disk.current?.offer.content = content }
     if disk.current?.name == disk.activated?.name { disk.activated = disk.current }
     return .built(isNew: !isRunning)
@@ -245,24 +331,33 @@ struct DeploymentSimulation {
 
   private mutating func readTag() {
     machine.observed(server.tagState)
+    let running = disk.current?.offer.content
+    if server.target?.hasSameRoot(as: running) == true, round?.content.root != running?.root {
+      round?.isWithdrawn = true
+    }
     if round?.isWithdrawn == true, !hasServerChanged { round?.isKnown = true }
+    wait.isOvertaken = server.target?.version != round?.content.version
   }
 
   // MARK: The verdicts
 
-  private mutating func judge(_ action: Machine.Action, _ event: Machine.Event) throws {
-    let (content, running) = (round?.content, disk.current?.offer.content)
+  private mutating func judge(_ action: Machine.Action, _ event: Machine.Event, isFault: Bool) throws {
+    let content = round?.content
+    if case .finish(let outcome) = machine.action {
+      deadline = outcome == .withdrawn ? deadline.map { ($0.time, true) } : nil
+    }
     switch (action, event) {
+    case (.exec, _): try judgeExec(event)
+    case (.goBack(let way), _): try judgeWayBack(way, event, isFault: isFault)
     case (_, .resolved): try judgeSource()
-    case (_, .failed(.massDeletion, _, _)): onSave = { $0.held = content }
-    case (.exec, .commandFailed)
-    where rejected == nil && disk.activated.map({ $0.offer.content.root != running?.root }) == true:
-      try require(machine.action == .goBack, "a failed version stays live")
-      onSave = { $0.rejected = running }
-    case (.exec, .commandInterrupted): seen.insert(.interruption)
+    case (_, .failed(.massDeletion, _, _)): onSave.append { $0.held = content }
+    case (.build, .failed(.diskFull, _, _))
+    where !machine.isWithdrawn && content.flatMap(trees.intactTree) != nil:
+      try require(machine.action == .reuseKeptTree, "a full disk keeps the machine from a tree that it has")
     case (.switchTree, .switched), (_, .built(isNew: false)):
       let (isByHand, offered) = (!machine.settings.isUnattended, lastOffer)
-      onSave = {
+      deadline = nil
+      onSave.append {
         if $0.held.take() != nil, isByHand { $0.seen.insert(.release) }
         if isByHand, $0.contact != nil { ($0.contact, $0.restoresSinceContact) = (offered, 2) }
       }
@@ -301,8 +396,8 @@ struct DeploymentSimulation {
     guard !isHeld else { return }
     if target != nil, target == rejected { seen.insert(.refusedRetry) }
     if case .finish(.refused(.diskFull, _)) = machine.action { seen.insert(.shortage) }
-    onSave = {
-      if $0.rejected != target { $0.rejected = nil }
+    onSave.append {
+      if $0.rejected != target, $0.rejected.take() != nil { $0.commands.excused = nil }
       if isUnattended, $0.disk.current != nil || target != nil {
         ($0.contact, $0.restoresSinceContact) = ($0.lastOffer, $0.displaced == nil ? 0 : 2)
       }

@@ -31,7 +31,7 @@ import Testing
     mutating func round(
       _ number: UInt64, free: UInt64 = 0, at second: Int = 0, _ events: DeploymentMachine.Event...
     ) -> DeploymentMachine.Action {
-      machine.begin(at: site)
+      machine.begin(at: site, now: .seconds(second))
       machine.offered(.init(content(number), bytes: 100_000_000))
       for event in [.resolved(hasTarget: true, nil, freeBytes: free)] + events {
         machine.step(event, now: .seconds(second))
@@ -54,19 +54,20 @@ import Testing
       }
       seen.formUnion(simulation.seen)
     }
-    #expect(seeds.count < 100 || seen == Set(DeploymentSimulation.Sighting.allCases))
+    let unseen = DeploymentSimulation.Sighting.allCases.filter { !seen.contains($0) }
+    #expect(seeds.count < 100 || unseen.isEmpty, "never seen: \(unseen)")
   }
 
   @Test("a version that did not fit waits for clearly more space, another version, or an hour")
   func shortage() {
     var follower = Follower()
-    follower.round(2, .failed(.diskFull, "full", freeBytes: 16_000_000))
+    follower.round(2, .failed(.diskFull, "full", freeBytes: 16_000_000), .treeUnusable)
     let cases: [(UInt64, UInt64, Int)] = [(2, 16_100_000, 600), (2, 17_000_000, 1), (3, 0, 1), (2, 0, 3600)]
     #expect(
       cases.map { follower.round($0, free: $1, at: $2) == .build(forbidsLoss: false) } == [
         false, true, true, true,
       ])
-    follower.round(2, at: 3600, .failed(.diskFull, "full", freeBytes: 16_000_000))
+    follower.round(2, at: 3600, .failed(.diskFull, "full", freeBytes: 16_000_000), .treeUnusable)
     #expect(
       follower.round(2, free: 17_000_000, at: 7200)
         == .finish(.refused(.diskFull, "full; v2 waits for more disk space")))
@@ -118,16 +119,60 @@ import Testing
     #expect(follower.round(2, .built(isNew: true), .switched(to: "second"), .done) == .prepare)
   }
 
-  @Test("without a usable tree to go back to, the command is retried, and its failure stands meanwhile")
+  @Test(
+    "without a good version anywhere, the command is retried, and each failure looks for a way back again")
   func noGoodTree() {
     var follower = Follower { ($0.hasExec, $0.rollsBack) = (true, true) }
     follower.round(
-      2, .built(isNew: true), .switched(to: "second"), .commandFailed("exit code 1"), .treeUnusable, .done)
+      2, .built(isNew: true), .switched(to: "second"), .commandFailed("exit code 1"), .treeUnusable,
+      .failed(.outage, "unreachable", freeBytes: 0), .done)
     #expect(follower.round(2, .built(isNew: false)) == .exec && follower.report.failure?.stage == .exec)
     #expect(
-      follower.round(2, .built(isNew: false), .commandFailed("exit code 1")) == .prune(previous: "second"))
+      follower.round(2, .built(isNew: false), .commandFailed("exit code 1"), .treeUnusable) == .goBack(.fetch)
+    )
+    follower.machine.step(.failed(.outage, "unreachable", freeBytes: 0), now: .zero)
+    follower.site = follower.machine.site
     follower.round(2, .built(isNew: false), .done)
     #expect(follower.report.failure == nil && follower.report.isExecuted)
+  }
+
+  @Test(
+    "after three starts without a result a command fails, and rests for ten minutes",
+    arguments: [false, true])
+  func startsWithoutResult(isCheck: Bool) {
+    var follower = Follower { ($0.hasExec, $0.hasCheck) = (true, isCheck) }
+    if !isCheck { follower.site.current = .init("second", .init(Self.content(2))) }
+    func starts(at second: Int) -> Bool {
+      follower.round(2, at: second, .built(isNew: isCheck)) == (isCheck ? .check : .exec)
+    }
+    #expect([0, 1, 2, 3, 602, 603, 604].map(starts) == [true, true, true, false, false, true, false])
+    #expect(follower.report.failure?.stage == (isCheck ? .check : .exec))
+    follower.machine.retry()
+    #expect(starts(at: 605))
+  }
+
+  @Test("a tree that is edited before its switch is repaired once in a round")
+  func editedBeforeSwitch() {
+    var follower = Follower { $0.hasCheck = true }
+    let edits = TreeEdits(["a", "b", "c", "d", "e"].map { Array($0.utf8) })
+    let attempt: [DeploymentMachine.Event] = [.built(isNew: true), .done, .treeEdited(edits)]
+    #expect(follower.round(2, attempt[0], attempt[1], attempt[2]) == .build(forbidsLoss: false))
+    for event in attempt { follower.machine.step(event, now: .zero) }
+    #expect(follower.report.failure?.message.contains("edited: a, b, c and 2 more; --shared") == true)
+    #expect(follower.report.running == Self.content(1))
+  }
+
+  @Test("only the version that directly replaces a waiting one inherits its deadline")
+  func inheritedDeadline() {
+    var follower = Follower { ($0.switchDelay, $0.hasCheck) = (.seconds(30), true) }
+    follower.round(2, .built(isNew: true), .done, .done)
+    follower.machine.overtake()
+    for _ in 0..<2 { follower.machine.step(.done, now: .seconds(10)) }
+    #expect(follower.machine.action == .finish(.withdrawn))
+    follower.round(3, at: 10, .built(isNew: true), .commandFailed("exit code 1"))
+    #expect(follower.round(3, at: 20, .built(isNew: true), .done) == .delay(.seconds(10)))
+    #expect(follower.machine.switchTime == .seconds(30))
+    #expect(follower.round(4, at: 900, .built(isNew: true), .done) == .delay(.seconds(30)))
   }
 
   @Test(
@@ -140,8 +185,8 @@ import Testing
       .done)
     follower.site.current = .init("fourth", .init(.init(version: 2, root: nil)))
     if hasSucceeded { follower.site.activated = follower.site.current }
-    follower.machine.begin(at: follower.site)
-    #expect(follower.machine.action == (hasSucceeded ? .resolve : .goBack))
+    follower.machine.begin(at: follower.site, now: .zero)
+    #expect(follower.machine.action == (hasSucceeded ? .resolve : .goBack(.link)))
     #expect((follower.report.failure == nil) == hasSucceeded)
   }
 
@@ -182,15 +227,28 @@ import Testing
       HistoryTrail(SimulatedChannel(using: &random).position), "head", ["a", "b"]
     )
     record.hold = DeploymentRecord(unreadableAt: "é").hold
-    let intact = record.encode()
-    #expect(DeploymentRecord(decoding: intact) == record && record.rejection != nil)
+    record.attempts = AttemptRecord()
+    #expect(DeploymentRecord(decoding: record.encode()) == record && record.rejection != nil)
+    damage(record.encode(), using: &random) { DeploymentRecord(decoding: $0)?.encode() }
+    for event in [.switched(to: "third"), .commandFailed("exit code 1")] as [DeploymentMachine.Event] {
+      follower.machine.step(event, now: .zero)
+    }
+    follower.site = follower.machine.site
+    follower.round(2)
+    let attempts = follower.site.record.attempts
+    #expect(attempts.secondChance != nil && attempts.displacedTree == "first")
+    #expect(AttemptRecord(decoding: attempts.encode()) == attempts && attempts.starts[.exec]?.count == 1)
+    damage(attempts.encode(), using: &random) { AttemptRecord(decoding: $0)?.encode() }
+  }
+
+  private func damage(_ intact: [UInt8], using random: inout SplitMix64, recode: ([UInt8]) -> [UInt8]?) {
     for _ in 0..<testSize(20_000, sample: 2000) {
       var body = Array(
         intact.dropLast(Bool.random(using: &random) ? 4 : .random(in: 4..<intact.count, using: &random)))
       body[.random(in: body.indices, using: &random)] ^= .random(in: 1...255, using: &random)
-      #expect(DeploymentRecord(decoding: body + intact.suffix(4)) == nil)
+      #expect(recode(body + intact.suffix(4)) == nil)
       let sealed = body + [UInt8](littleEndian: CRC32C(body).rawValue)
-      #expect(DeploymentRecord(decoding: sealed)?.encode() ?? sealed == sealed)
+      #expect(recode(sealed) ?? sealed == sealed)
     }
   }
 }

@@ -58,10 +58,11 @@ struct SimulatedChannel {
     epochs = (epochs + [(EpochID(high: 1, low: random.next()), index)]).suffix(EpochHistory.capacity)
   }
 
-  mutating func publish(at time: Int) {
+  /// - Parameter root: that of an earlier version, for a revert.
+  mutating func publish(at time: Int, root: Digest? = nil) {
     let number = versions.last?.number.next ?? .first
     let note = VersionNote(session: SessionID(high: 1, low: 1), time: 0, writer: "")
-    let content = KeyspacePosition(root: SHA256.digest(Array("\(time)".utf8)), entries: 1, bytes: 1)
+    let content = KeyspacePosition(root: root ?? SHA256.digest(Array("\(time)".utf8)), entries: 1, bytes: 1)
     versions.append(VersionRecord(number: number, position: content, index: index + 1, note: note))
     move(to: number, at: time)
   }

@@ -137,7 +137,7 @@ def test_a_rollback_needs_no_source_and_survives_a_kill(machine, server):
 @only("single")
 @pytest.mark.parametrize("has_seal", [True, False])
 @pytest.mark.parametrize("is_edited", [True, False])
-def test_only_an_unedited_tree_is_rolled_back_to(machine, has_seal, is_edited):
+def test_a_rollback_has_the_verified_content_with_or_without_a_seal(machine, has_seal, is_edited):
     machine.deploy(1)
     if not has_seal:
         shutil.rmtree(machine.dest / ".streamdiff-atomic/seals")
@@ -145,8 +145,9 @@ def test_only_an_unedited_tree_is_rolled_back_to(machine, has_seal, is_edited):
         (machine.current / "weights").write_bytes(bytes(1000))
     machine.flags += ["--rollback-on-failure"]
     machine.mark("fail-exec-2")
-    assert machine.deploy(2)["rolled_back"] != is_edited
-    assert read_tree(machine.current) == release(2 if is_edited else 1)
+    assert machine.deploy(2)["rolled_back"]
+    assert read_tree(machine.current) == release(1)
+    assert ("has changed" in machine.pull.stderr.read_text()) == is_edited
 
 
 @only("single")

@@ -59,7 +59,7 @@ def machine(request, tmp_path, server):
 
 @pytest.mark.main_rows("server")
 @pytest.mark.parametrize("machine", ["server", "repository"], indirect=True)
-def test_an_update_looks_at_each_file_once_and_links_none(machine, tmp_path):
+def test_an_update_looks_at_each_file_twice_and_links_none(machine, tmp_path):
     log = tmp_path / "calls"
     machine.follows = False
     machine.deploy(release(1))
@@ -76,7 +76,8 @@ def test_an_update_looks_at_each_file_once_and_links_none(machine, tmp_path):
         deploy_from_spare(machine, release(number))
         calls = calls_before_switch(log.read_text()[start:])
         assert calls["linkat"] == calls["openat"] == 0
-        assert calls["newfstatat"] + calls["statx"] == FILES
+        # Once to confirm the scan, and once for the seal just before the switch.
+        assert calls["newfstatat"] + calls["statx"] == 2 * FILES
         assert calls["syncfs"] == 1
         assert read_tree(machine.current) == release(number)
 
@@ -87,7 +88,7 @@ def test_an_update_looks_at_each_file_once_and_links_none(machine, tmp_path):
     assert read_tree(machine.current) == release(2)
 
 
-def test_a_single_pull_looks_at_each_file_three_times(machine, tmp_path):
+def test_a_single_pull_looks_at_each_file_four_times(machine, tmp_path):
     machine.follows = False
     machine.deploy(release(1))
     machine.pull.process.wait(90)
@@ -95,7 +96,7 @@ def test_a_single_pull_looks_at_each_file_three_times(machine, tmp_path):
     command = [BINARY, "pull", machine.dest, "--atomic", "--server", machine.server.address]
     subprocess.run([*traced(tmp_path / "calls"), *command], check=True)
     calls = calls_before_switch((tmp_path / "calls").read_text())
-    assert (calls["newfstatat"] + calls["statx"], calls["linkat"], calls["openat"]) == (3 * FILES, FILES, 0)
+    assert (calls["newfstatat"] + calls["statx"], calls["linkat"], calls["openat"]) == (4 * FILES, FILES, 0)
 
 
 def overwrite_hiding_time(path):

@@ -13,8 +13,8 @@ import Synchronization
 ///     shared/                  the application's data, to which each tree links; see `SharedLinks`
 ///     set-aside/NAME/          the excluded files that only a removed tree had
 ///     .streamdiff-atomic/      the scan cache, `AppliedPaths`, the `TreeOrigin`, shared/: the paths that `SharedLinks`
-///                              remembers, seals/: each `TreeSeal`, the `RecordFile`, and `activated`: a link to the last tree
-///                              whose command succeeded
+///                              remembers, seals/: each `TreeSeal`, the `RecordFile`, `carrying`: see
+///                              `InPlaceSwitch`, and `activated`: a link to the last tree whose command succeeded
 ///     .streamdiff-atomic/spare/NAME/   a follower's `SpareTree`
 ///
 /// Each step ends with a rename, so a process that is killed leaves no incomplete tree under a name that others use. An
@@ -22,7 +22,7 @@ import Synchronization
 final class Deployment: Sendable {
   static let shared = "shared/"
   static let sharingSign = "\(state)/shared/"
-  private static let state = ".streamdiff-atomic"
+  static let state = ".streamdiff-atomic"
   private static let currentLink = "current"
   private static let activatedLink = "\(state)/activated"
   private static let trees = "trees/"
@@ -65,12 +65,29 @@ final class Deployment: Sendable {
     return liveTrees(at: path).current
   }
 
-  /// The current tree, and the last one whose command has succeeded. It takes no lock.
+  /// The current tree, and the last one whose command has succeeded, even if that is gone. It takes no lock.
   static func liveTrees(at path: String) -> (current: TreeName?, activated: TreeName?) {
-    func tree(_ link: String) -> TreeName? {
-      PathText.resolved("\(path)/\(link)").flatMap { TreeName(PathText.split($0).name) }
-    }
-    return (tree(currentLink), tree(activatedLink))
+    let current = PathText.resolved(currentPath(in: path)).flatMap { TreeName(PathText.split($0).name) }
+    let root = try? RootedDirectory(opening: TreeLocation(directory: path))
+    return (current, root.flatMap { target(of: activatedLink, in: $0) })
+  }
+
+  /// The tree that has the application's files: the current one, or if its link is gone the activated or the newest one.
+  /// It takes no lock.
+  static func baseTree(at path: String) -> TreeName? {
+    let live = liveTrees(at: path)
+    if let current = live.current { return current }
+    guard exists(at: path), let root = try? RootedDirectory(opening: TreeLocation(directory: path)),
+      let trees = try? deployedTrees(in: root)
+    else { return nil }
+    return trees.first { $0 == live.activated } ?? trees.first
+  }
+
+  /// Leads to `baseTree`, through the link if there is one.
+  static func basePath(in path: String) -> String {
+    let current = currentPath(in: path)
+    guard PathText.resolved(current) == nil, let tree = baseTree(at: path) else { return current }
+    return self.path(of: tree.description, in: path)
   }
 
   static func freeBytes(at path: String) -> UInt64 {
@@ -114,6 +131,8 @@ final class Deployment: Sendable {
   /// `nil` before the first switch, and if someone has removed the tree.
   var current: TreeName? { target(of: Self.currentLink).flatMap { has(Self.place(of: $0)) ? $0 : nil } }
   var activated: TreeName? { target(of: Self.activatedLink) }
+  /// See `baseTree`.
+  var base: TreeName? { current ?? Self.baseTree(at: path) }
   var statePath: String { "\(path)/\(Self.state)" }
   var nextPath: String { "\(path)/\(Self.next)" }
 
@@ -131,10 +150,10 @@ final class Deployment: Sendable {
   /// Whether an earlier pull has left a tree to continue.
   var hasNext: Bool { has(Self.next) }
 
-  /// Starts the next tree as a copy of the current one.
+  /// Starts the next tree as a copy of `base`.
   /// - Parameters:
   ///   - requiresKept: whether the copy must have the excluded paths, because no pull brings them back.
-  ///   - base: see `TreeLinker`. It may be the next tree itself.
+  ///   - base: see `TreeLinker`.
   /// - Returns: the entries that the copy lacks.
   func linkNext(
     _ local: LocalPaths, requiresKept: Bool, base: (tree: KeptTree, copies: Bool)? = nil,
@@ -143,13 +162,15 @@ final class Deployment: Sendable {
     throws(FileError) -> SkippedEntries
   {
     let linking = "\(Self.trees).linking"
-    if base?.tree.path != nextPath { try discardNext() }
-    guard let current else {
+    try discardNext()
+    guard let current = self.base else {
       try root.makeDirectories([Array(Self.next.utf8)], mode: 0o755)
       return SkippedEntries()
     }
-    if let spare = spare.withLock({ $0.take() }), spare.isCopy(of: current, local), !hasNext,
-      let linker = try? spare.update(from: path(of: current), local, requiresKept: requiresKept, base: base),
+    let bytecode = PythonCache(of: current, at: path, local)
+    if let spare = spare.withLock({ $0.take() }), spare.isCopy(of: current, local),
+      let linker = try? spare.update(
+        from: path(of: current), local, requiresKept: requiresKept, bytecode: bytecode, base: base),
       (try? rename(Self.sparePlace(of: current), to: Self.next)) != nil
     {
       unlinkat(lock.root.descriptor, Self.spares, AT_REMOVEDIR)
@@ -161,9 +182,11 @@ final class Deployment: Sendable {
     return try keepingCache { () throws(FileError) in
       try root.removeTree(Array("\(linking)/".utf8))
       try makeDirectory(linking, mode: 0o700)
+      // Half a tree would take the last space of a full disk.
+      defer { try? root.removeTree(Array("\(linking)/".utf8)) }
       let linker = try TreeLinker(
-        linking: path(of: current), into: "\(path)/\(linking)", local, requiresKept: requiresKept, base: base)
-      if hasNext { try retire(Self.next) }
+        linking: path(of: current), into: "\(path)/\(linking)", local, requiresKept: requiresKept,
+        bytecode: bytecode, base: base)
       try rename(linking, to: Self.next)
       if let warning = linker.ownerWarning { warn(warning) }
       return linker.omitted
@@ -182,10 +205,14 @@ final class Deployment: Sendable {
     let tree = TreeName(after: try deployedTrees().first, version: seal.version, root: seal.root)
     seal.save(for: tree, at: path)
     try rename(Self.next, to: Self.place(of: tree))
-    guard streamdiff_syncfs(lock.root.descriptor) == 0 else { throw .system("sync", path: path) }
-    try point(Self.currentLink, to: tree)
-    TreeOrigin(in: self).record(seal, of: tree)
+    try sync()
+    try makeCurrent(tree, seal)
     return tree
+  }
+
+  func makeCurrent(_ tree: TreeName, _ seal: TreeSeal?) throws(FileError) {
+    try point(Self.currentLink, to: tree)
+    if let seal { TreeOrigin(in: self).record(seal, of: tree) }
   }
 
   // MARK: The spare tree
@@ -198,7 +225,9 @@ final class Deployment: Sendable {
       do throws(FileError) {
         try root.removeTree(all)
         for name in [Self.spares, place] { try makeDirectory(name, mode: 0o700) }
-        return try SpareTree(linking: path(of: current), named: current, into: "\(path)/\(place)", local)
+        return try SpareTree(
+          linking: path(of: current), named: current, into: "\(path)/\(place)", local,
+          bytecode: PythonCache(of: current, at: path, local))
       } catch {
         try root.removeTree(all)
         throw error
@@ -222,10 +251,6 @@ final class Deployment: Sendable {
 
   // MARK: Deployed trees
 
-  func restoreMissingLink(to tree: TreeName) throws(FileError) {
-    if current == nil { try point(Self.currentLink, to: tree) }
-  }
-
   func noteActivation(of tree: TreeName) throws(FileError) { try point(Self.activatedLink, to: tree) }
 
   /// Removes all but `count` trees, the `preserved` ones, and the activated one, which programs may still use.
@@ -238,7 +263,7 @@ final class Deployment: Sendable {
   func prune(keeping count: Int, previous: TreeName?, preserved: [String], saving local: LocalPaths?)
     throws(FileError) -> Bool
   {
-    let (current, activated) = (current, activated)
+    let (current, activated) = (base, activated)
     let trees = try deployedTrees()
     let used = trees.filter { $0 == current } + trees.filter { $0 == previous && $0 != current }
     let old = (used + trees.filter { !used.contains($0) }).dropFirst(count).filter {
@@ -263,7 +288,8 @@ final class Deployment: Sendable {
       }
     }
     if current.map({ has(Self.sparePlace(of: $0)) }) != true { retireSpare() }
-    TreeSeal.keep(of: try deployedTrees(), at: path)
+    // Its seal names the version of an activated tree that is gone.
+    TreeSeal.keep(of: try deployedTrees() + [activated].compactMap { $0 }, at: path)
     try removeRetired()
     if let failure { throw failure }
     return !old.isEmpty
@@ -277,18 +303,25 @@ final class Deployment: Sendable {
     else {
       return
     }
+    try sync()
+  }
+
+  func sync() throws(FileError) {
     guard streamdiff_syncfs(lock.root.descriptor) == 0 else { throw .system("sync", path: path) }
   }
 
   /// Newest first.
-  func deployedTrees() throws(FileError) -> [TreeName] {
+  func deployedTrees() throws(FileError) -> [TreeName] { try Self.deployedTrees(in: root) }
+
+  private static func deployedTrees(in root: RootedDirectory) throws(FileError) -> [TreeName] {
     try root.names(in: Array(Self.trees.utf8)).compactMap { TreeName($0) }.sorted { $0.serial > $1.serial }
   }
 
   /// Linking and unlinking change the stamps of the current tree's files, which would void the scan cache.
   private func keepingCache<Value>(_ body: () throws(FileError) -> Value) throws(FileError) -> Value {
     nextScan.save()
-    guard let current, let tree = try? RootedDirectory(opening: TreeLocation(directory: path(of: current))),
+    guard let current = base,
+      let tree = try? RootedDirectory(opening: TreeLocation(directory: path(of: current))),
       let cache = ScanCacheFile(of: path(of: current), ScanOptions(cache: Self.cache(in: path))),
       let known = cache.load()?.content(distrusting: [])
     else { return try body() }
@@ -305,7 +338,9 @@ final class Deployment: Sendable {
 
   private func has(_ name: String) -> Bool { (try? root.status(of: Array(name.utf8))) != nil }
 
-  private func target(of link: String) -> TreeName? {
+  private func target(of link: String) -> TreeName? { Self.target(of: link, in: root) }
+
+  private static func target(of link: String, in root: RootedDirectory) -> TreeName? {
     guard let target = try? FileReader(root).target(of: Array(link.utf8)) else { return nil }
     let words = target.split(separator: UInt8(ascii: "/")).suffix(2)
     return words.first?.elementsEqual(Self.trees.utf8.dropLast()) == true
@@ -315,13 +350,25 @@ final class Deployment: Sendable {
   private func point(_ link: String, to tree: TreeName) throws(FileError) {
     let temporary = "\(Self.state)/link"
     let target = (link == Self.currentLink ? "" : "../") + Self.place(of: tree)
-    unlinkat(lock.root.descriptor, temporary, 0)
-    guard symlinkat(target, lock.root.descriptor, temporary) == 0 else {
-      throw .system("symlink", path: "\(path)/\(link)")
-    }
+    try makeLink(temporary, holding: target)
     try rename(temporary, to: link)
     let parent = try root.parent(of: Array(link.utf8)).directory
     guard fsync(parent.descriptor) == 0 else { throw .system("sync", path: path) }
+  }
+
+  /// A short link takes no block. If the disk has no inode for it, the caches give up theirs.
+  func makeLink(_ name: String, holding text: String) throws(FileError) {
+    unlinkat(lock.root.descriptor, name, 0)
+    if symlinkat(text, lock.root.descriptor, name) == 0 { return }
+    let failure = FileError.system("symlink", path: "\(path)/\(name)")
+    guard failure.code == .noSpace else { throw failure }
+    removeSpare()
+    // Each cache is named by a digest.
+    for file in (try? root.names(in: Array("\(Self.state)/".utf8))) ?? []
+    where file.count > 2 * Digest.byteCount {
+      unlinkat(lock.root.descriptor, "\(Self.state)/\(PathText.string(file))", 0)
+    }
+    guard symlinkat(text, lock.root.descriptor, name) == 0 else { throw failure }
   }
 
   private func retire(_ name: String) throws(FileError) {

@@ -1,42 +1,83 @@
 import Glibc
 import StreamDiffCore
 
-/// The file of a `DeploymentRecord`. Calls block.
+/// The files of a `DeploymentRecord`: `record`, and `attempts` for its `AttemptRecord`. Calls block.
 ///
-/// It is readable for all who can enter its directory, so that a pull under `sudo` does not lock the follower out.
+/// Each has a second file with the suffix `.new`. A write overwrites that one and then exchanges the two, so it needs no new
+/// block on a full disk. They are readable for all who can enter their directory, so that a pull under `sudo` does not lock
+/// the follower out.
 struct RecordFile {
   private static let maximumBytes: Int = 1 << 20
+  private static let names: (record: String, attempts: String) = ("record", "attempts")
 
   private let directory: String
-  private var path: String { "\(directory)/record" }
 
   init(ofDeploymentAt path: String) { directory = Deployment.statePath(in: path) }
 
   /// Takes no lock.
   func read() -> DeploymentRecord {
-    guard PathText.exists(path) else { return DeploymentRecord() }
-    return (try? bytes()).flatMap(DeploymentRecord.init(decoding:))
-      ?? DeploymentRecord(unreadableAt: PathText.display(path))
+    let path = "\(directory)/\(Self.names.record)"
+    var record =
+      !PathText.exists(path)
+      ? DeploymentRecord()
+      : read(Self.names.record, as: DeploymentRecord.init(decoding:))
+        ?? DeploymentRecord(unreadableAt: PathText.display(path))
+    record.attempts = read(Self.names.attempts, as: AttemptRecord.init(decoding:)) ?? AttemptRecord()
+    return record
   }
 
-  /// Replaces the file atomically and durably. The caller holds the lock of the deployment.
+  /// Replaces the files atomically and durably. The caller holds the lock of the deployment.
   func write(_ record: DeploymentRecord) throws {
     let parent = try TreeLocation(directory: directory).openDirectory(O_RDONLY)
     defer { extendLifetime(parent) }
-    unlinkat(parent.descriptor, "record.new", 0)
-    let descriptor = openat(parent.descriptor, "record.new", O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o644)
+    var failure: (any Error)?
+    for (name, bytes) in [
+      (Self.names.record, record.encode()), (Self.names.attempts, record.attempts.encode()),
+    ]
+    where (try? self.bytes(of: name)) != bytes {
+      do { try replace(name, by: bytes, in: parent) } catch { failure = error }
+    }
+    if let failure { throw failure }
+  }
+
+  private func read<Value>(_ name: String, as decode: ([UInt8]) -> Value?) -> Value? {
+    // Two writes of another pull may have overwritten the file that this one has opened.
+    (0..<3).lazy.compactMap { _ in try? bytes(of: name) }.compactMap(decode).first
+  }
+
+  private func replace(_ name: String, by bytes: [UInt8], in parent: OpenFile) throws {
+    let spare = "\(name).new"
+    try overwrite(spare, with: bytes, in: parent)
+    let isExchanged = parent.exchange(Array(spare.utf8)[...], with: Array(name.utf8)[...], in: parent)
+    guard isExchanged || renameat(parent.descriptor, spare, parent.descriptor, name) == 0,
+      fsync(parent.descriptor) == 0
+    else { throw FileError.system("save", path: "\(directory)/\(name)") }
+    if !isExchanged { try? overwrite(spare, with: bytes, in: parent) }
+  }
+
+  private func overwrite(_ name: String, with bytes: [UInt8], in parent: OpenFile) throws {
+    let path = "\(directory)/\(name)"
+    var status = stat()
+    let exists = fstatat(parent.descriptor, name, &status, AT_SYMLINK_NOFOLLOW) == 0
+    // A backup may have given the file a second name.
+    let isOwn =
+      exists && status.st_mode & S_IFMT == S_IFREG && status.st_uid == geteuid() && status.st_nlink == 1
+    if !isOwn { unlinkat(parent.descriptor, name, 0) }
+    let flags = O_WRONLY | O_NOFOLLOW | O_CLOEXEC | (isOwn ? 0 : O_CREAT | O_EXCL)
+    let descriptor = openat(parent.descriptor, name, flags, 0o644)
     guard descriptor >= 0 else { throw FileError.system("create", path: path) }
     let file = OpenFile(owning: descriptor)
     defer { extendLifetime(file) }
     _ = try file.setMode(0o644, path: path)
-    try record.encode().withUnsafeBytes { try file.write($0, at: 0, path: path) }
-    guard fsync(descriptor) == 0, renameat(parent.descriptor, "record.new", parent.descriptor, "record") == 0,
-      fsync(parent.descriptor) == 0
-    else { throw FileError.system("save", path: path) }
+    try bytes.withUnsafeBytes { try file.write($0, at: 0, path: path) }
+    guard ftruncate(descriptor, off_t(bytes.count)) == 0, fsync(descriptor) == 0 else {
+      throw FileError.system("save", path: path)
+    }
   }
 
-  private func bytes() throws -> [UInt8] {
-    let file = try RootedDirectory(opening: TreeLocation(directory: directory)).file(Array("record".utf8))
+  private func bytes(of name: String) throws -> [UInt8] {
+    let path = "\(directory)/\(name)"
+    let file = try RootedDirectory(opening: TreeLocation(directory: directory)).file(Array(name.utf8))
     var bytes = [UInt8](repeating: 0, count: min(Int(try file.status(path: path).st_size), Self.maximumBytes))
     _ = try bytes.withUnsafeMutableBytes { try file.read(into: $0, at: 0, path: path) }
     return bytes

@@ -41,7 +41,7 @@ struct SetAside {
             (try? $0.status(of: path)).map { FileStamp($0).identity } == identity
           })
       else { return }
-      try save(path, of: old, as: Array("\(Self.directory)\(name)/".utf8) + path)
+      try save(path, of: old, named: name)
       hasSaved = true
     }
     return hasSaved
@@ -55,17 +55,27 @@ struct SetAside {
       && (try? root.status(of: Deployment.shared.utf8 + path)).map { FileStamp($0).identity } != identity
   }
 
-  private func save(_ path: [UInt8], of old: RootedDirectory, as place: [UInt8]) throws(FileError) {
+  /// Gives one file of a tree a second name, or else moves it.
+  func save(_ path: [UInt8], of old: RootedDirectory, named tree: TreeName) throws(FileError) {
+    var place = Array("\(Self.directory)\(tree)/".utf8) + path
+    // A tree that has been live twice may have had two files under one name.
+    if !DirectoryKey.isDirectory(path), let taken = try? root.status(of: place),
+      let inode = try? old.status(of: path).st_ino, taken.st_ino != inode
+    {
+      place += ".\(inode)".utf8
+    }
     let slashes: [Int] = place.indices.dropLast().filter { place[$0] == UInt8(ascii: "/") }
     try root.makeDirectories(slashes.map { Array(place[...$0]) }, mode: 0o700)
     let (from, name) = try old.parent(of: path)
-    let to: OpenFile = try root.parent(of: place).directory
+    let (to, newName) = try root.parent(of: place)
     let isSaved: Bool = withCString(name) { name in
-      if linkat(from.descriptor, name, to.descriptor, name, 0) == 0 { return true }
-      // An interrupted pull may have linked it already. A file of another user can only be moved.
-      guard errno == EEXIST else { return renameat(from.descriptor, name, to.descriptor, name) == 0 }
-      let inodes = [try? old.status(of: path), try? root.status(of: place)].map { $0?.st_ino }
-      return inodes[0] == inodes[1]
+      withCString(newName) { newName in
+        if linkat(from.descriptor, name, to.descriptor, newName, 0) == 0 { return true }
+        // An interrupted pull may have linked it already. A file of another user can only be moved.
+        guard errno == EEXIST else { return renameat(from.descriptor, name, to.descriptor, newName) == 0 }
+        let inodes = [try? old.status(of: path), try? root.status(of: place)].map { $0?.st_ino }
+        return inodes[0] == inodes[1]
+      }
     }
     guard isSaved else { throw old.namingOwner(in: .system("set aside", path: old.display(path)), of: path) }
   }

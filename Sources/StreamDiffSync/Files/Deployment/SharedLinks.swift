@@ -42,7 +42,7 @@ struct SharedLinks {
 
   /// Refuses a current tree that has data of its own in the place of a link, or the journal of a database that was there.
   static func check(_ shared: [LocalPaths.Shared], in path: String) throws(FileError) {
-    let current: String = Deployment.currentPath(in: path)
+    let current: String = Deployment.basePath(in: path)
     guard !shared.isEmpty, PathText.exists(current) else { return }
     let tree = try RootedDirectory(opening: TreeLocation(directory: current))
     for entry in shared where !isLinked(entry, in: tree) {

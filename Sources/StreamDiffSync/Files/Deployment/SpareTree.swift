@@ -14,7 +14,7 @@ struct SpareTree: Sendable {
   private struct Directory {
     let path: [UInt8]
     /// The stamp in the current tree before the linking. Each new, removed or replaced name changes it. `nil` if the directory
-    /// holds a local path, or if the stamp was too recent to show the next change.
+    /// holds a local path or bytecode, or if the stamp was too recent to show the next change.
     let original: FileStamp?
     let copy: FileStamp
   }
@@ -29,12 +29,15 @@ struct SpareTree: Sendable {
   private let directories: [Directory]
 
   /// - Parameter path: an empty directory on the file system of `current`.
-  init(linking current: String, named tree: TreeName, into path: String, _ local: LocalPaths)
+  init(
+    linking current: String, named tree: TreeName, into path: String, _ local: LocalPaths,
+    bytecode: PythonCache
+  )
     throws(FileError)
   {
     (self.path, self.tree, patterns) = (path, tree, local.patterns)
     let stamps = try Self.directoryStamps(of: current, local)
-    let linker = try TreeLinker(sparing: current, into: path, local)
+    let linker = try TreeLinker(sparing: current, into: path, local, bytecode: bytecode)
     if let first = linker.omitted.listed.first { throw FileError(.refused, first.reason) }
     let copy = try RootedDirectory(opening: TreeLocation(directory: path))
     var directories: [Directory] = []
@@ -58,7 +61,8 @@ struct SpareTree: Sendable {
   /// Catches up with the current tree, or turns the copy into one of `base`. See `TreeLinker`.
   /// - Throws: `.changed` if someone has changed a directory of the copy.
   func update(
-    from current: String, _ local: LocalPaths, requiresKept: Bool, base: (tree: KeptTree, copies: Bool)?
+    from current: String, _ local: LocalPaths, requiresKept: Bool, bytecode: PythonCache,
+    base: (tree: KeptTree, copies: Bool)?
   ) throws(FileError) -> TreeLinker {
     let copy = try RootedDirectory(opening: TreeLocation(directory: path))
     let original = try RootedDirectory(opening: TreeLocation(directory: current))
@@ -75,7 +79,8 @@ struct SpareTree: Sendable {
       differing.append(directory.path)
     }
     return try TreeLinker(
-      updating: path, in: differing, from: current, local, requiresKept: requiresKept, base: base)
+      updating: path, in: differing, from: current, local, requiresKept: requiresKept, bytecode: bytecode,
+      base: base)
   }
 
   /// See `Directory.original`.
@@ -87,7 +92,7 @@ struct SpareTree: Sendable {
     var waiting: [[UInt8]] = [[]]
     while let path = waiting.popLast() {
       let status = try tree.status(of: path)
-      var isWatchable = isBeyondTick(status.st_ctim)
+      var isWatchable = isBeyondTick(status.st_ctim) && !PythonCache.contains(path)
       for entry in try tree.entries(in: path).map(\.path) {
         if local.contains(entry) {
           isWatchable = isWatchable && local.isDisposable(entry)

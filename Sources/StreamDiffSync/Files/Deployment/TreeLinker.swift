@@ -28,11 +28,12 @@ struct TreeLinker {
   /// - Parameters:
   ///   - target: an empty directory on the file system of `current`.
   ///   - requiresKept: whether no excluded path may be omitted. Disposable paths always are.
+  ///   - bytecode: that of `current`.
   ///   - base: supplies the keyspace's files, so that only the excluded ones come from `current`. With `copies`, small files
   ///     that differ get a new modification time, since an HTTP cache would take an older one for unchanged.
   init(
     linking current: String, into target: String, _ local: LocalPaths, requiresKept: Bool,
-    base: (tree: KeptTree, copies: Bool)?
+    bytecode: PythonCache, base: (tree: KeptTree, copies: Bool)?
   ) throws(FileError) {
     try self.init(from: base?.tree.path ?? current, to: target, local, requiresKept: requiresKept)
     created = [([], source)]
@@ -42,7 +43,7 @@ struct TreeLinker {
       }
       try linkKeptEntries(of: current)
     } else {
-      try link { !local.isDisposable($0) }
+      try link { !local.isDisposable($0) && !bytecode.isGenerated($0) }
     }
     // With an empty tree to compare, the deletion guard would let any keyspace through.
     if linked == 0, var failure = lastFailure {
@@ -53,10 +54,12 @@ struct TreeLinker {
   }
 
   /// Starts a `SpareTree`, which lacks all local paths.
-  init(sparing current: String, into target: String, _ local: LocalPaths) throws(FileError) {
+  init(sparing current: String, into target: String, _ local: LocalPaths, bytecode: PythonCache)
+    throws(FileError)
+  {
     try self.init(from: current, to: target, local, requiresKept: false)
     created = [([], source)]
-    try link { !local.contains($0) }
+    try link { !local.contains($0) && !bytecode.isGenerated($0) }
     try finishDirectories()
   }
 
@@ -64,13 +67,15 @@ struct TreeLinker {
   /// - Parameter directories: those of `target` that may differ, parents first.
   init(
     updating target: String, in directories: [[UInt8]], from current: String, _ local: LocalPaths,
-    requiresKept: Bool, base: (tree: KeptTree, copies: Bool)?
+    requiresKept: Bool, bytecode: PythonCache, base: (tree: KeptTree, copies: Bool)?
   ) throws(FileError) {
     try self.init(from: base?.tree.path ?? current, to: target, local, requiresKept: requiresKept)
     changes = [:]
     for directory in directories {
       guard let (kept, copies) = base else {
-        try update(directory, copying: [], comparesOnlyMode: false) { !local.isDisposable($0) }
+        try update(directory, copying: [], comparesOnlyMode: false) {
+          !local.isDisposable($0) && !bytecode.isGenerated($0)
+        }
         continue
       }
       try update(directory, copying: copies ? kept.changed : [], comparesOnlyMode: copies) {
@@ -81,6 +86,18 @@ struct TreeLinker {
       changes = nil
       try linkKeptEntries(of: current)
     }
+    try finishDirectories()
+  }
+
+  /// Gives a tree these excluded entries of `current`, and the directories above them.
+  init(
+    adding paths: Set<[UInt8]>, of current: String, to target: String, _ local: LocalPaths, requiresKept: Bool
+  )
+    throws(FileError)
+  {
+    try self.init(from: current, to: target, local, requiresKept: requiresKept)
+    let parents = Set(paths.flatMap(DirectoryKey.parents))
+    try link { paths.contains($0) || parents.contains($0) }
     try finishDirectories()
   }
 

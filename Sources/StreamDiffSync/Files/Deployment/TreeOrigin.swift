@@ -52,6 +52,8 @@ struct TreeOrigin {
     var plan = ChangePlan(isDirectory: true)
     let location = TreeLocation(directory: Deployment.path(of: tree.description, in: path))
     try RootedDirectory(opening: location).forEachFile(skipping: local.contains) { path, status in
+      // Python adds bytecode by itself, and can do so again.
+      guard !PythonCache.contains(path) else { return }
       // About one piece for each 8 KiB.
       let pieces: Int = 1 + Int(status.st_size) >> 13
       plan.heldFiles = (plan.heldFiles ?? 0) + 1

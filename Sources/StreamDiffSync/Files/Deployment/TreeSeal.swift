@@ -3,10 +3,17 @@ import StreamDiffCore
 
 /// What a tree held when a pull last verified it. With its seal, a kept tree can be deployed again without a server.
 ///
-///     "SDSEAL01" | content | partial u8 | archive u8 | root 32 | publisher as text | files | CRC32C of all that, u32
-///     file: hash of the path u64 | hash of the modification time u32 | hash of the size u32
+///     "SDSEAL02" | content | partial u8 | archive u8 | root 32 | publisher as text | number of files u32
+///       | each `SealedEntry` | CRC32C of all that, u32
+///
+/// Release 0.5.0 wrote "SDSEAL01", without the number, and with only this for each file:
+///
+///     hash of the path u64 | hash of the modification time u32 | hash of the size u32
+///
+/// It takes a later seal for a missing one, and reads the tree instead.
 struct TreeSeal: Sendable {
-  private static let magic: [UInt8] = Array("SDSEAL01".utf8)
+  private static let magic: [UInt8] = Array("SDSEAL02".utf8)
+  private static let firstMagic: [UInt8] = Array("SDSEAL01".utf8)
 
   let offer: DeploymentMachine.Offer
   /// The root of what the pull has selected, after which the tree is named.
@@ -14,64 +21,72 @@ struct TreeSeal: Sendable {
   let isArchive: Bool
   /// See `PullClient.publisher`.
   let publisher: String?
+  private(set) var fileCount: Int = 0
   private var files: [UInt8] = []
+  private var hasFirstFormat: Bool = false
 
   init(_ offer: DeploymentMachine.Offer, root: Digest, isArchive: Bool, publisher: String?) {
     (self.offer, self.root, self.isArchive, self.publisher) = (offer, root, isArchive, publisher)
   }
 
   var version: UInt64? { offer.content.version > 0 ? offer.content.version : nil }
-  var fileCount: Int { files.count / 16 }
-  /// Eight bytes of the hash of each path.
-  var pathList: [UInt8] { (0..<fileCount).flatMap { files[16 * $0..<16 * $0 + 8] } }
+  /// Whether it can tell of each single file whether its content or mode has changed.
+  var isComplete: Bool { !hasFirstFormat && decoded.allSatisfy { $0.isDirectory || $0.digest != 0 } }
+  /// `nil` if it is unknown.
+  var topMode: UInt16? {
+    var reader = LittleEndianReader(hasFirstFormat ? [] : files)
+    return SealedEntry(reading: &reader, after: []).flatMap { $0.path.isEmpty ? $0.mode : nil }
+  }
 
-  /// This seal with the present files of a tree. Blocks.
-  /// - Parameter content: what a pull has just left in the tree, which saves the walk.
-  func listing(_ tree: String, _ local: LocalPaths, holding content: DirectoryContent? = nil)
-    throws(FileError)
-    -> TreeSeal
-  {
-    var seal = self
-    seal.files = []
-    func add(_ path: [UInt8], _ stamp: FileStamp) {
-      seal.files.append(littleEndian: SHA256.digest(path).shortened)
-      seal.files.append(littleEndian: Self.stamp(of: stamp))
+  /// Eight bytes of the hash of each file's path.
+  var pathList: [UInt8] {
+    guard !hasFirstFormat else { return (0..<fileCount).flatMap { files[16 * $0..<16 * $0 + 8] } }
+    return decoded.filter { !$0.isDirectory }.flatMap {
+      [UInt8](littleEndian: SHA256.digest($0.path).shortened)
     }
-    let directory = try RootedDirectory(opening: TreeLocation(directory: tree))
-    guard let content else {
-      directory.forEachFile(skipping: local.contains) { add($0, FileStamp($1)) }
-      return seal
-    }
-    for entry in content.entries where entry.kind != .directory {
-      let known = entry.kind == .file && entry.isCacheable ? entry.stamp : nil
-      if let stamp = known ?? (try? directory.status(of: entry.path)).map(FileStamp.init) {
-        add(entry.path, stamp)
-      }
-    }
+  }
+
+  /// This seal with other entries.
+  func listing(_ entries: [SealedEntry]) -> TreeSeal {
+    var seal = TreeSeal(offer, root: root, isArchive: isArchive, publisher: publisher)
+    var previous: [UInt8] = []
+    for entry in entries { entry.append(to: &seal.files, after: exchange(&previous, with: entry.path)) }
+    seal.fileCount = entries.count { !$0.isDirectory }
     return seal
   }
 
-  /// The listed files of a tree, and a hash of the modification times that have changed, which is 0 if none has. Blocks.
-  /// - Returns: `nil` if one is gone, or has another size.
-  func listedFiles(in tree: RootedDirectory) -> (inodes: [[UInt8]: FileStamp.Identity], touches: UInt64)? {
+  /// This seal with what a pull has verified in a tree. Blocks.
+  /// - Parameter unverified: the paths of `content` that differ from the keyspace.
+  func listing(_ content: DirectoryContent, in tree: String, except unverified: Set<[UInt8]> = [])
+    throws(FileError) -> TreeSeal
+  {
+    let directory = try RootedDirectory(opening: TreeLocation(directory: tree))
+    let listed = content.entries.lazy.filter { !$0.path.isEmpty && !unverified.contains($0.path) }
+    let top = SealedEntry([], try directory.status(of: []))
+    return listing([top] + listed.compactMap { SealedEntry($0, in: directory) })
+  }
+
+  /// The seal's entries. For the first format, it finds their paths and modes in the tree. Blocks.
+  /// - Returns: also the number of files that it has not found there.
+  func entries(in tree: RootedDirectory) -> (entries: [SealedEntry], lostFiles: Int) {
+    guard hasFirstFormat else { return (decoded, 0) }
     var reader = LittleEndianReader(files)
     var stamps: [UInt64: UInt64] = [:]
     while let path = reader.u64() { stamps[path] = reader.u64() }
-    var (found, touches) = ([[UInt8]: FileStamp.Identity](), UInt64(0))
+    var found: [SealedEntry] = []
     tree.forEachFile(skipping: Exclusions.none.contains) { path, status in
-      let stamp = Self.stamp(of: FileStamp(status))
-      guard let listed = stamps[SHA256.digest(path).shortened], listed >> 32 == stamp >> 32 else { return }
-      found[path] = FileStamp(status).identity
-      if listed != stamp { touches &+= stamp | 1 }
+      if let stamp = stamps[SHA256.digest(path).shortened] {
+        found.append(SealedEntry(path, status, stamp: stamp))
+      }
     }
-    return found.count == fileCount ? (found, touches) : nil
+    return (found, fileCount - found.count)
   }
 
-  /// Leaves out the change time, which each new hard link sets.
-  private static func stamp(of file: FileStamp) -> UInt64 {
-    var size = SplitMix64(seed: file.size)
-    var time = SplitMix64(seed: file.modified)
-    return size.next() << 32 | time.next() >> 32
+  private var decoded: [SealedEntry] {
+    var reader = LittleEndianReader(files)
+    var entries: [SealedEntry] = []
+    while let entry = SealedEntry(reading: &reader, after: entries.last?.path ?? []) { entries.append(entry) }
+    return entries
   }
 
   // MARK: Storage
@@ -80,7 +95,7 @@ struct TreeSeal: Sendable {
   /// - Returns: `nil` for a tree of release 0.4.0 or earlier, and for a damaged seal.
   init?(of tree: TreeName, at path: String) {
     guard let bytes = Self.directory(at: path).read(Self.name(of: tree), limit: 1 << 30),
-      bytes.starts(with: Self.magic),
+      bytes.starts(with: Self.magic) || bytes.starts(with: Self.firstMagic),
       bytes.suffix(4).elementsEqual([UInt8](littleEndian: CRC32C(Array(bytes.dropLast(4))).rawValue))
     else { return nil }
     var reader = LittleEndianReader(bytes.dropFirst(Self.magic.count).dropLast(4))
@@ -91,14 +106,19 @@ struct TreeSeal: Sendable {
     self.init(
       .init(content, isPartial: isPartial != 0), root: root, isArchive: isArchive != 0,
       publisher: publisher.isEmpty ? nil : publisher)
+    hasFirstFormat = bytes.starts(with: Self.firstMagic)
+    fileCount = hasFirstFormat ? reader.remaining / 16 : Int(reader.u32() ?? 0)
     files = Array(reader.take(reader.remaining) ?? [])
   }
 
   /// Blocks. A failure costs only time, because a tree without a seal is read instead.
   func save(for tree: TreeName, at path: String) {
     let flags: [UInt8] = [offer.isPartial ? 1 : 0, isArchive ? 1 : 0]
+    precondition(!hasFirstFormat, "a seal of the first format is only read")
     var bytes = Array(
-      [Self.magic, offer.content.encode(), flags, root.bytes, (publisher ?? "").encodedText, files].joined())
+      [Self.magic, offer.content.encode(), flags, root.bytes, (publisher ?? "").encodedText].joined())
+    bytes.append(littleEndian: UInt32(fileCount))
+    bytes += files
     bytes.append(littleEndian: CRC32C(bytes).rawValue)
     try? Self.directory(at: path).write(bytes, as: Self.name(of: tree), isDurable: false)
   }

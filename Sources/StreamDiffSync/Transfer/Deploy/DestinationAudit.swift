@@ -11,8 +11,8 @@ final class DestinationAudit: Sendable {
   private let path: String
   /// `nil` for a pull that writes in place, which undoes edits by itself.
   private let local: LocalPaths?
-  /// The result of the last reading of files that had other modification times.
-  private let verified: Mutex<(tree: TreeName, touches: UInt64, isIntact: Bool)?> = Mutex(nil)
+  /// Saves reading a touched file at each walk.
+  private let latest: Mutex<TreeInspection?> = Mutex(nil)
 
   init(of path: String, deploying local: LocalPaths?) { (self.path, self.local) = (path, local) }
 
@@ -39,8 +39,8 @@ final class DestinationAudit: Sendable {
       let other =
         tree.description == expected.name
         ? nil : seal?.offer ?? .init(.init(version: tree.version ?? 0, root: nil))
-      let isIntact = if let seal { try await isIntact(tree, seal, local) } else { true }
-      note(isIntact ? .intact(other: other) : .edited(other: other))
+      let edits = try await edits(in: tree, seal, local)
+      note(edits.map { .edited($0, other: other) } ?? .intact(other: other))
       nextWalk =
         .now
         + min(
@@ -49,20 +49,16 @@ final class DestinationAudit: Sendable {
     }
   }
 
-  /// Reads the files only if their times have changed and their sizes have not.
-  private func isIntact(_ tree: TreeName, _ seal: TreeSeal, _ local: LocalPaths) async throws -> Bool {
+  private func edits(in tree: TreeName, _ seal: TreeSeal?, _ local: LocalPaths) async throws -> TreeEdits? {
+    guard let seal else { return nil }
     let place = Deployment.path(of: tree.description, in: path)
-    let touches = await FileThreads.run {
-      (try? RootedDirectory(opening: TreeLocation(directory: place))).flatMap(seal.listedFiles)?.touches
-    }
-    guard let touches, touches != 0 else { return touches != nil }
-    if let known = verified.withLock({ $0 }), known.tree == tree, known.touches == touches {
-      return known.isIntact
-    }
-    let kept = await FileThreads.run { KeptTree(at: place, seal, beside: place, local) }
-    let isIntact = await kept?.root(matching: tree, isArchive: seal.isArchive, local) != nil
+    let earlier = latest.withLock { $0?.path == place ? $0 : nil }
+    var found = await TreeInspection.reading(place, named: tree, seal, local, after: earlier)
+    // A reading that was cancelled has found every touched file edited.
     try Task.checkCancellation()
-    verified.withLock { $0 = (tree, touches, isIntact) }
-    return isIntact
+    let edits = found?.edits
+    found?.forgetIntactEntries()
+    latest.withLock { [found] in $0 = found }
+    return edits
   }
 }

@@ -104,7 +104,7 @@ package final class PullDriver: Sendable {
     while true {
       var round = try await PullRound(self, options)
       let found = machine.settings.isAtomic ? await site?.inspect() : nil
-      update { $0.begin(at: found) }
+      update { $0.begin(at: found, now: now) }
       var interruption: (any Error)?
       do { try await step(&round, isOffline: isOffline) } catch { interruption = error }
       await round.reader?.close()
@@ -120,9 +120,29 @@ package final class PullDriver: Sendable {
       if machine.settings.isAtomic { try await site?.save(machine.site.record, warn: observer.warn) }
       if case .finish = machine.action { return }
       if isOffline, machine.action == .resolve { return }
-      let event = try await round.perform(machine.action)
+      let event = try await perform(machine.action, in: &round)
       update { $0.step(event, now: now) }
     }
+  }
+
+  /// Records a stop at once, because the process may have to end before its command does.
+  private func perform(_ action: DeploymentMachine.Action, in round: inout PullRound) async throws
+    -> PullRound.Event
+  {
+    guard action == .check || action == .exec else { return try await round.perform(action) }
+    let recording = Mutex<Task<Void, Never>?>(nil)
+    let result: Result<PullRound.Event, any Error> = await withTaskCancellationHandler {
+      do { return .success(try await round.perform(action)) } catch { return .failure(error) }
+    } onCancel: {
+      recording.withLock { $0 = Task { await self.recordStop() } }
+    }
+    await recording.withLock { $0 }?.value
+    return try result.get()
+  }
+
+  private func recordStop() async {
+    update { $0.stop() }
+    try? await site?.save(machine.site.record, warn: observer.warn)
   }
 
   /// - Returns: `nil` if the round had no target.

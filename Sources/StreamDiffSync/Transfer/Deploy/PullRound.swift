@@ -25,7 +25,11 @@ struct PullRound: Sendable {
   private var root: Digest?
   /// Describes the next tree, and after the switch the current one.
   private var seal: TreeSeal?
-  private var excludedFiles: [[UInt8]: FileStamp.Identity]?
+  /// The kept tree that stands in for the next one on a full disk.
+  private var reused: TreeName?
+  /// What the next tree got before `--check`.
+  private var excludedFiles: ExcludedFiles?
+  private var hasResumedSwitch: Bool = false
   private var hasSwitched: Bool = false
   private var pulled: PullResult?
   /// The error of the last action that failed.
@@ -73,7 +77,7 @@ struct PullRound: Sendable {
       self.error = error
       let failure = ClientFailure(error)
       // A version that the tag has left may be forgotten at once.
-      if action != .goBack, [.missing, .other].contains(failure.cause) { await confirm() }
+      if !action.goesBack, [.missing, .other].contains(failure.cause) { await confirm() }
       return .failed(failure.cause, failure.detail, freeBytes: await atomic?.site.freeBytes() ?? 0)
     }
   }
@@ -153,17 +157,23 @@ struct PullRound: Sendable {
   ) async throws -> Event {
     // The cache of a large tree takes time to write, which a switch that follows at once does not wait for.
     if action != .confirm, action != .switchTree { await FileThreads.run { deployment.nextScan.save() } }
+    let preserved = machine.site.record.preserved
+    if !exchange(&hasResumedSwitch, with: true) {
+      await trees.resumeSwitch(preserving: preserved, in: deployment)
+    }
     switch (action, seal) {
     case (.build(let forbidsLoss), _):
       if forbidsLoss {
         options.deletionTally = DeletionTally(stops: true, forbidsLoss: true, warn: driver.observer.warn)
       }
       return try await build(trees, in: deployment)
+    case (.reuseKeptTree, _): return await reuseKeptTree(trees, in: deployment)
     case (.check, let seal?):
+      if reused == nil { excludedFiles = try await trees.linkExcludedFiles(since: nil, in: deployment) }
       // A tree that fails stays as the next one, so that a later pull need not fetch it again.
+      let place = reused.map(deployment.path) ?? deployment.nextPath
       let tree = DeployedTree(
-        path: PathText.resolved(deployment.nextPath) ?? deployment.nextPath, version: seal.version,
-        root: seal.root, isNew: true)
+        path: PathText.resolved(place) ?? place, version: seal.version, root: seal.root, isNew: true)
       return try await watchingTag(stops: false) {
         try await $0.run($0.options.deployment?.check, named: "--check", on: tree)
       } ?? .done
@@ -171,10 +181,11 @@ struct PullRound: Sendable {
       driver.observer.warn(
         "\(seal.offer.content.name) is ready; --spread delays the switch by \(readable(seconds: time.seconds))"
       )
-      try await watchingTag(stops: true) {
-        try await trees.wait(time, beforeSwitchTo: seal, builtWith: $0.excludedFiles, in: deployment)
-      }
-    case (.confirm, _): await confirm()
+      try await watchingTag(stops: true) { _ in try await Task.sleep(for: time) }
+    case (.confirm, _): await driver.source.tag == nil ? confirmNewest() : confirm()
+    case (.giveWay, _):
+      driver.observer.warn(
+        "\(machine.target?.content.name ?? "") is not deployed, because a newer version takes its place")
     case (.discard, _):
       driver.observer.warn(
         "\(machine.target?.content.name ?? "") is not deployed, because tag \(driver.source.tag?.description ?? "") no longer names it"
@@ -183,23 +194,18 @@ struct PullRound: Sendable {
       try await FileThreads.run { if deployment.current != nil { try deployment.discardNext() } }
     case (.switchTree, let seal?): return try await switchTo(seal, trees, in: deployment)
     case (.exec, _): return try await activate(in: deployment)
-    case (.goBack, _):
-      do {
-        if let seal = try await trees.linkActivated(in: deployment) {
-          driver.observer.warn("going back to \(seal.offer.content.name), for which --exec has succeeded")
-          return try await switchTo(seal, trees, in: deployment)
-        }
-      } catch {
-        if pulled != nil { driver.observer.warn("cannot roll back: \(ClientFailure(error).detail)") }
-        throw error
+    case (.goBack(let way), _):
+      let back = try await Rollback(driver: driver, options: options, trees: trees, deployment: deployment)
+        .take(way)
+      if case .switched = back.event {
+        seal = back.seal
+        hasSwitched = true
       }
-      driver.observer.warn(
-        "cannot roll back: the last tree for which --exec succeeded has been edited or removed")
-      return .treeUnusable
+      return back.event
     case (.prune(let previous), _):
       await trees.prune(
         in: deployment, previous: previous.flatMap { TreeName($0.utf8) },
-        preserving: machine.site.record.preserved)
+        preserving: preserved)
     case (.prepare, _): return await prepareSpare(trees, in: deployment)
     default: preconditionFailure("the round is not ready for \(action)")
     }
@@ -208,7 +214,8 @@ struct PullRound: Sendable {
 
   private mutating func build(_ trees: TreeSwitcher, in deployment: Deployment) async throws -> Event {
     guard let root, let reader else { preconditionFailure("a round builds before it has resolved") }
-    if machine.settings.switchDelay > .zero { excludedFiles = await trees.excludedFiles() }
+    reused = nil
+    excludedFiles = nil
     let preserved = machine.site.record.preserved
     let built = try await watchingTag(stops: true) { round in
       try await round.building(trees) { try await $0.build(root, in: deployment, preserving: preserved) }
@@ -228,17 +235,41 @@ struct PullRound: Sendable {
       offer, root: built.result.deployedRoot, isArchive: built.result.isArchive, publisher: publisher)
     seal = built.isNew ? try await trees.completeNext(verified, in: deployment) : verified
     if !built.isNew {
-      try await trees.keepCurrent(verified, relists: machine.settings.rollsBack, in: deployment)
+      try await trees.keepCurrent(verified, except: built.bytecode, in: deployment)
     }
     return .built(isNew: built.isNew)
+  }
+
+  /// It leaves `error` as it is, since the full disk is the result if no kept tree serves.
+  private mutating func reuseKeptTree(_ trees: TreeSwitcher, in deployment: Deployment) async -> Event {
+    guard let root, let offer = machine.target,
+      var kept = try? await building(trees, { try await $0.reuse(root, in: deployment) })
+    else { return .treeUnusable }
+    driver.observer.warn("\(trees.path) is full, so \(offer.content.name) goes live from its kept tree")
+    let verified = TreeSeal(offer, root: root, isArchive: kept.seal.isArchive, publisher: kept.seal.publisher)
+    kept.result.version = verified.version
+    seal = verified
+    reused = kept.tree
+    pulled = kept.result
+    return .built(isNew: true)
   }
 
   private mutating func switchTo(_ next: TreeSeal, _ trees: TreeSwitcher, in deployment: Deployment)
     async throws -> Event
   {
-    let tree = try await trees.switchToNext(next, in: deployment)
-    (seal, hasSwitched) = (next, true)
-    return .switched(to: tree.description)
+    let event =
+      if let reused {
+        try await trees.switchToKept(
+          reused, as: next, preserving: machine.site.record.preserved, in: deployment)
+      } else {
+        try await trees.switchToNext(next, excludedFiles: excludedFiles, in: deployment)
+      }
+    if case .treeEdited(let edits) = event {
+      driver.observer.warn("\(next.offer.content.name) has changed since its verification (\(edits))")
+    } else {
+      hasSwitched = true
+    }
+    return event
   }
 
   private mutating func prepareSpare(_ trees: TreeSwitcher, in deployment: Deployment) async -> Event {
@@ -255,7 +286,7 @@ struct PullRound: Sendable {
 
   private var currentTree: DeployedTree? {
     guard let site = atomic?.site, let current = machine.site.current,
-      let root = seal?.root ?? current.offer.content.root
+      let root = seal?.root ?? current.offer.content.root ?? root
     else { return nil }
     let (place, version) = (Deployment.path(of: current.name, in: site.path), current.offer.content.version)
     return DeployedTree(
@@ -277,7 +308,7 @@ struct PullRound: Sendable {
       group.addTask { try await body(self) }
       group.addTask {
         var seen = changes
-        while !(stops && machine.isWithdrawn) {
+        while !(stops && machine.isObsolete) {
           if let news = driver.source.following?.news {
             seen = try await news.waitUnlessCancelled { [seen] in $0.changes > seen ? $0.changes : nil }
           } else {
@@ -301,6 +332,25 @@ struct PullRound: Sendable {
         .now + Self.tagTimeout, { try await driver.source.state(of: tag, deploying: content) })
     else { return }
     driver.update { $0.observed(state) }
+  }
+
+  /// Asks a source without a tag whether it still offers the round's target.
+  private func confirmNewest() async {
+    let isOvertaken = try? await withDeadline(.now + Self.tagTimeout) {
+      guard let content = reader?.content else { return try await newestRoot().map { $0 != seal?.root } }
+      return try await driver.source.newestContent().map { $0 != content }
+    }
+    if isOvertaken == true { driver.update { $0.overtake() } }
+  }
+
+  /// - Returns: `nil` during a push.
+  private func newestRoot() async throws -> Digest? {
+    guard let reader else { return nil }
+    let exclusions = try Exclusions(patterns: atomic?.trees.local.patterns ?? [], paths: options.paths)
+    let found = try await reader.handshake.refusing(where: { $0.pushState != .finished }) {
+      try await reader.client.root(of: reader.keyspace, without: exclusions, $0)
+    }
+    return try? found.get()
   }
 
   /// What the tag names, if the follower has seen it leave this round's version.
@@ -346,22 +396,24 @@ struct PullRound: Sendable {
     let site = machine.site
     let running = machine.action == .exec ? site.current?.offer.content : nil
     let roots = [machine.target?.content, site.record.rejection?.content, running].compactMap { $0?.root }
-    guard let reader, reader.content == nil else {
+    guard reader != nil, reader?.content == nil else {
       return try await following.news.waitUnlessCancelled { news in
         guard let target = news.followed.target, target != followed || reader != nil && news.changes > changes
         else { return nil }
         return target.content?.root.map(roots.contains) == true ? nil : ()
       }
     }
-    let exclusions = try Exclusions(patterns: atomic?.trees.local.patterns ?? [], paths: options.paths)
     while true {
       try await Task.sleep(for: .seconds(1))
-      let found = try? await reader.handshake.refusing(where: { $0.pushState != .finished }) {
-        try await reader.client.root(of: reader.keyspace, without: exclusions, $0)
-      }
-      if case .success(let newest) = found, newest != pulled?.deployedRoot ?? root, newest != seal?.root {
+      if let newest = try? await newestRoot(), newest != pulled?.deployedRoot ?? root, newest != seal?.root {
         return
       }
     }
+  }
+}
+
+extension DeploymentMachine.Action {
+  fileprivate var goesBack: Bool {
+    if case .goBack = self { true } else { false }
   }
 }

@@ -131,6 +131,21 @@ package final class ServerSource: VersionSource {
       hasAllMoves: moves.count < VersionLimits.movesPerTag)
   }
 
+  package func newestContent() -> MachineReport.Content? { nil }
+
+  package func reader(of content: MachineReport.Content) async throws -> VersionReader? {
+    try await client.open()
+    let log = try await client.versions(of: keyspace).log()
+    let equal = log.versions.filter { version in
+      content.root.map { $0 == version.root } ?? (version.number == content.version)
+    }
+    return (equal.first { $0.number == content.version } ?? equal.first).map {
+      reader(
+        of: $0,
+        followed: .init(kind: log.kind, history: FollowedHistory(of: keyspace), wasArchive: wasArchive))
+    }
+  }
+
   private func reader(of log: VersionLog?, in history: FollowedHistory, _ following: Following)
     -> VersionReader?
   {

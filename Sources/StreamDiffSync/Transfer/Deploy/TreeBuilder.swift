@@ -6,6 +6,8 @@ struct TreeBuilder {
     var result: PullResult
     /// `false` if the current tree is equal to the keyspace.
     var isNew: Bool = true
+    /// The files of such a tree that Python has added or rewritten.
+    var bytecode: Set<[UInt8]> = []
   }
 
   private let trees: TreeSwitcher
@@ -69,16 +71,14 @@ struct TreeBuilder {
       try SharedLinks.check(local.shared, in: path)
     }
     // Linking costs a system call for each file, so a tree that may be up to date is only compared.
-    if let current, current.matches(root) {
-      var result = try await pull(to: deployment.path(of: current), isDryRun: true)
-      result.isDryRun = false
-      if result.changes.isEmpty, current.matches(result.summary.root) {
-        await FileThreads.run { SavedPatch(in: Deployment.statePath(in: path)).remove() }
-        return Build(result: result, isNew: false)
-      }
+    if let current, current.matches(root), let build = try await confirm(current, in: deployment) {
+      return build
     }
-    try await trees.checkFilesInUse(warns: false, discardingNextOf: deployment)
-    if let current, let result = try await buildFromKeptTree(root, replacing: current, in: deployment) {
+    try await trees.checkFilesInUse(warns: false, unlinkingFromNextOf: deployment)
+    let kept = try await FileThreads.run { try deployment.deployedTrees() }.filter {
+      $0 != current && $0.matches(root)
+    }
+    if let name = kept.first, let result = try await build(fromKeptTree: name, in: deployment) {
       return Build(result: result)
     }
     let isContinued = await FileThreads.run { deployment.hasNext }
@@ -86,7 +86,9 @@ struct TreeBuilder {
     do { result = try await buildNext(in: deployment) } catch
       where ClientFailure(error).cause == .diskFull
     {
-      guard await trees.freeSpace(in: deployment, preserving: preserved) else { throw error }
+      guard await trees.freeSpace(in: deployment, preserving: preserved + kept.map(\.description)) else {
+        throw error
+      }
       observer.warn("\(path) is full: removed the old trees that the switch would remove; trying again")
       result = try await buildNext(in: deployment)
     }
@@ -94,6 +96,59 @@ struct TreeBuilder {
     // The new version may differ only in excluded paths.
     return Build(
       result: result, isNew: !current.matches(result.deployedRoot) || result.summary.entriesChanged > 0)
+  }
+
+  /// - Returns: `nil` unless the current tree is equal to the keyspace, apart from what Python has written.
+  private func confirm(_ current: TreeName, in deployment: Deployment) async throws -> Build? {
+    var result = try await pull(to: deployment.path(of: current), isDryRun: true)
+    let bytecode = Set(result.changes.map(\.path))
+    let isEqual =
+      bytecode.isEmpty || !options.cache.readsEverything && bytecode.allSatisfy(PythonCache.contains)
+    guard isEqual, current.matches(result.summary.root) else { return nil }
+    let hasHiddenModes = await FileThreads.run {
+      TreeSeal(of: current, at: path).flatMap { TreeInspection(of: deployment.path(of: current), $0, local) }?
+        .hasHiddenModes == true
+    }
+    guard !hasHiddenModes else { return nil }
+    await FileThreads.run { SavedPatch(in: Deployment.statePath(in: path)).remove() }
+    result.isDryRun = false
+    if !bytecode.isEmpty { result.forgetChanges() }
+    return Build(result: result, isNew: false, bytecode: bytecode)
+  }
+
+  /// Pulls the content of an edited tree into the next one, or of a removed tree into a copy of the current one.
+  func repair(_ name: TreeName, in deployment: Deployment) async throws -> PullResult {
+    try await trees.checkFilesInUse(warns: false, unlinkingFromNextOf: deployment)
+    let copies = try await !client.isArchive(keyspace)
+    try await trees.linkNext(
+      in: deployment, base: await trees.keptTree(name, in: deployment).map { ($0, copies) })
+    // The pull deletes only second names, and the machine has run this content before.
+    var builder = self
+    builder.options.deletions = .allowed
+    builder.options.onChange = nil
+    return try await builder.pullNext(in: deployment)
+  }
+
+  /// Finds an intact kept tree with the target's content, for a disk on which no new tree fits.
+  func reuse(_ root: Digest, in deployment: Deployment) async throws -> (
+    tree: TreeName, result: PullResult, seal: TreeSeal
+  )? {
+    let (current, names) = try await FileThreads.run { (deployment.current, try deployment.deployedTrees()) }
+    for name in names where name != current && name.matches(root) {
+      guard let (inspection, seal) = await trees.inspect(name, in: deployment), let seal, seal.root == root,
+        inspection.edits == nil, let kept = await FileThreads.run({ trees.keptTree(inspection) })
+      else { continue }
+      guard try await passesGuard(kept, in: deployment) else { return nil }
+      let summary = TransferSummary(
+        mode: .merkle, entriesTotal: kept.files.count, entriesChanged: 0, conflicts: 0, bytesLogical: 0,
+        root: root,
+        countsFiles: true)
+      var result = PullResult(summary: summary, deleted: 0)
+      result.pushState = .finished
+      result.isArchive = seal.isArchive
+      return (name, adding(kept, to: result), seal)
+    }
+    return nil
   }
 
   func preview() async throws -> PullResult {
@@ -137,21 +192,21 @@ struct TreeBuilder {
 
   /// A tree's name is only a hint: the pull verifies the linked copy, and fetches what differs after all.
   /// - Returns: `nil` if the next tree has to come from the current one.
-  private func buildFromKeptTree(_ root: Digest, replacing current: TreeName, in deployment: Deployment)
-    async throws -> PullResult?
-  {
-    let names = try await FileThreads.run { try deployment.deployedTrees() }
-    guard let name = names.first(where: { $0 != current && $0.matches(root) }),
-      let kept = await trees.keptTree(
-        at: deployment.path(of: name), FileThreads.run { TreeSeal(of: name, at: path) }),
-      try await passesGuard(kept, replacing: content(of: current))
-    else { return nil }
+  private func build(fromKeptTree name: TreeName, in deployment: Deployment) async throws -> PullResult? {
+    guard let kept = await trees.keptTree(name, in: deployment), try await passesGuard(kept, in: deployment)
+    else {
+      return nil
+    }
     let copies = try await !client.isArchive(keyspace)
     guard (try? await trees.linkNext(in: deployment, base: (kept, copies))) != nil else { return nil }
-    var result: PullResult
-    do { result = try await pullNext(in: deployment) } catch
+    do { return adding(kept, to: try await pullNext(in: deployment)) } catch
       where ClientFailure(error).reason == .tooManyDeletions
     { return nil }
+  }
+
+  /// Counts the files in which a kept tree differs from the current one as changes.
+  private func adding(_ kept: KeptTree, to pulled: PullResult) -> PullResult {
+    var result = pulled
     let changes = kept.changed.union(kept.deleted)
     result.summary.mode = .merkle
     result.summary.entriesChanged += changes.count
@@ -163,8 +218,10 @@ struct TreeBuilder {
   }
 
   /// Counts against the current tree, without a comparison over the network. In doubt, the ordinary pull decides.
-  private func passesGuard(_ kept: KeptTree, replacing current: DeployedContent) async throws -> Bool {
-    guard options.deletions == .guarded, !kept.deleted.isEmpty else { return true }
+  private func passesGuard(_ kept: KeptTree, in deployment: Deployment) async throws -> Bool {
+    guard options.deletions == .guarded, !kept.deleted.isEmpty,
+      let current = await FileThreads.run({ deployment.base }).map(content)
+    else { return true }
     guard !kept.files.isEmpty, !kept.deleted.contains(where: Deployment.isInNestedState) else { return false }
     guard let plan = try? await current.plan(deleting: kept.deleted) else { return false }
     guard (try? Clearance(judging: plan)) != nil else {
@@ -196,7 +253,7 @@ struct TreeBuilder {
   }
 
   private func checkSelection() async throws {
-    let current = Deployment.currentPath(in: path)
+    let current = await FileThreads.run { Deployment.basePath(in: path) }
     guard let other = try await unselectedEntry(in: current) else { return }
     throw ClientFailure(
       .refused,
@@ -205,10 +262,10 @@ struct TreeBuilder {
   }
 
   private func buildNext(in deployment: Deployment) async throws -> PullResult {
-    let (current, hasNext) = await FileThreads.run { (deployment.current, deployment.hasNext) }
-    // An interrupted pull is continued, unless the current tree may have gained excluded files since.
+    let (current, hasNext) = await FileThreads.run { (deployment.base, deployment.hasNext) }
     let isSelected = try await unselectedEntry(in: deployment.nextPath) == nil
-    let continues = hasNext && isSelected && (!local.hasKept || current == nil)
+    let continues = hasNext && isSelected
+    if continues { try await trees.linkExcludedFiles(since: nil, in: deployment) }
     let omitted = continues ? SkippedEntries() : try await trees.linkNext(in: deployment)
     if let first = omitted.listed.first {
       observer.warn(
@@ -258,4 +315,13 @@ struct TreeBuilder {
 extension PullResult {
   /// The root in the summary also covers directories that stay only because they hold something excluded.
   var deployedRoot: Digest { servedRoot ?? summary.root }
+
+  fileprivate mutating func forgetChanges() {
+    changes = []
+    refusal = nil
+    deleted = 0
+    renamed = 0
+    summary.mode = .equal
+    summary.entriesChanged = 0
+  }
 }

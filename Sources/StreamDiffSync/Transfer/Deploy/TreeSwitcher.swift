@@ -1,3 +1,4 @@
+import Glibc
 import StreamDiffCore
 import Synchronization
 
@@ -77,61 +78,104 @@ struct TreeSwitcher: Sendable {
     }
   }
 
-  /// Adds the shared links to the next tree, and lists its files.
+  /// Adds the shared links to the next tree, and lists what the pull has left in it.
   func completeNext(_ seal: TreeSeal, in deployment: Deployment) async throws -> TreeSeal {
-    try await FileThreads.run {
-      try SharedLinks(deployment: deployment, shared: local.shared).link(
-        deployment.nextPath, warn: observer.warn)
-      return try seal.listing(deployment.nextPath, local, holding: deployment.nextScan.content)
+    var content = deployment.nextScan.content
+    if content == nil { content = try await scan(deployment.nextPath, isArchive: seal.isArchive) }
+    return try await FileThreads.run { [content] in
+      try linkShared(into: deployment.nextPath, of: deployment)
+      // The keyspace has no mode for the top directory, so a `chmod` would pass from tree to tree.
+      if !seal.isArchive, let mode = deployment.base.flatMap({ TreeSeal(of: $0, at: path) })?.topMode {
+        chmod(PathText.cString(deployment.nextPath), mode_t(mode))
+      }
+      return try seal.listing(content ?? DirectoryContent([]), in: deployment.nextPath)
     }
   }
 
   /// Records that the current tree was found equal to the keyspace.
-  /// - Parameter relists: whether to list its files even if its seal names the same version. Their times may have changed.
-  func keepCurrent(_ seal: TreeSeal, relists: Bool, in deployment: Deployment) async throws {
-    try await FileThreads.run {
+  /// - Parameter bytecode: the files in which it differs all the same.
+  func keepCurrent(_ seal: TreeSeal, except bytecode: Set<[UInt8]>, in deployment: Deployment) async throws {
+    let unlisted = try await FileThreads.run { () -> TreeName? in
       try deployment.discardNext()
-      guard let current = deployment.current else { return }
-      try SharedLinks(deployment: deployment, shared: local.shared).link(
-        deployment.path(of: current), warn: observer.warn)
+      guard let current = deployment.current else { return nil }
+      try linkShared(into: deployment.path(of: current), of: deployment)
       let origin = TreeOrigin(in: deployment)
-      let isListed =
-        TreeSeal(of: current, at: path)?.offer.content == seal.offer.content
-        && (seal.publisher == nil || origin.publisher(of: current) != nil)
-      guard relists || !isListed else { return origin.setPublisher(seal.publisher, of: current) }
-      let listed = try seal.listing(deployment.path(of: current), local)
-      listed.save(for: current, at: path)
-      origin.record(listed, of: current)
+      guard let stored = TreeSeal(of: current, at: path), stored.offer.content == seal.offer.content,
+        stored.isComplete, seal.publisher == nil || origin.publisher(of: current) != nil
+      else { return current }
+      origin.setPublisher(seal.publisher, of: current)
+      return nil
+    }
+    guard let unlisted else { return }
+    let content = try await scan(deployment.path(of: unlisted), isArchive: seal.isArchive)
+    try await FileThreads.run {
+      let listed = try seal.listing(content, in: deployment.path(of: unlisted), except: bytecode)
+      listed.save(for: unlisted, at: path)
+      TreeOrigin(in: deployment).record(listed, of: unlisted)
     }
   }
 
-  /// Waits before a switch. The next tree then gets the excluded files that the application has made meanwhile.
-  /// - Parameter before: `excludedFiles` before the build.
-  func wait(
-    _ time: Duration, beforeSwitchTo seal: TreeSeal, builtWith before: [[UInt8]: FileStamp.Identity]?,
-    in deployment: Deployment
-  ) async throws {
-    try await Task.sleep(for: time)
-    guard await excludedFiles() != before, let next = await keptTree(at: deployment.nextPath, nil) else {
-      return
+  /// Makes the excluded files of the next tree those of the current one.
+  /// - Parameter earlier: the result of the last call. What `--check` has written since then stays.
+  @discardableResult
+  func linkExcludedFiles(since earlier: ExcludedFiles?, in deployment: Deployment) async throws
+    -> ExcludedFiles?
+  {
+    guard local.hasKept else { return nil }
+    return try await FileThreads.run {
+      guard let base = deployment.base else { return nil }
+      let files = ExcludedFiles(in: deployment.path(of: base), local)
+      let held = earlier ?? ExcludedFiles(in: deployment.nextPath, local)
+      if let warning = try files.carry(to: deployment.nextPath, since: held, local, requiresAll: isGuarded) {
+        observer.warn(warning)
+      }
+      return files
     }
-    _ = try await relink(next, seal, copies: false, in: deployment)
   }
 
-  func switchToNext(_ seal: TreeSeal, in deployment: Deployment) async throws -> TreeName {
-    try await checkFilesInUse(warns: true, discardingNextOf: deployment)
+  /// The next tree shares its files with the current one, so an edit there may have reached it since the pull.
+  /// - Parameter excludedFiles: those that it got before `--check`.
+  func switchToNext(_ seal: TreeSeal, excludedFiles: ExcludedFiles?, in deployment: Deployment) async throws
+    -> DeploymentMachine.Event
+  {
+    try await checkFilesInUse(warns: true, unlinkingFromNextOf: deployment)
+    try await linkExcludedFiles(since: excludedFiles, in: deployment)
+    guard let found = await TreeInspection.reading(deployment.nextPath, named: nil, seal, local) else {
+      throw held("someone has removed the new tree")
+    }
     return try await run(showing: .syncing) {
+      try unlinkUnverifiedFiles(found)
+      if let edits = found.edits { return .treeEdited(edits) }
       // The application has kept running since the first check.
       try SharedLinks.check(local.shared, in: path)
       let isFirst = deployment.current == nil
-      let tree = try deployment.switchToNext(seal)
+      let tree = try deployment.switchToNext(seal.listing(found.intact))
       if isFirst, deployment.hasOtherEntries {
         observer.warn(
           "\(path) has other files, which --atomic does not update: serve \(Deployment.currentPath(in: path))"
         )
       }
-      return tree
+      return .switched(to: tree.description)
     }
+  }
+
+  /// Removes the changed files that came from the current tree, and that no pull would repair.
+  private func unlinkUnverifiedFiles(_ found: TreeInspection) throws {
+    let tree = try RootedDirectory(opening: TreeLocation(directory: found.path))
+    for file in found.changedBytecode + found.setIDFiles
+    where !DirectoryKey.isDirectory(file) && (try? tree.status(of: file).st_nlink) != 1 {
+      try tree.removeTree(file)
+    }
+  }
+
+  private func linkShared(into tree: String, of deployment: Deployment) throws {
+    try SharedLinks(deployment: deployment, shared: local.shared).link(tree, warn: observer.warn)
+  }
+
+  private func scan(_ tree: String, isArchive: Bool) async throws -> DirectoryContent {
+    let options = ScanOptions(
+      exclusions: try Exclusions(local.patterns), isArchive: isArchive, cache: Deployment.cache(in: path))
+    return try await DirectoryScan.run(TreeLocation(directory: tree), options, meter: ScanMeter()).content
   }
 
   private func held(_ reason: String) -> ClientFailure {
@@ -139,12 +183,19 @@ struct TreeSwitcher: Sendable {
       by: .switchHeld)
   }
 
-  func checkFilesInUse(warns: Bool, discardingNextOf deployment: Deployment? = nil) async throws {
-    let current: String = Deployment.currentPath(in: path)
+  func checkFilesInUse(warns: Bool, unlinkingFromNextOf deployment: Deployment? = nil) async throws {
+    let current: String = await FileThreads.run { Deployment.basePath(in: path) }
     guard local.hasKept, PathText.exists(current) else { return }
     let files = try await FileThreads.run { try FilesInUse(in: current, local) }
     if let database = files.activeDatabase.map({ printable($0) }) {
-      try await FileThreads.run { try deployment?.discardNext() }
+      try await FileThreads.run {
+        guard let deployment, deployment.hasNext else { return }
+        let next = try RootedDirectory(opening: TreeLocation(directory: deployment.nextPath))
+        for file in ExcludedFiles(in: deployment.nextPath, local).inodes.keys
+        where !DirectoryKey.isDirectory(file) {
+          try next.removeTree(file)
+        }
+      }
       throw held(
         "the excluded SQLite database \(database) is in use, and a second tree would corrupt it: "
           + "give --shared \(database) instead of --exclude")
@@ -159,14 +210,6 @@ struct TreeSwitcher: Sendable {
       observer.warn(
         "a process has locked the excluded file \(file), which now has a name in two trees: consider --shared"
       )
-    }
-  }
-
-  func excludedFiles() async -> [[UInt8]: FileStamp.Identity]? {
-    guard local.hasKept else { return nil }
-    return await FileThreads.run {
-      try? RootedDirectory(opening: TreeLocation(directory: Deployment.currentPath(in: path)))
-        .inodes(skipping: local.isDisposable).filter { local.isKept($0.key) }
     }
   }
 
@@ -195,47 +238,88 @@ struct TreeSwitcher: Sendable {
     return true
   }
 
-  // MARK: The way back
+  // MARK: Kept trees
 
-  func keptTree(at tree: String, _ seal: TreeSeal?) async -> KeptTree? {
-    await FileThreads.run { KeptTree(at: tree, seal, beside: Deployment.currentPath(in: path), local) }
-  }
-
-  /// Makes the next tree from the activated one.
-  /// - Returns: `nil` if that tree is gone or has been edited.
-  func linkActivated(in deployment: Deployment) async throws -> TreeSeal? {
-    guard let name = await FileThreads.run({ deployment.activated }) else { return nil }
+  /// - Returns: `nil` if the tree is gone. The seal is `nil` if the tree has none, and its content does not fit its name.
+  func inspect(_ name: TreeName, in deployment: Deployment) async -> (TreeInspection, TreeSeal?)? {
     let stored = await FileThreads.run { TreeSeal(of: name, at: path) }
-    guard let kept = await keptTree(at: deployment.path(of: name), stored),
-      let seal = kept.isUntouched ? stored : await verify(kept, named: name, stored)
-    else { return nil }
-    try await FileThreads.run { try deployment.restoreMissingLink(to: name) }
-    return try await relink(kept, seal, copies: !seal.isArchive, in: deployment)
+    return await TreeInspection.reading(deployment.path(of: name), named: name, stored, local).map {
+      ($0, stored ?? $0.seal(for: name))
+    }
   }
 
-  /// No pull follows, so the next tree must get every file.
-  private func relink(_ kept: KeptTree, _ seal: TreeSeal, copies: Bool, in deployment: Deployment)
-    async throws -> TreeSeal
+  /// The base for a pull, which verifies the files. Nothing is read.
+  func keptTree(_ name: TreeName, in deployment: Deployment) async -> KeptTree? {
+    await FileThreads.run {
+      TreeInspection(of: deployment.path(of: name), TreeSeal(of: name, at: path), local).flatMap(keptTree)
+    }
+  }
+
+  /// Blocks.
+  func keptTree(_ inspection: TreeInspection) -> KeptTree? {
+    KeptTree(inspection, beside: Deployment.basePath(in: path), local)
+  }
+
+  /// Makes the next tree from an intact one. No pull follows, so it must get every file.
+  func relink(_ inspection: TreeInspection, _ seal: TreeSeal, in deployment: Deployment) async throws
+    -> TreeSeal
   {
-    let omitted = try await linkNext(in: deployment, base: (kept, copies))
-    let linked = try await completeNext(seal, in: deployment)
-    guard linked.fileCount == kept.files.count else {
-      let example = omitted.listed.first.map { ", such as \(printable($0.path)) (\($0.reason))" } ?? ""
-      throw held("some files of \(kept.path) cannot be linked\(example)")
+    guard let kept = await FileThreads.run({ keptTree(inspection) }) else {
+      throw held("\(inspection.path) is gone")
     }
-    return linked
+    let omitted = try await linkNext(in: deployment, base: (kept, !seal.isArchive))
+    return try await FileThreads.run {
+      try linkShared(into: deployment.nextPath, of: deployment)
+      let next = try RootedDirectory(opening: TreeLocation(directory: deployment.nextPath))
+      let linked = inspection.intact.compactMap { entry -> SealedEntry? in
+        guard let status = try? next.status(of: entry.path),
+          entry.isDirectory || kept.files.contains(entry.path)
+        else { return nil }
+        let isCopy = entry.isDirectory || status.st_nlink == 1
+        return isCopy ? entry.restamped(status) : entry
+      }
+      let listed = seal.listing(linked)
+      guard listed.fileCount == kept.files.count else {
+        let example = omitted.listed.first.map { ", such as \(printable($0.path)) (\($0.reason))" } ?? ""
+        throw held("some files of \(kept.path) cannot be linked\(example)")
+      }
+      return listed
+    }
   }
 
-  /// - Returns: a description of the tree, if its content fits its name.
-  private func verify(_ kept: KeptTree, named name: TreeName, _ stored: TreeSeal?) async -> TreeSeal? {
-    for isArchive in stored.map({ [$0.isArchive] }) ?? [false, true] {
-      guard let root = await kept.root(matching: name, isArchive: isArchive, local) else { continue }
-      return stored
-        ?? TreeSeal(
-          .init(.init(version: name.version ?? 0, root: root)), root: root, isArchive: isArchive,
-          publisher: nil)
+  /// Switches to a kept tree if it is still intact.
+  /// - Parameter target: names the version, whose number may be new.
+  func switchToKept(
+    _ tree: TreeName, as target: TreeSeal, preserving preserved: [String], in deployment: Deployment
+  )
+    async throws -> DeploymentMachine.Event
+  {
+    guard let (inspection, _) = await inspect(tree, in: deployment) else { throw held("\(tree) is gone") }
+    if let edits = inspection.edits { return .treeEdited(edits) }
+    let seal = target.listing(inspection.intact)
+    try await switchInPlace(to: tree, seal, preserving: preserved, in: deployment)
+    await FileThreads.run { seal.save(for: tree, at: path) }
+    return .switched(to: tree.description)
+  }
+
+  /// See `InPlaceSwitch`.
+  func switchInPlace(
+    to tree: TreeName, _ seal: TreeSeal?, preserving preserved: [String], in deployment: Deployment
+  )
+    async throws
+  {
+    try await checkFilesInUse(warns: false, unlinkingFromNextOf: deployment)
+    try await run(showing: .syncing) {
+      try SharedLinks.check(local.shared, in: path)
+      try InPlaceSwitch(deployment: deployment, local: local, preserved: preserved, warn: observer.warn)
+        .run(to: tree, seal)
     }
-    return nil
+  }
+
+  func resumeSwitch(preserving preserved: [String], in deployment: Deployment) async {
+    await FileThreads.run {
+      InPlaceSwitch(deployment: deployment, local: local, preserved: preserved, warn: observer.warn).resume()
+    }
   }
 
   // MARK: Old trees

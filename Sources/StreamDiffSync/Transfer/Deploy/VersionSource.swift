@@ -21,6 +21,13 @@ package protocol VersionSource: Sendable {
 
   /// Reads the tag again, while a round deploys `content`.
   func state(of tag: VersionTag, deploying content: MachineReport.Content) async throws -> TagState
+
+  /// What a round would resolve now without a tag; `nil` if only a session can tell.
+  func newestContent() async throws -> MachineReport.Content?
+
+  /// Finds an earlier version by its root, or by its number if the root is unknown.
+  /// - Returns: `nil` if the source no longer has it.
+  func reader(of content: MachineReport.Content) async throws -> VersionReader?
 }
 
 /// The choices of a continuous pull that concern its source, and what the source has seen.

@@ -1,0 +1,149 @@
+/// The results of `--check` and `--exec`, and the way back from a version that fails.
+extension DeploymentMachine {
+  /// Limits how often an outage repeats a failing command, since its rounds follow each other closely.
+  private static let offlineExecInterval: Duration = .seconds(30)
+  /// How long a follower does not start a command that has taken it down. Meanwhile it reports, and can take a fix.
+  private static let suspensionTime: Duration = .seconds(600)
+
+  var needsExec: Bool {
+    guard settings.hasExec, let current = site.current else { return false }
+    return current.name != site.activated?.name || current.name == site.record.attempts.displacedTree
+  }
+
+  var rejection: DeploymentRecord.Rejection? { settings.rollsBack ? site.record.rejection : nil }
+
+  /// Also holds if the link was removed, or if a release without rollbacks has deployed the version again.
+  var mustGoBack: Bool {
+    guard let rejection else { return false }
+    guard let current = site.current else { return true }
+    let version = current.offer.content.version
+    return current.name == rejection.tree || isRunning(rejection.content)
+      || current.offer.content.root == nil && version > 0 && version == rejection.content.version
+  }
+
+  // MARK: Starts
+
+  /// Records the start of a command, or fails it if it has too often had no result.
+  mutating func starting(_ next: Action, _ now: Duration) -> Action {
+    guard let command = next.command,
+      let content = command == .check ? round.target?.content : site.current?.offer.content
+    else { return next }
+    if command == .exec { site.record.attempts.displacedTree = site.activated?.name }
+    if suspension?.content != content || now >= suspension?.end ?? now {
+      if site.record.attempts.start(command, for: content) { return next }
+      suspension = (content, now + Self.suspensionTime)
+    }
+    let reason =
+      "\(AttemptRecord.startLimit) starts had no result: it may crash the pull or the machine"
+    return command == .check ? checkFailed(reason) : execFailed(reason, mayGoBack: true, now)
+  }
+
+  /// Notes that the pull is told to stop, so that a running command does not count as a start without a result.
+  package mutating func stop() {
+    if let command = action.command { site.record.attempts.cancel(command) }
+  }
+
+  // MARK: Results
+
+  mutating func checkFailed(_ reason: String) -> Action {
+    let version = round.target.flatMap { $0.content.version > 0 ? " for \($0.content.name)" : nil } ?? ""
+    let message = "\(settings.link) stays as it is, because --check failed\(version) (\(reason))"
+    return finish(.refused(.switchHeld, message), at: .check, message)
+  }
+
+  mutating func executed() -> Action {
+    site.activated = site.current
+    site.record.attempts.displacedTree = nil
+    if failure?.stage == .exec { failure = nil }
+    if let rejection {
+      if site.record.attempts.secondChance == .init(content: rejection.content, isUsed: false) {
+        takeSecondChance()
+      }
+    } else if isRunning(site.record.attempts.secondChance?.content) {
+      site.record.attempts.secondChance = nil
+    }
+    return .prune(previous: round.previous)
+  }
+
+  /// The good tree works again, so the rejected version may have failed for the same outside reason.
+  private mutating func takeSecondChance() {
+    site.record.attempts.secondChance?.isUsed = true
+    site.record.rejection = nil
+    if case .finish(.refused(.switchHeld, _)) = round.next { round.next = .finish(.withdrawn) }
+  }
+
+  mutating func execFailed(_ reason: String, mayGoBack: Bool, _ now: Duration) -> Action {
+    guard let current = site.current else { preconditionFailure("a command has run without a tree") }
+    execFailure = execFailure ?? (reason, hasGoneBack: false)
+    offlineExecTime = now + Self.offlineExecInterval
+    if let rejection {
+      if mayGoBack, site.record.attempts.secondChance?.content != rejection.content {
+        site.record.attempts.secondChance = .init(content: rejection.content, isUsed: false)
+      }
+      failure = .init(
+        .exec, at: rejection.content,
+        fitting: "\(message(for: rejection)); --exec failed there too (\(reason))")
+      return .prune(previous: round.previous)
+    }
+    failure = .init(.exec, at: current.offer.content, fitting: "--exec failed (\(reason))")
+    guard settings.rollsBack, mayGoBack, let good = site.activated, !isRunning(good.offer.content) else {
+      return .prune(previous: round.previous)
+    }
+    site.record.rejection = .init(content: current.offer.content, tree: current.name, reason: reason)
+    return .goBack(.link)
+  }
+
+  mutating func keepRejecting(_ rejection: DeploymentRecord.Rejection) -> Action {
+    let detail = failure.flatMap { $0.stage == .exec ? $0.message : nil } ?? message(for: rejection)
+    round.next = .finish(.refused(needsExec ? .switchHeld : .versionRejected, detail))
+    return needsExec && !mustGoBack && execFailure == nil ? .exec : round.next
+  }
+
+  // MARK: The way back
+
+  /// Chooses the next way back, unless this one has led to a switch.
+  mutating func tried(_ way: WayBack, _ event: Event) -> Action {
+    switch (way, event) {
+    case (_, .switched(let tree)): return wentBack(to: tree, by: way)
+    case (.link, .failed): return .goBack(.keptTree)
+    case (.link, .treeEdited(let edits)), (.keptTree, .treeEdited(let edits)):
+      round.goodEdits = edits
+      return .goBack(.fetch)
+    case (.link, .treeUnusable), (.keptTree, .treeUnusable): return .goBack(.fetch)
+    case (.fetch, _): return round.goodEdits == nil ? cannotGoBack() : .goBack(.editedTree)
+    case (_, .failed(_, let detail, _)):
+      guard let rejection else { preconditionFailure("a machine goes back without a rejection") }
+      let text = "\(message(for: rejection)), and the rollback has failed: \(detail)"
+      failure = .init(.exec, at: rejection.content, fitting: text)
+      // A failed rollback must not stand in the way of a fix.
+      return round.next
+    default: return cannotGoBack()
+    }
+  }
+
+  private mutating func wentBack(to tree: String, by way: WayBack) -> Action {
+    round.previous = site.current?.name
+    site.current = site.activated.map { Tree(tree, $0.offer) }
+    audit = .intact(other: nil)
+    if way == .editedTree, let edits = round.goodEdits { audit = .edited(edits, other: nil) }
+    repairedEdits = way == .fetch ? round.goodEdits : nil
+    execFailure?.hasGoneBack = true
+    failure = nil
+    suspension = nil
+    return .exec
+  }
+
+  /// The next failure of the command tries again, since the source may be back by then.
+  private mutating func cannotGoBack() -> Action {
+    if let rejection, let good = site.activated?.offer.content {
+      let text = "--exec failed (\(rejection.reason)), and neither the disk nor the source has \(good.name)"
+      failure = .init(.exec, at: rejection.content, fitting: text)
+    }
+    site.record.rejection = nil
+    return .prune(previous: round.previous)
+  }
+}
+
+extension DeploymentMachine.Action {
+  var command: AttemptRecord.Command? { self == .check ? .check : self == .exec ? .exec : nil }
+}

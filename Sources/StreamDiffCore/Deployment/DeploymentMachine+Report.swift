@@ -1,0 +1,45 @@
+/// What the machine tells its server about the destination.
+extension DeploymentMachine {
+  /// Sets the fields that describe the destination.
+  package func describe(in report: inout MachineReport) {
+    let (running, drift) = audited
+    report.running = running?.content
+    report.isPartial = running?.isPartial ?? false
+    report.isChecked = running != nil && checked == running?.content
+    report.isExecuted = running != nil && settings.hasExec && !needsExec
+    report.failure =
+      obstacle ?? failure ?? rejection.map { .init(.exec, at: $0.content, fitting: message(for: $0)) }
+      ?? drift
+    let hasExecFailed = report.failure?.stage == .exec && report.failure?.content == running?.content
+    report.isChanging = isWriting || needsExec && (action == .exec || !hasExecFailed)
+  }
+
+  /// What DEST holds by the latest audit.
+  package var audited: (running: Offer?, drift: MachineReport.Failure?) {
+    let own = site.current?.offer
+    func drift(_ problem: String, at offer: Offer?) -> MachineReport.Failure {
+      .init(.pull, at: offer?.content, fitting: "\(problem); restart the follower, or deploy another version")
+    }
+    switch audit {
+    case .intact(let other): return (other ?? own, nil)
+    case .edited(let edits, let other):
+      let problem = "files in \(settings.link) were edited or removed (\(edits.advice))"
+      return (other ?? own, drift(problem, at: other ?? own))
+    case .gone:
+      let lost = settings.isAtomic ? "\(settings.link) or its tree" : "the destination"
+      return (nil, drift("\(lost) is gone", at: own))
+    }
+  }
+
+  /// Changes only the report. A repair would undo an emergency fix, or fill the disk below a lost mount.
+  package mutating func note(_ found: Audit) { audit = found }
+
+  func message(for rejection: DeploymentRecord.Rejection) -> String {
+    let cause = "--exec failed for \(rejection.content.name) (\(rejection.reason))"
+    guard !mustGoBack, let running = site.current?.offer.content else { return cause }
+    let text = "\(cause), so this machine went back to \(running.name) and waits for another version"
+    if case .edited(let edits, _) = audit { return "\(text). It runs an edited tree (\(edits.advice))" }
+    guard let repairedEdits else { return text }
+    return "\(text). It had to pull \(running.name) again (\(repairedEdits.advice))"
+  }
+}

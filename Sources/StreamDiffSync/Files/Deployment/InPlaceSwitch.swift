@@ -1,0 +1,138 @@
+import CLinux
+import Glibc
+import StreamDiffCore
+
+/// Switches `current` to a tree that is on the disk already, and brings the excluded files along. Calls block.
+///
+/// It links those files before the switch, and sets aside the ones that they replace. If the disk has no space for that, it
+/// exchanges them with the old tree's right after the switch. Pruning the old tree then sets the replaced ones aside.
+/// Meanwhile the link `carrying` holds the serial numbers of both trees, so that the next pull can finish.
+struct InPlaceSwitch {
+  private static let journal: String = "\(Deployment.state)/carrying"
+  /// The kernel's clock for files ticks at least every 10 ms.
+  private static let tickMicroseconds: UInt32 = 20_000
+
+  let deployment: Deployment
+  let local: LocalPaths
+  /// The trees that may be the only copies of their versions.
+  let preserved: [String]
+  let warn: (String) -> Void
+
+  func run(to tree: TreeName, _ seal: TreeSeal?) throws(FileError) {
+    try? deployment.discardNext()
+    try SharedLinks(deployment: deployment, shared: local.shared).link(deployment.path(of: tree), warn: warn)
+    guard let old = deployment.base, old != tree, !linkExcludedFiles(of: old, into: tree) else {
+      try deployment.sync()
+      return try deployment.makeCurrent(tree, seal)
+    }
+    try? deployment.makeLink(Self.journal, holding: "\(old.serial) \(tree.serial)")
+    usleep(Self.tickMicroseconds)
+    try deployment.sync()
+    try deployment.makeCurrent(tree, seal)
+    exchangeExcludedFiles(of: old, with: tree, doneAfter: nil)
+  }
+
+  /// Finishes the switch of a pull that was killed.
+  func resume() {
+    let name = Array(Self.journal.utf8)
+    guard let status = try? deployment.root.status(of: name) else { return }
+    let text = String(decoding: (try? FileReader(deployment.root).target(of: name)) ?? [], as: UTF8.self)
+    guard let tree = deployment.current,
+      let old = try? deployment.deployedTrees().first(where: { text == "\($0.serial) \(tree.serial)" })
+    else { return removeJournal() }
+    exchangeExcludedFiles(of: old, with: tree, doneAfter: FileStamp(status).changed)
+  }
+
+  /// - Returns: `false` if some are still missing.
+  private func linkExcludedFiles(of old: TreeName, into tree: TreeName) -> Bool {
+    let target = deployment.path(of: tree)
+    let setAside = SetAside(root: deployment.root)
+    do {
+      try ExcludedFiles(in: deployment.path(of: old), local).carry(
+        to: target, since: ExcludedFiles(in: target, local), local, requiresAll: true
+      ) { (path, directory) throws(FileError) in try setAside.save(path, of: directory, named: tree) }
+      return true
+    } catch {
+      return false
+    }
+  }
+
+  /// - Parameter start: a rename sets the change time, so an entry of the live tree with a later one has been exchanged.
+  private func exchangeExcludedFiles(of old: TreeName, with tree: TreeName, doneAfter start: UInt64?) {
+    defer {
+      try? deployment.sync()
+      removeJournal()
+    }
+    let wanted = ExcludedFiles(in: deployment.path(of: old), local)
+    let held = ExcludedFiles(in: deployment.path(of: tree), local)
+    guard let from = try? RootedDirectory(opening: TreeLocation(directory: wanted.tree)),
+      let to = try? RootedDirectory(opening: TreeLocation(directory: held.tree))
+    else { return }
+    let differing = wanted.paths(differingFrom: held).union(held.paths(differingFrom: wanted))
+    // An excluded directory moves as a whole, so it gains no entry.
+    let names = differing.map { path in
+      Self.name(DirectoryKey.parents(of: path).first(where: local.isKept) ?? path)
+    }
+    for name in Set(names) {
+      if let start, let status = try? to.status(of: name), FileStamp(status).changed > start { continue }
+      guard wanted.inodes[name] != nil || wanted.inodes[name + [UInt8(ascii: "/")]] != nil else {
+        _ = move(name, from: to, to: from)
+        continue
+      }
+      let isReplaced = held.inodes[name] != nil || held.inodes[name + [UInt8(ascii: "/")]] != nil
+      let isCarried =
+        isReplaced ? exchange(name, between: from, and: to) : bring(name, from: from, named: old, to: to)
+      if !isCarried {
+        warn("the current tree lacks the excluded \(from.display(name)): copy it when the disk has space")
+      }
+    }
+  }
+
+  private func exchange(_ path: [UInt8], between from: RootedDirectory, and to: RootedDirectory) -> Bool {
+    guard let (first, name) = try? from.parent(of: path), let second = try? to.parent(of: path).directory
+    else {
+      return false
+    }
+    return first.exchange(name, with: name, in: second)
+  }
+
+  private func bring(_ path: [UInt8], from: RootedDirectory, named old: TreeName, to: RootedDirectory) -> Bool
+  {
+    // It may have come with its directory.
+    if (try? to.status(of: path)) != nil { return (try? from.status(of: path)) == nil }
+    let parents = DirectoryKey.parents(of: path)
+    try? to.makeDirectories(parents, mode: 0o755)
+    guard let missing = parents.first(where: { (try? to.status(of: $0)) == nil }) else {
+      return move(path, from: from, to: to)
+    }
+    // A new directory takes a block, so the old tree gives up its own, without the files of its version.
+    guard old != deployment.activated, !preserved.contains(old.description) else { return false }
+    try? from.removeTree(missing) { local.isKept(missing + $0) || local.isShared(missing + $0) }
+    return move(Self.name(missing), from: from, to: to)
+  }
+
+  private func move(_ path: [UInt8], from: RootedDirectory, to: RootedDirectory) -> Bool {
+    defer { from.forget() }
+    guard let (source, name) = try? from.parent(of: path), let target = try? to.parent(of: path).directory,
+      (try? to.status(of: path)) == nil
+    else { return false }
+    return withCString(name) { renameat(source.descriptor, $0, target.descriptor, $0) } == 0
+  }
+
+  private func removeJournal() { unlinkat(deployment.root.root.descriptor, Self.journal, 0) }
+
+  private static func name(_ path: [UInt8]) -> [UInt8] {
+    DirectoryKey.isDirectory(path) ? path.dropLast() : path
+  }
+}
+
+extension OpenFile {
+  /// Exchanges an entry of this directory with one of another, in one step and without a new block.
+  /// - Returns: `false` if one is missing, or the file system cannot do that.
+  func exchange(_ name: ArraySlice<UInt8>, with otherName: ArraySlice<UInt8>, in other: OpenFile) -> Bool {
+    let renameExchange: UInt32 = 2
+    return withCString(name) { name in
+      withCString(otherName) { renameat2(descriptor, name, other.descriptor, $0, renameExchange) }
+    } == 0
+  }
+}

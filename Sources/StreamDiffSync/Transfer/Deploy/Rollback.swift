@@ -1,0 +1,98 @@
+import StreamDiffCore
+import StreamDiffTransport
+
+/// Takes one of the ways back to the activated tree's content. `DeploymentMachine` chooses which.
+struct Rollback {
+  /// A source that takes longer to find the version counts as not answering.
+  private static let sourceTimeout: Duration = .seconds(10)
+
+  let driver: PullDriver
+  let options: PullOptions
+  let trees: TreeSwitcher
+  let deployment: Deployment
+
+  /// - Returns: with a switch, also the seal of the new current tree if it has one.
+  func take(_ way: DeploymentMachine.WayBack) async throws -> (
+    event: DeploymentMachine.Event, seal: TreeSeal?
+  ) {
+    let site = driver.machine.site
+    guard let good = site.activated, let name = TreeName(good.name.utf8) else { return (.treeUnusable, nil) }
+    let version = good.offer.content.name
+    do {
+      if way == .fetch { return try await fetch(good.offer, named: name) }
+      guard let (inspection, seal) = await trees.inspect(name, in: deployment), !inspection.files.isEmpty
+      else {
+        return (.treeUnusable, nil)
+      }
+      if let edits = inspection.edits, way != .editedTree {
+        warn("the good tree of \(version) has changed, so the pull repairs it (\(edits.advice))")
+        return (.treeEdited(edits), nil)
+      }
+      if way == .link, let seal {
+        let linked = try await trees.relink(inspection, seal, in: deployment)
+        warn("going back to \(version), for which --exec has succeeded")
+        return try await switchToNext(linked)
+      }
+      let state =
+        inspection.edits.map { "although it has changed (\($0))" } ?? "for which --exec has succeeded"
+      warn("going back to the kept tree of \(version), \(state)")
+      try await trees.switchInPlace(to: name, seal, preserving: site.record.preserved, in: deployment)
+      return (.switched(to: good.name), seal)
+    } catch {
+      try Task.checkCancellation()
+      let attempt =
+        switch way {
+        case .link: "cannot link a new tree of \(version)"
+        case .fetch: "cannot pull \(version) again"
+        case .keptTree, .editedTree: "cannot roll back"
+        }
+      warn("\(attempt): \(ClientFailure(error).detail)")
+      throw error
+    }
+  }
+
+  private func fetch(_ offer: DeploymentMachine.Offer, named name: TreeName) async throws -> (
+    event: DeploymentMachine.Event, seal: TreeSeal?
+  ) {
+    let source = driver.source
+    guard
+      let answer = try await withDeadline(
+        .now + Self.sourceTimeout, { try await source.reader(of: offer.content) })
+    else { throw ClientFailure(.unreachable, "the source does not answer") }
+    guard let reader = answer, let content = reader.content,
+      offer.content.root != nil || content.root.map(name.matches) == true
+    else { throw ClientFailure(.failed, "the source no longer has that version") }
+    let pulled: PullResult
+    do {
+      pulled = try await reader.read { handshake in
+        var options = options
+        options.handshake = handshake
+        return try await TreeBuilder.reading(reader, into: trees, options, driver.observer) {
+          try await $0.repair(name, in: deployment)
+        }
+      }
+    } catch {
+      await reader.close()
+      throw error
+    }
+    let publisher = try? await reader.client.publisher(of: reader.keyspace, version: content.version)
+    await reader.close()
+    if let skipped = pulled.skipped.first {
+      throw ClientFailure(.failed, "\(printable(skipped.path)): \(skipped.reason)")
+    }
+    var offer = offer
+    offer.content.root = content.root
+    let seal = TreeSeal(offer, root: pulled.deployedRoot, isArchive: pulled.isArchive, publisher: publisher)
+    let sealed = try await trees.completeNext(seal, in: deployment)
+    warn("going back to \(offer.content.name), for which --exec has succeeded")
+    return try await switchToNext(sealed)
+  }
+
+  private func switchToNext(_ seal: TreeSeal) async throws -> (
+    event: DeploymentMachine.Event, seal: TreeSeal?
+  ) {
+    (try await trees.switchToNext(seal, excludedFiles: nil, in: deployment), seal)
+  }
+
+  private func warn(_ message: String) { driver.observer.warn(message) }
+}

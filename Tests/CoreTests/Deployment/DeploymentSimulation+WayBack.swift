@@ -1,0 +1,162 @@
+import StreamDiffCore
+
+/// The rule: if the last good version is on the disk or at the source, the machine gets back to it. A tree goes live only as it
+/// was verified, unless it is the good one and the source cannot repair it.
+extension DeploymentSimulation {
+  /// What the commands have really done.
+  struct Commands {
+    /// The versions whose `--exec` takes the machine down.
+    var crashing: Set<Content> = []
+    var isProbeDown = false
+    /// The starts of `--exec` that the machine has not seen end, by its record.
+    var open: (content: Content, count: Int)?
+    /// Whether a switch has happened since `--exec` last succeeded.
+    var isExecOwed = false
+    /// Whether `--exec` has failed on the good tree since the rejection.
+    var hasGoodTreeFailed = false
+    /// The version that has had its second chance.
+    var excused: Content?
+    /// Whether the machine has asked the source for the good version in this round.
+    var hasFetched = false
+  }
+
+  mutating func changeMachine() {
+    switch random.next() % 8 {
+    case 0, 1, 2: trees.edit(using: &random)
+    case 3, 4: trees.isFull.toggle()
+    case 5: commands.isProbeDown.toggle()
+    case 6: if let target = server.target { commands.crashing.insert(target) }
+    default:
+      guard let good = disk.activated?.name, good != disk.current?.name, trees.next?.name != good else {
+        return
+      }
+      trees.kept[good] = nil
+    }
+  }
+
+  // MARK: Commands
+
+  /// Runs when the machine's record is on disk, and before its action.
+  mutating func judgeStart() throws {
+    guard let running = disk.current?.offer.content else { return }
+    let open = commands.open.flatMap { $0.content == running ? $0.count : nil } ?? 0
+    if machine.action == .exec {
+      try require(open < 3, "a version that takes the machine down starts again")
+      commands.open = (running, open + 1)
+    } else if machine.execFailure?.reason.contains("no result") == true, !hasSeenVerdict {
+      hasSeenVerdict = true
+      try require(open >= 2 || hasCheckDied, "a command fails although it has had results or clean stops")
+      if open == 3 { commands.open = (running, 2) }
+      if rejected == nil, hasOtherGoodTree {
+        try require(machine.action == .goBack(.link), "a version that takes the machine down stays live")
+        seen.insert(.resetRollback)
+        rejected = running
+      } else if rejected != nil, running != rejected {
+        commands.hasGoodTreeFailed = true
+      }
+    }
+  }
+
+  /// - Returns: `nil` if the machine goes down.
+  mutating func exec() throws -> Machine.Event? {
+    guard let current = disk.current else { throw Violation(description: "a command runs without a tree") }
+    try require(current.offer.content != rejected, "a rejected version runs again")
+    if chance(5) {
+      seen.insert(.cleanStop)
+      machine.stop()
+      disk.record = machine.site.record
+      commands.open?.count -= 1
+      return nil
+    }
+    if hasFaults, commands.crashing.contains(current.offer.content) { return nil }
+    if hasFaults && commands.isProbeDown || chance(20) {
+      if chance(20) { trees.isFull = true }
+      return chance(20) ? .commandInterrupted("ended") : .commandFailed("exit code 1")
+    }
+    if disk.activated?.name == current.name {
+      onSave.append { $0.commands.isExecOwed = false }
+    } else {
+      commands.isExecOwed = false
+    }
+    disk.activated = current
+    return .done
+  }
+
+  mutating func judgeExec(_ event: Machine.Event) throws {
+    let running = disk.current?.offer.content
+    onSave.append { $0.commands.open = nil }
+    switch event {
+    case .commandFailed where rejected != nil: onSave.append { $0.commands.hasGoodTreeFailed = true }
+    case .commandFailed where hasOtherGoodTree:
+      try require(machine.action == .goBack(.link), "a failed version stays live")
+      onSave.append { $0.rejected = running }
+    case .commandInterrupted: seen.insert(.interruption)
+    case .done where rejected != nil:
+      let isOwed = commands.hasGoodTreeFailed && commands.excused != rejected
+      try require(
+        (machine.site.record.rejection == nil) == isOwed, "a bad hour and a bad version are confused")
+      guard isOwed else { return }
+      seen.insert(.secondChance)
+      onSave.append {
+        $0.commands.excused = $0.rejected.take()
+        $0.commands.hasGoodTreeFailed = false
+      }
+    case .done: onSave.append { if $0.commands.excused?.root == running?.root { $0.commands.excused = nil } }
+    default: break
+    }
+  }
+
+  private var hasOtherGoodTree: Bool {
+    disk.activated.map { $0.offer.content.root != disk.current?.offer.content.root } ?? false
+  }
+
+  // MARK: Going back
+
+  mutating func goBack(_ way: Machine.WayBack) throws -> Machine.Event {
+    guard let good = disk.activated, disk.current?.offer.content.root == rejected?.root else {
+      throw Violation(description: "it goes back without cause")
+    }
+    var name = "\(time)"
+    if way == .fetch {
+      guard !trees.isFull, isAtSource(good) else { return .failed(.missing, "not pulled", freeBytes: 0) }
+      seen.insert(.repair)
+    } else {
+      guard let tree = trees.kept[good.name] else { return .treeUnusable }
+      if tree.isEdited, way != .editedTree { return .treeEdited(SimulatedTrees.edits) }
+      if way == .link, trees.isFull { return .failed(.diskFull, "full", freeBytes: 0) }
+      try require(
+        !tree.isEdited || commands.hasFetched, "an edited tree goes live, and the source was not asked")
+      seen.insert(way == .link ? .rollback : tree.isEdited ? .lastResort : .rollbackInPlace)
+      if way != .link { name = good.name }
+    }
+    if name != good.name { trees.kept[name] = .init(offer: good.offer) }
+    disk.current = .init(name, good.offer)
+    commands.isExecOwed = true
+    return .switched(to: name)
+  }
+
+  /// - Parameter isFault: whether the event comes from a passing fault, and not from the state of the disk and the source.
+  mutating func judgeWayBack(_ way: Machine.WayBack, _ event: Machine.Event, isFault: Bool) throws {
+    if way == .fetch { commands.hasFetched = true }
+    if case .switched = event {
+      try require(machine.action == .exec || machine.execFailure != nil, "the good tree gets no command")
+      // The report has one failure, and a hold or a refusal of the source comes first.
+      guard report.failure?.stage == .exec, machine.action == .exec else { return }
+      let saysEdited = report.failure?.message.contains("runs an edited tree (edited: app.log") == true
+      return try require(saysEdited == (way == .editedTree), "the report is wrong about edits")
+    }
+    if case .goBack = machine.action { return }
+    guard machine.site.record.rejection == nil else {
+      return try require(isFault && way != .link && way != .fetch, "the machine gives up too early")
+    }
+    guard let good = disk.activated else { return }
+    try require(trees.kept[good.name] == nil, "the good version is on the disk, and the machine stays")
+    try require(commands.hasFetched, "the machine stays, and has not asked the source")
+    seen.insert(.noWayBack)
+    onSave.append { $0.rejected = nil }
+  }
+
+  private func isAtSource(_ tree: Machine.Tree) -> Bool {
+    server.versions.contains { $0.root == tree.offer.content.root }
+  }
+}
