@@ -38,7 +38,7 @@ from replica_group import Group
 from retries import eventually
 from streamdiff_tools import BINARY, Server, main, ndjson, require, run, scratch, wait_until
 from upgrades import Writer, signal_upgrade
-from versions import RELEASES, V0_1, V0_2, V0_3, V0_4, Release, binary_of, mixed_group, release_of, repair
+from versions import RELEASES, V0_1, V0_2, V0_3, V0_4, V0_5, Release, binary_of, mixed_group, release_of, repair
 
 
 class Workload:
@@ -285,6 +285,7 @@ CHECKS = [
     *for_releases(V0_2, V0_3, ("downgrade from packs by an export", check_packs, (OLD,))),
     *for_releases(V0_3, V0_3, ("reports of pulls: an old member", mixed_reports.check_old_member, (OLD, NEW))),
     *for_releases(V0_4, V0_4, ("intervals, gates and scoped roles", mixed_reports.check_fleet_features, (OLD, NEW))),
+    *for_releases(V0_5, V0_5, ("shared reports and retries", mixed_reports.check_shared_reports, (OLD, NEW))),
     *for_releases(V0_4, V0_4, ("data formats 9 and 10", check_history_in_packs, (OLD,))),
     *for_releases(V0_4, V0_4, ("patches after mishaps", mixed_patches.check_mishaps, (OLD, NEW))),
     *for_releases(V0_4, V0_4, ("patches of models", mixed_patches.check_models, (OLD, NEW))),

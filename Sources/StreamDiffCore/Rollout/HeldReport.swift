@@ -26,6 +26,12 @@ package struct HeldReport: Hashable, Sendable {
   package var isLiveFollower: Bool { report.follows && !isSilent }
   var isOverdue: Bool { report.follows && age >= report.silence }
 
+  /// For how long from now the machine waits for `--spread`; `nil` if it does not.
+  package var remainingDelay: Duration? {
+    guard let delay = report.remainingDelay, delay > age, isLiveFollower else { return nil }
+    return delay - age
+  }
+
   /// The newest report of each machine. One that has changed members has several.
   package static func newest(of reports: [HeldReport]) -> [HeldReport] {
     struct Key: Hashable {
@@ -51,7 +57,7 @@ package struct HeldReport: Hashable, Sendable {
   }
 
   /// Orders two reports of one machine without its clock. Ages alone would misjudge a report that was delayed on its way.
-  private func isNewer(than other: HeldReport) -> Bool {
+  func isNewer(than other: HeldReport) -> Bool {
     if report.process == other.report.process, report.sequence != other.report.sequence {
       return report.sequence > other.report.sequence
     }
@@ -92,7 +98,7 @@ package struct ReportSelection: Hashable, Sendable {
   package init(names: Set<String>, isSilent: Bool) { (self.names, self.isSilent) = (names, isSilent) }
 
   package func contains(_ held: HeldReport) -> Bool {
-    (names.isEmpty || names.contains(held.report.name) || names.contains(held.report.label))
+    held.report.isNamed(by: names)
       && (!isSilent || held.isSilent || held.report.hasStopped || held.hidesFollower)
   }
 
@@ -101,7 +107,21 @@ package struct ReportSelection: Hashable, Sendable {
     let selected = HeldReport.newest(of: reports).filter(contains)
     var outcome = Outcome()
     (outcome.machines, outcome.live) = (selected.count, selected.count(where: \.isLiveFollower))
-    outcome.unknownNames = names.subtracting(selected.flatMap { [$0.report.name, $0.report.label] }).sorted()
+    outcome.unknownNames = names.unknown(among: selected)
     return outcome
+  }
+}
+
+extension MachineReport {
+  /// - Parameter names: names or labels; empty for all machines.
+  func isNamed(by names: Set<String>) -> Bool {
+    names.isEmpty || names.contains(name) || names.contains(label)
+  }
+}
+
+extension Set<String> {
+  /// The names and labels that none of `machines` has.
+  func unknown(among machines: [HeldReport]) -> [String] {
+    subtracting(machines.flatMap { [$0.report.name, $0.report.label] }).sorted()
   }
 }

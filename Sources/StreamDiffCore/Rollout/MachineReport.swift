@@ -13,6 +13,16 @@ package enum RolloutLimits {
   package static let groups: Int = 1000
   /// Machines that one request can name.
   package static let forgottenNames: Int = 1000
+  /// Machines that each list in the answer to a retry names, so that the answer fits one message.
+  package static let listedNames: Int = 500
+  /// Reports in one message between members, which then has at most 384 KiB of them.
+  package static let batchReports: Int = 256
+  /// Orders in one message between members. Each has at most 750 bytes.
+  package static let batchOrders: Int = 1000
+  /// Reports and orders that wait for one member. Beyond that, it is sent the whole table instead.
+  package static let queuedItems: Int = 20_000
+  /// Orders of each kind that a member holds. Beyond that, it drops the oldest.
+  package static let orders: Int = 100_000
   /// What a follower can choose in place of `repetition`.
   package static let intervals: ClosedRange<Duration> = .seconds(1) ... .seconds(3600)
   /// The longest time between two reports of a follower.
@@ -101,6 +111,13 @@ package struct MachineReport: Hashable, Sendable {
   package var interval: Duration?
   package var download: Download?
   package var certificate: CertificateExpiry?
+  /// For how long after this report the machine waits for `--spread`.
+  package var remainingDelay: Duration?
+  package var takesRetries: Bool = false
+  /// The number of the last retry that this process has taken.
+  package var retry: UInt64 = 0
+  /// Whether a retry has no result yet. `failure` is then from before it.
+  package var isRetrying: Bool = false
 
   package init(name: String) { self.name = name }
 
@@ -111,6 +128,8 @@ package struct MachineReport: Hashable, Sendable {
   /// The failure of `--check` or `--exec`, which outlasts the process.
   package var commandFailure: Failure? { failure.flatMap { [.check, .exec].contains($0.stage) ? $0 : nil } }
 
+  /// Whether the client numbers its reports, as every pull does.
+  var isOrdered: Bool { process != 0 && sequence != 0 }
   var shouldFollow: Bool { isOfFollower && !hasEnded }
   var silence: Duration { interval.map { $0 * 3 } ?? RolloutLimits.silence }
 

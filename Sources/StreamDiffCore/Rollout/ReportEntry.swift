@@ -9,6 +9,10 @@ struct ReportEntry: Sendable {
   let number: Int
   var isReloaded: Bool = false
   var hidesFollower: Bool = false
+  /// For a copy, the process of the member that has sent it.
+  var source: UInt64 = 0
+  /// The table's position when this report last said something new.
+  var position: Int = 0
   /// When this process first reported.
   private var since: Duration
   /// Followers whose reports another follower has replaced, and until when each would report again.
@@ -19,10 +23,21 @@ struct ReportEntry: Sendable {
     (self.report, self.time, self.number, since) = (report, time, number, time)
   }
 
+  /// Takes a report that another member has received.
+  init(_ held: HeldReport, source: UInt64, number: Int, now: Duration) {
+    self.init(held.report, time: now - held.age, number: number)
+    self.source = source
+    since = time - held.span
+    isReloaded = held.isReloaded
+    hidesFollower = held.hidesFollower
+    if held.isNameShared { sharedUntil = time + report.silence }
+  }
+
   /// The fields that a repetition does not change.
   var lastingPart: MachineReport {
     var part = report
     (part.sequence, part.download) = (0, nil)
+    if part.remainingDelay != nil { part.remainingDelay = .zero }
     return part
   }
 
@@ -41,6 +56,23 @@ struct ReportEntry: Sendable {
     (held.span, held.isReloaded, held.isNameShared) = (time - since, isReloaded, isNameShared(now: now))
     held.hidesFollower = hidesFollower
     return held
+  }
+
+  /// Whether this report follows `old` directly and says nothing new. After a gap, another member may know another state.
+  func repeats(_ old: ReportEntry) -> Bool {
+    !old.isReloaded && report.sequence &- old.report.sequence <= 1 && lastingPart == old.lastingPart
+  }
+
+  /// Takes the place of `old`, although reports from other members may arrive in any order.
+  /// - Returns: `false` if `old` is newer.
+  mutating func supersede(_ old: ReportEntry, now: Duration) -> Bool {
+    let isSame =
+      report.isOrdered && report.process == old.report.process && report.sequence == old.report.sequence
+    let isOutdated = old.held(from: .anonymous, now: now).isNewer(than: held(from: .anonymous, now: now))
+    guard isSame || !isOutdated else { return false }
+    report.inheritFailure(of: old.report)
+    if !report.isOfFollower, old.hidesFollower || old.report.shouldFollow { hidesFollower = true }
+    return true
   }
 
   /// Takes the place of `old`.

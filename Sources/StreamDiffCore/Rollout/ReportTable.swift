@@ -1,4 +1,4 @@
-/// The reports that one member has received. `now` never moves back.
+/// The reports that one member has received, or another member's copies of them. `now` never moves back.
 ///
 /// At a limit, a new machine takes the place of its own identity's oldest silent follower, or of a single pull that is
 /// `RolloutLimits.silence` old. Otherwise it is refused. A known machine can always replace its report.
@@ -18,6 +18,8 @@ package struct ReportTable: Sendable {
   package private(set) var evicted: Int = 0
   /// Rises with each change that is more than a repetition.
   package private(set) var changes: Int = 0
+  /// Rises with each change that a majority must have before it is acknowledged.
+  private(set) var position: Int = 0
   private let limit: Int
   private let limitPerIdentity: Int
   private var lists: [ReporterIdentity: ReportList] = [:]
@@ -32,12 +34,35 @@ package struct ReportTable: Sendable {
   package mutating func store(
     _ report: MachineReport, in keyspace: KeyspaceName, from identity: ReporterIdentity, now: Duration
   ) -> Outcome {
+    var entry = ReportEntry(report, time: now, number: received + 1)
+    return update(MachineKey(report, in: keyspace, from: identity), now: now) { old in
+      guard let old else { return entry }
+      return entry.replace(old) ? entry : nil
+    }
+  }
+
+  /// Adds a report that another member has received, unless the table has a newer one.
+  /// - Parameter source: the process of that member.
+  mutating func adopt(_ held: HeldReport, in keyspace: KeyspaceName, source: UInt64, now: Duration) {
+    var entry = ReportEntry(held, source: source, number: received + 1, now: now)
+    _ = update(MachineKey(held, in: keyspace), now: now) { old in
+      guard let old else { return entry }
+      return entry.supersede(old, now: now) ? entry : nil
+    }
+  }
+
+  /// - Parameter successor: takes the machine's entry, and returns the next one, or `nil` to keep it.
+  private mutating func update(
+    _ machine: MachineKey, now: Duration, _ successor: (ReportEntry?) -> ReportEntry?
+  )
+    -> Outcome
+  {
     received += 1
     if now >= nextSweep { expire(now: now) }
     // While the list is out of the dictionary, changing it makes no copy.
-    var list: ReportList = lists.removeValue(forKey: identity) ?? ReportList()
-    defer { if list.count > 0 { lists[identity] = list } }
-    let key = ReportList.Key(report, in: keyspace)
+    var list: ReportList = lists.removeValue(forKey: machine.identity) ?? ReportList()
+    defer { if list.count > 0 { lists[machine.identity] = list } }
+    let key = ReportList.Key(machine)
     let old = list.entries[key]
     if old == nil {
       if list.count < limitPerIdentity, count < limit {
@@ -46,15 +71,34 @@ package struct ReportTable: Sendable {
         evicted += 1
       } else {
         refused += 1
-        refusalTimes.add(in: keyspace, now: now)
+        refusalTimes.add(in: machine.keyspace, now: now)
         return list.count < limitPerIdentity ? .tableIsFull : .identityIsFull
       }
     }
-    var entry = ReportEntry(report, time: now, number: received)
-    if let old, !entry.replace(old) { return .stored(isNameShared: false) }
-    if old?.lastingPart != entry.lastingPart { changes += 1 }
+    guard var entry = successor(old) else { return .stored(isNameShared: false) }
+    if let old, entry.repeats(old) {
+      entry.position = old.position
+    } else {
+      advance()
+      entry.position = position
+      if old?.lastingPart != entry.lastingPart { changes += 1 }
+    }
     list.entries[key] = entry
     return .stored(isNameShared: entry.isNameShared(now: now))
+  }
+
+  /// Gives a position to a change beside the table.
+  mutating func advance() { position += 1 }
+
+  subscript(machine: MachineKey) -> ReportEntry? { lists[machine.identity]?.entries[ReportList.Key(machine)] }
+
+  /// Removes the machine's report if `isRemoved` holds for it.
+  mutating func remove(_ machine: MachineKey, now: Duration, if isRemoved: (HeldReport) -> Bool) {
+    guard let entry = self[machine], isRemoved(entry.held(from: machine.identity, now: now)) else { return }
+    lists[machine.identity]?.entries[ReportList.Key(machine)] = nil
+    if lists[machine.identity]?.count == 0 { lists[machine.identity] = nil }
+    count -= 1
+    changes += 1
   }
 
   /// Adds a saved report, within the limits.
@@ -63,7 +107,7 @@ package struct ReportTable: Sendable {
     var entry = ReportEntry(held.report, time: now - held.age, number: 0)
     (entry.isReloaded, entry.hidesFollower) = (true, held.hidesFollower)
     entry.report.download = nil
-    let key = ReportList.Key(held.report, in: keyspace)
+    let key = ReportList.Key(MachineKey(held, in: keyspace))
     if lists[held.identity, default: ReportList()].entries.updateValue(entry, forKey: key) == nil {
       count += 1
     }
@@ -83,12 +127,25 @@ package struct ReportTable: Sendable {
   package mutating func reports(in keyspace: KeyspaceName?, now: Duration) -> [KeyspaceName: [HeldReport]] {
     expire(now: now)
     var found: [KeyspaceName: [HeldReport]] = [:]
+    forEach(in: keyspace, now: now) { found[$0.keyspace, default: []].append($0.held) }
+    return found
+  }
+
+  /// - Parameters:
+  ///   - keyspace: `nil` for all.
+  ///   - sources: the processes whose copies to leave out.
+  func forEach(
+    in keyspace: KeyspaceName?, except sources: [UInt64] = [], now: Duration,
+    _ visit: ((keyspace: KeyspaceName, held: HeldReport, source: UInt64)) -> Void
+  ) {
     for (identity, list) in lists {
-      for (key, entry) in list.entries where keyspace == nil || key.keyspace == keyspace {
-        found[key.keyspace, default: []].append(entry.held(from: identity, now: now))
+      for (key, entry) in list.entries where !sources.contains(entry.source) {
+        guard keyspace == nil || key.keyspace == keyspace, now - entry.time < entry.retention else {
+          continue
+        }
+        visit((key.keyspace, entry.held(from: identity, now: now), entry.source))
       }
     }
-    return found
   }
 
   private mutating func expire(now: Duration) {
@@ -115,6 +172,11 @@ package struct ReportRefusals: Hashable, Sendable {
   package init() {}
 
   package func concerns(_ keyspace: KeyspaceName) -> Bool { concernsAll || keyspaces.contains(keyspace) }
+
+  mutating func formUnion(_ other: ReportRefusals) {
+    keyspaces.formUnion(other.keyspaces)
+    concernsAll = concernsAll || other.concernsAll
+  }
 }
 
 /// The time of the last refusal in each keyspace.
@@ -156,8 +218,10 @@ private struct ReportList: Sendable {
     let name: String
     let destination: String
 
-    init(_ report: MachineReport, in keyspace: KeyspaceName) {
-      (self.keyspace, name, destination) = (keyspace, report.name, report.destination)
+    init(_ machine: MachineKey) {
+      keyspace = machine.keyspace
+      name = machine.name
+      destination = machine.destination
     }
   }
 

@@ -52,7 +52,9 @@ package struct RolloutGate: Sendable {
     for machine in status.machines {
       let report = machine.held.report
       // Stopping a failed canary does not open the gate.
-      if report.failure?.content == awaited, report.hasEnded || !machine.held.isOverdue {
+      if report.failure?.content == awaited, report.isRetrying {
+        pending.append(machine)
+      } else if report.failure?.content == awaited, report.hasEnded || !machine.held.isOverdue {
         failures.append(machine)
       } else if report.hasEnded, !(report.isChanging && awaited.hasSameRoot(as: report.running)) {
         ended.append(machine)
@@ -76,7 +78,7 @@ package struct RolloutGate: Sendable {
 extension HeldReport {
   /// A restart of the follower or of its member does not interrupt a failure.
   func hasFailed(at content: MachineReport.Content) -> Bool {
-    !isOverdue && report.failure?.content == content
+    !isOverdue && !report.isRetrying && report.failure?.content == content
   }
 }
 

@@ -76,18 +76,27 @@ package struct RolloutStatus: Hashable, Sendable {
     package var isStarting: Bool = false
     package var isRefusing: Bool = false
     package var reports: Int = 0
+    /// Whether a majority has its reports, so that the list is complete although it has not answered or has just started.
+    package var isCovered: Bool = false
 
     package init(node: UInt64, address: String) {
       self.node = node
       self.address = address
     }
 
-    /// Why machines that are connected to this member may be missing.
+    private var name: String { node == 0 ? "the server" : "node \(node) (\(address))" }
+
     fileprivate var warning: String? {
-      let name: String = node == 0 ? "the server" : "node \(node) (\(address))"
-      if let error { return "\(name) did not answer: \(error)" }
+      if let gap { return "the list may be incomplete: \(gap)" }
+      return error.map { "\(name) did not answer: \($0); the other members have its reports" }
+    }
+
+    /// Why machines that are connected to this member may be missing.
+    fileprivate var gap: String? {
+      if let error { return isCovered ? nil : "\(name) did not answer: \(error)" }
       if isRefusing { return "\(name) holds too many reports, and refuses those of new machines" }
-      return isStarting ? "\(name) started less than \(TimeSpan(RolloutLimits.silence)) ago" : nil
+      return isStarting && !isCovered
+        ? "\(name) started less than \(TimeSpan(RolloutLimits.silence)) ago" : nil
     }
   }
 
@@ -109,12 +118,17 @@ package struct RolloutStatus: Hashable, Sendable {
   /// - Parameters:
   ///   - reports: those of all members. A machine that has changed members has several.
   ///   - versions: the retained ones, the newest first; none for a keyspace without versions.
-  package init(_ reports: [HeldReport], versions: [VersionLog.Version], _ query: RolloutQuery) {
+  ///   - awaitsRetry: whether a machine's newest report is from before a retry that an operator has asked for.
+  package init(
+    _ reports: [HeldReport], versions: [VersionLog.Version], _ query: RolloutQuery,
+    awaitsRetry: (HeldReport) -> Bool = { _ in false }
+  ) {
     let history: History = History(versions)
     var counted: [Position: Counts] = [:]
     var listed: [State: [Machine]] = [:]
-    for held in HeldReport.newest(of: reports)
+    for var held in HeldReport.newest(of: reports)
     where query.channel == nil || query.channel == held.report.channel {
+      if awaitsRetry(held) { held.report.isRetrying = true }
       let machine: Machine = history.judge(held)
       counts[machine.state] += 1
       counted[machine.position, default: Counts()][machine.state] += 1
@@ -134,11 +148,11 @@ package struct RolloutStatus: Hashable, Sendable {
     }
   }
 
-  /// Whether every member has answered, and has had the time and the space for the reports of its clients.
-  package var isComplete: Bool { members.allSatisfy { $0.warning == nil } }
+  /// Whether the reports of every member are here, and it has had the time and the space for those of its clients.
+  package var isComplete: Bool { members.allSatisfy { $0.gap == nil } }
 
   package var warnings: [String] {
-    members.compactMap(\.warning).map { "the list may be incomplete: \($0)" }
+    members.compactMap(\.warning)
       + (hasStaleVersions
         ? ["the member cannot reach a leader, so its versions and tags may be out of date"] : [])
       + machineWarnings
@@ -202,6 +216,8 @@ private struct History {
     let state: RolloutStatus.State =
       if held.isSilent {
         .silent
+      } else if report.isRetrying {
+        .behind
       } else if hasFailed || report.hasStopped {
         .failed
       } else if isAtTarget {

@@ -16,7 +16,7 @@ public import StreamDiffStorage
 ///     snapshots/   see SnapshotDirectory; earlier releases ignore it
 ///     last-backup   optional, see BackupMonitor; earlier releases ignore it
 ///     repository-backups   optional, see RepositoryRecords; earlier releases ignore it
-///     rollout-reports   optional, see ReportStore; earlier releases ignore it
+///     rollout-reports, rollout-copies, rollout-orders   optional, see ReportFile; earlier releases ignore them
 ///     tunables.conf   optional, written by the operator, even before the first start
 public struct DataDirectory: Sendable {
   /// The format of a new directory, and of a group of one that was never formed. Earlier releases read it.

@@ -184,6 +184,8 @@ extension StatusPage {
       const remarks = each => [
         each.failure && failure(each.failure),
         each.download && `downloading ${version(each.download.version)}: ${bytes(each.download.received_bytes)} received`,
+        each.retrying && "asked to try again",
+        each.remaining_delay_seconds && `waits until ${new Date(Date.now() + each.remaining_delay_seconds * 1000).toLocaleString()} (--spread)`,
         each.ended && "ended cleanly", each.name_shared && "several followers share this name",
         each.certificate_expiring && `certificate expires ${new Date(each.certificate_expiry * 1000).toLocaleString()}`,
       ].filter(Boolean).join("; ");

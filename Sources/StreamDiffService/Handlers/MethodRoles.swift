@@ -89,7 +89,15 @@ enum MethodRoles {
         + request.selection.names.sorted()
       return (try KeyValueService.keyspace(request.keyspace), words.joined(separator: " "))
     },
+    "/streamdiff.v1.Rollout/Retry": .keyspaceAction {
+      let request = try RetryRequest(decoding: $0)
+      let channel = request.selection.channel.map { ["--channel '\($0)'"] } ?? []
+      let words = ["rollout retry"] + channel + request.selection.names.sorted()
+      return (try KeyValueService.keyspace(request.keyspace), words.joined(separator: " "))
+    },
+    "/streamdiff.v1.Rollout/AwaitRetry": keyed(.reader) { try ReportRequest(decoding: $0).keyspace },
     "/streamdiff.v1.Rollout/Collect": .needs(Permission(.node)),
+    "/streamdiff.v1.Rollout/Share": .needs(Permission(.node)),
 
     "/streamdiff.v1.Migration/Status": .needs(Permission(.operator)),
     "/streamdiff.v1.Migration/Start": migration("start"),

@@ -26,6 +26,7 @@ public final class StreamDiffServer: Sendable {
   private let backups: BackupMonitor
   private let migrations: ServerMigrations
   private let reports: ReportStore
+  private let sharingTask: Mutex<Task<Void, any Error>?> = Mutex(nil)
   private let dialer: Dialer
   /// Runs `onSnapshotSave`; `nil` until the start has succeeded, and after the stop.
   private let replayTask = Mutex<Task<Void, Never>?>(nil)
@@ -325,6 +326,7 @@ public final class StreamDiffServer: Sendable {
     let replica = replica
     if let server = listening.withLock({ $0 }) { await drain(server) }
     await monitoring.stop()
+    sharingTask.withLock { $0.take() }?.cancel()
     await reports.stop()
     await migrations.stop()
     let (pool, background) = (pool, background)
@@ -362,6 +364,7 @@ public final class StreamDiffServer: Sendable {
     if replica == nil {
       health.follow(nil, services: [])
       monitoring.follow(nil)
+      sharingTask.withLock { $0.take() }?.cancel()
       router.merge(health.router)
       router.otherwise = {
         GRPCStatus(.unavailable, membership?.peers.waiting ?? "this replica opens: try again")
@@ -403,6 +406,10 @@ public final class StreamDiffServer: Sendable {
     let survey = RolloutSurvey(
       replica: replica, store: reports, reads: keyValue.reads, pool: pool, dialer: dialer)
     monitoring.follow(rollouts: survey)
+    sharingTask.withLock { task in
+      task?.cancel()
+      task = ReportSharer(replica: replica, store: reports, dialer: dialer).start()
+    }
     router.merge(RolloutService(survey: survey).router)
     router.merge(ScrubService(replica: replica, pool: pool).router)
     router.merge(

@@ -39,6 +39,16 @@ package struct KeyspaceRollout: Sendable {
     }
   }
 
+  package func retry(_ selection: RetrySelection) async throws(ClientFailure) -> RetrySelection.Outcome {
+    let request = RetryRequest(keyspace: keyspace.description, selection, id: .random(in: 1 ... .max))
+      .encode()
+    return try await run("rollout retry") { rpc in
+      let bytes = try await rpc.unary(
+        StreamDiffClient.path("Rollout/Retry"), request, timeout: StreamDiffClient.readTimeout)
+      return try RetryResponse(decoding: bytes).outcome
+    }
+  }
+
   /// Returns when enough machines run a version, one has failed at it, or `timeout` has passed. It outlasts outages.
   /// - Parameters:
   ///   - name: a tag is resolved once, and is also the default for `channel`.

@@ -51,6 +51,8 @@ extension RolloutStatus.Machine {
       ("download", report.download?.json ?? .null),
       ("certificate_expiry", report.certificate.map { .number($0.time) } ?? .null),
       ("certificate_expiring", .bool(report.certificate?.isNear == true)),
+      ("remaining_delay_seconds", held.remainingDelay.map { .decimal($0.seconds) } ?? .null),
+      ("retrying", .bool(report.isRetrying)),
     ]
     return .object(names + position.members + details + remarks)
   }
@@ -83,6 +85,7 @@ extension RolloutStatus.Member {
     .object([
       ("node_id", .number(node)), ("address", .nonEmpty(address)), ("error", .nonEmpty(error)),
       ("starting", .bool(isStarting)), ("refusing", .bool(isRefusing)), ("reports", .number(reports)),
+      ("covered", .bool(isCovered)),
     ])
   }
 }

@@ -63,7 +63,7 @@ package struct ForgetResponse: WireMessage {
   }
 }
 
-private func machineNames(_ names: UnsafeMutablePointer<UnsafeMutablePointer<CChar>?>?, count: Int)
+func machineNames(_ names: UnsafeMutablePointer<UnsafeMutablePointer<CChar>?>?, count: Int)
   throws(WireError) -> [String]
 {
   guard count <= RolloutLimits.forgottenNames else {

@@ -29,103 +29,25 @@ package struct ReportRequest: WireMessage {
 
 package struct ReportResponse: WireMessage {
   package var isNameShared: Bool
+  /// The number of the retry that the follower has to take; 0 for none.
+  package var retry: UInt64
 
-  package init(isNameShared: Bool) { self.isNameShared = isNameShared }
+  package init(isNameShared: Bool, retry: UInt64 = 0) {
+    self.isNameShared = isNameShared
+    self.retry = retry
+  }
 
   package init(decoding bytes: ByteBuffer) throws(WireError) {
-    isNameShared = try ProtoCoding.decode(bytes, streamdiff__v1__report_response__unpack) {
-      message throws(WireError) in message.name_is_shared != 0
+    self = try ProtoCoding.decode(bytes, streamdiff__v1__report_response__unpack) {
+      message throws(WireError) in Self(isNameShared: message.name_is_shared != 0, retry: message.retry)
     }
   }
 
   package func encode(into buffer: inout ByteBuffer) {
     ProtoCoding.encode(into: &buffer, Streamdiff__V1__ReportResponse(), streamdiff__v1__report_response__init)
-    {
-      message, _ in message.name_is_shared = isNameShared ? 1 : 0
-    }
-  }
-}
-
-package struct CollectRequest: WireMessage {
-  /// `nil` for all keyspaces.
-  package var keyspace: String?
-
-  package init(keyspace: String?) { self.keyspace = keyspace }
-
-  package init(decoding bytes: ByteBuffer) throws(WireError) {
-    keyspace = try ProtoCoding.decode(bytes, streamdiff__v1__collect_request__unpack) {
-      message throws(WireError) in
-      message.all_keyspaces != 0 ? nil : try ProtoCoding.string(message.keyspace, "keyspace")
-    }
-  }
-
-  package func encode(into buffer: inout ByteBuffer) {
-    ProtoCoding.encode(into: &buffer, Streamdiff__V1__CollectRequest(), streamdiff__v1__collect_request__init)
-    {
-      $0.keyspace = $1.string(keyspace ?? "")
-      $0.all_keyspaces = keyspace == nil ? 1 : 0
-    }
-  }
-}
-
-package struct CollectResponse: WireMessage {
-  package var keyspace: String = ""
-  package var reports: [HeldReport] = []
-  package var isStarting: Bool = false
-  package var isRefusing: Bool = false
-
-  package init() {}
-
-  package init(decoding bytes: ByteBuffer) throws(WireError) {
-    self = try ProtoCoding.decode(
-      bytes, amplification: HeldReport.amplification, streamdiff__v1__collect_response__unpack
-    ) { message throws(WireError) in
-      var response: Self = Self()
-      response.keyspace = try ProtoCoding.string(message.keyspace, "keyspace")
-      response.reports = try Array(message.reports, count: message.n_reports).map {
-        held throws(WireError) in try HeldReport(held)
-      }
-      response.isStarting = message.starting != 0
-      response.isRefusing = message.refusing != 0
-      return response
-    }
-  }
-
-  package func encode(into buffer: inout ByteBuffer) {
-    ProtoCoding.encode(
-      into: &buffer, Streamdiff__V1__CollectResponse(), streamdiff__v1__collect_response__init
-    ) { message, arena in
-      message.keyspace = arena.string(keyspace)
-      message.n_reports = reports.count
-      message.reports = arena.messages(reports, streamdiff__v1__held_report__init) { $1.fill(&$0, &$2) }
-      message.starting = isStarting ? 1 : 0
-      message.refusing = isRefusing ? 1 : 0
-    }
-  }
-}
-
-/// How refusals travel in the answer to `Rollout.Collect`; rollout.proto has the rule.
-extension ReportRefusals {
-  /// - Parameter pages: the messages with a member's reports; at least one.
-  /// - Returns: the whole answer. The named keyspaces come last, because releases up to 0.5.0 take the flag of the last
-  ///   message for all keyspaces.
-  package func marking(_ pages: [CollectResponse]) -> [CollectResponse] {
-    var marked: [CollectResponse] = pages
-    for index in marked.indices { marked[index].isRefusing = concernsAll }
-    for keyspace in keyspaces.sorted() {
-      var page = CollectResponse()
-      (page.keyspace, page.isRefusing) = (keyspace.description, true)
-      marked.append(page)
-    }
-    return marked
-  }
-
-  package mutating func add(_ page: CollectResponse) {
-    guard page.isRefusing else { return }
-    if page.reports.isEmpty, !page.keyspace.isEmpty, let keyspace = KeyspaceName(page.keyspace) {
-      keyspaces.insert(keyspace)
-    } else {
-      concernsAll = true
+    { message, _ in
+      message.name_is_shared = isNameShared ? 1 : 0
+      message.retry = retry
     }
   }
 }
@@ -136,11 +58,8 @@ extension HeldReport {
 
   init(_ pointer: UnsafeMutablePointer<Streamdiff__V1__HeldReport>?) throws(WireError) {
     guard let message = pointer?.pointee else { throw WireError(.malformed, "a machine has no report") }
-    let identity: ReporterIdentity = ReporterIdentity(
-      name: try ProtoCoding.string(message.identity, "identity", limit: RolloutLimits.nameBytes),
-      key: try ProtoCoding.digest(message.identity_key, "identity_key"))
-    self.init(
-      try MachineReport(message.report), from: identity, age: .milliseconds(UInt32(clamping: message.age_ms)))
+    let identity = try ReporterIdentity(name: message.identity, key: message.identity_key)
+    self.init(try MachineReport(message.report), from: identity, age: ProtoCoding.age(message.age_ms))
     span = .milliseconds(message.span_ms)
     hidesFollower = message.hides_follower != 0
     isReloaded = message.reloaded != 0
@@ -159,23 +78,22 @@ extension HeldReport {
   }
 }
 
+extension ReporterIdentity {
+  init(name: UnsafeMutablePointer<CChar>?, key: ProtobufCBinaryData) throws(WireError) {
+    self.init(
+      name: try ProtoCoding.string(name, "identity", limit: RolloutLimits.nameBytes),
+      key: try ProtoCoding.digest(key, "identity_key"))
+  }
+}
+
 extension MachineReport {
   fileprivate init(_ pointer: UnsafeMutablePointer<Streamdiff__V1__MachineReport>?) throws(WireError) {
-    // Members pass these texts on, and protobuf-c would cut them at a NUL.
-    func text(_ field: UnsafeMutablePointer<CChar>?, _ name: StaticString, _ limit: Int) throws(WireError)
-      -> String
-    {
-      let text: String = try ProtoCoding.string(field, name)
-      guard text.utf8.count <= limit, !text.utf8.contains(0) else {
-        throw WireError(.malformed, "\(name) must have at most \(limit) bytes, and no NUL")
-      }
-      return text
-    }
     guard let message = pointer?.pointee else { throw WireError(.malformed, "the report is missing") }
-    self.init(name: try text(message.name, "name", RolloutLimits.nameBytes))
+    self.init(name: try ProtoCoding.reportText(message.name, "name", RolloutLimits.nameBytes))
     guard !name.isEmpty else { throw WireError(.malformed, "name is empty") }
-    destination = try text(message.destination, "destination", RolloutLimits.destinationBytes)
-    channel = try text(message.channel, "channel", VersionTag.maximumBytes)
+    destination = try ProtoCoding.reportText(
+      message.destination, "destination", RolloutLimits.destinationBytes)
+    channel = try ProtoCoding.reportText(message.channel, "channel", VersionTag.maximumBytes)
     guard channel.isEmpty || VersionTag(channel) != nil else {
       throw WireError(.malformed, "channel: \(VersionTag.fault(of: channel))")
     }
@@ -190,6 +108,10 @@ extension MachineReport {
     hasStopped = message.stopped != 0
     hasEnded = message.ended != 0
     isStarting = message.starting != 0
+    takesRetries = message.takes_retries != 0
+    retry = message.retry
+    isRetrying = message.retrying != 0
+    if message.remaining_delay_ms > 0 { remainingDelay = ProtoCoding.age(message.remaining_delay_ms) }
     interval = ProtoCoding.interval(message.interval_ms)
     download = (message.download?.pointee).map {
       Download(version: $0.version, receivedBytes: $0.received_bytes, contentBytes: $0.content_bytes)
@@ -203,7 +125,7 @@ extension MachineReport {
       let stage: Failure.Stage = Failure.Stage.allCases.dropFirst(Int(failed.stage.rawValue)).first ?? .pull
       failure = Failure(
         stage, at: try Content(failed.content),
-        message: try text(failed.message, "message", RolloutLimits.messageBytes))
+        message: try ProtoCoding.reportText(failed.message, "message", RolloutLimits.messageBytes))
     }
   }
 
@@ -222,6 +144,10 @@ extension MachineReport {
     message.stopped = hasStopped ? 1 : 0
     message.ended = hasEnded ? 1 : 0
     message.starting = isStarting ? 1 : 0
+    message.takes_retries = takesRetries ? 1 : 0
+    message.retry = retry
+    message.retrying = isRetrying ? 1 : 0
+    message.remaining_delay_ms = UInt64(ProtoCoding.milliseconds(remainingDelay))
     message.interval_ms = ProtoCoding.milliseconds(interval)
     message.certificate_expiry = certificate?.time ?? 0
     message.certificate_expiring = certificate?.isNear == true ? 1 : 0
@@ -256,11 +182,26 @@ extension MachineReport.Content {
 }
 
 extension ProtoCoding {
+  /// Reads a text that members pass on, and that protobuf-c would cut at a NUL.
+  static func reportText(_ field: UnsafeMutablePointer<CChar>?, _ name: StaticString, _ limit: Int)
+    throws(WireError)
+    -> String
+  {
+    let text: String = try string(field, name)
+    guard text.utf8.count <= limit, !text.utf8.contains(0) else {
+      throw WireError(.malformed, "\(name) must have at most \(limit) bytes, and no NUL")
+    }
+    return text
+  }
+
   /// A follower's interval, within its limits; `nil` for the usual one.
   static func interval(_ milliseconds: UInt32) -> Duration? {
     let range = RolloutLimits.intervals
     return milliseconds == 0 ? nil : min(max(.milliseconds(milliseconds), range.lowerBound), range.upperBound)
   }
+
+  /// At most 49 days, which is longer than any report is kept.
+  static func age(_ milliseconds: UInt64) -> Duration { .milliseconds(UInt32(clamping: milliseconds)) }
 
   static func milliseconds(_ time: Duration?) -> UInt32 { UInt32(clamping: (time?.microseconds ?? 0) / 1000) }
 }

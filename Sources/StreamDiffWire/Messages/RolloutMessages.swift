@@ -90,6 +90,7 @@ extension RolloutStatus {
       member.error = error.isEmpty ? nil : error
       member.isStarting = listed.pointee.starting != 0
       member.isRefusing = listed.pointee.refusing != 0
+      member.isCovered = listed.pointee.covered != 0
       member.reports = Int(listed.pointee.reports)
       members.append(member)
     }
@@ -119,6 +120,7 @@ extension RolloutStatus {
       message.error = arena.string(member.error ?? "")
       message.starting = member.isStarting ? 1 : 0
       message.refusing = member.isRefusing ? 1 : 0
+      message.covered = member.isCovered ? 1 : 0
       message.reports = UInt32(clamping: member.reports)
     }
     message.counts = counts.encoded(in: &arena)

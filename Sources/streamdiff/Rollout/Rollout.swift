@@ -10,18 +10,19 @@ struct Rollout: AsyncParsableCommand {
       Examples:
         streamdiff rollout status --keyspace site
         streamdiff rollout wait v12 --channel stable --all --keyspace site
+        streamdiff rollout retry --keyspace site
         streamdiff rollout forget web-7 --keyspace site
 
       Each `pull --follow` and `pull --atomic` reports to its server. Readers of a repository do not report.
 
       \(Exit.table)
       """,
-    subcommands: [Status.self, Wait.self, Forget.self])
+    subcommands: [Status.self, Wait.self, Retry.self, Forget.self])
 
   struct ChannelOptions: ParsableArguments {
     @Option(
       help: ArgumentHelp(
-        "Count only the machines that pull this tag; '' for those that pull no tag.", valueName: "tag"))
+        "Select only the machines that pull this tag; '' for those that pull no tag.", valueName: "tag"))
     var channel: String?
 
     func validate() throws {
@@ -136,8 +137,8 @@ struct Rollout: AsyncParsableCommand {
       commandName: "forget",
       abstract: "Remove retired machines from the status.",
       discussion: """
-        It needs the role operator in the keyspace, and an answer from every member. A follower that still runs returns with \
-        its next report. The exit code is 1 if a name matches no machine.
+        It needs the role operator in the keyspace, and an answer from a majority of the members. A follower that still runs \
+        returns with its next report. The exit code is 1 if a name matches no machine.
 
         Examples:
           streamdiff rollout forget web-7 web-8:/srv/site --keyspace site

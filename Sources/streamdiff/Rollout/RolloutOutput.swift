@@ -1,3 +1,4 @@
+import Glibc
 import StreamDiffCore
 import StreamDiffService
 
@@ -83,6 +84,11 @@ extension RolloutStatus.Machine {
       let version: UInt64 = failure.content?.version ?? 0
       parts.append("\(failure.stage)\(version > 0 ? " of v\(version)" : ""): \(failure.message)")
     }
+    if report.isRetrying { parts.append("asked to try again") }
+    if let delay = held.remainingDelay {
+      let end = Int64(time(nil)) + Int64(delay.seconds.rounded(.up))
+      parts.append("waits until \(readable(unixTime: end)) (--spread)")
+    }
     if report.isPartial { parts.append("partial") }
     if let download = report.download {
       let size = download.contentBytes > 0 ? " (\(readable(bytes: download.contentBytes)))" : ""
@@ -104,9 +110,8 @@ extension RolloutStatus.Machine {
 }
 
 extension KeyspaceRollout.Outcome {
-  /// Machines in a table, and in a sentence.
+  /// Machines in a table.
   private static let listed: Int = 20
-  private static let named: Int = 5
 
   private var status: RolloutStatus { gate.status }
 
@@ -184,8 +189,7 @@ extension KeyspaceRollout.Outcome {
   }
 
   private static func names(of machines: [RolloutStatus.Machine]) -> String {
-    machines.prefix(named).map { RolloutStatus.cell($0.held.report.label) }.joined(separator: ", ")
-      + (machines.count > named ? " and \(machines.count - named) more" : "")
+    machineList(machines.map(\.held.report.label), count: machines.count)
   }
 
   private static func lines(warning texts: [String]) -> [String] {
@@ -205,6 +209,54 @@ extension ReportSelection.Outcome {
       ("unknown", .array(unknownNames.map { .string($0) })),
     ])
   }
+}
+
+extension RetrySelection.Outcome {
+  func text(of keyspace: KeyspaceName, channel: String?) -> String {
+    let place = "of \(keyspace)\(channelPhrase(channel))"
+    guard asked.count > 0 else {
+      return isComplete ? "no machine \(place) has failed" : "asked no machine \(place) to try again"
+    }
+    return "asked \(machineCount(asked.count)) \(place) to try again: \(asked.text)"
+      + (offline > 0 ? "; \(offline) offline, which will try after reconnecting" : "")
+  }
+
+  /// Why machines were not asked.
+  func complaints(about keyspace: KeyspaceName, channel: String?) -> [String] {
+    var lines = unknownNames.map {
+      "\(keyspace) has no failed machine '\(printable($0.utf8))'\(channelPhrase(channel)); `streamdiff rollout status` lists them"
+    }
+    if singlePulls.count > 0 {
+      lines.append("a single pull cannot retry, so run it again on \(singlePulls.text)")
+    }
+    if oldFollowers.count > 0 {
+      lines.append(
+        "a follower of a release up to 0.5.0 cannot retry, so upgrade and restart it on \(oldFollowers.text)")
+    }
+    return lines
+  }
+
+  func json(of keyspace: KeyspaceName) -> JSON {
+    .object([
+      ("keyspace", .string(keyspace.description)), ("asked", asked.json), ("offline", .number(offline)),
+      ("single_pulls", singlePulls.json), ("old_followers", oldFollowers.json),
+      ("unknown", .array(unknownNames.map { .string($0) })),
+    ])
+  }
+}
+
+extension RetrySelection.Machines {
+  fileprivate var text: String { machineList(names, count: count) }
+  fileprivate var json: JSON {
+    .object([("count", .number(count)), ("names", .array(names.map { .string($0) }))])
+  }
+}
+
+/// Names the first five of `count` machines.
+private func machineList(_ labels: [String], count: Int) -> String {
+  let named = labels.prefix(5)
+  return named.map(RolloutStatus.cell).joined(separator: ", ")
+    + (count > named.count ? " and \(count - named.count) more" : "")
 }
 
 private func machineCount(_ count: Int) -> String { "\(count) \(count == 1 ? "machine" : "machines")" }

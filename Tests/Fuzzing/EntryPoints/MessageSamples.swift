@@ -73,6 +73,9 @@ enum MessageSamples {
     report.interval = .seconds(300)
     report.download = .init(version: 2, receivedBytes: 10, contentBytes: 20)
     report.certificate = .init(time: 1_800_000_000, isNear: true)
+    report.remainingDelay = .seconds(20)
+    report.takesRetries = true
+    report.retry = 2
     let selection = ReportSelection(names: ["a", "b:/srv"], isSilent: true)
     var page: CollectResponse = CollectResponse()
     page.reports = [HeldReport(report, from: ReporterIdentity(name: "fleet", key: digest), age: .seconds(3))]
@@ -81,7 +84,24 @@ enum MessageSamples {
     query.awaited = report.running
     var status: RolloutStatus = RolloutStatus(page.reports, versions: [], query)
     status.members = [RolloutStatus.Member(node: 1, address: "h:1")]
+    let machine = MachineKey(page.reports[0], in: .default)
+    var batch = ReportBatch(from: DirectoryID(high: 1, low: 2), source: 3)
+    batch.standing = .whole
+    batch.reports = [.init(page.reports[0], in: .default)]
+    batch.orders = [
+      MachineOrder(.forget(process: 4, sequence: 5), for: machine, id: 6, age: .seconds(7)),
+      MachineOrder(.retry(number: 2, content: report.running, isDone: true), for: machine, id: 8),
+    ]
+    var receipt = ReportReceipt(source: 9, clock: .seconds(10))
+    receipt.orders = batch.orders
+    page.orders = batch.orders
+    page.source = 9
+    page.mirrored = [batch.directory]
+    let retry = RetrySelection(names: ["web-1", "b"], channel: "stable")
     return [
+      ShareRequest(batch), ShareResponse(receipt), RetryRequest(keyspace: "k", retry, id: 1),
+      RetryResponse(retry.select(from: RolloutStatus(page.reports, versions: [], retry.query)).outcome),
+      CollectRequest(keyspace: nil, .init(sources: [3, 9], orderDigest: 14)),
       ReportRequest(keyspace: "k", report), ReportResponse(isNameShared: true), CollectRequest(keyspace: "k"),
       page, RolloutRequest(keyspace: "k", query), RolloutResponse(summaryOf: status),
       RolloutResponse(status.machines), ForgetRequest(keyspace: "k", selection),

@@ -20,11 +20,18 @@ SMALL_MESSAGES = ("--chunk-max", "16KiB", "--delta", "never")
 class BackgroundCommand:
     """Collects the command's output in files below `work`, and kills it at the end of the `with` block."""
 
-    def __init__(self, work: pathlib.Path, *arguments: object, server: Any = None, prefix: Sequence[str] = ()) -> None:
+    def __init__(
+        self,
+        work: pathlib.Path,
+        *arguments: object,
+        server: Any = None,
+        prefix: Sequence[str] = (),
+        binary: pathlib.Path | None = None,
+    ) -> None:
         folder = pathlib.Path(tempfile.mkdtemp(dir=work))
         self.stdout = folder / "stdout"
         self.stderr = folder / "stderr"
-        command = [*prefix, str(BINARY), *map(str, arguments), *(["--server", server.address] if server else [])]
+        command = [*prefix, str(binary or BINARY), *map(str, arguments), *(["--server", server.address] if server else [])]
         with self.stdout.open("wb") as stdout, self.stderr.open("wb") as stderr:
             self.process = subprocess.Popen(command, stdout=stdout, stderr=stderr)
 

@@ -60,6 +60,7 @@ def _channels(outputs: Outputs, server: Server, site: Path, work: Path) -> None:
     run("pull", work / "failing", "--at=v1", *failing, server=server)
     outputs.run("pull", work / "failing", "--at=v2", *failing, server=server, code=1)
     outputs.run("rollout status", "--all", server=server)
+    outputs.run("rollout retry", "web-2", "absent", server=server, code=1)
     outputs.run("rollout forget", "web-2", "absent", server=server, code=1)
 
 

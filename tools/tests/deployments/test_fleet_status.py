@@ -49,10 +49,10 @@ def test_a_dead_machine_outlasts_the_members_and_blocks_the_gate_until_it_is_for
             assert retired.process.wait(60) in (-signal.SIGTERM, 128 + signal.SIGTERM)
         for member in group.replicas:
             member.stop()
-        first.start()
-        group.rejoin(second)
-        refusal = run("rollout", "forget", "dead", server=first, codes=(4,)).stderr
-        assert "nothing was forgotten" in refusal and third.address in refusal
+        second.start()
+        refusal = run("rollout", "forget", "dead", server=second, codes=(4,)).stderr
+        assert "nothing was forgotten" in refusal and first.address in refusal
+        group.rejoin(first)
         group.rejoin(third)
         await_states(site, live="current", dead="silent", retired="silent")
         blocked = json.loads(wait_for_all(site, "--json", code=1).stdout)
@@ -62,7 +62,7 @@ def test_a_dead_machine_outlasts_the_members_and_blocks_the_gate_until_it_is_for
         forgotten = run_json("rollout", "forget", "dead", "live", "--silent", server=first, codes=(1,))
         assert (forgotten["forgotten"], forgotten["unknown"]) == (1, ["live"])
         second.kill()
-        assert f"({second.address}) did not answer" in wait_for_all(site, code=1).stderr
+        assert f"({second.address}) did not answer" in wait_for_all(site, code=0, timeout="90s").stderr
         assert "did not answer" in run("rollout", "wait", "v1", "--count=1", server=first).stderr
         group.rejoin(second)
         assert "not counted: retired" in wait_for_all(site, code=0, timeout="90s").stderr

@@ -235,10 +235,10 @@ def test_the_list_covers_all_members_and_outlasts_the_leader(tmp_path):
         wait_until(lambda: metrics(leader)["rollout_reports"] >= 3, 60, "three reports on the leader")
 
         leader.kill()
-        wait_until(lambda: site.status()["counts"]["current"] == 3, 60, "the followers to report elsewhere", 0.3)
-        assert set(site.machines()) == {"m0", "m1", "m2"}
+        assert site.status()["counts"]["current"] == 4
+        assert set(site.machines()) == {"m0", "m1", "m2", "once"}
         assert f"({leader.address}) did not answer" in run("rollout", "status", server=group).stdout
-        assert not site.status()["complete"]
+        assert [each["covered"] for each in site.status()["members"] if each["error"]] == [True]
         site.publish()
         assert site.outcome("v2", 3) == "done"
 
@@ -249,7 +249,7 @@ def test_the_list_covers_all_members_and_outlasts_the_leader(tmp_path):
         other.kill()
         alone = run_json("rollout", "status", server=survivor)
         assert sum("did not answer" in each for each in alone["warnings"]) == 2
-        assert "cannot reach a leader" in alone["warnings"][-1]
+        assert "cannot reach a leader" in alone["warnings"][-1] and not alone["complete"]
 
 
 def test_a_follower_repeats_its_report_to_a_restarted_server(site):
@@ -326,6 +326,7 @@ def test_reports_are_bounded_text_and_a_long_list_comes_in_pages(site, all_stubs
         ("rollout wait v12", "either --count or --all"),
         ("rollout wait v12 --count 1 --all", "either --count or --all"),
         ("rollout forget", "or give --silent"),
+        ("rollout retry --channel v12", "is no tag"),
         ("rollout status --channel v12", "is no tag"),
     ],
 )

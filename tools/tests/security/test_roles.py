@@ -72,7 +72,10 @@ ALLOWED = {
     "Rollout/Report": READERS | {"scoped"},  # an empty request is invalid
     "Rollout/Status": READERS,
     "Rollout/Forget": OPERATORS,
+    "Rollout/Retry": OPERATORS,
+    "Rollout/AwaitRetry": READERS | {"scoped"},  # an empty request is invalid
     "Rollout/Collect": {"node"},
+    "Rollout/Share": {"node"},
     "Migration/Start": OPERATORS,
     "Migration/StartWithOptions": OPERATORS,
     "Migration/Status": OPERATORS,
@@ -218,6 +221,7 @@ def test_commands_exit_with_5_without_their_role(secured, authority, tmp_path):
     (source / "file").write_text("changed")
     command("reader", "push", source, "--keyspace=docs", "--dry-run")
     command("scoped", "push", source, "--keyspace=photos")
+    command("scoped", "rollout", "retry", "--keyspace=photos")
 
     before = secured.agreed()
     for name, role, *arguments in [
@@ -233,6 +237,8 @@ def test_commands_exit_with_5_without_their_role(secured, authority, tmp_path):
         ("scoped", "reader", "scan"),
         ("writer", "operator", "member", "remove", "3"),
         ("writer", "operator", "compact"),
+        ("writer", "operator", "rollout", "retry"),
+        ("scoped", "operator", "rollout", "retry", "--keyspace=docs"),
         ("writer", "operator", "verify", "--deep"),
         ("writer", "operator", "verify", "--group"),
     ]:

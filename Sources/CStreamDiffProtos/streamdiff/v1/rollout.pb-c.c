@@ -700,6 +700,255 @@ void   streamdiff__v1__collect_response__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__collect_response__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__retry_request__init
+                     (Streamdiff__V1__RetryRequest         *message)
+{
+  static const Streamdiff__V1__RetryRequest init_value = STREAMDIFF__V1__RETRY_REQUEST__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__retry_request__get_packed_size
+                     (const Streamdiff__V1__RetryRequest *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__retry_request__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__retry_request__pack
+                     (const Streamdiff__V1__RetryRequest *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__retry_request__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__retry_request__pack_to_buffer
+                     (const Streamdiff__V1__RetryRequest *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__retry_request__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__RetryRequest *
+       streamdiff__v1__retry_request__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__RetryRequest *)
+     protobuf_c_message_unpack (&streamdiff__v1__retry_request__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__retry_request__free_unpacked
+                     (Streamdiff__V1__RetryRequest *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__retry_request__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
+void   streamdiff__v1__retry_response__machines__init
+                     (Streamdiff__V1__RetryResponse__Machines         *message)
+{
+  static const Streamdiff__V1__RetryResponse__Machines init_value = STREAMDIFF__V1__RETRY_RESPONSE__MACHINES__INIT;
+  *message = init_value;
+}
+void   streamdiff__v1__retry_response__init
+                     (Streamdiff__V1__RetryResponse         *message)
+{
+  static const Streamdiff__V1__RetryResponse init_value = STREAMDIFF__V1__RETRY_RESPONSE__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__retry_response__get_packed_size
+                     (const Streamdiff__V1__RetryResponse *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__retry_response__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__retry_response__pack
+                     (const Streamdiff__V1__RetryResponse *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__retry_response__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__retry_response__pack_to_buffer
+                     (const Streamdiff__V1__RetryResponse *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__retry_response__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__RetryResponse *
+       streamdiff__v1__retry_response__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__RetryResponse *)
+     protobuf_c_message_unpack (&streamdiff__v1__retry_response__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__retry_response__free_unpacked
+                     (Streamdiff__V1__RetryResponse *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__retry_response__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
+void   streamdiff__v1__machine_order__forget__init
+                     (Streamdiff__V1__MachineOrder__Forget         *message)
+{
+  static const Streamdiff__V1__MachineOrder__Forget init_value = STREAMDIFF__V1__MACHINE_ORDER__FORGET__INIT;
+  *message = init_value;
+}
+void   streamdiff__v1__machine_order__retry__init
+                     (Streamdiff__V1__MachineOrder__Retry         *message)
+{
+  static const Streamdiff__V1__MachineOrder__Retry init_value = STREAMDIFF__V1__MACHINE_ORDER__RETRY__INIT;
+  *message = init_value;
+}
+void   streamdiff__v1__machine_order__init
+                     (Streamdiff__V1__MachineOrder         *message)
+{
+  static const Streamdiff__V1__MachineOrder init_value = STREAMDIFF__V1__MACHINE_ORDER__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__machine_order__get_packed_size
+                     (const Streamdiff__V1__MachineOrder *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__machine_order__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__machine_order__pack
+                     (const Streamdiff__V1__MachineOrder *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__machine_order__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__machine_order__pack_to_buffer
+                     (const Streamdiff__V1__MachineOrder *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__machine_order__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__MachineOrder *
+       streamdiff__v1__machine_order__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__MachineOrder *)
+     protobuf_c_message_unpack (&streamdiff__v1__machine_order__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__machine_order__free_unpacked
+                     (Streamdiff__V1__MachineOrder *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__machine_order__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
+void   streamdiff__v1__share_request__report__init
+                     (Streamdiff__V1__ShareRequest__Report         *message)
+{
+  static const Streamdiff__V1__ShareRequest__Report init_value = STREAMDIFF__V1__SHARE_REQUEST__REPORT__INIT;
+  *message = init_value;
+}
+void   streamdiff__v1__share_request__init
+                     (Streamdiff__V1__ShareRequest         *message)
+{
+  static const Streamdiff__V1__ShareRequest init_value = STREAMDIFF__V1__SHARE_REQUEST__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__share_request__get_packed_size
+                     (const Streamdiff__V1__ShareRequest *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__share_request__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__share_request__pack
+                     (const Streamdiff__V1__ShareRequest *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__share_request__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__share_request__pack_to_buffer
+                     (const Streamdiff__V1__ShareRequest *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__share_request__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__ShareRequest *
+       streamdiff__v1__share_request__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__ShareRequest *)
+     protobuf_c_message_unpack (&streamdiff__v1__share_request__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__share_request__free_unpacked
+                     (Streamdiff__V1__ShareRequest *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__share_request__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
+void   streamdiff__v1__share_response__init
+                     (Streamdiff__V1__ShareResponse         *message)
+{
+  static const Streamdiff__V1__ShareResponse init_value = STREAMDIFF__V1__SHARE_RESPONSE__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__share_response__get_packed_size
+                     (const Streamdiff__V1__ShareResponse *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__share_response__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__share_response__pack
+                     (const Streamdiff__V1__ShareResponse *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__share_response__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__share_response__pack_to_buffer
+                     (const Streamdiff__V1__ShareResponse *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__share_response__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__ShareResponse *
+       streamdiff__v1__share_response__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__ShareResponse *)
+     protobuf_c_message_unpack (&streamdiff__v1__share_response__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__share_response__free_unpacked
+                     (Streamdiff__V1__ShareResponse *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__share_response__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 static const ProtobufCFieldDescriptor streamdiff__v1__report_request__field_descriptors[2] =
 {
   {
@@ -751,7 +1000,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__report_request__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__report_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__report_response__field_descriptors[1] =
+static const ProtobufCFieldDescriptor streamdiff__v1__report_response__field_descriptors[2] =
 {
   {
     "name_is_shared",
@@ -765,14 +1014,27 @@ static const ProtobufCFieldDescriptor streamdiff__v1__report_response__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "retry",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ReportResponse, retry),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__report_response__field_indices_by_name[] = {
   0,   /* field[0] = name_is_shared */
+  1,   /* field[1] = retry */
 };
 static const ProtobufCIntRange streamdiff__v1__report_response__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 1 }
+  { 0, 2 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__report_response__descriptor =
 {
@@ -782,7 +1044,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__report_response__descriptor =
   "Streamdiff__V1__ReportResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__ReportResponse),
-  1,
+  2,
   streamdiff__v1__report_response__field_descriptors,
   streamdiff__v1__report_response__field_indices_by_name,
   1,  streamdiff__v1__report_response__number_ranges,
@@ -1000,7 +1262,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__machine_report__failure__descri
   (ProtobufCMessageInit) streamdiff__v1__machine_report__failure__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__field_descriptors[19] =
+static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__field_descriptors[23] =
 {
   {
     "name",
@@ -1230,6 +1492,54 @@ static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__field_desc
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "remaining_delay_ms",
+    20,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport, remaining_delay_ms),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "takes_retries",
+    21,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport, takes_retries),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "retry",
+    22,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport, retry),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "retrying",
+    23,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport, retrying),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__machine_report__field_indices_by_name[] = {
   18,   /* field[18] = certificate_expiring */
@@ -1247,15 +1557,19 @@ static const unsigned streamdiff__v1__machine_report__field_indices_by_name[] = 
   0,   /* field[0] = name */
   7,   /* field[7] = partial */
   3,   /* field[3] = process */
+  19,   /* field[19] = remaining_delay_ms */
+  21,   /* field[21] = retry */
+  22,   /* field[22] = retrying */
   6,   /* field[6] = running */
   4,   /* field[4] = sequence */
   14,   /* field[14] = starting */
   12,   /* field[12] = stopped */
+  20,   /* field[20] = takes_retries */
 };
 static const ProtobufCIntRange streamdiff__v1__machine_report__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 19 }
+  { 0, 23 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__machine_report__descriptor =
 {
@@ -1265,7 +1579,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__machine_report__descriptor =
   "Streamdiff__V1__MachineReport",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MachineReport),
-  19,
+  23,
   streamdiff__v1__machine_report__field_descriptors,
   streamdiff__v1__machine_report__field_indices_by_name,
   1,  streamdiff__v1__machine_report__number_ranges,
@@ -1748,7 +2062,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__rollout_counts__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__rollout_counts__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__rollout_member__field_descriptors[6] =
+static const ProtobufCFieldDescriptor streamdiff__v1__rollout_member__field_descriptors[7] =
 {
   {
     "node_id",
@@ -1822,9 +2136,22 @@ static const ProtobufCFieldDescriptor streamdiff__v1__rollout_member__field_desc
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "covered",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__RolloutMember, covered),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__rollout_member__field_indices_by_name[] = {
   1,   /* field[1] = address */
+  6,   /* field[6] = covered */
   2,   /* field[2] = error */
   0,   /* field[0] = node_id */
   4,   /* field[4] = refusing */
@@ -1834,7 +2161,7 @@ static const unsigned streamdiff__v1__rollout_member__field_indices_by_name[] = 
 static const ProtobufCIntRange streamdiff__v1__rollout_member__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 6 }
+  { 0, 7 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__rollout_member__descriptor =
 {
@@ -1844,7 +2171,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__rollout_member__descriptor =
   "Streamdiff__V1__RolloutMember",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__RolloutMember),
-  6,
+  7,
   streamdiff__v1__rollout_member__field_descriptors,
   streamdiff__v1__rollout_member__field_indices_by_name,
   1,  streamdiff__v1__rollout_member__number_ranges,
@@ -2232,7 +2559,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__forget_response__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__forget_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__collect_request__field_descriptors[2] =
+static const ProtobufCFieldDescriptor streamdiff__v1__collect_request__field_descriptors[5] =
 {
   {
     "keyspace",
@@ -2258,15 +2585,54 @@ static const ProtobufCFieldDescriptor streamdiff__v1__collect_request__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "with_copies",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__CollectRequest, with_copies),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "sources",
+    4,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_FIXED64,
+    offsetof(Streamdiff__V1__CollectRequest, n_sources),
+    offsetof(Streamdiff__V1__CollectRequest, sources),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "order_digest",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_FIXED64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__CollectRequest, order_digest),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__collect_request__field_indices_by_name[] = {
   1,   /* field[1] = all_keyspaces */
   0,   /* field[0] = keyspace */
+  4,   /* field[4] = order_digest */
+  3,   /* field[3] = sources */
+  2,   /* field[2] = with_copies */
 };
 static const ProtobufCIntRange streamdiff__v1__collect_request__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 2 }
+  { 0, 5 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__collect_request__descriptor =
 {
@@ -2276,14 +2642,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__collect_request__descriptor =
   "Streamdiff__V1__CollectRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__CollectRequest),
-  2,
+  5,
   streamdiff__v1__collect_request__field_descriptors,
   streamdiff__v1__collect_request__field_indices_by_name,
   1,  streamdiff__v1__collect_request__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__collect_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__collect_response__field_descriptors[4] =
+static const ProtobufCFieldDescriptor streamdiff__v1__collect_response__field_descriptors[8] =
 {
   {
     "keyspace",
@@ -2333,17 +2699,69 @@ static const ProtobufCFieldDescriptor streamdiff__v1__collect_response__field_de
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "copies",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__CollectResponse, copies),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "orders",
+    6,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_MESSAGE,
+    offsetof(Streamdiff__V1__CollectResponse, n_orders),
+    offsetof(Streamdiff__V1__CollectResponse, orders),
+    &streamdiff__v1__machine_order__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "source",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_FIXED64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__CollectResponse, source),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "mirrored",
+    8,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_BYTES,
+    offsetof(Streamdiff__V1__CollectResponse, n_mirrored),
+    offsetof(Streamdiff__V1__CollectResponse, mirrored),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__collect_response__field_indices_by_name[] = {
+  4,   /* field[4] = copies */
   0,   /* field[0] = keyspace */
+  7,   /* field[7] = mirrored */
+  5,   /* field[5] = orders */
   3,   /* field[3] = refusing */
   1,   /* field[1] = reports */
+  6,   /* field[6] = source */
   2,   /* field[2] = starting */
 };
 static const ProtobufCIntRange streamdiff__v1__collect_response__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 4 }
+  { 0, 8 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__collect_response__descriptor =
 {
@@ -2353,24 +2771,792 @@ const ProtobufCMessageDescriptor streamdiff__v1__collect_response__descriptor =
   "Streamdiff__V1__CollectResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__CollectResponse),
-  4,
+  8,
   streamdiff__v1__collect_response__field_descriptors,
   streamdiff__v1__collect_response__field_indices_by_name,
   1,  streamdiff__v1__collect_response__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__collect_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCMethodDescriptor streamdiff__v1__rollout__method_descriptors[4] =
+static const ProtobufCFieldDescriptor streamdiff__v1__retry_request__field_descriptors[5] =
+{
+  {
+    "keyspace",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__RetryRequest, keyspace),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "names",
+    2,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_STRING,
+    offsetof(Streamdiff__V1__RetryRequest, n_names),
+    offsetof(Streamdiff__V1__RetryRequest, names),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "has_channel",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__RetryRequest, has_channel),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "channel",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__RetryRequest, channel),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "id",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_FIXED64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__RetryRequest, id),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__retry_request__field_indices_by_name[] = {
+  3,   /* field[3] = channel */
+  2,   /* field[2] = has_channel */
+  4,   /* field[4] = id */
+  0,   /* field[0] = keyspace */
+  1,   /* field[1] = names */
+};
+static const ProtobufCIntRange streamdiff__v1__retry_request__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 5 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__retry_request__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.RetryRequest",
+  "RetryRequest",
+  "Streamdiff__V1__RetryRequest",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__RetryRequest),
+  5,
+  streamdiff__v1__retry_request__field_descriptors,
+  streamdiff__v1__retry_request__field_indices_by_name,
+  1,  streamdiff__v1__retry_request__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__retry_request__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__retry_response__machines__field_descriptors[2] =
+{
+  {
+    "count",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__RetryResponse__Machines, count),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "names",
+    2,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_STRING,
+    offsetof(Streamdiff__V1__RetryResponse__Machines, n_names),
+    offsetof(Streamdiff__V1__RetryResponse__Machines, names),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__retry_response__machines__field_indices_by_name[] = {
+  0,   /* field[0] = count */
+  1,   /* field[1] = names */
+};
+static const ProtobufCIntRange streamdiff__v1__retry_response__machines__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 2 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__retry_response__machines__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.RetryResponse.Machines",
+  "Machines",
+  "Streamdiff__V1__RetryResponse__Machines",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__RetryResponse__Machines),
+  2,
+  streamdiff__v1__retry_response__machines__field_descriptors,
+  streamdiff__v1__retry_response__machines__field_indices_by_name,
+  1,  streamdiff__v1__retry_response__machines__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__retry_response__machines__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__retry_response__field_descriptors[5] =
+{
+  {
+    "asked",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__RetryResponse, asked),
+    &streamdiff__v1__retry_response__machines__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "single_pulls",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__RetryResponse, single_pulls),
+    &streamdiff__v1__retry_response__machines__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "old_followers",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__RetryResponse, old_followers),
+    &streamdiff__v1__retry_response__machines__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "offline",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__RetryResponse, offline),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "unknown",
+    5,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_STRING,
+    offsetof(Streamdiff__V1__RetryResponse, n_unknown),
+    offsetof(Streamdiff__V1__RetryResponse, unknown),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__retry_response__field_indices_by_name[] = {
+  0,   /* field[0] = asked */
+  3,   /* field[3] = offline */
+  2,   /* field[2] = old_followers */
+  1,   /* field[1] = single_pulls */
+  4,   /* field[4] = unknown */
+};
+static const ProtobufCIntRange streamdiff__v1__retry_response__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 5 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__retry_response__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.RetryResponse",
+  "RetryResponse",
+  "Streamdiff__V1__RetryResponse",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__RetryResponse),
+  5,
+  streamdiff__v1__retry_response__field_descriptors,
+  streamdiff__v1__retry_response__field_indices_by_name,
+  1,  streamdiff__v1__retry_response__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__retry_response__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__machine_order__forget__field_descriptors[2] =
+{
+  {
+    "process",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_FIXED64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineOrder__Forget, process),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "sequence",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineOrder__Forget, sequence),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__machine_order__forget__field_indices_by_name[] = {
+  0,   /* field[0] = process */
+  1,   /* field[1] = sequence */
+};
+static const ProtobufCIntRange streamdiff__v1__machine_order__forget__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 2 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__machine_order__forget__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.MachineOrder.Forget",
+  "Forget",
+  "Streamdiff__V1__MachineOrder__Forget",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__MachineOrder__Forget),
+  2,
+  streamdiff__v1__machine_order__forget__field_descriptors,
+  streamdiff__v1__machine_order__forget__field_indices_by_name,
+  1,  streamdiff__v1__machine_order__forget__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__machine_order__forget__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__machine_order__retry__field_descriptors[3] =
+{
+  {
+    "number",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineOrder__Retry, number),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "content",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineOrder__Retry, content),
+    &streamdiff__v1__machine_report__content__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "done",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineOrder__Retry, done),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__machine_order__retry__field_indices_by_name[] = {
+  1,   /* field[1] = content */
+  2,   /* field[2] = done */
+  0,   /* field[0] = number */
+};
+static const ProtobufCIntRange streamdiff__v1__machine_order__retry__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 3 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__machine_order__retry__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.MachineOrder.Retry",
+  "Retry",
+  "Streamdiff__V1__MachineOrder__Retry",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__MachineOrder__Retry),
+  3,
+  streamdiff__v1__machine_order__retry__field_descriptors,
+  streamdiff__v1__machine_order__retry__field_indices_by_name,
+  1,  streamdiff__v1__machine_order__retry__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__machine_order__retry__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__machine_order__field_descriptors[9] =
+{
+  {
+    "keyspace",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineOrder, keyspace),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "identity",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineOrder, identity),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "identity_key",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineOrder, identity_key),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "name",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineOrder, name),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "destination",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineOrder, destination),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "id",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_FIXED64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineOrder, id),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "age_ms",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineOrder, age_ms),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "forget",
+    8,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineOrder, forget),
+    &streamdiff__v1__machine_order__forget__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "retry",
+    9,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineOrder, retry),
+    &streamdiff__v1__machine_order__retry__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__machine_order__field_indices_by_name[] = {
+  6,   /* field[6] = age_ms */
+  4,   /* field[4] = destination */
+  7,   /* field[7] = forget */
+  5,   /* field[5] = id */
+  1,   /* field[1] = identity */
+  2,   /* field[2] = identity_key */
+  0,   /* field[0] = keyspace */
+  3,   /* field[3] = name */
+  8,   /* field[8] = retry */
+};
+static const ProtobufCIntRange streamdiff__v1__machine_order__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 9 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__machine_order__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.MachineOrder",
+  "MachineOrder",
+  "Streamdiff__V1__MachineOrder",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__MachineOrder),
+  9,
+  streamdiff__v1__machine_order__field_descriptors,
+  streamdiff__v1__machine_order__field_indices_by_name,
+  1,  streamdiff__v1__machine_order__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__machine_order__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__share_request__report__field_descriptors[2] =
+{
+  {
+    "keyspace",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ShareRequest__Report, keyspace),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "held",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ShareRequest__Report, held),
+    &streamdiff__v1__held_report__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__share_request__report__field_indices_by_name[] = {
+  1,   /* field[1] = held */
+  0,   /* field[0] = keyspace */
+};
+static const ProtobufCIntRange streamdiff__v1__share_request__report__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 2 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__share_request__report__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.ShareRequest.Report",
+  "Report",
+  "Streamdiff__V1__ShareRequest__Report",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__ShareRequest__Report),
+  2,
+  streamdiff__v1__share_request__report__field_descriptors,
+  streamdiff__v1__share_request__report__field_indices_by_name,
+  1,  streamdiff__v1__share_request__report__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__share_request__report__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCEnumValue streamdiff__v1__share_request__standing__enum_values_by_number[3] =
+{
+  { "PARTIAL", "STREAMDIFF__V1__SHARE_REQUEST__STANDING__PARTIAL", 0 },
+  { "WHOLE", "STREAMDIFF__V1__SHARE_REQUEST__STANDING__WHOLE", 1 },
+  { "ALONE", "STREAMDIFF__V1__SHARE_REQUEST__STANDING__ALONE", 2 },
+};
+static const ProtobufCIntRange streamdiff__v1__share_request__standing__value_ranges[] = {
+{0, 0},{0, 3}
+};
+static const ProtobufCEnumValueIndex streamdiff__v1__share_request__standing__enum_values_by_name[3] =
+{
+  { "ALONE", 2 },
+  { "PARTIAL", 0 },
+  { "WHOLE", 1 },
+};
+const ProtobufCEnumDescriptor streamdiff__v1__share_request__standing__descriptor =
+{
+  PROTOBUF_C__ENUM_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.ShareRequest.Standing",
+  "Standing",
+  "Streamdiff__V1__ShareRequest__Standing",
+  "streamdiff.v1",
+  3,
+  streamdiff__v1__share_request__standing__enum_values_by_number,
+  3,
+  streamdiff__v1__share_request__standing__enum_values_by_name,
+  1,
+  streamdiff__v1__share_request__standing__value_ranges,
+  NULL,NULL,NULL,NULL   /* reserved[1234] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__share_request__field_descriptors[8] =
+{
+  {
+    "directory",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ShareRequest, directory),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "source",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_FIXED64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ShareRequest, source),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "to_node",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ShareRequest, to_node),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "to_source",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_FIXED64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ShareRequest, to_source),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "sent_ms",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ShareRequest, sent_ms),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "standing",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_ENUM,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ShareRequest, standing),
+    &streamdiff__v1__share_request__standing__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "reports",
+    7,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_MESSAGE,
+    offsetof(Streamdiff__V1__ShareRequest, n_reports),
+    offsetof(Streamdiff__V1__ShareRequest, reports),
+    &streamdiff__v1__share_request__report__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "orders",
+    8,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_MESSAGE,
+    offsetof(Streamdiff__V1__ShareRequest, n_orders),
+    offsetof(Streamdiff__V1__ShareRequest, orders),
+    &streamdiff__v1__machine_order__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__share_request__field_indices_by_name[] = {
+  0,   /* field[0] = directory */
+  7,   /* field[7] = orders */
+  6,   /* field[6] = reports */
+  4,   /* field[4] = sent_ms */
+  1,   /* field[1] = source */
+  5,   /* field[5] = standing */
+  2,   /* field[2] = to_node */
+  3,   /* field[3] = to_source */
+};
+static const ProtobufCIntRange streamdiff__v1__share_request__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 8 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__share_request__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.ShareRequest",
+  "ShareRequest",
+  "Streamdiff__V1__ShareRequest",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__ShareRequest),
+  8,
+  streamdiff__v1__share_request__field_descriptors,
+  streamdiff__v1__share_request__field_indices_by_name,
+  1,  streamdiff__v1__share_request__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__share_request__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__share_response__field_descriptors[3] =
+{
+  {
+    "source",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_FIXED64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ShareResponse, source),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "clock_ms",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ShareResponse, clock_ms),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "orders",
+    3,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_MESSAGE,
+    offsetof(Streamdiff__V1__ShareResponse, n_orders),
+    offsetof(Streamdiff__V1__ShareResponse, orders),
+    &streamdiff__v1__machine_order__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__share_response__field_indices_by_name[] = {
+  1,   /* field[1] = clock_ms */
+  2,   /* field[2] = orders */
+  0,   /* field[0] = source */
+};
+static const ProtobufCIntRange streamdiff__v1__share_response__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 3 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__share_response__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.ShareResponse",
+  "ShareResponse",
+  "Streamdiff__V1__ShareResponse",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__ShareResponse),
+  3,
+  streamdiff__v1__share_response__field_descriptors,
+  streamdiff__v1__share_response__field_indices_by_name,
+  1,  streamdiff__v1__share_response__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__share_response__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCMethodDescriptor streamdiff__v1__rollout__method_descriptors[7] =
 {
   { "Report", &streamdiff__v1__report_request__descriptor, &streamdiff__v1__report_response__descriptor },
   { "Status", &streamdiff__v1__rollout_request__descriptor, &streamdiff__v1__rollout_response__descriptor },
   { "Forget", &streamdiff__v1__forget_request__descriptor, &streamdiff__v1__forget_response__descriptor },
   { "Collect", &streamdiff__v1__collect_request__descriptor, &streamdiff__v1__collect_response__descriptor },
+  { "Retry", &streamdiff__v1__retry_request__descriptor, &streamdiff__v1__retry_response__descriptor },
+  { "AwaitRetry", &streamdiff__v1__report_request__descriptor, &streamdiff__v1__report_response__descriptor },
+  { "Share", &streamdiff__v1__share_request__descriptor, &streamdiff__v1__share_response__descriptor },
 };
 const unsigned streamdiff__v1__rollout__method_indices_by_name[] = {
+  5,        /* AwaitRetry */
   3,        /* Collect */
   2,        /* Forget */
   0,        /* Report */
+  4,        /* Retry */
+  6,        /* Share */
   1         /* Status */
 };
 const ProtobufCServiceDescriptor streamdiff__v1__rollout__descriptor =
@@ -2380,7 +3566,7 @@ const ProtobufCServiceDescriptor streamdiff__v1__rollout__descriptor =
   "Rollout",
   "Streamdiff__V1__Rollout",
   "streamdiff.v1",
-  4,
+  7,
   streamdiff__v1__rollout__method_descriptors,
   streamdiff__v1__rollout__method_indices_by_name
 };
@@ -2415,6 +3601,30 @@ void streamdiff__v1__rollout__collect(ProtobufCService *service,
 {
   assert(service->descriptor == &streamdiff__v1__rollout__descriptor);
   service->invoke(service, 3, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+}
+void streamdiff__v1__rollout__retry(ProtobufCService *service,
+                                    const Streamdiff__V1__RetryRequest *input,
+                                    Streamdiff__V1__RetryResponse_Closure closure,
+                                    void *closure_data)
+{
+  assert(service->descriptor == &streamdiff__v1__rollout__descriptor);
+  service->invoke(service, 4, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+}
+void streamdiff__v1__rollout__await_retry(ProtobufCService *service,
+                                          const Streamdiff__V1__ReportRequest *input,
+                                          Streamdiff__V1__ReportResponse_Closure closure,
+                                          void *closure_data)
+{
+  assert(service->descriptor == &streamdiff__v1__rollout__descriptor);
+  service->invoke(service, 5, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+}
+void streamdiff__v1__rollout__share(ProtobufCService *service,
+                                    const Streamdiff__V1__ShareRequest *input,
+                                    Streamdiff__V1__ShareResponse_Closure closure,
+                                    void *closure_data)
+{
+  assert(service->descriptor == &streamdiff__v1__rollout__descriptor);
+  service->invoke(service, 6, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__rollout__init (Streamdiff__V1__Rollout_Service *service,
                                     Streamdiff__V1__Rollout_ServiceDestroy destroy)

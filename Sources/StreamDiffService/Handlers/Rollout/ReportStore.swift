@@ -1,70 +1,103 @@
 import Logging
-import NIOCore
 import StreamDiffCore
+import StreamDiffReplica
 import StreamDiffStorage
+import StreamDiffTransport
 import StreamDiffWire
 import Synchronization
 
-/// A server's `ReportTable` with its clock and its file. It outlives the server's replicas.
-///
-/// The `DatedFile` holds messages of the type `streamdiff.v1.CollectResponse`, each after its length as a little-endian u32.
+/// A server's `ReportLedger` with its clock, its files, and the calls that wait for it. It outlives the server's replicas.
 final class ReportStore: Sendable {
-  private struct Saved {
-    var changes: Int = 0
-    var received: Int = 0
-    var time: Duration = .zero
-    var hasFailed: Bool = false
+  /// A report whose answer waits for a majority.
+  private struct PendingReport: Sendable {
+    let machine: MachineKey
+    let position: Int
+    let isNameShared: Bool
+    let answer: @Sendable (ReportResponse?) -> Void
+
+    /// - Returns: `nil` while the report has to wait; else a function that sends the answer.
+    func reply(by ledger: ReportLedger) -> (@Sendable () -> Void)? {
+      switch ledger.progress(of: position) {
+      case .waiting: return nil
+      case .cutOff: return { answer(nil) }
+      case .acknowledged:
+        let response = ReportResponse(
+          isNameShared: isNameShared, retry: ledger.pendingRetry(of: machine) ?? 0)
+        return { answer(response) }
+      }
+    }
   }
 
-  private static let maximumFileBytes: Int = RolloutLimits.reports * 2048
-  /// The pause between two saves grows with the table, because each writes all of it.
+  private struct RetryListener: Sendable {
+    let report: MachineReport
+    let isDue: AsyncCondition<Bool> = AsyncCondition(false)
+  }
+
+  private struct State: Sendable {
+    var ledger: ReportLedger = ReportLedger(source: .random(in: 1 ... .max))
+    var pending: [PendingReport] = []
+    var listeners: [MachineKey: [RetryListener]] = [:]
+    /// Whether a file was loaded. It then has to stay up to date, even if the ledger is empty.
+    var hasFiles: Bool = false
+  }
+
+  /// The pause between two saves grows with the tables, because each writes all of them.
   private static let shortestPause: Duration = .seconds(1)
   private static let pausePerReport: Duration = .milliseconds(1)
-  /// How often mere repetitions are saved.
-  private static let refreshInterval: Duration = .seconds(300)
 
-  private let table: Mutex<ReportTable> = Mutex(ReportTable())
+  private let state: AsyncCondition<State> = AsyncCondition(State())
   private let start: ContinuousClock.Instant = .now
-  private let file: DatedFile
-  private let logger: Logger
-  /// The lock is held while the file is written.
-  private let saved: Mutex<Saved> = Mutex(Saved())
+  private let files: [ReportFile]
   private let saver: Mutex<Task<Void, any Error>?> = Mutex(nil)
-  private let hasReports: AsyncCondition<Bool> = AsyncCondition(false)
 
   init(directory: String, files: any FileSystem, logger: Logger) {
-    file = DatedFile(path: directory + "/rollout-reports", files: files)
-    self.logger = logger
+    self.files = ReportFile.Part.allCases.map { ReportFile($0, in: directory, files: files, logger: logger) }
   }
 
-  private var now: Duration { start.duration(to: .now) }
+  var now: Duration { start.duration(to: .now) }
 
-  var isEmpty: Bool { table.withLock { $0.count == 0 } }
-
-  /// - Parameter keyspace: `nil` for all.
-  func refusals(in keyspace: KeyspaceName?) -> ReportRefusals {
-    table.withLock { $0.refusals(in: keyspace, now: now) }
-  }
-
-  func store(_ report: MachineReport, in keyspace: KeyspaceName, from identity: ReporterIdentity)
-    -> ReportTable.Outcome
+  /// Reads the ledger, or changes it in a way that no call waits for.
+  func withLedger<Value: Sendable>(_ body: (inout ReportLedger, _ now: Duration) throws -> Value) rethrows
+    -> Value
   {
-    hasReports.update { $0 = true }
-    return table.withLock { $0.store(report, in: keyspace, from: identity, now: now) }
+    try state.withLock { try body(&$0.ledger, now) }
   }
 
-  func forget(_ selection: ReportSelection, in keyspace: KeyspaceName) async {
-    table.withLock { $0.forget(selection, in: keyspace, now: now) }
-    await FileThreads.run { self.save() }
+  /// Changes the ledger, and answers the calls that have waited for that.
+  /// - Parameter orders: those that the change may add.
+  @discardableResult
+  func update<Value: Sendable>(
+    adding orders: [MachineOrder] = [], _ change: (inout ReportLedger, _ now: Duration) -> Value
+  ) -> Value {
+    let (value, replies) = state.update { state in
+      let value = change(&state.ledger, now)
+      var replies: [@Sendable () -> Void] = []
+      state.pending = state.pending.filter { report in
+        guard let reply = report.reply(by: state.ledger) else { return true }
+        replies.append(reply)
+        return false
+      }
+      for order in orders where !state.listeners.isEmpty {
+        for listener in state.listeners[order.machine] ?? []
+        where state.ledger.orders.pendingRetry(for: listener.report, of: order.machine) != nil {
+          replies.append { listener.isDue.update { $0 = true } }
+        }
+      }
+      return (value, replies)
+    }
+    for reply in replies { reply() }
+    return value
   }
 
-  /// - Parameter keyspace: `nil` for all.
-  func reports(in keyspace: KeyspaceName?) -> [KeyspaceName: [HeldReport]] {
-    table.withLock { $0.reports(in: keyspace, now: now) }
+  func configure(for replica: Replica) {
+    guard let group = replica.members else { return }
+    let node = replica.raft.id
+    update { $0.configure(group, as: node, now: $1) }
   }
 
   func report(to report: inout StatusReport) {
-    table.withLock { table in
+    withLedger { ledger, _ in
+      let table = ledger.own
       report.add(.gauge("rollout_reports", "Reports of pulls that this member holds."), table.count)
       report.add(.counter("rollout_reports_received", "Reports that pulls have sent."), table.received)
       report.add(
@@ -76,34 +109,101 @@ final class ReportStore: Sendable {
     }
   }
 
-  // MARK: The file
+  // MARK: Machines
+
+  /// - Parameter answer: is called once if the report is stored: when a majority has it, or with `nil` if none is in reach.
+  func store(
+    _ report: MachineReport, of machine: MachineKey, answer: @escaping @Sendable (ReportResponse?) -> Void
+  )
+    -> ReportTable.Outcome
+  {
+    let (outcome, reply) = state.update { state -> (ReportTable.Outcome, (@Sendable () -> Void)?) in
+      let (outcome, position) = state.ledger.store(report, of: machine, now: now)
+      guard case .stored(let isNameShared) = outcome else { return (outcome, nil) }
+      let pending = PendingReport(
+        machine: machine, position: position, isNameShared: isNameShared, answer: answer)
+      if let reply = pending.reply(by: state.ledger) { return (outcome, reply) }
+      guard state.pending.count < RolloutLimits.reports else { return (outcome, { answer(nil) }) }
+      state.pending.append(pending)
+      return (outcome, nil)
+    }
+    reply?()
+    return outcome
+  }
+
+  /// Returns when the sender of `report` has to take a retry.
+  func waitForRetry(after report: MachineReport, of machine: MachineKey) async throws {
+    let listener = RetryListener(report: report)
+    let isDue = state.withLock { state in
+      state.listeners[machine, default: []].append(listener)
+      return state.ledger.orders.pendingRetry(for: report, of: machine) != nil
+    }
+    defer {
+      state.withLock { state in
+        state.listeners[machine]?.removeAll { $0.isDue === listener.isDue }
+        if state.listeners[machine]?.isEmpty == true { state.listeners[machine] = nil }
+      }
+    }
+    if !isDue { try await listener.isDue.waitUnlessCancelled { $0 ? () : nil } }
+  }
+
+  // MARK: Members
+
+  /// Returns when the next batch for `node` is due.
+  func waitToSend(to node: NodeID) async throws {
+    let pause = withLedger { ledger, _ in ledger.pause(before: node) }
+    guard let pause else {
+      return try await state.waitUnlessCancelled {
+        $0.ledger.isUrgent(node) || $0.ledger.pause(before: node) != nil ? () : nil
+      }
+    }
+    if withLedger({ ledger, _ in ledger.isUrgent(node) }) { return }
+    try await withDeadline(.now + pause) { [state] in
+      try await state.waitUnlessCancelled { $0.ledger.isUrgent(node) ? () : nil }
+    }
+  }
+
+  /// Saves an operator's orders before it answers.
+  /// - Returns: `nil` if the batch is for another member, or from a stranger.
+  func receive(_ batch: ReportBatch) async -> ReportReceipt? {
+    let receipt = update(adding: batch.orders) { $0.receive(batch, now: $1) }
+    if batch.orders.contains(where: { !$0.isDone }) { await save([.orders]) }
+    return receipt
+  }
+
+  /// - Parameter start: when the survey began.
+  func findings(of answers: [MemberReports], start: Duration) -> RolloutSurvey.Findings {
+    update(adding: answers.flatMap(\.orders)) { ledger, now in
+      var answers = answers
+      ledger.reconcile(&answers, start: start, now: now)
+      return RolloutSurvey.Findings(answers: answers, orders: ledger.orders, start: start)
+    }
+  }
+
+  /// Waits until a majority has all changes so far.
+  /// - Returns: `false` if none is in reach.
+  func waitForMajority() async throws -> Bool {
+    let position = withLedger { ledger, _ in ledger.position }
+    return try await state.waitUnlessCancelled { state in
+      let progress = state.ledger.progress(of: position)
+      return progress == .waiting ? nil : progress == .acknowledged
+    }
+  }
+
+  // MARK: The files
 
   /// Blocks.
   func load() {
-    do {
-      guard case (var content, let age)? = try file.read(limit: Self.maximumFileBytes) else { return }
-      while let bytes = content.readLengthPrefixedSlice(endianness: .little, as: UInt32.self) {
-        let page = try CollectResponse(decoding: bytes)
-        let keyspace = try KeyValueService.keyspace(page.keyspace)
-        table.withLock { for held in page.reports { $0.reload(held, in: keyspace, now: now - age) } }
-      }
-      hasReports.update { $0 = true }
-    } catch {
-      logger.warning(
-        "the saved rollout reports are lost, so `rollout status` lacks the machines that no longer report: \(error)"
-      )
-    }
+    for file in files where file.load(into: self) { state.update { $0.hasFiles = true } }
   }
 
   func startSaving() {
     let task = Task {
-      _ = try await hasReports.waitUnlessCancelled { $0 ? true : nil }
+      try await state.waitUnlessCancelled { Self.needsFiles($0) ? () : nil }
       while true {
-        let pause = await FileThreads.run {
-          self.save()
-          return Self.shortestPause + Self.pausePerReport * self.table.withLock { $0.count }
-        }
-        try await Task.sleep(for: pause)
+        await save(ReportFile.Part.allCases)
+        let count = withLedger { ledger, _ in ledger.own.count + ledger.copies.count }
+        try await Task.sleep(for: Self.shortestPause + Self.pausePerReport * count)
       }
     }
     saver.withLock { $0 = task }
@@ -113,29 +213,18 @@ final class ReportStore: Sendable {
     guard let task = saver.withLock({ $0.take() }) else { return }
     task.cancel()
     _ = await task.result
-    await FileThreads.run { self.save(isLast: true) }
+    if state.withLock({ Self.needsFiles($0) }) { await save(ReportFile.Part.allCases, isLast: true) }
   }
 
-  /// Writes the file if it is out of date. Blocks.
-  private func save(isLast: Bool = false) {
-    saved.withLock { saved in
-      let (changes, received) = table.withLock { ($0.changes, $0.received) }
-      let refreshes = isLast || now - saved.time >= Self.refreshInterval
-      guard changes != saved.changes || refreshes && received != saved.received else { return }
-      do {
-        var content = ByteBuffer()
-        for page in CollectResponse.pages(of: reports(in: nil)) {
-          try content.writeLengthPrefixed(endianness: .little, as: UInt32.self) {
-            $0.writeImmutableBuffer(page.encode())
-          }
-        }
-        try file.write(content)
-        saved = Saved(changes: changes, received: received, time: now)
-      } catch {
-        if !exchange(&saved.hasFailed, with: true) {
-          logger.warning("rollout reports will not survive a restart: \(error)")
-        }
-      }
+  /// Writes those of the files that are out of date.
+  func save(_ parts: [ReportFile.Part], isLast: Bool = false) async {
+    await FileThreads.run {
+      for file in self.files where parts.contains(file.part) { file.save(from: self, isLast: isLast) }
     }
+  }
+
+  /// A group that deploys nothing writes no files.
+  private static func needsFiles(_ state: State) -> Bool {
+    state.hasFiles || !state.ledger.isEmpty || state.ledger.own.received > 0
   }
 }

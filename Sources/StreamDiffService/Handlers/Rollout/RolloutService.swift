@@ -5,8 +5,8 @@ import StreamDiffWire
 
 /// `streamdiff.v1.Rollout`: takes the reports of pulls, and tells which machine runs which version.
 struct RolloutService: Sendable {
-  /// Reports in one message, which then has at most 320 KiB.
-  private static let pageSize: Int = 256
+  private static let unacknowledged: GRPCStatus = GRPCStatus(
+    .unavailable, "this member has stored the report, but reaches no majority of its group: send it again")
 
   let survey: RolloutSurvey
 
@@ -14,22 +14,28 @@ struct RolloutService: Sendable {
     var router: RPCRouter = RPCRouter([
       "/streamdiff.v1.Rollout/Report": .unary(report),
       "/streamdiff.v1.Rollout/Status": Self.handler(status),
+      "/streamdiff.v1.Rollout/Retry": .unary(retry),
+      "/streamdiff.v1.Rollout/AwaitRetry": Self.handler(awaitRetry),
     ])
     // A member whose followers have taken all connections must still answer the others.
     router.reserve(RolloutSurvey.collectPath, Self.handler(collect))
-    router.reserve(RolloutSurvey.forgetPath, .unary(forget))
+    router.reserve(RolloutCommands.forgetPath, .unary(forget))
+    router.reserve(ReportSharer.path, .unary(share))
     return router
   }
 
   @Sendable private func report(_ call: UnaryCall) {
     do {
       let request: ReportRequest = try ReportRequest(decoding: call.request)
-      let keyspace: KeyspaceName = try KeyValueService.keyspace(request.keyspace)
-      let identity: ReporterIdentity = call.caller.identity.map(ReporterIdentity.init) ?? .anonymous
+      let machine: MachineKey = try Self.machine(of: request, from: call.caller)
       // The follower's watch may be on another connection.
       if let interval = request.report.interval { call.link.expectSilence(WatchPace.silence(at: interval)) }
-      switch survey.store.store(request.report, in: keyspace, from: identity) {
-      case .stored(let isNameShared): call.respond(ReportResponse(isNameShared: isNameShared).encode())
+      let outcome = survey.store.store(request.report, of: machine) { response in
+        guard let response else { return call.fail(Self.unacknowledged) }
+        call.respond(response.encode())
+      }
+      switch outcome {
+      case .stored: break
       case .identityIsFull:
         throw GRPCStatus(
           .resourceExhausted,
@@ -49,17 +55,15 @@ struct RolloutService: Sendable {
     let status: RolloutStatus = try await survey.status(
       of: try KeyValueService.keyspace(request.keyspace), request.query)
     try await Self.send(RolloutResponse(summaryOf: status), to: stream)
-    for page in Self.pages(of: status.machines) { try await Self.send(RolloutResponse(page), to: stream) }
+    for page in status.machines.pages(of: RolloutLimits.batchReports) {
+      try await Self.send(RolloutResponse(page), to: stream)
+    }
   }
 
   @Sendable private func collect(_ bytes: ByteBuffer, _ stream: ServerStream) async throws {
-    let keyspace: KeyspaceName? = try CollectRequest(decoding: bytes).keyspace.map(KeyValueService.keyspace)
-    let answer: RolloutSurvey.Answer = survey.ownAnswer(about: keyspace)
-    let pages = answer.reports.isEmpty ? [CollectResponse()] : CollectResponse.pages(of: answer.reports)
-    for var page in answer.refusals.marking(pages) {
-      page.isStarting = answer.member.isStarting
-      try await Self.send(page, to: stream)
-    }
+    let request: CollectRequest = try CollectRequest(decoding: bytes)
+    let answer = survey.ownAnswer(about: try request.keyspace.map(KeyValueService.keyspace), request.scope)
+    for page in CollectResponse.pages(of: answer) { try await Self.send(page, to: stream) }
   }
 
   @Sendable private func forget(_ call: UnaryCall) {
@@ -68,8 +72,48 @@ struct RolloutService: Sendable {
       guard request.selection.isSilent || !request.selection.names.isEmpty else {
         throw GRPCStatus(.invalidArgument, "name the machines to forget, or select the silent ones")
       }
-      return ForgetResponse(try await survey.forget(request, for: call.caller))
+      return ForgetResponse(try await RolloutCommands(survey: survey).forget(request, for: call.caller))
     }
+  }
+
+  @Sendable private func retry(_ call: UnaryCall) {
+    call.respondLater {
+      RetryResponse(try await RolloutCommands(survey: survey).retry(try RetryRequest(decoding: call.request)))
+    }
+  }
+
+  @Sendable private func awaitRetry(_ bytes: ByteBuffer, _ stream: ServerStream) async throws {
+    let request = try ReportRequest(decoding: bytes)
+    let machine = try Self.machine(of: request, from: stream.caller)
+    stream.markResumable()
+    try await withThrowingTaskGroup(of: Void.self) { [store = survey.store] group in
+      defer { group.cancelAll() }
+      group.addTask { try await store.waitForRetry(after: request.report, of: machine) }
+      group.addTask {
+        try await stream.untilDraining()
+        throw ServerStream.shuttingDown
+      }
+      try await group.next()
+    }
+  }
+
+  @Sendable private func share(_ call: UnaryCall) {
+    call.respondLater { [survey] in
+      let batch = try ShareRequest(decoding: call.request).batch
+      // The sender may have joined a moment ago.
+      if batch.receiverSource == 0 { survey.store.configure(for: survey.replica) }
+      guard let receipt = await survey.store.receive(batch) else {
+        throw GRPCStatus(
+          .unavailable, "this replica is not node \(batch.receiver.rawValue), or does not know the sender yet"
+        )
+      }
+      return ShareResponse(receipt)
+    }
+  }
+
+  private static func machine(of request: ReportRequest, from caller: Caller) throws -> MachineKey {
+    let identity: ReporterIdentity = caller.identity.map(ReporterIdentity.init) ?? .anonymous
+    return MachineKey(request.report, in: try KeyValueService.keyspace(request.keyspace), from: identity)
   }
 
   private static func handler(_ body: @escaping @Sendable (ByteBuffer, ServerStream) async throws -> Void)
@@ -87,21 +131,5 @@ struct RolloutService: Sendable {
     let message: ByteBuffer = response.encode()
     try await stream.reserveSpace(for: message.readableBytes)
     try await stream.send(message)
-  }
-
-  fileprivate static func pages<Element>(of elements: [Element]) -> some Sequence<[Element]> {
-    stride(from: 0, to: elements.count, by: pageSize).lazy.map { Array(elements[$0...].prefix(pageSize)) }
-  }
-}
-
-extension CollectResponse {
-  static func pages(of reports: [KeyspaceName: [HeldReport]]) -> [CollectResponse] {
-    reports.flatMap { keyspace, reports in
-      RolloutService.pages(of: reports).map { reports in
-        var page = CollectResponse()
-        (page.keyspace, page.reports) = (keyspace.description, reports)
-        return page
-      }
-    }
   }
 }

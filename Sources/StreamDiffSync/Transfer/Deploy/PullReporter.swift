@@ -11,7 +11,8 @@ package final class PullReporter: Sendable {
   /// How often a follower reports a download, once that has more bytes than the heartbeats of a queued pull.
   private static let downloadInterval: Duration = .seconds(3)
   private static let smallestDownload: UInt64 = 16 << 10
-  private static let retryInterval: Duration = .seconds(5)
+  /// The pauses before a report is sent again that no member has acknowledged.
+  private static let resending: Backoff = Backoff(from: .seconds(1), to: .seconds(5))
   /// For a server without reports. A new connection is tried at once.
   private static let unsupportedInterval: Duration = .seconds(60)
   private static let callTimeout: Duration = .seconds(5)
@@ -21,14 +22,33 @@ package final class PullReporter: Sendable {
   private let keyspace: KeyspaceName
   private let isNamed: Bool
   private let warn: @Sendable (String) -> Void
-  /// Its sequence is set only in the copies that are sent.
-  private let state: AsyncCondition<MachineReport>
+  private let state: AsyncCondition<State>
   private let sequence: Count = Count()
   private let warnings: Mutex<[String]> = Mutex([])
   /// Whether the latest round has something to report, or an earlier one had.
   private let hasOutcome: Atomic<Bool> = Atomic(false)
   private let building: Mutex<Build?> = Mutex(nil)
   private let client: Mutex<StreamDiffClient?> = Mutex(nil)
+
+  /// Each change is a reason for a report.
+  private struct State: Equatable {
+    /// Its sequence and its remaining delay are set only in the copies that are sent.
+    var described: MachineReport
+    /// When the machine switches, while it waits for `--spread`.
+    var switchTime: ContinuousClock.Instant?
+    var retry: RetryProgress = RetryProgress()
+    /// How often a member has said that a report would now get a retry.
+    var prompts: Int = 0
+
+    var report: MachineReport {
+      var report = described
+      retry.describe(in: &report)
+      return report
+    }
+  }
+
+  /// What became of one report.
+  private enum Delivery { case acknowledged, unacknowledged, refused, unsupported }
 
   /// The transfer that is running.
   private struct Build {
@@ -51,12 +71,14 @@ package final class PullReporter: Sendable {
     var report: MachineReport = MachineReport(name: name ?? (host.isEmpty ? "(none)" : host))
     report.channel = channel?.description ?? ""
     report.process = .random(in: 1 ... .max)
-    (report.follows, report.isStarting) = (follows, follows)
+    report.follows = follows
+    report.isStarting = follows
+    report.takesRetries = follows
     if name == nil {
       let place = if case .path(let path) = destination { Self.absolute(path) } else { destination.name }
       report.destination = Self.label(of: PathText.bytes(place))
     }
-    state = AsyncCondition(report)
+    state = AsyncCondition(State(described: report))
   }
 
   /// Runs all rounds of a pull. A follower reports meanwhile, and any pull reports how it has ended, except a single
@@ -66,7 +88,7 @@ package final class PullReporter: Sendable {
   ) async throws -> Value {
     self.client.withLock { $0 = client }
     let repetition: Task<Void, any Error>? =
-      state.withLock(\.follows) ? Task { try await self.repeatReports(to: client) } : nil
+      state.withLock(\.described.follows) ? Task { try await self.repeatReports(to: client) } : nil
     let result: Result<Value, any Error>
     do { result = .success(try await body()) } catch { result = .failure(error) }
     repetition?.cancel()
@@ -82,7 +104,7 @@ package final class PullReporter: Sendable {
 
   private func lastReport(after result: Result<Void, any Error>) -> MachineReport? {
     guard hasOutcome.load(ordering: .relaxed) || sequence.value > 0 else { return nil }
-    var last: MachineReport = state.withLock { $0 }
+    var last: MachineReport = state.withLock(\.report)
     guard !Task.isCancelled else {
       last.hasEnded = true
       return last.follows ? last : nil
@@ -93,29 +115,39 @@ package final class PullReporter: Sendable {
     // The pull that holds the lock reports for this destination.
     guard failure.cause != .destinationLocked else { return nil }
     last.hasStopped = wasFollowing
+    last.isRetrying = false
     let end = MachineReport.Failure(.pull, at: last.commandFailure?.content, fitting: failure.detail)
     if last.failure?.message != end.message { last.failure = end }
     return last
   }
 
   /// Takes the machine's state after each step.
-  func note(_ machine: DeploymentMachine) {
+  /// - Parameter switchTime: the end of the delay of `--spread`, while the machine waits for it.
+  func note(_ machine: DeploymentMachine, switchesAt switchTime: ContinuousClock.Instant? = nil) {
     building.withLock { building in
       guard case .build = machine.action else { return building = nil }
       building = building ?? Build(receivedBefore: receivedBytes)
       building?.offer = machine.target
     }
-    state.update { report in
-      machine.describe(in: &report)
+    let hasFinishedRound = if case .finish = machine.action { true } else { false }
+    state.update { state in
+      machine.describe(in: &state.described)
+      state.switchTime = switchTime
+      state.retry.observe(isRequested: machine.isRetryRequested, hasFinishedRound: hasFinishedRound)
       let hasPulled = machine.action == .finish(.pulled)
-      if hasPulled || report.commandFailure != nil { report.isStarting = false }
-      if hasPulled || report.failure != nil { hasOutcome.store(true, ordering: .relaxed) }
+      if hasPulled || state.described.commandFailure != nil { state.described.isStarting = false }
+      if hasPulled || state.described.failure != nil { hasOutcome.store(true, ordering: .relaxed) }
     }
+  }
+
+  /// Returns once for each `rollout retry`. The caller then has to call `DeploymentMachine.retry`, and start a round.
+  func waitForRetry() async throws {
+    try await state.waitUnlessCancelled { $0.retry.take() ? () : nil }
   }
 
   /// - Parameter interval: what the server has accepted; `nil` for the usual one.
   func repeatReports(every interval: Duration?) {
-    state.update { $0.interval = interval }
+    state.update { $0.described.interval = interval }
     if interval == nil { complain("--interval has no effect until all members run a release after 0.4.0") }
   }
 
@@ -132,25 +164,46 @@ package final class PullReporter: Sendable {
   }
 
   private func repeatReports(to client: StreamDiffClient) async throws {
-    var sent: MachineReport?
+    var sent: State?
     // A strong reference would keep a replaced connection open.
     weak var used: RPCClient?
-    var (due, downloadDue): (ContinuousClock.Instant, ContinuousClock.Instant) = (.now, .now)
+    var due: ContinuousClock.Instant = .now
+    var downloadDue: ContinuousClock.Instant = .now
     var isSupported: Bool = true
+    var resending: Backoff = Self.resending
+    var listener = RetryListener(keyspace: keyspace) { [state] in state.update { $0.prompts += 1 } }
+    defer { listener.stop() }
     while true {
-      let noted: MachineReport = state.withLock { $0 }
-      var report = noted
-      report.download = download.map { .now < downloadDue ? sent?.download ?? $0 : $0 }
+      let noted: State = state.withLock { $0 }
+      var next = noted
+      next.described.download = download.map { .now < downloadDue ? sent?.described.download ?? $0 : $0 }
       let rpc: RPCClient? = client.connection.current
       let isNewConnection: Bool = rpc != nil && rpc !== used
       // The pull makes the first connection. Later its watch may stay on another one, so a report has to replace a broken one.
-      if isNewConnection || sent != nil && (isSupported && report != sent || .now >= due) {
-        let pause: Duration? = await send(report, on: client.connection)
-        if report.download != sent?.download { downloadDue = .now + Self.downloadInterval }
-        sent = report
-        used = rpc
-        due = .now + (pause ?? Self.unsupportedInterval) * Double.random(in: 0.8...0.9)
-        isSupported = pause != nil
+      if isNewConnection || sent != nil && (isSupported && next != sent || .now >= due) {
+        var report = next.report
+        report.remainingDelay = next.switchTime.map { max(ContinuousClock.now.duration(to: $0), .zero) }
+        let delivery = await send(report, on: client.connection)
+        if report.download != sent?.described.download { downloadDue = .now + Self.downloadInterval }
+        sent = next
+        // After a failure, the report has already tried the connections that it has made.
+        used = delivery == .unacknowledged ? client.connection.current : rpc
+        let interval = report.interval ?? RolloutLimits.repetition
+        if delivery != .unacknowledged { resending.reset() }
+        let pause =
+          switch delivery {
+          case .acknowledged: interval
+          case .unacknowledged: min(resending.next(), interval)
+          case .refused: RolloutLimits.repetition
+          case .unsupported: Self.unsupportedInterval
+          }
+        due = .now + pause * Double.random(in: 0.8...0.9)
+        isSupported = delivery != .unsupported
+        if delivery == .acknowledged {
+          listener.update(after: report, on: client.connection.current)
+        } else {
+          listener.stop()
+        }
       }
       let poll: ContinuousClock.Instant = .now + Self.pollInterval
       try await withDeadline(sent == nil ? poll : min(poll, due)) { [state] in
@@ -160,9 +213,8 @@ package final class PullReporter: Sendable {
     }
   }
 
-  /// - Returns: the time within which to send the report again; `nil` if the server takes no reports.
   @discardableResult
-  private func send(_ report: MachineReport, on connection: FailoverConnection) async -> Duration? {
+  private func send(_ report: MachineReport, on connection: FailoverConnection) async -> Delivery {
     var request: ReportRequest = ReportRequest(keyspace: keyspace.description, report)
     sequence.add(1)
     request.report.sequence = sequence.value
@@ -172,23 +224,25 @@ package final class PullReporter: Sendable {
         try await rpc.unary(
           StreamDiffClient.path("Rollout/Report"), request.encode(), timeout: Self.callTimeout)
       }
-      if try ReportResponse(decoding: bytes).isNameShared {
+      let response = try ReportResponse(decoding: bytes)
+      if response.isNameShared {
         complain(
           "another pull reports as \(printable(report.name.utf8)), and each hides the other: give each its own --name"
         )
       }
-      return report.interval ?? RolloutLimits.repetition
+      state.update { $0.retry.acknowledged(report, retry: response.retry) }
+      return .acknowledged
     } catch RPCError.status(let status, _) where status.code == .unimplemented {
       if isNamed {
         complain("the server's release does not take reports: upgrade it for `streamdiff rollout`")
       }
-      return nil
+      return .unsupported
     } catch RPCError.status(let status, _) where [.resourceExhausted, .invalidArgument].contains(status.code)
     {
       complain("the server refuses the report of this pull: \(printable(status.message.utf8))")
-      return RolloutLimits.repetition
+      return .refused
     } catch {
-      return min(Self.retryInterval, report.interval ?? Self.retryInterval)
+      return .unacknowledged
     }
   }
 

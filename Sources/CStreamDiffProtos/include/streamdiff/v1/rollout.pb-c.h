@@ -33,6 +33,15 @@ typedef struct Streamdiff__V1__ForgetRequest Streamdiff__V1__ForgetRequest;
 typedef struct Streamdiff__V1__ForgetResponse Streamdiff__V1__ForgetResponse;
 typedef struct Streamdiff__V1__CollectRequest Streamdiff__V1__CollectRequest;
 typedef struct Streamdiff__V1__CollectResponse Streamdiff__V1__CollectResponse;
+typedef struct Streamdiff__V1__RetryRequest Streamdiff__V1__RetryRequest;
+typedef struct Streamdiff__V1__RetryResponse Streamdiff__V1__RetryResponse;
+typedef struct Streamdiff__V1__RetryResponse__Machines Streamdiff__V1__RetryResponse__Machines;
+typedef struct Streamdiff__V1__MachineOrder Streamdiff__V1__MachineOrder;
+typedef struct Streamdiff__V1__MachineOrder__Forget Streamdiff__V1__MachineOrder__Forget;
+typedef struct Streamdiff__V1__MachineOrder__Retry Streamdiff__V1__MachineOrder__Retry;
+typedef struct Streamdiff__V1__ShareRequest Streamdiff__V1__ShareRequest;
+typedef struct Streamdiff__V1__ShareRequest__Report Streamdiff__V1__ShareRequest__Report;
+typedef struct Streamdiff__V1__ShareResponse Streamdiff__V1__ShareResponse;
 
 
 /* --- enums --- */
@@ -76,6 +85,21 @@ typedef enum _Streamdiff__V1__RolloutMachine__State {
   STREAMDIFF__V1__ROLLOUT_MACHINE__STATE__UNVERSIONED = 4
     PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__ROLLOUT_MACHINE__STATE)
 } Streamdiff__V1__RolloutMachine__State;
+typedef enum _Streamdiff__V1__ShareRequest__Standing {
+  /*
+   * more batches follow
+   */
+  STREAMDIFF__V1__SHARE_REQUEST__STANDING__PARTIAL = 0,
+  /*
+   * the receiver now has all reports of the sender, which acknowledges further ones only with a majority
+   */
+  STREAMDIFF__V1__SHARE_REQUEST__STANDING__WHOLE = 1,
+  /*
+   * the sender acknowledges reports without a majority
+   */
+  STREAMDIFF__V1__SHARE_REQUEST__STANDING__ALONE = 2
+    PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__SHARE_REQUEST__STANDING)
+} Streamdiff__V1__ShareRequest__Standing;
 
 /* --- messages --- */
 
@@ -97,10 +121,15 @@ struct  Streamdiff__V1__ReportResponse
    * another running process reports under the same key, and each hides the other
    */
   protobuf_c_boolean name_is_shared;
+  /*
+   * The number of a retry that the follower has not taken; else 0. The follower repeats it in its next report, and tries again
+   * only when that report is acknowledged. So no restart makes it take one retry twice.
+   */
+  uint64_t retry;
 };
 #define STREAMDIFF__V1__REPORT_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__report_response__descriptor) \
-    , 0 }
+    , 0, 0 }
 
 
 struct  Streamdiff__V1__MachineReport__Download
@@ -233,10 +262,26 @@ struct  Streamdiff__V1__MachineReport
    * less than a fifth of its lifetime, and less than 30 days, remain
    */
   protobuf_c_boolean certificate_expiring;
+  /*
+   * for how long after this report the machine waits for --spread; 0 if it does not wait
+   */
+  uint64_t remaining_delay_ms;
+  /*
+   * the pull is a follower that obeys ReportResponse.retry
+   */
+  protobuf_c_boolean takes_retries;
+  /*
+   * the last ReportResponse.retry of this process
+   */
+  uint64_t retry;
+  /*
+   * a retry has no result yet, so `failure` does not count. A status sets it before delivery too
+   */
+  protobuf_c_boolean retrying;
 };
 #define STREAMDIFF__V1__MACHINE_REPORT__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__machine_report__descriptor) \
-    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, 0, 0, NULL, 0, 0, 0, NULL, 0, 0, 0, 0, 0, NULL, 0, 0 }
+    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, 0, 0, NULL, 0, 0, 0, NULL, 0, 0, 0, 0, 0, NULL, 0, 0, 0, 0, 0, 0 }
 
 
 struct  Streamdiff__V1__RolloutRequest
@@ -389,13 +434,17 @@ struct  Streamdiff__V1__RolloutMember
    */
   protobuf_c_boolean refusing;
   /*
-   * for this keyspace
+   * that it has received for this keyspace, without copies
    */
   uint32_t reports;
+  /*
+   * a majority has its reports, so the list is complete despite `error` or `starting`
+   */
+  protobuf_c_boolean covered;
 };
 #define STREAMDIFF__V1__ROLLOUT_MEMBER__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__rollout_member__descriptor) \
-    , 0, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, 0, 0 }
+    , 0, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, 0, 0, 0 }
 
 
 struct  Streamdiff__V1__RolloutMachine
@@ -505,10 +554,23 @@ struct  Streamdiff__V1__CollectRequest
   ProtobufCMessage base;
   char *keyspace;
   protobuf_c_boolean all_keyspaces;
+  /*
+   * also asks for copies, and for the orders
+   */
+  protobuf_c_boolean with_copies;
+  /*
+   * leaves out the copies from these processes, which the caller asks itself
+   */
+  size_t n_sources;
+  uint64_t *sources;
+  /*
+   * leaves out the orders if the member's have this digest
+   */
+  uint64_t order_digest;
 };
 #define STREAMDIFF__V1__COLLECT_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__collect_request__descriptor) \
-    , (char *)protobuf_c_empty_string, 0 }
+    , (char *)protobuf_c_empty_string, 0, 0, 0,NULL, 0 }
 
 
 /*
@@ -529,10 +591,232 @@ struct  Streamdiff__V1__CollectResponse
    * last. In any other message, the refusal may concern every keyspace.
    */
   protobuf_c_boolean refusing;
+  /*
+   * `reports` are copies
+   */
+  protobuf_c_boolean copies;
+  /*
+   * of any keyspace
+   */
+  size_t n_orders;
+  Streamdiff__V1__MachineOrder **orders;
+  /*
+   * The first message of an answer to `with_copies` has these fields, except from a release up to 0.5.0.
+   */
+  /*
+   * as in ShareRequest
+   */
+  uint64_t source;
+  /*
+   * the directory IDs of the members whose last ShareRequest.standing was WHOLE
+   */
+  size_t n_mirrored;
+  ProtobufCBinaryData *mirrored;
 };
 #define STREAMDIFF__V1__COLLECT_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__collect_response__descriptor) \
-    , (char *)protobuf_c_empty_string, 0,NULL, 0, 0 }
+    , (char *)protobuf_c_empty_string, 0,NULL, 0, 0, 0, 0,NULL, 0, 0,NULL }
+
+
+/*
+ * Selects the machines that have failed and meet all given conditions.
+ */
+struct  Streamdiff__V1__RetryRequest
+{
+  ProtobufCMessage base;
+  char *keyspace;
+  /*
+   * as in ForgetRequest; none for all
+   */
+  size_t n_names;
+  char **names;
+  protobuf_c_boolean has_channel;
+  char *channel;
+  /*
+   * chosen at random, so that a repeated call causes no second retry; 0 for none
+   */
+  uint64_t id;
+};
+#define STREAMDIFF__V1__RETRY_REQUEST__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__retry_request__descriptor) \
+    , (char *)protobuf_c_empty_string, 0,NULL, 0, (char *)protobuf_c_empty_string, 0 }
+
+
+struct  Streamdiff__V1__RetryResponse__Machines
+{
+  ProtobufCMessage base;
+  uint32_t count;
+  /*
+   * the first 500
+   */
+  size_t n_names;
+  char **names;
+};
+#define STREAMDIFF__V1__RETRY_RESPONSE__MACHINES__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__retry_response__machines__descriptor) \
+    , 0, 0,NULL }
+
+
+struct  Streamdiff__V1__RetryResponse
+{
+  ProtobufCMessage base;
+  Streamdiff__V1__RetryResponse__Machines *asked;
+  /*
+   * they cannot retry, because they have ended
+   */
+  Streamdiff__V1__RetryResponse__Machines *single_pulls;
+  /*
+   * they cannot retry, because they run a release up to 0.5.0
+   */
+  Streamdiff__V1__RetryResponse__Machines *old_followers;
+  /*
+   * those of `asked` that are not reporting, and retry when they return
+   */
+  uint32_t offline;
+  /*
+   * the names that selected no machine
+   */
+  size_t n_unknown;
+  char **unknown;
+};
+#define STREAMDIFF__V1__RETRY_RESPONSE__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__retry_response__descriptor) \
+    , NULL, NULL, NULL, 0, 0,NULL }
+
+
+/*
+ * Removes the reports that are older than the order, and those of `process` up to `sequence`.
+ */
+struct  Streamdiff__V1__MachineOrder__Forget
+{
+  ProtobufCMessage base;
+  uint64_t process;
+  uint64_t sequence;
+};
+#define STREAMDIFF__V1__MACHINE_ORDER__FORGET__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__machine_order__forget__descriptor) \
+    , 0, 0 }
+
+
+struct  Streamdiff__V1__MachineOrder__Retry
+{
+  ProtobufCMessage base;
+  /*
+   * rises with each retry of the machine
+   */
+  uint64_t number;
+  /*
+   * as in the machine's Failure
+   */
+  Streamdiff__V1__MachineReport__Content *content;
+  /*
+   * the machine has taken it, or no longer has that failure; `age_ms` counts from then
+   */
+  protobuf_c_boolean done;
+};
+#define STREAMDIFF__V1__MACHINE_ORDER__RETRY__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__machine_order__retry__descriptor) \
+    , 0, NULL, 0 }
+
+
+/*
+ * What an operator has decided about one machine. Members keep it for 30 days, and pass it on.
+ */
+struct  Streamdiff__V1__MachineOrder
+{
+  ProtobufCMessage base;
+  char *keyspace;
+  /*
+   * as in HeldReport
+   */
+  char *identity;
+  /*
+   * as in HeldReport
+   */
+  ProtobufCBinaryData identity_key;
+  char *name;
+  char *destination;
+  /*
+   * tells apart the orders for one machine
+   */
+  uint64_t id;
+  uint64_t age_ms;
+  /*
+   * exactly one of `forget` and `retry` is present
+   */
+  Streamdiff__V1__MachineOrder__Forget *forget;
+  Streamdiff__V1__MachineOrder__Retry *retry;
+};
+#define STREAMDIFF__V1__MACHINE_ORDER__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__machine_order__descriptor) \
+    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, {0,NULL}, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, 0, NULL, NULL }
+
+
+struct  Streamdiff__V1__ShareRequest__Report
+{
+  ProtobufCMessage base;
+  char *keyspace;
+  Streamdiff__V1__HeldReport *held;
+};
+#define STREAMDIFF__V1__SHARE_REQUEST__REPORT__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__share_request__report__descriptor) \
+    , (char *)protobuf_c_empty_string, NULL }
+
+
+struct  Streamdiff__V1__ShareRequest
+{
+  ProtobufCMessage base;
+  /*
+   * the sender's directory ID
+   */
+  ProtobufCBinaryData directory;
+  /*
+   * chosen at random when the sender's process starts
+   */
+  uint64_t source;
+  uint64_t to_node;
+  /*
+   * from the last ShareResponse. Any other process ignores the rest
+   */
+  uint64_t to_source;
+  /*
+   * when the ages were measured, by the receiver's clock, so that a late batch does not look new
+   */
+  uint64_t sent_ms;
+  Streamdiff__V1__ShareRequest__Standing standing;
+  /*
+   * at most 256
+   */
+  size_t n_reports;
+  Streamdiff__V1__ShareRequest__Report **reports;
+  /*
+   * at most 1,000
+   */
+  size_t n_orders;
+  Streamdiff__V1__MachineOrder **orders;
+};
+#define STREAMDIFF__V1__SHARE_REQUEST__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__share_request__descriptor) \
+    , {0,NULL}, 0, 0, 0, 0, STREAMDIFF__V1__SHARE_REQUEST__STANDING__PARTIAL, 0,NULL, 0,NULL }
+
+
+struct  Streamdiff__V1__ShareResponse
+{
+  ProtobufCMessage base;
+  uint64_t source;
+  /*
+   * the receiver's monotonic clock
+   */
+  uint64_t clock_ms;
+  /*
+   * the retries that the receiver knows for the failed machines of the batch
+   */
+  size_t n_orders;
+  Streamdiff__V1__MachineOrder **orders;
+};
+#define STREAMDIFF__V1__SHARE_RESPONSE__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__share_response__descriptor) \
+    , 0, 0, 0,NULL }
 
 
 /* Streamdiff__V1__ReportRequest methods */
@@ -829,6 +1113,113 @@ Streamdiff__V1__CollectResponse *
 void   streamdiff__v1__collect_response__free_unpacked
                      (Streamdiff__V1__CollectResponse *message,
                       ProtobufCAllocator *allocator);
+/* Streamdiff__V1__RetryRequest methods */
+void   streamdiff__v1__retry_request__init
+                     (Streamdiff__V1__RetryRequest         *message);
+size_t streamdiff__v1__retry_request__get_packed_size
+                     (const Streamdiff__V1__RetryRequest   *message);
+size_t streamdiff__v1__retry_request__pack
+                     (const Streamdiff__V1__RetryRequest   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__retry_request__pack_to_buffer
+                     (const Streamdiff__V1__RetryRequest   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__RetryRequest *
+       streamdiff__v1__retry_request__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__retry_request__free_unpacked
+                     (Streamdiff__V1__RetryRequest *message,
+                      ProtobufCAllocator *allocator);
+/* Streamdiff__V1__RetryResponse__Machines methods */
+void   streamdiff__v1__retry_response__machines__init
+                     (Streamdiff__V1__RetryResponse__Machines         *message);
+/* Streamdiff__V1__RetryResponse methods */
+void   streamdiff__v1__retry_response__init
+                     (Streamdiff__V1__RetryResponse         *message);
+size_t streamdiff__v1__retry_response__get_packed_size
+                     (const Streamdiff__V1__RetryResponse   *message);
+size_t streamdiff__v1__retry_response__pack
+                     (const Streamdiff__V1__RetryResponse   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__retry_response__pack_to_buffer
+                     (const Streamdiff__V1__RetryResponse   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__RetryResponse *
+       streamdiff__v1__retry_response__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__retry_response__free_unpacked
+                     (Streamdiff__V1__RetryResponse *message,
+                      ProtobufCAllocator *allocator);
+/* Streamdiff__V1__MachineOrder__Forget methods */
+void   streamdiff__v1__machine_order__forget__init
+                     (Streamdiff__V1__MachineOrder__Forget         *message);
+/* Streamdiff__V1__MachineOrder__Retry methods */
+void   streamdiff__v1__machine_order__retry__init
+                     (Streamdiff__V1__MachineOrder__Retry         *message);
+/* Streamdiff__V1__MachineOrder methods */
+void   streamdiff__v1__machine_order__init
+                     (Streamdiff__V1__MachineOrder         *message);
+size_t streamdiff__v1__machine_order__get_packed_size
+                     (const Streamdiff__V1__MachineOrder   *message);
+size_t streamdiff__v1__machine_order__pack
+                     (const Streamdiff__V1__MachineOrder   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__machine_order__pack_to_buffer
+                     (const Streamdiff__V1__MachineOrder   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__MachineOrder *
+       streamdiff__v1__machine_order__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__machine_order__free_unpacked
+                     (Streamdiff__V1__MachineOrder *message,
+                      ProtobufCAllocator *allocator);
+/* Streamdiff__V1__ShareRequest__Report methods */
+void   streamdiff__v1__share_request__report__init
+                     (Streamdiff__V1__ShareRequest__Report         *message);
+/* Streamdiff__V1__ShareRequest methods */
+void   streamdiff__v1__share_request__init
+                     (Streamdiff__V1__ShareRequest         *message);
+size_t streamdiff__v1__share_request__get_packed_size
+                     (const Streamdiff__V1__ShareRequest   *message);
+size_t streamdiff__v1__share_request__pack
+                     (const Streamdiff__V1__ShareRequest   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__share_request__pack_to_buffer
+                     (const Streamdiff__V1__ShareRequest   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__ShareRequest *
+       streamdiff__v1__share_request__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__share_request__free_unpacked
+                     (Streamdiff__V1__ShareRequest *message,
+                      ProtobufCAllocator *allocator);
+/* Streamdiff__V1__ShareResponse methods */
+void   streamdiff__v1__share_response__init
+                     (Streamdiff__V1__ShareResponse         *message);
+size_t streamdiff__v1__share_response__get_packed_size
+                     (const Streamdiff__V1__ShareResponse   *message);
+size_t streamdiff__v1__share_response__pack
+                     (const Streamdiff__V1__ShareResponse   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__share_response__pack_to_buffer
+                     (const Streamdiff__V1__ShareResponse   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__ShareResponse *
+       streamdiff__v1__share_response__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__share_response__free_unpacked
+                     (Streamdiff__V1__ShareResponse *message,
+                      ProtobufCAllocator *allocator);
 /* --- per-message closures --- */
 
 typedef void (*Streamdiff__V1__ReportRequest_Closure)
@@ -885,6 +1276,33 @@ typedef void (*Streamdiff__V1__CollectRequest_Closure)
 typedef void (*Streamdiff__V1__CollectResponse_Closure)
                  (const Streamdiff__V1__CollectResponse *message,
                   void *closure_data);
+typedef void (*Streamdiff__V1__RetryRequest_Closure)
+                 (const Streamdiff__V1__RetryRequest *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__RetryResponse__Machines_Closure)
+                 (const Streamdiff__V1__RetryResponse__Machines *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__RetryResponse_Closure)
+                 (const Streamdiff__V1__RetryResponse *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__MachineOrder__Forget_Closure)
+                 (const Streamdiff__V1__MachineOrder__Forget *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__MachineOrder__Retry_Closure)
+                 (const Streamdiff__V1__MachineOrder__Retry *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__MachineOrder_Closure)
+                 (const Streamdiff__V1__MachineOrder *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__ShareRequest__Report_Closure)
+                 (const Streamdiff__V1__ShareRequest__Report *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__ShareRequest_Closure)
+                 (const Streamdiff__V1__ShareRequest *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__ShareResponse_Closure)
+                 (const Streamdiff__V1__ShareResponse *message,
+                  void *closure_data);
 
 /* --- services --- */
 
@@ -908,6 +1326,18 @@ struct Streamdiff__V1__Rollout_Service
                   const Streamdiff__V1__CollectRequest *input,
                   Streamdiff__V1__CollectResponse_Closure closure,
                   void *closure_data);
+  void (*retry)(Streamdiff__V1__Rollout_Service *service,
+                const Streamdiff__V1__RetryRequest *input,
+                Streamdiff__V1__RetryResponse_Closure closure,
+                void *closure_data);
+  void (*await_retry)(Streamdiff__V1__Rollout_Service *service,
+                      const Streamdiff__V1__ReportRequest *input,
+                      Streamdiff__V1__ReportResponse_Closure closure,
+                      void *closure_data);
+  void (*share)(Streamdiff__V1__Rollout_Service *service,
+                const Streamdiff__V1__ShareRequest *input,
+                Streamdiff__V1__ShareResponse_Closure closure,
+                void *closure_data);
 };
 typedef void (*Streamdiff__V1__Rollout_ServiceDestroy)(Streamdiff__V1__Rollout_Service *);
 void streamdiff__v1__rollout__init (Streamdiff__V1__Rollout_Service *service,
@@ -919,7 +1349,10 @@ void streamdiff__v1__rollout__init (Streamdiff__V1__Rollout_Service *service,
       function_prefix__ ## report,\
       function_prefix__ ## status,\
       function_prefix__ ## forget,\
-      function_prefix__ ## collect  }
+      function_prefix__ ## collect,\
+      function_prefix__ ## retry,\
+      function_prefix__ ## await_retry,\
+      function_prefix__ ## share  }
 void streamdiff__v1__rollout__report(ProtobufCService *service,
                                      const Streamdiff__V1__ReportRequest *input,
                                      Streamdiff__V1__ReportResponse_Closure closure,
@@ -936,6 +1369,18 @@ void streamdiff__v1__rollout__collect(ProtobufCService *service,
                                       const Streamdiff__V1__CollectRequest *input,
                                       Streamdiff__V1__CollectResponse_Closure closure,
                                       void *closure_data);
+void streamdiff__v1__rollout__retry(ProtobufCService *service,
+                                    const Streamdiff__V1__RetryRequest *input,
+                                    Streamdiff__V1__RetryResponse_Closure closure,
+                                    void *closure_data);
+void streamdiff__v1__rollout__await_retry(ProtobufCService *service,
+                                          const Streamdiff__V1__ReportRequest *input,
+                                          Streamdiff__V1__ReportResponse_Closure closure,
+                                          void *closure_data);
+void streamdiff__v1__rollout__share(ProtobufCService *service,
+                                    const Streamdiff__V1__ShareRequest *input,
+                                    Streamdiff__V1__ShareResponse_Closure closure,
+                                    void *closure_data);
 
 /* --- descriptors --- */
 
@@ -959,6 +1404,16 @@ extern const ProtobufCMessageDescriptor streamdiff__v1__forget_request__descript
 extern const ProtobufCMessageDescriptor streamdiff__v1__forget_response__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__collect_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__collect_response__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__retry_request__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__retry_response__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__retry_response__machines__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__machine_order__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__machine_order__forget__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__machine_order__retry__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__share_request__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__share_request__report__descriptor;
+extern const ProtobufCEnumDescriptor    streamdiff__v1__share_request__standing__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__share_response__descriptor;
 extern const ProtobufCServiceDescriptor streamdiff__v1__rollout__descriptor;
 
 PROTOBUF_C__END_DECLS

@@ -1,0 +1,51 @@
+import ArgumentParser
+import StreamDiffCore
+import StreamDiffService
+
+extension Rollout {
+  struct Retry: AsyncParsableCommand {
+    static let configuration: CommandConfiguration = CommandConfiguration(
+      commandName: "retry",
+      abstract: "Ask machines that have failed to try their version again.",
+      discussion: """
+        Each follower tries once, and one that is offline does so when it returns. Until then, `rollout wait` waits for it. \
+        The command needs the role operator in the keyspace, and an answer from a majority of the members.
+
+        Single pulls and followers of releases up to 0.5.0 cannot retry. The exit code is 1 if such a machine is selected, or \
+        if a name matches no failed machine. The other machines are still asked.
+
+        Examples:
+          streamdiff rollout retry --keyspace site
+          streamdiff rollout retry web-7 --channel stable --keyspace site
+
+        \(Exit.table)
+        """)
+
+    @OptionGroup var server: ServerOptions
+    @OptionGroup var keyspace: KeyspaceOptions
+    @OptionGroup var filter: ChannelOptions
+    @Argument(help: "Machines as `rollout status` names them. Default: all that have failed.")
+    var machines: [String] = []
+
+    func validate() throws {
+      guard machines.count <= RolloutLimits.forgottenNames else {
+        throw ValidationError("name at most \(RolloutLimits.forgottenNames) machines at a time")
+      }
+    }
+
+    func run() async throws {
+      let selection = RetrySelection(names: Set(machines), channel: filter.channel)
+      let outcome: RetrySelection.Outcome
+      do {
+        outcome = try await server.withClient { try await $0.rollout(of: keyspace.name).retry(selection) }
+      } catch {
+        throw Exit.because(of: error)
+      }
+      Output.print(
+        server.json
+          ? outcome.json(of: keyspace.name).text : outcome.text(of: keyspace.name, channel: filter.channel))
+      for line in outcome.complaints(about: keyspace.name, channel: filter.channel) { Output.complain(line) }
+      if !outcome.isComplete { throw Exit.failed }
+    }
+  }
+}
