@@ -65,7 +65,8 @@ package struct DeploymentMachine: Sendable {
   private var guarded: (content: Content?, message: String, since: Duration, retry: Duration)?
   /// A round that is repeated does not wait again.
   private var deadline: Deadline?
-  private var isRetryRequested: Bool = false
+  /// Whether `retry` was called, and no round has begun since.
+  package private(set) var isRetryRequested: Bool = false
   /// The last tree that got no spare copy. Later rounds do not try again.
   private var unpreparedTree: String?
 

@@ -60,7 +60,7 @@ package final class PullDriver: Sendable {
   func update(_ change: (inout DeploymentMachine) -> Void) {
     state.withLock { machine in
       change(&machine)
-      reporter?.note(machine)
+      reporter?.note(machine, switchesAt: machine.switchTime.map { start + $0 })
     }
   }
 
@@ -169,11 +169,21 @@ package final class PullDriver: Sendable {
         defer { group.cancelAll() }
         group.addTask { try await self.source.watch(following) }
         group.addTask { try await self.runRounds(following, onRound) }
+        if let reporter { group.addTask { try await self.takeRetries(from: reporter, following) } }
         try await group.next()
       }
     } catch {
       await site?.removeSpare()
       throw ClientFailure(error)
+    }
+  }
+
+  private func takeRetries(from reporter: PullReporter, _ following: Following) async throws {
+    while true {
+      try await reporter.waitForRetry()
+      observer.warn("trying again, as `rollout retry` has asked")
+      update { $0.retry() }
+      following.requestRound()
     }
   }
 

@@ -123,7 +123,7 @@ package final class PullReporter: Sendable {
 
   /// Takes the machine's state after each step.
   /// - Parameter switchTime: the end of the delay of `--spread`, while the machine waits for it.
-  func note(_ machine: DeploymentMachine, switchesAt switchTime: ContinuousClock.Instant? = nil) {
+  func note(_ machine: DeploymentMachine, switchesAt switchTime: ContinuousClock.Instant?) {
     building.withLock { building in
       guard case .build = machine.action else { return building = nil }
       building = building ?? Build(receivedBefore: receivedBytes)
