@@ -31,7 +31,8 @@ class BackgroundCommand:
         folder = pathlib.Path(tempfile.mkdtemp(dir=work))
         self.stdout = folder / "stdout"
         self.stderr = folder / "stderr"
-        command = [*prefix, str(binary or BINARY), *map(str, arguments), *(["--server", server.address] if server else [])]
+        program = str(binary or BINARY)
+        command = [*prefix, program, *map(str, arguments), *(["--server", server.address] if server else [])]
         with self.stdout.open("wb") as stdout, self.stderr.open("wb") as stderr:
             self.process = subprocess.Popen(command, stdout=stdout, stderr=stderr)
 

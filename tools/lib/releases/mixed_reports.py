@@ -71,7 +71,7 @@ def check_fleet_features(work: Path, old: Path, new: Path) -> None:
 
 
 def check_shared_reports(work: Path, old: Path, new: Path) -> None:
-    """Beside release 0.5.0 the gate needs every member. After the upgrade two suffice, and a downgrade keeps the reports."""
+    """Beside release 0.5.0 the gate needs every member. After the upgrade two suffice. A downgrade keeps reports."""
     authority = Authority(work / "certs")
     node, flags = authority.node().flags, tuple(authority.client("admin").flags)
     group = mixed_group(work, [old, new, new])

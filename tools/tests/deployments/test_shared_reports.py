@@ -6,6 +6,7 @@ import signal
 
 import grpc
 
+from retries import eventually
 from streamdiff_tools import ROOT, run, run_json, wait_until
 from test_fleet_status import await_states, deploy, wait_for_all
 from test_rollout import EXEC, Site, brief, reporter
@@ -84,6 +85,19 @@ def test_a_follower_resends_a_failure_that_no_majority_has(group, tmp_path):
         wait_until(lambda: copies.exists() and b"--exec failed" in copies.read_bytes(), 60, "the copy", 0.2)
         first.kill()
         assert brief(Site(tmp_path, second).machines()["web"])[2] == ("exec", 1)
+
+
+def test_the_others_take_over_the_reports_of_a_removed_member(group, tmp_path):
+    first, _, third = group.replicas
+    site = Site(tmp_path, first)
+    site.publish()
+    group.agreed()
+    Site(tmp_path, third).pull("once")
+    wait_until((first.data_dir / "rollout-copies").exists, 60, "the copy")
+    third.kill()
+    eventually("member", "remove", third.number, server=group)
+    wait_until(lambda: site.status()["members"][0]["reports"] == 1, 60, "the takeover", 0.3)
+    assert brief(site.machines()["once"]) == ("current", 1, None)
 
 
 def test_the_recorded_copies_and_orders_open(tmp_path, server):
