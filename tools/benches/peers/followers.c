@@ -162,8 +162,9 @@ static void received(Call *call, Bytes message) {
     if (!follower->running.version) follower->running = tagged;
     if (tagged.version > newest) newest = tagged.version;
     if (tagged.version == follower->running.version || follower->step != WATCH) return;
-    follower->step = LOG;
-    follower->due[PULLING] = now + 50;  // `PullDriver.quietTime`
+    follower->pulled = tagged;
+    follower->step = SYNC;
+    follower->due[PULLING] = now;
   } else if (call->method == LOG) {
     follower->pulled = content_of(bytes_in(message, 1));
   } else if (call->method == SYNC) {
@@ -199,6 +200,8 @@ static void ended(Call *call, Connection *connection) {
     follower->due[REPORTING] = now + (call->status == 0 ? 10 : 5) * (800 + rand() % 100);
   } else if (call->status != 0) {
     retry(call, connection, &follower->due[PULLING]);
+    // A round that has failed reads the tag instead of trusting the watch.
+    if (call->method == SYNC && !call->leader) follower->step = LOG;
   } else if (call->method == LOG) {
     follower->step = SYNC;
   } else if (call->method == SYNC) {
