@@ -573,7 +573,7 @@ DEPLOYMENT_RULES = [
     ("a failed version stays live", "Deployment/DeploymentMachine", "mayGoBack: true", "mayGoBack: false"),
     ("an ended command causes a rollback", "Deployment/DeploymentMachine", "mayGoBack: false", "mayGoBack: true"),
     ("a failed version is tried again", "Deployment/DeploymentMachine", "guard rejection.content != content", "guard true"),
-    ("the tag is not confirmed", "Deployment/DeploymentMachine", "settings.hasTag ? .confirm : .switchTree", ".switchTree"),
+    ("the tag is not confirmed", "Deployment/DeploymentMachine", "settings.hasTag || round.isEarly ? .confirm : .switchTree", ".switchTree"),
     ("a fix hides a withdrawal", "Deployment/TagState", "from >= content.version else { return true }", "from >= content.version else { return false }"),
     ("a full disk ends the way back", "Deployment/DeploymentMachine+Commands", "case (.link, .failed): return .goBack(.keptTree)", ""),
     ("a full disk hides a kept tree", "Deployment/DeploymentMachine", "return .reuseKeptTree", "return waitForSpace(.zero)"),

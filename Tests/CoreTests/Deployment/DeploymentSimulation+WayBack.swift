@@ -10,6 +10,8 @@ extension DeploymentSimulation {
     var isProbeDown = false
     /// The starts of `--exec` that the machine has not seen end, by its record.
     var open: (content: Content, count: Int)?
+    /// The versions that have had three such starts. Their commands rest for a while.
+    var condemned: Set<Content> = []
     /// Whether a switch has happened since `--exec` last succeeded.
     var isExecOwed = false
     /// Whether `--exec` has failed on the good tree since the rejection.
@@ -23,9 +25,8 @@ extension DeploymentSimulation {
   mutating func changeMachine() {
     switch random.next() % 8 {
     case 0, 1, 2: trees.edit(using: &random)
-    case 3, 4: trees.isFull.toggle()
-    case 5: commands.isProbeDown.toggle()
-    case 6: if let target = server.target { commands.crashing.insert(target) }
+    case 3, 4, 5: trees.isFull = !trees.isFull && chance(50)
+    case 6: commands.isProbeDown = !commands.isProbeDown && chance(60)
     default:
       guard let good = disk.activated?.name, good != disk.current?.name, trees.next?.name != good else {
         return
@@ -45,7 +46,10 @@ extension DeploymentSimulation {
       commands.open = (running, open + 1)
     } else if machine.execFailure?.reason.contains("no result") == true, !hasSeenVerdict {
       hasSeenVerdict = true
-      try require(open >= 2 || hasCheckDied, "a command fails although it has had results or clean stops")
+      try require(
+        open == 3 || commands.condemned.contains(running) || hasCheckDied,
+        "a command fails although it has had results or clean stops")
+      commands.condemned.insert(running)
       if open == 3 { commands.open = (running, 2) }
       if rejected == nil, hasOtherGoodTree {
         try require(machine.action == .goBack(.link), "a version that takes the machine down stays live")

@@ -119,7 +119,9 @@ struct DeploymentSimulation {
   private mutating func changeServer() {
     time += 1
     switch random.next() % 20 {
-    case 0..<8: server.publish(at: time)
+    case 0..<8:
+      server.publish(at: time)
+      if chance(25), let target = server.target { commands.crashing.insert(target) }
     case 8..<12: server.move(to: server.versions.suffix(4).randomElement(using: &random)?.number, at: time)
     case 12: server.move(to: nil, at: time)
     case 13, 14: server.elect(using: &random)

@@ -241,6 +241,20 @@ import Testing
     damage(attempts.encode(), using: &random) { AttemptRecord(decoding: $0)?.encode() }
   }
 
+  @Test("the first format of the attempts keeps its meaning")
+  func attemptsFormat() throws {
+    let unknownRoot: [UInt8] = [7, 0, 0, 0, 0, 0, 0, 0, 0]
+    let fields: [[UInt8]] = [
+      Array("SDTRYS01".utf8), [1], unknownRoot, [1], [2], unknownRoot, [3], [3, 4, 0], Array("tree".utf8),
+      [4],
+      unknownRoot, [1],
+    ]
+    let body = Array(fields.joined())
+    let record = try #require(AttemptRecord(decoding: body + [UInt8](littleEndian: CRC32C(body).rawValue)))
+    #expect(record.starts.mapValues(\.count) == [.check: 1, .exec: 3] && record.displacedTree == "tree")
+    #expect(record.secondChance?.content.version == 7 && record.secondChance?.isUsed == true)
+  }
+
   private func damage(_ intact: [UInt8], using random: inout SplitMix64, recode: ([UInt8]) -> [UInt8]?) {
     for _ in 0..<testSize(20_000, sample: 2000) {
       var body = Array(
