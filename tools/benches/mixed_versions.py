@@ -15,6 +15,7 @@ sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
 import mixed_atomic
 import mixed_channels
 import mixed_deadlines
+import mixed_deployments
 import mixed_features
 import mixed_files
 import mixed_member_patches
@@ -285,6 +286,7 @@ CHECKS = [
     *for_releases(V0_2, V0_3, ("downgrade from packs by an export", check_packs, (OLD,))),
     *for_releases(V0_3, V0_3, ("reports of pulls: an old member", mixed_reports.check_old_member, (OLD, NEW))),
     *for_releases(V0_4, V0_4, ("intervals, gates and scoped roles", mixed_reports.check_fleet_features, (OLD, NEW))),
+    *for_releases(V0_5, V0_5, ("the way back in either release", mixed_deployments.check_way_back, (OLD, NEW))),
     *for_releases(V0_5, V0_5, ("shared reports and retries", mixed_reports.check_shared_reports, (OLD, NEW))),
     *for_releases(V0_4, V0_4, ("data formats 9 and 10", check_history_in_packs, (OLD,))),
     *for_releases(V0_4, V0_4, ("patches after mishaps", mixed_patches.check_mishaps, (OLD, NEW))),

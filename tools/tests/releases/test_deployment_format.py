@@ -1,4 +1,4 @@
-"""The first formats of a deployment's record and seals, and of a restored group's record.
+"""The formats of a deployment's record, attempts and seals, and of a restored group's record.
 
 Run this file with `tools/python` to record the fixture for a new format.
 """
@@ -6,6 +6,8 @@ Run this file with `tools/python` to record the fixture for a new format.
 import subprocess
 import sys
 from pathlib import Path
+
+import pytest
 
 from deployed_machine import Machine, release
 from file_trees import read_tree
@@ -30,8 +32,9 @@ def record(archive, work):
     subprocess.run(["tar", *exact, "-cJf", archive, "-C", work, "data", "restored", "dest"], check=True)
 
 
-def test_a_recorded_machine_knows_its_failed_version_its_history_and_its_good_tree(tmp_path):
-    archive = ROOT / "Tests/Fixtures/deployment-1/data.tar.xz"
+@pytest.mark.parametrize("number", [1, 2])
+def test_a_recorded_machine_knows_its_failed_version_its_history_and_its_good_tree(tmp_path, number):
+    archive = ROOT / f"Tests/Fixtures/deployment-{number}/data.tar.xz"
     subprocess.run(["tar", "--no-same-owner", "-xpf", archive, "-C", tmp_path], check=True)
     with Server(tmp_path / "data") as server, Machine(tmp_path, server) as machine:
         machine.flags += FLAGS
@@ -46,6 +49,7 @@ def test_a_recorded_machine_knows_its_failed_version_its_history_and_its_good_tr
         machine.mark("fail-exec-4")
         assert machine.deploy(4)["rolled_back"]
         assert machine.ran("exec") == [4, 2] and read_tree(machine.current) == release(2)
+        assert "has changed" not in machine.pull.stderr.read_text()
 
 
 if __name__ == "__main__":

@@ -1,0 +1,36 @@
+"""A DEST that passes between release 0.5.0 and a later one."""
+
+import json
+from pathlib import Path
+from typing import Any
+
+from deployed_machine import Machine, release
+from file_trees import read_tree
+from streamdiff_tools import Server, require, run
+
+SIZE = 300_000
+
+
+def check_way_back(work: Path, old: Path, new: Path) -> None:
+    """Each release continues the other's DEST without a download, goes back to its tree, and knows its failed version."""
+    with Server(work / "data") as server, Machine(work, server, follows=False) as machine:
+        machine.flags += ["--rollback-on-failure"]
+
+        def pull(binary: Path, code: int) -> Any:
+            return json.loads(run(*machine.arguments(), server=server, binary=binary, codes=(code,)).stdout)
+
+        for good, first, second in ((1, old, new), (3, new, old), (5, old, new)):
+            files = release(1, SIZE) | {"number": b"%d" % good}
+            machine.publish(files)
+            result = pull(first, 0)
+            require(good == 1 or result["bytes_received"] < SIZE // 10, f"v{good} was downloaded whole")
+            if good == 5:
+                require(not pull(second, 0)["switched"], "an upgrade has replaced the tree")
+            if second == new:
+                (machine.current / "lib/0").write_bytes(b"edited")
+            machine.mark(f"fail-exec-{good + 1}")
+            machine.publish(files | {"number": b"%d" % (good + 1)})
+            require(pull(second, 1)["rolled_back"], f"no way back to v{good}")
+            require(read_tree(machine.current) == files, f"the tree is not v{good}")
+            require(f"went back to v{good}" in pull(first, 1)["refused"], "the failed version was forgotten")
+        require(machine.ran("exec") == [1, 2, 1, 3, 4, 3, 5, 6, 5], f"the commands were {machine.ran('exec')}")
