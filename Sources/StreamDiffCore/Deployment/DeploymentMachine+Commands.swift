@@ -80,9 +80,10 @@ extension DeploymentMachine {
       if mayGoBack, site.record.attempts.secondChance?.content != rejection.content {
         site.record.attempts.secondChance = .init(content: rejection.content, isUsed: false)
       }
-      failure = .init(
-        .exec, at: rejection.content,
-        fitting: "\(message(for: rejection)); --exec failed there too (\(reason))")
+      let hasChance = site.record.attempts.secondChance?.isUsed == false
+      let outlook = hasChance ? ", so \(rejection.content.name) gets one more try when that works again" : ""
+      let text = "\(message(for: rejection)); --exec failed there too (\(reason))\(outlook)"
+      failure = .init(.exec, at: rejection.content, fitting: text)
       return .prune(previous: round.previous)
     }
     failure = .init(.exec, at: current.offer.content, fitting: "--exec failed (\(reason))")
@@ -110,14 +111,15 @@ extension DeploymentMachine {
       round.goodEdits = edits
       return .goBack(.fetch)
     case (.link, .treeUnusable), (.keptTree, .treeUnusable): return .goBack(.fetch)
-    case (.fetch, _): return round.goodEdits == nil ? cannotGoBack() : .goBack(.editedTree)
+    case (.fetch, _) where round.goodEdits != nil: return .goBack(.editedTree)
+    case (.fetch, .failed(_, let detail, _)): return cannotGoBack(detail)
     case (_, .failed(_, let detail, _)):
       guard let rejection else { preconditionFailure("a machine goes back without a rejection") }
       let text = "\(message(for: rejection)), and the rollback has failed: \(detail)"
       failure = .init(.exec, at: rejection.content, fitting: text)
       // A failed rollback must not stand in the way of a fix.
       return round.next
-    default: return cannotGoBack()
+    default: return cannotGoBack("its files keep changing")
     }
   }
 
@@ -134,9 +136,10 @@ extension DeploymentMachine {
   }
 
   /// The next failure of the command tries again, since the source may be back by then.
-  private mutating func cannotGoBack() -> Action {
+  private mutating func cannotGoBack(_ detail: String) -> Action {
     if let rejection, let good = site.activated?.offer.content {
-      let text = "--exec failed (\(rejection.reason)), and neither the disk nor the source has \(good.name)"
+      let text =
+        "--exec failed (\(rejection.reason)), the tree of \(good.name) is gone, and so far no pull brings it back: \(detail)"
       failure = .init(.exec, at: rejection.content, fitting: text)
     }
     site.record.rejection = nil

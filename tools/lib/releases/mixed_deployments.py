@@ -12,7 +12,7 @@ SIZE = 300_000
 
 
 def check_way_back(work: Path, old: Path, new: Path) -> None:
-    """Each release continues the other's DEST without a download, goes back to its tree, and knows its failed version."""
+    """Each release continues the other's DEST without a download, and keeps its way back and its failed version."""
     with Server(work / "data") as server, Machine(work, server, follows=False) as machine:
         machine.flags += ["--rollback-on-failure"]
 

@@ -5,6 +5,7 @@ import errno
 import os
 import shutil
 import signal
+import sqlite3
 import subprocess
 import sys
 
@@ -117,13 +118,60 @@ def test_a_tag_goes_back_on_a_full_disk(machine, ext4):
     machine.deploy(1)
     first = machine.current.resolve()
     machine.deploy(2)
-    write_tree(machine.current, {".env": b"secret"})
+    local = {".env": b"secret", "new/deep/.env": b"nested"}
+    write_tree(machine.current, local)
     fill(ext4)
     machine.move(1)
     machine.sync()
     assert machine.result(1)["switched"] and machine.current.resolve() == first
-    assert read_tree(machine.current) == release(1) | {".env": b"secret"}
+    assert read_tree(machine.current) == release(1) | local
     assert machine.ran("check") == machine.ran("exec") == [1, 2, 1]
+
+
+def test_a_kept_tree_gets_a_newer_shared_link_on_a_full_disk(machine, ext4):
+    machine.dest = ext4 / "dest"
+    machine.deploy(1)
+    machine.flags += ["--shared=data/app.db"]
+    gate = start_failing(machine)
+    (machine.current / "data/app.db").write_bytes(b"rows")
+    fill(ext4)
+    gate.unlink()
+    assert machine.result(2)["rolled_back"] and (machine.current / "data/app.db").read_bytes() == b"rows"
+
+
+def test_what_the_failed_version_leaves_in_its_tree_holds_no_rollback_back(machine):
+    machine.flags += ["--exclude=*.db*", "--shared=logs"]
+    machine.deploy(1)
+    gate = start_failing(machine)
+    failed = machine.current.resolve()
+    (failed / "logs").unlink()
+    write_tree(failed, {"logs/own": b"line"})
+    crash = (
+        "import os, sqlite3; db = sqlite3.connect('a.db'); db.execute('pragma journal_mode=wal'); "
+        "db.execute('create table t as select 7'); db.commit(); os._exit(0)"
+    )
+    subprocess.run([sys.executable, "-c", crash], cwd=failed, check=True)
+    assert (failed / "a.db-wal").stat().st_size > 0
+    gate.unlink()
+    assert machine.result(2)["rolled_back"] and machine.ran("exec") == [1, 2, 1]
+    assert (machine.current / "logs").is_symlink() and (failed / "logs/own").exists()
+    assert not list(failed.glob("a.db*"))
+    with contextlib.closing(sqlite3.connect(machine.current / "a.db")) as database:
+        assert database.execute("select * from t").fetchall() == [(7,)]
+
+
+def test_a_database_that_is_open_gets_no_second_name(machine):
+    machine.flags += ["--exclude=*.db*"]
+    machine.deploy(1)
+    gate = start_failing(machine)
+    with contextlib.closing(sqlite3.connect(machine.current / "a.db")) as database:
+        database.execute("pragma journal_mode=wal")
+        database.execute("create table t(x)")
+        gate.unlink()
+        assert machine.pull.process.wait(90) != 0 and (machine.current / "a.db").stat().st_nlink == 1
+    machine.says("cannot roll back")
+    machine.sync()
+    machine.wait(lambda: machine.ran("exec") == [1, 2, 1], "the rollback")
 
 
 def test_the_next_pull_finishes_the_exchange_of_excluded_files(machine):

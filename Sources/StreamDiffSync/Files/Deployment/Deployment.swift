@@ -13,7 +13,7 @@ import Synchronization
 ///     shared/                  the application's data, to which each tree links; see `SharedLinks`
 ///     set-aside/NAME/          the excluded files that only a removed tree had
 ///     .streamdiff-atomic/      the scan cache, `AppliedPaths`, the `TreeOrigin`, shared/: the paths that `SharedLinks`
-///                              remembers, seals/: each `TreeSeal`, the `RecordFile`, `carrying`: see
+///                              remembers, seals/: each `TreeSeal`, the `RecordFile`, `carrying` and reserve/: see
 ///                              `InPlaceSwitch`, and `activated`: a link to the last tree whose command succeeded
 ///     .streamdiff-atomic/spare/NAME/   a follower's `SpareTree`
 ///
@@ -204,6 +204,7 @@ final class Deployment: Sendable {
   func switchToNext(_ seal: TreeSeal) throws(FileError) -> TreeName {
     let tree = TreeName(after: try deployedTrees().first, version: seal.version, root: seal.root)
     seal.save(for: tree, at: path)
+    InPlaceSwitch.fillReserve(of: self)
     try rename(Self.next, to: Self.place(of: tree))
     try sync()
     try makeCurrent(tree, seal)

@@ -6,6 +6,8 @@ struct ExcludedFiles: Sendable {
   let tree: String
   /// The inode of each file, and 0 for each directory.
   let inodes: [[UInt8]: UInt64]
+  /// The directories that this user cannot list. Nothing in them counts as removed.
+  private(set) var unreadable: [[UInt8]] = []
 
   init(in tree: String, _ local: LocalPaths) {
     self.tree = tree
@@ -13,7 +15,9 @@ struct ExcludedFiles: Sendable {
     let directory = local.hasKept ? try? RootedDirectory(opening: TreeLocation(directory: tree)) : nil
     var waiting: [[UInt8]] = [[]]
     while let parent = waiting.popLast() {
-      for (path, inode) in (try? directory?.entries(in: parent)) ?? [] {
+      let entries = try? directory?.entries(in: parent)
+      if entries == nil { unreadable.append(parent) }
+      for (path, inode) in entries ?? [] {
         let isDirectory = DirectoryKey.isDirectory(path)
         // A pattern such as ".*" also matches the partial files of a download.
         if local.isKept(path), !TemporaryName.matches(path[parent.count...]) {
@@ -24,6 +28,9 @@ struct ExcludedFiles: Sendable {
     }
     self.inodes = inodes
   }
+
+  /// Whether these files tell what is at a path.
+  func covers(_ path: [UInt8]) -> Bool { !unreadable.contains { path.starts(with: $0) } }
 
   /// The paths that `other` lacks, or at which it has another file.
   func paths(differingFrom other: ExcludedFiles) -> Set<[UInt8]> {
@@ -41,7 +48,9 @@ struct ExcludedFiles: Sendable {
     let added = paths(differingFrom: earlier)
     let directory = try RootedDirectory(opening: TreeLocation(directory: target))
     // A directory follows its entries.
-    for path in earlier.paths(differingFrom: self).union(added).sorted(by: { $0.count > $1.count }) {
+    for path in earlier.paths(differingFrom: self).filter(covers).union(added).sorted(by: {
+      $0.count > $1.count
+    }) {
       guard let status = try? directory.status(of: path) else { continue }
       let (parent, name) = try directory.parent(of: path)
       if DirectoryKey.isDirectory(path) {

@@ -9,8 +9,10 @@ struct FilesInUse {
   private static let extensions: [String] = [".db", ".sqlite", ".sqlite3"]
   private static let header: [UInt8] = Array("SQLite format 3\0".utf8)
 
-  /// A SQLite database that is locked or has a journal.
-  private(set) var activeDatabase: [UInt8]?
+  /// The SQLite databases that are locked or have a journal.
+  private(set) var activeDatabases: [[UInt8]] = []
+  /// One of those that a process has locked. A crash may have left the journals of the others.
+  private(set) var lockedDatabase: [UInt8]?
   private(set) var idleDatabase: [UInt8]?
   /// Any other file that a process has locked.
   private(set) var lockedFile: [UInt8]?
@@ -24,7 +26,9 @@ struct FilesInUse {
       guard status.st_mode & S_IFMT == S_IFREG, local.isKept(path) else { return }
       for suffix in Self.journals where path.reversed().starts(with: suffix.utf8.reversed()) {
         let database = Array(path.dropLast(suffix.utf8.count))
-        if local.isKept(database), Self.isDatabase(database, in: tree, locks) { activeDatabase = database }
+        if local.isKept(database), Self.isDatabase(database, in: tree, locks) {
+          activeDatabases.append(database)
+        }
       }
       let lock: Lock? = locks[status.st_ino].flatMap { $0.mayBe(on: status.st_dev) ? $0 : nil }
       guard
@@ -35,11 +39,37 @@ struct FilesInUse {
       } else if lock != nil
         || Self.journals.contains(where: { (try? tree.status(of: path + $0.utf8)) != nil })
       {
-        activeDatabase = path
+        activeDatabases.append(path)
+        if lock != nil { lockedDatabase = path }
       } else {
         idleDatabase = path
       }
     }
+    lockedDatabase = lockedDatabase ?? activeDatabases.first { Self.isLocked($0, in: tree) }
+  }
+
+  /// Leaves each active database and its journals with only the name that `current` gives them. Otherwise a process that opens
+  /// one in the old tree would replay a stale journal.
+  func removeSecondNames(from old: String, beside current: String) throws(FileError) {
+    guard !activeDatabases.isEmpty else { return }
+    let former = try RootedDirectory(opening: TreeLocation(directory: old))
+    let live = try RootedDirectory(opening: TreeLocation(directory: current))
+    for database in activeDatabases {
+      for file in (["", "-shm"] + Self.journals).map({ database + $0.utf8 }) {
+        guard let own = try? former.status(of: file), own.st_ino == (try? live.status(of: file))?.st_ino
+        else { continue }
+        try former.removeTree(file)
+      }
+    }
+  }
+
+  /// Also sees the locks of other PID namespaces and machines. In doubt, the file is locked.
+  private static func isLocked(_ path: [UInt8], in tree: RootedDirectory) -> Bool {
+    guard let file = try? tree.file(path) else { return true }
+    defer { extendLifetime(file) }
+    var probe = flock()
+    probe.l_type = Int16(F_WRLCK)
+    return fcntl(file.descriptor, F_GETLK, &probe) != 0 || probe.l_type != Int16(F_UNLCK)
   }
 
   /// A process that has locked a file or directory; `nil` if there is none, or it is in another PID namespace. Blocks.

@@ -12,14 +12,23 @@ struct InPlaceSwitch {
   /// The kernel's clock for files ticks at least every 10 ms.
   private static let tickMicroseconds: UInt32 = 20_000
 
+  /// Empty directories, for the parents that a kept tree lacks. A new one would take a block.
+  private static let reserve: [String] = (0..<16).map { "\(Deployment.state)/reserve/\($0)" }
+
   let deployment: Deployment
   let local: LocalPaths
-  /// The trees that may be the only copies of their versions.
-  let preserved: [String]
   let warn: (String) -> Void
+
+  /// Replaces the directories that a switch has taken, if the disk has space.
+  static func fillReserve(of deployment: Deployment) {
+    let directories = ["\(Deployment.state)/reserve"] + reserve
+    try? deployment.root.makeDirectories(directories.map { Array("\($0)/".utf8) }, mode: 0o755)
+  }
 
   func run(to tree: TreeName, _ seal: TreeSeal?) throws(FileError) {
     try? deployment.discardNext()
+    let target = try RootedDirectory(opening: TreeLocation(directory: deployment.path(of: tree)))
+    for entry in local.shared { makeDirectories(entry.parents, in: target) }
     try SharedLinks(deployment: deployment, shared: local.shared).link(deployment.path(of: tree), warn: warn)
     guard let old = deployment.base, old != tree, !linkExcludedFiles(of: old, into: tree) else {
       try deployment.sync()
@@ -47,8 +56,14 @@ struct InPlaceSwitch {
   private func linkExcludedFiles(of old: TreeName, into tree: TreeName) -> Bool {
     let target = deployment.path(of: tree)
     let setAside = SetAside(root: deployment.root)
+    let files = ExcludedFiles(in: deployment.path(of: old), local)
+    for directory in files.unreadable where local.isKept(directory) {
+      warn(
+        "cannot read the excluded \(PathText.display(files.tree))/\(printable(directory)), so its files stay there"
+      )
+    }
     do {
-      try ExcludedFiles(in: deployment.path(of: old), local).carry(
+      try files.carry(
         to: target, since: ExcludedFiles(in: target, local), local, requiresAll: true
       ) { (path, directory) throws(FileError) in try setAside.save(path, of: directory, named: tree) }
       return true
@@ -68,7 +83,8 @@ struct InPlaceSwitch {
     guard let from = try? RootedDirectory(opening: TreeLocation(directory: wanted.tree)),
       let to = try? RootedDirectory(opening: TreeLocation(directory: held.tree))
     else { return }
-    let differing = wanted.paths(differingFrom: held).union(held.paths(differingFrom: wanted))
+    let differing = wanted.paths(differingFrom: held).union(held.paths(differingFrom: wanted)).filter(
+      wanted.covers)
     // An excluded directory moves as a whole, so it gains no entry.
     let names = differing.map { path in
       Self.name(DirectoryKey.parents(of: path).first(where: local.isKept) ?? path)
@@ -81,9 +97,11 @@ struct InPlaceSwitch {
       }
       let isReplaced = held.inodes[name] != nil || held.inodes[name + [UInt8(ascii: "/")]] != nil
       let isCarried =
-        isReplaced ? exchange(name, between: from, and: to) : bring(name, from: from, named: old, to: to)
+        isReplaced ? exchange(name, between: from, and: to) : bring(name, from: from, to: to)
       if !isCarried {
-        warn("the current tree lacks the excluded \(from.display(name)): copy it when the disk has space")
+        warn(
+          "cannot move the excluded \(from.display(name)) to the current tree: copy it if the application needs it"
+        )
       }
     }
   }
@@ -96,19 +114,19 @@ struct InPlaceSwitch {
     return first.exchange(name, with: name, in: second)
   }
 
-  private func bring(_ path: [UInt8], from: RootedDirectory, named old: TreeName, to: RootedDirectory) -> Bool
-  {
-    // It may have come with its directory.
-    if (try? to.status(of: path)) != nil { return (try? from.status(of: path)) == nil }
-    let parents = DirectoryKey.parents(of: path)
-    try? to.makeDirectories(parents, mode: 0o755)
-    guard let missing = parents.first(where: { (try? to.status(of: $0)) == nil }) else {
-      return move(path, from: from, to: to)
+  private func bring(_ path: [UInt8], from: RootedDirectory, to: RootedDirectory) -> Bool {
+    makeDirectories(DirectoryKey.parents(of: path), in: to)
+    return move(path, from: from, to: to)
+  }
+
+  /// Takes the missing ones from the reserve if the disk is full. Parents come first.
+  private func makeDirectories(_ directories: [[UInt8]], in tree: RootedDirectory) {
+    for directory in directories where (try? tree.makeDirectories([directory], mode: 0o755)) == nil {
+      guard let (parent, name) = try? tree.parent(of: directory) else { return }
+      _ = Self.reserve.first { spare in
+        withCString(name) { renameat(deployment.root.root.descriptor, spare, parent.descriptor, $0) } == 0
+      }
     }
-    // A new directory takes a block, so the old tree gives up its own, without the files of its version.
-    guard old != deployment.activated, !preserved.contains(old.description) else { return false }
-    try? from.removeTree(missing) { local.isKept(missing + $0) || local.isShared(missing + $0) }
-    return move(Self.name(missing), from: from, to: to)
   }
 
   private func move(_ path: [UInt8], from: RootedDirectory, to: RootedDirectory) -> Bool {

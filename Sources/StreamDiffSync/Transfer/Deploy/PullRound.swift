@@ -5,33 +5,29 @@ import StreamDiffTransport
 struct PullRound: Sendable {
   typealias Event = DeploymentMachine.Event
 
-  /// How often a single pull reads its tag while it works.
-  private static let tagInterval: Duration = .seconds(2)
-  /// A source that takes longer does not hold the switch back.
-  private static let tagTimeout: Duration = .seconds(10)
   /// A shutdown signals all processes of a service, and the command may notice before this one does.
   private static let shutdownNotice: Duration = .seconds(1)
 
-  private let driver: PullDriver
-  private var options: PullOptions
+  let driver: PullDriver
+  private(set) var options: PullOptions
   /// `nil` for a pull that writes in place.
-  private let atomic: (site: DeploymentSite, trees: TreeSwitcher)?
+  let atomic: (site: DeploymentSite, trees: TreeSwitcher)?
   /// The source's news before the round resolved its target.
   private(set) var changes: Int = 0
   private(set) var reader: VersionReader?
   private var start: TransferStart?
   /// What the source followed when the round resolved its target.
-  private var followed: TagTarget?
-  private var root: Digest?
+  private(set) var followed: TagTarget?
+  private(set) var root: Digest?
   /// Describes the next tree, and after the switch the current one.
-  private var seal: TreeSeal?
+  private(set) var seal: TreeSeal?
   /// The kept tree that stands in for the next one on a full disk.
   private var reused: TreeName?
   /// What the next tree got before `--check`.
   private var excludedFiles: ExcludedFiles?
   private var hasResumedSwitch: Bool = false
   private var hasSwitched: Bool = false
-  private var pulled: PullResult?
+  private(set) var pulled: PullResult?
   /// The error of the last action that failed.
   private(set) var error: (any Error)?
 
@@ -49,7 +45,7 @@ struct PullRound: Sendable {
     atomic = driver.site.map { ($0, trees) }
   }
 
-  private var machine: DeploymentMachine { driver.machine }
+  var machine: DeploymentMachine { driver.machine }
 
   /// `nil` for a pull that writes in place.
   var localPaths: LocalPaths? { atomic?.trees.local }
@@ -157,9 +153,8 @@ struct PullRound: Sendable {
   ) async throws -> Event {
     // The cache of a large tree takes time to write, which a switch that follows at once does not wait for.
     if action != .confirm, action != .switchTree { await FileThreads.run { deployment.nextScan.save() } }
-    let preserved = machine.site.record.preserved
     if !exchange(&hasResumedSwitch, with: true) {
-      await trees.resumeSwitch(preserving: preserved, in: deployment)
+      await trees.resumeSwitch(in: deployment)
     }
     switch (action, seal) {
     case (.build(let forbidsLoss), _):
@@ -193,9 +188,9 @@ struct PullRound: Sendable {
       // A first deployment has nothing else to build on.
       try await FileThreads.run { if deployment.current != nil { try deployment.discardNext() } }
     case (.switchTree, let seal?): return try await switchTo(seal, trees, in: deployment)
-    case (.exec, _): return try await activate(in: deployment)
+    case (.exec, _): return try await activate(trees, in: deployment)
     case (.goBack(let way), _):
-      let back = try await Rollback(driver: driver, options: options, trees: trees, deployment: deployment)
+      let back = try await Rollback(driver, options, trees, in: deployment)
         .take(way)
       if case .switched = back.event {
         seal = back.seal
@@ -205,7 +200,7 @@ struct PullRound: Sendable {
     case (.prune(let previous), _):
       await trees.prune(
         in: deployment, previous: previous.flatMap { TreeName($0.utf8) },
-        preserving: preserved)
+        preserving: machine.site.record.preserved)
     case (.prepare, _): return await prepareSpare(trees, in: deployment)
     default: preconditionFailure("the round is not ready for \(action)")
     }
@@ -245,7 +240,7 @@ struct PullRound: Sendable {
     guard let root, let offer = machine.target,
       var kept = try? await building(trees, { try await $0.reuse(root, in: deployment) })
     else { return .treeUnusable }
-    driver.observer.warn("\(trees.path) is full, so \(offer.content.name) goes live from its kept tree")
+    driver.observer.warn("\(trees.path) is full, so the pull takes the kept tree of \(offer.content.name)")
     let verified = TreeSeal(offer, root: root, isArchive: kept.seal.isArchive, publisher: kept.seal.publisher)
     kept.result.version = verified.version
     seal = verified
@@ -259,8 +254,7 @@ struct PullRound: Sendable {
   {
     let event =
       if let reused {
-        try await trees.switchToKept(
-          reused, as: next, preserving: machine.site.record.preserved, in: deployment)
+        try await trees.switchToKept(reused, as: next, in: deployment)
       } else {
         try await trees.switchToNext(next, excludedFiles: excludedFiles, in: deployment)
       }
@@ -286,7 +280,7 @@ struct PullRound: Sendable {
 
   private var currentTree: DeployedTree? {
     guard let site = atomic?.site, let current = machine.site.current,
-      let root = seal?.root ?? current.offer.content.root ?? root
+      let root = seal?.root ?? current.offer.content.root
     else { return nil }
     let (place, version) = (Deployment.path(of: current.name, in: site.path), current.offer.content.version)
     return DeployedTree(
@@ -294,79 +288,16 @@ struct PullRound: Sendable {
       isNew: hasSwitched)
   }
 
-  // MARK: The tag
-
-  /// Runs `body`, and meanwhile tells the machine of each move of the tag.
-  /// - Parameter stops: whether a withdrawal cancels `body`. The result is then `nil`.
-  @discardableResult
-  private func watchingTag<Value: Sendable>(
-    stops: Bool, _ body: @escaping @Sendable (PullRound) async throws -> Value
-  ) async throws -> Value? {
-    guard driver.source.tag != nil else { return try await body(self) }
-    return try await withThrowingTaskGroup(of: Value?.self) { group in
-      defer { group.cancelAll() }
-      group.addTask { try await body(self) }
-      group.addTask {
-        var seen = changes
-        while !(stops && machine.isObsolete) {
-          if let news = driver.source.following?.news {
-            seen = try await news.waitUnlessCancelled { [seen] in $0.changes > seen ? $0.changes : nil }
-          } else {
-            try await Task.sleep(for: Self.tagInterval)
-          }
-          try Task.checkCancellation()
-          await confirm()
-        }
-        return nil
-      }
-      return try await group.next() ?? nil
-    }
-  }
-
-  private func confirm() async {
-    guard let tag = driver.source.tag, let content = reader?.content else { return }
-    // What the watch has seen counts even if the source no longer answers.
-    if let target = movedTarget { driver.update { $0.observed(TagState(naming: target.content)) } }
-    guard !machine.isWithdrawn,
-      let state = try? await withDeadline(
-        .now + Self.tagTimeout, { try await driver.source.state(of: tag, deploying: content) })
-    else { return }
-    driver.update { $0.observed(state) }
-  }
-
-  /// Asks a source without a tag whether it still offers the round's target.
-  private func confirmNewest() async {
-    let isOvertaken = try? await withDeadline(.now + Self.tagTimeout) {
-      guard let content = reader?.content else { return try await newestRoot().map { $0 != seal?.root } }
-      return try await driver.source.newestContent().map { $0 != content }
-    }
-    if isOvertaken == true { driver.update { $0.overtake() } }
-  }
-
-  /// - Returns: `nil` during a push.
-  private func newestRoot() async throws -> Digest? {
-    guard let reader else { return nil }
-    let exclusions = try Exclusions(patterns: atomic?.trees.local.patterns ?? [], paths: options.paths)
-    let found = try await reader.handshake.refusing(where: { $0.pushState != .finished }) {
-      try await reader.client.root(of: reader.keyspace, without: exclusions, $0)
-    }
-    return try? found.get()
-  }
-
-  /// What the tag names, if the follower has seen it leave this round's version.
-  var movedTarget: TagTarget? {
-    guard driver.source.tag != nil, let content = reader?.content,
-      let news = driver.source.following?.news.withLock({ $0 }),
-      news.changes > changes, news.followed.target?.content != content
-    else { return nil }
-    return news.followed.target
-  }
-
   // MARK: Commands
 
-  private mutating func activate(in deployment: Deployment) async throws -> Event {
+  private mutating func activate(_ trees: TreeSwitcher, in deployment: Deployment) async throws -> Event {
     let name = await FileThreads.run { deployment.current }
     if seal == nil, let name { seal = await FileThreads.run { TreeSeal(of: name, at: deployment.path) } }
+    if currentTree == nil, let name, let offer = machine.site.current?.offer {
+      // The last resort may be a tree without a seal, whose root only its files can tell.
+      let found = try await trees.scan(deployment.path(of: name), isArchive: false).tree.root
+      seal = TreeSeal(offer, root: found, isArchive: false, publisher: nil)
+    }
     guard let name, let tree = currentTree else { return .commandInterrupted("the current tree is unknown") }
     let end = try await run(options.deployment?.activate, named: "--exec", on: tree)
     if case .done = end { try await FileThreads.run { try deployment.noteActivation(of: name) } }
@@ -389,26 +320,6 @@ struct PullRound: Sendable {
       name: name, grace: options.deployment?.grace, waitForNewer: waitForNewer, observer: driver.observer
     )
     .run { try await command?(tree) }
-  }
-
-  /// Returns when the source has something else to deploy than what this round has dealt with.
-  private func waitForNewer(_ following: Following) async throws {
-    let site = machine.site
-    let running = machine.action == .exec ? site.current?.offer.content : nil
-    let roots = [machine.target?.content, site.record.rejection?.content, running].compactMap { $0?.root }
-    guard reader != nil, reader?.content == nil else {
-      return try await following.news.waitUnlessCancelled { news in
-        guard let target = news.followed.target, target != followed || reader != nil && news.changes > changes
-        else { return nil }
-        return target.content?.root.map(roots.contains) == true ? nil : ()
-      }
-    }
-    while true {
-      try await Task.sleep(for: .seconds(1))
-      if let newest = try? await newestRoot(), newest != pulled?.deployedRoot ?? root, newest != seal?.root {
-        return
-      }
-    }
   }
 }
 

@@ -3,20 +3,44 @@ import StreamDiffTransport
 
 /// Takes one of the ways back to the activated tree's content. `DeploymentMachine` chooses which.
 struct Rollback {
+  /// After a switch, `seal` is that of the new current tree if it has one.
+  typealias Outcome = (event: DeploymentMachine.Event, seal: TreeSeal?)
+
   /// A source that takes longer to find the version counts as not answering.
   private static let sourceTimeout: Duration = .seconds(10)
 
-  let driver: PullDriver
-  let options: PullOptions
-  let trees: TreeSwitcher
-  let deployment: Deployment
+  private let driver: PullDriver
+  private let options: PullOptions
+  private var trees: TreeSwitcher
+  private let deployment: Deployment
 
-  /// - Returns: with a switch, also the seal of the new current tree if it has one.
-  func take(_ way: DeploymentMachine.WayBack) async throws -> (
-    event: DeploymentMachine.Event, seal: TreeSeal?
-  ) {
-    let site = driver.machine.site
-    guard let good = site.activated, let name = TreeName(good.name.utf8) else { return (.treeUnusable, nil) }
+  init(_ driver: PullDriver, _ options: PullOptions, _ trees: TreeSwitcher, in deployment: Deployment) {
+    self.driver = driver
+    self.options = options
+    self.trees = trees
+    self.trees.goesBack = true
+    self.deployment = deployment
+  }
+
+  func take(_ way: DeploymentMachine.WayBack) async throws -> Outcome {
+    let (failed, files) = await FileThreads.run { [deployment, trees] in
+      let failed = deployment.current
+      return (failed, failed.flatMap { try? FilesInUse(in: deployment.path(of: $0), trees.local) })
+    }
+    let outcome = try await attempt(way)
+    if case .switched(let tree) = outcome.event, let failed, tree != failed.description {
+      try? await FileThreads.run { [deployment] in
+        try files?.removeSecondNames(
+          from: deployment.path(of: failed), beside: Deployment.currentPath(in: deployment.path))
+      }
+    }
+    return outcome
+  }
+
+  private func attempt(_ way: DeploymentMachine.WayBack) async throws -> Outcome {
+    guard let good = driver.machine.site.activated, let name = TreeName(good.name.utf8) else {
+      return (.treeUnusable, nil)
+    }
     let version = good.offer.content.name
     do {
       if way == .fetch { return try await fetch(good.offer, named: name) }
@@ -36,7 +60,7 @@ struct Rollback {
       let state =
         inspection.edits.map { "although it has changed (\($0))" } ?? "for which --exec has succeeded"
       warn("going back to the kept tree of \(version), \(state)")
-      try await trees.switchInPlace(to: name, seal, preserving: site.record.preserved, in: deployment)
+      try await trees.switchInPlace(to: name, seal, in: deployment)
       return (.switched(to: good.name), seal)
     } catch {
       try Task.checkCancellation()
@@ -51,9 +75,7 @@ struct Rollback {
     }
   }
 
-  private func fetch(_ offer: DeploymentMachine.Offer, named name: TreeName) async throws -> (
-    event: DeploymentMachine.Event, seal: TreeSeal?
-  ) {
+  private func fetch(_ offer: DeploymentMachine.Offer, named name: TreeName) async throws -> Outcome {
     let source = driver.source
     guard
       let answer = try await withDeadline(
@@ -88,9 +110,7 @@ struct Rollback {
     return try await switchToNext(sealed)
   }
 
-  private func switchToNext(_ seal: TreeSeal) async throws -> (
-    event: DeploymentMachine.Event, seal: TreeSeal?
-  ) {
+  private func switchToNext(_ seal: TreeSeal) async throws -> Outcome {
     (try await trees.switchToNext(seal, excludedFiles: nil, in: deployment), seal)
   }
 

@@ -136,8 +136,12 @@ struct TreeBuilder {
     let (current, names) = try await FileThreads.run { (deployment.current, try deployment.deployedTrees()) }
     for name in names where name != current && name.matches(root) {
       guard let (inspection, seal) = await trees.inspect(name, in: deployment), let seal, seal.root == root,
-        inspection.edits == nil, let kept = await FileThreads.run({ trees.keptTree(inspection) })
+        let kept = await FileThreads.run({ trees.keptTree(inspection) })
       else { continue }
+      if let edits = inspection.edits {
+        observer.warn("the kept tree \(name) needs disk space for a repair (\(edits.advice))")
+        continue
+      }
       guard try await passesGuard(kept, in: deployment) else { return nil }
       let summary = TransferSummary(
         mode: .merkle, entriesTotal: kept.files.count, entriesChanged: 0, conflicts: 0, bytesLogical: 0,

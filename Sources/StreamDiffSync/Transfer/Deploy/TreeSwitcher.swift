@@ -7,8 +7,10 @@ struct TreeSwitcher: Sendable {
   let path: String
   let local: LocalPaths
   let keptTrees: Int
+  /// Set for a rollback, which what the failed version has left in its tree must not hold back.
+  var goesBack: Bool = false
   private let isGuarded: Bool
-  private let observer: any TransferObserver
+  let observer: any TransferObserver
 
   /// Blocks.
   /// - Throws: `.refused` for choices that an atomic pull cannot follow.
@@ -60,7 +62,7 @@ struct TreeSwitcher: Sendable {
     )
   }
 
-  private func run<Value: Sendable>(
+  func run<Value: Sendable>(
     showing activity: ProgressReading.Activity, _ body: @escaping @Sendable () throws -> Value
   ) async throws -> Value {
     try await observer.show(.unmeasured(activity)) { try await FileThreads.run(body) }
@@ -147,7 +149,7 @@ struct TreeSwitcher: Sendable {
       try unlinkUnverifiedFiles(found)
       if let edits = found.edits { return .treeEdited(edits) }
       // The application has kept running since the first check.
-      try SharedLinks.check(local.shared, in: path)
+      try checkSharedLinks()
       let isFirst = deployment.current == nil
       let tree = try deployment.switchToNext(seal.listing(found.intact))
       if isFirst, deployment.hasOtherEntries {
@@ -168,17 +170,27 @@ struct TreeSwitcher: Sendable {
     }
   }
 
-  private func linkShared(into tree: String, of deployment: Deployment) throws {
+  /// Blocks.
+  func checkSharedLinks() throws(FileError) {
+    do { try SharedLinks.check(local.shared, in: path) } catch {
+      guard goesBack else { throw error }
+      observer.warn(
+        "the failed version has its own data at a shared path, which stays in its tree and is set aside with it"
+      )
+    }
+  }
+
+  func linkShared(into tree: String, of deployment: Deployment) throws {
     try SharedLinks(deployment: deployment, shared: local.shared).link(tree, warn: observer.warn)
   }
 
-  private func scan(_ tree: String, isArchive: Bool) async throws -> DirectoryContent {
+  func scan(_ tree: String, isArchive: Bool) async throws -> DirectoryContent {
     let options = ScanOptions(
       exclusions: try Exclusions(local.patterns), isArchive: isArchive, cache: Deployment.cache(in: path))
     return try await DirectoryScan.run(TreeLocation(directory: tree), options, meter: ScanMeter()).content
   }
 
-  private func held(_ reason: String) -> ClientFailure {
+  func held(_ reason: String) -> ClientFailure {
     ClientFailure(.refused, "\(Deployment.currentPath(in: path)) stays as it is, because \(reason)").caused(
       by: .switchHeld)
   }
@@ -187,7 +199,7 @@ struct TreeSwitcher: Sendable {
     let current: String = await FileThreads.run { Deployment.basePath(in: path) }
     guard local.hasKept, PathText.exists(current) else { return }
     let files = try await FileThreads.run { try FilesInUse(in: current, local) }
-    if let database = files.activeDatabase.map({ printable($0) }) {
+    if let database = (goesBack ? files.lockedDatabase : files.activeDatabases.first).map({ printable($0) }) {
       try await FileThreads.run {
         guard let deployment, deployment.hasNext else { return }
         let next = try RootedDirectory(opening: TreeLocation(directory: deployment.nextPath))
@@ -236,90 +248,6 @@ struct TreeSwitcher: Sendable {
     }
     deployment.spare.withLock { [spare] in $0 = spare }
     return true
-  }
-
-  // MARK: Kept trees
-
-  /// - Returns: `nil` if the tree is gone. The seal is `nil` if the tree has none, and its content does not fit its name.
-  func inspect(_ name: TreeName, in deployment: Deployment) async -> (TreeInspection, TreeSeal?)? {
-    let stored = await FileThreads.run { TreeSeal(of: name, at: path) }
-    return await TreeInspection.reading(deployment.path(of: name), named: name, stored, local).map {
-      ($0, stored ?? $0.seal(for: name))
-    }
-  }
-
-  /// The base for a pull, which verifies the files. Nothing is read.
-  func keptTree(_ name: TreeName, in deployment: Deployment) async -> KeptTree? {
-    await FileThreads.run {
-      TreeInspection(of: deployment.path(of: name), TreeSeal(of: name, at: path), local).flatMap(keptTree)
-    }
-  }
-
-  /// Blocks.
-  func keptTree(_ inspection: TreeInspection) -> KeptTree? {
-    KeptTree(inspection, beside: Deployment.basePath(in: path), local)
-  }
-
-  /// Makes the next tree from an intact one. No pull follows, so it must get every file.
-  func relink(_ inspection: TreeInspection, _ seal: TreeSeal, in deployment: Deployment) async throws
-    -> TreeSeal
-  {
-    guard let kept = await FileThreads.run({ keptTree(inspection) }) else {
-      throw held("\(inspection.path) is gone")
-    }
-    let omitted = try await linkNext(in: deployment, base: (kept, !seal.isArchive))
-    return try await FileThreads.run {
-      try linkShared(into: deployment.nextPath, of: deployment)
-      let next = try RootedDirectory(opening: TreeLocation(directory: deployment.nextPath))
-      let linked = inspection.intact.compactMap { entry -> SealedEntry? in
-        guard let status = try? next.status(of: entry.path),
-          entry.isDirectory || kept.files.contains(entry.path)
-        else { return nil }
-        let isCopy = entry.isDirectory || status.st_nlink == 1
-        return isCopy ? entry.restamped(status) : entry
-      }
-      let listed = seal.listing(linked)
-      guard listed.fileCount == kept.files.count else {
-        let example = omitted.listed.first.map { ", such as \(printable($0.path)) (\($0.reason))" } ?? ""
-        throw held("some files of \(kept.path) cannot be linked\(example)")
-      }
-      return listed
-    }
-  }
-
-  /// Switches to a kept tree if it is still intact.
-  /// - Parameter target: names the version, whose number may be new.
-  func switchToKept(
-    _ tree: TreeName, as target: TreeSeal, preserving preserved: [String], in deployment: Deployment
-  )
-    async throws -> DeploymentMachine.Event
-  {
-    guard let (inspection, _) = await inspect(tree, in: deployment) else { throw held("\(tree) is gone") }
-    if let edits = inspection.edits { return .treeEdited(edits) }
-    let seal = target.listing(inspection.intact)
-    try await switchInPlace(to: tree, seal, preserving: preserved, in: deployment)
-    await FileThreads.run { seal.save(for: tree, at: path) }
-    return .switched(to: tree.description)
-  }
-
-  /// See `InPlaceSwitch`.
-  func switchInPlace(
-    to tree: TreeName, _ seal: TreeSeal?, preserving preserved: [String], in deployment: Deployment
-  )
-    async throws
-  {
-    try await checkFilesInUse(warns: false, unlinkingFromNextOf: deployment)
-    try await run(showing: .syncing) {
-      try SharedLinks.check(local.shared, in: path)
-      try InPlaceSwitch(deployment: deployment, local: local, preserved: preserved, warn: observer.warn)
-        .run(to: tree, seal)
-    }
-  }
-
-  func resumeSwitch(preserving preserved: [String], in deployment: Deployment) async {
-    await FileThreads.run {
-      InPlaceSwitch(deployment: deployment, local: local, preserved: preserved, warn: observer.warn).resume()
-    }
   }
 
   // MARK: Old trees

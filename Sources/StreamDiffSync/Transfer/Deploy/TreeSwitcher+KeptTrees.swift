@@ -1,0 +1,82 @@
+import Glibc
+import StreamDiffCore
+
+/// Returns to a tree that is still on the disk: as the base of a new tree, or as it is.
+extension TreeSwitcher {
+  /// - Returns: `nil` if the tree is gone. The seal is `nil` if the tree has none, and its content does not fit its name.
+  func inspect(_ name: TreeName, in deployment: Deployment) async -> (TreeInspection, TreeSeal?)? {
+    let stored = await FileThreads.run { TreeSeal(of: name, at: path) }
+    return await TreeInspection.reading(deployment.path(of: name), named: name, stored, local).map {
+      ($0, stored ?? $0.seal(for: name))
+    }
+  }
+
+  /// The base for a pull, which verifies the files. Nothing is read.
+  func keptTree(_ name: TreeName, in deployment: Deployment) async -> KeptTree? {
+    await FileThreads.run {
+      TreeInspection(of: deployment.path(of: name), TreeSeal(of: name, at: path), local).flatMap(keptTree)
+    }
+  }
+
+  /// Blocks.
+  func keptTree(_ inspection: TreeInspection) -> KeptTree? {
+    KeptTree(inspection, beside: Deployment.basePath(in: path), local)
+  }
+
+  /// Makes the next tree from an intact one. No pull follows, so it must get every file.
+  func relink(_ inspection: TreeInspection, _ seal: TreeSeal, in deployment: Deployment) async throws
+    -> TreeSeal
+  {
+    guard let kept = await FileThreads.run({ keptTree(inspection) }) else {
+      throw held("\(inspection.path) is gone")
+    }
+    let omitted = try await linkNext(in: deployment, base: (kept, !seal.isArchive))
+    return try await FileThreads.run {
+      try linkShared(into: deployment.nextPath, of: deployment)
+      let next = try RootedDirectory(opening: TreeLocation(directory: deployment.nextPath))
+      let linked = inspection.intact.compactMap { entry -> SealedEntry? in
+        guard let status = try? next.status(of: entry.path),
+          entry.isDirectory || kept.files.contains(entry.path)
+        else { return nil }
+        let isCopy = entry.isDirectory || status.st_nlink == 1
+        return isCopy ? entry.restamped(status) : entry
+      }
+      let listed = seal.listing(linked)
+      guard listed.fileCount == kept.files.count else {
+        let example = omitted.listed.first.map { ", such as \(printable($0.path)) (\($0.reason))" } ?? ""
+        throw held("some files of \(kept.path) cannot be linked\(example)")
+      }
+      return listed
+    }
+  }
+
+  /// Switches to a kept tree if it is still intact.
+  /// - Parameter target: names the version, whose number may be new.
+  func switchToKept(
+    _ tree: TreeName, as target: TreeSeal, in deployment: Deployment
+  )
+    async throws -> DeploymentMachine.Event
+  {
+    guard let (inspection, _) = await inspect(tree, in: deployment) else { throw held("\(tree) is gone") }
+    if let edits = inspection.edits { return .treeEdited(edits) }
+    let seal = target.listing(inspection.intact)
+    try await switchInPlace(to: tree, seal, in: deployment)
+    await FileThreads.run { seal.save(for: tree, at: path) }
+    return .switched(to: tree.description)
+  }
+
+  /// See `InPlaceSwitch`.
+  func switchInPlace(to tree: TreeName, _ seal: TreeSeal?, in deployment: Deployment) async throws {
+    try await checkFilesInUse(warns: false, unlinkingFromNextOf: deployment)
+    try await run(showing: .syncing) {
+      try checkSharedLinks()
+      try InPlaceSwitch(deployment: deployment, local: local, warn: observer.warn).run(to: tree, seal)
+    }
+  }
+
+  func resumeSwitch(in deployment: Deployment) async {
+    await FileThreads.run {
+      InPlaceSwitch(deployment: deployment, local: local, warn: observer.warn).resume()
+    }
+  }
+}
