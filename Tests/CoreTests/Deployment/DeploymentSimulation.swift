@@ -19,6 +19,8 @@ struct DeploymentSimulation {
   var random: SplitMix64
   private(set) var time = 0
   private(set) var hasFaults = true
+  /// Some rules show only if a version stays the target for several rounds.
+  private let isCalm: Bool
   var machine: Machine
   private var policy = FollowPolicy(.pull)
   private(set) var server: SimulatedChannel
@@ -56,6 +58,7 @@ struct DeploymentSimulation {
 
   init(seed: UInt64) {
     random = SplitMix64(seed: seed)
+    isCalm = seed % 2 == 1
     server = SimulatedChannel(using: &random)
     server.publish(at: 0)
     backup = server
@@ -74,7 +77,7 @@ struct DeploymentSimulation {
 
   mutating func run(rounds: Int) throws {
     for _ in 0..<rounds {
-      if chance(40) { changeServer() }
+      if chance(isCalm ? 15 : 40) { changeServer() }
       if chance(30) { changeMachine() }
       try chance(4) ? pullByHand() : runRound()
     }
@@ -185,7 +188,7 @@ struct DeploymentSimulation {
       if case .finish = machine.action { return }
       decisionTime = time
       time += 1
-      while chance(12) { changeServer() }
+      while chance(isCalm ? 1 : 12) { changeServer() }
       if chance(8) { changeMachine() }
       let action = machine.action
       let fault = try fault(in: action)
