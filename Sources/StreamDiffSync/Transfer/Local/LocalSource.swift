@@ -48,9 +48,9 @@ enum LocalSource {
         exclusions: exclusions, isArchive: format == .archive, cache: cache, isSource: !isBase,
         willRead: willRead)
       if credentials != nil || bytecode != nil {
-        options.didWalk = { found in
-          credentials?.warn(of: found, canBeExcluded: location.file == nil)
-          if format != .archive { bytecode?.examine(found, in: location) }
+        options.didWalk = { found, walked in
+          credentials?.warn(of: found, canBeExcluded: walked.file == nil)
+          if format != .archive { bytecode?.examine(found, in: walked) }
         }
       }
       let source = try await observer.show(.scan(meter, as: activity)) { [options] in
