@@ -36,6 +36,7 @@ from published_repository import PublishedRepository
 from real_models import UPDATES
 from rsync import Rsync
 from streamdiff_tools import BINARY, Server, main, processor_seconds, require, run_json, scratch, status
+from tables import header, row
 from transfer_cost import measure as measure_cpu
 from update_data import Versions, database, fresh_copy, json_tree, libraries, renamed, source_tree
 
@@ -200,14 +201,6 @@ def measure_level_3(name: str, work: Path) -> list[str]:
         own, rsync = both.push(LEVEL_3 + change.flags)
     print(f"| {name} | {rsync.size / 1e6:.2f} MB | {own.size / rsync.size:.3f} |", flush=True)
     return [f"{name} push bytes"] if own.size / rsync.size > change.push else []
-
-
-def header(*columns: str) -> None:
-    print(f"\n| {' | '.join(columns)} |\n" + "|---" * len(columns) + "|", flush=True)
-
-
-def row(*cells: str) -> None:
-    print(f"| {' | '.join(cells)} |", flush=True)
 
 
 def megabytes(size: float) -> str:

@@ -13,27 +13,11 @@ import sys
 import time
 
 sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
+from hosted_group import HostedServer
 from lab import Lab, why_not
 from lagging_member import ENTRY_BYTES, LaggingMember, allowed_bytes
 from replica_group import Group
-from streamdiff_tools import Server, free_port, main, require, run, scratch
-
-
-class HostedServer(Server):
-    """Runs in a host of a lab."""
-
-    def __init__(self, host, directory, number, *arguments):
-        super().__init__(directory)
-        self.host, self.number, self.port = host, number, free_port()
-        self.given = ("--node-id", str(number), "--insecure", "--log-keep", "1MiB", *arguments)
-        self.address = self.reached = f"{host.address}:{self.port}"
-
-    def start(self, timeout=60):
-        self.arguments = (*self.given, "--listen", f"0.0.0.0:{self.port}")
-        with self.host.entered():
-            super().start(timeout)
-        self.address = self.reached
-        return self
+from streamdiff_tools import main, require, run, scratch
 
 
 class HostedGroup(Group):

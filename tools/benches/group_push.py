@@ -12,26 +12,11 @@ import sys
 import time
 
 sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
-from far_member import HostedServer
+from hosted_group import SplitGroup
 from lab import Lab, why_not
-from replica_group import Group
 from streamdiff_tools import main, require, run, scratch, trees, wait_until
 
 LIMIT = 0.2
-
-
-class SplitGroup(Group):
-    """Replica 1 runs in the lab's left host, replicas 2 and 3 in the right one."""
-
-    client_flags = ("--insecure",)
-
-    def __init__(self, directory: pathlib.Path, lab: Lab, flags: tuple[str, ...]) -> None:
-        hosts = enumerate((lab.left, lab.right, lab.right), 1)
-        self.replicas = [HostedServer(host, directory / f"node-{number}", number) for number, host in hosts]
-        peers = ",".join(f"{replica.number}={replica.address}" for replica in self.replicas)
-        for replica in self.replicas:
-            replica.given += ("--peers", peers, "--log-keep", "1GiB", *flags)
-        self.address = self.replicas[0].address
 
 
 def copy_files(tree: pathlib.Path, destination: pathlib.Path, limit: int) -> int:
