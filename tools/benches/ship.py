@@ -3,6 +3,7 @@
 The client and the follower are behind a link with a round trip of 20 ms. SOURCE is updated in place, so that both
 programs can skip unchanged files. rsync does the same two hops: `-az --delete` to a daemon, then `-az --link-dest` into
 a new tree, each followed by `sync`. Each run starts from a new server, and ends with a comparison of the deployed tree.
+No bulk data has crossed the link before, so the server does not know its rate.
 
   plain     push --atomic --tag stable --move
   base      the same with --base, a copy of the old version that the client has never scanned
@@ -27,7 +28,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
-from delta import header, megabytes, over_target, row
+from delta import megabytes, over_target
 from lab import Lab
 from large_updates import edited_file, image, weights
 from loopback import processor
@@ -35,6 +36,7 @@ from process_usage import Usage
 from real_models import rounded_fine_tune, sparse_step
 from shipping import ROLES, Pipeline, Profile, Shipment, ship_with_rsync, workspace
 from streamdiff_tools import ROOT, main, require
+from tables import header, row
 from update_data import Versions, json_tree, json_tree_step, libraries, small_files, source_tree
 
 
@@ -123,7 +125,7 @@ def measure(case: Case, versions: Versions, options: argparse.Namespace) -> dict
     with Lab("--rate", f"{case.link}mbit", "--rtt", "20ms") as lab:
         for mode in options.modes:
             with workspace() as work, Pipeline(work, versions, lab, ROWS[case.row].flags) as pipeline:
-                pipeline.start(0 if options.unknown_link else case.link * BYTES_PER_MBIT)
+                pipeline.start(case.link * BYTES_PER_MBIT if options.known_link else 0)
                 runs[mode] = pipeline.update(mode == "base", profile(mode))
                 if mode == options.modes[-1] and not (options.no_rollback or case.is_tenth):
                     runs["rollback"] = pipeline.roll_back(profile("rollback"))
@@ -187,7 +189,8 @@ def save(results: Results, options: argparse.Namespace) -> None:
         for each in repeats
     ]
     machine = {"processor": processor()[0], "cores": len(os.sched_getaffinity(0))}
-    options.output.write_text(json.dumps(machine | {"scale": options.scale, "runs": runs}, indent=1) + "\n")
+    settings = {"scale": options.scale, "known_link": options.known_link}
+    options.output.write_text(json.dumps(machine | settings | {"runs": runs}, indent=1) + "\n")
 
 
 def parse_options() -> argparse.Namespace:
@@ -200,7 +203,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--repeats", type=int, default=1, help="runs of each kind, of which the median counts (1)")
     parser.add_argument("--no-rsync", action="store_true")
     parser.add_argument("--no-rollback", action="store_true")
-    parser.add_argument("--unknown-link", action="store_true", help="no earlier transfer has crossed the link")
+    parser.add_argument("--known-link", action="store_true", help="an earlier push shows the server the link's rate")
     parser.add_argument("--scaling", action="store_true", help="also ship a tenth of each generated row")
     parser.add_argument("--scale", type=float, default=1.0, help="shrinks generated rows for a trial without targets")
     parser.add_argument("--perf", choices=ROLES, help="record this process in each timed run, beside the results")

@@ -101,7 +101,7 @@ class Pipeline(contextlib.ExitStack):
     def start(self, earlier_bytes: int) -> None:
         """The first copies bypass the link, which saves minutes.
 
-        In their place, the client pushes `earlier_bytes` to another keyspace through it, which shows its rate.
+        If `earlier_bytes` is not 0, the client pushes so many to another keyspace through it, which shows its rate.
         """
         self.server, remote = self.enter_context(served(self.lab, self.work / "state"))
         self.common = (*remote, "--json")
