@@ -1,135 +1,83 @@
-"""tools/bench sync_links: a first push beside rsync's, over links from a rack to a satellite.
+"""tools/bench sync_links [MODE]: first transfers over slow, long and lossy links. `MODE --help` lists its options.
 
-usage: sync_links.py [LINK…] [--repeats N] [--congestion NAME] [--traces DIR]
+  shares  The default. The share of the link for random bytes, beside `rsync -a`, with the sender's congestion control.
+          A share of 1 is all the payload that TCP can carry. `relay` is a push to a follower, with the link between
+          that follower and the leader; rsync's direct push stands beside it.
+  queue   A pull whose link falls from 50 to 5 Mbit/s, with 40 ms and a queue of 2 s: the delay that it adds to a
+          ping, and its share beside one cubic flow.
+  tree    The time of a whole first push of a source tree, beside `rsync -az`. What arrived is compared with the source.
 
-In one lab for each link, in turns, to an empty target: `streamdiff push` as it comes, and `rsync -az --zc=zstd` to a daemon. The
-time is the whole program's, from its start to its exit. What arrived is compared, file by file, with what was sent.
-rsync's sockets have the namespaces' congestion control; ours may choose another one, and the table says which.
+The hosts of `shares` and `queue` are modelled in the lab's own network namespaces:
+
+  package  cubic, but a program may choose BBR; socket buffers of up to 64 MiB
+  usual    cubic, which a program cannot change; up to 4 MiB to send and 6 MiB to receive
+  bbr      BBR from the start; up to 64 MiB
+
+A missed target fails these two modes only with the default window.
 """
 
-import hashlib
-import json
-import os
-import pathlib
-import shutil
-import statistics
+import argparse
 import sys
-import time
+from collections.abc import Collection
+from pathlib import Path
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
-import adaptation
-from lab import Lab, served
-from lab_bench import Options
-from rsync import Rsync
-from streamdiff_tools import BINARY, main, require, scratch, trees
-
-# Of rsync's time, at most.
-WANTED = {"zones": 0.8, "continent": 0.8, "mobile": 0.8, "satellite": 0.8, "rack": 1.5}
-THEIRS = ("-az", "--zc=zstd")
-
-
-def contents(tree):
-    """Digest and mode of every file below, and where links lead."""
-    found = {}
-    for path in sorted(pathlib.Path(tree).rglob("*")):
-        if path.is_symlink():
-            told = os.readlink(path)
-        elif path.is_file():
-            told = hashlib.sha256(path.read_bytes()).hexdigest(), path.stat().st_mode
-        else:
-            continue
-        found[str(path.relative_to(tree))] = told
-    return found
+sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
+import link_queue
+import link_shares
+import link_tree
+from arrivals import Window
+from host_models import HOSTS
+from lab import why_not
+from streamdiff_tools import main, require
 
 
-def require_arrived(who, tree, expected):
-    got = contents(tree)
-    wrong = sorted(name for name in expected.keys() | got.keys() if expected.get(name) != got.get(name))
-    require(not wrong, f"{who}: {len(wrong)} of {len(expected)} files are not what was sent, the first: {wrong[:3]}")
+def add_selection(
+    parser: argparse.ArgumentParser, flag: str, choices: Collection[str], default: Collection[str] = ()
+) -> None:
+    text = f"({' '.join(default) or 'all'})"
+    parser.add_argument(flag, nargs="+", choices=list(choices), default=list(default or choices), help=text)
 
 
-class Push:
-    """One push. `seconds` of the whole program, `sent` bytes, `congestion` that its socket ended with."""
+def parse_options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(
+        prog="tools/bench sync_links", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    modes = parser.add_subparsers(required=True)
+    shares, queue, tree = (modes.add_parser(name) for name in ("shares", "queue", "tree"))
+    shares.epilog = "; ".join(f"{name}: {link.title}" for name, link in link_shares.LINKS.items())
+    add_selection(shares, "--links", link_shares.LINKS)
+    add_selection(shares, "--directions", link_shares.DIRECTIONS)
+    add_selection(shares, "--tools", link_shares.TOOLS)
+    add_selection(shares, "--hosts", HOSTS, ["package"])
+    add_selection(queue, "--cases", link_queue.CASES)
+    add_selection(queue, "--hosts", HOSTS)
+    for mode in (shares, queue):
+        mode.add_argument("--skip", type=float, default=Window().skip, help="seconds before the window (%(default)s)")
+        mode.add_argument("--seconds", type=float, default=Window().seconds, help="of the window (%(default)s)")
+        mode.add_argument("--serial", action="store_true", help="run one lab at a time")
+    add_selection(tree, "--links", link_tree.TARGETS)
+    tree.add_argument("--repeats", type=int, default=3, help="pairs of pushes, of which the median counts (3)")
+    tree.add_argument("--congestion", help="in both namespaces (what they inherit)")
+    tree.add_argument("--traces", type=Path, help="a directory to keep our traces in")
+    for mode, run in ((shares, link_shares.bench), (queue, link_queue.bench), (tree, link_tree.bench)):
+        mode.add_argument("--allow-unsound", action="store_true", help="only warn if the lab itself loses packets")
+        mode.set_defaults(run=run)
+    arguments = sys.argv[1:]
+    if not arguments or arguments[0].startswith("--") and arguments[0] != "--help":
+        arguments.insert(0, "shares")
+    options = parser.parse_args(arguments)
+    if "seconds" in options and (options.skip < 0 or options.seconds < 1):
+        parser.error("--skip must be at least 0, and --seconds at least 1")
+    if "repeats" in options and options.repeats < 1:
+        parser.error("--repeats must be at least 1")
+    return options
 
 
-def ours(lab, work, tree, expected, trace):
-    push = Push()
-    state, back = work / "state", work / "back"
-    with served(lab, state) as (_, to):
-        started = time.monotonic()
-        told = lab.left.run(BINARY, "push", tree, *to, "--json", "--trace", trace, timeout=600)
-        push.seconds = time.monotonic() - started
-        push.sent = json.loads(told)["bytes_sent"]
-        # On the server's own host, where it takes a second.
-        lab.right.run(BINARY, "pull", back, *to, timeout=600)
-        require_arrived("streamdiff", back, expected)
-    shutil.rmtree(back)
-    with open(trace) as lines:
-        push.congestion = [step["congestion"] for step in map(json.loads, lines) if "congestion" in step and step["kind"] == "decision"][-1]
-    return push
-
-
-def theirs(lab, rsync, tree, expected):
-    push = Push()
-    rsync.clear()
-    push.seconds, push.sent = rsync.push(tree, *THEIRS)
-    push.congestion = lab.ready["congestion"]
-    require_arrived("rsync", rsync.target, expected)
-    return push
-
-
-def measure(link, options, tree, expected):
-    """- Returns: pairs of pushes, ours and theirs."""
-    flags = adaptation.flags(link) + (["--congestion", options.congestion] if options.congestion else [])
-    pairs = []
-    with Lab(*flags) as lab, scratch() as work:
-        work = pathlib.Path(work)
-        rsync = Rsync(work, lab.right.address, lab.right.command, lab.left.command)
-        try:
-            for number in range(options.repeats):
-                trace = pathlib.Path(options.traces or work) / f"sync_links-{link}-{number}.ndjson"
-                turns = [lambda: ours(lab, work, tree, expected, trace), lambda: theirs(lab, rsync, tree, expected)]
-                if number % 2:
-                    pair = [turn() for turn in turns[::-1]][::-1]
-                else:
-                    pair = [turn() for turn in turns]
-                pairs.append(pair)
-                told = ", ".join(f"{each.seconds:.2f} s {each.sent} B {each.congestion}" for each in pair)
-                print(f"  {link} {number + 1}: ours and rsync's {told}", file=sys.stderr, flush=True)
-            lab.sound()
-        finally:
-            rsync.stop()
-    return pairs
-
-
-def bench():
-    parser = Options("sync_links", "link", WANTED)
-    parser.add_argument("--congestion", help="in both namespaces (default: what they inherit)")
-    parser.add_argument("--traces", help="a directory to keep our traces in")
-    options = parser.read()
-    _, tree, name = trees()
-    expected = contents(tree)
-    require(expected, f"nothing to push in {tree}")
-    missed = []
-    rows = []
-    for link in options.chosen or WANTED:
-        pairs = measure(link, options, tree, expected)
-        ratio = statistics.median(mine.seconds / other.seconds for mine, other in pairs)
-        holds = ratio <= WANTED[link]
-        if not holds:
-            missed.append(f"{link} {ratio:.2f}, wanted {WANTED[link]}")
-        row = [link]
-        for pushes in zip(*pairs):
-            control = "/".join(sorted({each.congestion for each in pushes}))
-            row += [f"{statistics.median(each.seconds for each in pushes):.2f}", f"{pushes[-1].sent / 1e6:.2f}", control]
-        rows.append(row + [f"{ratio:.2f}", f"{WANTED[link]}", "yes" if holds else "**no**"])
-    print(f"{name}, {len(expected)} files, medians of {options.repeats} pairs; rsync {' '.join(THEIRS)}\n")
-    print("| link | ours, s | MB sent | congestion control | rsync, s | MB sent | congestion control | ratio | at most | holds |")
-    print("|" + "---|" * 10)
-    for row in rows:
-        print("| " + " | ".join(row) + " |")
-    require(not missed, f"slower than wanted: {'; '.join(missed)}")
-    return f"{len(rows)} links"
+def bench() -> str:
+    options = parse_options()
+    reason = why_not()
+    require(reason is None, f"no lab on this machine: {reason}")
+    return options.run(options)
 
 
 if __name__ == "__main__":
