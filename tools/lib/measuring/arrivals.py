@@ -3,6 +3,7 @@
 import re
 import sys
 import time
+from collections.abc import Callable
 from typing import NamedTuple
 
 from background_command import BackgroundCommand
@@ -50,8 +51,11 @@ def counter(details: str, name: str) -> int:
     return int(found[1]) if found else 0
 
 
-def measure_arrival(transfer: Transfer, client: BackgroundCommand, window: Window) -> Arrival:
-    """The window counts from this call. Fails if the client ends before the window does, or if nothing arrives."""
+def received_rate(sender: Host, receiver: Host, port: int, window: Window, check: Callable[[], None]) -> float:
+    """In bits per second. The window counts from this call, and `check` runs after each sample.
+
+    Bytes behind a lost packet count when the gap closes, so each edge of the window can be off by the bytes in flight.
+    """
     started = time.monotonic()
     # A connection that closes keeps its last sample.
     received: dict[str, int] = {}
@@ -59,20 +63,31 @@ def measure_arrival(transfer: Transfer, client: BackgroundCommand, window: Windo
     def sample_until(seconds: float) -> tuple[float, int]:
         while True:
             time.sleep(max(0, min(SAMPLE_SECONDS, started + seconds - time.monotonic())))
-            for name, details in sockets(transfer.receiver, transfer.sender, transfer.port).items():
+            for name, details in sockets(receiver, sender, port).items():
                 received[name] = counter(details, "bytes_received")
-            elapsed, code = time.monotonic() - started, client.process.poll()
-            require(code is None, f"the client exited with {code} after {elapsed:.0f} s: {client.stderr.read_text()}")
+            elapsed = time.monotonic() - started
+            check()
             if elapsed >= seconds:
                 return elapsed, sum(received.values())
 
     begin, before = sample_until(window.skip)
     end, after = sample_until(window.end)
+    return (after - before) * 8 / (end - begin)
+
+
+def measure_arrival(transfer: Transfer, client: BackgroundCommand, window: Window) -> Arrival:
+    """Fails if the client ends before the window does, or if nothing arrives."""
+
+    def require_running() -> None:
+        code = client.process.poll()
+        require(code is None, f"the client exited with {code} before the window ended: {client.stderr.read_text()}")
+
+    rate = received_rate(transfer.sender, transfer.receiver, transfer.port, window, require_running)
     sending = sockets(transfer.sender, transfer.receiver, transfer.port).values()
-    require(sending and after > before, f"the transfer is not running: {client.stderr.read_text()}")
+    require(sending and rate > 0, f"nothing arrived during the window: {client.stderr.read_text()}")
     busiest = max(sending, key=lambda details: counter(details, "bytes_acked"))
     algorithm = re.search(r"\b(bbr|cubic|reno)\b", busiest)
-    return Arrival((after - before) * 8 / (end - begin), algorithm[1] if algorithm else "unknown")
+    return Arrival(rate, algorithm[1] if algorithm else "unknown")
 
 
 def check_lab(lab: Lab, name: str, allows_unsound: bool) -> None:

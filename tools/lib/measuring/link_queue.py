@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import NamedTuple
 
-from arrivals import Window, check_lab, measure_arrival, share_of_link
+from arrivals import Window, check_lab, measure_arrival, received_rate, share_of_link
 from host_models import HOSTS
 from lab import Lab
 from lab import transfer as tcp_flow
@@ -21,6 +21,8 @@ FAST_SECONDS = 6
 # The queue holds 2 s at the slow rate.
 LINK = ("--rtt", "40ms", "--rate", f"{FAST_RATE // 1000}kbit", "--queue", "1250KB")
 PING_SECONDS = 0.2
+# The port of `lab.transfer`.
+FLOW_PORT = 5001
 CASES = ("alone", "beside-cubic")
 # The targets: for the median of the added delay when alone, and for our share beside a cubic flow.
 MOST_ADDED_MS = 250
@@ -36,7 +38,7 @@ class Outcome(NamedTuple):
 
 
 def measure(host: str, case: str, data: Path, window: Window, allows_unsound: bool) -> Outcome:
-    with scratch(directory=cache_directory()) as work, Lab(*LINK) as lab, ThreadPoolExecutor() as pool:
+    with scratch(directory=cache_directory()) as work, Lab(*LINK) as lab, ThreadPoolExecutor(3) as pool:
         HOSTS[host].apply(lab)
         idle = min(lab.left.ping(lab.right))
 
@@ -44,14 +46,23 @@ def measure(host: str, case: str, data: Path, window: Window, allows_unsound: bo
             time.sleep(window.skip)
             return lab.left.ping(lab.right, max(2, round(window.seconds / PING_SECONDS)), PING_SECONDS)
 
+        def cubic_rate() -> float:
+            """The flow's own count starts after its handshake, which a full queue delays by seconds."""
+            flow = pool.submit(tcp_flow, lab.right, lab.left, window.end + 1, 0)
+            rate = received_rate(
+                lab.right, lab.left, FLOW_PORT, window, lambda: require(not flow.done(), "the cubic flow ended early")
+            )
+            flow.result()
+            return rate
+
         with direct(lab, Path(work), data, is_pull=True) as transfer, transfer.start() as client:
             measure_arrival(transfer, client, Window(0, FAST_SECONDS))
             lab.set("--rate", f"{SLOW_RATE // 1000}kbit")
             pings = pool.submit(ping_during_window)
-            flow = None if case == "alone" else pool.submit(tcp_flow, lab.right, lab.left, window.end, window.skip)
+            cubic = None if case == "alone" else pool.submit(cubic_rate)
             arrival = measure_arrival(transfer, client, window)
             delays = [each - idle for each in pings.result()]
-            cubic_share = share_of_link(flow.result(), SLOW_RATE) if flow else None
+            cubic_share = share_of_link(cubic.result(), SLOW_RATE) if cubic else None
             check_lab(lab, f"{case}, host {host}", allows_unsound)
     require(len(delays) >= 2, f"{case}, host {host}: only {len(delays)} pings came back")
     return Outcome(arrival.congestion, share_of_link(arrival.bits_per_second, SLOW_RATE), cubic_share, delays)
