@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from systemd_units import systemd_units
+from systemd_units import NETWORK_SCRIPT, NETWORK_SCRIPT_DIRECTORY, systemd_units
 
 COMMANDS = ["pull", "push", "mirror"]
 # For a user other than root, each of these implies NoNewPrivileges=yes (systemd.exec(5), release 252).
@@ -35,6 +35,23 @@ def test_the_pull_unit_outlasts_a_command_without_memory_and_leaves_no_command_b
 def test_the_other_units_keep_their_sandbox(unit: str) -> None:
     for name in ("NoNewPrivileges", "MemoryDenyWriteExecute", "PrivateDevices", "RestrictNamespaces"):
         assert settings(unit)[name] == "yes"
+
+
+@pytest.mark.parametrize("unit", ["streamdiff", *(f"streamdiff-{command}@" for command in COMMANDS)])
+def test_a_unit_wants_the_network_unit_but_starts_without_it_and_gets_no_capability(unit: str) -> None:
+    values = settings(unit)
+    relations = {name for name, value in values.items() if "streamdiff-network.service" in value.split()}
+    assert relations == {"Wants", "After"}
+    assert values["User"] == "streamdiff"
+    assert "AmbientCapabilities" not in values
+
+
+def test_the_network_unit_runs_the_packaged_script_once_after_the_hosts_own_settings() -> None:
+    unit = settings("streamdiff-network")
+    assert unit["ExecStart"] == f"/{NETWORK_SCRIPT_DIRECTORY}/{NETWORK_SCRIPT.name}"
+    assert (unit["Type"], unit["RemainAfterExit"]) == ("oneshot", "yes")
+    assert "systemd-sysctl.service" in unit["After"].split()
+    assert unit["CapabilityBoundingSet"] == "CAP_SYS_MODULE"
 
 
 @pytest.mark.parametrize("command", COMMANDS)
