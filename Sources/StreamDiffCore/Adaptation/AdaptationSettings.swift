@@ -61,6 +61,8 @@ public struct AdaptationSettings: Hashable, Sendable {
   /// Maximum bytes per second on the wire; `nil` without one.
   public var rateMax: ByteRate?
   public var congestion = CongestionChoice.auto
+  /// Maximum bytes per second that a server sends to all clients together; `nil` without one.
+  package var serverRateMax: ByteRate?
   /// Bytes of log that a server keeps for members that lack entries.
   public var logKeep: UInt64 = 1 << 30
   package var snapshots = SnapshotSettings()

@@ -22,6 +22,9 @@ struct DeltaRule: Sendable {
   /// More than the buffers of a socket or a proxy take, which would show as a high rate.
   private static let bufferedBytes: Int = 8 << 20
 
+  /// A burst of this size is more than a traffic shaper usually lets pass above its rate.
+  private static let leastBurstBytes: Double = 64 * 1024
+
   /// The rate when the link was last full. It does not expire, because deltas often keep a slow link from filling up.
   private var measuredRate: Double?
   private var isDistant = false
@@ -63,6 +66,19 @@ struct DeltaRule: Sendable {
     } else if observation.time >= link.rateWindow || sent.payload >= Self.bufferedBytes {
       provenRate = max(provenRate, link.deliveredRate)
     }
+    // Slow start may have made the link look full at a lower rate.
+    if !link.isBusy, let burst = burstRate(observation.link), burst >= KnownLink.slowRate {
+      provenRate = max(provenRate, burst)
+      measuredRate = measuredRate.map { max($0, burst) }
+    }
+  }
+
+  /// The rate at which the kernel has delivered its latest burst. One frame of a patch suffices to show a fast link.
+  /// - Returns: `nil` for a small burst, and where the socket may end at a proxy.
+  private func burstRate(_ sample: LinkSample?) -> Double? {
+    guard let sample, hasPing, roundTrip <= sample.minRTT * 3 / 2 + .milliseconds(2) else { return nil }
+    let rate = Double(sample.deliveryRate)
+    return isDistant && rate * sample.minRTT.seconds >= Self.leastBurstBytes ? rate : nil
   }
 
   func effort(_ settings: AdaptationSettings) -> DeltaEffort {

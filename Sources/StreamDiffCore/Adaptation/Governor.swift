@@ -48,6 +48,8 @@ public struct Governor: Sendable {
 
   /// The node's rate; `nil` while it has no limit.
   private var node: TokenBucket?
+  /// An operator's limit for all sessions together, in bytes per second.
+  private var ceiling: Double?
   private var commits = CommitLatencyMonitor()
   /// Whether commits were late when the last period ended.
   private var isLate = false
@@ -72,6 +74,13 @@ public struct Governor: Sendable {
     return lastRate
   }
 
+  /// Limits the sum of all sessions. It applies to waiting chunks, too: call `grants` afterwards.
+  package mutating func limitSum(to rate: ByteRate?, now: Duration) {
+    advance(to: now)
+    ceiling = rate.map { Double($0.bytesPerSecond) }
+    release()
+  }
+
   // MARK: Sessions
 
   public mutating func join(rateMax: ByteRate?, now: Duration) -> Flow {
@@ -88,7 +97,7 @@ public struct Governor: Sendable {
     guard sessions.removeValue(forKey: flow) != nil else { return }
     round.removeAll { $0 == flow }
     capped.removeAll { $0 == flow }
-    if sessions.isEmpty { node = nil }
+    if sessions.isEmpty { release() }
   }
 
   /// Number of open sessions.
@@ -243,13 +252,18 @@ public struct Governor: Sendable {
         use(max(Self.minimumRate, Self.backoff * min(sentRate, rate ?? sentRate)))
       }
     case .free:
-      if isThrottled, let rate { use(rate * Self.growth) } else { node = nil }
+      if isThrottled, let rate { use(rate * Self.growth) } else { release() }
     case .unknown: break
     }
     (periodStart, sent, isThrottled) = (now, 0, !round.isEmpty)
   }
 
-  private mutating func use(_ rate: Double) {
+  private mutating func release() {
+    if let ceiling { use(ceiling) } else { node = nil }
+  }
+
+  private mutating func use(_ wanted: Double) {
+    let rate = min(wanted, ceiling ?? wanted)
     if node?.change(to: rate, now: now) == nil { node = TokenBucket(rate: rate, now: now) }
   }
 }

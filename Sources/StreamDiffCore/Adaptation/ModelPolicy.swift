@@ -56,6 +56,8 @@ struct InFlightTarget: Sendable {
   private static let (initialChunks, initialChunksWithBBR) = (64, 256)
   /// Seconds of the rate that are added with bbr.
   private static let slackWithBBR = 0.5
+  /// Round trips that are added on a lossy link: nothing behind a lost segment is acknowledged before it has been sent again.
+  private static let repairRoundTrips: Double = 2
 
   private var delay = WindowedFilter<Duration>.minimum(over: window)
   private var rate = WindowedFilter<Double>.maximum(over: window)
@@ -93,6 +95,7 @@ struct InFlightTarget: Sendable {
     // No acknowledgement is faster than the network, whatever the peer claims.
     let covered =
       2 * boost * max(delay, link.minRTT ?? .zero).seconds + (hasBBR ? Self.slackWithBBR : 0)
+      + (link.loss ?? 0 > 0 ? Self.repairRoundTrips * (link.minRTT ?? .zero).seconds : 0)
     return max(Self.minimum, Int(min(1e12, rate * covered)) + 2 * chunk)
   }
 }

@@ -67,7 +67,7 @@ public struct CodecProbeResult: Hashable, Sendable {
 /// The kernel's view of a connection at one moment: fields of Linux's `tcp_info`. Totals count from the start of the
 /// connection.
 ///
-/// `rttVariance`, `deliveryRate` and `isAppLimited` decide nothing. They are in traces, for a person who asks
+/// `rttVariance` and `isAppLimited` decide nothing. They are in traces, for a person who asks
 /// whether the kernel saw the link as `LinkEstimate` does.
 public struct LinkSample: Hashable, Sendable {
   /// `tcpi_rtt`, smoothed; zero while unknown.

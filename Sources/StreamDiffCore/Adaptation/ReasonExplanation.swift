@@ -43,6 +43,8 @@ package enum ReasonExplanation {
       "Chose BBR congestion control, because $1 of the packets were lost on an uncongested path"
     ),
     ("at rate-max", "The rate-max setting limits the speed"),
+    ("at server-rate-max", "The server-rate-max setting limits the speed"),
+    ("no controller: recommended *", "The sender does not adapt by itself, so the server has recommended $1"),
     ("governed", "Sending is slowed down, so that other writes do not wait for the disk"),
     ("finding and reading what to send is the limit", "Reading the source limits the speed"),
     ("* is the limit", "$1 limits the speed"),

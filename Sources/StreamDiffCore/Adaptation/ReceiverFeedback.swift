@@ -102,11 +102,12 @@ public struct ReportSchedule: Sendable {
     if let (time, last) = last {
       let isNew =
         last.chunk != report.chunk || last.encoding != report.encoding || last.reason != report.reason
+      let hasAdvice = report.advice != last.advice
       let isDue = observation.chunks > 0 && observation.time - time >= Self.interval
       // The receiver keeps the last rate for the next session.
       let (low, high) = (min(last.linkRate, report.linkRate), max(last.linkRate, report.linkRate))
       let isMeasured = observation.chunks > 0 && high > UInt64(KnownLink.slowRate) && high - low > high / 4
-      guard isNew || isDue || isMeasured else { return false }
+      guard isNew || isDue || isMeasured || hasAdvice else { return false }
     }
     last = (observation.time, report)
     return true
@@ -132,6 +133,7 @@ extension AdaptationReport {
     wireRate = UInt64(min(Self.rateLimit, link.deliveredRate))
     plainRate = UInt64(min(Self.rateLimit, link.deliveredPlainRate))
     linkRate = UInt64(min(Self.rateLimit, controller.leastLinkRate ?? 0))
+    limit = controller.limit.part
     policy = controller.settings.policy.rawValue
     congestion = link.congestion?.rawValue ?? ""
     reason = ([decision.reason] + notes + rejected).joined(separator: "; ")

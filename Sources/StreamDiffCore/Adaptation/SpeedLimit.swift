@@ -1,6 +1,7 @@
 /// Finds what limits a session's speed at present: where most of the sending task's time goes.
 public struct SpeedLimit: Sendable {
-  enum Part: Int, CaseIterable, Sendable {
+  /// The raw values, plus one, are those of `AdaptationReport.limit` on the wire.
+  package enum Part: Int, CaseIterable, Sendable {
     /// Finding what differs, and reading it.
     case source
     /// Encoding, and everything that shares the processor with it.
@@ -10,14 +11,17 @@ public struct SpeedLimit: Sendable {
     case rate
     /// Applying what was sent.
     case receiver
+    /// The HTTP/2 window of the receiver, or of a proxy.
+    case window
 
-    var text: String {
+    var subject: String {
       switch self {
-      case .source: "finding and reading what to send is the limit"
-      case .processor: "the sender's processor is the limit"
-      case .network: "the network is the limit"
-      case .rate: "the allowed sending rate is the limit"
-      case .receiver: "the receiver is the limit"
+      case .source: "finding and reading what to send"
+      case .processor: "the sender's processor"
+      case .network: "the network"
+      case .rate: "the allowed sending rate"
+      case .receiver: "the receiver"
+      case .window: "the receiver's flow-control window"
       }
     }
   }
@@ -27,9 +31,9 @@ public struct SpeedLimit: Sendable {
   /// Time before which nothing is known.
   private static let start = 0.02
 
-  private var part: Part?
+  package private(set) var part: Part?
   /// One line for a person; `nil` while it is unknown.
-  public var text: String? { part?.text }
+  public var text: String? { part.map { "\($0.subject) is the limit" } }
   private var shares = Array(repeating: DecayingAverage(), count: Part.allCases.count)
   private var seconds = 0.0
 
@@ -43,7 +47,11 @@ public struct SpeedLimit: Sendable {
     add(max(.zero, length - waits), to: .processor, length)
     let hasArrived = observation.link?.hasAllArrived == true
     add(observation.rateWait, to: .rate, length)
-    add(hasArrived ? .zero : max(.zero, blocked - observation.rateWait), to: .network, length)
+    // A connection that takes nothing, although its socket has sent everything, lacks flow-control credit.
+    let isSocketEmpty = observation.link?.bytesNotSent == 0 && !hasArrived
+    let windowWait = isSocketEmpty ? max(.zero, observation.sendWait - observation.rateWait) : .zero
+    add(windowWait, to: .window, length)
+    add(hasArrived ? .zero : max(.zero, blocked - observation.rateWait - windowWait), to: .network, length)
     add(hasArrived ? observation.receiverWait : .zero, to: .receiver, length)
     seconds += length.seconds
     guard seconds >= Self.start else { return }

@@ -18,6 +18,7 @@ public enum Tunable: String, Hashable, Sendable, CaseIterable {
   case rateMax = "rate-max"
   case congestion
   case delta
+  case serverRateMax = "server-rate-max"
   case logKeep = "log-keep"
   case snapshotProfile = "snapshot-profile"
   case snapshotEntries = "snapshot-entries"
@@ -31,7 +32,8 @@ public enum Tunable: String, Hashable, Sendable, CaseIterable {
 
   /// Those that say how a session adapts.
   public static let ofSessions = allCases.filter {
-    ![.logKeep, .degradedLatency, .degradedLoss].contains($0) && !$0.rawValue.hasPrefix("snapshot-")
+    ![.serverRateMax, .logKeep, .degradedLatency, .degradedLoss].contains($0)
+      && !$0.rawValue.hasPrefix("snapshot-")
   }
 
   /// The values that it takes, for messages and help.
@@ -57,6 +59,7 @@ public enum Tunable: String, Hashable, Sendable, CaseIterable {
     case .snapshotKeep: "1 to 1000"
     case .snapshotBudget: "auto, or a size such as 10GiB"
     case .rateMax: "none, or bytes per second from 1KiB on, as 12MB or 100Mbit"
+    case .serverRateMax: "none, or bytes per second from 128KiB on"
     }
   }
 
@@ -85,7 +88,8 @@ public enum Tunable: String, Hashable, Sendable, CaseIterable {
     switch self {
     case .chunkMin, .chunkMax, .levelMin, .levelMax, .inflightMax, .rateMax: true
     case .policy, .chunk, .codec, .level, .window, .growth, .backoff, .rttThreshold, .lossThreshold,
-      .congestion, .delta, .logKeep, .snapshotProfile, .snapshotEntries, .snapshotUnflushed, .snapshotGap,
+      .congestion, .delta, .serverRateMax, .logKeep, .snapshotProfile, .snapshotEntries, .snapshotUnflushed,
+      .snapshotGap,
       .snapshotInterval, .snapshotKeep, .snapshotBudget, .degradedLatency, .degradedLoss:
       false
     }
@@ -155,6 +159,17 @@ extension AdaptationSettings {
       let level = try unwrap(Int32(text))
       return try unwrap(-7...19 ~= level && level != 0 ? level : nil)
     }
+    func rate(from least: UInt64) throws(TunableError) -> ByteRate? {
+      if let clear = ByteRate.clearSpellings(of: text) {
+        throw TunableError(
+          tunable,
+          "\(tunable.rawValue) '\(text)': in bits that is \(clear.bits), in bytes \(clear.bytes): write which"
+        )
+      }
+      guard text != "none" else { return nil }
+      guard let rate = ByteRate(text), rate.bytesPerSecond >= least else { throw wrong }
+      return rate
+    }
     switch tunable {
     case .policy: policy = try unwrap(Policy(rawValue: text))
     case .codec: codec = try unwrap(CodecChoice(rawValue: text))
@@ -188,13 +203,9 @@ extension AdaptationSettings {
       snapshots.isIntervalChosen = true
     case .snapshotKeep: snapshots.keep = Int(try count(1...1000))
     case .snapshotBudget: snapshots.budget = text == "auto" ? nil : UInt64(try bytes(0...Int.max))
-    case .rateMax:
-      if let clear = ByteRate.clearSpellings(of: text) {
-        throw TunableError(
-          tunable, "rate-max '\(text)': in bits that is \(clear.bits), in bytes \(clear.bytes): write which")
-      }
-      let rate = text == "none" ? nil : try unwrap(ByteRate(text))
-      rateMax = try unwrap(rate.map { $0.bytesPerSecond >= 1 << 10 } ?? true ? .some(rate) : nil)
+    case .rateMax: rateMax = try rate(from: 1 << 10)
+    // With less, each of 64 sessions would be silent for so long between its turns that it times out.
+    case .serverRateMax: serverRateMax = try rate(from: 128 << 10)
     }
   }
 
@@ -233,6 +244,7 @@ extension AdaptationSettings {
     case .snapshotKeep: "\(snapshots.keptCount)"
     case .snapshotBudget: snapshots.budget.map { "\(ByteSize($0))" } ?? "auto"
     case .rateMax: rateMax.map { "\($0)" } ?? "none"
+    case .serverRateMax: serverRateMax.map { "\($0)" } ?? "none"
     }
   }
 

@@ -33,12 +33,17 @@ package struct PatchAudience: Sendable {
   /// - Parameters:
   ///   - watchers: those of the keyspace on this member.
   ///   - members: the size of the group. Each member is assumed to have as many receivers as this one.
-  package func effort(for keyspace: KeyspaceName, watchers: Int, members: Int, now: Duration) -> PatchEffort {
+  ///   - pusher: the host that encodes the patch. It measures its own link while it sends.
+  package func effort(
+    for keyspace: KeyspaceName, watchers: Int, members: Int, pusher: String? = nil, now: Duration
+  ) -> PatchEffort {
     let hosts = receivers[keyspace, default: []].filter { now - $0.time < Self.absence }
     guard !hosts.isEmpty else { return watchers == 0 && members == 1 ? .quick : .thorough }
     let isFew = max(watchers, hosts.count) * members < Self.largeFleet
-    return isFew && hosts.allSatisfy { !$0.wantsFewestBytes && link(to: $0.host)?.isSlow == false }
-      ? .quick : .thorough
+    let areFast = hosts.allSatisfy {
+      !$0.wantsFewestBytes && ($0.host == pusher || link(to: $0.host)?.isSlow == false)
+    }
+    return isFew && areFast ? .quick : .thorough
   }
 }
 

@@ -370,6 +370,9 @@ public struct AdaptationHint: Hashable, Sendable {
   public var chunkMaximum: UInt32 = 0
   /// Tunables for the sender to use instead of its own.
   public var settings: [Setting] = []
+  /// For a sender without a controller: plain bytes of a chunk, and a zstd level. Zero means no recommendation.
+  package var recommendedChunk: UInt32 = 0
+  package var recommendedLevel: Int32 = 0
 
   public init() {}
 }
@@ -400,6 +403,10 @@ public struct AdaptationReport: Hashable, Sendable {
   public var plainRate: UInt64 = 0
   /// Bytes a second that the link carries at least; zero while unknown.
   package var linkRate: UInt64 = 0
+  /// What limits the speed at present; `nil` while that is unknown.
+  package var limit: SpeedLimit.Part?
+  /// The settings of the two hosts that have slowed this connection.
+  package var advice: Set<LinkAdvice> = []
   public var policy = ""
   public var congestion = ""
   /// Why the sender changed its settings last.

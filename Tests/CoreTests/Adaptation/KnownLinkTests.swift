@@ -18,16 +18,17 @@ import Testing
     }
 
     /// Sends for a second, with chunks that compress to a third.
-    func sending(_ rate: Int, isFull: Bool = false) -> Session {
+    func sending(_ rate: Int, isFull: Bool = false, burst: UInt64 = 0, beyond: Duration = .zero) -> Session {
       var next = self
       for _ in 0..<20 {
         (next.ticks, next.sent) = (next.ticks + 1, next.sent + UInt64(rate / 20))
         var link = LinkSample()
         (link.rtt, link.minRTT, link.bytesSent, link.bytesAcknowledged) = (rtt, rtt, next.sent, next.sent)
         link.bytesNotSent = isFull ? 1 << 20 : 0
+        link.deliveryRate = burst
         var observation = Observation()
         (observation.time, observation.link, observation.pingRTT) = (
-          .milliseconds(50 * next.ticks), link, rtt
+          .milliseconds(50 * next.ticks), link, rtt + beyond
         )
         (observation.payloadBytes, observation.plainBytes) = (rate / 20, rate / 20 * 3)
         _ = next.controller.receive(observation)
@@ -45,6 +46,17 @@ import Testing
     #expect(try Session().idle.patchEffort == .thorough)
     #expect(try Session(known: 2.5e6).idle.patchEffort == .thorough)
     #expect(try Session(rtt: .microseconds(50)).controller.patchEffort == .thorough)
+  }
+
+  @Test("one fast burst shows an unknown link to be fast, unless it is small or may have ended at a proxy")
+  func bursts() throws {
+    #expect(try Session().sending(100_000, burst: 20_000_000).controller.patchEffort == .quick)
+    #expect(try Session().sending(100_000, burst: 2_500_000).controller.patchEffort == .thorough)
+    #expect(
+      try Session(rtt: .milliseconds(1)).sending(100_000, burst: 20_000_000).controller.patchEffort
+        == .thorough)
+    let proxied = try Session().sending(100_000, burst: 20_000_000, beyond: .milliseconds(60))
+    #expect(proxied.controller.patchEffort == .thorough)
   }
 
   @Test("settings that ask for few bytes overrule a fast link") func settings() throws {

@@ -5,7 +5,7 @@ import Testing
 struct SpeedLimitTests {
   /// 50 ms in which the sending task waited so many of them for the source, for credit, for room and for its rate.
   private static func interval(
-    _ source: Int, _ credit: Int, _ room: Int, rate: Int = 0, hasArrived: Bool
+    _ source: Int, _ credit: Int, _ room: Int, rate: Int = 0, hasArrived: Bool, unsent: UInt64 = 0
   ) -> Observation {
     var observation = Observation()
     observation.chunks = 1
@@ -15,6 +15,7 @@ struct SpeedLimitTests {
     observation.rateWait = .milliseconds(rate)
     var link = LinkSample()
     (link.bytesSent, link.bytesAcknowledged) = (1000, hasArrived ? 1000 : 500)
+    link.bytesNotSent = unsent
     observation.link = link
     return observation
   }
@@ -24,7 +25,8 @@ struct SpeedLimitTests {
     arguments: [
       (interval(45, 0, 0, hasArrived: true), "finding and reading what to send"),
       (interval(2, 0, 3, hasArrived: true), "the sender's processor"),
-      (interval(0, 5, 40, hasArrived: false), "the network"),
+      (interval(0, 5, 40, hasArrived: false, unsent: 100_000), "the network"),
+      (interval(0, 5, 40, hasArrived: false), "the receiver's flow-control window"),
       (interval(0, 20, 25, hasArrived: true), "the receiver"),
       (interval(0, 0, 5, rate: 40, hasArrived: true), "the allowed sending rate"),
     ])

@@ -20,6 +20,15 @@ import Testing
     audience(links).effort(for: .default, watchers: watchers, members: members, now: now)
   }
 
+  @Test("a pusher judges its own link, and no other") func pusher() {
+    func effort(_ links: [KnownLink?]) -> PatchEffort {
+      audience(links).effort(for: .default, watchers: 0, members: 1, pusher: "host-0", now: .zero)
+    }
+    #expect(effort([nil, Self.fast]) == .quick)
+    #expect(effort([Self.fast, nil]) == .thorough)
+    #expect(effort([nil] + Array(repeating: Self.fast, count: 7)) == .thorough)
+  }
+
   @Test("a patch is quick only for a few receivers whose links are all known to be fast") func links() {
     #expect(effort([Self.fast], watchers: 1) == .quick)
     #expect(effort([Self.fast, Self.slow]) == .thorough)

@@ -1,0 +1,64 @@
+/// Steers a connection that sends bulk data, whatever its calls are. It chooses the congestion control, keeps the connection's
+/// queue in the network short, and finds the settings of the two hosts that hold it back.
+package struct ConnectionController: Sendable {
+  package struct Decision: Hashable, Sendable {
+    /// The congestion control to change to; `nil` for no change.
+    package var congestion: CongestionControl?
+    /// The most bytes per second that the kernel may send; `nil` for no limit.
+    package var pacingRate: Double?
+    package var advice: Set<LinkAdvice>
+  }
+
+  /// Time between two samples.
+  package static let interval: Duration = .milliseconds(50)
+  /// Bytes after which a connection is sampled until it is idle.
+  package static let bulkBytes: Int = 32 << 10
+
+  private let settings = AdaptationSettings()
+  private var link: LinkEstimate
+  private var congestion: CongestionRule
+  private var queue = QueueLimit()
+  private var advisor = LinkAdvisor()
+
+  package init() {
+    link = LinkEstimate(window: settings.window)
+    congestion = CongestionRule(settings)
+  }
+
+  /// - Parameter isBBRRefused: whether the system has refused BBR for this connection.
+  package mutating func receive(_ sample: SocketSample, isBBRRefused: Bool, now: Duration) -> Decision {
+    var observation = Observation()
+    observation.time = now
+    observation.link = sample.link
+    link.receive(observation, isBusy: sample.link.bytesNotSent > 0, window: settings.window)
+    queue.update(sample, now: now)
+    return Decision(
+      congestion: isBBRRefused ? nil : congestion.update(link), pacingRate: queue.pacingRate,
+      advice: advisor.update(sample, isBBRRefused: isBBRRefused, now: now))
+  }
+}
+
+/// The fields of Linux's `tcp_info` that a `ConnectionController` needs beside those of `LinkSample`.
+package struct SocketSample: Hashable, Sendable {
+  package var link = LinkSample()
+  /// `tcpi_snd_mss`.
+  package var segmentBytes: Int = 1448
+  /// Segments that are in the network. Those that are lost, or have arrived behind a gap, do not count.
+  package var segmentsInFlight: Int = 0
+  /// `tcpi_unacked`: segments that the buffers of both ends must hold.
+  package var segmentsUnacknowledged: Int = 0
+  /// `tcpi_delivered`. It wraps around, and includes segments behind a gap.
+  package var segmentsDelivered: UInt32 = 0
+  /// The sum of `tcpi_sndbuf_limited` and `tcpi_rwnd_limited`.
+  package var bufferLimited: Duration = .zero
+
+  package init() {}
+
+  package var isIdle: Bool { segmentsUnacknowledged == 0 && link.bytesNotSent == 0 }
+
+  /// Whether the other end of the socket is on this machine, or as near.
+  package var isLocal: Bool { link.minRTT > .zero && link.minRTT <= .microseconds(100) }
+
+  /// The kernel's minimum has a window of minutes, so a standing queue does not pass for distance.
+  var queueing: Duration { link.minRTT > .zero ? max(.zero, link.rtt - link.minRTT) : .zero }
+}
