@@ -32,6 +32,9 @@ public struct RPCLimits: Sendable {
   public var streamWindow = 4 << 20
   /// Received bytes of all streams of a connection that the application has not taken: four streams at full speed.
   public var connectionWindow = 16 << 20
+  /// The size up to which a stream's window grows on a long, fast link. The connection's grows by as much.
+  package var largestStreamWindow: Int = 32 << 20
+  package var windowBudget: WindowBudget = .process
   /// Bytes received on one connection and not taken, beyond the windows: incomplete messages give their credit back, or
   /// none of many would ever complete. The call that exceeds this ends with RESOURCE_EXHAUSTED.
   public var heldBytes = 64 << 20

@@ -126,6 +126,19 @@ static inline int streamdiff_set_notsent_lowat(int fd, int bytes) {
   return setsockopt(fd, 6, 25, &bytes, sizeof bytes);
 }
 
+// SO_MAX_PACING_RATE, in bytes per second; UINT32_MAX lifts the limit. TCP obeys it with any congestion control.
+static inline int streamdiff_set_max_pacing_rate(int fd, uint32_t rate) {
+  return setsockopt(fd, 1 /* SOL_SOCKET */, 47, &rate, sizeof rate);
+}
+
+// Lets a TCP socket buffer `bytes` of received data, within tcp_rmem. SO_RCVBUF would end the kernel's own tuning, and is
+// limited by the much lower rmem_max. SO_RCVLOWAT enlarges the buffer as a side effect, which stays when it is reset.
+static inline void streamdiff_enlarge_receive_buffer(int fd, int bytes) {
+  int one = 1;
+  setsockopt(fd, 1 /* SOL_SOCKET */, 18, &bytes, sizeof bytes);
+  setsockopt(fd, 1, 18, &one, sizeof one);
+}
+
 // Has posix_spawn close all descriptors from `first` on. glibc declares this only under _GNU_SOURCE.
 int streamdiff_spawn_close_from(void *file_actions, int first) __asm__("posix_spawn_file_actions_addclosefrom_np");
 

@@ -87,7 +87,7 @@ final class ClientConnection: HTTP2Connection {
     }
     if work.consumedBytes > 0 {
       call.deframer.release(messageBytes: work.consumedBytes - MessagePrefix.size)
-      session.consumed(call.deframer.takeCredit(), on: stream)
+      returnCredit(call.deframer.takeCredit(), on: stream, &call.window)
     }
     if !call.hasEnded, !call.hasHalfClosed {
       for message in work.messages { session.writeMessage(message, on: stream) }
@@ -217,7 +217,7 @@ final class ClientConnection: HTTP2Connection {
       return end(call, .status(GRPCStatus(error), trailers: RPCError.invalidPrefix))
     }
     if !arrived.isEmpty { call.pipe.deliver(arrived) }
-    session.consumed(call.deframer.takeCredit(), on: stream)
+    returnCredit(call.deframer.takeCredit(), on: stream, &call.window)
   }
 
   /// Ends a call whose response is complete; its messages are still to be taken.
@@ -261,6 +261,7 @@ final class ClientCall {
   let pipe: CallPipe
   let deadline: NIODeadline?
   var deframer: MessageDeframer
+  var window = ReceiveWindow()
   var hasHalfClosed = false
   /// Whether the pipe knows how the call ended. What comes later changes nothing.
   var hasEnded = false

@@ -52,19 +52,24 @@ public final class RPCClient: Sendable {
   /// - Parameters:
   ///   - isControl: whether the connection belongs to the `ControlLane`.
   ///   - handshakes: the attempts to make while the other side closes the connection during the handshake.
+  ///   - redialInterval: see `redialing`; `nil` for one attempt.
   ///   - awaitsAcceptance: `false` returns a round trip sooner, when this side has accepted the server. If a call then fails,
   ///     `isUnconfirmed` and `refusal` tell whether the server has refused this side.
   /// - Throws: `TLSError` if one side refuses the other, or `RPCError.unreachable`.
   package static func connect(
     host: String, port: Int, tls: TLSCredentials?, limits: RPCLimits, connectTimeout: Duration,
     group: any EventLoopGroup, isControl: Bool = false, proxy: HTTPProxy? = nil, handshakes: Int = 1,
-    awaitsAcceptance: Bool = true
+    redialInterval: Duration? = nil, awaitsAcceptance: Bool = true
   ) async throws -> RPCClient {
     var handshakes = handshakes
     func open(with tls: TLSCredentials?) async throws -> RPCClient {
-      try await begin(
-        host: host, port: port, tls: tls, limits: limits, connectTimeout: connectTimeout, group: group,
-        isControl: isControl, proxy: proxy)
+      @Sendable func attempt() async throws -> RPCClient {
+        try await begin(
+          host: host, port: port, tls: tls, limits: limits, connectTimeout: connectTimeout, group: group,
+          isControl: isControl, proxy: proxy)
+      }
+      guard let redialInterval else { return try await attempt() }
+      return try await redialing(every: redialInterval, for: connectTimeout, attempt)
     }
     guard let tls else { return try await open(with: nil) }
     while true {

@@ -19,6 +19,8 @@ public final class ConnectionLink: Sendable {
     public var kernel: LinkSample?
     /// The newest measurement, however old it is.
     public var roundTrip: RoundTripEstimator.Measurement?
+    /// What the connection's controller has found so far.
+    package var advice: Set<LinkAdvice> = []
   }
 
   /// - Parameter measuring: whether a PING may be sent, for a later sample.
@@ -30,7 +32,7 @@ public final class ConnectionLink: Sendable {
       if measuring { connection.measureRoundTrip(isUrgent: isUrgent) }
       return Sample(
         kernel: connection.withSocket { LinkSample(ofSocket: $0) } ?? nil,
-        roundTrip: connection.roundTrips.latest)
+        roundTrip: connection.roundTrips.latest, advice: connection.steering.advice)
     }
   }
 
@@ -69,11 +71,20 @@ public final class ConnectionLink: Sendable {
   /// Has the kernel use `congestion` from now on.
   /// - Returns: why it does not; `nil` when it does.
   public func use(_ congestion: CongestionControl) async -> Refusal? {
-    let failure: CInt?? = await onConnection { connection in
-      connection.withSocket { streamdiff_set_congestion($0, congestion.rawValue) == 0 ? nil : errno }
-    }
-    guard let failure else { return .connectionIsOver }
-    return failure.map { .bySystem($0) }
+    guard let failure = await onConnection({ $0.use(congestion) }) else { return .connectionIsOver }
+    return failure == 0 ? nil : .bySystem(failure)
+  }
+
+  /// Keeps the connection from choosing its congestion control by itself, until `releaseCongestion`.
+  package func holdCongestion() { queue.post { [connection] in connection().steering.congestionHolds += 1 } }
+
+  package func releaseCongestion() {
+    queue.post { [connection] in connection().steering.congestionHolds -= 1 }
+  }
+
+  /// Replaces the listener that gets each new advice of the connection, on its event loop.
+  package func onAdvice(_ listener: @escaping @Sendable (LinkAdvice) -> Void) {
+    queue.post { [connection] in connection().steering.onAdvice = listener }
   }
 
   private func onConnection<Value: Sendable>(
@@ -103,6 +114,10 @@ extension LinkSample {
   init?(ofSocket socket: CInt) {
     var info = streamdiff_tcp_info()
     guard streamdiff_tcp_info(socket, &info) == 0 else { return nil }
+    self.init(info, ofSocket: socket)
+  }
+
+  init(_ info: streamdiff_tcp_info, ofSocket socket: CInt) {
     self.init()
     rtt = .microseconds(Int64(info.rtt))
     rttVariance = .microseconds(Int64(info.rttvar))
@@ -146,6 +161,8 @@ public struct RoundTripEstimator: Sendable {
   /// Whether a PING should leave as soon as the socket takes something.
   public private(set) var isDue = false
   public private(set) var latest: Measurement?
+  /// The least time of all measurements.
+  package private(set) var shortest: Duration?
 
   public init() {}
 
@@ -170,6 +187,7 @@ public struct RoundTripEstimator: Sendable {
     latest = Measurement(
       number: (latest?.number ?? 0) + 1, time: .nanoseconds((now - outstanding.sent).nanoseconds),
       queued: outstanding.queued)
+    shortest = [shortest, latest?.time].compactMap(\.self).min()
     return true
   }
 }

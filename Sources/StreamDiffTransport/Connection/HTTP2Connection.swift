@@ -38,6 +38,9 @@ class HTTP2Connection: ChannelInboundHandler {
   /// When the first bytes arrived after which nothing has been sent.
   private var unansweredSince: NIODeadline?
   private(set) var roundTrips = RoundTripEstimator()
+  /// Payload that has arrived since `measureDistance` last asked for a PING.
+  var unmeasuredBytes: Int = 0
+  var steering = ConnectionSteering()
   private var hasOpened = false
   /// Within a batch of reads or a timer, which ends with a flush: what is sent now need not schedule one.
   private(set) var isInBatch = false
@@ -77,6 +80,8 @@ class HTTP2Connection: ChannelInboundHandler {
   func connectionEnded(_ reason: String) {}
   /// Called when the socket has taken the last output of a gentle close.
   func outputClosed() {}
+  /// Called once, when the connection turns out to send bulk data to another machine.
+  func becameBulk() {}
 
   // MARK: For subclasses to use
 
@@ -201,6 +206,7 @@ class HTTP2Connection: ChannelInboundHandler {
         for buffer in output.buffers { context.write(wrapOutboundOut(buffer), promise: nil) }
         bytes.sent.add(UInt64(output.byteCount), ordering: .relaxed)
         unansweredSince = nil
+        steer(afterSending: output.byteCount)
         context.flush()
         dispatchEvents()
       }
@@ -216,6 +222,7 @@ class HTTP2Connection: ChannelInboundHandler {
       if case .pingAcknowledged(let payload) = event, roundTrips.acknowledged(payload, now: .now()) {
         continue
       }
+      if case .data(_, let payload) = event { measureDistance(afterReceiving: payload.readableBytes) }
       handle(event)
     }
   }
@@ -266,7 +273,9 @@ class HTTP2Connection: ChannelInboundHandler {
     keepalive.output(unwritten: unwritten, now: now)
     switch keepalive.tick(now: now) {
     case nil: break
-    case .ping: ping()
+    case .ping:
+      keepalive.roundTrip = TimeAmount(socketSample?.link.rtt ?? .zero)
+      ping()
     case .close(let reason) where reason == .unacknowledged || reason == .blocked:
       return closeNow(reason.rawValue)
     case .close(let reason):

@@ -30,6 +30,10 @@ public struct KeepaliveTimer: Sendable {
   package var expectedSilence = TimeAmount.zero
   /// Limits `expectedSilence`: a call beside a quiet watch must not wait minutes for a peer that is gone.
   package var hasSeveralCalls: Bool = false
+  /// The kernel's round trip. It extends `RPCLimits.keepaliveTimeout`, because a PING or its answer may have to be sent again.
+  package var roundTrip: TimeAmount = .zero
+
+  private var timeout: TimeAmount { limits.keepaliveTimeout + min(roundTrip * 4, .seconds(20)) }
 
   private static let longestBusySilence: TimeAmount = TimeAmount(WatchPace.silence(at: CrowdInterval.longest))
 
@@ -80,7 +84,7 @@ public struct KeepaliveTimer: Sendable {
     if let idleSince { due = min(due, idleSince + limits.idleTimeout) }
     if let blocked { due = min(due, blocked.since + limits.blockedTimeout) }
     if let pingSent {
-      due = min(due, pingSent + limits.keepaliveTimeout)
+      due = min(due, pingSent + timeout)
     } else if isEstablished, pingsWithoutCalls || idleSince == nil {
       due = min(due, lastReceived + interval)
     }
@@ -92,7 +96,7 @@ public struct KeepaliveTimer: Sendable {
     if let idleSince, now >= idleSince + limits.idleTimeout { return .close(.idle) }
     if let blocked, now >= blocked.since + limits.blockedTimeout { return .close(.blocked) }
     if let pingSent {
-      return now >= pingSent + limits.keepaliveTimeout ? .close(.unacknowledged) : nil
+      return now >= pingSent + timeout ? .close(.unacknowledged) : nil
     }
     guard isEstablished, pingsWithoutCalls || idleSince == nil else { return nil }
     guard now >= lastReceived + interval else { return nil }

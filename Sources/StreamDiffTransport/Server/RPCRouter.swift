@@ -23,6 +23,8 @@ public struct RPCRouter: Sendable {
   private(set) var reserved: Set<String> = []
   /// The status of calls whose methods are not registered; UNIMPLEMENTED if this is `nil`.
   public var otherwise: (@Sendable () -> GRPCStatus)?
+  /// Called once for each connection that sends bulk data to another machine, on its event loop.
+  package var onBulk: (@Sendable (ConnectionLink, _ peer: String) -> Void)?
 
   public init(_ methods: [String: RPCHandler] = [:]) {
     for path in methods.keys { Self.check(path) }

@@ -21,6 +21,8 @@ extension RPCRouter {
     stream: @escaping @Sendable (ServerStream, StreamBody) async throws -> Void
   ) -> RPCRouter {
     var router = RPCRouter()
+    router.otherwise = otherwise
+    router.onBulk = onBulk
     for path in paths {
       guard let original = self[path] else { continue }
       let handler: RPCHandler =

@@ -27,6 +27,7 @@ final class ServerCall {
   var kind: Kind
   var span: TraceSpan?
   var deframer: MessageDeframer
+  var window = ReceiveWindow()
   fileprivate var stallDetector: StallDetector
   /// Complete messages that were received.
   var messages: UInt64 = 0

@@ -173,7 +173,7 @@ extension ServerConnection {
   }
 
   private func returnCredit(_ call: ServerCall) {
-    session.consumed(call.deframer.takeCredit(), on: call.stream)
+    returnCredit(call.deframer.takeCredit(), on: call.stream, &call.window)
   }
 
   func remoteEnded(_ stream: StreamID) {

@@ -147,6 +147,10 @@ final class ServerConnection: HTTP2Connection {
     return hasBegun
   }
 
+  override func becameBulk() {
+    shared.router.onBulk?(ConnectionLink(queue: queue) { [bound] in bound.value }, peer)
+  }
+
   override func flushed(now: NIODeadline) {
     activity.become(!isEstablished ? .silent : hasCalls ? .busy : .idle, now: now)
     grantRequests()

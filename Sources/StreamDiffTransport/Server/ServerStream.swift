@@ -1,5 +1,6 @@
 public import NIOCore
 public import StreamDiffWire
+import StreamDiffCore
 import Synchronization
 
 /// The server's end of a streaming call.
@@ -14,6 +15,7 @@ public final class ServerStream: Sendable {
   private let pipe: CallPipe
   private let server: ServerShared
   private let trailers = Mutex(Metadata())
+  private let governor = SharedClosure<@Sendable (_ bytes: Int) async throws -> Void>()
   /// `nil` unless another handler could still take the call over.
   private let opening: Mutex<Opening?> = Mutex(nil)
 
@@ -88,8 +90,16 @@ public final class ServerStream: Sendable {
   /// - Throws: how the call ended.
   public func send(_ message: ByteBuffer) async throws(RPCError) {
     noteSending(message)
+    if let wait = governor.current {
+      do { try await wait(message.readableBytes) } catch {
+        throw pipe.ending ?? RPCError(.cancelled, "the task that sends was cancelled")
+      }
+    }
     try await pipe.send(message)
   }
+
+  /// Makes `send` call `wait` with the size of each message. That throws only if it is cancelled.
+  package func govern(by wait: (@Sendable (_ bytes: Int) async throws -> Void)?) { governor.set(wait) }
 
   /// Queues a message if there is room, without waiting.
   /// - Returns: `false` where `send` would wait or throw.

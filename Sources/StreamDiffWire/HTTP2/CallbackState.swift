@@ -33,6 +33,8 @@ struct CallbackState {
   private(set) var retainedBytes = 0
   /// Credit of the connection for bytes that nobody will consume.
   var unreturnedCredit = 0
+  /// The sum of `StreamState.unconsumed`.
+  var unconsumed: Int = 0
 
   // Receiving.
   private var incoming = ByteBuffer()
@@ -89,6 +91,7 @@ struct CallbackState {
     recent = nil
     if headersOf == id { headersOf = nil }
     unreturnedCredit += stream.pointee.unconsumed
+    unconsumed -= stream.pointee.unconsumed
     changeQueue(of: stream) { $0.discardQueue() }
     if stream.pointee.isAnnounced { emit(.streamClosed(id, code)) }
     stream.deinitialize(count: 1)
@@ -150,6 +153,7 @@ struct CallbackState {
       return
     }
     stream.pointee.unconsumed += bytes.count
+    unconsumed += bytes.count
     if let base = incomingBase, let start = bytes.baseAddress, bytes.count >= incoming.storageCapacity / 16,
       let slice = incoming.getSlice(at: incoming.readerIndex + (start - base), length: bytes.count)
     {

@@ -274,11 +274,41 @@ public final class HTTP2Session {
     precondition(
       bytes <= stream.pointee.unconsumed, "\(bytes) consumed of \(stream.pointee.unconsumed) on \(id)")
     stream.pointee.unconsumed -= bytes
+    state.pointee.unconsumed -= bytes
     if stream.pointee.hasRemoteEnded {
       _ = nghttp2_session_consume_connection(handle, bytes)
     } else {
       _ = nghttp2_session_consume(handle, id.rawValue, bytes)
+      let received = nghttp2_session_get_stream_effective_recv_data_length(handle, id.rawValue)
+      let window = initialStreamWindow + stream.pointee.windowGrowth
+      announceCredit(Int(received) - stream.pointee.unconsumed, of: window, on: id.rawValue)
     }
+    let held = state.pointee.unconsumed + state.pointee.unreturnedCredit
+    announceCredit(
+      Int(nghttp2_session_get_effective_recv_data_length(handle)) - held,
+      of: Int(nghttp2_session_get_effective_local_window_size(handle)), on: 0)
+  }
+
+  /// nghttp2 announces credit when half of a window is consumed, which leaves the peer only the other half for the link. An
+  /// update for no more than the received bytes does not change the window's size.
+  private func announceCredit(_ bytes: Int, of window: Int, on id: Int32) {
+    guard bytes >= max(window / 8, 64 << 10) else { return }
+    _ = nghttp2_submit_window_update(handle, 0, id, Int32(clamping: bytes))
+  }
+
+  package var initialStreamWindow: Int { state.pointee.settings.streamWindow }
+
+  /// Lets a stream have `growth` more unconsumed bytes than at first. The connection's window keeps the largest such growth.
+  package func widenWindow(of id: StreamID, by growth: Int) {
+    guard let stream = state.pointee.stream(id), !stream.pointee.hasRemoteEnded, !stream.pointee.isReset,
+      growth > stream.pointee.windowGrowth
+    else { return }
+    stream.pointee.windowGrowth = growth
+    _ = nghttp2_session_set_local_window_size(
+      handle, 0, id.rawValue, Int32(clamping: initialStreamWindow + growth))
+    let connection = Int32(clamping: state.pointee.settings.connectionWindow + growth)
+    guard connection > nghttp2_session_get_effective_local_window_size(handle) else { return }
+    _ = nghttp2_session_set_local_window_size(handle, 0, 0, connection)
   }
 
   /// The number of bytes written to the stream and not sent yet.

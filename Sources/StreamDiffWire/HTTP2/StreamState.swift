@@ -26,6 +26,8 @@ struct StreamState {
   var isDeferred = false
   /// Bytes delivered as events whose credit has not been returned.
   var unconsumed = 0
+  /// Bytes by which the stream's receive window exceeds the initial one.
+  var windowGrowth: Int = 0
   /// The number of payload bytes sent so far.
   private(set) var sentBytes: UInt64 = 0
   /// Whether the application knows the stream.

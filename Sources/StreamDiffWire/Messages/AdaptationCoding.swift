@@ -12,6 +12,8 @@ extension AdaptationHint {
     credit = message.credit
     chunkMinimum = message.chunk_min
     chunkMaximum = message.chunk_max
+    recommendedChunk = message.recommended_chunk
+    recommendedLevel = message.recommended_level
     settings = try [Setting](message.settings, message.n_settings)
   }
 
@@ -21,6 +23,8 @@ extension AdaptationHint {
     message.credit = credit
     message.chunk_min = chunkMinimum
     message.chunk_max = chunkMaximum
+    message.recommended_chunk = recommendedChunk
+    message.recommended_level = recommendedLevel
     message.n_settings = settings.count
     message.settings = arena.messages(settings, streamdiff__v1__setting__init) { $1.fill(&$0, &$2) }
   }
@@ -72,6 +76,9 @@ extension AdaptationReport {
     wireRate = message.wire_rate
     plainRate = message.plain_rate
     linkRate = message.link_rate
+    limit = SpeedLimit.Part(rawValue: Int(message.limit) - 1)
+    if message.needs_bbr != 0 { advice.insert(.bbr) }
+    if message.needs_buffers != 0 { advice.insert(.buffers) }
     policy = try ProtoCoding.string(message.policy, "policy", limit: Self.textLimit)
     congestion = try ProtoCoding.string(message.congestion, "congestion", limit: Self.textLimit)
     reason = try ProtoCoding.string(message.reason, "reason", limit: Self.textLimit)
@@ -89,6 +96,9 @@ extension AdaptationReport {
     message.wire_rate = wireRate
     message.plain_rate = plainRate
     message.link_rate = linkRate
+    message.limit = limit.map { UInt32($0.rawValue + 1) } ?? 0
+    message.needs_bbr = advice.contains(.bbr) ? 1 : 0
+    message.needs_buffers = advice.contains(.buffers) ? 1 : 0
     message.policy = arena.string(policy)
     message.congestion = arena.string(congestion)
     message.reason = arena.string(reason)

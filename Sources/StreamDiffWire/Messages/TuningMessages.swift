@@ -79,6 +79,8 @@ public struct TuningResponse: WireMessage {
   public var peers: [Peer]
   /// How many open sessions a change affected.
   public var sessions: UInt32
+  /// The member that answers; 0 from a release that does not say.
+  package var nodeID: UInt64 = 0
 
   public init(settings: [Setting] = [], peers: [Peer] = [], sessions: UInt32 = 0) {
     (self.settings, self.peers, self.sessions) = (settings, peers, sessions)
@@ -92,6 +94,7 @@ public struct TuningResponse: WireMessage {
       }
       var response = Self(
         settings: try [Setting](message.settings, message.n_settings), sessions: message.sessions)
+      response.nodeID = message.node_id
       for index in 0..<message.n_peers {
         let peer = message.peers[index]!.pointee
         response.peers.append(
@@ -116,6 +119,7 @@ public struct TuningResponse: WireMessage {
         message.settings = arena.messages(peer.settings, streamdiff__v1__setting__init) { $1.fill(&$0, &$2) }
       }
       message.sessions = sessions
+      message.node_id = nodeID
     }
   }
 }

@@ -24,6 +24,27 @@ import Testing
     #expect(received == 250_000 && words(last).last == "ended 1")
   }
 
+  @Test("Credit returns after an eighth of the window, and a wider window holds exactly so much more")
+  func earlyCreditAndGrowth() throws {
+    var settings = HTTP2Settings()
+    settings.streamWindow = 800_000
+    settings.connectionWindow = 800_000
+    let pair = try SessionPair(server: settings)
+    let id = try pair.client.submitRequest(SessionPair.request)
+    try pair.settle()
+    pair.client.write(ByteBuffer(repeating: 1, count: 3_000_000), on: id)
+    func arriving() throws -> Int { payload(try pair.exchange().server, of: id).count }
+    #expect(try arriving() == 800_000)
+    pair.server.consumed(99_999, on: id)
+    #expect(try arriving() == 0)
+    pair.server.consumed(1, on: id)
+    #expect(try arriving() == 100_000)
+    pair.server.widenWindow(of: id, by: 400_000)
+    #expect(try arriving() == 400_000)
+    pair.server.consumed(1_200_000, on: id)
+    #expect(try arriving() == 1_200_000)
+  }
+
   @Test("A partly sent buffer counts in full, until its last byte is sent or its stream ends")
   func retained() throws {
     var settings = HTTP2Settings()

@@ -3233,7 +3233,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__seal_result__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__seal_result__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__adaptation_hint__field_descriptors[6] =
+static const ProtobufCFieldDescriptor streamdiff__v1__adaptation_hint__field_descriptors[8] =
 {
   {
     "decode_bytes_per_second",
@@ -3307,6 +3307,30 @@ static const ProtobufCFieldDescriptor streamdiff__v1__adaptation_hint__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "recommended_chunk",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__AdaptationHint, recommended_chunk),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "recommended_level",
+    8,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_SINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__AdaptationHint, recommended_level),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__adaptation_hint__field_indices_by_name[] = {
   1,   /* field[1] = apply_bytes_per_second */
@@ -3314,12 +3338,14 @@ static const unsigned streamdiff__v1__adaptation_hint__field_indices_by_name[] =
   3,   /* field[3] = chunk_min */
   2,   /* field[2] = credit */
   0,   /* field[0] = decode_bytes_per_second */
+  6,   /* field[6] = recommended_chunk */
+  7,   /* field[7] = recommended_level */
   5,   /* field[5] = settings */
 };
 static const ProtobufCIntRange streamdiff__v1__adaptation_hint__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 6 }
+  { 0, 8 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__adaptation_hint__descriptor =
 {
@@ -3329,14 +3355,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__adaptation_hint__descriptor =
   "Streamdiff__V1__AdaptationHint",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__AdaptationHint),
-  6,
+  8,
   streamdiff__v1__adaptation_hint__field_descriptors,
   streamdiff__v1__adaptation_hint__field_indices_by_name,
   1,  streamdiff__v1__adaptation_hint__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__adaptation_hint__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__adaptation_report__field_descriptors[14] =
+static const ProtobufCFieldDescriptor streamdiff__v1__adaptation_report__field_descriptors[17] =
 {
   {
     "chunk",
@@ -3506,6 +3532,42 @@ static const ProtobufCFieldDescriptor streamdiff__v1__adaptation_report__field_d
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "limit",
+    15,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__AdaptationReport, limit),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "needs_bbr",
+    16,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__AdaptationReport, needs_bbr),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "needs_buffers",
+    17,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__AdaptationReport, needs_buffers),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__adaptation_report__field_indices_by_name[] = {
   0,   /* field[0] = chunk */
@@ -3513,9 +3575,12 @@ static const unsigned streamdiff__v1__adaptation_report__field_indices_by_name[]
   10,   /* field[10] = congestion */
   3,   /* field[3] = in_flight */
   2,   /* field[2] = level */
+  14,   /* field[14] = limit */
   13,   /* field[13] = link_rate */
   6,   /* field[6] = loss_ppm */
   5,   /* field[5] = min_rtt_us */
+  15,   /* field[15] = needs_bbr */
+  16,   /* field[16] = needs_buffers */
   8,   /* field[8] = plain_rate */
   9,   /* field[9] = policy */
   11,   /* field[11] = reason */
@@ -3526,7 +3591,7 @@ static const unsigned streamdiff__v1__adaptation_report__field_indices_by_name[]
 static const ProtobufCIntRange streamdiff__v1__adaptation_report__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 14 }
+  { 0, 17 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__adaptation_report__descriptor =
 {
@@ -3536,7 +3601,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__adaptation_report__descriptor =
   "Streamdiff__V1__AdaptationReport",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__AdaptationReport),
-  14,
+  17,
   streamdiff__v1__adaptation_report__field_descriptors,
   streamdiff__v1__adaptation_report__field_indices_by_name,
   1,  streamdiff__v1__adaptation_report__number_ranges,

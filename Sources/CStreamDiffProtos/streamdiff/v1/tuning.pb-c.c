@@ -302,7 +302,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__set_tuning_request__descriptor 
   (ProtobufCMessageInit) streamdiff__v1__set_tuning_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__tuning_response__field_descriptors[3] =
+static const ProtobufCFieldDescriptor streamdiff__v1__tuning_response__field_descriptors[4] =
 {
   {
     "settings",
@@ -340,8 +340,21 @@ static const ProtobufCFieldDescriptor streamdiff__v1__tuning_response__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "node_id",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__TuningResponse, node_id),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__tuning_response__field_indices_by_name[] = {
+  3,   /* field[3] = node_id */
   1,   /* field[1] = peers */
   2,   /* field[2] = sessions */
   0,   /* field[0] = settings */
@@ -349,7 +362,7 @@ static const unsigned streamdiff__v1__tuning_response__field_indices_by_name[] =
 static const ProtobufCIntRange streamdiff__v1__tuning_response__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 3 }
+  { 0, 4 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__tuning_response__descriptor =
 {
@@ -359,7 +372,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__tuning_response__descriptor =
   "Streamdiff__V1__TuningResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__TuningResponse),
-  3,
+  4,
   streamdiff__v1__tuning_response__field_descriptors,
   streamdiff__v1__tuning_response__field_indices_by_name,
   1,  streamdiff__v1__tuning_response__number_ranges,

@@ -167,7 +167,7 @@ struct  Streamdiff__V1__StreamDiffRequest
    */
   uint64_t sequence_id;
   /*
-   * the sender's smoothed round-trip time; 0 while unknown
+   * the sender's smoothed round-trip time; 0 while unknown. See AdaptationHint
    */
   uint32_t estimated_rtt_ms;
   /*
@@ -956,10 +956,23 @@ struct  Streamdiff__V1__AdaptationHint
    */
   size_t n_settings;
   Streamdiff__V1__Setting **settings;
+  /*
+   * server's operator has set takes precedence. Unknown ones are ignored
+   * A server recommends these to a sender that has sent no AdaptationReport. It derives them from the rate at which
+   * chunks arrive and from the round trip, for which it takes estimated_rtt_ms until it has measured one.
+   */
+  /*
+   * plain bytes
+   */
+  uint32_t recommended_chunk;
+  /*
+   * of zstd
+   */
+  int32_t recommended_level;
 };
 #define STREAMDIFF__V1__ADAPTATION_HINT__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__adaptation_hint__descriptor) \
-    , 0, 0, 0, 0, 0, 0,NULL }
+    , 0, 0, 0, 0, 0, 0,NULL, 0, 0 }
 
 
 /*
@@ -1016,10 +1029,25 @@ struct  Streamdiff__V1__AdaptationReport
    * bytes per second that the link carries at least; 0 while unknown
    */
   uint64_t link_rate;
+  /*
+   * what limits the speed: 0 unknown, 1 the source, 2 the sender's processor,
+   */
+  uint32_t limit;
+  /*
+   * 3 the network, 4 a rate limit, 5 the receiver, 6 the flow-control window
+   */
+  /*
+   * loss slows the sender, and its system refuses BBR
+   */
+  protobuf_c_boolean needs_bbr;
+  /*
+   * the socket buffers of the two hosts are too small for the link
+   */
+  protobuf_c_boolean needs_buffers;
 };
 #define STREAMDIFF__V1__ADAPTATION_REPORT__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__adaptation_report__descriptor) \
-    , 0, STREAMDIFF__V1__CODEC__NONE, 0, 0, 0, 0, 0, 0, 0, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0 }
+    , 0, STREAMDIFF__V1__CODEC__NONE, 0, 0, 0, 0, 0, 0, 0, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, 0, 0, 0 }
 
 
 /* Streamdiff__V1__StreamDiffRequest methods */

@@ -93,10 +93,14 @@ struct  Streamdiff__V1__TuningResponse
    * Set: open sessions that it reached
    */
   uint32_t sessions;
+  /*
+   * the member that answers. Tunables are not replicated
+   */
+  uint64_t node_id;
 };
 #define STREAMDIFF__V1__TUNING_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__tuning_response__descriptor) \
-    , 0,NULL, 0,NULL, 0 }
+    , 0,NULL, 0,NULL, 0, 0 }
 
 
 struct  Streamdiff__V1__PeerTuning
