@@ -125,6 +125,11 @@ struct Serve: AsyncParsableCommand {
 
     @Option(
       parsing: .unconditional,
+      help: TunableOptions.help(.serverRateMax, "rate", "Largest sending rate to all clients together"))
+    var serverRateMax: String?
+
+    @Option(
+      parsing: .unconditional,
       help: ArgumentHelp(
         "Log that is kept for watchers that resume or fall behind (64MiB).", valueName: "bytes"))
     var watchHistory: ByteSize?
@@ -249,7 +254,14 @@ struct Serve: AsyncParsableCommand {
     guard !flags.dataDir.isEmpty else { throw ValidationError("--data-dir is empty") }
     _ = try Self.prefillsLog()
     _ = try tunables.settings()
+    do { try AdaptationSettings.check(requested: serverRate) } catch {
+      throw ValidationError("--\(error.detail)")
+    }
     _ = try security.serverFiles(roles: flags.roles)
+  }
+
+  private var serverRate: [Setting] {
+    flags.serverRateMax.map { [Setting(name: Tunable.serverRateMax.rawValue, value: $0)] } ?? []
   }
 
   /// Reads `STREAMDIFF_LOG_PREFILL`.
@@ -299,7 +311,7 @@ struct Serve: AsyncParsableCommand {
       server.http = monitoring.http
       server.storeCredentials = flags.storeCredentials
       server.isInsecure = flags.insecure
-      server.tunables = tunables.given + logKeep + snapshots.given + zones.given
+      server.tunables = tunables.given + logKeep + serverRate + snapshots.given + zones.given
       server.watchHistory = flags.watchHistory.map { .bytes($0.bytes) } ?? .automatic
       if let size = flags.patchCache { server.patchCacheBytes = Int(clamping: size.bytes) }
       if let size = flags.patchDisk { server.patchDiskBytes = Int(clamping: size.bytes) }

@@ -29,7 +29,8 @@ enum SessionListing {
       "\(ByteSize(UInt64(report.chunk)))",
       "\(encoding)",
       session.isSending ? "\(readable(binary: session.inFlight)) of \(limit)" : "of \(limit)",
-      report.congestion.isEmpty ? "-" : printable(report.congestion.utf8), printable(report.reason.utf8),
+      report.congestion.isEmpty ? "-" : printable(report.congestion.utf8),
+      printable(ReasonExplanation.text(of: report.reason).utf8),
     ]
   }
 

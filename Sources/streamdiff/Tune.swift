@@ -12,6 +12,7 @@ struct Tune: AsyncParsableCommand {
         streamdiff tune chunk-max=32KiB level-max=6 --persist
         streamdiff tune rate-max=50Mbit --peer 10.0.0.7
         streamdiff tune rate-max= --peer 10.0.0.7
+        streamdiff tune server-rate-max=400Mbit --all --persist
 
       Without arguments it prints all tunables. NAME=VALUE sets one. NAME= or --reset NAME removes the setting, so \
       that the next of these applies again: DATA_DIR/tunables.conf, the flags of `serve`, the default; with \
@@ -22,6 +23,8 @@ struct Tune: AsyncParsableCommand {
       Settings for one peer take precedence over those for all, and `tune` over the file. --persist writes the \
       change to DATA_DIR/tunables.conf, or without other arguments all settings made so far; SIGHUP makes the \
       server read the file again.
+
+      Each member of a group has its own settings. --all applies the command to one member after another.
 
       Tunables:
       \(Self.ranges)
@@ -45,6 +48,7 @@ struct Tune: AsyncParsableCommand {
       valueName: "name"))
   var reset: [String] = []
   @Flag(help: "Keep the change when the server restarts.") var persist = false
+  @Flag(help: "Show or change every member of the group, not only the one that answers.") var all = false
   @Argument(help: ArgumentHelp("A setting to change.", valueName: "name=value")) var changes: [String] = []
 
   func validate() throws {
@@ -73,20 +77,59 @@ struct Tune: AsyncParsableCommand {
   }
 
   func run() async throws {
+    if all { return try await runOnAllMembers() }
     do {
-      let (settings, reset) = try requested()
-      let client = try await server.connect()
-      let changes = persist || !settings.isEmpty || !reset.isEmpty
-      let tuning =
-        changes
-        ? try await client.tune(settings, reset: reset, peer: peer, isPersistent: persist)
-        : try await client.tuning(peer: peer)
-      await client.close()
-      warn(of: settings, in: tuning)
-      Output.print(server.json ? json(tuning).text : table(tuning, isChange: changes))
+      let output = try await server.withClient(execute)
+      Output.print(server.json ? output.json.text : output.table)
     } catch {
       throw Exit.because(of: error)
     }
+  }
+
+  /// Goes on after a member that fails, and exits with the code of the first failure.
+  private func runOnAllMembers() async throws {
+    let (status, address): (ServerStatus, String)
+    do {
+      (status, address) = try await server.withClient {
+        (try await $0.status(roots: false), $0.address.description)
+      }
+    } catch {
+      throw Exit.because(of: error)
+    }
+    var entries: [JSON] = []
+    var failure: ExitCode?
+    for member in status.members {
+      var options = server
+      // A single server may know itself only by the address on which it listens.
+      options.server = status.members.count == 1 ? address : member.address
+      do {
+        let output = try await options.withClient(execute)
+        if server.json { entries.append(output.json) } else { Output.print(output.brief) }
+      } catch {
+        let reason = ClientFailure(error)
+        Output.complain(
+          "node \(member.nodeID) at \(printable(member.address.utf8)) was not tuned: \(reason.detail)")
+        entries.append(
+          .object([
+            ("node_id", .number(member.nodeID)), ("address", .string(member.address)),
+            ("error", .string(reason.detail)),
+          ]))
+        failure = failure ?? Exit.code(of: reason)
+      }
+    }
+    if server.json { Output.print(JSON.object([("members", .array(entries))]).text) }
+    if let failure { throw failure }
+  }
+
+  private func execute(on client: StreamDiffClient) async throws -> TuningOutput {
+    let (settings, reset) = try requested()
+    let isChange = persist || !settings.isEmpty || !reset.isEmpty
+    let tuning =
+      isChange
+      ? try await client.tune(settings, reset: reset, peer: peer, isPersistent: persist)
+      : try await client.tuning(peer: peer)
+    warn(of: settings, in: tuning)
+    return TuningOutput(tuning: tuning, address: client.address.description, peer: peer, isChange: isChange)
   }
 
   /// Warns about new settings without effect.
@@ -95,41 +138,5 @@ struct Tune: AsyncParsableCommand {
     for setting in tuning.settings { try? holding.set(setting.name, to: setting.value) }
     let idle = holding.ineffective(among: settings.compactMap { Tunable(rawValue: $0.name) })
     if let idle { Output.complain("\(idle)") }
-  }
-
-  // MARK: Output
-
-  private func table(_ tuning: ServerTunables, isChange: Bool) -> String {
-    let rows = tuning.settings.map { setting in
-      [
-        printable(setting.name.utf8), printable(setting.value.utf8),
-        Tunable(rawValue: setting.name)?.values ?? "",
-      ]
-    }
-    var lines = TextTable.lines([["NAME", peer.map { "FOR \($0)" } ?? "VALUE", "TAKES"]] + rows)
-    for peer in tuning.peers {
-      let settings = peer.settings.map { "\(printable($0.name.utf8))=\(printable($0.value.utf8))" }
-      lines.append("for \(printable(peer.peer.utf8)): \(settings.joined(separator: " "))")
-    }
-    if isChange { lines.append("open sessions reached: \(tuning.sessions)") }
-    return lines.joined(separator: "\n")
-  }
-
-  private func json(_ tuning: ServerTunables) -> JSON {
-    .object([
-      ("peer", peer.map { .string($0) } ?? .null), ("settings", Self.json(tuning.settings)),
-      (
-        "peers",
-        .array(
-          tuning.peers.map {
-            .object([("peer", .string($0.peer)), ("settings", Self.json($0.settings))])
-          })
-      ),
-      ("sessions", .number(tuning.sessions)),
-    ])
-  }
-
-  private static func json(_ settings: [Setting]) -> JSON {
-    .object(settings.map { ($0.name, .string($0.value)) })
   }
 }

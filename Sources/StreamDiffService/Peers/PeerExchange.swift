@@ -1,5 +1,6 @@
 import NIOCore
 import StreamDiffCore
+import StreamDiffSync
 import StreamDiffTransport
 import StreamDiffWire
 import Synchronization
@@ -8,8 +9,6 @@ import Synchronization
 
 extension PeerNetwork {
   static let path = "/streamdiff.v1.Peer/Exchange"
-  /// A machine that is gone gets two SYNs: the second leaves after 1 s (RFC 6298 §2).
-  private static let connectTimeout = Duration.seconds(2)
   /// How long a refused replica has to say why it refuses this one.
   private static let lastWords = Duration.seconds(1)
   /// What another process of a peer said before may arrive for so long after its end.
@@ -29,7 +28,7 @@ extension PeerNetwork {
       throw GRPCStatus(.invalidArgument, ServerAddress.fault(of: peer.address))
     }
     let client = try await dialer.connect(
-      to: address, limits: Self.limits, timeout: Self.connectTimeout, isControl: lane == .control)
+      to: address, limits: Self.limits, isControl: lane == .control, redials: true)
     defer { withExtendedLifetime(client) {} }
     let stream = try await client.open(Self.path)
     try await withTaskExecutorPreference(client.executor) {
@@ -52,9 +51,9 @@ extension PeerNetwork {
     guard let address = ServerAddress(peer.address) else {
       throw GRPCStatus(.invalidArgument, ServerAddress.fault(of: peer.address))
     }
-    let client = try await dialer.connect(to: address, limits: Self.limits, timeout: Self.connectTimeout)
+    let client = try await dialer.connect(to: address, limits: Self.limits, redials: true)
     defer { withExtendedLifetime(client) {} }
-    let stream = try await client.open(Self.path, timeout: Self.connectTimeout)
+    let stream = try await client.open(Self.path, timeout: Dialer.connectTimeout)
     try await stream.send(PeerMessage.hello(handlers.ownHello(), .control).encode())
     guard let (hello, _) = try await greeting(on: stream) else {
       throw GRPCStatus(.unavailable, "it has ended the connection")

@@ -161,7 +161,7 @@ private struct Connection: Sendable {
     var limits = RPCLimits()
     limits.keepaliveInterval = .seconds(2)
     limits.keepaliveTimeout = .seconds(8)
-    client = try await dialer.connect(to: address, limits: limits, timeout: .seconds(2))
+    client = try await dialer.connect(to: address, limits: limits, redials: true)
   }
 }
 

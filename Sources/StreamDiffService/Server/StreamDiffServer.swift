@@ -41,6 +41,7 @@ public final class StreamDiffServer: Sendable {
   var statusSources: StatusSources { monitoring.sources }
   /// Shares the sending rate among sessions.
   public let governor = SendGovernor()
+  private let bulk: BulkStreams
 
   public var host: String { listening.withLock { $0?.host } ?? configuration.host }
   public var port: Int { listening.withLock { $0?.port } ?? configuration.port }
@@ -82,7 +83,8 @@ public final class StreamDiffServer: Sendable {
     health = HealthMonitor(timers: configuration.replica.timers, logger: logger)
     tls = dialer.tls
     self.dialer = dialer
-    forwarding = LeaderForwarding(dialer: dialer)
+    bulk = BulkStreams(governor: governor, clients: SendGovernor(within: governor), tuning: tuning)
+    forwarding = LeaderForwarding(dialer: dialer, bulk: bulk)
     pool = ReadPool(threads: configuration.readThreads, queued: limits.queuedReads)
     background = ReadPool(threads: configuration.readThreads, queued: 0, isBackground: true)
     supervisor = ReplicaSupervisor(
@@ -123,7 +125,7 @@ public final class StreamDiffServer: Sendable {
       let tuning = try ServerTuning(
         flags: configuration.tunables, directory: configuration.replica.directory,
         fileSystem: configuration.replica.fileSystem, logger: logger)
-      try checkAddresses(of: configuration, monitoring)
+      try configuration.checkAddresses(monitoring)
       var settings = configuration.replica
       settings.counters = monitoring.counters
       settings.limits.watchHistory = configuration.watchHistory
@@ -176,21 +178,6 @@ public final class StreamDiffServer: Sendable {
     return server
   }
 
-  /// Opening the directory may raise its format, force a new group or store addresses. A busy port must be found before.
-  private static func checkAddresses(of configuration: ServerConfiguration, _ monitoring: ServerMonitoring)
-    throws
-  {
-    do {
-      try ListeningSockets.shared.checkAvailable(
-        name: "grpc", host: configuration.host, port: configuration.port)
-      try monitoring.checkAddress()
-    } catch {
-      // A second start of the same server is told that the first one runs.
-      try DataDirectory.checkUnlocked(configuration.replica.directory)
-      throw error
-    }
-  }
-
   private func reportStatus() {
     let metrics = ServerMetrics(
       service: supervisor.counters, replica: monitoring.counters, snapshots: snapshots, governor: governor,
@@ -215,6 +202,7 @@ public final class StreamDiffServer: Sendable {
       backups.report(tuning.table.settings(for: nil).snapshots, to: &report)
     }
     statusSources.add { [forwarding] report, _ in forwarding.report(to: &report) }
+    statusSources.add { [tuning] report, _ in tuning.advice.report(to: &report) }
     statusSources.add { [migrations] report, _ in migrations.report(to: &report) }
     statusSources.add { [reports] report, _ in reports.report(to: &report) }
     statusSources.add { [weak self, health, supervisor] report, _ in
@@ -278,7 +266,9 @@ public final class StreamDiffServer: Sendable {
     let replication = supervisor.membership?.network.replication
     let zones = supervisor.membership?.zones
     zones?.share(backups.repositories)
-    tuning.follow { [weak replica, unowned tuning] settings in
+    forwarding.follow(replica)
+    tuning.follow { [weak replica, unowned tuning, clients = bulk.clients] settings in
+      clients.limitSum(to: settings.serverRateMax)
       replica?.keepLog(bytes: settings.logKeep)
       replication?.follow(tuning.table)
       zones?.use(settings.degraded)
@@ -370,7 +360,7 @@ public final class StreamDiffServer: Sendable {
         GRPCStatus(.unavailable, membership?.peers.waiting ?? "this replica opens: try again")
       }
     }
-    return router
+    return bulk.wrap(router)
   }
 
   private func services(on replica: Replica) -> RPCRouter {
@@ -420,7 +410,9 @@ public final class StreamDiffServer: Sendable {
     router.merge(
       SyncService(
         replica: replica, pool: pool, background: background, counters: counters, registry: registry,
-        tuning: tuning, traces: traces, governor: governor, snapshots: snapshots, reads: keyValue.reads
+        tuning: tuning, traces: traces, governor: governor, clientGovernor: bulk.clients,
+        snapshots: snapshots,
+        reads: keyValue.reads
       ).router)
     let snapshotService = SnapshotService(replica: replica, keeper: snapshots, pool: pool)
     router.merge(snapshotService.router)
@@ -435,9 +427,9 @@ public final class StreamDiffServer: Sendable {
     router.merge(
       MirrorService(
         replica: replica, reads: keyValue.reads, pool: pool, registry: registry, tuning: tuning,
-        governor: governor, snapshots: snapshotService, logger: logger
+        governor: bulk.clients, snapshots: snapshotService, logger: logger
       ).router)
-    router.merge(TuningService(tuning: tuning, pool: pool).router)
+    router.merge(TuningService(tuning: tuning, pool: pool, node: replica.raft.id).router)
     router = RelayInterceptor(replica: replica, forwarding: forwarding, snapshots: snapshots.catalog).wrap(
       router)
     router = router.guarded { replica.refusal(ofCallWith: $0) }

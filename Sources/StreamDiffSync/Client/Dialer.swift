@@ -7,6 +7,11 @@ package import StreamDiffTransport
 
 /// Opens every outgoing connection of a client or a replica, so that one security policy covers all of them.
 package struct Dialer: Sendable {
+  /// The time for a TCP connection. It is the same where other servers could take over: those get attempts of their own.
+  package static let connectTimeout: Duration = .seconds(10)
+  /// How often a member starts another attempt at a machine that has not answered.
+  private static let redialInterval: Duration = .seconds(2)
+
   /// Whether unencrypted connections to other machines are allowed.
   private let allowsCleartext: Bool
   /// `nil` for cleartext.
@@ -46,17 +51,19 @@ package struct Dialer: Sendable {
     )
   }
 
+  /// - Parameter redials: whether to notice within seconds that a machine is back. The call can then be cancelled.
   /// - Parameter awaitsAcceptance: see `RPCClient.connect`. A connection through a proxy always waits.
   /// - Throws: as `check` does, `TLSError` if one side refuses the other, or `RPCError.unreachable`.
   package func connect(
-    to server: ServerAddress, limits: RPCLimits = RPCLimits(), timeout: Duration, isControl: Bool = false,
-    handshakes: Int = 1, awaitsAcceptance: Bool = true
+    to server: ServerAddress, limits: RPCLimits = RPCLimits(), timeout: Duration = Dialer.connectTimeout,
+    isControl: Bool = false, handshakes: Int = 1, redials: Bool = false, awaitsAcceptance: Bool = true
   ) async throws -> RPCClient {
     try check(server)
     @Sendable func open(through proxy: HTTPProxy?) async throws -> RPCClient {
       try await RPCClient.connect(
         host: server.host, port: server.port, tls: tls, limits: limits, connectTimeout: timeout, group: loops,
         isControl: isControl, proxy: proxy, handshakes: handshakes,
+        redialInterval: redials ? Self.redialInterval : nil,
         awaitsAcceptance: awaitsAcceptance || proxy != nil)
     }
     guard let proxies, proxies.applies(to: server.host, port: server.port) else {
@@ -81,8 +88,7 @@ extension Dialer {
         do {
           if !isFirst { try await Task.sleep(for: Self.secondAttemptDelay) }
           let rpc = try await connect(
-            to: server, limits: limits, timeout: .seconds(10), handshakes: 4,
-            awaitsAcceptance: awaitsAcceptance)
+            to: server, limits: limits, handshakes: 4, awaitsAcceptance: awaitsAcceptance)
           outcome.update { $0 = $0 ?? .success(rpc) }
         } catch {
           if isFirst { outcome.update { $0 = $0 ?? .failure(error) } }

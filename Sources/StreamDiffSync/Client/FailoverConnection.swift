@@ -111,6 +111,9 @@ final class FailoverConnection: Sendable {
   var bytesSent: UInt64 { state.withLock { $0.sent + ($0.rpc?.bytesSent ?? 0) } }
   var bytesReceived: UInt64 { state.withLock { $0.received + ($0.rpc?.bytesReceived ?? 0) } }
 
+  /// The server in use, or the last that was.
+  var server: ServerAddress { state.withLock { $0.server } }
+
   /// The connection in use, which may have broken since the last call.
   var current: RPCClient? { state.withLock { $0.rpc } }
 
@@ -329,7 +332,7 @@ final class FailoverConnection: Sendable {
     }
   }
 
-  /// - Parameter hasAlternative: whether another server could take over. The client then gives up on this one sooner.
+  /// - Parameter hasAlternative: whether another server could take over. The client then notices sooner that this one has gone.
   private static func dial(
     _ server: ServerAddress, with dialer: Dialer, hasAlternative: Bool, awaitsAcceptance: Bool
   ) async throws
@@ -341,9 +344,7 @@ final class FailoverConnection: Sendable {
     guard hasAlternative else {
       return try await dialer.connect(toOnly: server, limits: limits, awaitsAcceptance: awaitsAcceptance)
     }
-    // Where others may respond, a machine that is gone gets two SYNs: the second leaves after 1 s (RFC 6298 §2).
-    let rpc = try await dialer.connect(
-      to: server, limits: limits, timeout: .seconds(2), awaitsAcceptance: awaitsAcceptance)
+    let rpc = try await dialer.connect(to: server, limits: limits, awaitsAcceptance: awaitsAcceptance)
     // A TLS handshake has shown already that the server is not frozen.
     if !rpc.usesTLS { await rpc.untilGreeted(timeout: .seconds(10)) }
     return rpc

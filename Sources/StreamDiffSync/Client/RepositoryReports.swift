@@ -59,7 +59,7 @@ package struct RepositoryBackupReporter: Sendable {
       let status = try await client.status(roots: false)
       for member in status.members where member.nodeID != status.nodeID && !member.isUnreachable {
         guard let address = ServerAddress(member.address),
-          let rpc = try? await client.connection.dialer.connect(to: address, timeout: .seconds(2))
+          let rpc = try? await client.connection.dialer.connect(to: address)
         else { continue }
         defer { withExtendedLifetime(rpc) {} }
         rpc.attach(Redirect(leader: address, group: status.group).metadata)

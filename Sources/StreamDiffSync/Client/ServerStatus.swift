@@ -183,8 +183,11 @@ public struct ServerTunables: Sendable {
   public let peers: [Peer]
   /// How many open sessions a change reached.
   public let sessions: Int
+  /// The member that has answered; `nil` from a release that does not say.
+  package let nodeID: UInt64?
 
   init(_ response: TuningResponse) {
+    nodeID = response.nodeID == 0 ? nil : response.nodeID
     settings = response.settings
     peers = response.peers.map { Peer(peer: $0.peer, settings: $0.settings) }
     sessions = Int(response.sessions)
@@ -192,6 +195,9 @@ public struct ServerTunables: Sendable {
 }
 
 extension StreamDiffClient {
+  /// The server of the latest call.
+  package var address: ServerAddress { connection.server }
+
   /// Reads the tunables that hold for `peer`; `nil`: for all.
   public func tuning(peer: String?) async throws(ClientFailure) -> ServerTunables {
     let response: TuningResponse = try await call("Tuning/Get", GetTuningRequest(peer: peer ?? ""))

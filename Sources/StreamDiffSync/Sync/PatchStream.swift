@@ -10,6 +10,8 @@ package enum PatchStream {
   private static let checksumBytes = 4
   /// How long a sender waits for the settings that a receiver requests right behind its hello.
   private static let settingsWait = Duration.seconds(1)
+  /// Patches that are sent sooner go without reports, which would add much to their few bytes.
+  private static let reportDelay: Duration = .milliseconds(250)
   /// How often a side shows that it is still encoding or decoding. Its peer takes a minute of silence for a failure.
   package static let signInterval = Duration.seconds(3)
   /// The longest chain that a receiver takes. It keeps a file open for each patch.
@@ -38,7 +40,14 @@ package enum PatchStream {
     }
     try await withThrowingTaskGroup(of: Void.self) { group in
       defer { group.cancelAll() }
-      group.addTask { try await adaptation.run(transport.link) { _ in } }
+      let (reports, reportInput) = AsyncStream<AdaptationReport>.makeStream(
+        bufferingPolicy: .bufferingNewest(1))
+      group.addTask {
+        try await adaptation.run(transport.link) { report in
+          if let report, adaptation.now >= reportDelay { reportInput.yield(report) }
+        }
+      }
+      group.addTask { for await report in reports { try await transport.send(.report(report)) } }
       group.addTask {
         while let message = try await transport.receive() {
           if case .hint(let hint) = message { adaptation.receive(hint) }
@@ -76,8 +85,7 @@ package enum PatchStream {
       defer { skipped = max(0, skipped - patch.byteCount) }
       for offset in stride(from: skipped, to: patch.byteCount, by: readBytes) {
         for part in parts(of: try await read(patch, from: offset)) {
-          try await adaptation.flow.wait(toSend: part.count + SessionLimits.chunkEnvelope)
-          try await transport.send(message(part))
+          try await adaptation.sendPatchPart(of: part.count) { try await transport.send(message(part)) }
           meter.payloadBytes.add(part.count)
           meter.plainBytes.add(part.count)
         }

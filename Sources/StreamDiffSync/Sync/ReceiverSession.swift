@@ -29,6 +29,14 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
       outgoing.add(.hint(hint))
     }
 
+    /// The first recommendation travels with the credit, which follows the first operations.
+    mutating func hint(_ recommended: SenderGuide.Recommendation) {
+      let before = hint
+      hint.recommendedChunk = UInt32(clamping: recommended.chunk)
+      hint.recommendedLevel = recommended.level
+      if hint != before, hint.credit > 0 { outgoing.add(.hint(hint)) }
+    }
+
     mutating func hint(_ pace: ReceiverPace) {
       (hint.decodeBytesPerSecond, hint.applyBytesPerSecond) = (pace.decode, pace.apply)
       outgoing.add(.hint(hint))
@@ -174,7 +182,9 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
     case .signatureRequest(let request):
       let deltas = try deltas()
       try await enqueue(.signatures(try await pool.run { try deltas.signatures(for: request) }))
-    case .report(let report): meter.update(report: report)
+    case .report(let report):
+      decoder.guide = nil
+      meter.update(report: report)
     default: break
     }
     try await perform(actions)
@@ -182,6 +192,7 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
 
   private func receive(_ chunk: Chunk, _ decoder: ChunkDecoder) async throws {
     let bytes = Int(chunk.header.plainLength)
+    await guideSender(after: chunk, decoder)
     let begun = decoder.now
     let parts = try decoder.decode(chunk, takesDeltas: state.withLock { $0.deltas != nil })
     let decoded = decoder.now
@@ -193,12 +204,24 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
     }
     let now = decoder.now
     meter.plainBytes.add(bytes)
-    if !transport.hasLocalChunks { meter.payloadBytes.add(chunk.payload.count) }
+    if !transport.hasLocalChunks { meter.count(travelling: chunk) }
     if resumeState.arrived(bytes) { requestSettings() }
     if decoder.pace.took(bytes, decoding: decoded - begun, applying: now - decoded, now: now) {
       let pace = decoder.pace
       state.update { $0.hint(pace) }
     }
+  }
+
+  /// Makes a server recommend settings to a sender that has not shown a controller.
+  private func guideSender(after chunk: Chunk, _ decoder: ChunkDecoder) async {
+    guard transport.endsByReturning, !transport.hasLocalChunks,
+      decoder.guide?.arrived(chunk, now: decoder.now) == true
+    else { return }
+    let ping = await transport.link?.sample(measuring: true).roundTrip?.time
+    let bounds = AdaptationBounds(options.tuning.settings)
+    guard let recommended = decoder.guide?.recommend(within: bounds, ping: ping) else { return }
+    if let report = decoder.guide?.report { meter.update(report: report) }
+    state.update { $0.hint(recommended) }
   }
 
   private func operations(of part: PatchPart) async throws -> OperationRun {
@@ -341,6 +364,8 @@ private final class ChunkDecoder {
   /// Made with the first chunk.
   private var reader: ChunkReader?
   var pace = ReceiverPace()
+  /// `nil` once the sender has reported on its own controller.
+  var guide: SenderGuide? = SenderGuide()
   private let start = ContinuousClock.now
 
   init(firstOrdinal: Ordinal) { self.firstOrdinal = firstOrdinal }

@@ -42,7 +42,24 @@ public final class SendGovernor: Sendable {
   private let state = AsyncCondition(State())
   private let commitCount = Count()
 
-  public init(time: Time = .continuous) { self.time = time }
+  /// The governor that this one's sessions obey too. It applies their own caps.
+  private let outer: SendGovernor?
+
+  public init(time: Time = .continuous) {
+    self.time = time
+    outer = nil
+  }
+
+  /// Makes a governor for a part of the sessions of `outer`.
+  package init(within outer: SendGovernor) {
+    time = outer.time
+    self.outer = outer
+  }
+
+  /// Limits what the sessions of this governor send together.
+  package func limitSum(to rate: ByteRate?) {
+    update { state, now in state.governor.limitSum(to: rate, now: now) }
+  }
 
   /// Bytes per second of all sessions together while they are slowed for commits; `nil` while they are not.
   public var rate: Double? { state.withLock { $0.governor.rate } }
@@ -69,15 +86,18 @@ public final class SendGovernor: Sendable {
 
   /// - Returns: the session's flow, until it leaves or is released.
   func join(rateMax: ByteRate?) -> Flow {
-    Flow(self, state.withLock { $0.governor.join(rateMax: rateMax, now: time.now()) })
+    let own = state.withLock { $0.governor.join(rateMax: outer == nil ? rateMax : nil, now: time.now()) }
+    return Flow(self, own, outer: outer?.join(rateMax: rateMax))
   }
 
   /// What one session sends. Used by one task at a time.
   final class Flow: Sendable {
     private let governor: SendGovernor
     private let flow: Governor.Flow
+    private let outer: Flow?
 
-    fileprivate init(_ governor: SendGovernor, _ flow: Governor.Flow) {
+    fileprivate init(_ governor: SendGovernor, _ flow: Governor.Flow, outer: Flow?) {
+      self.outer = outer
       (self.governor, self.flow) = (governor, flow)
     }
 
@@ -85,18 +105,30 @@ public final class SendGovernor: Sendable {
 
     /// Returns when so many bytes may be sent.
     /// - Throws: `CancellationError` when the flow has left.
-    func wait(toSend bytes: Int) async throws { try await governor.wait(flow, toSend: bytes) }
+    func wait(toSend bytes: Int) async throws {
+      try await outer?.wait(toSend: bytes)
+      try await governor.wait(flow, toSend: bytes)
+    }
 
     /// Changes the cap, also for what waits now.
     func change(rateMax: ByteRate?) {
+      if let outer { return outer.change(rateMax: rateMax) }
       governor.update { state, now in state.governor.change(flow, rateMax: rateMax, now: now) }
     }
 
     /// What has limited the flow since this was last called.
     func takeThrottle() -> Governor.Throttle? { governor.state.withLock { $0.governor.takeThrottle(flow) } }
 
+    /// The same in the words of a report, with the outer governor's limits.
+    func takeThrottleNote() -> String? {
+      guard let outer else { return takeThrottle().map { $0 == .rateMax ? "at rate-max" : "governed" } }
+      let own = takeThrottle().map { _ in "at server-rate-max" }
+      return outer.takeThrottleNote() ?? own
+    }
+
     /// Ends the flow, and a wait.
     func leave() {
+      outer?.leave()
       governor.update { state, _ in
         state.governor.leave(flow)
         state.waiting[flow] = nil

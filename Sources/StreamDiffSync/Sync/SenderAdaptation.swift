@@ -29,6 +29,7 @@ final class SenderAdaptation: Sendable {
     var peerTakesSnappy = false
     /// Number of the last round trip that an observation has included.
     var roundTrip: UInt64 = 0
+    var advice: Set<LinkAdvice> = []
     var waiting: (reason: WaitReason, since: ContinuousClock.Instant)?
 
     mutating func countWait() {
@@ -81,6 +82,7 @@ final class SenderAdaptation: Sendable {
   var deltaEffort: DeltaEffort { state.withLock { $0.controller.deltaEffort } }
   var leastDeltaShare: Double { state.withLock { $0.controller.leastDeltaShare } }
   var patchEffort: PatchEffort { state.withLock { $0.controller.patchEffort } }
+  var highestLevel: Int32 { state.withLock { $0.controller.settings.levelMax } }
   var wantsMemberPatches: Bool { state.withLock { $0.controller.wantsMemberPatches } }
 
   func deltaRefinement(changedBytes: Int) -> DeltaRefinement {
@@ -100,6 +102,13 @@ final class SenderAdaptation: Sendable {
       state.tally.payloadBytes += payloadBytes
       state.tally.encodeTime += time
     }
+  }
+
+  /// Sends a part of a patch within the rate limits. The controller learns how long that takes, but nothing about its codec.
+  func sendPatchPart(of bytes: Int, _ send: () async throws -> Void) async throws {
+    state.withLock { $0.tally.chunks += 1 }
+    try await wait(for: .rate) { try await flow.wait(toSend: bytes + SessionLimits.chunkEnvelope) }
+    try await wait(for: .room, send)
   }
 
   /// What the sending task waits for: room to send, credit of the receiver, or operations of the source.
@@ -175,6 +184,8 @@ final class SenderAdaptation: Sendable {
   func run(
     _ link: ConnectionLink?, decided: @Sendable (AdaptationReport?) -> Void
   ) async throws {
+    link?.holdCongestion()
+    defer { link?.releaseCongestion() }
     // The first PING leaves before anything that it would have to queue behind: the distance tells how to begin.
     var (idleSamples, pause, next) = (0, Duration.zero, Self.firstInterval)
     while true {
@@ -216,6 +227,7 @@ final class SenderAdaptation: Sendable {
       var observation = exchange(&state.tally, with: Observation())
       observation.time = now
       observation.link = sample?.kernel
+      state.advice.formUnion(sample?.advice ?? [])
       if let roundTrip = sample?.roundTrip, roundTrip.number != state.roundTrip {
         state.roundTrip = roundTrip.number
         observation.pingRTT = roundTrip.time
@@ -232,14 +244,15 @@ final class SenderAdaptation: Sendable {
 
   /// - Returns: the report to send now, if one is due.
   private func report(_ observation: Observation, _ state: inout State) -> AdaptationReport? {
-    let throttle = flow.takeThrottle().map { $0 == .rateMax ? "at rate-max" : "governed" }
+    let throttle = flow.takeThrottleNote()
     let limit = resumeState.chunkLimit.map {
       "connections ended before chunks over \(ByteSize(UInt64($0))) got through"
     }
-    let report = AdaptationReport(
+    var report = AdaptationReport(
       of: state.controller,
       notes: [throttle ?? state.controller.limit.text, state.refusal?.reason, limit].compactMap(\.self),
       rejected: state.rejected)
+    report.advice = state.advice
     meter.update(report: report)
     return state.reports.shouldSend(report, after: observation) ? report : nil
   }
@@ -285,7 +298,7 @@ public final class CongestionRefusals: Sendable {
   }
 
   /// - Parameter reason: in the system's words.
-  func report(_ control: CongestionControl, _ reason: String) {
+  package func report(_ control: CongestionControl, _ reason: String) {
     let isNew = reported.withLock { $0.insert(Refusal(control: control, reason: reason)).inserted }
     if isNew { onRefusal(control.rawValue, reason) }
   }

@@ -390,7 +390,7 @@ final class SenderSession: Sendable {
       try await adaptation.wait(for: .credit) { try await waitForCredit(bytes, lastOrdinal) }
     }
     options.meter.plainBytes.add(bytes)
-    options.meter.payloadBytes.add(chunk.payload.count)
+    options.meter.count(travelling: chunk)
     options.resumeState.sent(chunk.sequence)
     options.resumeState.sending(chunk: bytes)
     try await adaptation.wait(for: .rate) {

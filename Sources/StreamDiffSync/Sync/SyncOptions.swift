@@ -168,6 +168,9 @@ public final class SyncMeter: Sendable {
   private let currentRound = Atomic<Int>(1)
   private let flight = Atomic<Int>(0)
   private let currentReport = Mutex<AdaptationReport?>(nil)
+  private let start = ContinuousClock.now
+  private let summary: Mutex<ControllerSummary> = Mutex(ControllerSummary())
+  private let reportListener = SharedClosure<@Sendable (AdaptationReport) -> Void>()
   private let latest = Mutex<(hello: Hello?, deadlines: DeadlineSummary?)>((nil, nil))
 
   public init() {}
@@ -198,9 +201,27 @@ public final class SyncMeter: Sendable {
   /// How the sender sends; `nil` before it has said so.
   public var report: AdaptationReport? { currentReport.withLock { $0 } }
   func update(report: AdaptationReport) {
+    summary.withLock { $0.add(report, now: .now - start) }
+    reportListener.current?(report)
     guard let last = currentReport.withLock({ exchange(&$0, with: report) }) else { return }
     if last.chunk != report.chunk { chunkChanges.add(1) }
     if last.encoding != report.encoding { encodingChanges.add(1) }
+  }
+
+  /// Replaces the listener that gets each report, on any thread.
+  package func onReport(_ listener: @escaping @Sendable (AdaptationReport) -> Void) {
+    reportListener.set(listener)
+  }
+
+  /// Counts a chunk that travels.
+  func count(travelling chunk: Chunk) {
+    payloadBytes.add(chunk.payload.count)
+    summary.withLock { $0.add(chunk: chunk.header.codec) }
+  }
+
+  /// See `ControllerSummary.text`.
+  var controllerSummary: String? {
+    summary.withLock { $0 }.text(contentBytes: rebuiltBytes, payloadBytes: payloadBytes.value)
   }
 }
 

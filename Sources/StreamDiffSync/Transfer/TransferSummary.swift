@@ -27,6 +27,8 @@ public struct TransferSummary: Sendable {
   public internal(set) var deadlinesNotCarried = 0
   /// Whether the entries are the files and links of a directory.
   package internal(set) var countsFiles = false
+  /// How the data was sent and what limited it; `nil` for a short transfer.
+  package internal(set) var controller: String?
 }
 
 extension SyncOutcome {

@@ -9,13 +9,14 @@ struct TuningService: Sendable {
 
   let tuning: ServerTuning
   let pool: ReadPool
+  let node: NodeID
 
   var router: RPCRouter { RPCRouter(["/\(Self.name)/Get": .unary(get), "/\(Self.name)/Set": .unary(set)]) }
 
   @Sendable private func get(_ call: UnaryCall) {
     do {
       let request = try GetTuningRequest(decoding: call.request)
-      call.respond(Self.response(tuning.table, try Self.peer(request.peer)).encode())
+      call.respond(response(tuning.table, try Self.peer(request.peer)).encode())
     } catch {
       call.fail(Self.status(error))
     }
@@ -30,7 +31,7 @@ struct TuningService: Sendable {
       let isTaken = pool.submit {
         do {
           let reached = try tuning.apply(change, isPersistent: request.isPersistent, caller: call.peer)
-          var response = Self.response(tuning.table, change.peer)
+          var response = self.response(tuning.table, change.peer)
           response.sessions = UInt32(clamping: reached)
           call.respond(response.encode())
         } catch {
@@ -48,10 +49,11 @@ struct TuningService: Sendable {
     text.isEmpty ? nil : try TuningPeer(text)
   }
 
-  private static func response(_ table: TuningTable, _ peer: TuningPeer?) -> TuningResponse {
+  private func response(_ table: TuningTable, _ peer: TuningPeer?) -> TuningResponse {
     let settings = table.settings(for: peer)
     var response = TuningResponse(
       settings: Tunable.allCases.map { Setting(name: $0.rawValue, value: settings.text(of: $0)) })
+    response.nodeID = node.rawValue
     if peer == nil {
       response.peers = table.peers.map { .init(peer: $0.description, settings: table.settings(setFor: $0)) }
     }

@@ -1,6 +1,7 @@
 import NIOCore
 import StreamDiffCore
 import StreamDiffReplica
+import StreamDiffSync
 import StreamDiffTransport
 import StreamDiffWire
 import Synchronization
@@ -19,7 +20,9 @@ final class LeaderForwarding: Sendable {
   private static let maximumRelays: Int = 64
   /// How long a further stream waits for a place.
   private static let relayWait: Duration = .seconds(20)
-  private static let connectTimeout: Duration = .seconds(2)
+  /// After so long, an attempt to connect goes on only while its target is still the leader.
+  private static let leaderCheckDelay: Duration = .seconds(2)
+  private static let leaderCheckInterval: Duration = .milliseconds(100)
   /// The request's fields that describe one hop.
   private static let hopFields: Set<String> = [
     Redirect.request.name, Redirect.relayField, Redirect.groupField, Caller.header, "traceparent",
@@ -35,12 +38,17 @@ final class LeaderForwarding: Sendable {
   }
 
   private let dialer: Dialer
+  private let bulk: BulkStreams
+  private let currentLeader = SharedClosure<@Sendable () -> ServerAddress?>()
   private let state = Mutex(State())
   private let scans = AsyncCondition(0)
   private let relays: AsyncCondition<Int> = AsyncCondition(0)
   private let forwarded: Count = Count()
 
-  init(dialer: Dialer) { self.dialer = dialer }
+  init(dialer: Dialer, bulk: BulkStreams) {
+    self.dialer = dialer
+    self.bulk = bulk
+  }
 
   /// Where to forward a call that failed here with `error`; `nil` if the client gets that error.
   static func target(after error: RPCError, _ metadata: Metadata) -> Redirect? {
@@ -123,8 +131,12 @@ final class LeaderForwarding: Sendable {
         "this member relays \(Self.maximumRelays) streams to the leader, which is its limit: try again later"
       throw RPCError.status(GRPCStatus(.unavailable, message), trailers: RPCError.notApplied)
     }
+    bulk.govern(responsesOf: stream)
+    defer { stream.govern(by: nil) }
     try await withCall(like: stream, to: target) {
-      try await StreamRelay(client: stream, opening: opening, connection: $0, leader: $1).run()
+      bulk.steer($1.link, to: target.leader.description)
+      let flow = bulk.flow(toMember: target.leader.description)
+      try await StreamRelay(client: stream, opening: opening, connection: $0, leader: $1, flow: flow).run()
     }
   }
 
@@ -179,14 +191,41 @@ final class LeaderForwarding: Sendable {
     return Metadata(fields: identity + received.fields.filter { !Self.hopFields.contains($0.name) })
   }
 
+  func follow(_ replica: Replica) {
+    currentLeader.set { [weak replica] in
+      replica?.redirect.flatMap { Redirect(RPCError(mapping: $0)) }?.leader
+    }
+  }
+
+  /// A distant leader gets the full timeout. One that has failed is given up as soon as the group has noticed that.
   func connect(to target: Redirect) async throws -> RPCClient {
+    try await withThrowingTaskGroup(of: RPCClient.self) { group in
+      defer { group.cancelAll() }
+      group.addTask { try await self.dial(target) }
+      group.addTask { [currentLeader] in
+        try await Task.sleep(for: Self.leaderCheckDelay)
+        while currentLeader.current?() == target.leader {
+          try await Task.sleep(for: Self.leaderCheckInterval)
+        }
+        throw RPCError.unreachable("\(target.leader) does not respond")
+      }
+      guard let leader = try await group.next() else { throw CancellationError() }
+      return leader
+    }
+  }
+
+  private func dial(_ target: Redirect) async throws -> RPCClient {
     var limits = RPCLimits()
     limits.keepaliveInterval = .seconds(1)
     limits.keepaliveTimeout = .seconds(4)
     limits.concurrentCalls = .init(Int32.max)  // `maximumCalls` is the bound
-    let leader = try await dialer.connect(to: target.leader, limits: limits, timeout: Self.connectTimeout)
+    let leader = try await dialer.connect(to: target.leader, limits: limits, redials: true)
     // A call that a frozen leader's kernel has accepted would have an unknown outcome.
-    await leader.untilGreeted(timeout: Self.connectTimeout)
+    await withTaskCancellationHandler {
+      _ = await leader.untilGreeted(timeout: Dialer.connectTimeout)
+    } onCancel: {
+      leader.abort()
+    }
     leader.attach(target.metadata)
     return leader
   }

@@ -22,6 +22,7 @@ final class ServerTuning: Sendable {
   private let logger: Logger
   /// Shared by all sessions.
   let refusals: CongestionRefusals
+  let advice: AdviceBoard
   private let state: Mutex<State>
   /// Called with what now holds for the server itself.
   private let onChange = SharedClosure<@Sendable (AdaptationSettings) -> Void>()
@@ -36,6 +37,7 @@ final class ServerTuning: Sendable {
   ) throws {
     path = "\(directory)/\(DataDirectory.tunablesName)"
     (self.fileSystem, self.logger) = (fileSystem, logger)
+    advice = AdviceBoard(logger: logger)
     refusals = CongestionRefusals { control, reason in
       logger.warning(
         "the system refuses a congestion control, and keeps its own",

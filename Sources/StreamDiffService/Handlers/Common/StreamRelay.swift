@@ -1,4 +1,5 @@
 import NIOCore
+import StreamDiffSync
 import StreamDiffTransport
 import StreamDiffWire
 
@@ -10,6 +11,8 @@ struct StreamRelay: Sendable {
   /// Carries no other call.
   let connection: RPCClient
   let leader: ClientStream
+  /// Governs the requests.
+  let flow: BulkFlow
 
   func run() async throws {
     do {
@@ -45,6 +48,7 @@ struct StreamRelay: Sendable {
     var next = opening.request
     if next == nil { next = try await client.next() }
     while let message = next {
+      try await flow.wait(toSend: message.readableBytes)
       // If the leader has ended the call, its status follows its last responses.
       do { try await leader.send(message) } catch { return }
       next = try await client.next()

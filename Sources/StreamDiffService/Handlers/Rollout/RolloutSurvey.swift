@@ -211,7 +211,7 @@ extension Dialer {
     guard let address = ServerAddress(address), address.port > 0 else {
       throw ClientFailure(.unreachable, "its address is unknown")
     }
-    let peer = try await connect(to: address, limits: RPCLimits(), timeout: .seconds(2))
+    let peer = try await connect(to: address, redials: true)
     peer.attach(Metadata(fields: [HeaderField(Redirect.groupField, "\(group)")]))
     return peer
   }

@@ -89,6 +89,9 @@ struct MirrorService: Sendable {
         defer { tuning.end(number) }
         options.governor = governor
         options.refusals = tuning.refusals
+        options.meter.onReport { [advice = tuning.advice, peer = call.peer] in
+          advice.note($0, peer: peer, isSending: isSending)
+        }
         try await body(start, stream, options)
       }
     } catch {

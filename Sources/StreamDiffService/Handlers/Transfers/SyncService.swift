@@ -16,7 +16,9 @@ struct SyncService: Sendable {
   let registry: SyncRegistry
   let tuning: ServerTuning
   let traces: TraceDirectory?
+  /// For repairs.
   let governor: SendGovernor
+  let clientGovernor: SendGovernor
   let snapshots: SnapshotKeeper
   let reads: ReadGate
   /// The pulls of a fleet all ask about the same root.
@@ -44,6 +46,7 @@ struct SyncService: Sendable {
       }
       if opening.awaitsTurn { return try await awaitTurn(opening) }
       let meter = SyncMeter()
+      follow(meter, of: stream.peer, opening)
       let timeout = IdleTimeout()
       let ticket = try registry.add(
         read == nil ? .other : opening.role == .receiver ? .pull : .comparison, peer: stream.peer,
@@ -96,6 +99,15 @@ struct SyncService: Sendable {
     }
   }
 
+  private func follow(_ meter: SyncMeter, of peer: String, _ hello: Hello) {
+    let isSending = hello.role == .receiver
+    meter.onReport { [advice = tuning.advice, patches = replica.patches] report in
+      advice.note(report, peer: peer, isSending: isSending)
+      // The patch for a push is encoded before its session has ended.
+      if !isSending { patches.note(report, of: peer) }
+    }
+  }
+
   private func transport(
     for hello: Hello, on stream: ServerStream, _ tuning: SessionTuning, timeout: IdleTimeout
   )
@@ -105,7 +117,7 @@ struct SyncService: Sendable {
     guard hello.role == .sender, !hello.isCompareOnly else { return transport }
     transport.knownLink = replica.patches.link(to: stream.peer)
     if hello.patchOffer != nil, !tuning.settings.wantsFewestBytes {
-      transport.patchEffort = replica.patches.effort(for: hello.keyspace)
+      transport.patchEffort = replica.patches.effort(for: hello.keyspace, pusher: stream.peer)
     }
     return transport
   }
@@ -245,7 +257,8 @@ struct SyncService: Sendable {
     (options.meter, options.tuning) = (meter, tuning)
     options.trace = trace?.trace
     options.knownLink = replica.patches.link(to: transport.peer)
-    (options.governor, options.refusals) = (governor, self.tuning.refusals)
+    options.governor = hello.mark == .zero ? clientGovernor : governor
+    options.refusals = self.tuning.refusals
     var transport = transport
     var sent: ReplicaContent = source
     sent.hashesPacked = hello.pullRequest == nil

@@ -111,7 +111,10 @@ struct PatchEncoding {
           from: InterruptibleContent(content: old.readInFileOrder, check: step),
           to: InterruptibleContent(content: new.readInFileOrder, check: step),
           kind: job.keyspace.kind, abilities: key.abilities, omitting: job.omitted)
-        if isAwaited, job.origin != .mirror { encoder.effort = keeper.effort(for: job.keyspace.name) }
+        if isAwaited, job.origin != .mirror {
+          let effort = keeper.effort(for: job.keyspace.name)
+          encoder.effort = { effort }
+        }
         encoder.usesSpareCores = { isAwaited }
         if let fetched = try fetch(key, like: encoder, check) {
           (patch, counter) = (fetched.patch, keeper.counts.fetched)

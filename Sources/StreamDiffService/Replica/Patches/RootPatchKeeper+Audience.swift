@@ -6,7 +6,7 @@ import Synchronization
 extension RootPatchKeeper {
   func link(to peer: String) -> KnownLink? { audience.withLock { $0.link(to: Self.host(of: peer)) } }
 
-  /// - Parameter report: the last one of a session's sender, on either side.
+  /// - Parameter report: the latest one of a session's sender, on either side.
   func note(_ report: AdaptationReport?, of peer: String) {
     guard let link = report.flatMap(KnownLink.init) else { return }
     audience.withLock { $0.note(link, to: Self.host(of: peer)) }
@@ -18,11 +18,14 @@ extension RootPatchKeeper {
     }
   }
 
-  func effort(for keyspace: KeyspaceName) -> PatchEffort {
+  /// - Parameter pusher: the peer that encodes the patch, unless this server does.
+  func effort(for keyspace: KeyspaceName, pusher: String? = nil) -> PatchEffort {
     let watchers = replica.changes.withBuffer { $0.watchers(of: keyspace) }
     let members = max(1, replica.status.members?.members.count ?? 1)
     return audience.withLock {
-      $0.effort(for: keyspace, watchers: watchers, members: members, now: .now - started)
+      $0.effort(
+        for: keyspace, watchers: watchers, members: members, pusher: pusher.map(Self.host),
+        now: .now - started)
     }
   }
 

@@ -138,8 +138,9 @@ final class PushPatchSender: Sendable {
       progress.withLock { $0.reusedBytes += frame.contentBytes - frame.bytes.count }
       for part in PatchStream.parts(of: frame.bytes) {
         guard base.action == .send else { return false }
-        try await adaptation.flow.wait(toSend: part.count + SessionLimits.chunkEnvelope)
-        try await transport.send(PatchStream.message(part))
+        try await adaptation.sendPatchPart(of: part.count) {
+          try await transport.send(PatchStream.message(part))
+        }
         options.meter.payloadBytes.add(part.count)
         options.meter.plainBytes.add(part.count)
         options.meter.stage.advance(.sendingPatch, by: frame.contentBytes * part.count / frame.bytes.count)
@@ -289,7 +290,8 @@ final class PushPatchSender: Sendable {
     try await pool.run { [self] in
       var encoder = try RootPatchEncoder(
         from: old, to: source, kind: kind, abilities: receiver.patchAbilities, omitting: omitted)
-      if receiver.patchEffort == .quick { encoder.effort = adaptation.patchEffort }
+      if receiver.patchEffort == .quick { encoder.effort = { adaptation.patchEffort } }
+      encoder.highestLevel = adaptation.highestLevel
       let isLong = kind == .directory && source.tree.count - 2 * source.countedEntries > 1 << 20
       let lacksLongLists = isLong && !receiver.patchAbilities.contains(.longLists)
       base.step(.encoding(contentBytes: encoder.header.putBytes, lacksLongLists: lacksLongLists))

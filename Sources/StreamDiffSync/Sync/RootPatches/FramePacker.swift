@@ -46,7 +46,7 @@ struct FramePacker {
   /// The search must add so much to the first guess before a frame is compressed again.
   private static let leastFoundBytes: Int = 8 << 10
 
-  private let level: Int32
+  var level: Int32
   private let abilities: PatchAbilities
   private let search: BaseSearch?
   private var budget: SearchBudget?

@@ -45,7 +45,8 @@ struct RootPatchBuilder {
   private(set) var needs: PatchAbilities = []
   private(set) var sampling: Sampling?
   private let target: RootPatchContent
-  private let level: Int32
+  /// Asked for each frame.
+  private let level: () -> Int32
   private let write: Write
   private var writer: RootPatchFrameWriter
   private var packer: FramePacker
@@ -77,11 +78,11 @@ struct RootPatchBuilder {
   }
 
   init(
-    _ header: RootPatchHeader, base: RootPatchContent, target: RootPatchContent, level: Int32,
+    _ header: RootPatchHeader, base: RootPatchContent, target: RootPatchContent, level: @escaping () -> Int32,
     abilities: PatchAbilities, search: BaseSearch?, sampling: Sampling? = nil, write: @escaping Write
   ) {
     self.sampling = sampling
-    packer = FramePacker(level: level, abilities: abilities, search: search)
+    packer = FramePacker(level: level(), abilities: abilities, search: search)
     (self.base, self.target, self.level, self.write) = (base, target, level, write)
     writer = RootPatchFrameWriter(after: header)
   }
@@ -173,6 +174,7 @@ struct RootPatchBuilder {
     guard data.count == frame.dataBytes else {
       throw SyncLocalError(.sourceChanged, "values do not have the sizes that their records announce")
     }
+    packer.level = level()
     // While the search follows moved content, the first guess is rarely needed.
     let attempt =
       data.isEmpty || packer.isFollowing
@@ -194,7 +196,7 @@ struct RootPatchBuilder {
     plan.references = packed?.references.planned ?? []
     needs.formUnion(packed?.needs ?? [])
     let bytes = try writer.frame(
-      plan: plan.encoded, data: input.data, packedData: packed?.bytes ?? [], level: level)
+      plan: plan.encoded, data: input.data, packedData: packed?.bytes ?? [], level: packer.level)
     progress.output = bytes.count
     try write(bytes, progress)
   }

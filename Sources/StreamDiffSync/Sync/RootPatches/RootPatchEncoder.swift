@@ -11,8 +11,9 @@ package struct RootPatchEncoder {
   /// The files whose changes the first pass sums up, in about 5 MiB. Those of further files are read again.
   private static let summedFiles: Int = 16 << 10
 
-  /// Decides the level unless a call names one.
-  package var effort: PatchEffort = .thorough
+  /// Decides the level of each frame, up to `highestLevel`, unless a call names one.
+  package var effort: () -> PatchEffort = { .thorough }
+  package var highestLevel: Int32 = .max
   /// Asked for each frame. The bytes of the patch do not depend on the answers.
   package var usesSpareCores: () -> Bool = { true }
   package let header: RootPatchHeader
@@ -130,7 +131,9 @@ package struct RootPatchEncoder {
   ) -> RootPatchBuilder {
     var builder = RootPatchBuilder(
       header, base: old, target: new,
-      level: level ?? RootPatchPolicy.level(forPutBytes: header.putBytes, effort: effort),
+      level: {
+        level ?? min(highestLevel, RootPatchPolicy.level(forPutBytes: header.putBytes, effort: effort()))
+      },
       abilities: abilities, search: search, sampling: sampling, write: write)
     builder.usesSpareCores = usesSpareCores
     return builder

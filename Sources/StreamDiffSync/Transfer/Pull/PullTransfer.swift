@@ -315,6 +315,7 @@ struct PullTransfer {
     let meter = SyncMeter()
     var sync = SyncOptions(keyspace: keyspace, kind: sink.kind, session: .random())
     sync.meter = meter
+    AdviceNotice.follow(meter, isSending: false, to: observer)
     sync.handshake = options.handshake
     sync.tuning = SessionTuning(requested: options.requestedSettings)
     sync.exclusionsThere = rules.exclusions
@@ -356,7 +357,8 @@ struct PullTransfer {
       let summary = TransferSummary(
         mode: isEqual ? .equal : sink.before.tree.count == 0 ? .full : .merkle, entriesTotal: there.entries,
         entriesChanged: there.changed, conflicts: 0, bytesLogical: there.bytes,
-        bytesReused: meter.reusedBytes.value, root: there.root, countsFiles: sink.kind == .directory)
+        bytesReused: meter.reusedBytes.value, root: there.root, countsFiles: sink.kind == .directory,
+        controller: meter.controllerSummary)
       return PullResult(
         summary: summary, deleted: there.deleted, renamed: there.renamed, skipped: there.skipped,
         skippedCount: there.skippedCount, hasSkippedFiles: there.skippedCount > 0, patches: outcome.patches,

@@ -25,6 +25,7 @@ struct PushAttempt {
     self.early = early
     log = early?.log ?? PlanSummary(local.kind, listsChanges: options.isCompareOnly)
     meter = early?.options.meter ?? SyncMeter()
+    AdviceNotice.follow(meter, isSending: true, to: observer)
   }
 
   var hasBegun: Bool { session != nil }
@@ -80,7 +81,7 @@ struct PushAttempt {
       bytesReused: meter.reusedBytes.value,
       root: outcome.position.content.root,
       deadlinesNotCarried: local.carriesDeadlines ? 0 : meter.peer?.deadlines?.count ?? 0,
-      countsFiles: local.kind == .directory)
+      countsFiles: local.kind == .directory, controller: meter.controllerSummary)
     return PushResult(
       summary: summary, deleted: log.deleted, comparedAt: log.comparedAt, index: outcome.position.index,
       differing: differing, stillDiffers: stillDiffers, unread: local.unread, refusal: refusal,

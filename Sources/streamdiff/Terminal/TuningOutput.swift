@@ -1,0 +1,63 @@
+import StreamDiffCore
+import StreamDiffService
+
+/// What `tune` prints for one member.
+struct TuningOutput {
+  let tuning: ServerTunables
+  /// The address to which the command has connected.
+  let address: String
+  let peer: String?
+  let isChange: Bool
+
+  var member: String { tuning.nodeID.map { "node \($0) at \(address)" } ?? address }
+
+  var table: String {
+    let defaults = AdaptationSettings()
+    let rows = tuning.settings.map { setting in
+      let tunable = Tunable(rawValue: setting.name)
+      let usual = tunable.map(defaults.text) ?? setting.value
+      return [
+        printable(setting.name.utf8), printable(setting.value.utf8),
+        usual == setting.value ? "" : "* (default: \(usual))", tunable?.purpose ?? "", tunable?.values ?? "",
+      ]
+    }
+    let heads = ["NAME", peer.map { "FOR \($0)" } ?? "VALUE", "CHANGED", "MEANING", "TAKES"]
+    return (TextTable.lines([heads] + rows) + peerLines + [isChange ? outcome : "settings of \(member)"])
+      .joined(separator: "\n")
+  }
+
+  /// One line with the settings that differ from the defaults, and those of single peers below it.
+  var brief: String {
+    let defaults = AdaptationSettings()
+    let changed = tuning.settings.filter { Tunable(rawValue: $0.name).map(defaults.text) != $0.value }
+    let settings = changed.isEmpty ? "all defaults" : Self.text(changed)
+    return (["\(isChange ? outcome : member); \(settings)"] + peerLines.map { "  \($0)" }).joined(
+      separator: "\n")
+  }
+
+  private var outcome: String { "changed \(member); open sessions reached: \(tuning.sessions)" }
+
+  private var peerLines: [String] {
+    tuning.peers.map { "for \(printable($0.peer.utf8)): \(Self.text($0.settings))" }
+  }
+
+  private static func text(_ settings: [Setting]) -> String {
+    settings.map { "\(printable($0.name.utf8))=\(printable($0.value.utf8))" }.joined(separator: " ")
+  }
+
+  var json: JSON {
+    let peers = tuning.peers.map {
+      JSON.object([("peer", .string($0.peer)), ("settings", Self.json($0.settings))])
+    }
+    return .object([
+      ("peer", peer.map { .string($0) } ?? .null), ("settings", Self.json(tuning.settings)),
+      ("peers", .array(peers)),
+      ("sessions", .number(tuning.sessions)), ("node_id", tuning.nodeID.map { .number($0) } ?? .null),
+      ("address", .string(address)),
+    ])
+  }
+
+  private static func json(_ settings: [Setting]) -> JSON {
+    .object(settings.map { ($0.name, .string($0.value)) })
+  }
+}

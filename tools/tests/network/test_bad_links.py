@@ -1,0 +1,120 @@
+"""What connections do on lossy, slow and long links, between hosts of a lab."""
+
+import random
+import re
+from types import SimpleNamespace
+
+import pytest
+
+from arrivals import counter, sockets
+from background_command import BackgroundCommand
+from host_models import HOSTS
+from hosted_group import HostedServer, SplitGroup
+from lab import Lab, why_not
+from link_transfers import relayed
+from local_files import write_tree
+from streamdiff_tools import run, run_json, wait_until
+
+LOSSY = ("--rate", "4mbit", "--rtt", "40ms", "--loss", "3%")
+
+
+@pytest.fixture(autouse=True)
+def needs_lab():
+    if reason := why_not():
+        pytest.skip(reason)
+
+
+@pytest.fixture
+def source(tmp_path):
+    return write_tree(tmp_path / "source", {"noise": random.Random(1).randbytes(12_000_000)})
+
+
+def serve(tmp_path, lab, source, *flags):
+    """A server on the right that has `source`."""
+    server = HostedServer(lab.right, tmp_path / "data", 1, *flags)
+    server.client_flags = ("--insecure",)
+    with server, lab.right.entered():
+        run("push", source, server=server)
+    return server
+
+
+def client(tmp_path, lab, server, *arguments):
+    return BackgroundCommand(tmp_path, *arguments, "--server", server.address, "--insecure", prefix=lab.left.command())
+
+
+def uses(control, details):
+    return control in details.split()
+
+
+def busiest(sender, receiver, port):
+    """The details of the socket that has sent most."""
+    return max(sockets(sender, receiver, port).values(), key=lambda each: counter(each, "bytes_acked"), default="")
+
+
+@pytest.mark.parametrize("command", [("get", "noise"), ("snapshot", "export", "backup.sdx")], ids=["gets", "export"])
+def test_a_connection_without_a_session_chooses_bbr(tmp_path, monkeypatch, source, command):
+    monkeypatch.chdir(tmp_path)
+    with Lab(*LOSSY) as lab:
+        HOSTS["package"].apply(lab)
+        with serve(tmp_path, lab, source) as server, client(tmp_path, lab, server, *command) as reader:
+            reader.wait_until(lambda: uses("bbr", busiest(lab.right, lab.left, server.port)), "BBR")
+
+
+def test_the_congestion_setting_holds_for_such_a_connection(tmp_path, source):
+    def losses(details):
+        return int(found[1]) if (found := re.search(r"retrans:\d+/(\d+)", details)) else 0
+
+    with Lab(*LOSSY) as lab:
+        HOSTS["bbr"].apply(lab)
+        with (
+            serve(tmp_path, lab, source, "--congestion", "cubic") as server,
+            client(tmp_path, lab, server, "get", "noise") as reader,
+        ):
+            reader.wait_until(lambda: losses(busiest(lab.right, lab.left, server.port)) >= 12, "losses")
+            assert uses("cubic", busiest(lab.right, lab.left, server.port))
+
+
+def test_a_relay_chooses_bbr(tmp_path, source):
+    with Lab(*LOSSY) as lab:
+        HOSTS["package"].apply(lab)
+        with relayed(lab, tmp_path, source) as transfer, transfer.start() as push:
+            push.wait_until(lambda: uses("bbr", busiest(lab.left, lab.right, transfer.port)), "BBR")
+
+
+@pytest.mark.parametrize(
+    ("command", "in_client", "in_server"), [("pull", "the server", "this server"), ("push", "this machine", "the peer")]
+)
+def test_a_usual_host_is_told_how_to_get_bbr(tmp_path, source, command, in_client, in_server):
+    arguments = (tmp_path / "dest",) if command == "pull" else (source, "--keyspace", "other")
+    with Lab(*LOSSY) as lab:
+        HOSTS["usual"].apply(lab)
+        with serve(tmp_path, lab, source) as server, client(tmp_path, lab, server, command, *arguments) as transfer:
+            transfer.wait_until(lambda: "modprobe tcp_bbr" in transfer.stderr.read_text(), "the advice")
+            with lab.right.entered():
+                (row,) = wait_until(lambda: run_json("status", server=server)["advice"], 60, "advice in the status")
+                assert "modprobe tcp_bbr" in run("status", server=server).stdout
+                run("health", server=server)
+            assert row["setting"] == "bbr" and row["peer"].startswith(lab.left.address)
+            assert f"{in_server} does not allow BBR" in row["advice"]
+            assert transfer.stderr.read_text().count(f"{in_client} does not allow BBR") == 1
+            assert server.messages().count("modprobe tcp_bbr") == 1
+
+
+def test_cubic_is_paced_when_it_fills_a_deep_queue(tmp_path, source):
+    def is_paced_near_the_link_rate():
+        found = re.search(r"pacing_rate \d+bps/(\d+)bps", busiest(lab.right, lab.left, server.port))
+        return found and int(found[1]) < 1_300_000
+
+    with Lab("--rate", "1mbit", "--rtt", "20ms", "--queue", "500KB") as lab:
+        HOSTS["usual"].apply(lab)
+        with serve(tmp_path, lab, source) as server, client(tmp_path, lab, server, "pull", tmp_path / "dest") as pull:
+            pull.wait_until(is_paced_near_the_link_rate, "a pacing limit")
+
+
+def test_a_round_trip_of_over_two_seconds_is_no_failure(tmp_path):
+    with Lab("--rtt", "2200ms") as lab, SplitGroup(tmp_path, lab, ("--election", "2s")) as group:
+        far, *near = group.replicas
+        addresses = [member.address for member in near] + [f"{lab.right.address}:1"]
+        with lab.left.entered():
+            run("put", "k", "v", server=SimpleNamespace(address=",".join(addresses), client_flags=("--insecure",)))
+            wait_until(lambda: (group.status(far) or {}).get("applied"), 90, "the distant member to get entries")

@@ -1,0 +1,119 @@
+"""How commands show the controller, and how a server steers a stock sender."""
+
+import queue
+import random
+import re
+
+import grpc
+import pytest
+
+from background_command import BackgroundCommand
+from local_files import write_tree
+from stock_files import module
+from streamdiff_tools import run, run_json, status
+from sync_client import chunk, put_if_absent
+
+# A connection that grpcio has kept would have been measured already.
+OWN_CONNECTION = [("grpc.use_local_subchannel_pool", 1)]
+
+
+@pytest.fixture
+def source(tmp_path):
+    return write_tree(tmp_path / "source", {"text": random.Random(2).randbytes(1_500_000).hex().encode()})
+
+
+def test_a_long_transfer_says_what_limited_it(tmp_path, server, source):
+    line = r"^3\.\d MB as 1\.\d MB, zstd \d+( to \d+)?; the allowed sending rate was the limit \([\d.]+ \w?B/s, "
+    for command in (("push", source), ("pull", tmp_path / "dest")):
+        printed = run(*command, "--rate-max", "500kB", "--level-min", "1", "--codec", "zstd", server=server).stdout
+        assert re.search(line, printed, re.MULTILINE), printed
+        assert printed.splitlines()[-1].startswith("root ")
+
+
+@pytest.mark.usefixtures("all_stubs")
+def test_one_limit_covers_pulls_and_file_reads(tmp_path, server):
+    content = random.Random(3).randbytes(12_000_000)
+    run("push", write_tree(tmp_path / "source", {"noise": content}), server=server)
+    run("tune", "server-rate-max=128KiB", server=server)
+    with (
+        BackgroundCommand(tmp_path, "pull", tmp_path / "dest", "--server", server.address) as pull,
+        grpc.insecure_channel(server.address) as channel,
+    ):
+        sentence = "The server-rate-max setting limits the speed."
+        pull.wait_until(lambda: sentence in run("status", "--sessions", server=server).stdout, "a limited pull")
+        request = module("files_pb2").ReadRequest(path=b"noise")
+        parts = module("files_pb2_grpc").FilesStub(channel).Read(request, timeout=120)
+        pull.wait_until(lambda: status(server)["counters"]["send_sessions"] == 2, "a governed read")
+        run("tune", "server-rate-max=", server=server)
+        assert b"".join(part.data for part in parts) == content
+        assert pull.process.wait(90) == 0
+
+
+@pytest.mark.parametrize(
+    "command", [("tune", "server-rate-max=1KiB"), ("serve", "--data-dir", "/dev/null", "--server-rate-max", "1KiB")]
+)
+def test_a_sum_that_would_starve_sessions_is_refused(command):
+    assert "from 128KiB on" in run(*command, codes=(64,)).stderr
+
+
+def test_tune_marks_changes_and_reaches_all_members(group):
+    first, second, third = group.replicas
+    group.agreed()
+    lines = run("tune", "level-max=6", server=second).stdout.splitlines()
+    (changed,) = (line for line in lines if "* (default: " in line and line.startswith("level-"))
+    assert changed.split()[:2] == ["level-max", "6"] and "highest zstd level" in changed
+    assert lines[-1].startswith(f"changed node 2 at {second.address}")
+    members = run_json("tune", "--all", server=first)["members"]
+    assert {each["node_id"]: each["settings"]["level-max"] for each in members} == {1: "12", 2: "6", 3: "12"}
+    third.stop()
+    done = run("tune", "--all", "level-max=3", server=first, codes=(4,))
+    assert f"node 3 at {third.address} was not tuned" in done.stderr
+    assert done.stdout.count("level-max=3") == 2
+
+
+def first_recommendation(server, keyspace, round_trip_ms):
+    sync = module("streamdiff_pb2")
+    requests = queue.Queue()
+    hello = sync.Hello(
+        role=sync.SENDER,
+        version=1,
+        keyspace=keyspace,
+        kind=module("common_pb2").PLAIN,
+        session=keyspace.encode().ljust(16),
+    )
+    requests.put(sync.StreamDiffRequest(hello=hello))
+    with grpc.insecure_channel(server.address, OWN_CONNECTION) as channel:
+        call = module("streamdiff_pb2_grpc").StreamDiffStub(channel).Sync(iter(requests.get, None), timeout=90)
+        try:
+            assert next(call).HasField("hello")
+            message = chunk(sync, 1, put_if_absent(b"k", b"v"), 1, False)
+            message.estimated_rtt_ms = round_trip_ms
+            requests.put(message)
+            return next(each.hint for each in call if each.hint.credit)
+        finally:
+            requests.put(None)
+            call.cancel()
+
+
+@pytest.mark.usefixtures("all_stubs")
+def test_a_stock_sender_gets_recommendations_for_its_round_trip(server):
+    near, far = first_recommendation(server, "near", 1), first_recommendation(server, "far", 600)
+    assert near.recommended_level < 0 < far.recommended_level and near.recommended_chunk > far.recommended_chunk > 0
+    assert first_recommendation(server, "unknown", 0).recommended_chunk == 0
+    run("tune", "level-max=2", server=server)
+    assert first_recommendation(server, "bounded", 2**32 - 1).recommended_level == 2
+
+
+def test_a_pushed_patch_stays_within_level_max(tmp_path, server):
+    generator = random.Random(4)
+    words = [generator.randbytes(4).hex() for _ in range(3000)]
+    old = generator.randbytes(300_000)
+    base = write_tree(tmp_path / "base", {"file": old})
+    source = write_tree(tmp_path / "source", {"file": old + " ".join(generator.choices(words, k=60_000)).encode()})
+    sent = {}
+    for name, flags in (("default", ()), ("low", ("--level-max", "-7"))):
+        run("push", base, "--keyspace", name, server=server)
+        pushed = run_json("push", source, "--base", base, "--keyspace", name, *flags, server=server)
+        assert pushed["patched"]
+        sent[name] = pushed["bytes_sent"]
+    assert sent["low"] > 1.2 * sent["default"]
