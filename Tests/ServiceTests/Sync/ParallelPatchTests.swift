@@ -30,7 +30,7 @@ import Testing
   private func patch(usesSpareCores: @escaping () -> Bool) throws -> [UInt8] {
     var encoder = try RootPatchEncoder(
       from: Self.contents.old, to: Self.contents.new, kind: .directory, abilities: .all)
-    (encoder.usesSpareCores, encoder.effort) = (usesSpareCores, .quick)
+    (encoder.usesSpareCores, encoder.effort) = (usesSpareCores, { .quick })
     var patch: [UInt8] = []
     try encoder.encode { bytes, _ in patch += bytes }
     return patch
