@@ -119,7 +119,7 @@ public final class SendGovernor: Sendable {
     /// What has limited the flow since this was last called.
     func takeThrottle() -> Governor.Throttle? { governor.state.withLock { $0.governor.takeThrottle(flow) } }
 
-    /// The same in the words of a report, with the outer governor's limits.
+    /// Like `takeThrottle`, but returns the text for a report, and includes the outer governor's limits.
     func takeThrottleNote() -> String? {
       guard let outer else { return takeThrottle().map { $0 == .rateMax ? "at rate-max" : "governed" } }
       let own = takeThrottle().map { _ in "at server-rate-max" }

@@ -3,8 +3,8 @@ private import DequeModule
 /// Limits a connection's pacing rate while its packets wait long in the network, so that other traffic does not wait behind them.
 ///
 /// The limit steers the bytes in flight toward what the link carries in a round trip and `target`. If the queue is this
-/// connection's own, it drains and the link stays full. If it is another flow's, the delivered rate falls instead. Giving way
-/// would then help nobody, so the congestion control competes without a limit for a while.
+/// connection's own, it drains and the link stays full. If it is another flow's, the delivered rate falls instead. Slowing down
+/// would then not shorten the queue, so the connection lifts the limit for `competition`.
 package struct QueueLimit: Sendable {
   /// The queueing delay from which the limit applies, and the delay for which it aims.
   static let tolerated: Duration = .milliseconds(150)
