@@ -66,7 +66,6 @@ final class FailoverConnection: Sendable {
   /// A client with one address connects again after this time without a leader. A load balancer may then choose a member that
   /// has one.
   private static let redialInterval: Duration = .seconds(2)
-  private static var uptime: Duration { .nanoseconds(NIODeadline.now().uptimeNanoseconds) }
 
   let servers: [ServerAddress]
   private let race: ConnectionRace
@@ -202,7 +201,7 @@ final class FailoverConnection: Sendable {
     var random = SystemRandomNumberGenerator()
     var failover = Failover(servers, isPatient: isPatient && self.isPatient)
     var server = state.withLock { state in
-      if state.relays.wasUsed, state.relays.expire(now: Self.uptime) { updateMetadata(state) }
+      if state.relays.wasUsed, state.relays.expire(now: .uptime) { updateMetadata(state) }
       return state.server
     }
     var redirected: (by: ServerAddress, to: ServerAddress)?
@@ -316,7 +315,7 @@ final class FailoverConnection: Sendable {
 
   private func requestRelay(to leader: ServerAddress) {
     state.withLock { state in
-      state.relays.add(leader, now: Self.uptime)
+      state.relays.add(leader, now: .uptime)
       updateMetadata(state)
     }
   }

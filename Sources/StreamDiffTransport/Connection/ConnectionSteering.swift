@@ -5,7 +5,7 @@ import StreamDiffCore
 
 /// Runs a `ConnectionController` while its connection sends bulk data, and applies the decisions to the socket.
 struct ConnectionSteering {
-  /// Sessions that choose the congestion control themselves, and settings that name one.
+  /// Settings in force that do not leave the congestion control to the connection.
   var congestionHolds: Int = 0
   var isBBRRefused: Bool = false
   var onAdvice: (@Sendable (LinkAdvice) -> Void)?
@@ -87,5 +87,5 @@ extension SocketSample {
 }
 
 extension Duration {
-  static var uptime: Duration { .nanoseconds(NIODeadline.now().uptimeNanoseconds) }
+  package static var uptime: Duration { .nanoseconds(NIODeadline.now().uptimeNanoseconds) }
 }

@@ -44,17 +44,10 @@ struct ReceiveWindow {
 }
 
 extension HTTP2Connection {
-  /// Bytes that arrive before each of the PINGs that measure the distance. A gRPC server closes the connection after PINGs
-  /// between which it has sent nothing.
-  private static let bytesPerPing: Int = 128 << 10
-
-  /// On a link of this length, the socket's receive buffer follows the window.
-  private static let longLink: Duration = .milliseconds(50)
-
   /// The kernel tunes the buffer by the bytes that are read, and falls behind while they wait for a lost segment. BBR would take
   /// that for the link's limit, and then needs minutes to find the real one.
   private func enlargeReceiveBuffer(to bytes: Int) {
-    guard socketSample?.link.minRTT ?? .zero >= Self.longLink else { return }
+    guard socketSample?.link.minRTT ?? .zero >= WindowGrowth.longLink else { return }
     _ = withSocket { streamdiff_enlarge_receive_buffer($0, CInt(clamping: bytes)) }
   }
 
@@ -65,7 +58,7 @@ extension HTTP2Connection {
     if wasSmall, unmeasuredBytes >= ConnectionController.bulkBytes {
       enlargeReceiveBuffer(to: session.initialStreamWindow)
     }
-    guard unmeasuredBytes >= Self.bytesPerPing else { return }
+    guard unmeasuredBytes >= WindowGrowth.bytesPerPing else { return }
     unmeasuredBytes = 0
     measureRoundTrip(isUrgent: true)
   }

@@ -9,6 +9,10 @@ package struct WindowGrowth: Sendable {
   private static let stepBytes: Int = 128 << 10
   /// The PINGs with which a receiver measures its connection.
   package static let pings: UInt64 = 3
+  /// Bytes that arrive before each of them. A gRPC server closes the connection after PINGs between which it has sent nothing.
+  package static let bytesPerPing: Int = 128 << 10
+  /// From this round trip on, the socket's receive buffer follows the window.
+  package static let longLink: Duration = .milliseconds(50)
 
   private var start: Duration?
   private var bytes: Int = 0
