@@ -31,23 +31,31 @@ public enum DirectoryListing {
     case .directory: throw ClientFailure(.failed, "/ is a directory; `ls` lists what it holds")
     case .link(let target): try emit(target)
     case .file(let depth, _, let items):
+      var stream = depth > 0 || items.count > 1 ? PieceStream(name, in: keyspace, from: client) : nil
+      defer { stream?.close() }
       for item in items {
-        let key = depth == 0 ? DirectoryKey.piece(name, item.digest) : DirectoryKey.page(name, item.digest)
-        let bytes = try await fetch(key, item, of: name, in: keyspace, from: client)
-        guard depth == 1 else {
-          try emit(bytes)
-          continue
-        }
-        guard let pieces = PieceList.decode(page: bytes) else {
-          throw ClientFailure(.verification, "\(printable(name)): a damaged list of pieces")
-        }
+        let pieces = depth == 0 ? [item] : try await page(item, of: name, in: keyspace, from: client)
         for piece in pieces {
-          try emit(
-            try await fetch(
-              DirectoryKey.piece(name, piece.digest), piece, of: name, in: keyspace, from: client))
+          if let bytes = await stream?.next(piece) {
+            try emit(bytes)
+          } else {
+            let key = DirectoryKey.piece(name, piece.digest)
+            try emit(try await fetch(key, piece, of: name, in: keyspace, from: client))
+          }
         }
       }
     }
+  }
+
+  private static func page(
+    _ item: DirectoryRecord.Item, of path: [UInt8], in keyspace: KeyspaceName, from client: StreamDiffClient
+  ) async throws -> [DirectoryRecord.Item] {
+    let bytes = try await fetch(
+      DirectoryKey.page(path, item.digest), item, of: path, in: keyspace, from: client)
+    guard let pieces = PieceList.decode(page: bytes) else {
+      throw ClientFailure(.verification, "\(printable(path)): a damaged list of pieces")
+    }
+    return pieces
   }
 
   private static func fetch(
