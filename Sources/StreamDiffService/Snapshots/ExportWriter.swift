@@ -17,7 +17,9 @@ struct ExportWriter {
     let filter: FilterDecisions?
   }
 
-  fileprivate static let messageBytes = 1 << 20
+  fileprivate static let batchBytes: Int = 1 << 20
+  /// Under a rate limit, the client hears nothing while a message waits for its turn.
+  private static let messageBytes: Int = 128 << 10
 
   let view: StateView
   /// The keyspaces to export, as they are in `view`.
@@ -221,7 +223,7 @@ private final class KeyspaceScan: @unchecked Sendable {  // one call at a time
         batch.blocks.append(block)
         block = ExportBlock()
       }
-      return batch.bytesRead < ExportWriter.messageBytes
+      return batch.bytesRead < ExportWriter.batchBytes
     }
     if let failure { throw failure }
     if lower == nil, !block.plain.isEmpty { batch.blocks.append(block) }

@@ -80,10 +80,10 @@ package final class IdleTimeout: Sendable {
   ) async throws -> Value {
     let watcher = Task {
       let timeout = IdleTimeout()
-      var last = progress()
+      var last = (work: progress(), reads: stream.partialReads)
       while timeout.idle < serverSilence {
         try await Task.sleep(for: serverSilence / 60)
-        let now = progress()
+        let now = (work: progress(), reads: stream.partialReads)
         if now != last || isBusy() { timeout.touch() }
         last = now
       }

@@ -1,6 +1,7 @@
 import DequeModule
 import NIOCore
 import StreamDiffWire
+import Synchronization
 
 /// The client's end of a connection: calls become requests, responses go to the calls' pipes.
 final class ClientConnection: HTTP2Connection {
@@ -207,6 +208,7 @@ final class ClientConnection: HTTP2Connection {
       return session.consumed(bytes.readableBytes, on: stream)
     }
     call.deframer.append(bytes)
+    defer { if call.deframer.isMidMessage { call.pipe.partialReads.add(1, ordering: .relaxed) } }
     var arrived = Deque<SplitMessage>()
     do throws(WireError) {
       while let message = try call.deframer.next(splitting: call.pipe.splitsMessages) {

@@ -351,6 +351,9 @@ public final class ClientStream: Sendable {
     pipe.end(.cancel)
   }
 
+  /// Rises while a message is still arriving, which can take minutes on a slow link. Heartbeats do not count.
+  package var partialReads: UInt64 { pipe.partialReads.load(ordering: .relaxed) }
+
   /// Empty until the head of the response has come.
   public var initialMetadata: Metadata { pipe.head }
 

@@ -115,6 +115,8 @@ final class CallPipe: Sendable {
   let isResumable = Atomic(false)
   /// See `ServerStream.dropEmptyMessages`.
   let dropsEmptyMessages = Atomic(false)
+  /// See `ClientStream.partialReads`.
+  let partialReads: Atomic<UInt64> = Atomic(0)
   /// Whether the task asked for split messages when it last read.
   private let takesSplitMessages = Atomic(false)
   private let state: Mutex<State>

@@ -271,10 +271,11 @@ class HTTP2Connection: ChannelInboundHandler {
       return closeGently("headers came too slowly")
     }
     keepalive.output(unwritten: unwritten, now: now)
+    if keepalive.isAwaitingAnswer { showSocketToKeepalive(now: now) }
     switch keepalive.tick(now: now) {
     case nil: break
     case .ping:
-      keepalive.roundTrip = TimeAmount(socketSample?.link.rtt ?? .zero)
+      showSocketToKeepalive(now: now)
       ping()
     case .close(let reason) where reason == .unacknowledged || reason == .blocked:
       return closeNow(reason.rawValue)
@@ -283,6 +284,12 @@ class HTTP2Connection: ChannelInboundHandler {
       return closeGently(reason.rawValue)
     }
     flush()
+  }
+
+  private func showSocketToKeepalive(now: NIODeadline) {
+    guard let link = socketSample?.link else { return }
+    keepalive.roundTrip = TimeAmount(link.rtt)
+    keepalive.socket(acknowledged: link.bytesAcknowledged, hasUnsent: link.bytesNotSent > 0, now: now)
   }
 
   // MARK: The channel

@@ -22,6 +22,8 @@ public struct KeepaliveTimer: Sendable {
   private var isEstablished = false
   private var lastReceived: NIODeadline
   private var pingSent: NIODeadline?
+  /// The bytes that the peer had acknowledged when the PING last waited behind unsent data.
+  private var acknowledgedBeforePing: UInt64?
   /// The time since when the socket has taken nothing, and the bytes that wait for it.
   private var blocked: (since: NIODeadline, bytes: Int)?
   /// The time when the last call ended, while none is open.
@@ -57,7 +59,20 @@ public struct KeepaliveTimer: Sendable {
   public mutating func received(now: NIODeadline) {
     lastReceived = now
     pingSent = nil
+    acknowledgedBeforePing = nil
   }
+
+  /// Restarts the timeout of a PING while the data before it is still arriving, which takes long on a slow link.
+  /// - Parameters:
+  ///   - acknowledged: all bytes that the peer's TCP has acknowledged.
+  ///   - hasUnsent: whether the socket holds bytes that it has not sent yet.
+  package mutating func socket(acknowledged: UInt64, hasUnsent: Bool, now: NIODeadline) {
+    guard isAwaitingAnswer else { return }
+    if let before = acknowledgedBeforePing, acknowledged > before { pingSent = now }
+    acknowledgedBeforePing = hasUnsent ? acknowledged : nil
+  }
+
+  var isAwaitingAnswer: Bool { pingSent != nil }
 
   public mutating func callsOpen(_ isAnyOpen: Bool, now: NIODeadline) {
     if isAnyOpen {

@@ -36,6 +36,22 @@ import Testing
     return KeepaliveTimer(limits: limits, pingsWithoutCalls: pingsWithoutCalls, now: start)
   }
 
+  @Test("a PING behind data has time while that data arrives", arguments: [true, false])
+  func pingBehindData(hasUnsent: Bool) {
+    var timer = Self.timer()
+    timer.established()
+    timer.callsOpen(true, now: Self.start)
+    #expect(timer.tick(now: timer.due) == .ping)
+    timer.socket(acknowledged: 0, hasUnsent: hasUnsent, now: Self.start + .seconds(30))
+    // The link stops after three timeouts. A frozen peer's kernel acknowledges a trickle too.
+    let actions = [1000, 2000, 3000, 3000].map { (acknowledged: UInt64) in
+      let now = timer.due
+      timer.socket(acknowledged: acknowledged, hasUnsent: hasUnsent, now: now)
+      return timer.tick(now: now)
+    }
+    #expect(actions.firstIndex(of: .close(.unacknowledged)) == (hasUnsent ? 3 : 0))
+  }
+
   @Test("a connection without a preface ends after the time for it")
   func noPreface() {
     var timer = Self.timer()
