@@ -394,7 +394,8 @@ public final class StreamDiffServer: Sendable {
     router.merge(ZoneService(replica: replica, zones: zones).router)
     router.merge(VersionService(replica: replica, reads: keyValue.reads, pool: pool).router)
     let survey = RolloutSurvey(
-      replica: replica, store: reports, reads: keyValue.reads, pool: pool, dialer: dialer)
+      replica: replica, store: reports, reads: keyValue.reads, pool: pool, dialer: dialer,
+      election: configuration.replica.timers.election)
     monitoring.follow(rollouts: survey)
     sharingTask.withLock { task in
       task?.cancel()

@@ -95,7 +95,7 @@ struct RolloutCommands: Sendable {
       defer { withExtendedLifetime(peer) {} }
       _ = try await peer.unary(
         Self.forgetPath, local.encode(), metadata: survey.dialer.tls == nil ? Metadata() : caller.forwarded,
-        timeout: RolloutSurvey.memberTimeout)
+        timeout: survey.memberTimeout)
     } catch {
       let status = GRPCStatus(mapping: error)
       let (code, reason): (GRPCStatusCode, String) =

@@ -18,7 +18,6 @@ final class RolloutSurvey: Sendable {
   }
 
   static let collectPath: String = "/streamdiff.v1.Rollout/Collect"
-  static let memberTimeout: Duration = .seconds(4)
   private static let confirmationTimeout: Duration = .seconds(2)
   /// Surveys in flight; further ones wait. Each holds a copy of the group's reports, and a connection to each member.
   private static let maximumSurveys: Int = 4
@@ -28,11 +27,16 @@ final class RolloutSurvey: Sendable {
   private let reads: ReadGate
   private let pool: ReadPool
   let dialer: Dialer
+  /// Covers a new connection and a call. A distant group has a long election timeout, and gets more time.
+  let memberTimeout: Duration
   /// Clients could not report before the replica opened.
   private let opened: ContinuousClock.Instant = .now
   private let surveys: AsyncCondition<Int> = AsyncCondition(0)
 
-  init(replica: Replica, store: ReportStore, reads: ReadGate, pool: ReadPool, dialer: Dialer) {
+  init(
+    replica: Replica, store: ReportStore, reads: ReadGate, pool: ReadPool, dialer: Dialer, election: Duration
+  ) {
+    memberTimeout = min(.seconds(12), max(.seconds(4), election * 2))
     self.replica = replica
     self.store = store
     self.reads = reads
@@ -177,11 +181,11 @@ final class RolloutSurvey: Sendable {
     let empty = MemberReports(.init(node: member.node.rawValue, address: member.address))
     var failed: MemberReports = empty
     do {
-      let answer: MemberReports? = try await withDeadline(.now + Self.memberTimeout) {
+      let answer: MemberReports? = try await withDeadline(.now + memberTimeout) {
         try await self.collect(into: empty, of: group, request)
       }
       if let answer { return answer }
-      failed.member.error = "timed out after \(TimeSpan(Self.memberTimeout))"
+      failed.member.error = "timed out after \(TimeSpan(memberTimeout))"
     } catch let error as RPCError where error.status.code == .unimplemented {
       failed.member.error = "its release does not take reports; upgrade it"
     } catch {
