@@ -2,59 +2,77 @@
 package struct ControllerSummary: Sendable {
   /// A transfer that has sent for less time has shown no limit.
   private static let leastSeconds: Double = 0.5
-  /// A report describes at most so much of the time before it.
-  private static let longestReport: Duration = .seconds(2)
+  /// A codec counts from this share of the chunks' bytes. The lists of pieces are compressed even if no file is.
+  private static let leastCodecShare: Double = 0.02
 
   private var levels: ClosedRange<Int32>?
   private var reportedLevel: Int32?
-  private var hasSnappy: Bool = false
-  private var hasChunks: Bool = false
-  private var lastReport: Duration?
-  private var seconds: Double = 0
+  private var chunkBytes: [Codec: Double] = [:]
+  /// The times of the first report and of the latest.
+  private var reports: ClosedRange<Duration>?
+  /// From the first chunk until the latest one, or until the latest report of bytes that were still travelling.
+  private var sending: ClosedRange<Duration>?
   private var limitSeconds: [SpeedLimit.Part: Double] = [:]
   private var wireBytes: Double = 0
   private var lostBytes: Double = 0
   private var roundTrip: Duration?
+  private var advice: Set<LinkAdvice> = []
 
   package init() {}
 
   /// Notes a chunk that has travelled. Its header does not tell its level, which is taken from the latest report.
-  package mutating func add(chunk codec: Codec) {
-    hasChunks = true
-    hasSnappy = hasSnappy || codec == .snappy
+  package mutating func add(chunk codec: Codec, bytes: Int, now: Duration) {
+    chunkBytes[codec, default: 0] += Double(bytes)
+    sending = Self.extend(sending, to: now)
     guard codec == .zstd, let level = reportedLevel else { return }
-    levels = min(level, levels?.lowerBound ?? level)...max(level, levels?.upperBound ?? level)
+    levels = Self.extend(levels, to: level)
   }
 
+  /// A report describes the time since the one before it.
   package mutating func add(_ report: AdaptationReport, now: Duration) {
-    let length = min(Self.longestReport, now - (lastReport ?? now)).seconds
-    lastReport = now
+    let length = max(.zero, now - (reports?.upperBound ?? now)).seconds
+    reports = Self.extend(reports, to: now)
+    advice.formUnion(report.advice)
     if report.encoding.codec == .zstd { reportedLevel = report.encoding.level }
     if report.minRTT > .zero { roundTrip = min(report.minRTT, roundTrip ?? report.minRTT) }
+    if let limit = report.limit { limitSeconds[limit, default: 0] += length }
     guard report.wireRate > 0 else { return }
-    seconds += length
+    if sending != nil { sending = Self.extend(sending, to: now) }
     wireBytes += Double(report.wireRate) * length
     lostBytes += Double(report.wireRate) * length * report.loss
-    if let limit = report.limit { limitSeconds[limit, default: 0] += length }
   }
 
   /// - Parameters:
   ///   - contentBytes: what the receiver has made of the payload.
   ///   - payloadBytes: the size of the chunks and patches.
   /// - Returns: `nil` if too little was sent to say anything.
-  package func text(contentBytes: UInt64, payloadBytes: UInt64) -> String? {
-    guard seconds >= Self.leastSeconds, payloadBytes > 0 else { return nil }
-    var figures = ["\(readable(bytes: UInt64(min(1e15, wireBytes / seconds))))/s"]
+  package func text(contentBytes: UInt64, payloadBytes: UInt64, now: Duration) -> String? {
+    guard let reports, payloadBytes > 0 else { return nil }
+    let hasPatches = Double(payloadBytes) > chunkBytes.values.reduce(0, +)
+    let time = (hasPatches ? nil : sending) ?? Self.extend(reports, to: now)
+    let seconds = (time.upperBound - time.lowerBound).seconds
+    guard seconds >= Self.leastSeconds else { return nil }
+    var figures = ["\(readable(bytes: UInt64(min(1e15, Double(payloadBytes) / seconds))))/s"]
     if let roundTrip { figures.append(Self.rounded(roundTrip.seconds * 1000, "ms")) }
-    if lostBytes >= wireBytes / 1000 { figures.append(Self.rounded(lostBytes / wireBytes * 100, "% loss")) }
+    if lostBytes > wireBytes / 1000 { figures.append(Self.rounded(lostBytes / wireBytes * 100, "% loss")) }
     let parts = SpeedLimit.Part.allCases.filter { limitSeconds[$0] != nil }
     let limit = parts.max { limitSeconds[$0, default: 0] < limitSeconds[$1, default: 0] }
     return "\(readable(bytes: contentBytes)) as \(readable(bytes: payloadBytes)), \(encodings)"
-      + "\(limit.map { "; \($0.subject) was the limit" } ?? "") (\(figures.joined(separator: ", ")))"
+      + "\(limit.map { "; \($0.subject(given: advice)) was the limit" } ?? "") (\(figures.joined(separator: ", ")))"
+  }
+
+  private static func extend<Bound>(_ range: ClosedRange<Bound>?, to value: Bound) -> ClosedRange<Bound> {
+    min(value, range?.lowerBound ?? value)...max(value, range?.upperBound ?? value)
+  }
+
+  private func wasUsed(_ codec: Codec) -> Bool {
+    chunkBytes[codec, default: 0] > chunkBytes.values.reduce(0, +) * Self.leastCodecShare
   }
 
   private var encodings: String {
-    guard let levels else { return hasSnappy ? "snappy" : hasChunks ? "not compressed" : "in patches" }
+    guard let levels, wasUsed(.zstd) else {
+      return wasUsed(.snappy) ? "snappy" : chunkBytes.isEmpty ? "in patches" : "not compressed"
+    }
     return levels.count == 1
       ? "zstd \(levels.lowerBound)" : "zstd \(levels.lowerBound) to \(levels.upperBound)"
   }

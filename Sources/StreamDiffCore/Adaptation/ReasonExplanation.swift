@@ -42,6 +42,10 @@ package enum ReasonExplanation {
       "bbr: loss of * without queueing",
       "Chose BBR congestion control, because $1 of the packets were lost on an uncongested path"
     ),
+    (
+      "bbr is not available: *",
+      "The system has refused BBR, so the connection keeps its congestion control ($1)"
+    ),
     ("at rate-max", "The rate-max setting limits the speed"),
     ("at server-rate-max", "The server-rate-max setting limits the speed"),
     ("no controller: recommended *", "The sender does not adapt by itself, so the server has recommended $1"),

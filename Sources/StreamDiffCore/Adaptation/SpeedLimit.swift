@@ -14,13 +14,15 @@ public struct SpeedLimit: Sendable {
     /// The HTTP/2 window of the receiver, or of a proxy.
     case window
 
-    var subject: String {
+    func subject(given advice: Set<LinkAdvice>) -> String {
       switch self {
       case .source: "finding and reading what to send"
       case .processor: "the sender's processor"
       case .network: "the network"
       case .rate: "the allowed sending rate"
       case .receiver: "the receiver"
+      // A full socket buffer looks the same to the sender.
+      case .window where advice.contains(.buffers): "a socket buffer"
       case .window: "the receiver's flow-control window"
       }
     }
@@ -33,12 +35,23 @@ public struct SpeedLimit: Sendable {
 
   package private(set) var part: Part?
   /// One line for a person; `nil` while it is unknown.
-  public var text: String? { part.map { "\($0.subject) is the limit" } }
+  public var text: String? { text(given: []) }
   private var shares = Array(repeating: DecayingAverage(), count: Part.allCases.count)
   private var seconds = 0.0
 
+  package func text(given advice: Set<LinkAdvice>) -> String? {
+    part.map { "\($0.subject(given: advice)) is the limit" }
+  }
+
   /// - Parameter length: the interval's.
   mutating func update(_ observation: Observation, over length: Duration) {
+    var observation = observation
+    if observation.chunks == 0, observation.sendWait + observation.creditWait == .zero,
+      observation.link?.bytesNotSent ?? 0 > 0
+    {
+      // The last chunks wait in the socket, which takes long on a slow link.
+      (observation.sendWait, observation.sourceWait) = (length, .zero)
+    }
     let blocked = observation.sendWait + observation.creditWait
     // Between two patches, and when the last one is sent, nothing has a speed.
     guard observation.chunks > 0 || blocked > .zero else { return }

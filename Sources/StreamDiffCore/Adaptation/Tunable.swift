@@ -59,7 +59,7 @@ public enum Tunable: String, Hashable, Sendable, CaseIterable {
     case .snapshotKeep: "1 to 1000"
     case .snapshotBudget: "auto, or a size such as 10GiB"
     case .rateMax: "none, or bytes per second from 1KiB on, as 12MB or 100Mbit"
-    case .serverRateMax: "none, or bytes per second from 128KiB on"
+    case .serverRateMax: "none, or bytes per second from 128KiB on, as 50MB or 400Mbit"
     }
   }
 

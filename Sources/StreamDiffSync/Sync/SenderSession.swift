@@ -415,6 +415,7 @@ final class SenderSession: Sendable {
     return state.withLock { state in
       guard state.flight.allows(bytes, limit: limit) else { return false }
       state.flight.sent(bytes, lastOrdinal: lastOrdinal, now: now)
+      options.meter.update(bytesInFlight: state.flight.bytesInFlight)
       return true
     }
   }

@@ -216,12 +216,13 @@ public final class SyncMeter: Sendable {
   /// Counts a chunk that travels.
   func count(travelling chunk: Chunk) {
     payloadBytes.add(chunk.payload.count)
-    summary.withLock { $0.add(chunk: chunk.header.codec) }
+    summary.withLock { $0.add(chunk: chunk.header.codec, bytes: chunk.payload.count, now: .now - start) }
   }
 
   /// See `ControllerSummary.text`.
   var controllerSummary: String? {
-    summary.withLock { $0 }.text(contentBytes: rebuiltBytes, payloadBytes: payloadBytes.value)
+    summary.withLock { $0 }.text(
+      contentBytes: rebuiltBytes, payloadBytes: payloadBytes.value, now: .now - start)
   }
 }
 

@@ -2,36 +2,51 @@ import StreamDiffCore
 import Testing
 
 @Suite struct ControllerSummaryTests {
-  /// One report a second, each followed by a chunk of `codec`.
-  private func text(_ seconds: [(level: Int32, limit: SpeedLimit.Part?)], codec: Codec?, loss: Double = 0)
-    -> String?
-  {
+  private typealias Step = (level: Int32, limit: SpeedLimit.Part?, codec: Codec?, bytes: Int)
+
+  /// A report and a chunk every `pause`. The reports' own rate is far from the mean, as on a link that is used in bursts.
+  private func text(
+    _ steps: [Step], pause: Duration = .seconds(2), loss: Double = 0, advice: Set<LinkAdvice> = []
+  ) -> String? {
     var summary = ControllerSummary()
-    for (number, second) in seconds.enumerated() {
+    for (number, step) in steps.enumerated() {
       var report = AdaptationReport()
-      report.encoding = ChunkEncoding(codec: .zstd, level: second.level)
-      report.limit = second.limit
-      report.wireRate = 1_200_000
+      report.encoding = ChunkEncoding(codec: .zstd, level: step.level)
+      (report.limit, report.loss, report.advice) = (step.limit, loss, advice)
+      report.wireRate = 50_000_000
       report.minRTT = .microseconds(80_300)
-      report.loss = loss
-      summary.add(report, now: .seconds(number))
-      if let codec { summary.add(chunk: codec) }
+      summary.add(report, now: pause * number)
+      if let codec = step.codec { summary.add(chunk: codec, bytes: step.bytes, now: pause * number) }
     }
-    return summary.text(contentBytes: 24_100_000, payloadBytes: 7_000_000)
+    let payload = steps.reduce(0) { $0 + $1.bytes }
+    return summary.text(contentBytes: 24_100_000, payloadBytes: UInt64(payload), now: pause * steps.count)
   }
 
-  @Test("the line names the levels, and the limit that lasted longest") func chunks() {
-    let seconds: [(Int32, SpeedLimit.Part?)] = [(1, nil), (3, .network), (7, .network), (5, .processor)]
+  @Test("the line names the levels, the mean rate, and the limit that lasted longest") func chunks() {
+    let steps: [Step] = [
+      (1, nil, .zstd, 1_000_000), (3, .network, .zstd, 2_000_000), (7, .network, .zstd, 2_000_000),
+      (5, .processor, .zstd, 2_000_000),
+    ]
     #expect(
-      text(seconds, codec: .zstd, loss: 0.011)
+      text(steps, loss: 0.011)
         == "24.1 MB as 7.0 MB, zstd 1 to 7; the network was the limit (1.2 MB/s, 80 ms, 1 % loss)")
   }
 
-  @Test("the level of a report counts only for chunks that had it") func others() {
-    let seconds: [(Int32, SpeedLimit.Part?)] = [(1, nil), (1, nil)]
-    #expect(text(seconds, codec: nil) == "24.1 MB as 7.0 MB, in patches (1.2 MB/s, 80 ms)")
-    #expect(text(seconds, codec: Codec.none) == "24.1 MB as 7.0 MB, not compressed (1.2 MB/s, 80 ms)")
+  @Test("a level counts only if a part of the chunks had it") func others() {
+    #expect(
+      text([(1, nil, nil, 0), (1, nil, nil, 7_000_000)]) == "24.1 MB as 7.0 MB, in patches (1.8 MB/s, 80 ms)")
+    #expect(
+      text([(1, nil, .zstd, 10_000), (1, nil, Codec.none, 6_990_000)])
+        == "24.1 MB as 7.0 MB, not compressed (3.5 MB/s, 80 ms)")
   }
 
-  @Test("a short transfer has no line") func short() { #expect(text([(1, .network)], codec: .zstd) == nil) }
+  @Test("a window that small buffers explain is blamed on them") func buffers() throws {
+    let steps: [Step] = [(1, nil, .zstd, 1000), (1, .window, .zstd, 1000)]
+    #expect(try #require(text(steps)).contains("flow-control window was the limit"))
+    #expect(try #require(text(steps, advice: [.buffers])).contains("a socket buffer was the limit"))
+  }
+
+  @Test("a short transfer has no line") func short() {
+    #expect(text([(1, nil, .zstd, 1000), (1, .network, .zstd, 1000)], pause: .milliseconds(100)) == nil)
+  }
 }

@@ -51,4 +51,14 @@ struct SpeedLimitTests {
       #expect(limit(after: idle, at: 5 + 50 * number) == "\(part) is the limit")
     }
   }
+
+  @Test("the network is the limit while the last chunks wait in the socket") func draining() {
+    var controller = TransferController()
+    for number in 1...20 {
+      var observation = Self.interval(50, 0, 0, hasArrived: false, unsent: 100_000)
+      (observation.time, observation.chunks) = (.milliseconds(50 * number), 0)
+      _ = controller.receive(observation)
+    }
+    #expect(controller.limit.text == "the network is the limit")
+  }
 }

@@ -54,7 +54,7 @@ def held(work, target, *arguments, after, replies=False):
         hold.resume()
         assert command.process.wait(90) == 0, command.stderr.read_text()
     assert not re.search("[\r\x1b]", command.stderr.read_bytes().decode())
-    assert " %" not in command.stdout.read_text()
+    assert not re.search(" %(?! loss)", command.stdout.read_text())
 
 
 @pytest.mark.parametrize("flags", [[], ["--atomic", "--follow", "--verbose"]])
