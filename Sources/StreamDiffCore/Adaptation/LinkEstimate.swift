@@ -83,6 +83,9 @@ public struct LinkEstimate: Sendable {
     return max(.zero, rtt - minRTT)
   }
 
+  /// Whether the kernel sees a long queue. Unlike `queueing`, this includes one that has stood for over 10 s.
+  var hasLongQueue: Bool { last?.sample.queueing ?? .zero > QueueLimit.tolerated }
+
   /// Whether queueing exceeds the error of measurements.
   public var isQueueing: Bool { queueing > (minRTT ?? .zero) * 2 / 5 + .milliseconds(3) }
 

@@ -195,11 +195,17 @@ public struct AdaptationBounds: Hashable, Sendable {
   }
 }
 
+extension AdaptationSettings {
+  /// Whether a connection may choose its congestion control.
+  package var leavesCongestionOpen: Bool { congestion == .auto && policy == .model }
+}
+
 /// Chooses the congestion control: bbr where loss comes without queueing, or where the queue is long. Distance and
 /// random loss then do not slow the connection, and its queue stays short.
 struct CongestionRule: Sendable {
   private let settings: AdaptationSettings
   private(set) var reason: String?
+  private var hasSeenBBR: Bool = false
 
   init(_ settings: AdaptationSettings) { self.settings = settings }
 
@@ -212,7 +218,13 @@ struct CongestionRule: Sendable {
     case .cubic: return present == .cubic ? nil : .cubic
     case .auto: break
     }
+    hasSeenBBR = hasSeenBBR || present == .bbr
     guard settings.policy == .model, present != .bbr, let minRTT = link.minRTT else { return nil }
+    if hasSeenBBR, link.hasLongQueue {
+      // `CompetitionRule` has left BBR.
+      reason = nil
+      return nil
+    }
     let isQueueing = link.queueing > max(.milliseconds(5), minRTT)
     if isQueueing {
       reason = "bbr: \(ReasonText.milliseconds(link.queueing)) of queueing"

@@ -184,13 +184,17 @@ final class SenderAdaptation: Sendable {
   func run(
     _ link: ConnectionLink?, decided: @Sendable (AdaptationReport?) -> Void
   ) async throws {
-    link?.holdCongestion()
-    defer { link?.releaseCongestion() }
+    var holdsCongestion = false
+    defer { if holdsCongestion { link?.releaseCongestion() } }
     // The first PING leaves before anything that it would have to queue behind: the distance tells how to begin.
     var (idleSamples, pause, next) = (0, Duration.zero, Self.firstInterval)
     while true {
       try await Task.sleep(for: pause)
       let (isSending, mayBeLocal) = state.withLock { ($0.tally.chunks > 0, $0.controller.link.mayBeLocal) }
+      if holdsCongestion == state.withLock({ $0.controller.settings.leavesCongestionOpen }) {
+        holdsCongestion.toggle()
+        if holdsCongestion { link?.holdCongestion() } else { link?.releaseCongestion() }
+      }
       let sample = await link?.sample(measuring: isSending || pause == .zero, isUrgent: mayBeLocal)
       // Waiting for credit or room is not idle.
       let isIdle = state.withLock { $0.tally.chunks == 0 && $0.waiting?.reason == .source }
@@ -250,7 +254,8 @@ final class SenderAdaptation: Sendable {
     }
     var report = AdaptationReport(
       of: state.controller,
-      notes: [throttle ?? state.controller.limit.text, state.refusal?.reason, limit].compactMap(\.self),
+      notes: [throttle ?? state.controller.limit.text(given: state.advice), state.refusal?.reason, limit]
+        .compactMap(\.self),
       rejected: state.rejected)
     report.advice = state.advice
     meter.update(report: report)

@@ -21,6 +21,11 @@ class HostModel(NamedTuple):
             host.run("sysctl", "-w", f"net.ipv4.tcp_wmem=4096 16384 {self.send_buffer}")
             host.run("sysctl", "-w", f"net.ipv4.tcp_rmem=4096 131072 {self.receive_buffer}")
 
+    def allow_cubic_flows(self, lab: Lab) -> None:
+        """A route would give BBR to every new connection. Open ones keep it."""
+        if self.congestion == "bbr":
+            self._replace(congestion="cubic").apply(lab)
+
 
 HOSTS = {
     "package": HostModel("cubic", 64 << 20, 64 << 20),

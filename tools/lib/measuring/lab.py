@@ -9,6 +9,7 @@ import shutil
 import signal
 import subprocess
 import sys
+from collections.abc import Iterator
 
 from streamdiff_tools import BINARY, Failure, require
 
@@ -175,15 +176,24 @@ except OSError:
 """
 
 
-def transfer(sender, receiver, seconds=4.0, warm=2.0, congestion="cubic"):
-    """One TCP flow. - Returns: payload in bits a second, after `warm` seconds."""
+@contextlib.contextmanager
+def running_flow(
+    sender: Host, receiver: Host, seconds: float = 600, warm: float = 0, congestion: str = "cubic"
+) -> Iterator[subprocess.Popen[str]]:
+    """One TCP flow. Yields its sink, which prints the bytes and the seconds after `warm` when it ends."""
     sink = receiver.python(SINK, str(seconds), str(warm), stdout=subprocess.PIPE)
     require(sink.stdout.readline() == "ready\n", "no sink")
     source = sender.python(SOURCE, receiver.address, congestion)
     try:
-        count, elapsed = sink.communicate(timeout=seconds + 20)[0].split()
+        yield sink
     finally:
         for process in (source, sink):
             process.kill()
             process.wait()
+
+
+def transfer(sender, receiver, seconds=4.0, warm=2.0, congestion="cubic"):
+    """One TCP flow. - Returns: payload in bits a second, after `warm` seconds."""
+    with running_flow(sender, receiver, seconds, warm, congestion) as sink:
+        count, elapsed = sink.communicate(timeout=seconds + 20)[0].split()
     return int(count) * 8 / float(elapsed)

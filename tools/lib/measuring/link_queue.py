@@ -59,7 +59,10 @@ def measure(host: str, case: str, data: Path, window: Window, allows_unsound: bo
             measure_arrival(transfer, client, Window(0, FAST_SECONDS))
             lab.set("--rate", f"{SLOW_RATE // 1000}kbit")
             pings = pool.submit(ping_during_window)
-            cubic = None if case == "alone" else pool.submit(cubic_rate)
+            cubic = None
+            if case != "alone":
+                HOSTS[host].allow_cubic_flows(lab)
+                cubic = pool.submit(cubic_rate)
             arrival = measure_arrival(transfer, client, window)
             delays = [each - idle for each in pings.result()]
             cubic_share = share_of_link(cubic.result(), SLOW_RATE) if cubic else None
@@ -70,9 +73,7 @@ def measure(host: str, case: str, data: Path, window: Window, allows_unsound: bo
 
 def bench(options: argparse.Namespace) -> str:
     window = Window(options.skip, options.seconds)
-    # The route of the host `bbr` would make the other flow use BBR too.
-    runs = [(host, case) for case in options.cases for host in options.hosts if (host, case) != ("bbr", "beside-cubic")]
-    require(runs, "the host bbr cannot have a cubic flow")
+    runs = [(host, case) for case in options.cases for host in options.hosts]
     data = random_files(FAST_RATE, FAST_SECONDS + (window.end + 10) * SLOW_RATE / FAST_RATE)
     with ThreadPoolExecutor(1 if options.serial else len(runs)) as pool:
         outcomes = [pool.submit(measure, host, case, data, window, options.allow_unsound) for host, case in runs]

@@ -10,7 +10,7 @@ from arrivals import counter, sockets
 from background_command import BackgroundCommand
 from host_models import HOSTS
 from hosted_group import HostedServer, SplitGroup
-from lab import Lab, why_not
+from lab import Lab, running_flow, why_not
 from link_transfers import relayed
 from local_files import write_tree
 from streamdiff_tools import run, run_json, wait_until
@@ -51,7 +51,7 @@ def busiest(sender, receiver, port):
     return max(sockets(sender, receiver, port).values(), key=lambda each: counter(each, "bytes_acked"), default="")
 
 
-@pytest.mark.parametrize("command", [("get", "noise"), ("snapshot", "export", "backup.sdx")], ids=["gets", "export"])
+@pytest.mark.parametrize("command", [("get", "noise"), ("snapshot", "export", "backup.sdx")], ids=["get", "export"])
 def test_a_connection_without_a_session_chooses_bbr(tmp_path, monkeypatch, source, command):
     monkeypatch.chdir(tmp_path)
     with Lab(*LOSSY) as lab:
@@ -109,6 +109,42 @@ def test_cubic_is_paced_when_it_fills_a_deep_queue(tmp_path, source):
         HOSTS["usual"].apply(lab)
         with serve(tmp_path, lab, source) as server, client(tmp_path, lab, server, "pull", tmp_path / "dest") as pull:
             pull.wait_until(is_paced_near_the_link_rate, "a pacing limit")
+
+
+def test_bbr_gives_way_to_cubic_beside_a_flow_that_fills_the_queue(tmp_path, source):
+    with Lab("--rate", "2mbit", "--rtt", "20ms", "--queue", "200KB") as lab:
+        HOSTS["bbr"].apply(lab)
+        with serve(tmp_path, lab, source) as server, client(tmp_path, lab, server, "pull", tmp_path / "dest") as pull:
+            pull.wait_until(lambda: counter(busiest(lab.right, lab.left, server.port), "bytes_acked") > 500_000, "data")
+            assert uses("bbr", busiest(lab.right, lab.left, server.port))
+            HOSTS["bbr"].allow_cubic_flows(lab)
+            with running_flow(lab.right, lab.left):
+                pull.wait_until(lambda: uses("cubic", busiest(lab.right, lab.left, server.port)), "cubic")
+
+
+def test_a_push_counts_only_what_has_arrived(tmp_path, monkeypatch):
+    monkeypatch.setenv("STREAMDIFF_PROGRESS_INTERVAL", "100ms")
+    # All of it fits into the sender's queues at once.
+    source = write_tree(tmp_path / "source", {"noise": random.Random(1).randbytes(400_000)})
+    with (
+        Lab("--rate", "64kbit", "--rtt", "20ms") as lab,
+        HostedServer(lab.right, tmp_path / "data", 1) as server,
+        client(tmp_path, lab, server, "push", source) as push,
+    ):
+        push.wait_until(lambda: push.stderr.read_text().count("sending: ") >= 20, "progress")
+        assert "waiting for the server" not in push.stderr.read_text()
+
+
+@pytest.mark.exhaustive
+def test_a_message_that_takes_over_a_minute_is_no_silence(tmp_path):
+    content = random.Random(1).randbytes(127_000)
+    with (
+        Lab("--rate", "15kbit", "--rtt", "20ms", "--queue", "8KB") as lab,
+        serve(tmp_path, lab, write_tree(tmp_path / "source", {"noise": content})) as server,
+        client(tmp_path, lab, server, "snapshot", "export", tmp_path / "backup.sdx") as export,
+    ):
+        assert export.process.wait(240) == 0, export.stderr.read_text()
+    assert (tmp_path / "backup.sdx").stat().st_size > len(content)
 
 
 def test_a_round_trip_of_over_two_seconds_is_no_failure(tmp_path):

@@ -18,6 +18,7 @@ package struct ConnectionController: Sendable {
   private var link: LinkEstimate
   private var congestion: CongestionRule
   private var queue = QueueLimit()
+  private var competition = CompetitionRule()
   private var advisor = LinkAdvisor()
 
   package init() {
@@ -32,8 +33,10 @@ package struct ConnectionController: Sendable {
     observation.link = sample.link
     link.receive(observation, isBusy: sample.link.bytesNotSent > 0, window: settings.window)
     queue.update(sample, now: now)
+    let forLink = isBBRRefused ? nil : congestion.update(link)
     return Decision(
-      congestion: isBBRRefused ? nil : congestion.update(link), pacingRate: queue.pacingRate,
+      congestion: competition.update(sample, isCompeting: queue.isCompeting, now: now) ?? forLink,
+      pacingRate: queue.pacingRate,
       advice: advisor.update(sample, isBBRRefused: isBBRRefused, now: now))
   }
 }
@@ -58,7 +61,9 @@ package struct SocketSample: Hashable, Sendable {
 
   /// Whether the other end of the socket is on this machine, or as near.
   package var isLocal: Bool { link.minRTT > .zero && link.minRTT <= .microseconds(100) }
+}
 
+extension LinkSample {
   /// The kernel's minimum has a window of minutes, so a standing queue does not pass for distance.
-  var queueing: Duration { link.minRTT > .zero ? max(.zero, link.rtt - link.minRTT) : .zero }
+  var queueing: Duration { minRTT > .zero ? max(.zero, rtt - minRTT) : .zero }
 }

@@ -53,7 +53,7 @@ package struct LinkAdvisor: Sendable {
     var present = period ?? Period(start: now, first: sample)
     present.samples += 1
     if sample.link.bytesNotSent > 0 { present.backloggedSamples += 1 }
-    present.queueing += sample.queueing
+    present.queueing += sample.link.queueing
     present.mostUnacknowledged = max(
       present.mostUnacknowledged, sample.segmentsUnacknowledged * sample.segmentBytes)
     let distance = sample.link.minRTT

@@ -60,6 +60,11 @@ package struct QueueLimit: Sendable {
     if case .limiting(let limiting) = state { limiting.pacingRate } else { nil }
   }
 
+  /// Whether the limit is lifted because the queue is another flow's.
+  var isCompeting: Bool {
+    if case .competing = state { true } else { false }
+  }
+
   package mutating func update(_ sample: SocketSample, now: Duration) {
     guard !sample.isIdle else {
       deliveries.removeAll()
@@ -95,13 +100,13 @@ package struct QueueLimit: Sendable {
     guard hasLongQueue(sample) else { return .free }
     var peak = WindowedFilter<Double>.maximum(over: sample.link.minRTT * 4 + .seconds(1))
     peak.add(rate, now: now)
-    let round = Round(start: now, rate: rate, queueing: sample.queueing, doubtsLeft: doubts)
+    let round = Round(start: now, rate: rate, queueing: sample.link.queueing, doubtsLeft: doubts)
     return .limiting(
       Limiting(pacingRate: correctedRate(sample, rate: rate), peak: peak, round: round, lastQueued: now))
   }
 
   private static func hasLongQueue(_ sample: SocketSample) -> Bool {
-    sample.queueing > tolerated && sample.segmentsInFlight > 2 * spareSegments
+    sample.link.queueing > tolerated && sample.segmentsInFlight > 2 * spareSegments
   }
 
   private static func steer(_ limiting: Limiting, _ sample: SocketSample, rate: Double, now: Duration)
@@ -109,15 +114,15 @@ package struct QueueLimit: Sendable {
   {
     var next = limiting
     let distance = sample.link.minRTT
-    if sample.queueing > target / 2 { next.lastQueued = now }
+    if sample.link.queueing > target / 2 { next.lastQueued = now }
     guard now - next.lastQueued < distance * 3 + .milliseconds(500) else { return .free }
     let round = limiting.round
     if now - round.start >= sample.link.rtt + max(rateWindow, distance) {
-      let hasFallen = rate < fall * round.rate && sample.queueing > target
-      let hasStayed = hasLongQueue(sample) && sample.queueing > round.queueing * drained
+      let hasFallen = rate < fall * round.rate && sample.link.queueing > target
+      let hasStayed = hasLongQueue(sample) && sample.link.queueing > round.queueing * drained
       let doubtsLeft = hasFallen || hasStayed ? round.doubtsLeft - 1 : doubts
       guard doubtsLeft >= 0 else { return .competing(until: now + competition) }
-      next.round = Round(start: now, rate: rate, queueing: sample.queueing, doubtsLeft: doubtsLeft)
+      next.round = Round(start: now, rate: rate, queueing: sample.link.queueing, doubtsLeft: doubtsLeft)
     }
     next.peak.add(rate, now: now)
     let peak = next.peak.value ?? rate

@@ -47,7 +47,7 @@ struct BulkStreams: Sendable {
   func steer(_ link: ConnectionLink, to peer: String) {
     link.onAdvice { [board = tuning.advice] in board.note($0, peer: peer, isSending: true) }
     let settings = tuning.settings(for: peer)
-    guard settings.congestion != .auto || settings.policy != .model else { return }
+    guard !settings.leavesCongestionOpen else { return }
     link.holdCongestion()
     guard let control = CongestionControl(rawValue: settings.congestion.rawValue) else { return }
     Task { [refusals = tuning.refusals] in
