@@ -33,6 +33,7 @@ struct DeltaRule: Sendable {
   private var provenRate: Double = 0
   private var sent: (plain: Int, payload: Int) = (0, 0)
   private var hasPing: Bool = false
+  private var lastBurstRate: UInt64 = 0
   /// From an earlier session. It counts until this one has filled the link.
   var known: KnownLink?
 
@@ -71,14 +72,19 @@ struct DeltaRule: Sendable {
       provenRate = max(provenRate, burst)
       measuredRate = measuredRate.map { max($0, burst) }
     }
+    lastBurstRate = observation.link?.deliveryRate ?? 0
   }
 
   /// The rate at which the kernel has delivered its latest burst. One frame of a patch suffices to show a fast link.
+  ///
+  /// Slow start sends at twice the delivered rate, so a new rate without a queue counts twice, up to `KnownLink.slowRate`.
   /// - Returns: `nil` for a small burst, and where the socket may end at a proxy.
   private func burstRate(_ sample: LinkSample?) -> Double? {
     guard let sample, hasPing, roundTrip <= sample.minRTT * 3 / 2 + .milliseconds(2) else { return nil }
     let rate = Double(sample.deliveryRate)
-    return isDistant && rate * sample.minRTT.seconds >= Self.leastBurstBytes ? rate : nil
+    guard isDistant, rate * sample.minRTT.seconds >= Self.leastBurstBytes else { return nil }
+    let isUnqueued = sample.deliveryRate > lastBurstRate && sample.queueing < sample.minRTT / 8
+    return isUnqueued ? max(rate, min(rate * 2, KnownLink.slowRate)) : rate
   }
 
   func effort(_ settings: AdaptationSettings) -> DeltaEffort {

@@ -18,7 +18,10 @@ import Testing
     }
 
     /// Sends for a second, with chunks that compress to a third.
-    func sending(_ rate: Int, isFull: Bool = false, burst: UInt64 = 0, beyond: Duration = .zero) -> Session {
+    func sending(
+      _ rate: Int, isFull: Bool = false, burst: UInt64 = 0, beyond: Duration = .zero,
+      queueing: Duration = .zero
+    ) -> Session {
       var next = self
       for _ in 0..<20 {
         (next.ticks, next.sent) = (next.ticks + 1, next.sent + UInt64(rate / 20))
@@ -26,9 +29,10 @@ import Testing
         (link.rtt, link.minRTT, link.bytesSent, link.bytesAcknowledged) = (rtt, rtt, next.sent, next.sent)
         link.bytesNotSent = isFull ? 1 << 20 : 0
         link.deliveryRate = burst
+        link.rtt += queueing
         var observation = Observation()
         (observation.time, observation.link, observation.pingRTT) = (
-          .milliseconds(50 * next.ticks), link, rtt + beyond
+          .milliseconds(50 * next.ticks), link, link.rtt + beyond
         )
         (observation.payloadBytes, observation.plainBytes) = (rate / 20, rate / 20 * 3)
         _ = next.controller.receive(observation)
@@ -57,6 +61,14 @@ import Testing
         == .thorough)
     let proxied = try Session().sending(100_000, burst: 20_000_000, beyond: .milliseconds(60))
     #expect(proxied.controller.patchEffort == .thorough)
+  }
+
+  @Test("a burst in slow start counts twice if it has met no queue") func slowStart() throws {
+    #expect(try Session().sending(100_000, burst: 4_000_000).controller.patchEffort == .quick)
+    let queued = try Session().sending(100_000, burst: 4_000_000, queueing: .milliseconds(8))
+    #expect(queued.controller.patchEffort == .thorough)
+    // The kernel repeats the last rate after the queue has drained.
+    #expect(queued.sending(0, burst: 4_000_000).controller.patchEffort == .thorough)
   }
 
   @Test("settings that ask for few bytes overrule a fast link") func settings() throws {
