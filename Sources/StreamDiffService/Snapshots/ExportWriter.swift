@@ -81,11 +81,15 @@ struct ExportWriter {
   }
 
   /// Sends at least one message, which counts as progress even if it is empty.
+  /// - Parameter bytesRead: the stored bytes from which `bytes` were made.
   private func write(
-    _ bytes: [UInt8], _ message: inout ExportResponse, to send: (ExportResponse) async throws -> Void
+    _ bytes: [UInt8], from bytesRead: Int = 0, _ message: inout ExportResponse,
+    to send: (ExportResponse) async throws -> Void
   ) async throws {
-    for start in stride(from: 0, to: max(1, bytes.count), by: Self.messageBytes) {
+    let (before, count) = (message.bytesRead, max(1, bytes.count))
+    for start in stride(from: 0, to: count, by: Self.messageBytes) {
       message.data = Array(bytes[start...].prefix(Self.messageBytes))
+      message.bytesRead = before + UInt64(bytesRead * min(count, start + Self.messageBytes) / count)
       try await send(message)
     }
   }
@@ -116,13 +120,13 @@ struct ExportWriter {
     while let batch = next {
       async let following = pool.run { try scan.next() }
       let parts = try await pool.run { try batch.blocks.map { try ExportFormat.block($0.plain) } }
-      message.data.removeAll(keepingCapacity: true)
+      var bytes: [UInt8] = []
+      bytes.reserveCapacity(parts.reduce(0) { $0 + $1.count })
       for (block, part) in zip(batch.blocks, parts) {
         index.add(blockOf: part.count, firstKey: block.firstKey, in: scan.expected.name)
-        message.data += part
+        bytes += part
       }
-      message.bytesRead += UInt64(batch.bytesRead)
-      try await send(message)
+      try await write(bytes, from: batch.bytesRead, &message, to: send)
       next = try await following
     }
     return try scan.finish()

@@ -49,6 +49,17 @@ def test_one_limit_covers_pulls_and_file_reads(tmp_path, server):
         assert pull.process.wait(90) == 0
 
 
+@pytest.mark.usefixtures("all_stubs")
+def test_an_export_takes_short_turns_at_the_limit(tmp_path, server):
+    run("push", write_tree(tmp_path / "source", {"noise": random.Random(3).randbytes(2_500_000)}), server=server)
+    with grpc.insecure_channel(server.address) as channel:
+        call = module("snapshot_pb2_grpc").SnapshotsStub(channel).Export
+        parts = list(call(module("snapshot_pb2").ExportRequest(), timeout=90))
+    assert max(len(part.data) for part in parts) == 128 << 10
+    progress = [part.bytes_read for part in parts]
+    assert progress == sorted(progress) and len(set(progress)) > 19 and progress[-1] == parts[-1].bytes_total
+
+
 @pytest.mark.parametrize(
     "command", [("tune", "server-rate-max=1KiB"), ("serve", "--data-dir", "/dev/null", "--server-rate-max", "1KiB")]
 )
