@@ -25,6 +25,7 @@ final class ClientConnection: HTTP2Connection {
   }
 
   override var openCalls: Int { calls.count }
+  override var expectsHeartbeats: Bool { calls.values.contains(where: \.hasHeartbeats) }
 
   override func connectionEnded(_ reason: String) {
     goingAway = goingAway ?? reason
@@ -212,6 +213,7 @@ final class ClientConnection: HTTP2Connection {
     var arrived = Deque<SplitMessage>()
     do throws(WireError) {
       while let message = try call.deframer.next(splitting: call.pipe.splitsMessages) {
+        if message.byteCount == 0 { call.hasHeartbeats = true }
         arrived.append(message)
       }
     } catch {
@@ -265,6 +267,8 @@ final class ClientCall {
   var deframer: MessageDeframer
   var window = ReceiveWindow()
   var hasHalfClosed = false
+  /// Whether the server has sent an empty message.
+  var hasHeartbeats: Bool = false
   /// Whether the pipe knows how the call ended. What comes later changes nothing.
   var hasEnded = false
 

@@ -68,6 +68,8 @@ class HTTP2Connection: ChannelInboundHandler {
   /// Called with received bytes, which the session has not seen.
   func receive(_ bytes: ByteBuffer) { feed(bytes) }
   var openCalls: Int { 0 }
+  /// Whether the peer speaks without a PING, so that silence means a failure even while its kernel takes data.
+  var expectsHeartbeats: Bool { false }
   /// Ends every call whose deadline has passed.
   /// - Returns: the next deadline.
   func expireCalls(now: NIODeadline) -> NIODeadline { .distantFuture }
@@ -289,6 +291,7 @@ class HTTP2Connection: ChannelInboundHandler {
   private func showSocketToKeepalive(now: NIODeadline) {
     guard let link = socketSample?.link else { return }
     keepalive.roundTrip = TimeAmount(link.rtt)
+    guard !expectsHeartbeats else { return }
     keepalive.socket(acknowledged: link.bytesAcknowledged, hasUnsent: link.bytesNotSent > 0, now: now)
   }
 

@@ -2,6 +2,7 @@
 
 import random
 import re
+import signal
 from types import SimpleNamespace
 
 import pytest
@@ -133,6 +134,23 @@ def test_a_push_counts_only_what_has_arrived(tmp_path, monkeypatch):
     ):
         push.wait_until(lambda: push.stderr.read_text().count("sending: ") >= 20, "progress")
         assert "waiting for the server" not in push.stderr.read_text()
+
+
+@pytest.mark.exhaustive
+def test_a_push_leaves_a_frozen_server_whose_kernel_still_takes_data(tmp_path, source):
+    with (
+        Lab("--rate", "128kbit", "--rtt", "20ms", "--queue", "4KB") as lab,
+        HostedServer(lab.right, tmp_path / "data", 1) as server,
+        client(tmp_path, lab, server, "push", source) as push,
+    ):
+        push.wait_until(lambda: counter(busiest(lab.left, lab.right, server.port), "bytes_acked") > 30_000, "data")
+        server.process.send_signal(signal.SIGSTOP)
+        try:
+            # The frozen server's receive buffer takes minutes to fill.
+            assert push.process.wait(180) == 4
+            assert "PING was not acknowledged" in push.stderr.read_text()
+        finally:
+            server.process.send_signal(signal.SIGCONT)
 
 
 @pytest.mark.exhaustive
