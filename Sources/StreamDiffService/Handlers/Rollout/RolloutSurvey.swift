@@ -18,7 +18,6 @@ final class RolloutSurvey: Sendable {
   }
 
   static let collectPath: String = "/streamdiff.v1.Rollout/Collect"
-  private static let confirmationTimeout: Duration = .seconds(2)
   /// Surveys in flight; further ones wait. Each holds a copy of the group's reports, and a connection to each member.
   private static let maximumSurveys: Int = 4
 
@@ -125,7 +124,7 @@ final class RolloutSurvey: Sendable {
       let isConfirmed: Bool? = try? await reads.confirm(ReadCall(.scan, of: keyspace, Metadata()))
       outcome.update { $0 = isConfirmed ?? false }
     }
-    let isConfirmed: Bool? = try? await withDeadline(.now + Self.confirmationTimeout) {
+    let isConfirmed: Bool? = try? await withDeadline(.now + memberTimeout / 2) {
       try await outcome.waitUnlessCancelled { $0 }
     }
     return isConfirmed ?? false
