@@ -8,9 +8,9 @@ package struct ControllerSummary: Sendable {
   private var levels: ClosedRange<Int32>?
   private var reportedLevel: Int32?
   private var chunkBytes: [Codec: Double] = [:]
-  /// The times of the first report and of the latest.
-  private var reports: ClosedRange<Duration>?
-  /// From the first chunk until the latest one, or until the latest report of bytes that were still travelling.
+  /// From the peer's hello to the latest report.
+  private var session: ClosedRange<Duration>?
+  /// From the last event before the first chunk to the latest chunk, or to the latest report of bytes that were still travelling.
   private var sending: ClosedRange<Duration>?
   private var limitSeconds: [SpeedLimit.Part: Double] = [:]
   private var wireBytes: Double = 0
@@ -20,18 +20,21 @@ package struct ControllerSummary: Sendable {
 
   package init() {}
 
+  /// Notes a hello. On a slow link, the first report may arrive behind all of the data.
+  package mutating func begin(now: Duration) { session = Self.extend(session, to: now) }
+
   /// Notes a chunk that has travelled. Its header does not tell its level, which is taken from the latest report.
   package mutating func add(chunk codec: Codec, bytes: Int, now: Duration) {
     chunkBytes[codec, default: 0] += Double(bytes)
-    sending = Self.extend(sending, to: now)
+    sending = Self.extend(sending ?? session.map { $0.upperBound...$0.upperBound }, to: now)
     guard codec == .zstd, let level = reportedLevel else { return }
     levels = Self.extend(levels, to: level)
   }
 
   /// A report describes the time since the one before it.
   package mutating func add(_ report: AdaptationReport, now: Duration) {
-    let length = max(.zero, now - (reports?.upperBound ?? now)).seconds
-    reports = Self.extend(reports, to: now)
+    let length = max(.zero, now - (session?.upperBound ?? now)).seconds
+    session = Self.extend(session, to: now)
     advice.formUnion(report.advice)
     if report.encoding.codec == .zstd { reportedLevel = report.encoding.level }
     if report.minRTT > .zero { roundTrip = min(report.minRTT, roundTrip ?? report.minRTT) }
@@ -47,9 +50,9 @@ package struct ControllerSummary: Sendable {
   ///   - payloadBytes: the size of the chunks and patches.
   /// - Returns: `nil` if too little was sent to say anything.
   package func text(contentBytes: UInt64, payloadBytes: UInt64, now: Duration) -> String? {
-    guard let reports, payloadBytes > 0 else { return nil }
+    guard let session, payloadBytes > 0 else { return nil }
     let hasPatches = Double(payloadBytes) > chunkBytes.values.reduce(0, +)
-    let time = (hasPatches ? nil : sending) ?? Self.extend(reports, to: now)
+    let time = (hasPatches ? nil : sending) ?? Self.extend(session, to: now)
     let seconds = (time.upperBound - time.lowerBound).seconds
     guard seconds >= Self.leastSeconds else { return nil }
     var figures = ["\(readable(bytes: UInt64(min(1e15, Double(payloadBytes) / seconds))))/s"]

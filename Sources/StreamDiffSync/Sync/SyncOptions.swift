@@ -192,7 +192,10 @@ public final class SyncMeter: Sendable {
 
   /// The peer's hello in the latest call. It describes the content that the session reads or replaces.
   package var peer: Hello? { latest.withLock { $0.hello } }
-  func update(peer: Hello?) { latest.withLock { $0 = (peer, peer?.deadlines) } }
+  func update(peer: Hello?) {
+    latest.withLock { $0 = (peer, peer?.deadlines) }
+    if peer != nil { summary.withLock { $0.begin(now: .now - start) } }
+  }
 
   /// From the peer's latest hello or seal; `nil` if it has no deadlines.
   var peerDeadlines: DeadlineSummary? { latest.withLock { $0.deadlines } }

@@ -46,6 +46,15 @@ import Testing
     #expect(try #require(text(steps, advice: [.buffers])).contains("a socket buffer was the limit"))
   }
 
+  @Test("the time counts from the hello if no report comes before the data", arguments: [true, false])
+  func lateReports(isPatch: Bool) throws {
+    var summary = ControllerSummary()
+    summary.begin(now: .seconds(1))
+    if !isPatch { summary.add(chunk: .none, bytes: 1_000_000, now: .seconds(5)) }
+    let line = summary.text(contentBytes: 1_000_000, payloadBytes: 1_000_000, now: .seconds(5))
+    #expect(try #require(line).hasSuffix("(250.0 kB/s)"))
+  }
+
   @Test("a short transfer has no line") func short() {
     #expect(text([(1, nil, .zstd, 1000), (1, .network, .zstd, 1000)], pause: .milliseconds(100)) == nil)
   }
