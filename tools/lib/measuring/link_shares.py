@@ -45,7 +45,7 @@ LINKS = {
 DIRECTIONS = ("pull", "push", "relay")
 TOOLS = {"streamdiff": "StreamDiff", "rsync": "rsync", "rsync-bbr": "rsync with BBR"}
 # The sum of `Cell.load` that may run at once on two cores.
-LOAD_LIMIT = 240
+LOAD_LIMIT = 190
 
 
 class Cell(NamedTuple):
