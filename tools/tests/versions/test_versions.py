@@ -294,13 +294,14 @@ def test_a_read_of_several_calls_stays_at_its_version(server, tmp_path, flags):
 
     def move_on(method):
         calls.append(method)
-        if len(calls) == 5:  # between two pieces of the file
+        if method.endswith("Files/Read"):  # between the file's record and its content
             run("version", "untag", "first", server=server)
             publish(server, write_tree(tmp_path / "v2", RELEASES[1]), "--tag", "first")
 
     with proxy(server, before=move_on) as address:
         assert run("get", "large", *flags, server=address, text=False).stdout == LARGE
     assert numbers(server) == [2, 1]
+    assert calls[-1].endswith("Files/Read"), "the stream did not deliver the old version"
 
 
 def test_a_server_without_versions_never_serves_the_head_instead(site, tmp_path):
