@@ -217,8 +217,16 @@ protocol CodecContext: AnyObject, Sendable {
 @safe final class CompressionContext: CodecContext, @unchecked Sendable {
   let pointer: OpaquePointer
 
-  init() throws(CodecError) {
-    guard let context = unsafe ZSTD_createCCtx() else {
+  convenience init() throws(CodecError) { try unsafe self.init(owning: ZSTD_createCCtx()) }
+
+  /// Makes a context for a large prefix. Indexing that writes all over the tables, and page faults and TLB misses would take a
+  /// third of level 9's time.
+  static func onHugePages() throws(CodecError) -> CompressionContext {
+    try unsafe CompressionContext(owning: streamdiff_zstd_compressor_on_huge_pages())
+  }
+
+  private init(owning context: OpaquePointer?) throws(CodecError) {
+    guard let context = unsafe context else {
       throw CodecError(.outOfMemory, "no memory for a zstd compressor")
     }
     unsafe pointer = context

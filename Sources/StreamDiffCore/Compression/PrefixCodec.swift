@@ -3,7 +3,7 @@ import CZstd
 /// Compresses bytes as one zstd frame that refers to a prefix which both sides have, as `zstd --patch-from` does.
 ///
 /// A frame has no checksum: another prefix of sufficient length decodes to other bytes without an error, so the caller
-/// must verify the result. Calls block, and take a context that `CodecPool` does not count: a few MiB up to level 9.
+/// must verify the result. Calls block, and take a context that `CodecPool` does not count: about 14 MiB at level 9.
 package enum PrefixCodec {
   /// The limit on prefix and content together, which is the largest window that zstd decodes by default.
   package static let maximumBytes = 1 << 27
@@ -41,7 +41,7 @@ package enum PrefixCodec {
   private static func compress(_ plain: [UInt8], prefix: [UInt8], parameters: [(ZSTD_cParameter, Int32)])
     throws(CodecError) -> [UInt8]
   {
-    let context = try CompressionContext()
+    let context = try CompressionContext.onHugePages()
     defer { extendLifetime(context) }
     for (parameter, value) in parameters {
       try Zstd.check(
