@@ -1,5 +1,6 @@
 import StreamDiffCore
 import StreamDiffSync
+import StreamDiffTransport
 import StreamDiffWire
 import Synchronization
 
@@ -21,10 +22,13 @@ final class ReplicationSessions: Sendable {
 
   private let state = Mutex(State())
   let totals = TransferTotals(kind: "replication")
+  /// Gets the advice of each connection, whichever member has dialed it.
+  let onAdvice: SharedClosure<@Sendable (LinkAdvice, _ peer: String) -> Void> = SharedClosure()
 
   func begin(to address: String, on stream: any PeerStream, recipient: PatchRecipient? = nil) -> AppendSender
   {
-    state.withLock { state in
+    stream.link.onAdvice { [onAdvice] in onAdvice.current?($0, address) }
+    return state.withLock { state in
       let sender = AppendSender(
         to: address, on: stream, settings: state.settings(for: address), recipient: recipient)
       totals.begin(sender.meter)

@@ -232,6 +232,11 @@ final class SenderAdaptation: Sendable {
       observation.time = now
       observation.link = sample?.kernel
       state.advice.formUnion(sample?.advice ?? [])
+      if let control = sample?.kernel?.congestion, control == state.refusal?.control {
+        // The connection has asked again, and the system now allows it.
+        state.refusal = nil
+        state.advice.remove(.bbr)
+      }
       if let roundTrip = sample?.roundTrip, roundTrip.number != state.roundTrip {
         state.roundTrip = roundTrip.number
         observation.pingRTT = roundTrip.time

@@ -19,7 +19,7 @@ public final class ConnectionLink: Sendable {
     public var kernel: LinkSample?
     /// The newest measurement, however old it is.
     public var roundTrip: RoundTripEstimator.Measurement?
-    /// What the connection's controller has found so far.
+    /// What the connection's controller has found since it was last idle.
     package var advice: Set<LinkAdvice> = []
   }
 

@@ -9,7 +9,7 @@ struct ConnectionSteering {
   var congestionHolds: Int = 0
   var isBBRRefused: Bool = false
   var onAdvice: (@Sendable (LinkAdvice) -> Void)?
-  /// All advice so far.
+  /// All advice since the connection was last idle. The hosts may be set up differently for its next transfer.
   fileprivate(set) var advice: Set<LinkAdvice> = []
   /// Bytes sent since the last sample.
   fileprivate var newBytes: Int = 0
@@ -33,6 +33,7 @@ extension HTTP2Connection {
   func use(_ congestion: CongestionControl) -> CInt? {
     let failure = withSocket { streamdiff_set_congestion($0, congestion.rawValue) == 0 ? 0 : errno }
     if congestion == .bbr, let failure { steering.isBBRRefused = failure != 0 }
+    if !steering.isBBRRefused { steering.advice.remove(.bbr) }
     return failure
   }
 
@@ -51,6 +52,7 @@ extension HTTP2Connection {
     guard let sample, !sample.isLocal, hasSent || !sample.isIdle else {
       steering.isSampling = false
       steering.controller = nil
+      steering.advice = []
       return pace(at: nil)
     }
     if !exchange(&steering.isBulk, with: true) { becameBulk() }

@@ -12,7 +12,7 @@ import Testing
     var bufferLimitedShare = 0.0
     var unacknowledged: @Sendable (_ tick: Int) -> Int = { _ in 2000 }
 
-    func decisions() -> (controls: Set<CongestionControl>, advice: Set<LinkAdvice>) {
+    func decisions() -> (controls: [CongestionControl], advice: Set<LinkAdvice>) {
       var controller = ConnectionController()
       let decisions = (1...200).map { tick in
         var sample = SocketSample()
@@ -26,15 +26,14 @@ import Testing
         sample.bufferLimited = .milliseconds(tick * 50) * bufferLimitedShare
         return controller.receive(sample, isBBRRefused: isBBRRefused, now: .milliseconds(tick * 50))
       }
-      return (Set(decisions.compactMap(\.congestion)), Set(decisions.flatMap(\.advice)))
+      return (decisions.compactMap(\.congestion), Set(decisions.flatMap(\.advice)))
     }
   }
 
-  @Test("a connection chooses BBR for random loss, and does not ask again after a refusal") func congestion()
-  {
+  @Test("a connection chooses BBR for random loss, and asks every 5 s after a refusal") func congestion() {
     #expect(Socket().decisions().controls.isEmpty)
-    #expect(Socket(loss: 0.01).decisions().controls == [.bbr])
-    #expect(Socket(loss: 0.01, isBBRRefused: true).decisions().controls.isEmpty)
+    #expect(Set(Socket(loss: 0.01).decisions().controls) == [.bbr])
+    #expect(Socket(loss: 0.01, isBBRRefused: true).decisions().controls == [.bbr, .bbr])
   }
 
   @Test("BBR is advised only where it was refused and would help") func bbr() {

@@ -9,12 +9,13 @@ import pytest
 
 from arrivals import counter, sockets
 from background_command import BackgroundCommand
+from broken_disk_shim import shim
 from host_models import HOSTS
 from hosted_group import HostedServer, SplitGroup
 from lab import Lab, running_flow, why_not
 from link_transfers import relayed
 from local_files import write_tree
-from streamdiff_tools import run, run_json, wait_until
+from streamdiff_tools import ROOT, run, run_json, wait_until
 
 LOSSY = ("--rate", "4mbit", "--rtt", "40ms", "--loss", "3%")
 
@@ -99,6 +100,40 @@ def test_a_usual_host_is_told_how_to_get_bbr(tmp_path, source, command, in_clien
             assert f"{in_server} does not allow BBR" in row["advice"]
             assert transfer.stderr.read_text().count(f"{in_client} does not allow BBR") == 1
             assert server.messages().count("modprobe tcp_bbr") == 1
+
+
+def test_a_running_transfer_gets_bbr_once_the_host_allows_it(tmp_path, source):
+    def is_refusal_shown():
+        with lab.right.entered():
+            return "refused BBR" in run("status", "--sessions", server=server).stdout
+
+    library, allowed = shim(tmp_path, ROOT / "tools/tests/shims/refused_congestion.c"), tmp_path / "allowed"
+    with Lab(*LOSSY) as lab:
+        HOSTS["package"].apply(lab)
+        server = serve(tmp_path, lab, source)
+        server.environment |= {"LD_PRELOAD": str(library), "REFUSE_CONGESTION": "bbr", "REFUSE_UNTIL": str(allowed)}
+        with server, client(tmp_path, lab, server, "pull", tmp_path / "dest") as pull:
+            pull.wait_until(is_refusal_shown, "a refusal", pause=0.3)
+            allowed.touch()
+            pull.wait_until(lambda: uses("bbr", busiest(lab.right, lab.left, server.port)), "BBR")
+            pull.wait_until(lambda: not is_refusal_shown(), "a status without the refusal")
+
+
+def test_a_leader_gets_advice_for_a_member_that_it_has_dialed(tmp_path, source):
+    def leads():
+        run("transfer-leader", leader.number, server=leader, codes=None)
+        return (group.status(leader) or {}).get("leader") == leader.number
+
+    with Lab(*LOSSY) as lab:
+        HOSTS["usual"].apply(lab)
+        with SplitGroup(tmp_path, lab, ("--election", "2s")) as group, lab.right.entered():
+            # The greater node id dials.
+            far, _, leader = group.replicas
+            leader.client_flags = group.client_flags
+            wait_until(leads, 90, "node 3 to lead", pause=0.5)
+            run("push", source, server=leader)
+            (row,) = wait_until(lambda: run_json("status", server=leader)["advice"], 60, "advice", pause=0.3)
+            assert (row["setting"], row["peer"]) == ("bbr", far.address)
 
 
 def test_cubic_is_paced_when_it_fills_a_deep_queue(tmp_path, source):

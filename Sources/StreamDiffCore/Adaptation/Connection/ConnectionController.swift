@@ -13,6 +13,8 @@ package struct ConnectionController: Sendable {
   package static let interval: Duration = .milliseconds(50)
   /// Bytes after which a connection is sampled until it is idle.
   package static let bulkBytes: Int = 32 << 10
+  /// How often a connection asks for BBR again, so that it speeds up when an administrator has followed the advice.
+  private static let retryInterval: Duration = .seconds(5)
 
   private let settings = AdaptationSettings()
   private var link: LinkEstimate
@@ -20,6 +22,7 @@ package struct ConnectionController: Sendable {
   private var queue = QueueLimit()
   private var competition = CompetitionRule()
   private var advisor = LinkAdvisor()
+  private var nextRetry: Duration = .zero
 
   package init() {
     link = LinkEstimate(window: settings.window)
@@ -33,7 +36,8 @@ package struct ConnectionController: Sendable {
     observation.link = sample.link
     link.receive(observation, isBusy: sample.link.bytesNotSent > 0, window: settings.window)
     queue.update(sample, now: now)
-    let forLink = isBBRRefused ? nil : congestion.update(link)
+    let forLink = isBBRRefused && now < nextRetry ? nil : congestion.update(link)
+    if forLink != nil { nextRetry = now + Self.retryInterval }
     return Decision(
       congestion: competition.update(sample, isCompeting: queue.isCompeting, now: now) ?? forLink,
       pacingRate: queue.pacingRate,
