@@ -30,7 +30,8 @@ import Testing
   private func patch(usesSpareCores: @escaping () -> Bool) throws -> [UInt8] {
     var encoder = try RootPatchEncoder(
       from: Self.contents.old, to: Self.contents.new, kind: .directory, abilities: .all)
-    (encoder.usesSpareCores, encoder.effort) = (usesSpareCores, { .quick })
+    encoder.usesSpareCores = usesSpareCores
+    encoder.effort = { .quick }
     var patch: [UInt8] = []
     try encoder.encode { bytes, _ in patch += bytes }
     return patch
@@ -43,6 +44,32 @@ import Testing
     let areEqual = try patch { true } == alone && patch { Bool.random(using: &random) } == alone
     #expect(areEqual)
     _ = try Self.contents.old.applying(alone, .directory)
+  }
+
+  @Test("an effort that changes after the first frame applies to the rest") func changingEffort() throws {
+    let words = (0..<256).map { Self.noise(8 + $0 % 2 * 8, seed: UInt64($0)).map { 97 + $0 % 16 } }
+    let text = Self.noise(270_000, seed: 7).flatMap { words[Int($0)] }
+    let old = PatchedEntries(files: ["text": PatchedEntries.pieces(of: Array(text.prefix(1000)))])
+    let new = PatchedEntries(files: ["text": PatchedEntries.pieces(of: text)])
+    func frames(first: PatchEffort, then later: PatchEffort) throws -> [[UInt8]] {
+      let effort = AsyncCondition(first)
+      var encoder = try RootPatchEncoder(from: old, to: new, kind: .directory, abilities: [], searches: false)
+      encoder.usesSpareCores = { false }
+      encoder.effort = { effort.withLock { $0 } }
+      var frames: [[UInt8]] = []
+      try encoder.encode { bytes, contentBytes in
+        frames.append(bytes)
+        if contentBytes > 0 { effort.withLock { $0 = later } }
+      }
+      return frames
+    }
+    let mixed = try frames(first: .thorough, then: .quick)
+    let quick = try frames(first: .quick, then: .quick)
+    try #require(mixed.count == 3, "a header and two frames")
+    let thorough = try frames(first: .thorough, then: .thorough)
+    #expect(zip(mixed, thorough).map(==) == [true, true, false])
+    #expect(zip(mixed, quick).map(==) == [true, false, true])
+    #expect(try old.applying(Array(mixed.joined()), .directory).tree.root == new.tree.root)
   }
 
   @Test("a decoder that reads ahead reports reads and changes in the order of one that does not")

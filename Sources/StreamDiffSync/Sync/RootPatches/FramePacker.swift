@@ -21,10 +21,9 @@ struct FramePacker {
   struct Attempt: Sendable {
     fileprivate let references: FrameReferences
     fileprivate let prefix: [UInt8]
-    fileprivate let level: Int32
     fileprivate let abilities: PatchAbilities
 
-    func pack(_ data: [UInt8]) throws(CodecError) -> Packed {
+    func pack(_ data: [UInt8], level: Int32) throws(CodecError) -> Packed {
       var references = references
       var frame = try RootPatchFrameWriter.pack(data, prefix: prefix, level: level, abilities: abilities)
       // Another client may have written a list with wrong lengths.
@@ -46,7 +45,8 @@ struct FramePacker {
   /// The search must add so much to the first guess before a frame is compressed again.
   private static let leastFoundBytes: Int = 8 << 10
 
-  var level: Int32
+  /// Asked when a compression starts, on any thread. A frame may have waited for a core while the link was measured.
+  let level: @Sendable () -> Int32
   private let abilities: PatchAbilities
   private let search: BaseSearch?
   private var budget: SearchBudget?
@@ -54,7 +54,7 @@ struct FramePacker {
   /// Whether the last frame needed the search. The next one of the same file then starts with it.
   private(set) var isFollowing: Bool = false
 
-  init(level: Int32, abilities: PatchAbilities, search: BaseSearch?) {
+  init(level: @escaping @Sendable () -> Int32, abilities: PatchAbilities, search: BaseSearch?) {
     (self.level, self.abilities, self.search, budget) = (level, abilities, search, search?.budget)
   }
 
@@ -104,7 +104,7 @@ struct FramePacker {
     throws
     -> Packed
   {
-    try attempt(input.steps, against: references, reading: &base).pack(input.data)
+    try attempt(input.steps, against: references, reading: &base).pack(input.data, level: level())
   }
 
   func attempt(
@@ -113,6 +113,6 @@ struct FramePacker {
     var plan = RootPatchPlan()
     (plan.references, plan.steps) = (references.planned, steps)
     let prefix = try base.prefix(of: plan, expectedBytes: references.bytes)
-    return Attempt(references: references, prefix: prefix, level: level, abilities: abilities)
+    return Attempt(references: references, prefix: prefix, abilities: abilities)
   }
 }

@@ -45,8 +45,6 @@ struct RootPatchBuilder {
   private(set) var needs: PatchAbilities = []
   private(set) var sampling: Sampling?
   private let target: RootPatchContent
-  /// Asked for each frame.
-  private let level: () -> Int32
   private let write: Write
   private var writer: RootPatchFrameWriter
   private var packer: FramePacker
@@ -78,12 +76,15 @@ struct RootPatchBuilder {
   }
 
   init(
-    _ header: RootPatchHeader, base: RootPatchContent, target: RootPatchContent, level: @escaping () -> Int32,
-    abilities: PatchAbilities, search: BaseSearch?, sampling: Sampling? = nil, write: @escaping Write
+    _ header: RootPatchHeader, base: RootPatchContent, target: RootPatchContent,
+    level: @escaping @Sendable () -> Int32, abilities: PatchAbilities, search: BaseSearch?,
+    sampling: Sampling? = nil, write: @escaping Write
   ) {
     self.sampling = sampling
-    packer = FramePacker(level: level(), abilities: abilities, search: search)
-    (self.base, self.target, self.level, self.write) = (base, target, level, write)
+    packer = FramePacker(level: level, abilities: abilities, search: search)
+    self.base = base
+    self.target = target
+    self.write = write
     writer = RootPatchFrameWriter(after: header)
   }
 
@@ -174,17 +175,17 @@ struct RootPatchBuilder {
     guard data.count == frame.dataBytes else {
       throw SyncLocalError(.sourceChanged, "values do not have the sizes that their records announce")
     }
-    packer.level = level()
     // While the search follows moved content, the first guess is rarely needed.
     let attempt =
       data.isEmpty || packer.isFollowing
       ? nil : try packer.attempt(frame.steps, against: frame.references, reading: &base)
     let weight = sampling.map { max(1, $0.spacing / $0.bytes) } ?? 1
+    let level = packer.level
     work.add(isShared: sampling == nil && data.count >= Self.leastSharedBytes && usesSpareCores()) { [data] in
       let input = FramePacker.Input(
         data: data, steps: frame.stepsWithCheckedCuts(data), guess: frame.references, pieces: frame.pieces,
         progress: try RootPatchProgress(data: data, output: 0), weight: weight,
-        guessed: try attempt?.pack(data))
+        guessed: try attempt?.pack(data, level: level()))
       return (input, isLast)
     }
   }
@@ -196,7 +197,7 @@ struct RootPatchBuilder {
     plan.references = packed?.references.planned ?? []
     needs.formUnion(packed?.needs ?? [])
     let bytes = try writer.frame(
-      plan: plan.encoded, data: input.data, packedData: packed?.bytes ?? [], level: packer.level)
+      plan: plan.encoded, data: input.data, packedData: packed?.bytes ?? [], level: packer.level())
     progress.output = bytes.count
     try write(bytes, progress)
   }

@@ -12,7 +12,7 @@ package struct RootPatchEncoder {
   private static let summedFiles: Int = 16 << 10
 
   /// Decides the level of each frame, up to `highestLevel`, unless a call names one.
-  package var effort: () -> PatchEffort = { .thorough }
+  package var effort: @Sendable () -> PatchEffort = { .thorough }
   package var highestLevel: Int32 = .max
   /// Asked for each frame. The bytes of the patch do not depend on the answers.
   package var usesSpareCores: () -> Bool = { true }
@@ -131,7 +131,7 @@ package struct RootPatchEncoder {
   ) -> RootPatchBuilder {
     var builder = RootPatchBuilder(
       header, base: old, target: new,
-      level: {
+      level: { [highestLevel, header, effort] in
         level ?? min(highestLevel, RootPatchPolicy.level(forPutBytes: header.putBytes, effort: effort()))
       },
       abilities: abilities, search: search, sampling: sampling, write: write)
