@@ -91,6 +91,8 @@ public struct HintThrottle: Sendable {
 public struct ReportSchedule: Sendable {
   /// Time between two reports that bring new measurements alone.
   public static let interval = Duration.seconds(1)
+  /// The same while a rate limit holds a chunk back. Both sides would take a silent session for an idle one, and end it.
+  private static let throttledInterval: Duration = .seconds(2)
 
   private var last: (time: Duration, report: AdaptationReport)?
 
@@ -104,10 +106,11 @@ public struct ReportSchedule: Sendable {
         last.chunk != report.chunk || last.encoding != report.encoding || last.reason != report.reason
       let hasAdvice = report.advice != last.advice
       let isDue = observation.chunks > 0 && observation.time - time >= Self.interval
+      let isHeldBack = observation.rateWait > .zero && observation.time - time >= Self.throttledInterval
       // The receiver keeps the last rate for the next session.
       let (low, high) = (min(last.linkRate, report.linkRate), max(last.linkRate, report.linkRate))
       let isMeasured = observation.chunks > 0 && high > UInt64(KnownLink.slowRate) && high - low > high / 4
-      guard isNew || isDue || isMeasured || hasAdvice else { return false }
+      guard isNew || isDue || isHeldBack || isMeasured || hasAdvice else { return false }
     }
     last = (observation.time, report)
     return true

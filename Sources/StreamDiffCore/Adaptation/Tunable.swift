@@ -204,7 +204,7 @@ extension AdaptationSettings {
     case .snapshotKeep: snapshots.keep = Int(try count(1...1000))
     case .snapshotBudget: snapshots.budget = text == "auto" ? nil : UInt64(try bytes(0...Int.max))
     case .rateMax: rateMax = try rate(from: 1 << 10)
-    // With less, each of 64 sessions would be silent for so long between its turns that it times out.
+    // With less, a scan or an export beside 64 sessions would wait for its turn until its client times out.
     case .serverRateMax: serverRateMax = try rate(from: 128 << 10)
     }
   }

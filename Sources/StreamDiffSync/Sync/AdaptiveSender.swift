@@ -80,9 +80,7 @@ package final class AdaptiveSender: Sendable {
     try await withTaskExecutorPreference(Self.pool) {
       try writer.withLock { try $0.begin(Array(buffer: message)) }
       while let chunk = try nextChunk() {
-        try await adaptation.wait(for: .rate) {
-          try await adaptation.flow.wait(toSend: chunk.payload.count + SessionLimits.chunkEnvelope)
-        }
+        try await adaptation.waitForRate(toSend: chunk.payload.count)
         try await adaptation.wait(for: .room) { try await chunked(chunk) }
       }
     }

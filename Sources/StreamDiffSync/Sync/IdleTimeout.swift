@@ -27,8 +27,10 @@ package final class IdleTimeout: Sendable {
     return .nanoseconds(now - min(now, last.load(ordering: .relaxed)))
   }
 
-  private func untilIdle(for limit: Duration) async throws {
-    while idle < limit { try await Task.sleep(for: limit - idle) }
+  /// A call that waits for the server's own rate limit is not idle.
+  private func untilIdle(for limit: Duration, on stream: ServerStream) async throws {
+    var remaining: Duration { limit - min(idle, stream.timeSinceGoverned) }
+    while remaining > .zero { try await Task.sleep(for: remaining) }
   }
 
   // MARK: A server's call
@@ -45,7 +47,7 @@ package final class IdleTimeout: Sendable {
   ) async throws {
     let endWhenIdle: @Sendable () -> Void = {
       Task {
-        try? await self.untilIdle(for: SessionLimits.idleGrace)
+        try? await self.untilIdle(for: SessionLimits.idleGrace, on: stream)
         self.end(ServerStream.shuttingDown)
       }
     }
@@ -54,7 +56,7 @@ package final class IdleTimeout: Sendable {
         defer { group.cancelAll() }
         group.addTask { try await body() }
         group.addTask {
-          try await self.untilIdle(for: limit)
+          try await self.untilIdle(for: limit, on: stream)
           throw timeout
         }
         group.addTask {

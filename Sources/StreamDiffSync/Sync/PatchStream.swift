@@ -29,8 +29,10 @@ package enum PatchStream {
     try await greet(peer, from: source, over: transport, options: options)
     let adaptation = SenderAdaptation(options)
     defer { adaptation.flow.leave() }
-    // One message leaves the controller nothing to measure.
-    if peer.pullRequest?.isSingleRound == true, patches.reduce(0, { $0 + $1.byteCount }) <= messageBytes {
+    // One message leaves the controller nothing to measure, but its reports keep a session alive that waits for its turn.
+    let isOneMessage = patches.reduce(0) { $0 + $1.byteCount } <= messageBytes
+    let mayWait = options.governor.rate != nil || options.tuning.settings.rateMax != nil
+    if peer.pullRequest?.isSingleRound == true, isOneMessage, !mayWait {
       return try await sendParts(of: patches, from: start, over: transport, adaptation, options.meter)
     }
     // A receiver with settings asks for no single round. Without them the first megabytes would ignore its `rate-max`.

@@ -107,12 +107,18 @@ final class SenderAdaptation: Sendable {
   /// Sends a part of a patch within the rate limits. The controller learns how long that takes, but nothing about its codec.
   func sendPatchPart(of bytes: Int, _ send: () async throws -> Void) async throws {
     state.withLock { $0.tally.chunks += 1 }
-    try await wait(for: .rate) { try await flow.wait(toSend: bytes + SessionLimits.chunkEnvelope) }
+    try await waitForRate(toSend: bytes)
     try await wait(for: .room, send)
   }
 
-  /// What the sending task waits for: room to send, credit of the receiver, or operations of the source.
-  enum WaitReason { case room, rate, credit, source }
+  /// Returns when the rate limits allow a message with so many bytes of payload.
+  func waitForRate(toSend bytes: Int) async throws {
+    try await wait(for: .rate) { try await flow.wait(toSend: bytes + SessionLimits.chunkEnvelope) }
+  }
+
+  /// What the sending task waits for: room to send, credit of the receiver, operations of the source, or the result of its
+  /// last chunk.
+  enum WaitReason { case room, rate, credit, source, seal }
 
   /// Measures how long `body` takes. A wait that is not over when an interval ends counts in it so far.
   func wait<Value>(for reason: WaitReason, _ body: () async throws -> Value) async rethrows -> Value {

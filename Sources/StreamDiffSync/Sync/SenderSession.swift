@@ -343,10 +343,10 @@ final class SenderSession: Sendable {
         // The receiver of a sender without a root waits for its end, which would cost a round trip after the seal.
         if options.feed != nil { _ = try await transport.finish() }
       case .outline(let bytes):
-        try await adaptation.flow.wait(toSend: bytes.count + SessionLimits.chunkEnvelope)
+        try await adaptation.waitForRate(toSend: bytes.count)
         try await transport.send(.outline(bytes))
       }
-      batch = await nextBatch()
+      batch = await nextBatch(awaiting: awaited)
     }
   }
 
@@ -393,9 +393,7 @@ final class SenderSession: Sendable {
     options.meter.count(travelling: chunk)
     options.resumeState.sent(chunk.sequence)
     options.resumeState.sending(chunk: bytes)
-    try await adaptation.wait(for: .rate) {
-      try await adaptation.flow.wait(toSend: chunk.payload.count + SessionLimits.chunkEnvelope)
-    }
+    try await adaptation.waitForRate(toSend: chunk.payload.count)
     try await adaptation.wait(for: .room) { try await transport.send(.chunk(chunk)) }
   }
 

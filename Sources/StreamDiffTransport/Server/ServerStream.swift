@@ -16,6 +16,8 @@ public final class ServerStream: Sendable {
   private let server: ServerShared
   private let trailers = Mutex(Metadata())
   private let governor = SharedClosure<@Sendable (_ bytes: Int) async throws -> Void>()
+  /// When `governor` last let a message pass; the distant future while it holds one back.
+  private let governedUntil: Mutex<NIODeadline> = Mutex(.distantPast)
   /// `nil` unless another handler could still take the call over.
   private let opening: Mutex<Opening?> = Mutex(nil)
 
@@ -90,7 +92,9 @@ public final class ServerStream: Sendable {
   /// - Throws: how the call ended.
   public func send(_ message: ByteBuffer) async throws(RPCError) {
     noteSending(message)
-    if let wait = governor.current {
+    if message.readableBytes > 0, let wait = governor.current {
+      governedUntil.withLock { $0 = .distantFuture }
+      defer { governedUntil.withLock { $0 = .now() } }
       do { try await wait(message.readableBytes) } catch {
         throw pipe.ending ?? RPCError(.cancelled, "the task that sends was cancelled")
       }
@@ -98,8 +102,14 @@ public final class ServerStream: Sendable {
     try await pipe.send(message)
   }
 
-  /// Makes `send` call `wait` with the size of each message. That throws only if it is cancelled.
+  /// Makes `send` call `wait` with the size of each message but heartbeats. That throws only if it is cancelled.
   package func govern(by wait: (@Sendable (_ bytes: Int) async throws -> Void)?) { governor.set(wait) }
+
+  /// The time since a message last waited for the governor; zero while one does.
+  package var timeSinceGoverned: Duration {
+    let now = NIODeadline.now()
+    return Duration(now - min(now, governedUntil.withLock { $0 }))
+  }
 
   /// Queues a message if there is room, without waiting.
   /// - Returns: `false` where `send` would wait or throw.

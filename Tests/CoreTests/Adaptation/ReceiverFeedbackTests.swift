@@ -122,6 +122,16 @@ import Testing
     }
   }
 
+  @Test("a session that waits for a rate limit reports every two seconds") func throttled() {
+    var schedule = ReportSchedule()
+    let times = (0...7).filter { second in
+      var observation = Self.observation(at: Double(second), chunks: 0)
+      observation.rateWait = .milliseconds(second < 6 ? 50 : 0)
+      return schedule.shouldSend(AdaptationReport(), after: observation)
+    }
+    #expect(times == [0, 2, 4])
+  }
+
   @Test("a report has wire rate and plain rate, and notes follow the reason")
   func rates() {
     var controller = TransferController()
