@@ -151,7 +151,8 @@ package struct GroupHealth: Sendable {
           Alarm(
             .unknown, "node \(member.node.rawValue) does not answer this client: \(failure)",
             remedy:
-              "Its group still has contact with it. Check the address, the network and the certificates."),
+              "Its group still has contact with it. Check the address, the network and the certificates. "
+              + "On a long link, raise --timeout."),
           about: member.node)
       } else if row.failure != nil {
         add(.unreachable(member.node, at: member.address, hasQuorum: hasQuorum), about: member.node)

@@ -31,7 +31,8 @@ final class ReadRouter: Sendable {
     // If this fails, the read itself reports why.
     let bytes = try? await connection.run(isPatient: false) { rpc in
       try await rpc.unary(
-        StreamDiffClient.path("Group/Status"), request.encode(), timeout: Self.lookupTimeout)
+        StreamDiffClient.path("Group/Status"), request.encode(),
+        timeout: rpc.timeout(allowing: Self.lookupTimeout))
     }
     if let bytes, let status = try? StatusResponse(decoding: bytes) { follow(status) }
     return connection

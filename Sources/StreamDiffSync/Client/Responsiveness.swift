@@ -18,7 +18,8 @@ extension StreamDiffClient {
       while true {
         do {
           _ = try await probe.run {
-            try await $0.unary(Self.path("Group/Status"), request, timeout: Self.responseTimeout)
+            try await $0.unary(
+              Self.path("Group/Status"), request, timeout: $0.timeout(allowing: Self.responseTimeout))
           }
           return true
         } catch  where ClientFailure(error).kind == .unreachable {
@@ -37,7 +38,8 @@ extension StreamDiffClient {
   package func checkResponds() async throws(ClientFailure) {
     do {
       _ = try await connection.run(isPatient: false) { rpc in
-        try await rpc.unary("/grpc.health.v1.Health/Check", ByteBuffer(), timeout: Self.responseTimeout)
+        try await rpc.unary(
+          "/grpc.health.v1.Health/Check", ByteBuffer(), timeout: rpc.timeout(allowing: Self.responseTimeout))
       }
     } catch {
       // The command's own call retries or reports any other failure.

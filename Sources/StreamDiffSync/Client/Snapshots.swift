@@ -141,7 +141,8 @@ extension StreamDiffClient {
   /// If the call fails, the lease expires.
   private func notify(_ method: String, _ lease: SnapshotRequest) async {
     _ = try? await connection.run(classify: { _ in nil }) { rpc in
-      try await rpc.unary(Self.path("Snapshots/\(method)"), lease.encode(), timeout: .seconds(2))
+      try await rpc.unary(
+        Self.path("Snapshots/\(method)"), lease.encode(), timeout: rpc.timeout(allowing: .seconds(2)))
     }
   }
 

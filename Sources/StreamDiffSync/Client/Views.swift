@@ -100,7 +100,9 @@ package final class ViewClient: Sendable {
 
   private func send(_ method: String, _ lease: SnapshotRequest) async throws {
     _ = try await client.connection.run { rpc in
-      try await rpc.unary(StreamDiffClient.path("Snapshots/\(method)"), lease.encode(), timeout: .seconds(2))
+      try await rpc.unary(
+        StreamDiffClient.path("Snapshots/\(method)"), lease.encode(),
+        timeout: rpc.timeout(allowing: .seconds(2)))
     }
   }
 }

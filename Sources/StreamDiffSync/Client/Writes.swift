@@ -100,7 +100,7 @@ extension StreamDiffClient {
       let bytes = try await connection.run(until: end, classify: Self.failure) { rpc in
         do throws(RPCError) {
           let message = request(id).encode()
-          var timeout = Self.writeTimeout(bytes: message.readableBytes)
+          var timeout = rpc.timeout(allowing: Self.writeTimeout(bytes: message.readableBytes))
           // A repeated write has to arrive while the server still remembers its session.
           if doubt != nil { timeout = min(timeout, end + Self.writePatience - .now) }
           return try await rpc.unary(Self.path(method), message, timeout: timeout)

@@ -16,6 +16,8 @@ public final class RPCClient: Sendable {
   /// `nil` for cleartext.
   private let handshake: TLSHandshake?
   private let bytes: ByteCounters
+  /// How long the TCP connection and a proxy's tunnel took to open, which is at least one round trip.
+  private let connectTime: Duration
   private let commonMetadata = Mutex(Metadata())
   /// The client that owns the connection, unless this one does.
   private let owner: RPCClient?
@@ -23,7 +25,7 @@ public final class RPCClient: Sendable {
   private init(
     channel: any Channel, queue: EventLoopQueue, connection: NIOLoopBound<ClientConnection>,
     limits: RPCLimits, authority: String, scheme: String, handshake: TLSHandshake?,
-    bytes: ByteCounters, owner: RPCClient? = nil
+    bytes: ByteCounters, connectTime: Duration, owner: RPCClient? = nil
   ) {
     self.owner = owner
     self.channel = channel
@@ -34,6 +36,7 @@ public final class RPCClient: Sendable {
     self.scheme = scheme
     self.handshake = handshake
     self.bytes = bytes
+    self.connectTime = connectTime
   }
 
   deinit { if owner == nil { queue.post { [connection] in connection.value.shutDown() } } }
@@ -153,6 +156,7 @@ public final class RPCClient: Sendable {
         try channel.pipeline.syncOperations.addHandler(connection)
         return (channel, NIOLoopBound(connection, eventLoop: channel.eventLoop), connector?.handshake)
       }
+      let start = ContinuousClock.now
       let parts: Parts
       if let proxy {
         let channel = try await bootstrap.connect(host: proxy.host, port: proxy.port).get()
@@ -166,7 +170,8 @@ public final class RPCClient: Sendable {
       }
       return RPCClient(
         channel: parts.channel, queue: queue, connection: parts.connection, limits: limits,
-        authority: authority, scheme: tls == nil ? scheme : "https", handshake: parts.handshake, bytes: bytes)
+        authority: authority, scheme: tls == nil ? scheme : "https", handshake: parts.handshake, bytes: bytes,
+        connectTime: .now - start)
     } catch {
       throw .unreachable((proxy == nil ? "\(authority): " : "") + Self.reason(error))
     }
@@ -195,6 +200,9 @@ public final class RPCClient: Sendable {
   public var bytesSent: UInt64 { bytes.sent.load(ordering: .relaxed) }
   public var bytesReceived: UInt64 { bytes.received.load(ordering: .relaxed) }
 
+  /// The timeout for a call that the server should answer within `time`. It adds two round trips, for a packet that is lost.
+  package func timeout(allowing time: Duration) -> Duration { time + min(connectTime * 2, .seconds(20)) }
+
   /// Sends `metadata` with every later call.
   package func attach(_ metadata: Metadata) { commonMetadata.withLock { $0 = metadata } }
 
@@ -202,7 +210,7 @@ public final class RPCClient: Sendable {
   package func adding(_ fields: [HeaderField]) -> RPCClient {
     let client = RPCClient(
       channel: channel, queue: queue, connection: connection, limits: limits, authority: authority,
-      scheme: scheme, handshake: handshake, bytes: bytes, owner: withoutAddedFields)
+      scheme: scheme, handshake: handshake, bytes: bytes, connectTime: connectTime, owner: withoutAddedFields)
     client.attach(Metadata(fields: commonMetadata.withLock { $0.fields } + fields))
     return client
   }

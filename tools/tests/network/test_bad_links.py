@@ -200,6 +200,14 @@ def test_a_message_that_takes_over_a_minute_is_no_silence(tmp_path):
     assert (tmp_path / "backup.sdx").stat().st_size > len(content)
 
 
+def test_a_write_waits_for_a_round_trip_of_over_five_seconds(tmp_path):
+    with Lab("--rtt", "5200ms") as lab, HostedServer(lab.right, tmp_path / "data", 1) as server:
+        with lab.left.entered():
+            run("put", "k", "v", "--insecure", server=server)
+        with lab.right.entered():
+            assert run("get", "k", "--insecure", server=server).stdout.strip() == "v"
+
+
 def test_a_round_trip_of_over_two_seconds_is_no_failure(tmp_path):
     with Lab("--rtt", "2200ms") as lab, SplitGroup(tmp_path, lab, ("--election", "2s")) as group:
         far, *near = group.replicas

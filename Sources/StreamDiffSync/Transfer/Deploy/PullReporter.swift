@@ -222,7 +222,8 @@ package final class PullReporter: Sendable {
     do {
       let bytes: ByteBuffer = try await connection.run(isPatient: false, classify: Self.classify) { rpc in
         try await rpc.unary(
-          StreamDiffClient.path("Rollout/Report"), request.encode(), timeout: Self.callTimeout)
+          StreamDiffClient.path("Rollout/Report"), request.encode(),
+          timeout: rpc.timeout(allowing: Self.callTimeout))
       }
       let response = try ReportResponse(decoding: bytes)
       if response.isNameShared {
