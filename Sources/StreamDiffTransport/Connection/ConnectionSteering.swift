@@ -37,7 +37,11 @@ extension HTTP2Connection {
     return failure
   }
 
-  var socketSample: SocketSample? { withSocket { SocketSample(ofSocket: $0) } ?? nil }
+  var socketSample: SocketSample? {
+    var sample = withSocket { SocketSample(ofSocket: $0) } ?? nil
+    sample?.isBlocked = channel?.isWritable == false
+    return sample
+  }
 
   private func scheduleSample() {
     queue.loop.assumeIsolated().scheduleTask(in: TimeAmount(ConnectionController.interval)) { [weak self] in

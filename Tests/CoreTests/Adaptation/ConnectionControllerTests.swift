@@ -8,6 +8,7 @@ import Testing
     var queueing = Duration.zero
     var loss = 0.0
     var isBacklogged = true
+    var isBlocked = false
     var isBBRRefused = false
     var bufferLimitedShare = 0.0
     var unacknowledged: @Sendable (_ tick: Int) -> Int = { _ in 2000 }
@@ -22,6 +23,7 @@ import Testing
         sample.link.bytesSent = UInt64(tick * 50_000)
         sample.link.bytesRetransmitted = UInt64(Double(tick * 50_000) * loss)
         sample.link.bytesNotSent = isBacklogged ? 100_000 : 0
+        sample.isBlocked = isBlocked
         sample.segmentsUnacknowledged = unacknowledged(tick)
         sample.bufferLimited = .milliseconds(tick * 50) * bufferLimitedShare
         return controller.receive(sample, isBBRRefused: isBBRRefused, now: .milliseconds(tick * 50))
@@ -55,6 +57,12 @@ import Testing
       Socket(bufferLimitedShare: 0.6) { _ in 20 },
     ]
     for socket in others { #expect(socket.decisions().advice.isEmpty, "\(socket)") }
+  }
+
+  @Test("a socket that has sent everything and takes no more has a full send buffer") func sendBuffer() {
+    #expect(Socket(isBacklogged: false, isBlocked: true) { _ in 150 }.decisions().advice == [.buffers])
+    #expect(Socket(isBlocked: true).decisions().advice.isEmpty)
+    #expect(Socket(isBacklogged: false, isBlocked: true) { _ in 20_000 }.decisions().advice.isEmpty)
   }
 
   private func neededWindow(bytesPerSecond: Int, roundTrip: Duration) -> Int {

@@ -136,6 +136,14 @@ def test_a_leader_gets_advice_for_a_member_that_it_has_dialed(tmp_path, source):
             assert (row["setting"], row["peer"]) == ("bbr", far.address)
 
 
+def test_a_host_with_a_small_send_buffer_is_told_to_enlarge_it(tmp_path, source):
+    with Lab("--rate", "50mbit", "--rtt", "400ms") as lab:
+        HOSTS["package"]._replace(send_buffer=128 << 10).apply(lab)
+        with serve(tmp_path, lab, source) as server, client(tmp_path, lab, server, "pull", tmp_path / "dest") as pull:
+            pull.wait_until(lambda: "on the server: sysctl -w net.ipv4.tcp_wmem" in pull.stderr.read_text(), "advice")
+            assert "modprobe" not in pull.stderr.read_text()
+
+
 def test_cubic_is_paced_when_it_fills_a_deep_queue(tmp_path, source):
     def is_paced_near_the_link_rate():
         found = re.search(r"pacing_rate \d+bps/(\d+)bps", busiest(lab.right, lab.left, server.port))

@@ -58,10 +58,15 @@ package struct SocketSample: Hashable, Sendable {
   package var segmentsDelivered: UInt32 = 0
   /// The sum of `tcpi_sndbuf_limited` and `tcpi_rwnd_limited`.
   package var bufferLimited: Duration = .zero
+  /// Whether the socket refuses bytes that the connection has ready.
+  package var isBlocked: Bool = false
 
   package init() {}
 
   package var isIdle: Bool { segmentsUnacknowledged == 0 && link.bytesNotSent == 0 }
+
+  /// Whether unacknowledged bytes fill the send buffer. `tcpi_sndbuf_limited` can stay at zero all the same.
+  var isSendBufferFull: Bool { isBlocked && link.bytesNotSent == 0 }
 
   /// Whether the other end of the socket is on this machine, or as near.
   package var isLocal: Bool { link.minRTT > .zero && link.minRTT <= .microseconds(100) }

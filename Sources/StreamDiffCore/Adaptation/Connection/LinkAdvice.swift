@@ -11,7 +11,7 @@ package enum LinkAdvice: String, Hashable, Sendable, CaseIterable {
   package func text(sender: String, receiver: String) -> String {
     switch self {
     case .bbr:
-      "packet loss slows the transfer, because \(sender) does not allow BBR congestion control. Run there as root: "
+      "packet loss slows the transfer, because \(sender) does not allow BBR congestion control. Run as root on \(sender): "
         + "modprobe tcp_bbr && sysctl -w net.ipv4.tcp_allowed_congestion_control='reno cubic bbr'"
     case .buffers:
       "socket buffers that are too small for this link slow the transfer. Run as root on \(sender): "
@@ -39,6 +39,7 @@ package struct LinkAdvisor: Sendable {
     let first: SocketSample
     var samples: Int = 0
     var backloggedSamples: Int = 0
+    var fullBufferSamples: Int = 0
     var queueing: Duration = .zero
     var mostUnacknowledged: Int = 0
   }
@@ -53,6 +54,7 @@ package struct LinkAdvisor: Sendable {
     var present = period ?? Period(start: now, first: sample)
     present.samples += 1
     if sample.link.bytesNotSent > 0 { present.backloggedSamples += 1 }
+    if sample.isSendBufferFull { present.fullBufferSamples += 1 }
     present.queueing += sample.link.queueing
     present.mostUnacknowledged = max(
       present.mostUnacknowledged, sample.segmentsUnacknowledged * sample.segmentBytes)
@@ -84,7 +86,9 @@ package struct LinkAdvisor: Sendable {
   private func isLimitedByBuffers(_ period: Period, _ sample: SocketSample, now: Duration) -> Bool {
     let limitedShare = (sample.bufferLimited - period.first.bufferLimited) / (now - period.start)
     let isGrowing = period.mostUnacknowledged * 4 > earlierUnacknowledged * 5
-    return limitedShare >= Self.leastLimitedShare && !isGrowing
-      && Self.bufferedBytes.contains(period.mostUnacknowledged)
+    guard !isGrowing, period.mostUnacknowledged < Self.bufferedBytes.upperBound else { return false }
+    // No proxy explains a full send buffer, however small it is.
+    if Double(period.fullBufferSamples) >= Self.leastLimitedShare * Double(period.samples) { return true }
+    return limitedShare >= Self.leastLimitedShare && Self.bufferedBytes.contains(period.mostUnacknowledged)
   }
 }
