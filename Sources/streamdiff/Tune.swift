@@ -51,6 +51,8 @@ struct Tune: AsyncParsableCommand {
   @Flag(help: "Show or change every member of the group, not only the one that answers.") var all = false
   @Argument(help: ArgumentHelp("A setting to change.", valueName: "name=value")) var changes: [String] = []
 
+  private var isChange: Bool { persist || !changes.isEmpty || !reset.isEmpty }
+
   func validate() throws {
     if let peer {
       do { _ = try TuningPeer(peer) } catch { throw ValidationError("--peer \(error)") }
@@ -107,8 +109,9 @@ struct Tune: AsyncParsableCommand {
         if server.json { entries.append(output.json) } else { Output.print(output.brief) }
       } catch {
         let reason = ClientFailure(error)
+        let outcome = isChange ? "was not tuned" : "did not show its settings"
         Output.complain(
-          "node \(member.nodeID) at \(printable(member.address.utf8)) was not tuned: \(reason.detail)")
+          "node \(member.nodeID) at \(printable(member.address.utf8)) \(outcome): \(reason.detail)")
         entries.append(
           .object([
             ("node_id", .number(member.nodeID)), ("address", .string(member.address)),
@@ -123,13 +126,16 @@ struct Tune: AsyncParsableCommand {
 
   private func execute(on client: StreamDiffClient) async throws -> TuningOutput {
     let (settings, reset) = try requested()
-    let isChange = persist || !settings.isEmpty || !reset.isEmpty
     let tuning =
       isChange
       ? try await client.tune(settings, reset: reset, peer: peer, isPersistent: persist)
       : try await client.tuning(peer: peer)
     warn(of: settings, in: tuning)
-    return TuningOutput(tuning: tuning, address: client.address.description, peer: peer, isChange: isChange)
+    let output = TuningOutput(
+      tuning: tuning, address: client.address.description, peer: peer, isChange: isChange)
+    let removed = Set(reset).subtracting(settings.map(\.name))
+    if peer == nil, !persist, let note = output.note(afterRemoving: removed) { Output.complain(note) }
+    return output
   }
 
   /// Warns about new settings without effect.

@@ -28,11 +28,22 @@ struct TuningOutput {
 
   /// One line with the settings that differ from the defaults, and those of single peers below it.
   var brief: String {
-    let defaults = AdaptationSettings()
-    let changed = tuning.settings.filter { Tunable(rawValue: $0.name).map(defaults.text) != $0.value }
     let settings = changed.isEmpty ? "all defaults" : Self.text(changed)
     return (["\(isChange ? outcome : member); \(settings)"] + peerLines.map { "  \($0)" }).joined(
       separator: "\n")
+  }
+
+  /// Explains the settings that have not returned to their defaults; `nil` if all have.
+  func note(afterRemoving names: Set<String>) -> String? {
+    let kept = changed.filter { names.contains($0.name) }
+    guard !kept.isEmpty else { return nil }
+    return
+      "\(member) keeps \(Self.text(kept)) from tunables.conf or its flags; --persist changes the file too"
+  }
+
+  private var changed: [Setting] {
+    let defaults = AdaptationSettings()
+    return tuning.settings.filter { Tunable(rawValue: $0.name).map(defaults.text) != $0.value }
   }
 
   private var outcome: String { "changed \(member); open sessions reached: \(tuning.sessions)" }

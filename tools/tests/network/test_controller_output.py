@@ -82,6 +82,12 @@ def test_tune_marks_changes_and_reaches_all_members(group):
     assert done.stdout.count("level-max=3") == 2
 
 
+def test_tune_says_why_a_removed_setting_stays(server):
+    run("tune", "level-max=6", "--persist", server=server)
+    assert "keeps level-max=6 from tunables.conf" in run("tune", "level-max=", "level-min=", server=server).stderr
+    assert run("tune", "level-max=", "--persist", server=server).stderr == ""
+
+
 def first_recommendation(server, keyspace, round_trip_ms):
     sync = module("streamdiff_pb2")
     requests = queue.Queue()
