@@ -4,6 +4,10 @@ package struct ControllerSummary: Sendable {
   private static let leastSeconds: Double = 0.5
   /// A codec counts from this share of the chunks' bytes. The lists of pieces are compressed even if no file is.
   private static let leastCodecShare: Double = 0.02
+  /// A limit is named from this share of the sending time.
+  private static let leastLimitShare: Double = 0.25
+  /// The longest time for which one report can blame the sender. A later one has waited in a queue behind the data.
+  private static let longestSenderLimit: Duration = ReportSchedule.interval * 2
 
   private var levels: ClosedRange<Int32>?
   private var reportedLevel: Int32?
@@ -16,12 +20,17 @@ package struct ControllerSummary: Sendable {
   private var wireBytes: Double = 0
   private var lostBytes: Double = 0
   private var roundTrip: Duration?
+  /// Whether `roundTrip` is from before the latest hello, and so may be that of a member which has redirected the client.
+  private var isRoundTripStale: Bool = false
   private var advice: Set<LinkAdvice> = []
 
   package init() {}
 
   /// Notes a hello. On a slow link, the first report may arrive behind all of the data.
-  package mutating func begin(now: Duration) { session = Self.extend(session, to: now) }
+  package mutating func begin(now: Duration) {
+    session = Self.extend(session, to: now)
+    isRoundTripStale = true
+  }
 
   /// Notes a chunk that has travelled. Its header does not tell its level, which is taken from the latest report.
   package mutating func add(chunk codec: Codec, bytes: Int, now: Duration) {
@@ -37,8 +46,14 @@ package struct ControllerSummary: Sendable {
     session = Self.extend(session, to: now)
     advice.formUnion(report.advice)
     if report.encoding.codec == .zstd { reportedLevel = report.encoding.level }
-    if report.minRTT > .zero { roundTrip = min(report.minRTT, roundTrip ?? report.minRTT) }
-    if let limit = report.limit { limitSeconds[limit, default: 0] += length }
+    if report.minRTT > .zero {
+      if exchange(&isRoundTripStale, with: false) { roundTrip = nil }
+      roundTrip = min(report.minRTT, roundTrip ?? report.minRTT)
+    }
+    if let limit = report.limit {
+      let blamesSender = limit == .source || limit == .processor
+      limitSeconds[limit, default: 0] += blamesSender ? min(length, Self.longestSenderLimit.seconds) : length
+    }
     guard report.wireRate > 0 else { return }
     if sending != nil { sending = Self.extend(sending, to: now) }
     wireBytes += Double(report.wireRate) * length
@@ -58,8 +73,13 @@ package struct ControllerSummary: Sendable {
     var figures = ["\(readable(bytes: UInt64(min(1e15, Double(payloadBytes) / seconds))))/s"]
     if let roundTrip { figures.append(Self.rounded(roundTrip.seconds * 1000, "ms")) }
     if lostBytes > wireBytes / 1000 { figures.append(Self.rounded(lostBytes / wireBytes * 100, "% loss")) }
-    let parts = SpeedLimit.Part.allCases.filter { limitSeconds[$0] != nil }
+    let parts = SpeedLimit.Part.allCases.filter {
+      limitSeconds[$0, default: 0] >= seconds * Self.leastLimitShare
+    }
     let limit = parts.max { limitSeconds[$0, default: 0] < limitSeconds[$1, default: 0] }
+    // A sender starts with zstd, also for data that does not shrink.
+    let hasShrunk = payloadBytes < contentBytes - contentBytes / 200
+    let encodings = !hasShrunk && !hasPatches ? "not compressed" : encodings
     return "\(readable(bytes: contentBytes)) as \(readable(bytes: payloadBytes)), \(encodings)"
       + "\(limit.map { "; \($0.subject(given: advice)) was the limit" } ?? "") (\(figures.joined(separator: ", ")))"
   }

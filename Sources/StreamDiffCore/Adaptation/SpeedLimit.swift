@@ -32,19 +32,31 @@ public struct SpeedLimit: Sendable {
   private static let most = 0.6
   /// Time before which nothing is known.
   private static let start = 0.02
+  /// Any seal may take so long beyond its round trip.
+  private static let usualSealTime: Duration = .milliseconds(500)
+  /// Unacknowledged bytes that heartbeats and reports can explain.
+  private static let controlBytes: UInt64 = 2048
 
   package private(set) var part: Part?
   /// One line for a person; `nil` while it is unknown.
   public var text: String? { text(given: []) }
   private var shares = Array(repeating: DecayingAverage(), count: Part.allCases.count)
   private var seconds = 0.0
+  private var sealWait: Duration = .zero
 
   package func text(given advice: Set<LinkAdvice>) -> String? {
     part.map { "\($0.subject(given: advice)) is the limit" }
   }
 
   /// - Parameter length: the interval's.
-  mutating func update(_ observation: Observation, over length: Duration) {
+  mutating func update(_ observation: Observation, over length: Duration, awaitsSeal: Bool) {
+    sealWait = awaitsSeal ? sealWait + length : .zero
+    if let link = observation.link, sealWait > link.minRTT + Self.usualSealTime {
+      // The queues of the network, a relay or the receiver may hold the whole transfer.
+      let written = link.bytesSent &- link.bytesRetransmitted &+ link.bytesNotSent
+      part = written > link.bytesAcknowledged &+ Self.controlBytes ? .network : .receiver
+      return
+    }
     var observation = observation
     if observation.chunks == 0, observation.sendWait + observation.creditWait == .zero,
       observation.link?.bytesNotSent ?? 0 > 0

@@ -15,6 +15,8 @@ public struct TransferController: Sendable {
   private var congestion: CongestionRule
   /// What limits the session's speed at present.
   public private(set) var limit = SpeedLimit()
+  /// Whether the sender has handed over its last chunk. It affects `limit`, and no `Decision`.
+  package var awaitsSeal: Bool = false
   private var deltas = DeltaRule()
   private var memberPatches = MemberPatchRule()
   private var hint = AdaptationHint()
@@ -85,7 +87,7 @@ public struct TransferController: Sendable {
     let isBusy = isNotSent && lastNotSent || isBlocked
     lastNotSent = isNotSent
     link.receive(observation, isBusy: isBusy && length > .zero, window: settings.window)
-    limit.update(observation, over: length)
+    limit.update(observation, over: length, awaitsSeal: awaitsSeal)
     deltas.update(observation, link)
     memberPatches.update(observation, link)
     decision = decide(after: observation)

@@ -41,7 +41,7 @@ final class SenderAdaptation: Sendable {
         tally.sendWait += since.duration(to: now)
         tally.rateWait += since.duration(to: now)
       case .credit: tally.creditWait += since.duration(to: now)
-      case .source: tally.sourceWait += since.duration(to: now)
+      case .source, .seal: tally.sourceWait += since.duration(to: now)
       }
       waiting = (reason, now)
     }
@@ -203,7 +203,7 @@ final class SenderAdaptation: Sendable {
       }
       let sample = await link?.sample(measuring: isSending || pause == .zero, isUrgent: mayBeLocal)
       // Waiting for credit or room is not idle.
-      let isIdle = state.withLock { $0.tally.chunks == 0 && $0.waiting?.reason == .source }
+      let isIdle = state.withLock { $0.tally.chunks == 0 && [.source, .seal].contains($0.waiting?.reason) }
       idleSamples = isIdle ? idleSamples + 1 : 0
       pause = idleSamples > Self.samplesUntilIdle ? Self.idleInterval : next
       next = min(Self.interval, next * 2)
@@ -250,6 +250,7 @@ final class SenderAdaptation: Sendable {
       }
       observation.bytesInFlight = meter.bytesInFlight
       state.tally.encoding = observation.encoding
+      state.controller.awaitsSeal = state.waiting?.reason == .seal
       let decision = state.controller.receive(observation)
       if !decision.probe.isEmpty { state.probe = decision.probe }
       trace?(.decision(observation, decision))

@@ -303,13 +303,14 @@ final class SenderSession: Sendable {
   }
 
   private func sendBatches() async throws {
-    var batch = await nextBatch()
+    var batch = await nextBatch(awaiting: .source)
     if batch == nil { return }
     var writer = ChunkWriter(
       firstOrdinal: state.withLock { $0.machine.firstOrdinal }, lastSequence: options.resumeState.lastSequence
     )
     // Taken out: what the writer has is not kept a second time while its chunks wait for credit.
     while let present = batch.take() {
+      var awaited = SenderAdaptation.WaitReason.source
       switch present {
       case .operations(let operations, let dequeued):
         while writer.shouldFlush(before: operations, settings: adaptation.decision.settings),
@@ -338,6 +339,7 @@ final class SenderSession: Sendable {
           try await send(chunk, lastOrdinal: writer.lastOrdinalTaken)
           if chunk.isLast { break }
         }
+        awaited = .seal
         options.meter.stage.begin(.waitingForServer)
         if options.pullRequest?.isSingleRound == true { finishWithoutSeal() }
         // The receiver of a sender without a root waits for its end, which would cost a round trip after the seal.
@@ -356,8 +358,8 @@ final class SenderSession: Sendable {
     step { _ in [.finish(.sealed(position, rounds: 1, conflicts: 0))] }
   }
 
-  private func nextBatch() async -> SendBatch? {
-    await adaptation.wait(for: .source) { await batches.take() }
+  private func nextBatch(awaiting reason: SenderAdaptation.WaitReason) async -> SendBatch? {
+    await adaptation.wait(for: reason) { await batches.take() }
   }
 
   /// - Parameter isPacked: the bytes are compressed already, and would tell the controller that its codec gains nothing.

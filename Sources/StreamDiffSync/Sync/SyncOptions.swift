@@ -165,6 +165,8 @@ public final class SyncMeter: Sendable {
   package let stage = StageMeter()
   /// Messages received.
   let messages = Count()
+  /// The part of `reusedBytes` that `plainBytes` includes too.
+  private let patchedBytes: Count = Count()
   private let currentRound = Atomic<Int>(1)
   private let flight = Atomic<Int>(0)
   private let currentReport = Mutex<AdaptationReport?>(nil)
@@ -222,10 +224,17 @@ public final class SyncMeter: Sendable {
     summary.withLock { $0.add(chunk: chunk.header.codec, bytes: chunk.payload.count, now: .now - start) }
   }
 
+  /// Counts as reused what a pull has written from its patches beyond their size.
+  func countDecodedPatches() {
+    let bytes = max(0, Int(plainBytes.value) - Int(payloadBytes.value))
+    reusedBytes.add(bytes)
+    patchedBytes.add(bytes)
+  }
+
   /// See `ControllerSummary.text`.
   var controllerSummary: String? {
     summary.withLock { $0 }.text(
-      contentBytes: rebuiltBytes, payloadBytes: payloadBytes.value, now: .now - start)
+      contentBytes: rebuiltBytes - patchedBytes.value, payloadBytes: payloadBytes.value, now: .now - start)
   }
 }
 

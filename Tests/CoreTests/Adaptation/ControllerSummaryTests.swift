@@ -55,6 +55,25 @@ import Testing
     #expect(try #require(line).hasSuffix("(250.0 kB/s)"))
   }
 
+  @Test("a report that has waited behind the data does not blame the sender") func queuedReport() {
+    let steps: [Step] = [(6, nil, .zstd, 12_000_000), (6, .source, .zstd, 12_100_000)]
+    #expect(text(steps, pause: .seconds(20)) == "24.1 MB as 24.1 MB, not compressed (1.2 MB/s, 80 ms)")
+  }
+
+  @Test("the round trip is that of the member which has greeted the client") func redirect() throws {
+    var summary = ControllerSummary()
+    var report = AdaptationReport()
+    report.minRTT = .microseconds(200)
+    summary.add(report, now: .zero)
+    summary.begin(now: .zero)
+    for milliseconds in [40, 90] {
+      report.minRTT = .milliseconds(milliseconds)
+      summary.add(report, now: .seconds(1))
+    }
+    let line = summary.text(contentBytes: 2000, payloadBytes: 1000, now: .seconds(1))
+    #expect(try #require(line).hasSuffix(", 40 ms)"))
+  }
+
   @Test("a short transfer has no line") func short() {
     #expect(text([(1, nil, .zstd, 1000), (1, .network, .zstd, 1000)], pause: .milliseconds(100)) == nil)
   }

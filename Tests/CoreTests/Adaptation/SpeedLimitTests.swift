@@ -52,6 +52,24 @@ struct SpeedLimitTests {
     }
   }
 
+  @Test(
+    "a late seal is blamed on whatever holds the data",
+    arguments: [(UInt64(600), "the receiver"), (200_000, "the network")])
+  func lateSeal(sent: UInt64, part: String) {
+    var controller = TransferController()
+    let limits = (1...20).map { number in
+      var observation = Self.interval(50, 0, 0, hasArrived: false)
+      observation.time = .milliseconds(50 * number)
+      observation.link?.bytesSent = sent
+      controller.awaitsSeal = number > 2
+      if controller.awaitsSeal { observation.chunks = 0 }
+      _ = controller.receive(observation)
+      return controller.limit.text
+    }
+    #expect(limits[8] == "finding and reading what to send is the limit")
+    #expect(limits[19] == "\(part) is the limit")
+  }
+
   @Test("the network is the limit while the last chunks wait in the socket") func draining() {
     var controller = TransferController()
     for number in 1...20 {

@@ -30,6 +30,15 @@ def test_a_long_transfer_says_what_limited_it(tmp_path, server, source):
         assert printed.splitlines()[-1].startswith("root ")
 
 
+def test_the_content_of_a_pulled_patch_counts_once(tmp_path, server, source):
+    run("push", source, "--atomic", server=server)
+    run("pull", tmp_path / "dest", server=server)
+    write_tree(source, {"new": random.Random(3).randbytes(500_000).hex().encode()})
+    run("push", source, "--atomic", server=server)
+    printed = run("pull", tmp_path / "dest", "--rate-max", "300kB", server=server).stdout
+    assert re.search(r"^1\.0 MB as 5\d\d\.\d kB, in patches", printed, re.MULTILINE), printed
+
+
 @pytest.mark.usefixtures("all_stubs")
 def test_one_limit_covers_pulls_and_file_reads(tmp_path, server):
     content = random.Random(3).randbytes(12_000_000)

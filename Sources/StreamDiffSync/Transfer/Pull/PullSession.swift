@@ -312,9 +312,7 @@ final class PullSession: Sendable {
     let meter = options.meter
     do {
       let root = try await decoded.content.write(to: gate, kind: sink.kind, meter: meter).tree.root
-      if decoded.patches > 0 {
-        meter.reusedBytes.add(max(0, Int(meter.plainBytes.value) - Int(meter.payloadBytes.value)))
-      }
+      if decoded.patches > 0 { meter.countDecodedPatches() }
       step(.written(root == decoded.content.tree.root ? .reachedTarget : .differs(isFinal: false)))
     } catch let failure as LayeredSource.ReadFailure {
       step(.unusable(.lasting(Fallback(patchError: failure.cause))))
