@@ -87,11 +87,12 @@ public struct HintThrottle: Sendable {
   }
 }
 
-/// Decides when a sender reports to its receiver: at each change, and once a second while chunks are sent.
+/// Decides when a sender reports to its receiver: at each change, once a second while it sends chunks, and every two seconds
+/// while it waits for a rate limit.
 public struct ReportSchedule: Sendable {
   /// Time between two reports that bring new measurements alone.
   public static let interval = Duration.seconds(1)
-  /// The same while a rate limit holds a chunk back. Both sides would take a silent session for an idle one, and end it.
+  /// Time between two reports while the sender waits for a rate limit. These reports reset the idle timeouts of both sides.
   private static let throttledInterval: Duration = .seconds(2)
 
   private var last: (time: Duration, report: AdaptationReport)?
