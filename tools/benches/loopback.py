@@ -1,4 +1,4 @@
-"""tools/bench loopback: the time and CPU time of transfers on a fast link, beside rsync's, and puts beside etcd's.
+"""tools/bench loopback: the time and CPU time of transfers on a fast link, beside rsync's.
 
 Each figure is the median of alternating runs, with a fresh server and warm files. The peer of a first copy of
 random files is `rsync -a` with a daemon, followed by `sync`; that of the JSON tree is `rsync -az` alone.
@@ -16,15 +16,12 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
 
 sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
-import raft
-from etcd_group import Etcd
 from memory import MIB
 from rsync import Rsync
 from streamdiff_tools import Server, main, require, run, scratch, trees
-from transfer_cost import Cost, measure, median_cost, rsync_transfer, transfer
+from transfer_cost import Cost, median_cost, rsync_transfer, transfer
 
 # Hides the SHA instructions from libcrypto. STREAMDIFF_SHA256 does that for batches.
 WITHOUT_SHA = {"OPENSSL_ia32cap": ":~0x20000000"}
@@ -119,9 +116,7 @@ class Table:
         self.has_sha = has_sha
         self.missed: list[str] = []
 
-    def row(
-        self, name: str, ratio: float, targets: Targets, pair: tuple[Cost, Cost] | None = None, at_least: bool = False
-    ) -> None:
+    def row(self, name: str, ratio: float, targets: Targets, pair: tuple[Cost, Cost] | None = None) -> None:
         target = targets[0 if self.has_sha else 1]
         details = "| | | |"
         if pair:
@@ -131,7 +126,7 @@ class Table:
             if own.peak > SERVER_MEMORY:
                 self.missed.append(f"memory of {name}")
         print(f"| {name} | {ratio:.2f} | {target or ''} | {details} |", flush=True)
-        if target and (ratio < target if at_least else ratio > target):
+        if target and ratio > target:
             self.missed.append(name)
 
     def alternate(self, ours: Steps, peer: Steps) -> list[tuple[Cost, Cost]]:
@@ -278,33 +273,8 @@ class Table:
         name = "client CPU to pull a 4 KiB edit of a large file / both ends of rsync"
         self.row(name, own.client_cpu / other.cpu, (0.8, None), (own, other))
 
-    def puts(self) -> None:
-        load, requests = raft.OneKey(self.work), int(60_000 * self.scale)
 
-        def steps(store: Any) -> list[Cost]:
-            def burst(clients: int, streams: int) -> Cost:
-                rates = []
-                cost = measure(
-                    lambda: rates.append(load(store, requests, clients, streams)[0]), lambda: raft.cpu(store.pids)[0]
-                )
-                return cost._replace(seconds=requests / rates[0])
-
-            return [burst(8, 16), burst(16, 64)]
-
-        with contextlib.ExitStack() as stack:
-            group = raft.Ours(self.work, self.flags)
-            stack.callback(group.stop)
-            etcd = Etcd(self.work)
-            stack.callback(etcd.stop)
-            for store in (group, etcd):
-                steps(store)  # warms up
-            pairs = self.alternate(lambda: steps(group), lambda: steps(etcd))
-        for flight, (own, other) in zip((128, 1024), pairs, strict=True):
-            name = f"rate of {requests:,} puts to a group, {flight:,} in flight / etcd's"
-            self.row(name, other.seconds / own.seconds, (3, 3), (own, other), at_least=True)
-
-
-PARTS = {"large": Table.large, "small": Table.small, "json": Table.json, "edit": Table.edit, "puts": Table.puts}
+PARTS = {"large": Table.large, "small": Table.small, "json": Table.json, "edit": Table.edit}
 # Too long to run unless it is named.
 EXTRA_PARTS = {"updates": Table.updates}
 

@@ -29,6 +29,7 @@ import grpc
 
 sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
 import raw_http2 as h2
+from etcd_group import etcd_program
 from mirrors import FollowingMirror, mirror_command
 from replica_group import Group
 from steady_writer import percentile
@@ -125,7 +126,7 @@ def etcd_with(entries: Entries, directory: Path) -> Iterator[str]:
     address, peer = f"127.0.0.1:{free_port()}", f"http://127.0.0.1:{free_port()}"
     flags = [f"--{name}-client-urls=http://{address}" for name in ("listen", "advertise")]
     flags += [f"--{name}-peer-urls={peer}" for name in ("listen", "initial-advertise")]
-    with running("etcd", "--data-dir", directory, f"--initial-cluster=default={peer}", *flags):
+    with running(etcd_program(), "--data-dir", directory, f"--initial-cluster=default={peer}", *flags):
         wait_until(lambda: etcd_put(address, []), 30, "etcd", pause=0.1)
         items = list(entries.items())
         for start in range(0, len(items), 100):

@@ -1,173 +1,230 @@
-"""tools/bench raft: puts to a group of three beside etcd's, in one run, on one disk, every member on this machine.
+"""tools/bench raft: puts to a group of three beside etcd 3.5, with all members on this machine and on one disk.
 
-usage: raft.py [LOAD…] [--rounds N] [--requests N] [--entries N]     LOAD: one-key, random
+loopback  Medians of several rounds. Fails below 2 times etcd's rate with 128 in flight, or 3 times with 1,024.
+far       One round, with a round trip of 80 ms between the leader and both followers. The client is beside the leader.
 
-one-key  h2load sends puts of 100 bytes to the leaders, in turn. An answer counts only where its 2xx and the rise of the
-         applied index agree.
-random   peers/puts.c sends puts of 100 bytes to distinct keys of a million, in random order, all of which both stores have.
-
-Prints medians of the ratios, the processor time and the memory of all members. Fails below the throughput wanted.
+The stores alternate. Each run starts an empty group and has no warm-up. Both have etcd's default timers, and otherwise
+their own defaults. peers/puts.c sends the leader puts of 100 random bytes to distinct keys in random order. Every call
+must end with grpc-status 0, the term must not change, and every member must hold all keys afterwards.
 """
 
 import argparse
 import contextlib
-import pathlib
-import re
+import os
 import statistics
 import subprocess
 import sys
-import time
+from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
+from typing import NamedTuple
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
-from etcd_group import Etcd
+sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
+from etcd_group import Etcd, etcd_version
+from hosted_group import SplitGroup
+from lab import Lab, why_not
+from loopback import processor
+from memory import MIB
 from peers import c_peer
 from replica_group import Group
-from streamdiff_tools import main, processor_seconds, require, rss_anon, scratch, wait_until
-from unary import field, framed
+from streamdiff_tools import main, processor_seconds, require, rss_anon, run, scratch, wait_until
+from transfer_cost import measure
 
-# Clients and streams of each: the throughput wanted, as a multiple of etcd's.
-ONE_KEY = {(1, 1): None, (8, 16): 2, (16, 64): 2}
-RANDOM = {(16, 64): 1}
-
-
-class Ours:
-    path = "/streamdiff.v1.KeyValue/Put"
-    key_field = 2
-
-    def __init__(self, directory, flags=()):
-        self.group = Group(directory, arguments=flags, election=None).__enter__()
-        self.first = self.group.leader()
-        self.leader = self.first.address
-
-    def applied(self):
-        return self.group.status(self.first)["applied"]
-
-    @property
-    def pids(self):
-        return [replica.pid for replica in self.group.replicas]
-
-    def stop(self):
-        self.group.__exit__()
+PARTS = ("loopback", "far")
+HEARTBEAT_MS, ELECTION_MS = 100, 1000
+FAR_RTT = "80ms"
+MAX_KEYS = 10**9  # a key has nine digits
+# For each number of puts in flight: the connections that share them, and the target as a multiple of etcd's rate.
+CONNECTIONS = {1: 1, 128: 8, 1024: 16}
+TARGETS = {128: 2, 1024: 3}
 
 
-def cpu(pids):
-    """Seconds of processor time, and bytes of anonymous memory."""
-    return sum(map(processor_seconds, pids)), sum(map(rss_anon, pids))
+class Store(NamedTuple):
+    """A running group whose first member leads."""
+
+    leader: str
+    pids: list[int]
+    put_method: str
+    key_field: int
+    term: Callable[[], int]
+    key_counts: Callable[[], set[int]]  # has one element if the members agree
+
+
+class Load(NamedTuple):
+    in_flight: int
+    seconds: float
+    keys: int
+
+
+class Figures(NamedTuple):
+    rate: float
+    p50_ms: float
+    p99_ms: float
+    member_cpu_us: float  # per put, in all members
+    client_cpu_us: float  # per put
+    memory_mib: float  # anonymous memory of all members at the end
 
 
 @contextlib.contextmanager
-def applied(store, requests):
-    """So many puts have to raise the applied index by as much."""
-    before = store.applied()
-    yield
-    # A member that follows applies a moment later than the leader answers.
-    wait_until(lambda: store.applied() >= before + requests, 30, f"{requests} puts to be applied")
-    rise = store.applied() - before
-    require(rise <= requests * 1.01 + 20, f"{requests} puts raised the applied index by {rise}")
-
-
-class OneKey:
-    """Puts of h2load. Each load gives requests a second, and the 50th and 99th percentile in milliseconds."""
-
-    def __init__(self, work):
-        self.log, self.body = work / "log", work / "body"
-
-    def __call__(self, store, requests, clients, streams):
-        message = field(store.key_field, b"user/000000001") + field(store.key_field + 1, b"v" * 100)
-        self.body.write_bytes(framed(message))
-        self.log.unlink(missing_ok=True)
-        command = ["h2load", "-n", str(requests), "-c", str(clients), "-m", str(streams), "-t", "1", "-d", str(self.body)]
-        command += ["-H", "content-type: application/grpc", "-H", "te: trailers", "--log-file", str(self.log)]
-        with applied(store, requests):
-            done = subprocess.run([*command, f"http://{store.leader}{store.path}"], capture_output=True, text=True, check=True)
-        rate = float(re.search(r"finished in [\d.]+\w+, ([\d.]+) req/s", done.stdout)[1])
-        succeeded = int(re.search(r"(\d+) 2xx", done.stdout)[1])
-        require(succeeded == requests, f"{succeeded} of {requests} puts to {store.leader} succeeded")
-        taken = sorted(int(line.split()[2]) / 1000 for line in self.log.read_text().splitlines())
-        return rate, taken[len(taken) // 2], taken[len(taken) * 99 // 100]
-
-
-class RandomKeys:
-    """Puts of peers/puts.c to `entries` keys. It gives the same figures."""
-
-    def __init__(self, entries):
-        self.program, self.entries, self.seed = c_peer("puts", "libnghttp2", "libssl"), entries, 0
-
-    def put(self, store, requests, clients, streams):
-        self.seed += 7919
-        numbers = (store.key_field, requests, clients, streams, self.entries, self.seed)
-        command = [self.program, *store.leader.split(":"), store.path, *map(str, numbers)]
-        return subprocess.run(command, capture_output=True, text=True)
-
-    def fill(self, store):
-        """Puts all keys. A store that elects another leader under this load may miss a few."""
-        done = self.put(store, self.entries, 16, 64)
-        failed = re.match(r"puts: (\d+) of", done.stderr)
-        missing = int(failed[1]) if failed else 0
-        require(done.stdout and missing <= self.entries // 100, f"puts to {store.leader}: {done.stderr}")
-        rate = float(done.stdout.split()[0])
-        print(f"{type(store).__name__} has {self.entries - missing} entries, at {rate:.0f} puts a second", flush=True)
-
-    def __call__(self, store, requests, clients, streams):
-        with applied(store, requests):
-            done = self.put(store, requests, clients, streams)
-            require(done.returncode == 0, f"puts to {store.leader}: {done.stderr}")
-        return tuple(map(float, done.stdout.split()))
-
-
-def compare(stores, load, rounds, what):
-    """Loads the stores in turn. Prints medians, and returns that of the ratios of throughput."""
-    results = {kind: [] for kind in stores}
-    for number in range(rounds + 1):
-        for kind, store in list(stores.items())[:: 1 if number % 2 else -1]:
-            result = load(store)
-            if number:  # the first round warms up
-                results[kind].append(result)
-    pairs = list(zip(results[Ours], results[Etcd], strict=True))
-    ratios = [statistics.median(ours[each] / theirs[each] for ours, theirs in pairs) for each in range(3)]
-    medians = [[statistics.median(result[each] for result in results[kind]) for each in range(3)] for kind in (Ours, Etcd)]
-    ours, theirs = (f"{rate:.0f}/s, p50 {p50:.2f} ms, p99 {p99:.2f} ms" for rate, p50, p99 in medians)
-    print(f"{what}: {ours}; etcd {theirs}; ratios " + " ".join(f"{ratio:.2f}" for ratio in ratios), flush=True)
-    return ratios[0]
-
-
-def law():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("loads", nargs="*", metavar="LOAD", help="of one-key, random (default: both)")
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--requests", type=int, default=60_000)
-    parser.add_argument("--entries", type=int, default=1_000_000)
-    options = parser.parse_args()
-    chosen = options.loads or ["one-key", "random"]
-    require(set(chosen) <= {"one-key", "random"}, f"no such load: {' '.join(chosen)}")
-    missed = []
+def our_group(lab: Lab | None) -> Iterator[Store]:
+    flags = ("--heartbeat", f"{HEARTBEAT_MS}ms", "--election", f"{ELECTION_MS}ms")
     with scratch() as work:
-        work = pathlib.Path(work)
-        stores = {}
+        with SplitGroup(Path(work), lab, flags) if lab else Group(work, arguments=flags, election=None) as group:
+            first = group.replicas[0]
+            if group.leader() is not first:
+                run("transfer-leader", first.number, server=group)
+                wait_until(lambda: group.leader() is first, 30, "the first member to lead")
+            yield Store(
+                leader=first.address,
+                pids=[replica.pid for replica in group.replicas],
+                put_method="/streamdiff.v1.KeyValue/Put",
+                key_field=2,
+                term=lambda: group.status(first)["term"],
+                key_counts=lambda: {each["entries"] for each in group.agreed() if each["name"] == "default"},
+            )
+
+
+@contextlib.contextmanager
+def etcd_group(lab: Lab | None) -> Iterator[Store]:
+    flags = (f"--heartbeat-interval={HEARTBEAT_MS}", f"--election-timeout={ELECTION_MS}")
+    with scratch() as work:
+        group = Etcd(Path(work), *flags, hosts=(lab.left, lab.right, lab.right) if lab else ())
         try:
-            for kind in (Ours, Etcd):
-                stores[kind] = kind(work)
-            time.sleep(3)  # spare segments are filled in the first idle seconds
-            for name, load, table in (("one-key", OneKey(work), ONE_KEY), ("random", RandomKeys(options.entries), RANDOM)):
-                if name not in chosen:
-                    continue
-                if name == "random":
-                    for store in stores.values():
-                        load.fill(store)
-                for (clients, streams), wanted in table.items():
-                    requests = options.requests if clients > 1 else options.requests // 20
-                    what = f"{name}, -c {clients} -m {streams}"
-                    ratio = compare(stores, lambda store: load(store, requests, clients, streams), options.rounds, what)
-                    if wanted and ratio < wanted:
-                        missed.append(f"{ratio:.2f} times etcd's throughput with {what}; wanted {wanted}")
-            for kind, store in stores.items():
-                seconds, memory = cpu(store.pids)
-                print(f"{kind.__name__}: {seconds:.1f} s of processor time, {memory / 1e6:.0f} MB of memory in all members")
+            first = group.addresses[0]
+            group.transfer_leader(first)
+            yield Store(
+                leader=first,
+                pids=group.pids,
+                put_method="/etcdserverpb.KV/Put",
+                key_field=1,
+                term=lambda: int(group.status(first)["raftTerm"]),
+                key_counts=lambda: set(map(group.key_count, group.addresses)),
+            )
         finally:
-            for store in stores.values():
-                store.stop()
-    require(not missed, "; ".join(missed))
+            group.stop()
+
+
+def measure_puts(store: Store, load: Load) -> Figures:
+    """The store must be empty."""
+    connections, seed = CONNECTIONS[load.in_flight], 1
+    command = [c_peer("puts", "libnghttp2", "libssl"), *store.leader.split(":"), store.put_method]
+    command += map(str, (store.key_field, f"{load.seconds}s", connections, load.in_flight // connections))
+    command += map(str, (load.keys, seed))
+    what = f"{store.put_method} with {load.in_flight} in flight"
+    output: list[float] = []
+
+    def client() -> None:
+        done = subprocess.run(command, capture_output=True, text=True)
+        require(done.returncode == 0, f"{what}: {done.stderr.strip()}")
+        output.extend(map(float, done.stdout.split()))
+
+    term = store.term()
+    cost = measure(client, lambda: sum(map(processor_seconds, store.pids)))
+    memory = sum(map(rss_anon, store.pids))
+    rate, p50, p99, puts = output
+    require(store.term() == term, f"{what}: an election disturbed the run")
+    stored, expected = store.key_counts(), min(int(puts), load.keys)
+    require(stored == {expected}, f"{what}: the members hold {sorted(stored)} keys instead of {expected}")
+    return Figures(rate, p50, p99, cost.server_cpu / puts * 1e6, cost.client_cpu / puts * 1e6, memory / MIB)
+
+
+def print_header() -> None:
+    print("\n| part | in flight | store | puts/s | p50 ms | p99 ms | members' CPU µs/put | client's | members' MiB |")
+    print("|---" * 9 + "|", flush=True)
+
+
+def print_row(part: str, load: Load, name: str, rounds: list[Figures]) -> None:
+    """Prints medians, and the range of the rate."""
+
+    def formatted(values: Iterable[float]) -> list[str]:
+        return [f"{value:,.0f}" if value >= 100 else f"{value:.2f}" for value in values]
+
+    cells = formatted(map(statistics.median, zip(*rounds, strict=True)))
+    if len(rounds) > 1:
+        rates = formatted(sorted(each.rate for each in rounds))
+        cells[0] += f" ({rates[0]} to {rates[-1]})"
+    print(f"| {part} | {load.in_flight:,} | {name} | {' | '.join(cells)} |", flush=True)
+
+
+@contextlib.contextmanager
+def network(part: str) -> Iterator[Lab | None]:
+    """Enters the leader's host, if the part has a lab."""
+    if part == "far":
+        with Lab("--rtt", FAR_RTT) as lab, lab.left.entered():
+            yield lab
+            lab.sound()
+    else:
+        yield None
+
+
+def compare(part: str, load: Load, rounds: int) -> float:
+    """Prints both stores' figures and their ratios. Returns the median ratio of the rates."""
+    ours: list[Figures] = []
+    theirs: list[Figures] = []
+    ratios = []
+    for number in range(rounds):
+        for start, results in [(our_group, ours), (etcd_group, theirs)][:: -1 if number % 2 else 1]:
+            with network(part) as lab, start(lab) as store:
+                results.append(measure_puts(store, load))
+        pairs = zip(ours[-1], theirs[-1], strict=True)
+        ratios.append(Figures(*(own / other if other else float("nan") for own, other in pairs)))
+    for name, results in (("ours", ours), ("etcd", theirs), ("ours / etcd", ratios)):
+        print_row(part, load, name, results)
+    return statistics.median(each.rate for each in ratios)
+
+
+def profile(part: str, load: Load) -> None:
+    with network(part) as lab, our_group(lab) as store:
+        print(f"pids, leader first: {','.join(map(str, store.pids))}")
+        print_header()
+        print_row(part, load, "ours", [measure_puts(store, load)])
+
+
+def parse_options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(
+        prog="tools/bench raft", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("parts", nargs="*", metavar="PART", help="loopback or far (default: both)")
+    parser.add_argument("--in-flight", type=int, nargs="+", choices=CONNECTIONS, default=list(CONNECTIONS))
+    parser.add_argument("--seconds", type=float, default=5, help="the length of each run (default: 5)")
+    parser.add_argument("--rounds", type=int, default=3, help="runs of each store on loopback (default: 3)")
+    parser.add_argument("--keys", type=int, default=MAX_KEYS, help="after so many puts, overwrite the same keys")
+    parser.add_argument(
+        "--profile", action="store_true", help="run only our group, once, and print its pids (default part: loopback)"
+    )
+    options = parser.parse_args()
+    options.parts = options.parts or (["loopback"] if options.profile else PARTS)
+    if not set(options.parts) <= set(PARTS):
+        parser.error(f"no such part; choose from {', '.join(PARTS)}")
+    if min(options.seconds, options.rounds, options.keys) <= 0 or options.keys > MAX_KEYS:
+        parser.error(f"--seconds, --rounds and --keys must be positive, and --keys at most {MAX_KEYS}")
+    if options.profile and (len(options.parts), len(options.in_flight)) != (1, 1):
+        parser.error("--profile takes one part and one value of --in-flight")
+    return options
+
+
+def bench() -> None:
+    options = parse_options()
+    loads = [Load(in_flight, options.seconds, options.keys) for in_flight in options.in_flight]
+    if "far" in options.parts:
+        reason = why_not()
+        require(reason is None, f"only the part loopback can run here: {reason}")
+    if options.profile:
+        profile(options.parts[0], loads[0])
+        return
+    version = etcd_version()
+    require(version.startswith("3.5."), f"the targets apply to etcd 3.5, not {version}")
+    print(f"{processor()[0]}, {os.cpu_count()} cores; etcd {version}")
+    print(f"heartbeat {HEARTBEAT_MS} ms, election timeout {ELECTION_MS} ms; runs of {options.seconds:g} s")
+    print_header()
+    missed = []
+    for part in options.parts:
+        rounds, targets = (options.rounds, TARGETS) if part == "loopback" else (1, {})
+        for load in loads:
+            ratio, target = compare(part, load, rounds), targets.get(load.in_flight, 0)
+            if ratio < target:
+                missed.append(f"{ratio:.2f} times etcd's rate with {load.in_flight:,} in flight, below {target}")
+    require(not missed, f"targets missed: {'; '.join(missed)}")
 
 
 if __name__ == "__main__":
-    main(law)
+    main(bench)

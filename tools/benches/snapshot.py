@@ -20,6 +20,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
 
+from etcd_group import etcd_program
 from replica_group import Group
 from steady_writer import SteadyWriter, percentile
 from streamdiff_grpc import stubs
@@ -44,7 +45,7 @@ def median_seconds(rounds: int, action: Callable[[], object]) -> float:
 
 def etcd_seconds(work: pathlib.Path, megabytes: int, rounds: int) -> float:
     client, peer = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
-    command = ["etcd", f"--data-dir={work}/etcd", f"--quota-backend-bytes={8 << 30}", "--max-txn-ops=1000"]
+    command = [etcd_program(), f"--data-dir={work}/etcd", f"--quota-backend-bytes={8 << 30}", "--max-txn-ops=1000"]
     command += [f"--listen-client-urls={client}", f"--advertise-client-urls={client}", f"--listen-peer-urls={peer}"]
     command += [f"--initial-advertise-peer-urls={peer}", f"--initial-cluster=default={peer}"]
     control = ["etcdctl", f"--endpoints={client}"]

@@ -1,11 +1,13 @@
-// Puts of 100 bytes to distinct keys in random order, over gRPC: the load that h2load cannot make, the same for every store.
+// Puts of 100 random bytes to distinct keys in random order, over gRPC. The load is the same for every store.
 //
 //   puts HOST PORT PATH KEY-FIELD REQUESTS CONNECTIONS STREAMS KEYS SEED
 //
-// KEY-FIELD is the number of the key's field in the request; the value's is the next. Each connection keeps STREAMS calls
-// open. A key comes again only after all KEYS have had their turn. Prints puts a second and the 50th and 99th percentile in
-// milliseconds, and fails unless every call ends with grpc-status 0. With PUTS_CERT, PUTS_KEY and PUTS_CA set it uses TLS.
+// KEY-FIELD is the number of the key's field in the request; the value's is the next. REQUESTS is a count, or a duration
+// such as 2.5s after which no call begins. Each connection keeps STREAMS calls open. A key comes again only after all KEYS
+// have had their turn. Prints puts a second, the 50th and 99th percentile in milliseconds, and the number of puts. Fails
+// unless every call ends with grpc-status 0. With PUTS_CERT, PUTS_KEY and PUTS_CA set it uses TLS.
 #define _GNU_SOURCE
+#include <ctype.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <netdb.h>
@@ -21,13 +23,13 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { VALUE_BYTES = 100, MESSAGE_BYTES = 160, BUFFER_BYTES = 1 << 16, SILENCE_MS = 30000 };
+enum { VALUE_BYTES = 100, MESSAGE_BYTES = 160, BUFFER_BYTES = 1 << 16, SILENCE_MS = 30000, NO_STATUS = -1 };
 
 typedef struct {
   uint8_t message[MESSAGE_BYTES];
   size_t length, sent;
   uint64_t begin;  // in nanoseconds
-  int is_ok;
+  int status;      // grpc-status, or NO_STATUS
 } Call;
 
 typedef struct {
@@ -40,9 +42,12 @@ typedef struct {
 
 static const char *path, *authority, *scheme = "http";
 static unsigned key_field;
-static size_t requests, begun, ended, failed;
+static size_t requests = SIZE_MAX, begun, ended, failed;
+static uint64_t deadline = UINT64_MAX;  // in nanoseconds
+static int first_failure;               // the status of the first call that failed
 static uint32_t keys, key_mask, key_state;
 static uint32_t *microseconds;  // of each call that has ended
+static size_t capacity;         // of `microseconds`
 
 static void fail(const char *reason) {
   fprintf(stderr, "puts: %s\n", reason);
@@ -62,6 +67,19 @@ static uint32_t next_key(void) {
   return key_state;
 }
 
+// Random values give no advantage to a store that compresses. The generator is Marsaglia's xorshift64.
+static void write_value(uint8_t *value) {
+  static uint64_t state = 0x9e3779b97f4a7c15;
+  uint64_t words[(VALUE_BYTES + 7) / 8];
+  for (size_t each = 0; each < sizeof words / sizeof *words; each++) {
+    state ^= state << 13;
+    state ^= state >> 7;
+    state ^= state << 17;
+    words[each] = state;
+  }
+  memcpy(value, words, VALUE_BYTES);
+}
+
 static void write_message(Call *call) {
   char key[32];
   int key_length = snprintf(key, sizeof key, "user/%09u", next_key());
@@ -71,7 +89,7 @@ static void write_message(Call *call) {
   end = mempcpy(end, key, (size_t)key_length);
   *end++ = (uint8_t)((key_field + 1) << 3 | 2);
   *end++ = VALUE_BYTES;
-  memset(end, 'v', VALUE_BYTES);
+  write_value(end);
   call->length = (size_t)(end + VALUE_BYTES - call->message);
   memcpy(call->message, (uint8_t[]){0, 0, 0, 0, (uint8_t)(call->length - 5)}, 5);
   call->sent = 0;
@@ -99,7 +117,7 @@ static void begin_call(nghttp2_session *session, Call *call) {
       FIELD("content-type", "application/grpc"), FIELD("te", "trailers")};
   nghttp2_data_provider body = {.source = {.ptr = call}, .read_callback = read_message};
   call->begin = now();
-  call->is_ok = 0;
+  call->status = NO_STATUS;
   begun++;
   if (nghttp2_submit_request(session, NULL, head, sizeof head / sizeof *head, &body, call) < 0) fail("no stream is left");
 }
@@ -110,7 +128,7 @@ static int receive_header(
   (void)flags, (void)connection;
   Call *call = nghttp2_session_get_stream_user_data(session, frame->hd.stream_id);
   if (call != NULL && name_length == 11 && memcmp(name, "grpc-status", 11) == 0)
-    call->is_ok = value_length == 1 && *value == '0';
+    call->status = value_length > 0 && isdigit(*value) ? atoi((const char *)value) : NO_STATUS;  // nghttp2 adds a NUL
   return 0;
 }
 
@@ -118,9 +136,15 @@ static int close_stream(nghttp2_session *session, int32_t stream, uint32_t error
   (void)error, (void)connection;
   Call *call = nghttp2_session_get_stream_user_data(session, stream);
   if (call == NULL) return 0;
-  failed += !call->is_ok;
-  microseconds[ended++] = (uint32_t)((now() - call->begin) / 1000);
-  if (begun < requests) {
+  if (call->status != 0 && failed++ == 0) first_failure = call->status;
+  uint64_t end = now();
+  if (ended == capacity) {
+    capacity = capacity ? 2 * capacity : 1 << 16;
+    microseconds = reallocarray(microseconds, capacity, sizeof *microseconds);
+    if (microseconds == NULL) fail("out of memory");
+  }
+  microseconds[ended++] = (uint32_t)((end - call->begin) / 1000);
+  if (begun < requests && end < deadline) {
     begin_call(session, call);
   } else {
     free(call);
@@ -206,13 +230,16 @@ static int ascending(const void *left, const void *right) {
 int main(int count, char **arguments) {
   if (count != 10) fail("usage: puts HOST PORT PATH KEY-FIELD REQUESTS CONNECTIONS STREAMS KEYS SEED");
   (authority = arguments[1]), (path = arguments[3]), (key_field = (unsigned)atoi(arguments[4]));
-  requests = strtoul(arguments[5], NULL, 10);
+  char *unit;
+  double amount = strtod(arguments[5], &unit);
+  int is_timed = strcmp(unit, "s") == 0;
+  if (!(amount > 0) || (*unit && !is_timed)) fail("REQUESTS must be a positive count or duration");
+  if (!is_timed) requests = (size_t)amount;
   size_t connection_count = strtoul(arguments[6], NULL, 10), streams = strtoul(arguments[7], NULL, 10);
   keys = (uint32_t)strtoul(arguments[8], NULL, 10);
   for (key_mask = 1; key_mask < keys; key_mask = key_mask << 1 | 1) continue;
   key_state = (uint32_t)strtoul(arguments[9], NULL, 10) & key_mask;
   if (requests == 0 || connection_count == 0 || streams == 0 || keys == 0) fail("a count is 0");
-  microseconds = calloc(requests, sizeof *microseconds);
 
   struct addrinfo *address, wanted = {.ai_socktype = SOCK_STREAM};
   if (getaddrinfo(arguments[1], arguments[2], &wanted, &address) != 0) fail("no such address");
@@ -225,10 +252,11 @@ int main(int count, char **arguments) {
   for (size_t each = 0; each < connection_count; each++) connect_to(&connections[each], address, callbacks);
 
   uint64_t start = now();
+  if (is_timed) deadline = start + (uint64_t)(amount * 1e9);
   for (size_t stream = 0; stream < streams; stream++)
     for (size_t each = 0; each < connection_count && begun < requests; each++)
       begin_call(connections[each].session, calloc(1, sizeof(Call)));
-  while (ended < requests) {
+  while (ended < begun) {
     for (size_t each = 0; each < connection_count; each++) {
       send_all(&connections[each]);
       int waits = connections[each].taken < connections[each].filled;
@@ -239,11 +267,16 @@ int main(int count, char **arguments) {
       if (sockets[each].revents & ~POLLOUT) receive_all(&connections[each]);
   }
   double seconds = (double)(now() - start) / 1e9;
-  qsort(microseconds, requests, sizeof *microseconds, ascending);
-  printf(
-      "%.0f %.3f %.3f\n", (double)requests / seconds, microseconds[requests / 2] / 1e3, microseconds[requests * 99 / 100] / 1e3);
+  qsort(microseconds, ended, sizeof *microseconds, ascending);
+  double p50 = microseconds[ended / 2] / 1e3, p99 = microseconds[ended * 99 / 100] / 1e3;
+  printf("%.2f %.3f %.3f %zu\n", (double)ended / seconds, p50, p99, ended);
   if (failed > 0) {
-    fprintf(stderr, "puts: %zu of %zu calls failed\n", failed, requests);
+    fprintf(stderr, "puts: %zu of %zu calls failed, the first ", failed, ended);
+    if (first_failure == NO_STATUS) {
+      fprintf(stderr, "without a grpc-status\n");
+    } else {
+      fprintf(stderr, "with grpc-status %d\n", first_failure);
+    }
     return 1;
   }
   return 0;

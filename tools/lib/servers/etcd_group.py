@@ -1,58 +1,113 @@
-"""A group of etcd beside ours."""
+"""The etcd that the benches compare with. The tests use the system's, through stores.py."""
 
-import re
+import contextlib
+import http.client
+import json
 import subprocess
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
 
-from streamdiff_tools import free_port, wait_until
+from lab import Host
+from streamdiff_tools import ROOT, free_port, require, wait_until
+
+MEMBERS = range(3)
+
+
+def etcd_program() -> str:
+    path = ROOT / ".etcd-bench/etcd"
+    require(path.exists(), "etcd 3.5 is missing; run tools/setup bench")
+    return str(path)
+
+
+def etcd_version() -> str:
+    return subprocess.check_output([etcd_program(), "--version"], text=True).splitlines()[0].split()[-1]
 
 
 class Etcd:
-    """Three members, with flags as they are shipped."""
+    """Members 0 to 2, with etcd's defaults except for `arguments`.
 
-    path = "/etcdserverpb.KV/Put"
-    key_field = 1  # the value's is the next
+    `ports` fixes the peer ports of some members, and `advertised` has the ports at which the others reach them instead.
+    `hosts` puts each member in a host of a lab. The caller must then have entered one of them.
+    """
 
-    def __init__(self, directory, *arguments, ports={}, advertised={}):
-        """`ports`: peer ports of members that have to be these. `advertised`: where the others reach them instead."""
-        self.clients, self.peers = [free_port() for _ in range(3)], [ports.get(n) or free_port() for n in range(3)]
-        known = dict(enumerate(self.peers)) | advertised
-        cluster = ",".join(f"m{n}=http://127.0.0.1:{port}" for n, port in known.items())
-        self.commands, self.processes = [], []
-        for number in range(3):
-            client, peer = (f"http://127.0.0.1:{ports[number]}" for ports in (self.clients, self.peers))
-            command = ["etcd", "--name", f"m{number}", "--data-dir", str(directory / f"etcd-{number}"), "--log-level", "error"]
+    def __init__(
+        self,
+        directory: Path,
+        *arguments: str,
+        ports: Mapping[int, int] = {},
+        advertised: Mapping[int, int] = {},
+        hosts: Sequence[Host] = (),
+    ) -> None:
+        ips = [hosts[number].address if hosts else "127.0.0.1" for number in MEMBERS]
+        self.clients = [free_port() for _ in MEMBERS]
+        self.addresses = [f"{ips[number]}:{self.clients[number]}" for number in MEMBERS]
+        peers = [ports.get(number) or free_port() for number in MEMBERS]
+        known = [f"http://{ips[number]}:{advertised.get(number, peers[number])}" for number in MEMBERS]
+        cluster = ",".join(f"m{number}={url}" for number, url in enumerate(known))
+        self.commands: list[list[str]] = []
+        self.processes: dict[int, subprocess.Popen[bytes]] = {}
+        for number in MEMBERS:
+            client, peer = f"http://{self.addresses[number]}", f"http://{ips[number]}:{peers[number]}"
+            command = [etcd_program(), "--name", f"m{number}", "--data-dir", str(directory / f"etcd-{number}")]
             command += ["--listen-client-urls", client, "--advertise-client-urls", client, "--listen-peer-urls", peer]
-            command += ["--initial-advertise-peer-urls", f"http://127.0.0.1:{known[number]}", "--initial-cluster", cluster]
-            self.commands.append([*command, "--initial-cluster-state", "new", *arguments])
-            self.processes.append(None)
-            self.start(number)
-        wait_until(lambda: self.leader is not None, 30, "etcd's leader")
+            command += ["--initial-advertise-peer-urls", known[number], "--initial-cluster", cluster]
+            command += ["--initial-cluster-state", "new", "--log-level", "error", *arguments]
+            self.commands.append(hosts[number].command(*command) if hosts else command)
+        try:
+            for number in MEMBERS:
+                self.start(number)
+            wait_until(lambda: all(map(self.status, self.addresses)) and self.leader, 30, "etcd's members and leader")
+        except BaseException:
+            self.stop()
+            raise
 
-    def start(self, number):
-        self.processes[number] = subprocess.Popen(self.commands[number], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    def start(self, number: int) -> None:
+        command = self.commands[number]
+        self.processes[number] = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 
-    def kill(self, number):
+    def kill(self, number: int) -> None:
         self.processes[number].kill()
         self.processes[number].wait()
 
-    def metric(self, port, name):
-        text = subprocess.run(["curl", "-s", f"http://127.0.0.1:{port}/metrics"], capture_output=True, text=True).stdout
-        found = re.search(rf"^{name} ([\d.e+]+)$", text, re.M)
-        return float(found[1]) if found else 0
+    def call(self, address: str, method: str, **request: object) -> dict[str, Any]:
+        """Calls one member through its JSON gateway."""
+        with contextlib.closing(http.client.HTTPConnection(address, timeout=30)) as connection:
+            connection.request("POST", f"/v3/{method}", json.dumps(request))
+            response = connection.getresponse()
+            if response.status != http.client.OK:
+                raise http.client.HTTPException(f"{method} at {address}: {response.read().decode()}")
+            return json.load(response)
+
+    def status(self, address: str) -> dict[str, Any]:
+        """The member's status, which is empty if it does not answer."""
+        try:
+            return self.call(address, "maintenance/status")
+        except (OSError, http.client.HTTPException):
+            return {}
 
     @property
-    def leader(self):
-        return next((f"127.0.0.1:{port}" for port in self.clients if self.metric(port, "etcd_server_is_leader") == 1), None)
+    def leader(self) -> str | None:
+        """The leader's address for clients."""
+        for address in self.addresses:
+            if (status := self.status(address)) and status.get("leader") == status["header"]["member_id"]:
+                return address
+        return None
 
-    def applied(self):
-        # A member that follows may be far behind after a million puts.
-        return self.metric(self.leader.rpartition(":")[2], "etcd_server_proposals_applied_total")
+    def transfer_leader(self, address: str) -> None:
+        leader = wait_until(lambda: self.leader, 30, "etcd's leader")
+        self.call(leader, "maintenance/transfer-leadership", targetID=self.status(address)["header"]["member_id"])
+        wait_until(lambda: self.leader == address, 30, f"etcd at {address} to lead")
+
+    def key_count(self, address: str) -> int:
+        """Counts the member's keys with a linearizable read."""
+        zero = "AA=="  # the range from one zero byte to one zero byte means all keys
+        return int(self.call(address, "kv/range", key=zero, range_end=zero, count_only=True).get("count", 0))
 
     @property
-    def pids(self):
-        return [process.pid for process in self.processes]
+    def pids(self) -> list[int]:
+        return [process.pid for process in self.processes.values()]
 
-    def stop(self):
-        for process in self.processes:
-            process.kill()
-            process.wait()
+    def stop(self) -> None:
+        for number in self.processes:
+            self.kill(number)
