@@ -3,6 +3,7 @@ import Glibc
 import NIOCore
 import StreamDiffCore
 import StreamDiffStorage
+import SwiftOverlayShims  // a debug build may take it for the origin of timespec and stat
 
 /// An optional file in the data directory whose content has ages, which keep growing while the server is down.
 ///

@@ -1,5 +1,6 @@
 import CLinux  // its headers declare timespec too, and the compiler may take either module for the origin
 import Glibc
+import SwiftOverlayShims  // a debug build may take it for the origin of timespec
 
 /// Wakes the one thread that waits for it. A call that comes while the thread is busy is not lost: its next wait returns at
 /// once.

@@ -5,6 +5,7 @@ import StreamDiffReplica
 import StreamDiffSync
 import StreamDiffTransport
 import StreamDiffWire
+import SwiftOverlayShims  // a debug build may take it for the origin of timespec
 
 /// The metrics of everything that lives as long as the server. A repair resets none of them.
 struct ServerMetrics: Sendable {

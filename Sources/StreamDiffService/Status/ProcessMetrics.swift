@@ -1,6 +1,7 @@
 import CLinux
 import Glibc
 import StreamDiffCore
+import SwiftOverlayShims  // a debug build may take it for the origin of timespec
 
 /// The `process_` metrics that Prometheus client libraries export, under their standard names. A figure that `/proc` does
 /// not provide is left out.

@@ -3,6 +3,7 @@ import Glibc
 public import Logging
 public import StreamDiffCore
 import StreamDiffStorage
+import SwiftOverlayShims  // a debug build may take it for the origin of timespec and stat
 import Synchronization
 
 /// Traces the sessions in which a server sends: a file each, `streamdiff-trace-MS-NUMBER-PEER.ndjson`, of which the

@@ -3,6 +3,7 @@ import Glibc
 import StreamDiffCore
 import StreamDiffStorage
 import StreamDiffWire
+import SwiftOverlayShims  // a debug build may take it for the origin of timespec and stat
 import Synchronization
 
 /// Runs one job on the calling thread: it fetches the patch from the leader or encodes it, and adds it to the cache.
