@@ -5,6 +5,7 @@
 #include <rocksdb/options.h>
 #include <rocksdb/perf_level.h>
 
+#include <algorithm>
 #include <cstring>
 
 #include "TestedVersion.h"
@@ -37,7 +38,7 @@ class BytewiseOrder final : public rocksdb::MemTableRep::KeyComparator {
 
   int operator()(const char *encoded, const Slice &right) const override {
     const Slice left = decode_key(encoded);
-    if (const int order = userKey(left).compare(userKey(right))) return order;
+    if (const int order = compare(userKey(left), userKey(right))) return order;
     return (sequence(left) < sequence(right)) - (sequence(left) > sequence(right));
   }
 
@@ -46,6 +47,23 @@ class BytewiseOrder final : public rocksdb::MemTableRep::KeyComparator {
   static constexpr size_t trailerBytes = 8;
 
   static Slice userKey(const Slice &key) { return {key.data(), key.size() - trailerBytes}; }
+
+  // Most keys differ within their first words, where a call of memcmp costs more than the comparison. memcmp would also load
+  // 32 bytes at once, and so touch a cache line that the result does not need.
+  static int compare(Slice left, Slice right) {
+    for (int words = 0; words < 3 && std::min(left.size(), right.size()) >= sizeof(uint64_t); words++) {
+      const uint64_t first = takeWord(left), second = takeWord(right);
+      if (first != second) return first < second ? -1 : 1;
+    }
+    return left.compare(right);
+  }
+
+  static uint64_t takeWord(Slice &key) {
+    uint64_t word;
+    std::memcpy(&word, key.data(), sizeof word);
+    key.remove_prefix(sizeof word);
+    return be64toh(word);
+  }
 
   static uint64_t sequence(const Slice &key) {
     uint64_t trailer;
