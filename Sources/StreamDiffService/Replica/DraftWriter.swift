@@ -61,6 +61,8 @@ final class DraftWriter: Sendable {
     _ position: KeyspacePosition, note: VersionNote, condition: RootCondition = .any, tag: VersionTag? = nil,
     movesTag: Bool = false, mirrorPosition: MirrorPosition? = nil
   ) async throws -> (version: VersionRecord, isNew: Bool) {
+    // The client may have been interrupted long ago, and its user may have rolled back since. One that resumes publishes then.
+    try Task.checkCancellation()
     let (fence, lastOrdinal) = state.withLock { ($0.fence, $0.lastOrdinal) }
     var publication = Publication(
       note: note, fence: fence, lastOrdinal: lastOrdinal, position: position, condition: condition, tag: tag)
