@@ -3,8 +3,8 @@
 usage: failover.py [--kills N] [--transfers N]
 
 One client puts small values one after another. After kill -9 of the leader it counts how long the next write takes that is
-acknowledged; 95 % have to within LIMIT. Around `transfer-leader` it is the longest time between two acknowledged writes; the
-median has to be at most GAP.
+acknowledged: the median may be MEDIAN and the longest LIMIT, with the default election timeout and with one of 5 s. Around
+`transfer-leader` it is the longest time between two acknowledged writes; the median has to be at most GAP.
 """
 
 import argparse
@@ -22,8 +22,8 @@ from streamdiff_tools import main, require, run, scratch, wait_until
 
 import grpc
 
-LIMIT = 1.5
-SHARE = 0.95
+MEDIAN = 0.2
+LIMIT = 0.5
 GAP = 0.030
 
 
@@ -94,35 +94,33 @@ def percentile(values, share):
 
 def law():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--kills", type=int, default=100)
+    parser.add_argument("--kills", type=int, default=20)
     parser.add_argument("--transfers", type=int, default=50)
     options = parser.parse_args()
     with scratch() as work:
         modules = stubs(work)
-        with Group(work, election=None) as group:
-            settled(group)
-            writer = Writer(GroupClient(group.replicas, modules))
-            writer.start()
-            gaps = []
-            for number in range(options.transfers):
-                leader = group.leader()
-                others = [replica for replica in group.replicas if replica is not leader]
-                gaps.append(around_transfer(group, writer, others[number % 2]))
-            losses = [after_kill(group, writer) for _ in range(options.kills)]
-            writer.ends = True
-            writer.join()
+        gaps, losses = [], {}
+        for election in ("500ms", "5s"):
+            with scratch() as folder, Group(folder, election=election) as group:
+                settled(group)
+                writer = Writer(GroupClient(group.replicas, modules))
+                writer.start()
+                while len(gaps) < options.transfers:
+                    gaps.append(around_transfer(group, writer, group.followers()[len(gaps) % 2]))
+                losses[election] = [after_kill(group, writer) for _ in range(options.kills)]
+                writer.ends = True
+                writer.join()
     missed = []
     if gaps:
         median, late, longest = (each * 1000 for each in (statistics.median(gaps), percentile(gaps, 0.95), max(gaps)))
         print(f"transfer-leader: gap {median:.1f} ms, p95 {late:.1f} ms, longest {longest:.1f} ms")
         if median > GAP * 1000:
             missed.append(f"a transfer stops writes for {median:.1f} ms; at most {GAP * 1000:.0f}")
-    if losses:
-        share = sum(each <= LIMIT for each in losses) / len(losses)
-        median, late, longest = statistics.median(losses), percentile(losses, 0.95), max(losses)
-        print(f"kill -9: {share:.0%} within {LIMIT} s, median {median:.2f} s, p95 {late:.2f} s, longest {longest:.2f} s")
-        if share < SHARE:
-            missed.append(f"after a kill {share:.0%} of the next writes come within {LIMIT} s; at least {SHARE:.0%}")
+    for election, times in losses.items() if options.kills else ():
+        row = f"kill -9 with --election {election}: median {statistics.median(times):.3f} s, longest {max(times):.3f} s"
+        print(row)
+        if statistics.median(times) > MEDIAN or max(times) > LIMIT:
+            missed.append(f"{row}; at most {MEDIAN} and {LIMIT}")
     require(not missed, "; ".join(missed))
     return f"{options.kills} kills, {options.transfers} transfers"
 

@@ -32,7 +32,7 @@ CORE_MUTATIONS = [
     ("two votes in a term", "Election", "(vote == .none || vote == candidate)", "true"),
     (
         "a vote for a shorter log",
-        "Election", "&& request.lastEntry.isAtLeastAsUpToDate(as: tail.last)\n    if", "\n    if",
+        "Election", "&& request.lastEntry.isAtLeastAsUpToDate(as: tail.last)\n    if isGranted {", "\n    if isGranted {",
     ),
     (
         "messages name a term that is not on disk",
@@ -89,6 +89,10 @@ CORE_MUTATIONS = [
         "members: who is being removed never leads, although nobody else can",
         "Election", "electionDeadline = canLead ?", "electionDeadline = members.isVoter(id) ?",
     ),
+    ("crash: all members stand for election at once", "Succession", "{ step * rank }", "{ .zero }"),
+    ("crash: a reset counts as a refusal", "Succession", "guard result.indicatesCrash, ", "guard "),
+    ("crash: a follower's refusal counts as the leader's", "Succession", "peer == leader, ", ""),
+    ("crash: a member still defends its leader", "Succession", "    leaderContact = nil\n", ""),
 ]  # fmt: skip
 
 
@@ -359,7 +363,7 @@ public enum Command {
 
     def command(self):
         program = self.programs / "mutantPackageTests.xctest"
-        return [str(program), "--testing-library", "swift-testing", "--filter", "RaftSimulationTests/faults"]
+        return [str(program), "--testing-library", "swift-testing", "--filter", "RaftSimulationTests/faults|CrashSimulationTests"]
 
     def found(self, line):
         return re.search(r"[^↳]*(?=; replay: STREAMDIFF_SEED=\d+)", line)

@@ -12,6 +12,6 @@ extension TuningTable {
 }
 
 extension Limits {
-  /// Unacknowledged bytes of entries for one follower, before compression.
-  package static var appendBytesInFlight: Int { PeerProgress.maximumBytesInFlight }
+  /// The range of the limit on unacknowledged bytes of entries for one follower, before compression.
+  package static var appendBytesInFlight: ClosedRange<Int> { AppendFlight.byteLimits }
 }

@@ -23,6 +23,7 @@ extension EntryID {
 extension RaftCore {
   /// Asks whether an election could be won, so that a replica that was cut off disturbs nobody when it returns.
   mutating func beginPreVote(now: Duration) {
+    if succession?.takeTurn() == false { succession = nil }
     begin(Campaign(term: term.next, isPreVote: true), isTransfer: false, now: now)
   }
 
@@ -69,6 +70,7 @@ extension RaftCore {
   private mutating func becomeLeader(now: Duration) {
     leadership = Leadership(of: id, members: members, lastEntry: tail.last, now: now)
     (leader, campaign, electionDeadline) = (id, nil, nil)
+    succession = nil
     ready.leadership = .gained(first: EntryID(tail.last.index + 1, term: term))
     for payload in termOpening?(term, tail.last.term) ?? [Command.noop.encode()] {
       tail.append(payload, term: term)
@@ -83,6 +85,7 @@ extension RaftCore {
   mutating func answerPreVote(_ request: VoteRequest, from candidate: NodeID, now: Duration) {
     let isGranted =
       request.term > term && !isInTouch(now: now) && request.lastEntry.isAtLeastAsUpToDate(as: tail.last)
+    if isGranted, succession != nil { yieldTurn(to: candidate, now: now) }
     // A refusal tells this replica's term. Without it, one with a longer log and one with a higher term would refuse each
     // other for ever.
     let answer = VoteAnswer(term: term, requested: request.term, isGranted: isGranted)
@@ -116,6 +119,7 @@ extension RaftCore {
     guard newTerm > term || leader == .none || leader == sender else { return false }
     becomeFollower(in: newTerm, now: now)
     (leader, leaderContact) = (sender, now)
+    succession = nil
     restartElectionTimer(now: now)
     return true
   }
@@ -129,7 +133,7 @@ extension RaftCore {
       ready.messagesAfterPersist.removeAll { $0.message.isAppendAnswer }
     }
     campaign = nil
-    if resign() { restartElectionTimer(now: now) }
+    if resign() || succession != nil { restartElectionTimer(now: now) }
   }
 
   /// Ends this replica's leadership and tells whoever waits for it.
@@ -145,5 +149,6 @@ extension RaftCore {
   mutating func restartElectionTimer(now: Duration) {
     let patience = yieldsLeadership ? timers.longestElection * 2 : .zero
     electionDeadline = canLead ? now + patience + timers.randomElection(&random) : nil
+    advanceElection(to: succession?.delay(awaitsElection: campaign?.isPreVote != true), now: now)
   }
 }

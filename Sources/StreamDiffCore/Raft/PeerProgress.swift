@@ -9,10 +9,8 @@ struct PeerProgress: Sendable {
     case behindLog
   }
 
-  /// Bytes of entries under way to one member, and in one message. At 1 Gbit/s, 4 MiB cover a round trip of 33 ms.
-  static let maximumBytesInFlight = 4 << 20
+  /// Bytes of entries in one message.
   static let maximumMessageBytes = 1 << 20
-  static let maximumMessagesInFlight = 1024
 
   let id: NodeID
   private(set) var state = State.replicating
@@ -43,8 +41,7 @@ struct PeerProgress: Sendable {
   /// When it was last asked how far it is, or told it.
   private var lastReport: Duration
 
-  private var inFlight: [(through: LogIndex, bytes: Int)] = []
-  private var bytesInFlight = 0
+  private var flight = AppendFlight()
   /// Whether a `PendingAppend` for this member waits for `sent`.
   private var isPending = false
 
@@ -59,6 +56,7 @@ struct PeerProgress: Sendable {
       isLeftBehind: state == .behindLog,
       needsCopy: needsCopy || state == .behindLog, takesDeletions: takesDeletions)
     status.isDamaged = health?.isDamaged == true
+    status.appendWindow = flight.limit
     return status
   }
 
@@ -79,23 +77,20 @@ struct PeerProgress: Sendable {
 
   /// - Returns: the bytes that may be sent now; `nil` if nothing may.
   mutating func takeBudget(last: LogIndex) -> Int? {
-    guard state == .replicating, !isPending, previous.index < last, bytesInFlight < Self.maximumBytesInFlight,
-      inFlight.count < Self.maximumMessagesInFlight
-    else { return nil }
+    guard state == .replicating, !isPending, previous.index < last, flight.room > 0 else { return nil }
     // A member without room takes entries that add no data, so it is tried with one at a time.
-    guard hasRoom || inFlight.isEmpty else { return nil }
+    guard hasRoom || flight.isEmpty else { return nil }
     isPending = true
-    return hasRoom ? min(Self.maximumMessageBytes, Self.maximumBytesInFlight - bytesInFlight) : 0
+    return hasRoom ? min(Self.maximumMessageBytes, flight.room) : 0
   }
 
   /// - Returns: whether entries after `previous` are still what the member needs.
-  mutating func sent(after previous: EntryID, through last: EntryID, bytes: Int) -> Bool {
+  mutating func sent(after previous: EntryID, through last: EntryID, bytes: Int, now: Duration?) -> Bool {
     precondition(last.index > previous.index, "no entries after \(previous.index)")
     guard state == .replicating, isPending, previous == self.previous else { return false }
     isPending = false
     self.previous = last
-    inFlight.append((last.index, bytes))
-    bytesInFlight += bytes
+    flight.sent(through: last.index, bytes: bytes, now: now)
     return true
   }
 
@@ -104,9 +99,7 @@ struct PeerProgress: Sendable {
   mutating func accepted(_ index: LogIndex, term: Term?, now: Duration) {
     lastReport = now
     if index > match { (match, lastProgress) = (index, now) }
-    let count = inFlight.firstIndex { $0.through > match } ?? inFlight.count
-    for message in inFlight.prefix(count) { bytesInFlight -= message.bytes }
-    inFlight.removeFirst(count)
+    flight.acknowledged(through: match, now: now)
     guard index >= previous.index else { return }
     if let behind = takesCopyBehind, index > behind { takesCopyBehind = nil }
     guard let term else {
@@ -141,8 +134,8 @@ struct PeerProgress: Sendable {
     _ entry: EntryID, as state: State = .probing, lacking: LogIndex = .zero, now: Duration
   ) {
     (self.state, self.lacking, previous, lastReport) = (state, lacking, entry, now)
-    inFlight.removeAll(keepingCapacity: true)
-    (bytesInFlight, isPending) = (0, false)
+    flight = AppendFlight()
+    isPending = false
   }
 
   /// Has the next heartbeat ask how far it is. What is known of it stays until it answers: what was heard now may be late.

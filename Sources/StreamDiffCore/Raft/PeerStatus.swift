@@ -17,6 +17,8 @@ public struct PeerStatus: Hashable, Sendable {
   public var needsCopy: Bool
   /// Whether it cannot read all of its state. Unless it needs a copy, it serves the rest.
   package var isDamaged: Bool = false
+  /// The bytes of entries that may be unacknowledged.
+  package var appendWindow: Int = AppendFlight.byteLimits.lowerBound
 
   public init(
     id: NodeID, isVoter: Bool, match: LogIndex, lastContact: Duration?, hasRoom: Bool, isLeftBehind: Bool,

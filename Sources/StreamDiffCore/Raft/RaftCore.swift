@@ -51,6 +51,8 @@ public struct RaftCore: Sendable {
   var electionDeadline: Duration?
   var campaign: Campaign?
   var leadership: Leadership?
+  /// Set from a sign that the leader has crashed until a leader is heard.
+  var succession: Succession?
 
   /// The last entry that all members have, as far as this replica knows. Up to there no log is kept for others.
   public var sharedLog: LogIndex { leadership?.peers.isEmpty == true ? commit : heardSharedLog }
@@ -119,7 +121,8 @@ public struct RaftCore: Sendable {
   public var status: Status {
     Status(
       id: id, role: leadership != nil ? .leader : campaign != nil ? .candidate : .follower, term: term,
-      leader: campaign == nil ? leader : .none, lastIndex: tail.last.index, commit: commit)
+      leader: campaign == nil && succession == nil ? leader : .none, lastIndex: tail.last.index,
+      commit: commit)
   }
 
   /// The other members in ascending order, as their leader sees them; empty unless this replica leads.

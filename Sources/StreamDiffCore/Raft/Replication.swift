@@ -185,8 +185,16 @@ extension RaftCore {
   ///   - bytes: their payload bytes.
   /// - Returns: whether to send them. If not, the request is out of date: the entries may belong to another leader.
   public mutating func sent(_ append: PendingAppend, through last: EntryID, bytes: Int) -> Bool {
+    sent(append, through: last, bytes: bytes, now: nil)
+  }
+
+  /// Like `sent(_:through:bytes:)`. With the time, the leader can raise the bytes in flight on a long, fast link.
+  package mutating func sent(_ append: PendingAppend, through last: EntryID, bytes: Int, now: Duration?)
+    -> Bool
+  {
     guard append.term == term, let position = leadership?.position(of: append.to) else { return false }
-    return leadership?.peers[position].sent(after: append.previous, through: last, bytes: bytes) ?? false
+    return leadership?.peers[position].sent(after: append.previous, through: last, bytes: bytes, now: now)
+      ?? false
   }
 
   /// Reports that the log no longer has the entries that `append` asked for.
@@ -257,6 +265,14 @@ extension RaftCore {
       ready.messages.append(Envelope(to: peer.id, .heartbeat(heartbeat)))
     }
     self.leadership = leadership
+  }
+
+  /// Has a leader ask a member how far it is, unless it has acknowledged the whole log.
+  mutating func askIfBehind(_ peer: NodeID) {
+    guard let leadership, let position = leadership.position(of: peer),
+      leadership.peers[position].match < tail.last.index
+    else { return }
+    ask(position)
   }
 
   private mutating func ask(_ position: Int) {

@@ -42,6 +42,9 @@ package struct LinkMeter: Sendable {
   private var counts = [Segments(sent: 0, lost: 0)]
   /// A running sum (CUSUM) of the losses beyond half the threshold.
   private var excessLosses = 0.0
+  private var shortest = WindowedFilter<Duration>.minimum(over: .seconds(300))
+  /// From the shortest round trip of the last minutes to the latest one; `nil` before the first echo.
+  package private(set) var roundTrips: ClosedRange<Duration>?
 
   package init() {}
 
@@ -55,7 +58,10 @@ package struct LinkMeter: Sendable {
 
   package mutating func echoed(_ number: UInt64, now: Duration) {
     guard let position = outstanding.firstIndex(where: { $0.number == number }) else { return }
-    add(roundTrip: now - outstanding[position].sent)
+    let roundTrip = now - outstanding[position].sent
+    add(roundTrip: roundTrip)
+    shortest.add(roundTrip, now: now)
+    roundTrips = (shortest.value ?? roundTrip)...roundTrip
     outstanding.removeFirst(position + 1)
   }
 

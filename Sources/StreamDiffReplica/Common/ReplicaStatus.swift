@@ -38,6 +38,10 @@ package final class ReplicaStatus: Sendable {
   /// `members` with the addresses in use, which differ from the stored ones while the group moves.
   package var addressedMembers: GroupMembers? { members.map { links?.readdressed($0) ?? $0 } }
   package var disconnectedMembers: [NodeID] { links?.missing ?? [] }
+  package var reachesQuorum: Bool {
+    let missing = disconnectedMembers
+    return voting.isMajority { !missing.contains($0) }
+  }
   /// What the directory held at the start: no less than it had promised.
   private let found: Promise
   private let links: (any PeerLinks)?
@@ -54,6 +58,8 @@ package final class ReplicaStatus: Sendable {
   private let logBytes: Atomic<UInt64>
   /// Whether this replica leads and has applied what was committed before its term. Tasks wait here for that, or for the end.
   private let leads = AsyncCondition(false)
+  /// Since when this replica knows no leader that serves; `nil` while it knows one. Held calls wait here.
+  package let leaderlessSince: AsyncCondition<Duration?> = AsyncCondition(.zero)
 
   init(
     raft: RaftCore.Status, lastTerm: Term, members: GroupMembers?, links: (any PeerLinks)?, applied: LogIndex,
@@ -150,14 +156,22 @@ package final class ReplicaStatus: Sendable {
       let reason = missing.isEmpty ? "" : "; this replica does not reach \(missing)"
       return ReplicaError(.unavailable, "the group has no leader now: try again\(reason)")
     }
+    let behind = peers.filter { $0.isVoter && $0.match < raft.lastIndex }.map { "node \($0.id.rawValue)" }
+    let cause =
+      raft.commit < raft.lastIndex && !behind.isEmpty
+      ? "; a quorum has to catch up first (behind: \(behind.joined(separator: ", ")))" : ""
     return ReplicaError(
       .unavailable,
-      "this replica does not lead yet: it has applied \(applied.rawValue) of \(raft.lastIndex.rawValue) log entries"
+      "this replica does not lead yet: it has applied \(applied.rawValue) of \(raft.lastIndex.rawValue) log entries\(cause)"
     )
   }
 
-  func update(_ raft: RaftCore.Status, peers: [PeerStatus], voting: Members) {
+  func update(_ raft: RaftCore.Status, peers: [PeerStatus], voting: Members, now: Duration) {
     content.withLock { ($0.raft, $0.peers, $0.voting) = (raft, peers, voting) }
+    let hasLeader = raft.role == .leader ? leads.withLock { $0 } : raft.leader != .none
+    if hasLeader != leaderlessSince.withLock({ $0 == nil }) {
+      leaderlessSince.update { $0 = hasLeader ? nil : now }
+    }
     if raft.leader != .none { counters.sawLeader(in: raft.term) }
   }
 

@@ -29,7 +29,7 @@ final class MemberFeed {
     for append in ready.appends {
       let (previous, limit) = (append.previous.index, append.maximumBytes)
       if let entries = log.recentEntries(after: previous, maximumBytes: limit) {
-        if let message = Self.message(append, entries, &raft) { messages.append(message) }
+        if let message = Self.message(append, entries, &raft, now) { messages.append(message) }
       } else if previous + 1 >= log.disk.firstIndex,
         let section = log.disk.section(from: previous + 1, maximumBytes: limit)
       {
@@ -86,7 +86,7 @@ final class MemberFeed {
       if let position = sections.firstIndex(of: result.first) { sections.remove(at: position) }
       switch result.entries {
       case .success(let entries):
-        if let message = Self.message(result.append, entries, &raft) { messages.append(message) }
+        if let message = Self.message(result.append, entries, &raft, now) { messages.append(message) }
       case .failure(let error) where result.first <= status.applied:
         // The member takes a copy instead. The state may have been healed, so its own reads decide whether it is damaged.
         status.noteDamage(error, isInState: false)
@@ -101,11 +101,11 @@ final class MemberFeed {
 
   /// - Returns: `nil` if the request is out of date.
   private static func message(
-    _ append: PendingAppend, _ entries: [LogEntry], _ raft: inout RaftCore
+    _ append: PendingAppend, _ entries: [LogEntry], _ raft: inout RaftCore, _ now: Duration
   ) -> Envelope? {
     guard let last = entries.last else { return nil }
     let bytes = entries.reduce(0) { $0 + $1.encoded.count }
-    guard raft.sent(append, through: last.id, bytes: bytes) else { return nil }
+    guard raft.sent(append, through: last.id, bytes: bytes, now: now) else { return nil }
     return Envelope(to: append.to, append.message(entries))
   }
 }

@@ -17,6 +17,8 @@ final class Node {
     var transfer: TransferRequest?
     /// Members whose connections took bytes of entries.
     var delivered: [NodeID] = []
+    /// What was found at members whose connections ended after their `messages`.
+    var reconnections: [(member: NodeID, result: Reconnection)] = []
     /// Entries that were read for members that lag.
     var entries: [LagReader.Result] = []
     /// What members that lag would receive instead.
@@ -126,7 +128,7 @@ final class Node {
         for estimation in events.estimations {
           members?.choose(estimation, from: log.disk, &raft, status, now)
         }
-        try hear(events.messages, now)
+        try hear(events.messages, then: events.reconnections, now)
       }
       try maintenance.trim(flushed: events.flushed, raft, members)
       // The flush that was to follow may have come first.
@@ -164,7 +166,12 @@ final class Node {
     reads.reached(progress.settled)
     if let termStart, !clock.isRunning, progress.settled >= termStart {
       clock.start(from: progress.clock, at: now)
+      publish(now)
     }
+  }
+
+  private func publish(_ now: Duration) {
+    status.update(raft.status, peers: raft.peers, voting: raft.members, now: now)
   }
 
   /// The state cannot be trusted any more. The log and the vote can: this replica goes on as a member, and hands its leadership
@@ -194,7 +201,10 @@ final class Node {
     status.state.update { $0 = state }
   }
 
-  private func hear(_ messages: [(message: Message, sender: NodeID)], _ now: Duration) throws {
+  private func hear(
+    _ messages: [(message: Message, sender: NodeID)],
+    then reconnections: [(member: NodeID, result: Reconnection)], _ now: Duration
+  ) throws {
     // A state that takes no more entries needs all of them for ever.
     let isOverfull = status.halt != nil && log.disk.retainedBytes > status.keptLogBytes
     let accepted = isOverfull ? SpaceDemand.upkeep : disk.accepted
@@ -207,6 +217,11 @@ final class Node {
       }
       if case .readIndexAnswer(let answer) = message { followerReads.receive(answer) }
       raft.receive(message, from: sender, log: log.disk, now: now)
+    }
+    for (member, result) in reconnections {
+      raft.reconnected(
+        to: member, result, roundTrip: { [members] in members?.links.roundTrip(to: $0) ?? .zero }, now: now)
+      publish(now)
     }
     if let (entry, leader) = raft.lostCommit {
       let error = StorageError(
@@ -262,7 +277,7 @@ final class Node {
       members?.send(ready, from: log, &raft, now)
       if case .gained(let first) = ready.leadership { termStart = first.index }
       try feed.advance(to: ready.committed?.upperBound, from: log)
-      status.update(raft.status, peers: raft.peers, voting: raft.members)
+      publish(now)
       if ready.committed != nil { followMembers() }
       if ready.leadership == .lost { loseLeadership() }
       for answer in ready.reads {

@@ -82,6 +82,17 @@ final class NodeInbox: Sendable {
       else { return }
       content.events.messages.append((message, sender))
       content.messageBytes += message.payloadBytes
+      if case .heartbeat = message {
+        content.events.reconnections.removeAll { $0.member == sender && $0.result != .restored }
+      }
+    }
+  }
+
+  /// Takes what was found at a member whose connection has ended. A later heartbeat of that member withdraws it.
+  func reconnected(to member: NodeID, _ result: Reconnection) {
+    mailbox.add { content in
+      guard !content.events.reconnections.contains(where: { $0 == (member, result) }) else { return }
+      content.events.reconnections.append((member, result))
     }
   }
 
@@ -176,6 +187,7 @@ final class NodeInbox: Sendable {
       let hasCalls =
         !content.events.messages.isEmpty || !content.events.reads.isEmpty || !content.events.entries.isEmpty
         || !content.events.estimations.isEmpty || !content.events.followerReads.isEmpty
+        || !content.events.reconnections.isEmpty
         || content.events.transfer != nil || content.events.withdrawal != nil || content.events.isJudgedWhole
       let isLast = content.closed != nil && (takes || content.events.proposals.isEmpty)
       guard

@@ -287,6 +287,11 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
   /// Takes a message from another member.
   package func receive(_ message: Message, from sender: NodeID) { inbox.append(message, from: sender) }
 
+  /// Takes what was found at a member whose control connection has ended.
+  package func reconnected(to member: NodeID, _ result: Reconnection) {
+    inbox.reconnected(to: member, result)
+  }
+
   /// Whether all members would give the first version of a restored keyspace the same number.
   package var canContinueNumbers: Bool { Self.allRead(Command.kindOfContinuedNumbers, links) }
 

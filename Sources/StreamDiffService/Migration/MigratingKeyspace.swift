@@ -80,7 +80,7 @@ struct MigratingKeyspace: Sendable {
   /// - Returns: the index of the applied entry.
   @discardableResult
   func commit(_ action: MigrationAction, epoch: LogIndex) async throws -> LogIndex {
-    let applied = try await replica.propose(.migration(MigrationCommand(action, in: name, epoch: epoch)))
+    let applied = try await propose(action, epoch: epoch)
     switch (action, applied.outcome) {
     case (_, .refused(.controlChanged)): throw MigrationSuperseded()
     // A session that has expired meanwhile refuses every retry, so its outcome needs no record.
@@ -93,6 +93,21 @@ struct MigratingKeyspace: Sendable {
       try? await replaceProof(proof.encode(), with: nil)
     }
     return applied.index
+  }
+
+  private func propose(_ action: MigrationAction, epoch: LogIndex) async throws -> Applied {
+    func copy(
+      _ operations: EncodedOperations, as part: @escaping @Sendable (EncodedOperations) -> MigrationAction
+    ) async throws -> Applied {
+      try await replica.propose(bulk: OperationBatch(keyspace: name, kind: .plain, operations: operations)) {
+        .migration(MigrationCommand(part($0.operations), in: $0.keyspace, epoch: epoch))
+      }
+    }
+    return switch action {
+    case .copy(let operations): try await copy(operations) { .copy($0) }
+    case .copyDeadlines(let operations): try await copy(operations) { .copyDeadlines($0) }
+    default: try await replica.propose(.migration(MigrationCommand(action, in: name, epoch: epoch)))
+    }
   }
 
   /// The applied state, with the keyspace's tree up to date.

@@ -110,7 +110,7 @@ struct MigrationJournal: Sendable {
     do {
       for part in try operations.logEntries() {
         _ = try await replica.propose(
-          .operations(OperationBatch(keyspace: name, kind: .plain, operations: part)))
+          bulk: OperationBatch(keyspace: name, kind: .plain, operations: part))
       }
     } catch let error as ReplicaError where error.code == .readOnly {
       // Leaving for the store is a remedy for a full disk, so it has to go on.

@@ -29,7 +29,7 @@ struct StrayKeyspace: Sendable {
     }
     for part in try operations.logEntries() {
       let applied = try await replica.propose(
-        .operations(OperationBatch(keyspace: name, kind: .plain, operations: part)))
+        bulk: OperationBatch(keyspace: name, kind: .plain, operations: part))
       if case .refused(let refusal) = applied.outcome {
         throw GRPCStatus(.failedPrecondition, "direct writes to the store cannot be saved: \(refusal)")
       }

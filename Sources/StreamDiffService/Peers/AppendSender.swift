@@ -24,7 +24,12 @@ final class AppendSender: Sendable {
     sender = AdaptiveSender(tuning: tuning)
   }
 
+  /// `nil` for a member that reads no patches.
+  var node: NodeID? { recipient?.node }
   var meter: SyncMeter { sender.meter }
+
+  /// The kernel's measurements of the connection.
+  func sample() async -> LinkSample? { await stream.link.sample(measuring: false).kernel }
 
   /// Sends a message at once unless it has to wait or to be compressed. Runs on the node's thread.
   func offer(_ element: PeerQueue.Element) -> Bool {

@@ -125,6 +125,8 @@ final class GroupPeers: Sendable {
     handlers.heardClock = { time, member in
       if let replica = self.replica { replica.clocks.heard(time, from: member, now: replica.now) }
     }
+    handlers.mayLead = { [$0, NodeID.none].contains(self.replica?.raft.leader) }
+    handlers.reconnected = { self.replica?.parts.reconnected(to: $0, $1) }
     handlers.patches = patches
     handlers.placing = { self.replica?.placing($0) }
     handlers.storedEntries = { name in

@@ -118,6 +118,8 @@ extension PeerNetwork {
     }
     let link = PeerLink(hello, lane, queue, on: stream.link, isMember: isMember, now: now)
     try open(link)
+    report(new: link)
+    defer { probe(after: link) }
     do {
       // Whoever joined a group, or heard of new members, since they greeted each other has ended all links before this one.
       guard (own.group == nil) == (handlers.ownHello().group == nil), try isMember || !handlers.admit(hello)

@@ -25,6 +25,10 @@ public struct PeerHandlers: Sendable {
   public var changed: @Sendable (GroupMembers) -> Void
   /// The newest kind of log entry that one member can read.
   var memberKind: @Sendable (NodeID) -> UInt8 = { _ in Command.newestKind }
+  /// Whether this replica follows the member, or knows no leader.
+  var mayLead: @Sendable (NodeID) -> Bool = { _ in false }
+  /// Reports what was found at a member whose control connection has ended.
+  var reconnected: @Sendable (NodeID, Reconnection) -> Void = { _, _ in }
   /// Takes a member's time of day.
   var heardClock: @Sendable (KeyDeadline, _ of: NodeID) -> Void = { _, _ in }
   /// The traces to send with these entries.

@@ -26,6 +26,10 @@ public final class PeerNetwork: PeerLinks {
     var failures: [PeerLink.Key: String] = [:]
     /// What the connections that have ended last heard from each peer.
     var sightings: [NodeID: PeerSighting] = [:]
+    /// The process of each member that has connected last.
+    var processes: [NodeID: UInt64] = [:]
+    /// How often a leader's port was found closed. The election needs all other connections, so this ends the dialers' backoff.
+    var refusals: Int = 0
     var dialers: [PeerAddress: [Task<Void, Never>]] = [:]
     var promises: Task<Void, Never>?
     var isStopped = false
@@ -144,7 +148,10 @@ public final class PeerNetwork: PeerLinks {
   private func untilMissing(_ key: PeerLink.Key, for duration: Duration) async throws {
     repeat {
       try await state.waitUnlessCancelled { $0.links[key] == nil ? () : nil }
-      try await Task.sleep(for: duration)
+      let refusals = state.withLock(\.refusals)
+      try await withDeadline(.now + duration) { [state, node] in
+        try await state.waitUnlessCancelled { node > key.node && $0.refusals > refusals ? () : nil }
+      }
     } while state.withLock { $0.links[key] != nil }
   }
 

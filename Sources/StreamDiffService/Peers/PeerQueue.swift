@@ -22,8 +22,8 @@ final class PeerQueue: Sendable {
 
   /// Messages for one connection: with heartbeats ten times a second, it has not taken any for seconds.
   static let maximumCount = 1024
-  /// Payload of entries for one connection: twice what a leader has under way to one member.
-  static let maximumBytes = 8 << 20
+  /// Payload of entries for one connection: more than a leader has under way to one member.
+  static let maximumBytes = Limits.appendBytesInFlight.upperBound + 2 * Limits.commandBytes
 
   private struct State {
     var elements: Deque<Element> = []

@@ -27,8 +27,9 @@ final class ZoneMonitor: Sendable {
     var task: Task<Void, Never>?
   }
 
-  /// Time between probes in a group with zones. Other groups probe once a period.
+  /// Time between probes in a group with zones or with distant members. Other groups probe once a period.
   private static let probeInterval = Duration.milliseconds(100)
+  private static let distantRoundTrip: Duration = .milliseconds(10)
   private static let fastProbeInterval = Duration.milliseconds(5)
   /// A member whose last report is older counts as unreachable.
   private static let reportLifetime = Duration.seconds(3)
@@ -112,7 +113,13 @@ final class ZoneMonitor: Sendable {
       let lossy = links.filter { namesZones && $0.probes.withLock { $0.meter.needsFastProbes } }
       let now = network.now
       for link in now >= nextProbe ? links : lossy { link.sendProbe(now: now) }
-      if now >= nextProbe { nextProbe = now + (namesZones ? Self.probeInterval : LinkMeter.period) }
+      if now >= nextProbe {
+        var roundTrips: [NodeID: ClosedRange<Duration>] = [:]
+        for link in links { roundTrips[link.key.node] = link.probes.withLock { $0.meter.roundTrips } }
+        if let replica = peers.replica { await network.replication.measure(replica, roundTrips: roundTrips) }
+        let isDistant = roundTrips.values.contains { $0.upperBound >= Self.distantRoundTrip }
+        nextProbe = now + (namesZones || isDistant ? Self.probeInterval : LinkMeter.period)
+      }
       try? await Task.sleep(for: lossy.isEmpty ? nextProbe - now : Self.fastProbeInterval)
     }
   }

@@ -21,6 +21,8 @@ final class EntryPatcher: Sendable {
   private let base: StoredEntries
   private let reads = Mutex(Reads())
   private let selector: Mutex<BaseSelector>
+  /// Carries `PatchedParts.share` from one batch to the next.
+  private let lastShare: Atomic<Double> = Atomic(0)
   private let isActive = Atomic<Bool>(false)
   /// Whether the round's operations are made from a client's patch, so that finding their base costs nothing.
   private let isBaseKnown = Atomic<Bool>(false)
@@ -70,24 +72,45 @@ final class EntryPatcher: Sendable {
     }
   }
 
-  /// Queues a patch for the followers that gain from one. Call it for one command at a time, in order.
-  func prepare(_ batch: OperationBatch) async {
-    let recipients = patches.recipients(isBaseKnown: isBaseKnown.load(ordering: .relaxed))
-    if !recipients.isEmpty { activate() }
-    guard isActive.load(ordering: .relaxed) else { return }
+  private var recipients: Set<NodeID> {
+    patches.recipients(isBaseKnown: isBaseKnown.load(ordering: .relaxed))
+  }
+
+  /// Chooses the base of a batch. Call it for one batch at a time, in order.
+  /// - Returns: `nil` if no follower gains from a patch.
+  func parts(of batch: OperationBatch) async -> PatchedParts? {
+    let isWanted = !recipients.isEmpty
+    if isWanted { activate() }
+    guard isActive.load(ordering: .relaxed) else { return nil }
     let keys = takeReads(before: batch.firstOrdinal + UInt64(batch.operations.count))
     // After a failure the entry travels unpatched. The session's own reads report a damaged state.
-    try? await MemberPatches.encoders.run { [self] in
-      let references = try selector.withLock { selector in
+    let references = try? await MemberPatches.encoders.run { [self] in
+      try selector.withLock { selector in
         selector.noteReads(of: keys)
         return try selector.select(for: batch.operations, in: base)
       }
-      guard !recipients.isEmpty, batch.operations.bytes.count >= EntryPatchQueue.minimumBytes,
-        let patch = try EntryPatch.encode(
-          batch.operations, against: references, in: base, abilities: patches.abilities(of: recipients))
-      else { return }
-      patches.add(patch, of: batch, for: recipients)
     }
+    return isWanted
+      ? references.map { PatchedParts(batch, against: $0, share: lastShare.load(ordering: .relaxed)) } : nil
+  }
+
+  /// Removes the next part, and queues its patch for the followers that gain from one.
+  /// - Returns: the part, and the size of its patch if it has one.
+  func queueFirst(of parts: inout PatchedParts, limit: Int) async throws -> (BatchPart, patchBytes: Int?) {
+    let recipients = recipients
+    let (rest, first) = try await MemberPatches.encoders.run { [self, parts] in
+      var rest = parts
+      let first = rest.removeFirst(limit: limit) { operations, references in
+        guard !recipients.isEmpty, operations.bytes.count >= EntryPatchQueue.minimumBytes else { return nil }
+        return try? EntryPatch.encode(
+          operations, against: references, in: base, abilities: patches.abilities(of: recipients))
+      }
+      return (rest, first)
+    }
+    parts = rest
+    lastShare.store(rest.share, ordering: .relaxed)
+    if let patch = first.patch { patches.add(patch, of: first.part.batch, for: recipients) }
+    return (first.part, first.patch?.count)
   }
 
   private func takeReads(before end: Ordinal) -> [[UInt8]] {

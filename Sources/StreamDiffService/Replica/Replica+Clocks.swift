@@ -19,7 +19,7 @@ extension Replica {
   func waitForOrigin() async throws -> KeyDeadline {
     let end: Duration = now + Self.originWait
     while true {
-      try await waitForLeader()
+      try await requireLeadership()
       guard let verdict = clockVerdict else { return .now }
       if let origin = verdict.origin { return origin }
       guard now < end else {

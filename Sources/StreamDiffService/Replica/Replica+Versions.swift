@@ -2,7 +2,6 @@ import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffStorage
 import StreamDiffSync
-import Synchronization
 
 /// The state machine refused a command that concerns versions.
 struct VersionFailure: Error, CustomStringConvertible {
@@ -63,13 +62,8 @@ extension Replica {
     try await changeVersions(of: name, .enable(opening.kind, note))
   }
 
-  /// Queues operations of a draft as `submitWaiting` does, in as many entries as the values that they replace require.
-  /// `completion` gets one result for all of them.
-  func submitDraft(
-    _ batch: OperationBatch, at places: PlacedPieces? = nil,
-    willSubmit: (OperationBatch) async -> Void = { _ in },
-    completion: @escaping ProposalCompletion
-  ) async throws {
+  /// Adds operations of a draft to `proposal`, in as many parts as the values that they replace require.
+  func add(draft batch: OperationBatch, at places: PlacedPieces?, to proposal: BulkProposal) async throws {
     let entries = try store.latestEntries()
     let keyspace = store.keyspace(named: batch.keyspace)
     let parts = try await Self.historyReads.run { [store, isLastCopy] in
@@ -82,18 +76,12 @@ extension Replica {
         try keyspace.flatMap { try entries.valueBytes(of: key, in: $0, countsPacked: copiesPacked) } ?? 0
       }
     }
-    let results = PartResults(count: parts.count, completion: completion)
     var range: Range<Int> = 0..<0
-    for (number, part) in parts.enumerated() {
+    for part in parts {
       range = range.upperBound..<range.upperBound + part.operations.bytes.count
-      await willSubmit(part)
-      guard number < parts.count - 1 else {
-        return try await submitWaiting(.draft(part), at: places?.part(range)) {
-          results.set($0, ofPart: number)
-        }
-      }
       // The parts are small entries that write much. Queued together, they would all pass the check of the disk floor.
-      results.set(.success(try await propose(.draft(part), at: places?.part(range))), ofPart: number)
+      await proposal.waitForEntries()
+      try await proposal.add(part, at: places?.part(range))
     }
   }
 
@@ -164,7 +152,7 @@ extension Replica {
   private func propose(_ action: VersionCommand.Action, in name: KeyspaceName) async throws
     -> StateMachine.Outcome
   {
-    try await waitForLeader()
+    try await requireLeadership()
     // Only a push raises the level.
     guard store.featureLevel >= .versions else { return .refused(.version(name, .notVersioned)) }
     return try await propose(.version(VersionCommand(name, action))).outcome
@@ -198,46 +186,9 @@ extension Replica {
       let seen = versionProgress.withLock { $0 }
       let versions = try await Self.historyReads.run { try store.storedVersions(of: name) }
       guard let versions, !isMet(versions.state) else { return versions }
-      try await waitForLeader()
+      try await requireLeadership()
       if let failure = seen.failure(of: versions.state.job, in: name) { throw failure }
       try await versionProgress.waitUnlessCancelled { $0.count == seen.count ? nil : () }
     }
-  }
-}
-
-/// Joins the results of the parts of one batch.
-private final class PartResults: Sendable {
-  private let results: Mutex<[Result<Applied, ReplicaError>?]>
-  private let completion: ProposalCompletion
-
-  init(count: Int, completion: @escaping ProposalCompletion) {
-    results = Mutex(Array(repeating: nil, count: count))
-    self.completion = completion
-  }
-
-  func set(_ result: Result<Applied, ReplicaError>, ofPart number: Int) {
-    let complete = results.withLock { results in
-      results[number] = result
-      let known = results.compactMap { $0 }
-      return known.count == results.count ? known : []
-    }
-    if let first = complete.first { completion(complete.dropFirst().reduce(first, Self.join)) }
-  }
-
-  /// The first failure or refusal stands for the batch.
-  private static func join(_ earlier: Result<Applied, ReplicaError>, _ later: Result<Applied, ReplicaError>)
-    -> Result<Applied, ReplicaError>
-  {
-    guard case .success(let first) = earlier, case .advanced(let before) = first.outcome else {
-      return earlier
-    }
-    guard case .success(var second) = later, case .advanced(var advance) = second.outcome else {
-      return later
-    }
-    advance.operations += before.operations
-    advance.skipped += before.skipped
-    advance.conflicts = before.conflicts + advance.conflicts
-    second.outcome = .advanced(advance)
-    return .success(second)
   }
 }

@@ -28,7 +28,7 @@ extension Replica {
   func submitWaiting(_ command: Command, at places: PlacedPieces?, completion: @escaping ProposalCompletion)
     async throws
   {
-    try await waitForLeader()
+    try await requireLeadership()
     while true {
       do throws(ReplicaError) {
         return try submit(command, at: places, completion: completion)
@@ -39,15 +39,16 @@ extension Replica {
   }
 
   /// Proposes a command and waits until it is applied.
-  public func propose(_ command: Command) async throws -> Applied { try await propose(command, at: nil) }
-
-  func propose(_ command: Command, at places: PlacedPieces?) async throws -> Applied {
-    try await waitForLeader()
+  public func propose(_ command: Command) async throws -> Applied {
+    try await requireLeadership()
     while true {
       do {
         return try await withCheckedThrowingContinuation { continuation in
           do throws(ReplicaError) {
-            try submit(command, at: places) { continuation.resume(with: $0) }
+            try submit(command) { [bulk, start = ContinuousClock.now] result in
+              if case .success = result { bulk?.committedOther(in: .now - start) }
+              continuation.resume(with: result)
+            }
           } catch {
             continuation.resume(throwing: error)
           }
@@ -57,6 +58,19 @@ extension Replica {
         await waitForRoom()
       }
     }
+  }
+
+  /// Proposes bulk data in entries that delay other writes little, and waits until all are applied.
+  /// - Parameter command: makes the entry for a part of the batch.
+  func propose(
+    bulk batch: OperationBatch,
+    as command: @escaping @Sendable (OperationBatch) -> Command = { .operations($0) }
+  ) async throws -> Applied {
+    let proposal = BulkProposal(on: self) { [self] in
+      try await submitWaiting(command($0), at: $1, completion: $2)
+    }
+    try await proposal.add(batch)
+    return try await proposal.result()
   }
 
   /// Returns when there was room a moment ago, or the replica accepts nothing more.

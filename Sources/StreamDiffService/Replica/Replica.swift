@@ -27,6 +27,10 @@ public final class Replica: Sendable {
   let patches: RootPatchKeeper
   let fileCounter = FileCounter()
   let space: SpaceMeter = SpaceMeter()
+  /// `nil` for a single server, whose commits cross no link.
+  let bulk: BulkAdmission?
+  /// The calls that wait for an election.
+  let heldCalls: Atomic<Int> = Atomic(0)
   /// `nil` without other members.
   let memberPatches = Mutex<MemberPatches?>(nil)
   private let threads: Mutex<[WorkerThread]>
@@ -71,6 +75,7 @@ public final class Replica: Sendable {
     (self.configuration, self.parts, self.start, self.takings) = (configuration, parts, start, takings)
     let watchdog = AsyncCondition(NodeWatchdog(timers: configuration.timers))
     self.watchdog = watchdog
+    bulk = parts.hasPeers ? BulkAdmission() : nil
     watches = WatchHub(feed: parts.changes, history: parts.logHistory)
     patches = RootPatchKeeper(of: parts, configuration, logger: logger)
     threads = Mutex(
@@ -118,9 +123,15 @@ public final class Replica: Sendable {
   private static let patience = Duration.seconds(5)
 
   /// Returns when this replica leads and has applied everything that was committed before. A group of one needs a moment
-  /// for that after its start; in others the client looks for the leader.
+  /// for that after its start; a member of a larger one waits for an election that is under way.
   /// - Throws: why it does not, if that takes longer than 5 s, or why the replica has failed.
   public func waitForLeader() async throws {
+    await holdDuringElection()
+    try await requireLeadership()
+  }
+
+  /// Does what `waitForLeader` does without waiting for an election. Work that has begun must fail when its leader steps down.
+  func requireLeadership() async throws {
     if !parts.leads, !parts.hasPeers {
       _ = try? await withDeadline(.now + Self.patience) { [status] in try await status.waitForLeader() }
     }
@@ -166,7 +177,7 @@ public final class Replica: Sendable {
   public func whenLeading(_ body: @escaping @Sendable ((any Error)?) -> Void) {
     if parts.leads { return body(status.withdrawal ?? stallRefusal) }
     Task {
-      do { try await waitForLeader() } catch { return body(error) }
+      do { try await requireLeadership() } catch { return body(error) }
       body(nil)
     }
   }

@@ -5,7 +5,7 @@ import StreamDiffStorage
 import StreamDiffTransport
 
 /// Sends the operations of a session through the replica's log: gathers runs into commands of about 1 MiB, and keeps a few
-/// of them in flight, in order.
+/// of them in flight, in order. `BulkProposal` splits and delays them if the links to the members are slow.
 public final class ReplicaSink: SyncSink {
   public typealias Done = @Sendable (Result<AppliedRun, any Error>) -> Void
 
@@ -13,10 +13,12 @@ public final class ReplicaSink: SyncSink {
   private static let commandBytes = 1 << 20
   /// Commands in flight: one being synced, one being applied, two that wait so that neither idles. With packs, the pieces of
   /// further ones are being written.
-  private var commandsInFlight: Int { placesPieces ? 8 : 4 }
-  /// Operation bytes accepted and not yet applied, above which `apply` waits: those of all commands in flight. The
-  /// receiver's credit may let its sender have more on the way.
-  private var acceptedBytes: Int { commandsInFlight * Self.commandBytes }
+  ///
+  /// A distant quorum needs more. Only proposed commands raise the limit, so the `BulkWindow` bounds the excess of all sessions.
+  private func commandLimit(_ state: State) -> Int {
+    let forDistance = (replica.bulk?.window.bytesForDistance ?? 0) / Self.commandBytes
+    return (placesPieces ? 8 : 4) + min(forDistance, state.commandsInFlight - state.gathered.count)
+  }
 
   private struct Run: Sendable {
     let operations: OperationRun
@@ -54,6 +56,8 @@ public final class ReplicaSink: SyncSink {
   private let kind: KeyspaceKind
   private let session: SessionID?
   private let placesPieces: Bool
+  /// Tells that the client has given up. Commands that still wait for a slow quorum are dropped then.
+  let isAbandoned: SharedClosure<@Sendable () -> Bool> = SharedClosure()
   let marker: PushMarker
   let patches = SinkPatches()
   /// The session's receiving task waits here for room.
@@ -138,7 +142,8 @@ public final class ReplicaSink: SyncSink {
     }
     // The session goes on receiving while a pack is synced.
     if placesPieces { Task { await proposeWaiting() } } else { await proposeWaiting() }
-    await state.wait { [acceptedBytes] in $0.acceptedBytes <= acceptedBytes ? () : nil }
+    // The receiver's credit may let its sender have more on the way.
+    await state.wait { [self] in $0.acceptedBytes <= commandLimit($0) * Self.commandBytes ? () : nil }
   }
 
   public func seal() async throws -> any SyncContent {
@@ -197,6 +202,7 @@ public final class ReplicaSink: SyncSink {
 
   /// Ends the session: another may write the keyspace from here on. Operations still in flight are refused.
   func leave() async {
+    isAbandoned.set { true }
     let fence = state.withLock { $0.fence }
     guard hasWriter, let session, fence > .zero else { return }
     let leave = WriterLeave(keyspace, session: session, fence: fence)
@@ -214,14 +220,22 @@ public final class ReplicaSink: SyncSink {
       do {
         let (batch, places) = await next.placing?.value ?? (batch(of: runs), nil)
         if batch.usesDeadlines { try await replica.require(.deadlines) }
-        let completion: ProposalCompletion = { self.finished(runs, bytes: bytes, $0) }
-        if state.withLock({ $0.writesDraft }) {
-          try await replica.submitDraft(
-            batch, at: places, willSubmit: { await patches.patcher?.prepare($0) }, completion: completion)
-        } else {
-          if !batch.usesDeadlines { await patches.patcher?.prepare(batch) }
-          try await marker.submit(.operations(batch), at: places, fence: batch.fence, completion: completion)
+        let isDraft = state.withLock { $0.writesDraft }
+        let proposal = BulkProposal(on: replica, patcher: patches.patcher) {
+          [self] part, places, completion in
+          if let failure = state.withLock({ $0.failure }) { throw failure }
+          if isAbandoned.current?() == true { throw CancellationError() }
+          if isDraft {
+            return try await replica.submitWaiting(.draft(part), at: places, completion: completion)
+          }
+          try await marker.submit(.operations(part), at: places, fence: part.fence, completion: completion)
         }
+        if isDraft {
+          try await replica.add(draft: batch, at: places, to: proposal)
+        } else {
+          try await proposal.add(batch, at: places)
+        }
+        proposal.finish { self.finished(runs, bytes: bytes, $0) }
       } catch {
         settle(runs, bytes: bytes, .failure(error))
       }
@@ -249,7 +263,7 @@ public final class ReplicaSink: SyncSink {
   }
 
   private func gather(_ state: inout State) -> [Run]? {
-    guard !state.waiting.isEmpty, state.commandsInFlight < commandsInFlight, state.failure == nil else {
+    guard !state.waiting.isEmpty, state.commandsInFlight < commandLimit(state), state.failure == nil else {
       return nil
     }
     var runs: [Run] = []

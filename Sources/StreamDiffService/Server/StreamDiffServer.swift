@@ -267,6 +267,7 @@ public final class StreamDiffServer: Sendable {
     let zones = supervisor.membership?.zones
     zones?.share(backups.repositories)
     forwarding.follow(replica)
+    bulk.pressure.set { replication?.pressure ?? .low }
     replication?.onAdvice.set { [board = tuning.advice] in board.note($0, peer: $1, isSending: true) }
     tuning.follow { [weak replica, unowned tuning, clients = bulk.clients] settings in
       clients.limitSum(to: settings.serverRateMax)

@@ -45,7 +45,9 @@ struct StatusBuilder: Sendable {
     response.keyspaces = keyspaces
     response.members = members(raft)
     if listsSessions { response.sessions = sessions() }
-    if listsSessions, raft.role == .leader, let replication { response.sessions += replication.statuses }
+    if listsSessions, raft.role == .leader, let replication {
+      response.sessions += replication.statuses(of: replica.peers)
+    }
     let comparison = replica.agreement.withLock { $0 }.lastComparison
     response.comparedIndex = comparison.index
     for (index, member) in response.members.enumerated() {

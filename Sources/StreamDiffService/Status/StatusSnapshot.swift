@@ -30,6 +30,7 @@ struct StatusSnapshot {
       expiry.report(to: &report, of: replica, for: rights)
       replica.patches.report(to: &report)
       replica.space.report(to: &report)
+      replica.bulk?.report(to: &report)
       ReplicaAlarms(replica: replica, status: response).report(to: &report)
     }
     let raised = visibleAlarms(report)

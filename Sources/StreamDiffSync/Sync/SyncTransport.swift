@@ -122,6 +122,9 @@ package struct ServerSyncTransport: SyncTransport {
 
   /// Whether the connection broke under the call: its client may come back.
   package var isLost: Bool { if case .lost? = stream.ending { true } else { false } }
+
+  /// Whether the client has cancelled the call, and so has given up its session.
+  package var isCancelled: Bool { !isLost && stream.ending?.status.code == .cancelled }
 }
 
 /// The client's end of a `Sync` call.

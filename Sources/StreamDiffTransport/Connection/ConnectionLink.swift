@@ -82,6 +82,12 @@ public final class ConnectionLink: Sendable {
     queue.post { [connection] in connection().steering.congestionHolds -= 1 }
   }
 
+  /// Makes the connection yield to replication. It calls `pressure` on its event loop while it sends bulk data. Only the
+  /// first call has an effect.
+  package func yield(to pressure: @escaping @Sendable () -> ReplicationPressure) {
+    queue.post { [connection] in connection().steering.pressure = connection().steering.pressure ?? pressure }
+  }
+
   /// Replaces the listener that gets each new advice of the connection, on its event loop.
   package func onAdvice(_ listener: @escaping @Sendable (LinkAdvice) -> Void) {
     queue.post { [connection] in connection().steering.onAdvice = listener }

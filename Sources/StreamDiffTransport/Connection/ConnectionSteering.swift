@@ -9,6 +9,7 @@ struct ConnectionSteering {
   var congestionHolds: Int = 0
   var isBBRRefused: Bool = false
   var onAdvice: (@Sendable (LinkAdvice) -> Void)?
+  var pressure: (@Sendable () -> ReplicationPressure)?
   /// All advice since the connection was last idle. The hosts may be set up differently for its next transfer.
   fileprivate(set) var advice: Set<LinkAdvice> = []
   /// Bytes sent since the last sample.
@@ -61,7 +62,8 @@ extension HTTP2Connection {
     }
     if !exchange(&steering.isBulk, with: true) { becameBulk() }
     var controller = steering.controller.take() ?? ConnectionController()
-    let decision = controller.receive(sample, isBBRRefused: steering.isBBRRefused, now: .uptime)
+    let decision = controller.receive(
+      sample, isBBRRefused: steering.isBBRRefused, pressure: steering.pressure?() ?? .low, now: .uptime)
     steering.controller = controller
     if let congestion = decision.congestion, steering.congestionHolds == 0 { _ = use(congestion) }
     pace(at: decision.pacingRate)

@@ -14,7 +14,9 @@ import Testing
     var isLimited = true
     let distance: Double
 
-    private var limit = QueueLimit()
+    var pressure = ReplicationPressure.low
+    private(set) var pacingRate: Double?
+    private var controller = ConnectionController()
     private var ticks = 0
     private var queue: [(isOwn: Bool, sent: Int)] = []
     private var returning: [(isOwn: Bool, sent: Int, due: Int)] = []
@@ -26,8 +28,6 @@ import Testing
       self.distance = distance
       ownWindow = window
     }
-
-    var pacingRate: Double? { limit.pacingRate }
 
     /// - Returns: our share of the link, and the longest wait in the queue.
     @discardableResult
@@ -55,7 +55,7 @@ import Testing
         }
       }
       var own = max(0, ownWindow - ownInFlight)
-      if isLimited, let rate = limit.pacingRate {
+      if isLimited, let rate = pacingRate {
         pacingCredit = min(pacingCredit, 1) + rate * Self.step / Double(Self.segment)
         own = min(own, Int(pacingCredit))
         pacingCredit -= Double(own)
@@ -69,7 +69,11 @@ import Testing
       linkCredit -= Double(passing)
       returning += queue.prefix(passing).map { ($0.isOwn, $0.sent, ticks + Int(distance / Self.step)) }
       queue.removeFirst(passing)
-      if ticks % 5 == 0 { limit.update(sample, now: .milliseconds(ticks * 10)) }
+      if ticks % 5 == 0 {
+        pacingRate =
+          controller.receive(sample, isBBRRefused: false, pressure: pressure, now: .milliseconds(ticks * 10))
+          .pacingRate
+      }
     }
 
     private var sample: SocketSample {
@@ -109,6 +113,33 @@ import Testing
     #expect(slow.share > 0.97 && slow.delay < 0.25, "\(slow)")
     path.capacity *= factor
     path.run(seconds: 2)
+    #expect(path.run(seconds: 3).share > 0.9)
+  }
+
+  @Test("while replication is delayed, a download keeps its queue very short and its link full")
+  func besideWrites() {
+    var path = Path(megabits: 10, distance: 0.08, window: 170)
+    path.run(seconds: 3)
+    #expect(path.run(seconds: 3).delay > 0.1)
+    path.pressure = .delayed
+    path.run(seconds: 3)
+    let (share, delay) = path.run(seconds: 20)
+    #expect(share > 0.9 && delay < 0.05, "\(share), \(delay)")
+  }
+
+  @Test("a download leaves most of its link to a replicated transfer, but not to another program")
+  func besideTransfer() {
+    var path = Path(megabits: 10, distance: 0.08, window: 170)
+    path.run(seconds: 3)
+    path.otherWindow = 170
+    var foreign = path
+    foreign.pressure = .delayed
+    #expect(foreign.run(seconds: 30).share > 0.35)
+    path.pressure = .transferring
+    path.run(seconds: 3)
+    #expect((0.05...0.2).contains(path.run(seconds: 20).share))
+    path.otherWindow = 0
+    path.run(seconds: 3)
     #expect(path.run(seconds: 3).share > 0.9)
   }
 

@@ -19,6 +19,7 @@ extension VirtualGroup {
     simulation.add(.fault, after: .milliseconds(random.below(random.oneIn(3) ? 4000 : 900)))
     var victim = random.below(members.count)
     if random.oneIn(3), let leader = members.indices.first(where: { members[$0].leads }) { victim = leader }
+    if random.oneIn(6) { breakConnections(of: victim) }
     let kind = random.below(23)
     // Who has lost its files and who was removed are not told apart here.
     if changesMembers, kind > 19 { return }

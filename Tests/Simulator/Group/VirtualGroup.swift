@@ -14,6 +14,7 @@ package struct VirtualGroup {
     case arrival(Message, from: Int, process: UInt64, to: Int)
     /// What a process has found at a mark comes to another member.
     case root(RootReport, from: Int, process: UInt64, to: Int)
+    case reconnection(Reconnection, of: Int, at: Int)
     /// The members tell each other what they have promised.
     case promises
     case call(client: Int)
@@ -267,6 +268,7 @@ package struct VirtualGroup {
   /// Ends a process, which starts again after a while.
   mutating func crash(_ position: Int, losesPower: Bool) {
     end(position, losesPower: losesPower)
+    if !losesPower { closeSockets(of: position) }
     simulation.add(.start(position), after: .milliseconds(random.below(random.oneIn(4) ? 8000 : 800)))
   }
 
@@ -323,6 +325,7 @@ package struct VirtualGroup {
     switch action {
     case .arrival(let message, let from, let process, let to): try arrive(message, from, process, to)
     case .root(let root, let from, let process, let to): try arrive(root, from, process, to)
+    case .reconnection(let result, let peer, let observer): arrive(result, of: peer, at: observer)
     case .promises: try tellPromises()
     case .call(let client): try call(by: client)
     case .patienceEnds(let call):

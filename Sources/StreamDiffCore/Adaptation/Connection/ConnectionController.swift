@@ -20,6 +20,7 @@ package struct ConnectionController: Sendable {
   private var link: LinkEstimate
   private var congestion: CongestionRule
   private var queue = QueueLimit()
+  private var shortQueue = QueueLimit.besideReplication
   private var competition = CompetitionRule()
   private var advisor = LinkAdvisor()
   private var nextRetry: Duration = .zero
@@ -30,17 +31,22 @@ package struct ConnectionController: Sendable {
   }
 
   /// - Parameter isBBRRefused: whether the system has refused BBR for this connection.
-  package mutating func receive(_ sample: SocketSample, isBBRRefused: Bool, now: Duration) -> Decision {
+  package mutating func receive(
+    _ sample: SocketSample, isBBRRefused: Bool, pressure: ReplicationPressure = .low, now: Duration
+  ) -> Decision {
     var observation = Observation()
     observation.time = now
     observation.link = sample.link
     link.receive(observation, isBusy: sample.link.bytesNotSent > 0, window: settings.window)
     queue.update(sample, now: now)
+    shortQueue.yields = pressure == .transferring
+    shortQueue.update(sample, isEnforced: pressure != .low, now: now)
     let forLink = isBBRRefused && now < nextRetry ? nil : congestion.update(link)
     if forLink != nil { nextRetry = now + Self.retryInterval }
     return Decision(
-      congestion: competition.update(sample, isCompeting: queue.isCompeting, now: now) ?? forLink,
-      pacingRate: queue.pacingRate,
+      congestion: competition.update(sample, isCompeting: queue.isCompeting && !shortQueue.yields, now: now)
+        ?? forLink,
+      pacingRate: [queue.pacingRate, shortQueue.pacingRate].compactMap(\.self).min(),
       advice: advisor.update(sample, isBBRRefused: isBBRRefused, now: now))
   }
 }

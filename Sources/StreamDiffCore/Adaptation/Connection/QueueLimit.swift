@@ -26,6 +26,8 @@ package struct QueueLimit: Sendable {
   private static let doubts: Int = 2
   /// How long the connection competes before it checks again whose queue it is.
   package static let competition: Duration = .seconds(30)
+  /// The share of its best rate that a connection keeps while it `yields`.
+  private static let yieldingShare: Double = 0.1
 
   private struct Limiting {
     var pacingRate: Double
@@ -52,12 +54,33 @@ package struct QueueLimit: Sendable {
 
   private var state = State.free
   private var deliveries: Deque<(time: Duration, segments: UInt32)> = []
+  private let delays: (tolerated: Duration, target: Duration)
+  /// Whether the connection slows down even if the queue is another flow's.
+  var yields: Bool = false
+  /// The highest rate that the connection has delivered.
+  private var bestRate: Double = 0
 
-  package init() {}
+  package init() { self.init(tolerated: Self.tolerated, target: Self.target) }
+
+  private init(tolerated: Duration, target: Duration) {
+    delays = (tolerated, target)
+  }
+
+  /// A connection that yields aims far below the queue that the other flow keeps.
+  private var strictness: Int { yields ? 4 : 1 }
+  private var tolerated: Duration { delays.tolerated / strictness }
+  private var target: Duration { delays.target / strictness }
+  private var spareSegments: Int { Self.spareSegments / strictness }
+
+  /// A limit that keeps the queue too short to overflow, so that replication on the same link loses no packets.
+  static var besideReplication: QueueLimit {
+    QueueLimit(tolerated: .milliseconds(45), target: .milliseconds(15))
+  }
 
   /// Bytes per second; `nil` for no limit.
   package var pacingRate: Double? {
-    if case .limiting(let limiting) = state { limiting.pacingRate } else { nil }
+    guard case .limiting(let limiting) = state else { return nil }
+    return max(limiting.pacingRate, yields ? bestRate * Self.yieldingShare : 0)
   }
 
   /// Whether the limit is lifted because the queue is another flow's.
@@ -65,18 +88,21 @@ package struct QueueLimit: Sendable {
     if case .competing = state { true } else { false }
   }
 
-  package mutating func update(_ sample: SocketSample, now: Duration) {
+  /// - Parameter isEnforced: `false` only measures the rate, so that the limit can apply at once later.
+  package mutating func update(_ sample: SocketSample, isEnforced: Bool = true, now: Duration) {
+    defer { if !isEnforced { state = .free } }
     guard !sample.isIdle else {
       deliveries.removeAll()
       if case .limiting = state { state = .free }
       return
     }
     guard let rate = deliveredRate(sample, now: now) else { return }
+    bestRate = max(bestRate, rate)
     switch state {
-    case .free: state = Self.begin(sample, rate: rate, doubts: Self.doubts, now: now)
+    case .free: state = begin(sample, rate: rate, doubts: Self.doubts, now: now)
     case .competing(let end):
-      if now >= end { state = Self.begin(sample, rate: rate, doubts: 1, now: now) }
-    case .limiting(let limiting): state = Self.steer(limiting, sample, rate: rate, now: now)
+      if now >= end || yields { state = begin(sample, rate: rate, doubts: 1, now: now) }
+    case .limiting(let limiting): state = steer(limiting, sample, rate: rate, now: now)
     }
   }
 
@@ -96,7 +122,7 @@ package struct QueueLimit: Sendable {
       / (now - start.time).seconds
   }
 
-  private static func begin(_ sample: SocketSample, rate: Double, doubts: Int, now: Duration) -> State {
+  private func begin(_ sample: SocketSample, rate: Double, doubts: Int, now: Duration) -> State {
     guard hasLongQueue(sample) else { return .free }
     var peak = WindowedFilter<Double>.maximum(over: sample.link.minRTT * 4 + .seconds(1))
     peak.add(rate, now: now)
@@ -105,11 +131,11 @@ package struct QueueLimit: Sendable {
       Limiting(pacingRate: correctedRate(sample, rate: rate), peak: peak, round: round, lastQueued: now))
   }
 
-  private static func hasLongQueue(_ sample: SocketSample) -> Bool {
+  private func hasLongQueue(_ sample: SocketSample) -> Bool {
     sample.link.queueing > tolerated && sample.segmentsInFlight > 2 * spareSegments
   }
 
-  private static func steer(_ limiting: Limiting, _ sample: SocketSample, rate: Double, now: Duration)
+  private func steer(_ limiting: Limiting, _ sample: SocketSample, rate: Double, now: Duration)
     -> State
   {
     var next = limiting
@@ -117,11 +143,11 @@ package struct QueueLimit: Sendable {
     if sample.link.queueing > target / 2 { next.lastQueued = now }
     guard now - next.lastQueued < distance * 3 + .milliseconds(500) else { return .free }
     let round = limiting.round
-    if now - round.start >= sample.link.rtt + max(rateWindow, distance) {
-      let hasFallen = rate < fall * round.rate && sample.link.queueing > target
-      let hasStayed = hasLongQueue(sample) && sample.link.queueing > round.queueing * drained
-      let doubtsLeft = hasFallen || hasStayed ? round.doubtsLeft - 1 : doubts
-      guard doubtsLeft >= 0 else { return .competing(until: now + competition) }
+    if now - round.start >= sample.link.rtt + max(Self.rateWindow, distance) {
+      let hasFallen = rate < Self.fall * round.rate && sample.link.queueing > target
+      let hasStayed = hasLongQueue(sample) && sample.link.queueing > round.queueing * Self.drained
+      let doubtsLeft = (hasFallen || hasStayed) && !yields ? round.doubtsLeft - 1 : Self.doubts
+      guard doubtsLeft >= 0 else { return .competing(until: now + Self.competition) }
       next.round = Round(start: now, rate: rate, queueing: sample.link.queueing, doubtsLeft: doubtsLeft)
     }
     next.peak.add(rate, now: now)
@@ -132,10 +158,10 @@ package struct QueueLimit: Sendable {
     return .limiting(next)
   }
 
-  private static func correctedRate(_ sample: SocketSample, rate: Double) -> Double {
+  private func correctedRate(_ sample: SocketSample, rate: Double) -> Double {
     let wanted = rate * (sample.link.minRTT + target).seconds
     let present = Double((sample.segmentsInFlight - spareSegments) * sample.segmentBytes)
-    let least = Double(spareSegments * sample.segmentBytes) / correctionSeconds
-    return max(least, rate / 2, min(rate * 1.25, rate + (wanted - present) / correctionSeconds))
+    let least = Double(Self.spareSegments * sample.segmentBytes) / Self.correctionSeconds
+    return max(least, rate / 2, min(rate * 1.25, rate + (wanted - present) / Self.correctionSeconds))
   }
 }

@@ -15,6 +15,8 @@ struct BulkStreams: Sendable {
   /// For what it sends to clients. It lies within `governor`.
   let clients: SendGovernor
   let tuning: ServerTuning
+  /// Not set for a single server.
+  let pressure: SharedClosure<@Sendable () -> ReplicationPressure> = SharedClosure()
 
   private static func paths(_ methods: String...) -> Set<String> {
     Set(methods.map { "/streamdiff.v1.\($0)" })
@@ -43,8 +45,9 @@ struct BulkStreams: Sendable {
     BulkFlow(governor) { tuning.table.replicationSettings(for: TuningPeer(connection: peer)).rateMax }
   }
 
-  /// Collects the advice of a connection, and gives it the congestion control that the operator has chosen, if any.
+  /// Makes a connection yield to replication, collects its advice, and gives it the congestion control that the operator has chosen, if any.
   func steer(_ link: ConnectionLink, to peer: String) {
+    link.yield { [pressure] in pressure.current?() ?? .low }
     link.onAdvice { [board = tuning.advice] in board.note($0, peer: peer, isSending: true) }
     let settings = tuning.settings(for: peer)
     guard !settings.leavesCongestionOpen else { return }

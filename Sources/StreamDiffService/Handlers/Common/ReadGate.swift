@@ -59,6 +59,14 @@ final class ReadGate: Sendable {
   func admit(_ read: ReadCall, _ body: @escaping @Sendable (Admission) -> Void) {
     if let refusal = read.versionRefusal { return body(.failure(refusal)) }
     guard read.consistency == .linearizable else { return decide(read, on: unconfirmedState, body) }
+    guard replica.awaitsElection else { return admit(linearizable: read, body) }
+    Task {
+      await replica.holdDuringElection()
+      admit(linearizable: read, body)
+    }
+  }
+
+  private func admit(linearizable read: ReadCall, _ body: @escaping @Sendable (Admission) -> Void) {
     guard replica.redirect != nil else {
       return replica.whenCurrent { [self] stale in
         if let stale { body(.failure(stale)) } else { decide(read, on: .leader, body) }

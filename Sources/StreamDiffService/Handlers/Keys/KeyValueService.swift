@@ -183,13 +183,20 @@ public final class KeyValueService: Sendable {
   }
 
   private func whenLeading(
-    _ call: UnaryCall, _ method: String,
+    _ call: UnaryCall, _ method: String, wasHeld: Bool = false,
     _ body: @escaping @Sendable (KeyValueService, UnaryCall) throws -> Void
   ) {
     if SnapshotRead.isRequested(by: call.metadata) { return call.fail(SnapshotRead.writeRefusal) }
     if VersionRead(call.metadata) != nil { return call.fail(VersionRead.writeRefusal) }
     if replica.takesProposals {
       do { return try body(self, call) } catch { return fail(call, method, error) }
+    }
+    if !wasHeld, replica.awaitsElection, call.request.readableBytes <= CallHold.maximumRequestBytes {
+      Task {
+        await replica.holdDuringElection(deadline: call.deadline)
+        whenLeading(call, method, wasHeld: true, body)
+      }
+      return
     }
     if let redirect = replica.redirect { return fail(call, method, redirect) }
     replica.whenLeading { [self] error in

@@ -156,6 +156,7 @@ struct SyncService: Sendable {
     (options.meter, options.tuning) = (meter, tuning)
     options.agreeOnDeadlines(with: hello, expiringOn: replica)
     let sink = ReplicaSink(replica: replica, keyspace: hello.keyspace, kind: kind, session: hello.session)
+    sink.isAbandoned.set { transport.isCancelled }
     // By then the session is the keyspace's only writer.
     options.onOpen = { try await checkArchive($0, of: kind, hello, transport) }
     if !hello.isCompareOnly { sink.patches.request(through: tuning) }

@@ -60,7 +60,7 @@ struct ModelReplica {
         continue
       }
       let bytes = entries.reduce(0) { $0 + $1.payload.count }
-      guard core?.sent(append, through: last.id, bytes: bytes) == true else { continue }
+      guard core?.sent(append, through: last.id, bytes: bytes, now: now) == true else { continue }
       messages.append(Envelope(to: append.to, append.message(entries)))
     }
     return messages

@@ -15,7 +15,8 @@ struct RaftSimulationTests {
   func faults(replicas: Int) {
     var expected = [
       "truncation", "election", "leadership lost", "read", "heartbeat repeated", "copy needed",
-      "transfer: leadershipLost", "transfer: targetBehind",
+      "transfer: leadershipLost", "transfer: targetBehind", "reset", "true refusal",
+      "false refusal in one direction", "false refusal in both directions",
     ]
     // In five replicas the others elect a leader before the time limit of the transfer.
     if replicas == 3 { expected.append("transfer: targetSilent") }

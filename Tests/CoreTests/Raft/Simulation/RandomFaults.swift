@@ -75,6 +75,8 @@ extension SimulatedGroup {
       if happens(2) { try write(at: client) }
       if happens(2) { try read(at: happens(2) ? anyReplica() : client) }
       if happens(100) { try transfer(from: client, to: anyReplica()) }
+      if happens(100) { resetConnections(of: client) }
+      if happens(100) { for other in replicas.indices where happens(2) { reject(other, at: client) } }
       if happens(20) { try befall(happens(2) ? client : anyReplica()) }
       if changesMembers { try changeMembers(at: client) }
     }
@@ -82,7 +84,8 @@ extension SimulatedGroup {
 
   private mutating func befall(_ victim: Int) throws {
     switch Int.random(in: 0..<10, using: &random) {
-    case 0, 1: try crash(victim)
+    case 0: try crash(victim)
+    case 1: try kill(victim)
     case 2: for position in replicas.indices where happens(2) { try crash(position) }
     case 3: pause(victim, for: .milliseconds(Int.random(in: 1...3000, using: &random)))
     case 4: cutLink(from: victim, to: anyReplica())

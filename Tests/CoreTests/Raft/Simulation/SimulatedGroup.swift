@@ -7,6 +7,7 @@ import StreamDiffCore
 struct SimulatedGroup {
   private enum Event {
     case arrival(Message, from: NodeID, to: NodeID)
+    case reconnection(Reconnection, of: NodeID, at: Int)
     case synced(Int, life: Int)
     case resumed(Int, life: Int)
   }
@@ -16,6 +17,7 @@ struct SimulatedGroup {
     /// Counts the starts, so that events of earlier ones are ignored.
     var life = 0
     var inbox: [(sender: NodeID, message: Message)] = []
+    var reconnections: [(peer: NodeID, result: Reconnection)] = []
     /// Work that is not durable yet; the disk does one after the other.
     var writes: [Ready] = []
     var repeater: HeartbeatRepeater?
@@ -69,18 +71,20 @@ struct SimulatedGroup {
   private var clocks: [Clock]
   /// The voters with which the group begins.
   let founders: Members
+  private let timers: RaftTimers
   /// Later events first.
   private var events: [(time: Duration, event: Event)] = []
 
   /// - Parameters:
   ///   - count: the voters with which the group begins.
   ///   - spares: replicas that may become members later.
-  init(replicas count: Int, spares: Int = 0, seed: Int) throws {
+  init(replicas count: Int, spares: Int = 0, timers: RaftTimers = RaftTimers(), seed: Int) throws {
     let ids = (1...count + spares).map { NodeID(UInt64($0)) }
     founders = Members(voters: Array(ids.prefix(count)))
     promises = Promises(founders)
     random = SplitMix64(seed: seed)
     replicas = ids.map { ModelReplica($0) }
+    self.timers = timers
     processes = ids.map { _ in Process() }
     clocks = ids.map { _ in Clock() }
     if spares > 0 { found() }
@@ -142,6 +146,10 @@ struct SimulatedGroup {
       {
         try send([answer], from: to)
       }
+    case .reconnection(let result, let peer, let position):
+      guard replicas[position].core != nil else { return }
+      processes[position].reconnections.append((peer, result))
+      if !isBusy(position) { try work(position) }
     case .synced(let position, let life):
       guard life == processes[position].life else { return }
       guard !processes[position].isPaused else { return processes[position].hasMissedSync = true }
@@ -175,6 +183,9 @@ struct SimulatedGroup {
     for (sender, message) in inbox {
       let message = mistake?.altered(arriving: message) ?? message
       replicas[position].receive(message, from: sender, now: time)
+    }
+    for (peer, result) in exchange(&processes[position].reconnections, with: []) {
+      replicas[position].core?.reconnected(to: peer, result, roundTrip: { _ in .milliseconds(10) }, now: time)
     }
     replicas[position].core?.tick(now: time)
     try settle(position)
@@ -306,7 +317,7 @@ struct SimulatedGroup {
     guard let members = history(of: replicas[position]) else { return }
     try promises.checkStart(of: replicas[position])
     let (seed, time) = (random.next(), localTime(position))
-    replicas[position].start(members: members, random: seed, now: time)
+    replicas[position].start(members: members, timers: timers, random: seed, now: time)
     try settle(position)
   }
 
@@ -329,7 +340,10 @@ struct SimulatedGroup {
     let dropped = replicas[position].disk.firstIndex.rawValue - 1
     let applied = replicas[position].applied.rawValue
     replicas[position].applied = LogIndex(UInt64.random(in: dropped...applied, using: &random))
-    if mistake == .forgetsOnCrash { replicas[position].disk = ModelLog() }
+    if mistake == .forgetsOnCrash {
+      replicas[position].disk = ModelLog()
+      replicas[position].applied = .zero
+    }
     forgetLists(position)
   }
 
@@ -372,6 +386,12 @@ struct SimulatedGroup {
   }
 
   mutating func limitMessages(of position: Int, to bytes: Int) { replicas[position].messageBytes = bytes }
+
+  /// Tells a replica what it has found at a peer whose connection has ended.
+  mutating func report(_ result: Reconnection, of peer: Int, to position: Int, after delay: Duration = .zero)
+  {
+    schedule(.reconnection(result, of: replicas[peer].id, at: position), after: delay)
+  }
 
   mutating func cutLink(from sender: Int, to receiver: Int) { cut.insert(sender * 16 + receiver) }
 

@@ -1,0 +1,24 @@
+import Glibc
+package import NIOCore
+import NIOPosix
+package import StreamDiffCore
+
+extension Reconnection {
+  /// Opens a TCP connection and closes it without sending anything, to learn whether a process listens at an address.
+  package static func probe(host: String, port: Int, timeout: Duration, on loop: any EventLoop) async
+    -> Reconnection
+  {
+    do {
+      let addresses = try await NameResolver.shared.addresses(of: host)
+      let channel = try await ClientBootstrap(group: loop).resolver(
+        ResolvedHost(addresses: addresses, loop: loop)
+      )
+      .connectTimeout(TimeAmount(timeout)).connect(host: host, port: port).get()
+      channel.close(promise: nil)
+      return .accepted
+    } catch {
+      let causes = (error as? NIOConnectionError)?.connectionErrors.map(\.error) ?? [error]
+      return causes.contains { ($0 as? IOError)?.errnoCode == ECONNREFUSED } ? .refused : .unanswered
+    }
+  }
+}
