@@ -1,12 +1,13 @@
 """tools/bench delta: bytes and time of an update, beside `rsync -az --checksum` and `zstd --patch-from`.
 
-  files    each hop of an update to one large file, over 200 Mbit/s and 20 ms
-  base     pushes of package trees with and without --base, over the same link
-  trees    pushes and pulls of trees over 20 Mbit/s and 40 ms, with followers behind 40 Mbit/s
-  huge     the change of the weights in a file of 4 GiB on loopback, with peak memory; needs 30 GB in TMPDIR
-  models   each hop of an update to DistilBERT, which it downloads from huggingface.co, with CPU time and disk space
-  mishaps  the bytes of a step of 100 MB of weights after each small mishap, on loopback
-  long     that step at the end of a file of over 2^20 pieces, with peak memory; needs 35 GB in TMPDIR
+  files      each hop of an update to one large file, over 200 Mbit/s and 20 ms
+  base       pushes of package trees with and without --base, over the same link
+  trees      pushes and pulls of trees over 20 Mbit/s and 40 ms, with followers behind 40 Mbit/s
+  huge       the change of the weights in a file of 4 GiB on loopback, with peak memory; needs 30 GB in TMPDIR
+  models     each hop of an update to DistilBERT, which it downloads from huggingface.co, with CPU time and disk space
+  mishaps    the bytes of a step of 100 MB of weights after each small mishap, on loopback
+  long       that step at the end of a file of over 2^20 pieces, with peak memory; needs 35 GB in TMPDIR
+  artifacts  pushes and pulls of a jar, a root, an image and more, over 100 Mbit/s and 20 ms, with CPU time
 
 The default is files and base. All commands have default flags, and read every file, as rsync does. zstd shows what a
 sender that holds both versions can reach. With --level-3, the part trees measures only the bytes of a push, on loopback
@@ -27,6 +28,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
+from artifact_costs import ARTIFACTS, measure_routes, measure_rsync, measure_transfer
 from follower_bytes import follower_cost
 from lab import Lab, command, served
 from large_updates import image, tar, weights
@@ -381,6 +383,28 @@ def measure_model(name: str, work: Path, times: list[list[str]]) -> list[str]:
     return over_target(name, limits | {"member": (member, MEMBER_BYTES[0] * push + MEMBER_BYTES[1])})
 
 
+def measure_artifact(name: str, work: Path, times: list[list[str]]) -> list[str]:
+    """Prints the bytes of each route, adds a row to `times`, and returns the targets that it misses."""
+    artifact = ARTIFACTS[name]
+    versions = artifact.versions()
+    routes = measure_routes(work, versions, artifact.flags)
+    rsync = measure_rsync(work, versions)
+    zstd = measure_transfer(lambda: zstd_patch_bytes(work, versions))
+    size = sum(path.lstat().st_size for path in versions[1].rglob("*") if path.is_file())
+    row(artifact.title, megabytes(size), *(megabytes(each.size) for each in (*routes, rsync, zstd)))
+    seconds = [f"{cost.client_cpu:.1f} + {cost.server_cpu:.1f} ({cost.seconds:.1f})" for _, cost in (*routes, rsync)]
+    times.append([name, *seconds, f"{zstd.cost.cpu:.1f}"])
+    return over_target(
+        name,
+        {
+            "push, MB": (routes.push.size / 1e6, artifact.push_megabytes),
+            "push over rsync": (routes.push.size / rsync.size, artifact.push_over_rsync),
+            "push --base, MB": (routes.push_with_base.size / 1e6, artifact.patch_megabytes),
+            "pull, MB": (routes.pull.size / 1e6, artifact.patch_megabytes),
+        },
+    )
+
+
 def for_each(names: Sequence[str], measure_one: Callable[[str, Path], list[str]]) -> list[str]:
     missed = []
     for name in names:
@@ -456,6 +480,17 @@ def long_part(options: argparse.Namespace) -> list[str]:
     return missed
 
 
+def artifacts_part(options: argparse.Namespace) -> list[str]:
+    times: list[list[str]] = []
+    transfers = ("push", "push --base", "pull", "rsync -azHcy")
+    header("MB", "size", *transfers, "zstd --patch-from")
+    missed = for_each(options.artifacts, lambda name, work: measure_artifact(name, work, times))
+    header("CPU s, client + server (elapsed s)", *transfers, "tar and zstd --patch-from")
+    for cells in times:
+        row(*cells)
+    return missed
+
+
 PARTS = {
     "files": files_part,
     "base": base_part,
@@ -464,6 +499,7 @@ PARTS = {
     "models": models_part,
     "mishaps": mishaps_part,
     "long": long_part,
+    "artifacts": artifacts_part,
 }
 
 
@@ -474,6 +510,9 @@ def bench() -> None:
     parser.add_argument("--parts", nargs="+", choices=list(PARTS))
     parser.add_argument("--files", nargs="+", choices=list(FILES), default=list(FILES), help="rows of the part files")
     parser.add_argument("--models", nargs="+", choices=list(UPDATES), default=list(UPDATES), help="rows of models")
+    parser.add_argument(
+        "--artifacts", nargs="+", choices=list(ARTIFACTS), default=list(ARTIFACTS), help="rows of the part artifacts"
+    )
     parser.add_argument("--changes", nargs="+", choices=list(CHANGES), help="rows of the parts base and trees")
     parser.add_argument("--scale", type=float, default=1.0, help="shrinks the large files for a trial without targets")
     parser.add_argument("--repeats", type=int, default=3, help="pairs of timed runs, of which the median counts")
