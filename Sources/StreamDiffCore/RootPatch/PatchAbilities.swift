@@ -7,7 +7,11 @@ package struct PatchAbilities: OptionSet, Hashable, Sendable {
   package static let longLists: Self = Self(rawValue: 2)
   /// Frames of `WordDifferences`, which release 0.4.0 lacks.
   package static let wordFrames: Self = Self(rawValue: 4)
-  package static let all: Self = [.denseFrames, .longLists, .wordFrames]
+  /// Frames of `DeflateFrame`, which release 0.5.0 lacks.
+  package static let deflateFrames: Self = Self(rawValue: 8)
+  /// What release 0.5.0 decodes.
+  package static let beforeDeflate: Self = [.denseFrames, .longLists, .wordFrames]
+  package static let all: Self = [.beforeDeflate, .deflateFrames]
 
   package let rawValue: UInt32
 

@@ -140,7 +140,7 @@ package struct RootPatchFrameReader: Sendable {
     else { return nil }
     position = buffer.count - reader.remaining
 
-    guard DenseCodec.needs(of: packedPlan).isEmpty else { throw RootPatchError("a plan is not a zstd frame") }
+    guard Self.needs(of: packedPlan).isEmpty else { throw RootPatchError("a plan is not a zstd frame") }
     let encodedPlan = try Self.unpack(Array(packedPlan), prefix: [], bytes: sizes.plan).plain
     let plan = try RootPatchPlan(decoding: encodedPlan)
     let frame = UnverifiedFrame(
@@ -148,14 +148,23 @@ package struct RootPatchFrameReader: Sendable {
       prefix: sizes.data > 0 ? try prefix(plan) : [], dataBytes: sizes.data, digests: (digest, expected))
     digest = expected
     isComplete = plan.isLast
-    needs.formUnion(DenseCodec.needs(of: packedData))
+    needs.formUnion(Self.needs(of: packedData))
     return frame
+  }
+
+  private static func needs(of frame: ArraySlice<UInt8>) -> PatchAbilities {
+    DeflateFrame.isOne(frame) ? .deflateFrames : DenseCodec.needs(of: frame)
   }
 
   fileprivate static func unpack(_ frame: [UInt8], prefix: [UInt8], bytes: Int) throws(RootPatchError)
     -> (plain: [UInt8], runs: [DenseRun])
   {
-    do { return try DenseCodec.decode(frame, prefix: prefix, plainBytes: bytes) } catch {
+    do {
+      guard DeflateFrame.isOne(frame) else {
+        return try DenseCodec.decode(frame, prefix: prefix, plainBytes: bytes)
+      }
+      return (try DeflateFrame.decompress(frame, prefix: prefix, plainBytes: bytes), [])
+    } catch {
       throw RootPatchError(error.detail)
     }
   }

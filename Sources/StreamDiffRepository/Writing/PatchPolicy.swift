@@ -37,16 +37,32 @@ enum PatchPolicy {
 
   /// Blocks.
   /// - Parameter layerBytes: the stored size of the new layers.
-  /// - Returns: `nil` unless the patch pays.
+  /// - Returns: the smallest patch, unless none pays. If release 0.5.0 cannot decode it, one for that release follows if it pays.
   static func encode(
     from base: RepositoryContent, to content: RepositoryContent, layerBytes: Int, stage: StageMeter
+  )
+    throws -> [RootPatch]
+  {
+    guard let best = try encode(from: base, to: content, for: .all, layerBytes: layerBytes, stage: stage)
+    else { return [] }
+    guard !best.needs.isSubset(of: .beforeDeflate),
+      let older = try encode(
+        from: base, to: content, for: .beforeDeflate, layerBytes: layerBytes, stage: stage)
+    else { return [best] }
+    let fitsOneEntry = best.byteCount + older.byteCount <= encoding.patchBytes - RepositoryLimits.partBytes
+    return fitsOneEntry && best.byteCount < older.byteCount ? [best, older] : [older]
+  }
+
+  private static func encode(
+    from base: RepositoryContent, to content: RepositoryContent, for abilities: PatchAbilities,
+    layerBytes: Int, stage: StageMeter
   ) throws
     -> RootPatch?
   {
     stage.begin(.encodingPatch)
     // Samples of the whole base would cost a request each.
     let encoder = try RootPatchEncoder(
-      from: base, to: content, kind: content.kind, abilities: .all, searches: base.localCopy != nil)
+      from: base, to: content, kind: content.kind, abilities: abilities, searches: base.localCopy != nil)
     guard let level = level(for: encoder.header) else { return nil }
     let total = UInt64(encoder.header.putBytes)
     func patch(ofAtMost bytes: Int, level: Int32) throws -> RootPatch? {
@@ -70,10 +86,10 @@ enum PatchPolicy {
 
   /// The newest patches that a client would apply in a row rather than fetch the layers.
   static func chain(_ patches: [RepositoryManifest.Patch], layerBytes: Int) -> [RepositoryManifest.Patch] {
-    var chain = patches.suffix(RootPatchPolicy.chainLength)
-    while chain.count > 1, chain.reduce(0, { $0 + $1.storedBytes }) > max(smallBytes, layerBytes) {
+    var chain = patches.steps.suffix(RootPatchPolicy.chainLength)
+    while chain.count > 1, chain.reduce(0, { $0 + $1.common.storedBytes }) > max(smallBytes, layerBytes) {
       chain.removeFirst()
     }
-    return Array(chain)
+    return chain.flatMap(\.entries)
   }
 }

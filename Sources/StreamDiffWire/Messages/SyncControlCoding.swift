@@ -49,6 +49,7 @@ extension Hello {
     takesPatch = message.takes_patch != 0
     if message.takes_long_lists != 0 { patchAbilities.insert(.longLists) }
     if message.takes_word_frames != 0 { patchAbilities.insert(.wordFrames) }
+    if message.takes_deflate_frames != 0 { patchAbilities.insert(.deflateFrames) }
     patchEffort = message.takes_quick_patch != 0 ? .quick : .thorough
     if message.link_rate > 0 {
       knownLink = KnownLink(
@@ -107,6 +108,7 @@ extension Hello {
     message.takes_patch = takesPatch ? 1 : 0
     message.takes_long_lists = patchAbilities.contains(.longLists) ? 1 : 0
     message.takes_word_frames = patchAbilities.contains(.wordFrames) ? 1 : 0
+    message.takes_deflate_frames = patchAbilities.contains(.deflateFrames) ? 1 : 0
     message.takes_quick_patch = patchEffort == .quick ? 1 : 0
     message.link_rate = knownLink.map { UInt64(exactly: $0.rate.rounded()) ?? .max } ?? 0
     message.link_rtt_us = knownLink?.roundTrip.microseconds ?? 0

@@ -1399,7 +1399,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__chunk_header__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__chunk_header__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[43] =
+static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[46] =
 {
   {
     "role",
@@ -1917,6 +1917,42 @@ static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[4
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "takes_deflate_frames",
+    68,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Hello, takes_deflate_frames),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "takes_held_pieces",
+    69,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Hello, takes_held_pieces),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "retains_base",
+    70,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Hello, retains_base),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   16,   /* field[16] = awaits_turn */
@@ -1946,13 +1982,16 @@ static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   26,   /* field[26] = pull_response */
   34,   /* field[34] = push_state */
   13,   /* field[13] = resumes */
+  45,   /* field[45] = retains_base */
   0,   /* field[0] = role */
   5,   /* field[5] = root */
   9,   /* field[9] = salt */
   32,   /* field[32] = served_version */
   4,   /* field[4] = session */
+  43,   /* field[43] = takes_deflate_frames */
   19,   /* field[19] = takes_deltas */
   24,   /* field[24] = takes_fine_deltas */
+  44,   /* field[44] = takes_held_pieces */
   37,   /* field[37] = takes_long_lists */
   36,   /* field[36] = takes_patch */
   28,   /* field[28] = takes_paths */
@@ -1970,7 +2009,7 @@ static const ProtobufCIntRange streamdiff__v1__hello__number_ranges[5 + 1] =
   { 40, 32 },
   { 50, 34 },
   { 60, 35 },
-  { 0, 43 }
+  { 0, 46 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
 {
@@ -1980,14 +2019,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
   "Streamdiff__V1__Hello",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__Hello),
-  43,
+  46,
   streamdiff__v1__hello__field_descriptors,
   streamdiff__v1__hello__field_indices_by_name,
   5,  streamdiff__v1__hello__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__hello__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__patch_offer__field_descriptors[5] =
+static const ProtobufCFieldDescriptor streamdiff__v1__patch_offer__field_descriptors[6] =
 {
   {
     "base_root",
@@ -2049,18 +2088,31 @@ static const ProtobufCFieldDescriptor streamdiff__v1__patch_offer__field_descrip
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "may_use_version",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PatchOffer, may_use_version),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__patch_offer__field_indices_by_name[] = {
   0,   /* field[0] = base_root */
   1,   /* field[1] = keeps_extra */
   4,   /* field[4] = may_be_partial */
+  5,   /* field[5] = may_use_version */
   3,   /* field[3] = overwrites */
   2,   /* field[2] = spares_others */
 };
 static const ProtobufCIntRange streamdiff__v1__patch_offer__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 5 }
+  { 0, 6 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__patch_offer__descriptor =
 {
@@ -2070,7 +2122,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__patch_offer__descriptor =
   "Streamdiff__V1__PatchOffer",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__PatchOffer),
-  5,
+  6,
   streamdiff__v1__patch_offer__field_descriptors,
   streamdiff__v1__patch_offer__field_indices_by_name,
   1,  streamdiff__v1__patch_offer__number_ranges,
@@ -2128,7 +2180,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__deadline_summary__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__deadline_summary__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__pull_request__field_descriptors[12] =
+static const ProtobufCFieldDescriptor streamdiff__v1__pull_request__field_descriptors[15] =
 {
   {
     "wants_outline",
@@ -2274,15 +2326,54 @@ static const ProtobufCFieldDescriptor streamdiff__v1__pull_request__field_descri
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "takes_deflate_frames",
+    13,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullRequest, takes_deflate_frames),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "takes_held_pieces",
+    14,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullRequest, takes_held_pieces),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "follows",
+    15,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullRequest, follows),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__pull_request__field_indices_by_name[] = {
   6,   /* field[6] = answers_questions */
   10,   /* field[10] = fallback */
+  14,   /* field[14] = follows */
   8,   /* field[8] = intact */
   7,   /* field[7] = last_root */
   9,   /* field[9] = received */
   2,   /* field[2] = single_round */
+  12,   /* field[12] = takes_deflate_frames */
   3,   /* field[3] = takes_dense_frames */
+  13,   /* field[13] = takes_held_pieces */
   4,   /* field[4] = takes_long_lists */
   5,   /* field[5] = takes_partial_patches */
   1,   /* field[1] = takes_patches */
@@ -2292,7 +2383,7 @@ static const unsigned streamdiff__v1__pull_request__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__pull_request__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 12 }
+  { 0, 15 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__pull_request__descriptor =
 {
@@ -2302,7 +2393,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__pull_request__descriptor =
   "Streamdiff__V1__PullRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__PullRequest),
-  12,
+  15,
   streamdiff__v1__pull_request__field_descriptors,
   streamdiff__v1__pull_request__field_indices_by_name,
   1,  streamdiff__v1__pull_request__number_ranges,

@@ -40,7 +40,9 @@ struct PatchEncoding {
       addJob(omitting: own, from: old, to: new)
     }
     var older = state.withLock(\.seenAbilities)
-    if patch.header.putBytes <= Self.secondEncodingBytes { older.formUnion([[], .denseFrames]) }
+    if patch.header.putBytes <= Self.secondEncodingBytes {
+      older.formUnion([[], .denseFrames, .beforeDeflate])
+    }
     for abilities in older.sorted(by: { $0.rawValue > $1.rawValue })
     where !abilities.isSuperset(of: patch.needs) {
       try make(key.with(abilities), from: old, to: new, isCounted: false)

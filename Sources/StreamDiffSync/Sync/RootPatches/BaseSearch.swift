@@ -30,11 +30,13 @@ final class BaseSearch {
   private var spacing: Int?
   /// The pieces that were read last. The next read often begins among them.
   private var recent: (address: Int, bytes: [UInt8]) = (0, [])
+  private var deflate: DeflateSearch
 
   /// - Returns: `nil` if the change is too small to pay for a search.
   init?(from old: any SyncSource, to new: any SyncSource, newBytes: Int, omitting omitted: Set<[UInt8]>) {
     guard let budget = SearchBudget(newBytes: newBytes, baseEntries: old.tree.count) else { return nil }
     (self.budget, contents, self.omitted) = (budget, (old, new), omitted)
+    deflate = DeflateSearch(newBytes: newBytes)
   }
 
   var hasIndex: Bool { spacing != nil }
@@ -52,7 +54,7 @@ final class BaseSearch {
     guard !files.isEmpty, next != spacing else { return false }
     var count = 0
     for number in files.indices where files[number].isReadable {
-      let sampled = try unlessChanged { try sample(&files[number], number, every: next, &count, &base) }
+      let sampled = try unlessSourceChanged { try sample(&files[number], number, every: next, &count, &base) }
       files[number].isReadable = sampled == true
     }
     index.sort()
@@ -67,7 +69,7 @@ final class BaseSearch {
     for references: inout FrameReferences, reading base: inout RootPatchContent
   ) throws -> Int {
     let found = try locator.locate(pieces, in: data, with: index) { addresses in
-      try unlessChanged { try read(addresses, &base) } ?? nil
+      try unlessSourceChanged { try read(addresses, &base) } ?? nil
     }
     for addresses in found.addresses where references.keyBytes < Self.keyBytes {
       guard let (list, indices, _) = try self.pieces(at: addresses, &base) else { continue }
@@ -76,10 +78,37 @@ final class BaseSearch {
     return found.bytes
   }
 
+  /// Finds the old deflate blocks that the first attempt at a frame has missed.
+  /// - Returns: `nil` if they are not worth another attempt.
+  func findStreams(
+    missedBy packed: FramePacker.Packed, of input: FramePacker.Input, reading base: inout RootPatchContent
+  )
+    throws -> FrameReferences?
+  {
+    guard let content = input.deflate,
+      deflate.index.note(missed: packed.missed, of: content.codedBytes, weight: input.weight)
+    else { return nil }
+    try deflate.extend(reading: &base, footprint: readableFiles)
+    var references = input.guess.withoutPieces
+    for place in deflate.index.places(of: packed.missed, improving: packed.bytes.count)
+    where references.keyBytes < Self.keyBytes {
+      guard let key = deflate.key(ofFile: place.file), let list = try base.file(key) else { continue }
+      try references.add(place.pieces, of: list, limits: base.limits)
+    }
+    guard references.bytes(outside: input.guess) > 0 else { return nil }
+    references.add(input.guess)
+    return references
+  }
+
+  private func readableFiles() throws -> PatchFootprint {
+    try PatchFootprint(from: contents.old, to: contents.new)?.removing(where: omitted.contains)
+      ?? PatchFootprint([])
+  }
+
   private func listFiles() throws -> [File] {
-    guard let footprint = try PatchFootprint(from: contents.old, to: contents.new) else { return [] }
+    let footprint = try readableFiles()
     return (footprint.entries + footprint.unchanged)
-      .filter { $0.oldBytes >= PatchFootprint.leastBytes && !omitted.contains($0.path) }
+      .filter { $0.oldBytes >= PatchFootprint.leastBytes }
       .prefix(Self.maximumFiles).map { File(key: DirectoryKey.record($0.path), bytes: $0.oldBytes) }
   }
 
@@ -140,23 +169,12 @@ final class BaseSearch {
       let follows = (recent.address...recent.address + recent.bytes.count).contains(addresses.lowerBound)
       let wanted = addresses.lowerBound..<addresses.upperBound + (follows ? 16 * FastCDC.average : 0)
       guard let (list, indices, address) = try pieces(at: wanted, &base) else { return nil }
-      var bytes: [UInt8] = []
-      try base.readValues(indices.map { list.key(of: try list.pieces[$0]) }) { _, value in
-        value.withUnsafeBytes { bytes += $0 }
-      }
-      recent = (address, bytes)
+      recent = (address, try base.read(indices, of: list).bytes)
     }
     let held = addresses.clamped(to: recent.address..<recent.address + recent.bytes.count)
     guard held.overlaps(addresses) else { return nil }
     var bytes = [UInt8](repeating: 0, count: held.lowerBound - addresses.lowerBound)
     bytes += recent.bytes[held.lowerBound - recent.address..<held.upperBound - recent.address]
     return bytes + repeatElement(0, count: addresses.upperBound - held.upperBound)
-  }
-
-  /// A file that the patch does not need may have changed since its scan.
-  private func unlessChanged<Value>(_ body: () throws -> Value) throws -> Value? {
-    do { return try body() } catch let error as SyncLocalError where error.code == .sourceChanged {
-      return nil
-    }
   }
 }

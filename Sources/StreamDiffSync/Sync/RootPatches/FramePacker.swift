@@ -13,6 +13,8 @@ struct FramePacker {
     let progress: RootPatchProgress
     /// The number of frames for which this one stands in an estimate.
     let weight: Int
+    /// `nil` unless the data has deflate streams, and the receiver takes deflate frames.
+    let deflate: DeflateFrame.Content?
     /// The result of `guess`, if it has been computed in advance.
     var guessed: Packed?
   }
@@ -22,8 +24,25 @@ struct FramePacker {
     fileprivate let references: FrameReferences
     fileprivate let prefix: [UInt8]
     fileprivate let abilities: PatchAbilities
+    /// The parts of the prefix that have deflate streams, if the data has some.
+    fileprivate let deflateRuns: [Range<Int>]
 
-    func pack(_ data: [UInt8], level: Int32) throws(CodecError) -> Packed {
+    func pack(_ data: [UInt8], _ deflate: DeflateFrame.Content?, level: Int32) throws(CodecError) -> Packed {
+      var plain = try pack(data, level: level)
+      guard let deflate, deflate.mayImprove(on: plain.bytes.count) else { return plain }
+      let (frame, missed) = try DeflateFrame.compress(
+        deflate, prefix: prefix, runs: deflateRuns, level: level)
+      plain.missed = missed
+      guard let frame, DeflateFrame.isClearlySmaller(frame.count, than: plain.bytes.count) else {
+        return plain
+      }
+      return Packed(
+        references: references,
+        needs: references.hasLongList ? [.deflateFrames, .longLists] : .deflateFrames,
+        bytes: frame, rest: (plain.rest.plain, min(plain.rest.packed, frame.count)), missed: missed)
+    }
+
+    private func pack(_ data: [UInt8], level: Int32) throws(CodecError) -> Packed {
       var references = references
       var frame = try RootPatchFrameWriter.pack(data, prefix: prefix, level: level, abilities: abilities)
       // Another client may have written a list with wrong lengths.
@@ -40,6 +59,8 @@ struct FramePacker {
     let bytes: [UInt8]
     fileprivate let rest: (plain: Int, packed: Int)
     fileprivate var isSearched: Bool = false
+    /// The fingerprints of the data's deflate blocks that the prefix lacks.
+    fileprivate(set) var missed: [UInt64] = []
   }
 
   /// The search must add so much to the first guess before a frame is compressed again.
@@ -51,6 +72,7 @@ struct FramePacker {
   private let search: BaseSearch?
   private var budget: SearchBudget?
   private var locator: ContentLocator = ContentLocator()
+  private var oldFiles: DeflateFiles = DeflateFiles()
   /// Whether the last frame needed the search. The next one of the same file then starts with it.
   private(set) var isFollowing: Bool = false
 
@@ -63,9 +85,14 @@ struct FramePacker {
     let (follows, start) = (isFollowing && !beginsFile, locator)
     let followed = follows ? try packSearched(input, leastFound: Self.leastFoundBytes, &base) : nil
     var best = try followed ?? input.guessed ?? pack(input, against: input.guess, &base)
+    if let references = try search?.findStreams(missedBy: best, of: input, reading: &base) {
+      let other = try pack(input, against: references, &base)
+      if other.bytes.count < best.bytes.count { best = other }
+    }
     if let search, !input.pieces.isEmpty,
       budget?.note(
-        rest: best.rest, hasRuns: !best.needs.subtracting(.longLists).isEmpty, of: input.progress,
+        rest: best.rest, hasRuns: !best.needs.isDisjoint(with: [.denseFrames, .wordFrames]),
+        of: input.progress,
         weight: input.weight) == true, let budget,
       try search.extend(within: budget, reading: &base) || search.hasIndex && !follows
     {
@@ -100,19 +127,30 @@ struct FramePacker {
     return packed
   }
 
-  private func pack(_ input: Input, against references: FrameReferences, _ base: inout RootPatchContent)
+  private mutating func pack(
+    _ input: Input, against references: FrameReferences, _ base: inout RootPatchContent
+  )
     throws
     -> Packed
   {
-    try attempt(input.steps, against: references, reading: &base).pack(input.data, level: level())
+    try attempt(input.steps, against: references, hasStreams: input.deflate != nil, reading: &base)
+      .pack(input.data, input.deflate, level: level())
   }
 
-  func attempt(
-    _ steps: [RootPatchPlan.Step], against references: FrameReferences, reading base: inout RootPatchContent
+  /// - Parameter hasStreams: whether the data has deflate streams.
+  mutating func attempt(
+    _ steps: [RootPatchPlan.Step], against references: FrameReferences, hasStreams: Bool,
+    reading base: inout RootPatchContent
   ) throws -> Attempt {
     var plan = RootPatchPlan()
     (plan.references, plan.steps) = (references.planned, steps)
     let prefix = try base.prefix(of: plan, expectedBytes: references.bytes)
-    return Attempt(references: references, prefix: prefix, abilities: abilities)
+    var runs: [Range<Int>] = []
+    if hasStreams, prefix.count == references.bytes {
+      runs = try references.runs { key in
+        try base.file(key).map { try oldFiles.hasStreams($0, in: base) } ?? false
+      }
+    }
+    return Attempt(references: references, prefix: prefix, abilities: abilities, deflateRuns: runs)
   }
 }

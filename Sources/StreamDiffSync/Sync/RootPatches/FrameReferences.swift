@@ -25,6 +25,21 @@ struct FrameReferences {
     files.filter { !$0.pieces.isEmpty }.map { .init(key: $0.key, pieces: Self.runs(of: $0.pieces.keys)) }
   }
 
+  /// The ranges of the prefix that are contiguous parts of the selected files.
+  func runs(ofFiles isSelected: (_ key: [UInt8]) throws -> Bool) rethrows -> [Range<Int>] {
+    var selected: [Range<Int>] = []
+    var end = 0
+    for file in files where !file.pieces.isEmpty {
+      let ranges = Self.runs(of: file.pieces.keys).map { run in
+        let start = end
+        end += run.reduce(0) { $0 + file.pieces[$1, default: 0] }
+        return start..<end
+      }
+      if try isSelected(file.key) { selected += ranges }
+    }
+    return selected
+  }
+
   /// - Returns: whether the prefix has space for a replaced value.
   mutating func addReplacedValue(bytes count: Int) -> Bool {
     guard bytes + count <= RootPatchLimits.prefixBytes else { return false }

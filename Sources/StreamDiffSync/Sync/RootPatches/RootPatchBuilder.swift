@@ -48,6 +48,8 @@ struct RootPatchBuilder {
   private let write: Write
   private var writer: RootPatchFrameWriter
   private var packer: FramePacker
+  /// `nil` if the receiver takes no deflate frames.
+  private var newFiles: DeflateFiles?
   private var frame = Frame()
   private let work: OrderedWork<(input: FramePacker.Input, isLast: Bool)> = OrderedWork()
 
@@ -58,6 +60,7 @@ struct RootPatchBuilder {
     /// For each `cut` step, the lengths of its pieces.
     var cuts: [[Int]] = []
     var pieces: [ContentLocator.Piece] = []
+    var runs: [DeflateFiles.Run] = []
     var references: FrameReferences = FrameReferences()
     var dataBytes = 0
     var keyBytes = 0
@@ -81,6 +84,7 @@ struct RootPatchBuilder {
     sampling: Sampling? = nil, write: @escaping Write
   ) {
     self.sampling = sampling
+    newFiles = abilities.contains(.deflateFrames) ? DeflateFiles() : nil
     packer = FramePacker(level: level, abilities: abilities, search: search)
     self.base = base
     self.target = target
@@ -138,6 +142,12 @@ struct RootPatchBuilder {
     let length = piece.length
     frame.pieces.append(
       ContentLocator.Piece(bytes: frame.dataBytes..<frame.dataBytes + length, offset: offset))
+    if let last = frame.runs.last, last.isFollowed(at: offset, in: file) {
+      frame.runs[frame.runs.count - 1].bytes = last.bytes.lowerBound..<frame.dataBytes + length
+    } else {
+      frame.runs.append(
+        DeflateFiles.Run(file: file, offset: offset, bytes: frame.dataBytes..<frame.dataBytes + length))
+    }
     if case .cut(let bytes)? = frame.steps.last {
       frame.steps[frame.steps.count - 1] = .cut(bytes: bytes + length)
       frame.cuts[frame.cuts.count - 1].append(length)
@@ -175,17 +185,23 @@ struct RootPatchBuilder {
     guard data.count == frame.dataBytes else {
       throw SyncLocalError(.sourceChanged, "values do not have the sizes that their records announce")
     }
+    let streams = try newFiles?.select(frame.runs, of: data, in: target) ?? (runs: [], preceding: [])
     // While the search follows moved content, the first guess is rarely needed.
     let attempt =
       data.isEmpty || packer.isFollowing
-      ? nil : try packer.attempt(frame.steps, against: frame.references, reading: &base)
+      ? nil
+      : try packer.attempt(
+        frame.steps, against: frame.references, hasStreams: !streams.runs.isEmpty, reading: &base)
     let weight = sampling.map { max(1, $0.spacing / $0.bytes) } ?? 1
     let level = packer.level
     work.add(isShared: sampling == nil && data.count >= Self.leastSharedBytes && usesSpareCores()) { [data] in
+      let deflate =
+        streams.runs.isEmpty
+        ? nil : DeflateFrame.Content(data, runs: streams.runs, preceding: streams.preceding)
       let input = FramePacker.Input(
         data: data, steps: frame.stepsWithCheckedCuts(data), guess: frame.references, pieces: frame.pieces,
         progress: try RootPatchProgress(data: data, output: 0), weight: weight,
-        guessed: try attempt?.pack(data, level: level()))
+        deflate: deflate, guessed: try attempt?.pack(data, deflate, level: level()))
       return (input, isLast)
     }
   }

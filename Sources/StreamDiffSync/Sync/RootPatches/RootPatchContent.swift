@@ -62,6 +62,18 @@ struct RootPatchContent: Sendable {
     return bytes
   }
 
+  /// Reads at most `keysPerRead` consecutive pieces of a file.
+  /// - Returns: their bytes, and the offset after each piece.
+  func read(_ pieces: Range<Int>, of file: FileList) throws -> (bytes: [UInt8], ends: [Int]) {
+    var bytes: [UInt8] = []
+    var ends: [Int] = []
+    try readValues(pieces.map { file.key(of: try file.pieces[$0]) }) { _, value in
+      value.withUnsafeBytes { bytes += $0 }
+      ends.append(bytes.count)
+    }
+    return (bytes, ends)
+  }
+
   /// The list of the file with this record key. Recent lists are kept, up to the memory of the longest short one.
   mutating func file(_ key: [UInt8]) throws -> FileList? {
     if let file = files[key] { return file }
@@ -120,6 +132,14 @@ struct RootPatchContent: Sendable {
     }
     try readKeys()
     return prefix
+  }
+}
+
+/// Reads a file that the patch does not need.
+/// - Returns: `nil` if the file has changed since its scan.
+func unlessSourceChanged<Value>(_ read: () throws -> Value) throws -> Value? {
+  do { return try read() } catch let error as SyncLocalError where error.code == .sourceChanged {
+    return nil
   }
 }
 

@@ -507,10 +507,25 @@ struct  Streamdiff__V1__Hello
    * sender: its first message would be Expand{request 1, source 0, TREE, the root, release 0}.
    */
   protobuf_c_boolean expands_root;
+  /*
+   * Receiver: it takes that Expand as sent, and its Frontier follows. This saves a round trip
+   */
+  /*
+   * receiver: the patch of `patch_offer` may have deflate frames
+   */
+  protobuf_c_boolean takes_deflate_frames;
+  /*
+   * receiver: that patch may hold and repeat pieces, and so may groups; see "Held pieces" above
+   */
+  protobuf_c_boolean takes_held_pieces;
+  /*
+   * receiver, with `takes_patch`: it has PatchOffer.base_root as an earlier version
+   */
+  protobuf_c_boolean retains_base;
 };
 #define STREAMDIFF__V1__HELLO__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__hello__descriptor) \
-    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, 0, 0,NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, 0, 0,NULL, 0, NULL, STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED, NULL, NULL, NULL, 0, {0,NULL}, STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNSPECIFIED, NULL, 0, 0, NULL, 0, 0, 0, 0, 0, 0, 0 }
+    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, 0, 0,NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, 0, 0,NULL, 0, NULL, STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED, NULL, NULL, NULL, 0, {0,NULL}, STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNSPECIFIED, NULL, 0, 0, NULL, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0 }
 
 
 /*
@@ -524,6 +539,9 @@ struct  Streamdiff__V1__Hello
  * With `may_be_partial`, a directory that is at another root, or is a resumed draft, accepts the offer too. The sender then
  * asks questions, as under PullRequest, up to one that is marked as the last. Its patch leaves out the paths at which the
  * receiver has something else, and the next round compares them.
+ * With `may_use_version`, a receiver that has `base_root` as an earlier version says Hello.retains_base. A plain keyspace decodes
+ * the whole patch over that version. A directory first takes each path that the questions name from that version, or
+ * removes it if the version lacks it, and then decodes the patch. The questions name at most 262,144 paths.
  */
 struct  Streamdiff__V1__PatchOffer
 {
@@ -545,10 +563,11 @@ struct  Streamdiff__V1__PatchOffer
    */
   protobuf_c_boolean overwrites;
   protobuf_c_boolean may_be_partial;
+  protobuf_c_boolean may_use_version;
 };
 #define STREAMDIFF__V1__PATCH_OFFER__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__patch_offer__descriptor) \
-    , {0,NULL}, 0, 0, 0, 0 }
+    , {0,NULL}, 0, 0, 0, 0, 0 }
 
 
 struct  Streamdiff__V1__DeadlineSummary
@@ -632,10 +651,22 @@ struct  Streamdiff__V1__PullRequest
    * patches may have word frames
    */
   protobuf_c_boolean takes_word_frames;
+  /*
+   * patches may have deflate frames
+   */
+  protobuf_c_boolean takes_deflate_frames;
+  /*
+   * patches may hold and repeat pieces
+   */
+  protobuf_c_boolean takes_held_pieces;
+  /*
+   * no person waits for this pull, so it prefers a late patch to a comparison
+   */
+  protobuf_c_boolean follows;
 };
 #define STREAMDIFF__V1__PULL_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__pull_request__descriptor) \
-    , 0, 0, 0, 0, 0, 0, 0, {0,NULL}, 0, NULL, (char *)protobuf_c_empty_string, 0 }
+    , 0, 0, 0, 0, 0, 0, 0, {0,NULL}, 0, NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0 }
 
 
 struct  Streamdiff__V1__PatchPosition
