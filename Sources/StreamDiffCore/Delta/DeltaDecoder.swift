@@ -25,6 +25,7 @@ package struct DeltaDecoder {
     /// A range of `values`.
     var value = 0..<0
     var literalBytes = 0
+    var isHeld: Bool = false
     /// Gaps that list other entries of the group.
     var items: [(offset: Int, entry: Int)] = []
 
@@ -56,6 +57,10 @@ package struct DeltaDecoder {
   private var nextBlock = 0
   private var nextFineBlock = 0
   private var nextItem = 0
+  private var nextHeld: Int = 0
+  /// The ranges of `values` that this group adds to the held pieces, and the gaps that repeat one of those.
+  private var newlyHeld: [Range<Int>] = []
+  private var repeats: [(offset: Int, source: Range<Int>)] = []
   /// The records that follow `start` in the base.
   private var readAhead: (start: [UInt8], records: [DigestRecord]) = ([], [])
 
@@ -72,6 +77,7 @@ package struct DeltaDecoder {
       }
       try decoder.fillGaps()
       if decoder.isPacked { try decoder.unpackLiterals(&memory.literals) }
+      try decoder.holdAndRepeat()
       try decoder.completeKeysAndLists()
       try decoder.verify()
       return (try decoder.operations(), decoder.reusedBytes)
@@ -120,6 +126,7 @@ package struct DeltaDecoder {
     let start = values.count
     while entry.isPut, try parseInstruction(of: &entry) {}
     entry.value = start..<values.count
+    if entry.isHeld { newlyHeld.append(entry.value) }
     entries.append(entry)
   }
 
@@ -153,9 +160,27 @@ package struct DeltaDecoder {
       try reserve(ContentID.itemBytes)
       entry.items.append((values.count, index))
       values += [UInt8](repeating: 0, count: ContentID.itemBytes)
-    case nil: throw SyncProtocolError.violation("delta: unknown instruction \(head & 7)")
+    case .held where count == 0: entry.isHeld = true
+    case .held where count == 1: try appendHeldValue()
+    case .held, nil: throw SyncProtocolError.violation("delta: unknown instruction \(head)")
     }
     return true
+  }
+
+  private mutating func appendHeldValue() throws(SyncProtocolError) {
+    let number = nextHeld + (try program.signedNumber("number of a held piece"))
+    nextHeld = number + 1
+    let position = number - memory.held.count
+    guard number >= 0, position < newlyHeld.count else {
+      throw .violation("delta: piece \(number) is not held")
+    }
+    guard let value = position < 0 ? memory.held.piece(number) : Array(values[newlyHeld[position]]) else {
+      throw .mismatch("a repeated piece could not be kept in a temporary file")
+    }
+    try reserve(max(32, value.count))
+    if position >= 0 { repeats.append((values.count, newlyHeld[position])) }
+    values += value
+    reusedBytes += value.count
   }
 
   /// - Returns: the block after the run.
@@ -254,6 +279,18 @@ package struct DeltaDecoder {
     for range in literalRanges {
       values.replaceSubrange(range, with: rest.prefix(range.count))
       rest = rest.dropFirst(range.count)
+    }
+  }
+
+  /// Copies the pieces that this group both holds and repeats, now that their own gaps are filled.
+  private mutating func holdAndRepeat() throws(SyncProtocolError) {
+    for (offset, source) in repeats {
+      values.replaceSubrange(offset..<offset + source.count, with: Array(values[source]))
+    }
+    for range in newlyHeld {
+      guard memory.held.append(Array(values[range])) else {
+        throw SyncProtocolError(.limit, "delta: the held pieces of a round are too many or too large")
+      }
     }
   }
 

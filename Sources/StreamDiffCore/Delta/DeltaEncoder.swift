@@ -52,6 +52,9 @@ package struct DeltaEncoder: Sendable {
       case .copy(let shortKey, let bytes):
         operation.instructions = [.storedValue(shortKey)]
         matched.copiedBytes += bytes
+      case .take(let number):
+        operation.instructions = [.heldValue(number)]
+        matched.copiedBytes += exchange(&operation.value, with: []).count
       case .list(let file): Self.deriveItems(of: &operation, file)
       case .match(let number, let part):
         if number != base { beginBase(number, &matched) }

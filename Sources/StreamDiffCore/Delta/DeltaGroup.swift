@@ -30,6 +30,8 @@ package struct DeltaGroup: Hashable, Sendable {
     case storedItem
     case groupItem
     case fineBlocks
+    /// With a count of 0 the receiver holds the value, and with 1 it takes a held one.
+    case held
   }
 
   /// The number of operations.
@@ -72,6 +74,8 @@ enum DeltaInstruction: Sendable {
   case blocks(Range<Int>, bytes: Range<Int>, isFine: Bool)
   /// The value that the receiver has under this short key.
   case storedValue([UInt8])
+  /// The value with this number in `HeldPieces`.
+  case heldValue(Int)
   /// These bytes of the value list a piece or page. They travel unless the group or the receiver has that entry.
   case item(Range<Int>, shortKey: [UInt8]?)
 
@@ -80,7 +84,7 @@ enum DeltaInstruction: Sendable {
     switch self {
     case .literal(let range): range.count + 3
     case .item(let range, nil): range.count
-    case .blocks, .storedValue, .item: 8
+    case .blocks, .storedValue, .heldValue, .item: 8
     }
   }
 
@@ -94,6 +98,8 @@ struct DeltaOperation {
   /// Empty for a value that the receiver copies.
   var value: [UInt8] = []
   var instructions: [DeltaInstruction] = []
+  /// Whether the receiver adds the value to its `HeldPieces`.
+  var isHeld: Bool = false
 
   var cost: Int { instructions.reduce(16) { $0 + $1.cost } }
 

@@ -4,8 +4,9 @@ package struct DeltaMemory: Sendable {
   package var blocks = BlockTable()
   var fineBlocks = BlockTable()
   var literals = LiteralHistory()
+  let held: HeldPieces
 
-  package init() {}
+  package init(held: HeldPieces = HeldPieces()) { self.held = held }
 
   /// Signs runs of `blocks` again, as fine blocks. It ends early at a block that is forgotten or a value that has changed,
   /// and the sender then sends literals.

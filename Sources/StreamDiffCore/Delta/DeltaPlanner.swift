@@ -4,6 +4,8 @@ package struct DeltaBatch: Sendable {
     case whole
     /// The receiver has the same value under another path.
     case copy(shortKey: [UInt8], bytes: Int)
+    /// The receiver holds the value under this number. The sender still reads it, which a scan that feeds the session needs.
+    case take(Int)
     /// The value may list the pieces of this file.
     case list(FileSources)
     /// The value is searched in the numbered base, after the signatures of `part` are added to that.
@@ -87,6 +89,8 @@ package struct DeltaPlanner: Sendable {
 
   /// The changes of a directory; `nil` in a plain keyspace. A file must be complete here before its first batch.
   package var files: ChangedFiles?
+  /// `nil` unless the receiver of a directory holds pieces.
+  package var repeats: RepeatedPieces?
   /// Whether large bases are signed in two steps, with coarse blocks first.
   package var refines = false
   /// Whether the receiver takes the selectors of one base in several parts.
@@ -100,6 +104,8 @@ package struct DeltaPlanner: Sendable {
   private var path: [UInt8] = []
   private var sources: FileSources?
   private var base: FileBase?
+  /// The pieces of the current file that were taken from held ones before it needed its base.
+  private var leadingHeldPieces: Int = 0
   private var bases = 0
   private var baseBytes = 0
 
@@ -174,10 +180,14 @@ package struct DeltaPlanner: Sendable {
       path = Array(ContentID.path(of: key))
       sources = files?.sources(of: path)
       base = nil
+      leadingHeldPieces = 0
     }
-    guard let sources, !ContentID.isShort(key) else { return }
+    guard !ContentID.isShort(key) else { return }
     let id = ContentID(key: key)
-    if let id, let shortKey = sources.shortKey(of: id) {
+    let shortKey = id.flatMap { sources?.shortKey(of: $0) }
+    if shortKey == nil, takesHeldPiece(&step, bytes: bytes) { return }
+    guard let sources else { return }
+    if let shortKey {
       step.method = .copy(shortKey: shortKey, bytes: bytes)
     } else if id?.isPiece == true {
       let isPaused = effort == .whileMatching && results.pause.skips(bytes, base: base?.number ?? bases + 1)
@@ -189,6 +199,18 @@ package struct DeltaPlanner: Sendable {
       step.method = .list(sources)
     }
     if id != nil { step.operation.action = .putContent }
+  }
+
+  /// Marks a piece that the receiver is to hold, or holds already.
+  /// - Returns: whether it holds it already.
+  private mutating func takesHeldPiece(_ step: inout DeltaBatch.Step, bytes: Int) -> Bool {
+    guard let use = repeats?.use(key: step.operation.key, bytes: bytes), use != .send else { return false }
+    step.operation.action = .putContent
+    step.operation.isHeld = use == .sendAndHold
+    guard case .take(let number) = use else { return false }
+    step.method = .take(number)
+    if base == nil { leadingHeldPieces += 1 } else { base?.plannedPieces += 1 }
+    return true
   }
 
   /// Advances through the base in step with the new file, and requests the signatures that come into reach.
@@ -253,6 +275,6 @@ package struct DeltaPlanner: Sendable {
       hashBytes: hashBytes(forBase: pieces * FastCDC.average),
       isCoarse: refines && pieces * FastCDC.average >= Self.minimumCoarseBytes,
       source: .file(path: sources.base.path, selectors: isLong ? [] : selectors),
-      unsent: isLong ? selectors[...] : [])
+      unsent: isLong ? selectors[...] : [], plannedPieces: leadingHeldPieces)
   }
 }

@@ -13,6 +13,7 @@ struct GroupWriter: ~Copyable {
   private var nextBlock = 0
   private var nextFineBlock = 0
   private var nextItem = 0
+  private var nextHeld: Int = 0
 
   static func group(of operations: [DeltaOperation]) -> DeltaGroup {
     var writer = GroupWriter(operations, packs: false)
@@ -60,6 +61,7 @@ struct GroupWriter: ~Copyable {
     guard isContent || operation.action == .put else { return }
     let literalsBefore = literals.count
     for instruction in operation.instructions { append(instruction, of: operation.value) }
+    if operation.isHeld { append(.held) }
     append(.end)
     digest.add(operation.key[...])
     if !isContent, blocks != nil || literals.count - literalsBefore < operation.value.count {
@@ -81,6 +83,9 @@ struct GroupWriter: ~Copyable {
     case .storedValue(let shortKey):
       append(.storedValue)
       program.append(key: shortKey, after: &lastStoredKey)
+    case .heldValue(let number):
+      append(.held, 1)
+      program.append(signed: number - exchange(&nextHeld, with: number + 1))
     case .item(let range, let shortKey):
       if let index = pieces[value[range].prefix(Digest.byteCount)] {
         append(.groupItem)

@@ -9,9 +9,11 @@ package struct PatchAbilities: OptionSet, Hashable, Sendable {
   package static let wordFrames: Self = Self(rawValue: 4)
   /// Frames of `DeflateFrame`, which release 0.5.0 lacks.
   package static let deflateFrames: Self = Self(rawValue: 8)
+  /// Steps of patches, and instructions of deltas, for `HeldPieces`, which release 0.5.0 lacks.
+  package static let heldPieces: Self = Self(rawValue: 16)
   /// What release 0.5.0 decodes.
   package static let beforeDeflate: Self = [.denseFrames, .longLists, .wordFrames]
-  package static let all: Self = [.beforeDeflate, .deflateFrames]
+  package static let all: Self = [.beforeDeflate, .deflateFrames, .heldPieces]
 
   package let rawValue: UInt32
 

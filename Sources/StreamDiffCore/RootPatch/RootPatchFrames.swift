@@ -148,7 +148,7 @@ package struct RootPatchFrameReader: Sendable {
       prefix: sizes.data > 0 ? try prefix(plan) : [], dataBytes: sizes.data, digests: (digest, expected))
     digest = expected
     isComplete = plan.isLast
-    needs.formUnion(Self.needs(of: packedData))
+    needs.formUnion([plan.needs, Self.needs(of: packedData)])
     return frame
   }
 

@@ -35,6 +35,10 @@ package struct RootPatchPlan: Hashable, Sendable {
     /// Repeats a piece of the new list.
     case again(piece: Int)
     case endFile
+    /// Whether the pieces of the following `cut` and `piece` steps are added to the patch's `HeldPieces`.
+    case hold(Bool)
+    /// Appends held pieces.
+    case take(pieces: Range<Int>)
   }
 
   /// Pieces of one file of the base that are part of the frame's prefix.
@@ -47,7 +51,7 @@ package struct RootPatchPlan: Hashable, Sendable {
   }
 
   private enum Code: Int {
-    case put, replace, delete, deleteAll, beginFile, source, keep, cut, piece, again, endFile
+    case put, replace, delete, deleteAll, beginFile, source, keep, cut, piece, again, endFile, hold, take
   }
 
   package var isLast = false
@@ -55,6 +59,17 @@ package struct RootPatchPlan: Hashable, Sendable {
   package var steps: [Step] = []
 
   package init() {}
+
+  /// What a receiver must have to run the steps.
+  package var needs: PatchAbilities {
+    for step in steps {
+      switch step {
+      case .hold, .take: return .heldPieces
+      default: continue
+      }
+    }
+    return []
+  }
 
   package var encoded: [UInt8] {
     var writer = PackedWriter()
@@ -155,6 +170,13 @@ package struct RootPatchPlan: Hashable, Sendable {
         begin(.again)
         writer.append(piece)
       case .endFile: begin(.endFile)
+      case .hold(let isOn):
+        begin(.hold)
+        writer.append(isOn ? 1 : 0)
+      case .take(let pieces):
+        begin(.take)
+        writer.append(pieces.lowerBound)
+        writer.append(pieces.count)
       }
     }
 
@@ -185,6 +207,8 @@ package struct RootPatchPlan: Hashable, Sendable {
       case .piece: return .piece(bytes: try reader.number("size of a piece", atMost: FastCDC.maximum))
       case .again: return .again(piece: try reader.number("repeated piece"))
       case .endFile: return .endFile
+      case .hold: return .hold(try reader.number("flag of a hold step", atMost: 1) == 1)
+      case .take: return .take(pieces: try RootPatchPlan.run(from: reader.number("held piece"), &reader))
       }
     }
 

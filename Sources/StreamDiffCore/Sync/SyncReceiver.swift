@@ -27,6 +27,8 @@ public struct SyncReceiver: Sendable {
     public var mark = LogIndex.zero
     /// The caller answers signature requests and rebuilds delta groups.
     package var takesDeltas = false
+    /// Whether it takes groups with held pieces even without `takesDeltas`.
+    package var holdsPieces: Bool = false
     package var pushState = PushState.unknown
     /// The sender's hello, if it has arrived before this side's.
     package var opening: Hello?
@@ -83,6 +85,7 @@ public struct SyncReceiver: Sendable {
     hello.takesDeltas = configuration.takesDeltas
     hello.takesFineDeltas = configuration.takesDeltas
     if configuration.takesDeltas { hello.patchAbilities = .all }
+    if configuration.holdsPieces { hello.patchAbilities.insert(.heldPieces) }
     hello.takesSnappy = true
     hello.pushState = configuration.pushState
     hello.expandsRoot = expandsRoot

@@ -56,6 +56,7 @@ package struct InProcessTransport: SyncTransport {
     case .hello(var hello):
       hello.takesDeltas = false
       hello.takesFineDeltas = false
+      hello.patchAbilities.remove(.heldPieces)
       message = .hello(hello)
     case .hint(var hint):
       hint.settings = []

@@ -80,9 +80,11 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
     configuration.paths = options.exclusionsThere.selection?.paths ?? []
     configuration.mark = options.mark
     configuration.opening = sender
-    // An empty receiver has nothing to reuse.
-    let deltas = content.tree.count > 0 && resumeState.allowsDeltas ? DeltaReceiver(content) : nil
-    configuration.takesDeltas = deltas != nil
+    // An empty receiver has nothing to reuse, except the pieces of earlier files.
+    let mayReuse = resumeState.allowsDeltas && (content.tree.count > 0 || options.kind == .directory)
+    let deltas = mayReuse ? DeltaReceiver(content, space: options.spool) : nil
+    configuration.takesDeltas = deltas != nil && content.tree.count > 0
+    configuration.holdsPieces = deltas != nil
     state = AsyncCondition(
       State(
         machine: SyncReceiver(configuration), content: content, deltas: deltas, conflicts: opening.conflicts))
@@ -303,7 +305,7 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
     let content = try await sink.seal()
     return state.withLock { state in
       state.compared = exchange(&state.content, with: content)
-      if state.deltas != nil { state.deltas = DeltaReceiver(content) }
+      if state.deltas != nil { state.deltas = DeltaReceiver(content, space: options.spool) }
       return state.machine.sealed(tree: content.tree, index: content.index, salt: .random(in: .min ... .max))
     }
   }

@@ -102,12 +102,10 @@ struct SendPlanner: Sendable {
 
   private func makeRound(_ entries: Int) -> Round {
     // A delta group has no field for deadlines.
-    let usesDeltas =
-      peer()?.takesDeltas == true && options.resumeState.allowsDeltas && !options.isCompareOnly
-      && deadlines.carried == nil
+    let allowsGroups = options.resumeState.allowsDeltas && !options.isCompareOnly && deadlines.carried == nil
     let findsRenames = options.kind == .directory && options.order == .contentFirst && entries > 0
     return Round(
-      sorter: makeSorter(), pipeline: BatchPipeline(self, usesDeltas: usesDeltas),
+      sorter: makeSorter(), pipeline: BatchPipeline(self, allowsGroups: allowsGroups),
       finder: findsRenames ? RenameFinder(deletingSide: .remote) : nil)
   }
 

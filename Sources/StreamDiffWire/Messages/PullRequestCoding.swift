@@ -10,6 +10,7 @@ extension PullRequest {
     if message.takes_long_lists != 0 { abilities.insert(.longLists) }
     if message.takes_word_frames != 0 { abilities.insert(.wordFrames) }
     if message.takes_deflate_frames != 0 { abilities.insert(.deflateFrames) }
+    if message.takes_held_pieces != 0 { abilities.insert(.heldPieces) }
     takesPartialPatches = message.takes_partial_patches != 0
     answersQuestions = message.answers_questions != 0
     lastRoot = try ProtoCoding.digest(message.last_root, "last_root")
@@ -27,6 +28,7 @@ extension PullRequest {
       message.takes_long_lists = abilities.contains(.longLists) ? 1 : 0
       message.takes_word_frames = abilities.contains(.wordFrames) ? 1 : 0
       message.takes_deflate_frames = abilities.contains(.deflateFrames) ? 1 : 0
+      message.takes_held_pieces = abilities.contains(.heldPieces) ? 1 : 0
       message.takes_partial_patches = takesPartialPatches ? 1 : 0
       message.answers_questions = answersQuestions ? 1 : 0
       message.last_root = arena.bytes(lastRoot?.bytes ?? [])

@@ -50,6 +50,7 @@ extension Hello {
     if message.takes_long_lists != 0 { patchAbilities.insert(.longLists) }
     if message.takes_word_frames != 0 { patchAbilities.insert(.wordFrames) }
     if message.takes_deflate_frames != 0 { patchAbilities.insert(.deflateFrames) }
+    if message.takes_held_pieces != 0 { patchAbilities.insert(.heldPieces) }
     patchEffort = message.takes_quick_patch != 0 ? .quick : .thorough
     if message.link_rate > 0 {
       knownLink = KnownLink(
@@ -109,6 +110,7 @@ extension Hello {
     message.takes_long_lists = patchAbilities.contains(.longLists) ? 1 : 0
     message.takes_word_frames = patchAbilities.contains(.wordFrames) ? 1 : 0
     message.takes_deflate_frames = patchAbilities.contains(.deflateFrames) ? 1 : 0
+    message.takes_held_pieces = patchAbilities.contains(.heldPieces) ? 1 : 0
     message.takes_quick_patch = patchEffort == .quick ? 1 : 0
     message.link_rate = knownLink.map { UInt64(exactly: $0.rate.rounded()) ?? .max } ?? 0
     message.link_rtt_us = knownLink?.roundTrip.microseconds ?? 0

@@ -33,6 +33,7 @@ extension SyncService {
     var options = SyncOptions(keyspace: hello.keyspace, kind: kind, session: hello.session ?? .random())
     options.meter = meter
     options.tuning = tuning
+    options.spool = replica.patches.spool
     let sink = ReplicaSink(replica: replica, keyspace: hello.keyspace, kind: kind, session: hello.session)
     sink.isAbandoned.set { transport.isCancelled }
     sink.patches.request(through: tuning)

@@ -155,6 +155,7 @@ struct SyncService: Sendable {
     var options = SyncOptions(keyspace: hello.keyspace, kind: kind, session: hello.session ?? .random())
     (options.meter, options.tuning) = (meter, tuning)
     options.agreeOnDeadlines(with: hello, expiringOn: replica)
+    options.spool = replica.patches.spool
     let sink = ReplicaSink(replica: replica, keyspace: hello.keyspace, kind: kind, session: hello.session)
     sink.isAbandoned.set { transport.isCancelled }
     // By then the session is the keyspace's only writer.

@@ -18,48 +18,72 @@ struct BatchPipeline {
   private let context: SendPlanner
   private let order: PoolState<FileOrder>
   private let encoder = PoolState(DeltaEncoder())
-  /// `nil` if the receiver takes no deltas.
+  /// `nil` if the receiver takes no groups.
   private var planner: DeltaPlanner?
+  /// False for a receiver without content, whose groups can only repeat pieces.
+  private let usesBase: Bool
+  private var mayLookAhead: Bool
   private var waiting: Deque<(operations: [PlannedOperation], batch: DeltaBatch, request: Int?)> = []
   private var refining: Deque<(batch: Ready, request: Int?)> = []
 
   private var options: SyncOptions { context.options }
 
-  init(_ context: SendPlanner, usesDeltas: Bool) {
+  init(_ context: SendPlanner, allowsGroups: Bool) {
     self.context = context
     order = PoolState(FileOrder(space: context.options.spool))
-    guard usesDeltas else { return }
+    usesBase = allowsGroups && context.peer()?.takesDeltas == true
+    mayLookAhead = context.options.feed == nil
+    let holdsPieces =
+      allowsGroups && context.options.kind == .directory && context.adaptation.deltaEffort > .off
+      && context.peer()?.patchAbilities.contains(.heldPieces) == true
+    guard usesBase || holdsPieces else { return }
     var files =
       switch options.order {
       case .contentFirst: ChangedFiles(memory: SessionLimits.pushedChangesBytes)
       case .byKey:
         ChangedFiles(memory: SessionLimits.pulledChangesBytes, buffered: SessionLimits.unsyncedFiles)
       }
-    if context.adaptation.deltaEffort == .off || options.feed != nil { files.close() }
+    if context.adaptation.deltaEffort == .off || !mayLookAhead || !usesBase { files.close() }
     planner = DeltaPlanner(
       files: options.kind == .directory ? files : nil, salt: .random(in: .min ... .max),
       overwrites: options.overwrites, hashBytes: options.blockHashBytes)
     planner?.takesLongBases = context.peer()?.patchAbilities.contains(.longLists) == true
+    if holdsPieces { planner?.repeats = RepeatedPieces() }
     if options.pullRequest != nil { planner?.expectMatches() }
   }
 
-  /// Whether operations must wait for the end of the comparison: the old path of a renamed file may come last.
-  var looksAhead: Bool { planner?.files?.isOpen == true }
+  /// Whether operations must wait for more of the comparison: the old path of a renamed file may come last, and so may a copy.
+  var looksAhead: Bool {
+    planner?.files?.isOpen == true
+      || mayLookAhead && planner?.repeats?.looksAhead(with: context.adaptation.deltaEffort) == true
+  }
+
+  private var effort: DeltaEffort {
+    planner == nil ? .off : min(context.adaptation.deltaEffort, usesBase ? .full : .renames)
+  }
 
   /// Whether `send` may return before it has made batches of all its operations.
   var buffers: Bool { planner != nil || options.kind == .directory }
 
   /// Takes note of operations as the comparison finds them.
-  mutating func observe(_ operations: [PlannedOperation]) { planner?.files?.add(operations) }
+  mutating func observe(_ operations: [PlannedOperation]) {
+    planner?.files?.add(operations)
+    for operation in operations { planner?.repeats?.expect(operation) }
+    // A link that turns out to be slow must not make a running transfer pause.
+    mayLookAhead = looksAhead
+  }
 
-  mutating func stopLookingAhead() { planner?.files?.close() }
+  mutating func stopLookingAhead() {
+    planner?.files?.close()
+    mayLookAhead = false
+  }
 
   /// - Parameter dequeues: the operations leave the machine's queue with their batches. Not allowed if it `buffers`.
   mutating func send(_ operations: [PlannedOperation], dequeues: Bool = false) async throws {
     let adaptation = context.adaptation
     // Between replicas key order is faster to read and store, so it stays where neither a codec nor a delta would gain.
     let gains =
-      adaptation.decision.settings.encoding != .plain || planner != nil && adaptation.deltaEffort > .renames
+      adaptation.decision.settings.encoding != .plain || effort > .renames
     guard options.kind == .directory, options.feed == nil,
       gains || options.keepsFileOrder || !order.withLock({ $0.isEmpty })
     else {
@@ -71,7 +95,7 @@ struct BatchPipeline {
 
   /// Whether the operations fit one delta group, which a keyspace applies in one log entry.
   func canSendAtomically(_ operations: [PlannedOperation]) -> Bool {
-    planner != nil && operations.count <= DeltaLimits.operations
+    usesBase && operations.count <= DeltaLimits.operations
       && operations.reduce(0) { $0 + $1.maximumEncodedBytes } <= DeltaLimits.batchBytes
   }
 
@@ -107,7 +131,7 @@ struct BatchPipeline {
   private mutating func makeBatches(_ operations: [PlannedOperation], dequeues: Bool) async throws {
     var rest = operations[...]
     while !rest.isEmpty {
-      let effort = planner == nil ? .off : context.adaptation.deltaEffort
+      let effort = effort
       let limit = effort > .renames ? DeltaLimits.batchBytes : SessionLimits.batchBytes(forChunks: chunkBytes)
       let next = Self.takeBatch(
         from: &rest, bytes: limit, keepsFiles: effort > .renames && options.kind == .directory)

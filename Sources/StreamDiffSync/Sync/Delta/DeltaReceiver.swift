@@ -6,12 +6,13 @@ package final class DeltaReceiver: Sendable {
   private let base: any DeltaBase
   private let signer: Mutex<Signer>
 
+  /// - Parameter space: for the held pieces.
   /// - Returns: `nil` for content whose values cannot be read.
-  package init?(_ content: any SyncContent) {
+  package init?(_ content: any SyncContent, space: SpoolSpace = .temporary) {
     guard var base = content as? any DeltaBase else { return nil }
     if let observer = content as? any DeltaObserver { base = ObservedBase(base: base, observer: observer) }
     self.base = base
-    signer = Mutex(Signer(base))
+    signer = Mutex(Signer(base, held: HeldPieces(store: PatchOrigins.store(in: space))))
   }
 
   package func signatures(for message: [UInt8]) throws -> [UInt8] {
@@ -55,7 +56,7 @@ private struct Signer: Sendable {
   private static let equalSelectors = 4
 
   private let base: any DeltaBase
-  var memory = DeltaMemory()
+  var memory: DeltaMemory
   private var file: PieceCursor?
   private var selectors: [UInt32] = []
   /// For each selector, whether its piece was found: a file may list a piece many times.
@@ -65,7 +66,10 @@ private struct Signer: Sendable {
   /// Items of piece lists that it may still walk.
   private var steps = 0
 
-  init(_ base: any DeltaBase) { self.base = base }
+  init(_ base: any DeltaBase, held: HeldPieces) {
+    self.base = base
+    memory = DeltaMemory(held: held)
+  }
 
   mutating func sign(_ request: SignatureRequest) -> [[UInt64]] {
     budget = DeltaLimits.signedBytes

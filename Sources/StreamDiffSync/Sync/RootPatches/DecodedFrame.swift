@@ -24,7 +24,7 @@ struct DecodedFrame: Sendable {
           parts.append(rest.prefix(length))
           rest = rest.dropFirst(length)
         }
-      case .delete, .deleteAll, .beginFile, .source, .keep, .again, .endFile: break
+      case .delete, .deleteAll, .beginFile, .source, .keep, .again, .endFile, .hold, .take: break
       }
     }
     guard reader.remaining == 0 else { throw RootPatchError("a frame has unused data") }

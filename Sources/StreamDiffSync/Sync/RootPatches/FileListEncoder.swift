@@ -116,11 +116,13 @@ struct FileListEncoder {
         }
       case .repeated(let first): try builder.add(.again(piece: first))
       case .new:
-        try builder.makeRoom()
-        if let previous {
-          if window.gap == nil { window.gap = try gap(at: index, from: window.offset, dropped) }
-          try window.advance(by: piece.length, in: sources[previous], &builder)
+        if previous != nil, window.gap == nil {
+          window.gap = try gap(at: index, from: window.offset, dropped)
         }
+        defer { window.advance(by: piece.length) }
+        if try builder.takeHeld(piece) { continue }
+        try builder.makeRoom()
+        if let previous { try window.offer(for: piece.length, in: sources[previous], &builder) }
         builder.addPiece(piece, at: offset, of: file)
       }
     }
@@ -137,13 +139,16 @@ struct FileListEncoder {
     /// The dropped pieces that the frame with this number was last given.
     var offered = (frame: -1, positions: 0..<0)
 
-    mutating func advance(by length: Int, in old: FileList, _ builder: inout RootPatchBuilder) throws {
+    mutating func offer(for length: Int, in old: FileList, _ builder: inout RootPatchBuilder) throws {
       let positions = dropped.positions(from: offset - margin, to: offset + length + margin)
       let isContinued =
         offered.frame == builder.frameNumber && offered.positions.contains(positions.lowerBound)
       let start = isContinued ? min(offered.positions.upperBound, positions.upperBound) : positions.lowerBound
       try builder.refer(to: dropped.indices[start..<positions.upperBound].lazy.map { Int($0) }, of: old)
       offered = (builder.frameNumber, positions)
+    }
+
+    mutating func advance(by length: Int) {
       guard let gap else { return }
       let step = gap.dropped * length / gap.new
       offset += step

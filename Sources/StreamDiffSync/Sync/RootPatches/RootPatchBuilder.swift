@@ -38,6 +38,8 @@ struct RootPatchBuilder {
   private static let leastSharedBytes: Int = 128 << 10
 
   var base: RootPatchContent
+  /// `nil` unless the patch holds pieces.
+  var repeats: RepeatedPieces?
   /// Asked for each frame.
   var usesSpareCores: () -> Bool = { true }
   /// Rises with each frame.
@@ -51,7 +53,8 @@ struct RootPatchBuilder {
   /// `nil` if the receiver takes no deflate frames.
   private var newFiles: DeflateFiles?
   private var frame = Frame()
-  private let work: OrderedWork<(input: FramePacker.Input, isLast: Bool)> = OrderedWork()
+  private var isHolding: Bool = false
+  private let work: OrderedWork<(input: FramePacker.Input, takenBytes: Int, isLast: Bool)> = OrderedWork()
 
   private struct Frame: Sendable {
     var steps: [RootPatchPlan.Step] = []
@@ -63,6 +66,8 @@ struct RootPatchBuilder {
     var runs: [DeflateFiles.Run] = []
     var references: FrameReferences = FrameReferences()
     var dataBytes = 0
+    /// The size of the held pieces that the frame takes.
+    var takenBytes: Int = 0
     var keyBytes = 0
 
     /// States the lengths of pieces that the decoder would cut differently. Another client may have cut them.
@@ -119,7 +124,7 @@ struct RootPatchBuilder {
     switch step {
     case .delete(let key), .deleteAll(let key), .source(let key): frame.keyBytes += key.count
     case .beginFile(let key, let head): frame.keyBytes += key.count + head.count
-    case .put, .keep, .cut, .piece, .again, .endFile: break
+    case .put, .keep, .cut, .piece, .again, .endFile, .hold, .take: break
     }
     frame.steps.append(step)
   }
@@ -134,6 +139,24 @@ struct RootPatchBuilder {
   /// Notes a list that the decoder will build or read.
   mutating func use(_ file: FileList) {
     if file.pieces.count > base.limits.short { needs.insert(.longLists) }
+  }
+
+  /// Appends a piece to the open file if an earlier file has brought it. Otherwise the caller must add it next.
+  /// - Returns: whether it did.
+  mutating func takeHeld(_ piece: FileList.Item) throws -> Bool {
+    guard let use = repeats?.use(piece.digest, bytes: piece.length) else { return false }
+    guard case .take(let number) = use else {
+      let holds = use == .sendAndHold
+      if exchange(&isHolding, with: holds) != holds { try add(.hold(holds)) }
+      return false
+    }
+    if case .take(let last)? = frame.steps.last, last.upperBound == number {
+      frame.steps[frame.steps.count - 1] = .take(pieces: last.lowerBound..<number + 1)
+    } else {
+      try add(.take(pieces: number..<number + 1))
+    }
+    if sampling == nil { frame.takenBytes += piece.length }
+    return true
   }
 
   /// Adds a new piece to the open file. The caller has made room.
@@ -167,8 +190,8 @@ struct RootPatchBuilder {
     let frame = exchange(&self.frame, with: Frame())
     frameNumber += 1
     if sampling?.takes(frame.dataBytes) != false { try begin(frame, isLast: isLast) }
-    while let (input, endsPatch) = try work.next(isDraining: isLast) {
-      try complete(input, isLast: endsPatch)
+    while let (input, takenBytes, endsPatch) = try work.next(isDraining: isLast) {
+      try complete(input, takenBytes: takenBytes, isLast: endsPatch)
     }
   }
 
@@ -202,19 +225,20 @@ struct RootPatchBuilder {
         data: data, steps: frame.stepsWithCheckedCuts(data), guess: frame.references, pieces: frame.pieces,
         progress: try RootPatchProgress(data: data, output: 0), weight: weight,
         deflate: deflate, guessed: try attempt?.pack(data, deflate, level: level()))
-      return (input, isLast)
+      return (input, frame.takenBytes, isLast)
     }
   }
 
-  private mutating func complete(_ input: FramePacker.Input, isLast: Bool) throws {
+  private mutating func complete(_ input: FramePacker.Input, takenBytes: Int, isLast: Bool) throws {
     var (plan, progress) = (RootPatchPlan(), input.progress)
     (plan.isLast, plan.steps) = (isLast, input.steps)
     let packed = input.data.isEmpty ? nil : try packer.pack(input, reading: &base)
     plan.references = packed?.references.planned ?? []
-    needs.formUnion(packed?.needs ?? [])
+    needs.formUnion([plan.needs, packed?.needs ?? []])
     let bytes = try writer.frame(
       plan: plan.encoded, data: input.data, packedData: packed?.bytes ?? [], level: packer.level())
     progress.output = bytes.count
+    progress.content += takenBytes
     try write(bytes, progress)
   }
 

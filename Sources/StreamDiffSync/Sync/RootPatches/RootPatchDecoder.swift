@@ -50,6 +50,9 @@ package struct RootPatchDecoder: Sendable {
   private static let leastSharedBytes: Int = 256 << 10
 
   package var trace: Trace?
+  /// Without a store of its own, a patch can hold only a few megabytes.
+  package var held: HeldPieces = HeldPieces()
+  private var isHolding: Bool = false
   private let work: OrderedWork<(frame: DecodedFrame, reads: Reads)> = OrderedWork()
   private let root: Digest?
   private let kind: KeyspaceKind
@@ -159,11 +162,8 @@ package struct RootPatchDecoder: Sendable {
   {
     func appendPiece() throws {
       let (item, bytes, origins) = data.next()
-      try append(item, .bytes(bytes)) {
-        var change = RootPatchChange(key: $0.key, put: $0.put, origins: origins)
-        change.isHashedPiece = true
-        try emit(change)
-      }
+      guard !isHolding || held.append(bytes) else { throw RootPatchError("it holds too many pieces") }
+      try append(hashed: item, bytes, origins: origins, emit)
     }
     switch step {
     case .put(let key, _, _):
@@ -194,6 +194,8 @@ package struct RootPatchDecoder: Sendable {
       try extendList(item)
       file?.added.skip()
     case .endFile: try endFile(emit)
+    case .hold(let isOn): isHolding = isOn
+    case .take(let pieces): try take(pieces, emit)
     }
   }
 
@@ -228,6 +230,27 @@ package struct RootPatchDecoder: Sendable {
       if (index + 1).isMultiple(of: Self.piecesPerCheck) { try check() }
       let piece = try source.pieces[index]
       try append(piece, .copy(of: source.key(of: piece)), oldIndex: isOwn ? index : nil, emit)
+    }
+  }
+
+  private mutating func take(_ pieces: Range<Int>, _ emit: Emit) throws {
+    guard pieces.upperBound <= held.count else {
+      throw RootPatchError("it takes a piece that it has not held")
+    }
+    for number in pieces {
+      try check()
+      guard let bytes = held.piece(number) else { throw NoSpoolSpace() }
+      try append(hashed: FileList.Item(of: bytes), bytes, origins: [], emit)
+    }
+  }
+
+  private mutating func append(
+    hashed item: FileList.Item, _ bytes: [UInt8], origins: [Range<Int>], _ emit: Emit
+  ) throws {
+    try append(item, .bytes(bytes)) {
+      var change = RootPatchChange(key: $0.key, put: $0.put, origins: origins)
+      change.isHashedPiece = true
+      try emit(change)
     }
   }
 

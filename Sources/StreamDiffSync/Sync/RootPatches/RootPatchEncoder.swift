@@ -24,6 +24,7 @@ package struct RootPatchEncoder {
   private let abilities: PatchAbilities
   private let omitted: Set<[UInt8]>
   private let files: ChangedFiles
+  private let repeats: RepeatedPieces?
   /// By record key.
   private let summed: [[UInt8]: ListChanges]
   private let search: BaseSearch?
@@ -45,6 +46,7 @@ package struct RootPatchEncoder {
     ranges = target.tree.ranges(differingFrom: base.tree)
     var totals = RootPatchTotals()
     var sample = ChangeSample()
+    var repeats = abilities.contains(.heldPieces) ? RepeatedPieces() : nil
     // A short list, with its pages, is recorded in full.
     var files = ChangedFiles(
       memory: SessionLimits.pulledChangesBytes,
@@ -62,9 +64,12 @@ package struct RootPatchEncoder {
         summed[last].changes.note(key, from: before, to: record)
       }
       let change = record.map { PlannedOperation.Change.put(valueBytes: $0.valueBytes) } ?? .delete
-      files.add([PlannedOperation(key: key, change: change, expectation: .any)])
+      let operation = PlannedOperation(key: key, change: change, expectation: .any)
+      files.add([operation])
+      repeats?.expect(operation)
     }
     self.files = files
+    self.repeats = repeats?.areSignificant(in: totals.putBytes) == true ? repeats : nil
     self.summed = Dictionary(summed) { first, _ in first }
     self.sample = sample
     search =
@@ -136,6 +141,7 @@ package struct RootPatchEncoder {
       },
       abilities: abilities, search: search, sampling: sampling, write: write)
     builder.usesSpareCores = usesSpareCores
+    builder.repeats = repeats
     return builder
   }
 

@@ -318,6 +318,7 @@ struct PullTransfer {
     AdviceNotice.follow(meter, isSending: false, to: observer)
     sync.handshake = options.handshake
     sync.tuning = SessionTuning(requested: options.requestedSettings)
+    sync.spool = sink.directory?.spool ?? .temporary
     sync.exclusionsThere = rules.exclusions
     let session = PullSession(
       along: route, into: sink, rules, replacing: options.deployed, options: sync, assuming: assumption,

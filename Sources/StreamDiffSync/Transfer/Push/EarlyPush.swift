@@ -136,6 +136,11 @@ final class EarlyPush: Sendable {
       try await self.accepts(self.options.keyspace)
     }
     guard isAccepted == true else { return nil }
+    // Only a push that knows all its files sends each of their copies once.
+    let hasCopies = await FileThreads.run {
+      EqualFiles.areSignificant(among: source.files.found, in: source.location)
+    }
+    guard !hasCopies else { return nil }
     var session = options
     session.feed = OperationFeed(
       willConnect: { [self] in try checkIsFirstConnection() },

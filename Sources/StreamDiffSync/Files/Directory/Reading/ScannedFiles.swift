@@ -43,7 +43,7 @@ final class ScannedFiles: Sendable {
     var counted: [Int: UInt64] = [:]
   }
 
-  private let found: [FoundEntry]
+  let found: [FoundEntry]
   private let written: WrittenFiles
   private let state: AsyncCondition<State>
   /// The size of the files that no earlier scan knows.
