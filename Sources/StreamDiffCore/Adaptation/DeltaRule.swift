@@ -7,16 +7,16 @@ struct DeltaRule: Sendable {
   /// The same for a round trip through a proxy, which includes scheduling delays at both ends.
   private static let distantProxiedRTT = Duration.milliseconds(10)
 
-  /// The rate below which compressing literals against their blocks saves more time than it takes.
-  private static let packingRate = 6e6
-  /// The rate below which a high level pays, too.
+  /// The rate below which fewer bytes count more than time: 100 Mbit/s, and a margin for the error of a measurement.
+  private static let savingRate: Double = 16e6
+  /// The rate below which a high level pays for compressing literals against their blocks.
   private static let strongPackingRate = 1e6
   /// The rate assumed for a distant link that was never full.
   private static let assumedRate = 3e6
   /// Two block sizes save about one byte for this many bytes of changed pieces.
   private static let bytesPerSavedByte = 200.0
-  /// Bytes per second at which content with scattered matches is searched, encoded and rebuilt.
-  private static let scatteredRate = 10e6
+  /// On a fast link, fewer matches than this share take longer to find than their bytes take to send.
+  private static let scatteredShare: Double = 0.5
   /// Bytes per second at which both ends together handle content that mostly matches.
   private static let matchingRate: Double = 160e6
   /// More than the buffers of a socket or a proxy take, which would show as a high rate.
@@ -46,7 +46,22 @@ struct DeltaRule: Sendable {
   }
 
   private func leastRate(_ settings: AdaptationSettings) -> Double {
-    min(leastRate ?? 0, settings.rateMax.map { Double($0.bytesPerSecond) } ?? .infinity)
+    min(leastRate ?? 0, Self.cap(settings))
+  }
+
+  /// Whether this session has to treat its link as one of 100 Mbit/s or less. A distant link counts as such until it has
+  /// carried more, because a sender that is short of processor time never fills it.
+  func savesBytes(_ settings: AdaptationSettings) -> Bool {
+    Self.cap(settings) < Self.savingRate || (measuredRate != nil || isDistant) && provenRate < Self.savingRate
+  }
+
+  /// The same for deltas, which also go by what an earlier session has found.
+  private func savesDeltaBytes(_ settings: AdaptationSettings) -> Bool {
+    savesBytes(settings) && leastRate(settings) < Self.savingRate
+  }
+
+  private static func cap(_ settings: AdaptationSettings) -> Double {
+    settings.rateMax.map { Double($0.bytesPerSecond) } ?? .infinity
   }
 
   func patchEffort(_ settings: AdaptationSettings) -> PatchEffort {
@@ -100,16 +115,12 @@ struct DeltaRule: Sendable {
   }
 
   /// The share of the searched bytes that must match. The faster the link, the sooner whole values win.
-  ///
-  /// A link that was never full counts as fast: slow deltas keep it from filling up, and a pause then measures it.
   func leastShare(_ settings: AdaptationSettings) -> Double {
-    guard settings.delta == .auto else { return 0 }
-    let rate = min(measuredRate ?? .infinity, settings.rateMax.map { Double($0.bytesPerSecond) } ?? .infinity)
-    let scattered = min(0.5, rate / Self.scatteredRate / 2)
-    guard leastRate(settings) >= KnownLink.slowRate, sent.payload > 0 else { return scattered }
+    guard settings.delta == .auto, !savesDeltaBytes(settings) else { return 0 }
+    guard sent.payload > 0 else { return Self.scatteredShare }
     // A match saves only the time in which its bytes would have been sent, after compression.
     let plainRate = leastRate(settings) * Double(sent.plain) / Double(sent.payload)
-    return max(scattered, min(0.95, plainRate / Self.matchingRate))
+    return max(Self.scatteredShare, min(0.95, plainRate / Self.matchingRate))
   }
 
   /// What a push spends on smaller deltas.
@@ -120,15 +131,15 @@ struct DeltaRule: Sendable {
     let link =
       measuredRate
       ?? (roundTrip >= Self.distantProxiedRTT ? max(Self.assumedRate, leastRate ?? 0) : .infinity)
-    let rate = min(link, settings.rateMax.map { Double($0.bytesPerSecond) } ?? .infinity)
-    guard rate < Self.packingRate || settings.delta == .always else { return DeltaRefinement() }
+    let rate = min(link, Self.cap(settings))
+    guard savesDeltaBytes(settings) || settings.delta == .always else { return DeltaRefinement() }
     let packing =
       settings.policy == .fixed
       ? encoding
       : AdaptationBounds(settings).clamped(
         ChunkEncoding(codec: .zstd, level: rate < Self.strongPackingRate ? 9 : 3))
     // The second size costs a round trip.
-    let savedSeconds = Double(changedBytes) / Self.bytesPerSavedByte / min(rate, Self.packingRate)
+    let savedSeconds = Double(changedBytes) / Self.bytesPerSavedByte / min(rate, Self.assumedRate)
     return DeltaRefinement(
       packingLevel: packing.codec == .zstd ? packing.level : nil,
       usesTwoSizes: savedSeconds > roundTrip.seconds)

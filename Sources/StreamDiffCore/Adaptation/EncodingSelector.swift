@@ -25,6 +25,8 @@ struct EncodingSelector: Sendable {
   static let headroom = 1.6
   /// Compression ratio below which data counts as incompressible: encoding it only costs time, at both ends.
   static let minimumRatio = 1.01
+  /// The ratio from which data has clearly shrunk. Keys and lists alone shrink a transfer by less.
+  static let shrinkingRatio: Double = 1.1
   /// Share of the time below which encoding is not worth saving.
   static let minimumWork = 0.2
   /// Share of the time spent waiting above which source or receiver are the limit.
@@ -65,6 +67,8 @@ struct EncodingSelector: Sendable {
   private var hasChosen = false
   private var isLinkFull = false
   private var wasLinkFull = false
+  /// All bytes of the session before and after their encoding.
+  private var sent: (plain: Double, payload: Double) = (0, 0)
 
   /// - Parameter start: when it takes over, since the session began.
   init(since start: Duration) {
@@ -93,22 +97,31 @@ struct EncodingSelector: Sendable {
     if !hasBegun, let guess = NetworkRate.guess(link) { return begin(guess, bounds) }
     let allowed = bounds.clamped(current)
     if allowed != current { return change(to: allowed, now, "the limits leave no other") }
+    let floor = floor(bounds)
+    if let floor, !current.compresses(atLeastAs: floor) {
+      trials = EncodingTrials()
+      return change(to: floor, now, "at 100 Mbit/s and below, fewer bytes come first")
+    }
     let dwell = trials.isOpen && link.busyRate != nil ? Self.busyDwell : Self.dwell
     guard now - changed >= max(dwell, (link.minRTT ?? .zero) * 2), let rate = network.assumed else { return }
     // Without a measurement of the data there is nothing to predict from.
     guard profile.isMeasured || current == .plain else { return }
     if trials.isOpen {
       guard link.isBusy || goodput.isKnown else { return }
-      if let before = trials.conclude(current, goodput: goodput.value, isBusy: link.isBusy, now) {
+      if let before = trials.conclude(current, goodput: goodput.value, isBusy: link.isBusy, now),
+        before.encoding.compresses(atLeastAs: floor)
+      {
         let why = "\(ReasonText.rate(goodput.value)) were less than \(ReasonText.rate(before.goodput))"
         return change(to: before.encoding, now, why)
       }
     }
-    if isIncompressible, bounds.codec == .auto, trials.allow(.plain, now) {
+    if isIncompressible, floor == nil, bounds.codec == .auto, trials.allow(.plain, now) {
       return change(to: .plain, now, "the data does not shrink")
     }
     let elsewhere = elsewhere(link.isBusy, bounds)
-    let candidates = Self.candidates(bounds).filter { trials.allow($0, now) }
+    let candidates = Self.candidates(bounds).filter {
+      trials.allow($0, now) && $0.compresses(atLeastAs: floor)
+    }
     let present = predict(current, rate, elsewhere)
     // Where the session waits for its source or its receiver, no encoding has more goodput.
     let better =
@@ -128,11 +141,22 @@ struct EncodingSelector: Sendable {
     network.assumeMore(over: length, link)
   }
 
+  /// The weakest encoding that a slow link gets. It also holds while a transfer that has shrunk passes data that does not:
+  /// level 1 costs little there, and a change back would come megabytes late.
+  private func floor(_ bounds: AdaptationBounds) -> ChunkEncoding? {
+    let floor = bounds.clamped(ChunkEncoding(codec: .zstd, level: 1))
+    guard bounds.savesBytes, floor.codec == .zstd, profile.isMeasured else { return nil }
+    let ratio = max(sent.plain / max(1, sent.payload), profile.estimate(floor).ratio)
+    return ratio >= Self.shrinkingRatio ? floor : nil
+  }
+
   private mutating func measure(_ observation: Observation, over length: Duration) {
     profile.used(
       observation.encoding, plainBytes: observation.plainBytes, payloadBytes: observation.payloadBytes,
       time: observation.encodeTime, now: observation.time)
     profile.sampled(observation.probes, reference: observation.encoding, now: observation.time)
+    sent.plain += Double(observation.plainBytes)
+    sent.payload += Double(observation.payloadBytes)
     goodput.add(Double(observation.plainBytes), over: length)
     recentChanges *= Self.changeMemory / (Self.changeMemory + length.seconds)
     waiting.add(observation.sourceWait + observation.receiverWait, over: length)
@@ -257,6 +281,12 @@ struct EncodingSelector: Sendable {
     hasChosen = hasChosen || isLinkFull
     recentChanges += 1
     (goodput, waiting, working) = (DecayingAverage(), DecayingAverage(), DecayingAverage())
+  }
+}
+
+extension ChunkEncoding {
+  fileprivate func compresses(atLeastAs floor: ChunkEncoding?) -> Bool {
+    floor.map { codec == .zstd && level >= $0.level } ?? true
   }
 }
 

@@ -20,6 +20,10 @@ package enum ReasonExplanation {
     ),
     ("* for *: the limits leave no other", "Changed from $2 to $1 to stay within the configured limits"),
     ("* for *: the data does not shrink", "Changed from $2 to $1, because the data does not compress"),
+    (
+      "* for *: at 100 Mbit/s and below, fewer bytes come first",
+      "Changed from $2 to $1, because a link of 100 Mbit/s or less always gets compression"
+    ),
     ("* for *: * were less than *", "Went back to $1, which delivered $4, because $2 delivered only $3"),
     (
       "* for *: the rest *: * instead of *",

@@ -95,6 +95,8 @@ public struct TransferController: Sendable {
   }
 
   private mutating func decide(after observation: Observation) -> Decision {
+    var bounds = bounds
+    bounds.savesBytes = deltas.savesBytes(settings)
     var decision = clamped(policy.decide(after: observation, link: link, bounds: bounds))
     decision.congestion = congestion.update(link)
     if let reason = congestion.reason { decision.reason += "; \(reason)" }
@@ -174,6 +176,8 @@ public struct AdaptationBounds: Hashable, Sendable {
   public var bytesInFlight: Int
   /// Plain bytes per second that the receiver reports to decode and apply; `nil` where it reports nothing.
   public var receiverRate: Double?
+  /// Whether the link is so slow that data which shrinks stays compressed, even if the encoder then limits the speed.
+  var savesBytes: Bool = false
 
   /// Takes the bounds from the settings alone.
   public init(_ settings: AdaptationSettings) {

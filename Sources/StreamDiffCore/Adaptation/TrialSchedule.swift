@@ -100,6 +100,10 @@ struct ProbeSchedule: Sendable {
   private static func worthwhile(
     _ selector: EncodingSelector, _ bounds: AdaptationBounds, now: Duration
   ) -> [Int32] {
+    // A slow link must notice soon when the data begins to shrink, whatever that does to the goodput.
+    if bounds.savesBytes, selector.current == .plain {
+      return [bounds.clamped(ChunkEncoding(codec: .zstd, level: 1)).level]
+    }
     let network = selector.network.assumed ?? .infinity
     let present = selector.predict(selector.current, network, .infinity)
     var ages: [(level: Int32, age: Duration)] = []
