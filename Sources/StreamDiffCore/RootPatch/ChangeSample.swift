@@ -19,6 +19,26 @@ package struct ChangeSample: Sendable {
 
   package init() {}
 
+  /// Reads what `append` wrote: `threshold f64 | count | each: hash u64 | bytes | signed count`.
+  init(from reader: inout PackedReader) throws(SyncProtocolError) {
+    threshold = Double(bitPattern: try reader.integer(bytes: 8))
+    guard (0...0x1p48).contains(threshold) else { throw .violation("the threshold of a sample is invalid") }
+    for _ in 0..<(try reader.number("size of a sample", atMost: Self.maximumItems)) {
+      let item = Item(hash: try reader.integer(bytes: 8), bytes: try reader.number("size of an item"))
+      counts[item] = try reader.signedNumber("count of an item")
+    }
+  }
+
+  func append(to writer: inout PackedWriter) {
+    writer.bytes.append(littleEndian: threshold.bitPattern)
+    writer.append(counts.count)
+    for (item, count) in counts.sorted(by: { ($0.key.hash, $0.key.bytes) < ($1.key.hash, $1.key.bytes) }) {
+      writer.bytes.append(littleEndian: item.hash)
+      writer.append(item.bytes)
+      writer.append(signed: count)
+    }
+  }
+
   /// An estimate of the sample's memory, in bytes.
   var memory: Int { 32 * counts.capacity }
 

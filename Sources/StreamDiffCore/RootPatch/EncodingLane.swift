@@ -8,8 +8,19 @@ package struct EncodingLane: Hashable, Sendable {
 
   private let keyspace: UInt32
   package let isPartial: Bool
+  /// A step of `PatchHistory`, which must not delay a rollout.
+  private let isStep: Bool
 
-  package init(keyspace: UInt32, isPartial: Bool) { (self.keyspace, self.isPartial) = (keyspace, isPartial) }
+  package init(keyspace: UInt32, isPartial: Bool, isStep: Bool = false) {
+    self.keyspace = keyspace
+    self.isPartial = isPartial
+    self.isStep = isStep
+  }
+
+  /// Whether the encodings of both lanes count towards the same `maximumWaiting`.
+  package func sharesQueue(with other: EncodingLane) -> Bool {
+    isPartial == other.isPartial && isStep == other.isStep
+  }
 
   /// - Parameter isAwaited: whether a receiver waits for the encoding. If not, it runs only while no other does.
   package func mayStart(isAwaited: Bool, beside running: [EncodingLane]) -> Bool {

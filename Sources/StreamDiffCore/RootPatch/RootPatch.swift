@@ -44,6 +44,21 @@ package struct RootPatch: Sendable {
     let range = offset..<offset + min(count, byteCount - offset)
     return try file?.read(range) ?? Array(bytes[range])
   }
+
+  /// Visits the encoded patch in parts. Blocks if it is in a file.
+  package func forEachPart(_ visit: ([UInt8]) throws -> Void) throws {
+    let partBytes = 1 << 20
+    for offset in stride(from: 0, to: byteCount, by: partBytes) {
+      try visit(read(from: offset, count: partBytes))
+    }
+  }
+
+  /// Whether the encoded patch still has its checksum. Blocks if it is in a file.
+  package func isIntact() throws -> Bool {
+    var found = CRC32C.empty
+    try forEachPart { found = found.extended(over: $0) }
+    return found == checksum
+  }
 }
 
 /// Holds a large patch. Its owner may remove it at any time to free disk space, and reads then fail.

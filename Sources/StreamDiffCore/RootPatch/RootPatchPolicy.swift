@@ -44,8 +44,12 @@ package struct RootPatchPolicy: Hashable, Sendable {
     guard let target = chain.last?.header.to, chain.count <= Self.chainLength else { return false }
     let bytes = chain.reduce(0) { $0 + $1.byteCount }
     let written = chain.reduce(0) { $0 + $1.header.putBytes }
+    // Each step of a model rewrites nearly all of it. Decoding that is still quicker than sending much more.
+    let isQuick =
+      written <= max(Self.smallBytes, 4 * target.bytes)
+      || bytes <= target.bytes / 4 && written / chain.count <= 2 * target.bytes
     return chain.count == 1
-      || bytes <= max(64 << 10, target.bytes / 2) && written <= max(Self.smallBytes, 4 * target.bytes)
+      || bytes <= max(64 << 10, target.bytes / 2) && isQuick
         && !Self.isWasteful(chain)
   }
 

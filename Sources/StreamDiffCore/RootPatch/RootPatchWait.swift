@@ -4,13 +4,13 @@ package struct RootPatchWait: Sendable {
   package struct Receiver: Hashable, Sendable {
     /// Bytes per second on its link. Until that is measured, 200 Mbit/s are assumed.
     package var linkRate: Double = 25e6
-    /// Whether it runs with `--delta always`.
+    /// Whether it follows the keyspace, or runs with `--delta always`.
     package var wantsFewestBytes: Bool = false
 
     package init() {}
 
-    package init(_ settings: AdaptationSettings) {
-      wantsFewestBytes = settings.delta == .always
+    package init(_ settings: AdaptationSettings, follows: Bool = false) {
+      wantsFewestBytes = follows || settings.delta == .always
       if let limit = settings.rateMax?.bytesPerSecond, limit > 0 { linkRate = min(linkRate, Double(limit)) }
     }
   }
@@ -43,8 +43,9 @@ package struct RootPatchWait: Sendable {
     guard let first, progress.content > first.content, now - first.time >= Self.observation else {
       return true
     }
-    if receiver.wantsFewestBytes, progress.output <= progress.unaided / 2 { return true }
     let whole = progress.scaled(toContent: putBytes)
+    // The first files may be new ones, so the rest gets the benefit of the doubt.
+    if receiver.wantsFewestBytes, progress.output <= whole.unaided / 2 { return true }
     let gain =
       Self.usual.seconds + Double(max(0, whole.unaided - whole.output)) / receiver.linkRate
       + Double(putBytes) / (Self.comparisonRate * share)

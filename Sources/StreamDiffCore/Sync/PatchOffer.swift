@@ -13,6 +13,8 @@ package struct PatchOffer: Hashable, Sendable {
   package var overwrites = false
   /// If the receiver has other content, the sender can ask which files it has, and patch only those.
   package var mayBePartial: Bool = false
+  /// If the receiver retains the base as an earlier version, the sender can patch against that.
+  package var mayUseVersion: Bool = false
 
   package init(base: Digest) { self.base = base }
 }
@@ -23,7 +25,8 @@ extension Hello {
     guard let offer = sender.patchOffer, let target = sender.root, !sender.isCompareOnly, !keyspace.isHidden
     else { return false }
     // A patch has no deadlines.
-    return (isAtBase(of: offer) || offer.mayBePartial && kind == .directory) && target != root && entries > 0
+    return (isAtBase(of: offer) || retainsBase || offer.mayBePartial && kind == .directory) && target != root
+      && entries > 0
       && deadlines == nil && !sender.carriesDeadlines
   }
 

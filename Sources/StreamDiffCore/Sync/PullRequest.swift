@@ -17,6 +17,8 @@ package struct PullRequest: Hashable, Sendable {
   package var isIntact: Bool = false
   /// The part of some patches that the receiver has already.
   package var received: PatchPosition?
+  /// No person waits for this pull, so a late patch is better than a comparison.
+  package var follows: Bool = false
   /// Why the receiver takes no patches in this call.
   package var fallback: Fallback?
 

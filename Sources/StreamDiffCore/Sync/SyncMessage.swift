@@ -123,6 +123,8 @@ public struct Hello: Hashable, Sendable {
   package var takesPatch = false
   /// Receiver: what it decodes in that patch.
   package var patchAbilities: PatchAbilities = .denseFrames
+  /// The receiver has the base of the offered patch as an earlier version; see `VersionPatchScope`.
+  package var retainsBase: Bool = false
   /// Receiver: what that patch is worth to the machines that get it from there.
   package var patchEffort: PatchEffort = .thorough
   /// Receiver: what it remembers of the link to the sender's host.

@@ -201,7 +201,9 @@ public struct SyncSender: Sendable {
       return [.finish(.equal(SyncPosition(index: index, content: configuration.tree.position)))]
     }
     if hello.takesPatch {
-      guard let offer = configuration.patchOffer, offer.base == root || offer.mayBePartial else {
+      guard let offer = configuration.patchOffer,
+        offer.base == root || offer.mayBePartial || offer.mayUseVersion && hello.retainsBase
+      else {
         throw .violation("no patch from \(root) was offered")
       }
       phase = .patching

@@ -3,6 +3,7 @@
 ///
 ///     call ─┬─ the receiver has the base ───▶ judge ──▶ send ─▶ wait ─▶ compare what is left
 ///           ├─ it has other content ─▶ ask ─▶ judge ──▶ send ─▶ wait ─▶ compare what is left
+///           ├─ it retains the base ─▶ judge ─▶ restore ─▶ send ─▶ wait ─▶ compare what is left
 ///           └─ it takes no patch ───────────────────────────────────▶ compare
 ///
 /// No patch leaves before the deletion guard has judged the net change of the entire push. A comparison runs the guard itself.
@@ -12,6 +13,8 @@ package struct PushRoute: Sendable {
     case call(offersPatch: Bool)
     /// Ask the receiver which files of the base it has.
     case ask
+    /// Tell the receiver which paths to take from the version that equals the base. Its result is `answered`.
+    case restore
     /// Compare the source with this content, and run the deletion guard on the result. A refusal ends the push.
     case judge(Evidence)
     /// Encode and send the patch.
@@ -89,8 +92,9 @@ package struct PushRoute: Sendable {
     case (.ask, .answered(let isWorthwhile)):
       // A resumed draft has passed the guard against the newest version.
       action = !isWorthwhile ? withdraw() : receiver?.draft == .resumed ? .send : .judge(.receiver)
+    case (.restore, .answered(let isWorthwhile)): action = isWorthwhile ? .send : withdraw()
     case (.judge, .judged(let root, let sparesEntries)):
-      action = root != receiver?.root ? withdraw() : sparesEntries ? abandon(.sparedEntries) : .send
+      action = judged(at: root, sparesEntries: sparesEntries)
     case (_, .encoding(let bytes, let lacksLongLists)):
       contentBytes = max(contentBytes, bytes)
       wasPartial = !isReceiverAtBase
@@ -133,6 +137,8 @@ package struct PushRoute: Sendable {
 
   private var isWorthEncoding: Bool {
     guard case .success(let base) = base else { return false }
+    // A source that equals its base needs no content at all, if the receiver retains that version.
+    if base.root == source.position.root { return base.entries > 0 }
     return RootPatchPolicy(patchBytes: .max).isWorthEncoding(from: base, to: source.position)
   }
 
@@ -145,10 +151,18 @@ package struct PushRoute: Sendable {
     receiver = hello
     if hello.takesPatch, action == .call(offersPatch: true) {
       attempts += 1
-      return isReceiverAtBase ? .judge(.base) : .ask
+      return isReceiverAtBase ? .judge(.base) : hello.retainsBase ? .judge(.receiver) : .ask
     }
     if isExhausted { return .compare }
     return abandon(mayAttempt && !isPatched ? obstacle(at: hello) : .patchInterrupted)
+  }
+
+  private mutating func judged(at root: Digest?, sparesEntries: Bool) -> Action {
+    let usesVersion = receiver?.retainsBase == true
+    // The second call sees the newest version, against which a resumed draft has passed the guard.
+    let isResumed = usesVersion && receiver?.draft == .resumed && root != nil
+    guard root == receiver?.root || isResumed else { return withdraw() }
+    return sparesEntries ? abandon(.sparedEntries) : usesVersion ? .restore : .send
   }
 
   /// Gives up a partial patch. That needs no explanation if an earlier attempt has brought the files that it could.

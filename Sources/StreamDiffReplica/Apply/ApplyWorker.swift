@@ -131,12 +131,14 @@ final class ApplyWorker {
     // Entries of a versioned keyspace can write much more than their own size, and a replay would write it again.
     let copied = special.contains { $0.command.requiredLevel == .versions } ? transaction.byteCount : 0
     pushes.willCommit(special, to: store)
+    let formerVersions = pushes.viewBeforeVersions(special, in: store)
     do throws(StorageError) {
       try store.commit(transaction, appliedIndex: last.id.index, term: last.id.term)
       (applied, settled) = (last.id.index, last.id.index)
     } catch {
       throw Obstacle(applicable: 0, doing: "the state cannot be written", cause: error)
     }
+    pushes.reportVersions(special, outcomes, before: formerVersions, in: store)
     flush.copied(bytes: copied)
     for loss in transaction.losses { status.noteDamage(loss) }
     count(outcomes)

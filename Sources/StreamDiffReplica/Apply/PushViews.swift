@@ -2,13 +2,16 @@ package import StreamDiffCore
 package import StreamDiffStorage
 import Synchronization
 
-/// Takes a view before a push's first write and another at its seal, so that a patch can be encoded between them. It
-/// follows the log, and therefore works on followers too. Without a listener it takes no views.
+/// Takes a view before a push's first write and another at its seal, so that a patch can be encoded between them, and
+/// likewise around each change of versions. It follows the log, and therefore works on followers too.
+/// Without a listener it takes no views.
 package final class PushViews: Sendable {
   package enum Event: Sendable {
     case began
     case sealed(KeyspaceRecord, before: StateView, after: StateView)
-    case droppedKeyspace
+    /// One batch has applied these commands. A view is missing if the state could not give one.
+    case changedVersions(KeyspaceRecord, [PatchHistory.Change], before: StateView?, after: StateView?)
+    case droppedKeyspace(at: LogIndex)
   }
 
   private struct Push: Sendable {
@@ -69,9 +72,41 @@ package final class PushViews: Sendable {
         if batch.kind == .directory { finish(batch.keyspace, in: store) } else { _ = remove(batch.keyspace) }
       case .dropKeyspace(let name, _):
         _ = remove(name)
-        listener.current?(.droppedKeyspace)
+        listener.current?(.droppedKeyspace(at: entry.id.index))
       default: continue
       }
+    }
+  }
+
+  /// - Returns: `nil` unless the entries change versions. Pass it to `reportVersions` after their commit.
+  func viewBeforeVersions(_ entries: ArraySlice<CommittedEntry>, in store: StateStore) -> StateView? {
+    listener.current != nil && entries.contains { Self.versionChange(in: $0) != nil }
+      ? try? store.view() : nil
+  }
+
+  func reportVersions(
+    _ entries: ArraySlice<CommittedEntry>, _ outcomes: [StateMachine.Outcome], before: StateView?,
+    in store: StateStore
+  ) {
+    var changes: [KeyspaceName: [PatchHistory.Change]] = [:]
+    for (entry, outcome) in zip(entries, outcomes) {
+      guard let command = Self.versionChange(in: entry) else { continue }
+      changes[command.keyspace, default: []].append(
+        PatchHistory.Change(command.action, outcome, at: entry.id.index))
+    }
+    guard !changes.isEmpty, let listener = listener.current else { return }
+    let after = try? store.view()
+    for (name, changes) in changes where store.isVersioned(name) {
+      guard let keyspace = store.keyspace(named: name) else { continue }
+      listener(.changedVersions(keyspace, changes, before: before, after: after))
+    }
+  }
+
+  private static func versionChange(in entry: CommittedEntry) -> VersionCommand? {
+    if case .version(let command) = entry.command, PatchHistory.follows(command.action) {
+      command
+    } else {
+      nil
     }
   }
 

@@ -14,6 +14,7 @@ public import StreamDiffStorage
 ///     wal/     the log and its packs, see WriteAheadLog
 ///     state/   the state, see StateStore; state-N/ after copies of other members' states have taken its place N times
 ///     snapshots/   see SnapshotDirectory; earlier releases ignore it
+///     patches/   a cache, see SavedSteps; earlier releases ignore it
 ///     last-backup   optional, see BackupMonitor; earlier releases ignore it
 ///     repository-backups   optional, see RepositoryRecords; earlier releases ignore it
 ///     rollout-reports, rollout-copies, rollout-orders   optional, see ReportFile; earlier releases ignore them

@@ -40,13 +40,13 @@ struct MirrorPatches<Transport: SyncTransport>: Sendable {
       return .session(opening: opening)
     }
     let abilities = hello.pullRequest?.abilities ?? []
-    var waiter = PatchWaiter(options.tuning.settings, targetBytes: content.tree.bytes)
+    var waiter = PatchWaiter(options.tuning.settings, follows: base != nil, targetBytes: content.tree.bytes)
     let judge: RootPatchKeeper.Judge = { try await waiter.judge($0, steps: $1) }
     let patches: [RootPatch]?
     if let old, old.tree.root == root {
       patches = try? await keeper.patch(from: old, to: content, abilities, judge)
     } else {
-      patches = try? await keeper.chain(from: root, to: content, abilities, on: pool, judge)
+      patches = try? await keeper.chainWithSavedSteps(from: root, to: content, abilities, on: pool, judge)
     }
     keeper.counts.count(patches ?? [])
     guard let patches,

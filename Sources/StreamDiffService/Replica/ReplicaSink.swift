@@ -77,6 +77,12 @@ public final class ReplicaSink: SyncSink {
       return { patcher.adopt($0) }
     }
     let keeper = replica.patches
+    hooks.earlierVersion = { [keyspace] root in
+      guard let view = try? keeper.store.view(), (try? view.version(of: keyspace))?.root != root,
+        let version = try? view.pinned(to: root, of: keyspace)
+      else { return nil }
+      return { try ReplicaContent(version, keyspace: keyspace).readInFileOrder }
+    }
     hooks.freeBytes = { keeper.freeBytes }
     hooks.spool = keeper.spool
     hooks.compared = { keeper.counts.count($0) }

@@ -66,7 +66,7 @@ public enum PathText {
     return string(cString: resolved)
   }
 
-  static func exists(_ path: String) -> Bool { access(cString(path), F_OK) == 0 }
+  package static func exists(_ path: String) -> Bool { access(cString(path), F_OK) == 0 }
 
   /// Splits a path at its last slash.
   static func split(_ path: String) -> (directory: String, name: [UInt8]) {

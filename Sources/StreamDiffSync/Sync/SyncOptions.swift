@@ -101,6 +101,8 @@ public struct SyncOptions: Sendable {
   package var base: PushBase?
   /// Where the session keeps temporary files.
   package var spool: SpoolSpace = .temporary
+  /// See `PullRequest.follows`.
+  var follows: Bool = false
   /// Replaces the source's tree and the comparison.
   var feed: OperationFeed?
   /// What a push asks of a versioned keyspace. Without it, such a keyspace refuses the session.

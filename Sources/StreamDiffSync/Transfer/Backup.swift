@@ -164,9 +164,22 @@ extension StreamDiffClient {
       let export = try await withSnapshot(at: index) {
         try await $0.download(request, into: spill.file, spill.path, observer)
       }
-      return try await push(.export(export), to: keyspace, options: options, observer: observer)
+      let result = try await push(.export(export), to: keyspace, options: options, observer: observer)
+      if result.version != nil, !options.isDryRun { await clearSavedPatches(of: keyspace, observer) }
+      return result
     } catch {
       throw ClientFailure(error)
+    }
+  }
+
+  /// Members see a rollback as an ordinary push. Setting the retention again makes them clear their patches of old versions.
+  private func clearSavedPatches(of keyspace: KeyspaceName, _ observer: any TransferObserver) async {
+    do {
+      let versions = versions(of: keyspace)
+      try await versions.keep(versions.log().keep)
+    } catch {
+      observer.warn(
+        "the server may still have patches of forgotten versions, which `version keep` clears: \(error)")
     }
   }
 

@@ -15,6 +15,7 @@ extension PullRequest {
     answersQuestions = message.answers_questions != 0
     lastRoot = try ProtoCoding.digest(message.last_root, "last_root")
     isIntact = message.intact != 0
+    follows = message.follows != 0
     if let position = message.received?.pointee { received = try PatchPosition(position) }
     fallback = Fallback(label: try ProtoCoding.string(message.fallback, "fallback"))
   }
@@ -33,6 +34,7 @@ extension PullRequest {
       message.answers_questions = answersQuestions ? 1 : 0
       message.last_root = arena.bytes(lastRoot?.bytes ?? [])
       message.intact = isIntact ? 1 : 0
+      message.follows = follows ? 1 : 0
       message.received = received?.encoded(in: &arena)
       if let fallback { message.fallback = arena.string(fallback.label) }
     }

@@ -47,6 +47,7 @@ extension Hello {
     expandsRoot = message.expands_root != 0
     if let offer = message.patch_offer?.pointee { patchOffer = try PatchOffer(offer) }
     takesPatch = message.takes_patch != 0
+    retainsBase = message.retains_base != 0
     if message.takes_long_lists != 0 { patchAbilities.insert(.longLists) }
     if message.takes_word_frames != 0 { patchAbilities.insert(.wordFrames) }
     if message.takes_deflate_frames != 0 { patchAbilities.insert(.deflateFrames) }
@@ -107,6 +108,7 @@ extension Hello {
     message.expands_root = expandsRoot ? 1 : 0
     message.patch_offer = patchOffer?.encoded(in: &arena)
     message.takes_patch = takesPatch ? 1 : 0
+    message.retains_base = retainsBase ? 1 : 0
     message.takes_long_lists = patchAbilities.contains(.longLists) ? 1 : 0
     message.takes_word_frames = patchAbilities.contains(.wordFrames) ? 1 : 0
     message.takes_deflate_frames = patchAbilities.contains(.deflateFrames) ? 1 : 0
@@ -132,6 +134,7 @@ extension PatchOffer {
     sparesOthers = message.spares_others != 0
     overwrites = message.overwrites != 0
     mayBePartial = message.may_be_partial != 0
+    mayUseVersion = message.may_use_version != 0
   }
 
   fileprivate func encoded(in arena: inout MessageArena) -> UnsafeMutablePointer<Streamdiff__V1__PatchOffer>?
@@ -142,6 +145,7 @@ extension PatchOffer {
       message.spares_others = sparesOthers ? 1 : 0
       message.overwrites = overwrites ? 1 : 0
       message.may_be_partial = mayBePartial ? 1 : 0
+      message.may_use_version = mayUseVersion ? 1 : 0
     }
   }
 }

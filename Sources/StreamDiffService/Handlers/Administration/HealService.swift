@@ -28,6 +28,7 @@ struct HealService: Sendable {
       try await replica.healing {
         var result = try await search(keyspace, stream)
         try await pool.run { try replica.didHeal() }
+        replica.patches.clearSteps(of: keyspace)
         await replica.untilHaltIsRetried()
         result.isComplete = true
         try await stream.send(result.encode())

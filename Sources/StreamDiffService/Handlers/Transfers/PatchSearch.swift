@@ -21,7 +21,11 @@ struct PatchSearch {
   let exclusions: Exclusions
   let transport: ServerSyncTransport
   let pool: ReadPool
+  /// Whether this member has confirmed that it is up to date, as saved steps require.
+  let isCurrent: Bool
   var waiter: PatchWaiter
+  /// The saved steps that were looked up, by the forgotten root at which each starts.
+  var saved: [Digest: RootPatch] = [:]
 
   private var versioned: StateView? {
     content.publishedView.flatMap { $0.isVersioned(keyspace.name) ? $0 : nil }
@@ -89,14 +93,21 @@ struct PatchSearch {
   private mutating func chain(from root: Digest, omitting omitted: Set<[UInt8]>) async throws -> [RootPatch] {
     var waiter = waiter
     defer { self.waiter = waiter }
-    return try await keeper.chain(from: root, to: content, request.abilities, omitting: omitted, on: pool) {
-      try await waiter.judge($0, steps: $1)
+    let judge: RootPatchKeeper.Judge = { try await waiter.judge($0, steps: $1) }
+    guard isCurrent, omitted.isEmpty else {
+      return try await keeper.chain(
+        from: root, to: content, request.abilities, omitting: omitted, on: pool, judge)
     }
+    return try await keeper.chainWithSavedSteps(from: root, to: content, request.abilities, on: pool, judge)
   }
 
   private mutating func chain(of step: FootprintCache.Step, omitting omitted: Set<[UInt8]>) async throws
     -> [RootPatch]
   {
+    if let patch = saved[step.from], patch.header.to.root == step.to {
+      if omitted.isEmpty { return [patch] }
+      guard step.to == content.tree.root else { throw Fallback.lackingFiles }
+    }
     guard versioned == nil else { return try await chain(from: step.from, omitting: omitted) }
     var waiter = waiter
     defer { self.waiter = waiter }
@@ -122,8 +133,9 @@ struct PatchSearch {
     let roots = try await pool.run { try versioned.versions(of: name) ?? [] }.map(\.position.root)
     let own = roots.lastIndex(of: root) ?? roots.count
     var seen: Set<Digest> = [root]
-    return roots.indices.sorted { (abs($0 - own), $0) < (abs($1 - own), $1) }.map { roots[$0] }
-      .filter { seen.insert($0).inserted }
+    let nearest = roots.indices.sorted { (abs($0 - own), $0) < (abs($1 - own), $1) }.map { roots[$0] }
+    // Saved steps may start at the last pull's version, even if that is forgotten.
+    return (nearest + [request.lastRoot].compactMap(\.self)).filter { seen.insert($0).inserted }
   }
 
   private var pushRoutes: [[FootprintCache.Step]] {
@@ -133,7 +145,26 @@ struct PatchSearch {
   private mutating func steps(from root: Digest) async throws -> [FootprintCache.Step]? {
     try await waiter.keepAlive()
     guard versioned != nil else { return pushRoutes.first { $0[0].from == root } }
-    return try await step(fromVersion: root).map { [$0] }
+    if let step = try await step(fromVersion: root) { return [step] }
+    return isCurrent ? try await savedSteps(from: root) : nil
+  }
+
+  private mutating func savedSteps(from root: Digest) async throws -> [FootprintCache.Step]? {
+    var waiter = waiter
+    defer { self.waiter = waiter }
+    let links = try await keeper.savedSteps(from: root, to: content, request.abilities, on: pool) {
+      try await waiter.judge($0, steps: $1)
+    }
+    var steps: [FootprintCache.Step] = []
+    for link in links {
+      guard let footprint = link.footprint else { return nil }
+      saved[link.patch.header.from] = link.patch
+      steps.append(
+        FootprintCache.Step(from: link.patch.header.from, to: link.patch.header.to.root, footprint: footprint)
+      )
+    }
+    guard let reached = steps.last?.to else { return nil }
+    return reached == content.tree.root ? steps : try await step(fromVersion: reached).map { steps + [$0] }
   }
 
   private func way(of steps: [FootprintCache.Step]) -> PatchChoice.Way {

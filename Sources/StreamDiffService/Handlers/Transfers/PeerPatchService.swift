@@ -74,6 +74,7 @@ struct PeerPatchService: Sendable {
     }
     guard let content else { throw Fallback.unknownBase }
     return try await keeper.chain(
-      from: request.from, to: content, request.abilities, omitting: request.omitted, on: pool, judge)[0]
+      from: request.from, to: content, request.abilities, omitting: request.omitted,
+      isAwaited: request.isAwaited, on: pool, judge)[0]
   }
 }

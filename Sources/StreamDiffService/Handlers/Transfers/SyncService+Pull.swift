@@ -5,10 +5,12 @@ import StreamDiffStorage
 /// Serves clients that send a `PullRequest`.
 extension SyncService {
   /// Prepares the response to a client's request.
-  /// - Parameter part: what the client's exclusions leave of `source`.
+  /// - Parameters:
+  ///   - part: what the client's exclusions leave of `source`.
+  ///   - isCurrent: whether this member has confirmed that it has every acknowledged write.
   /// - Returns: the patches that lead from the client's root to `source`; none if the session has to compare.
   func answerPullRequest(
-    in hello: Hello, from source: ReplicaContent, part: some SyncContent,
+    in hello: Hello, from source: ReplicaContent, part: some SyncContent, isCurrent: Bool,
     _ transport: inout ServerSyncTransport,
     _ options: inout SyncOptions
   ) async throws -> [RootPatch] {
@@ -20,8 +22,8 @@ extension SyncService {
     var patches: [RootPatch] = []
     do {
       if let found = try await findPatches(
-        for: hello, request, to: source, part: part.tree.root, transport, options.tuning)
-      {
+        for: hello, request, to: source, part: part.tree.root, isCurrent: isCurrent, transport, options.tuning
+      ) {
         patches = found.patches
         response.patchSizes = patches.map { UInt64($0.byteCount) }
         (response.isPartial, response.fallback) = (found.isPartial, found.leavesRest ? .otherFiles : nil)
@@ -49,7 +51,7 @@ extension SyncService {
   /// - Returns: `nil` if the client takes no patches, needs a first copy, or is up to date.
   /// - Throws: `Fallback`, or a failure of the call.
   private func findPatches(
-    for hello: Hello, _ request: PullRequest, to source: ReplicaContent, part: Digest,
+    for hello: Hello, _ request: PullRequest, to source: ReplicaContent, part: Digest, isCurrent: Bool,
     _ transport: ServerSyncTransport, _ tuning: SessionTuning
   ) async throws -> PatchSearch.Found? {
     guard let root = hello.root, let keyspace = source.keyspace, !hello.keyspace.isHidden else { return nil }
@@ -62,12 +64,12 @@ extension SyncService {
     guard request.takesPatches, root != part, root != KeyspacePosition.empty.root else { return nil }
     guard tuning.settings.delta != .never else { throw Fallback.off }
     guard !hello.carriesDeadlines || source.deadlines == nil else { throw Fallback.deadlines }
-    var waiter = PatchWaiter(tuning.settings, targetBytes: source.tree.bytes)
+    var waiter = PatchWaiter(tuning.settings, follows: request.follows, targetBytes: source.tree.bytes)
     if request.takesSignsOfLife { waiter.sign = { try await transport.send(.rootPatch([])) } }
     if request.takesPartialPatches { waiter.measure = { try await transport.measureReceiver(tuning) } }
     var search = PatchSearch(
       keeper: keeper, content: source, keyspace: keyspace, request: request, exclusions: exclusions,
-      transport: transport, pool: pool, waiter: waiter)
+      transport: transport, pool: pool, isCurrent: isCurrent, waiter: waiter)
     var found: PatchSearch.Found?
     defer { keeper.counts.count(found?.patches ?? []) }
     found = try await search.run(from: root, isFiltered: part != source.tree.root)

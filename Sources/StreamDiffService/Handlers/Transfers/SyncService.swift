@@ -228,7 +228,8 @@ struct SyncService: Sendable {
     if hello.isPartial { transport.versionRoot = served.root }
     if hello.role == .receiver {
       return try await send(
-        hello, transport, meter, tuning, traces?.begin(peer: peer), from: view, queued: queued)
+        hello, transport, meter, tuning, traces?.begin(peer: peer), from: view, isCurrent: !isFixed,
+        queued: queued)
     }
     guard hello.isCompareOnly else { throw SnapshotRead.writeRefusal }
     let content = try ReplicaContent(view, keyspace: hello.keyspace)
@@ -241,7 +242,7 @@ struct SyncService: Sendable {
   /// - Parameter snapshot: `nil` for a repair, which reads the stored entries at its mark.
   private func send(
     _ hello: Hello, _ transport: ServerSyncTransport, _ meter: SyncMeter, _ tuning: SessionTuning,
-    _ trace: TraceFile?, from snapshot: StateView? = nil, queued: QueuedPull? = nil
+    _ trace: TraceFile?, from snapshot: StateView? = nil, isCurrent: Bool = false, queued: QueuedPull? = nil
   ) async throws {
     let view = try snapshot ?? replica.marked(hello.mark).view
     let pool = hello.mark > .zero ? background : pool
@@ -266,7 +267,8 @@ struct SyncService: Sendable {
     sent.hashesPacked = hello.pullRequest == nil
     sent.places = replica.store.usesPacks ? FilePlaces() : nil
     let part: any SyncSource = try await contentWithoutExcluded(hello, of: sent) ?? sent
-    let patches = try await answerPullRequest(in: hello, from: source, part: part, &transport, &options)
+    let patches = try await answerPullRequest(
+      in: hello, from: source, part: part, isCurrent: isCurrent, &transport, &options)
     if let queued { try await greetAndWait(queued, hello, source, &transport, options) }
     if !patches.isEmpty {
       let start = Int(transport.pullResponse?.start?.offset ?? 0)

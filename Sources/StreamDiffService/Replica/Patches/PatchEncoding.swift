@@ -30,6 +30,7 @@ struct PatchEncoding {
     guard try job.key != nil || addSelections(from: old, to: new) else { return }
     state.update { $0[running: job.id]?.key = key }
     try make(key, from: old, to: new)
+    if case .step(let index) = job.origin { return try save(key, at: index, from: old, to: new) }
     guard job.origin == .push, job.omitted.isEmpty,
       let patch = state.withLock({ $0.cache.chain(key, atMost: 1)?.first })
     else { return }
@@ -46,6 +47,16 @@ struct PatchEncoding {
     for abilities in older.sorted(by: { $0.rawValue > $1.rawValue })
     where !abilities.isSuperset(of: patch.needs) {
       try make(key.with(abilities), from: old, to: new, isCounted: false)
+    }
+  }
+
+  private func save(
+    _ key: RootPatchCache.Key, at index: LogIndex, from old: ReplicaContent, to new: ReplicaContent
+  ) throws {
+    guard let patch = state.withLock({ $0.cache.chain(key, atMost: 1)?.first }) else { return }
+    let link = SavedSteps.Link(patch: patch, footprint: try keeper.footprint(from: old, to: new))
+    do { try keeper.steps.save(link, at: index, in: job.keyspace.id) } catch is PatchFiles.NoSpace {
+      keeper.counts.skipped.add(1)
     }
   }
 

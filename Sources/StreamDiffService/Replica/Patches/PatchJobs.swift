@@ -5,7 +5,7 @@ import StreamDiffStorage
 struct PatchJob: Sendable {
   typealias Contents = @Sendable () throws -> (old: ReplicaContent, new: ReplicaContent)?
 
-  enum Origin: Sendable {
+  enum Origin: Equatable, Sendable {
     /// A receiver or a member has asked for this patch.
     case request
     /// A round of a mirror. Only this member has its contents.
@@ -14,6 +14,8 @@ struct PatchJob: Sendable {
     case push
     /// A publication or a tag's move that followers watch.
     case watch
+    /// The step of `PatchHistory` to the version that this entry has published.
+    case step(LogIndex)
   }
 
   let id: UInt64 = .random(in: 0 ... .max)
@@ -31,7 +33,8 @@ struct PatchJob: Sendable {
   var prospect: PatchProspect = PatchProspect()
   let contents: Contents
 
-  var lane: EncodingLane { EncodingLane(keyspace: keyspace.id, isPartial: !omitted.isEmpty) }
+  var lane: EncodingLane { EncodingLane(keyspace: keyspace.id, isPartial: !omitted.isEmpty, isStep: isStep) }
+  var isStep: Bool { if case .step = origin { true } else { false } }
 
   mutating func hurry() {
     due = min(due, .now)
@@ -90,17 +93,24 @@ struct PatchJobs: Sendable {
     }
   }
 
-  mutating func hurry(keyspace: UInt32) {
-    for index in waiting.indices where waiting[index].keyspace.id == keyspace { waiting[index].hurry() }
-    for index in running.indices where running[index].keyspace.id == keyspace { running[index].hurry() }
+  mutating func hurry(where isHurried: (PatchJob) -> Bool) {
+    for index in waiting.indices where isHurried(waiting[index]) { waiting[index].hurry() }
+    for index in running.indices where isHurried(running[index]) { running[index].hurry() }
   }
 
   /// - Returns: `false` if the queue is full.
   mutating func add(_ job: PatchJob) -> Bool {
-    if let key = job.key, cache.knows(key) || all.contains(where: { $0.key == key && !$0.isCancelled }) {
+    if job.isStep {
+      // It runs even if the cache has its patch, which it then saves.
+      if let index = waiting.firstIndex(where: { $0.origin == job.origin }) {
+        waiting[index].due = min(waiting[index].due, job.due)
+      }
+      if all.contains(where: { $0.origin == job.origin && !$0.isCancelled }) { return true }
+    } else if let key = job.key, cache.knows(key) || all.contains(where: { $0.key == key && !$0.isCancelled })
+    {
       return true
     }
-    let queued = waiting.indices.filter { waiting[$0].lane.isPartial == job.lane.isPartial }
+    let queued = waiting.indices.filter { waiting[$0].lane.sharesQueue(with: job.lane) }
     // Pushes in quick succession must not fill the queue.
     if queued.count >= EncodingLane.maximumWaiting / 2 { waiting[queued[0]].hurry() }
     guard queued.count < EncodingLane.maximumWaiting else { return false }

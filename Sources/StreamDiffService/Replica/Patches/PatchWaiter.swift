@@ -19,8 +19,8 @@ struct PatchWaiter {
   private var stalled: (steps: UInt64, looks: Int) = (0, 0)
 
   /// - Parameter settings: those with which the session would send.
-  init(_ settings: AdaptationSettings, targetBytes: Int) {
-    receiver = RootPatchWait.Receiver(settings)
+  init(_ settings: AdaptationSettings, follows: Bool, targetBytes: Int) {
+    receiver = RootPatchWait.Receiver(settings, follows: follows)
     self.targetBytes = targetBytes
   }
 
@@ -28,7 +28,11 @@ struct PatchWaiter {
   /// - Throws: `Fallback.slowEncoder` when comparing is quicker.
   mutating func judge(_ prospect: PatchProspect?, steps: UInt64) async throws {
     stalled = (steps, steps == stalled.steps ? stalled.looks + 1 : 0)
-    if !isWorthwhile(prospect), let measure = measure.take() { receiver = try await measure() }
+    if !isWorthwhile(prospect), let measure = measure.take() {
+      let wantedFewestBytes = receiver.wantsFewestBytes
+      receiver = try await measure()
+      if wantedFewestBytes { receiver.wantsFewestBytes = true }
+    }
     guard isWorthwhile(prospect), stalled.looks < Self.stalledLooks,
       sign != nil || .now - began < Self.longestSilence
     else { throw Fallback.slowEncoder }

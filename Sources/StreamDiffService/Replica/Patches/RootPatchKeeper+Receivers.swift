@@ -25,7 +25,7 @@ extension RootPatchKeeper {
   /// - Throws: `Fallback` if the receiver has to compare, and what `judge` throws.
   func chain(
     from root: Digest, to content: ReplicaContent, _ abilities: PatchAbilities,
-    omitting omitted: Set<[UInt8]> = [],
+    omitting omitted: Set<[UInt8]> = [], isAwaited: Bool = true,
     on pool: ReadPool, _ judge: Judge
   ) async throws -> [RootPatch] {
     guard let keyspace = content.keyspace else { throw Fallback.unknownBase }
@@ -42,12 +42,14 @@ extension RootPatchKeeper {
         try view.pinned(to: root, of: keyspace.name) ?? store.view().pinned(to: root, of: keyspace.name)
       }
       guard let old, old.keyspace(named: keyspace.name) == keyspace else { throw Fallback.unknownBase }
-      let job = PatchJob(keyspace: keyspace, origin: .request, key: key, omitted: omitted) {
+      let job = PatchJob(
+        keyspace: keyspace, origin: .request, key: key, omitted: omitted, isAwaited: isAwaited
+      ) {
         (try ReplicaContent(old, keyspace: keyspace.name), content)
       }
       if let refusal = add(job) { throw refusal }
     }
-    return try await wait(for: key, atMost: 1, judge)
+    return try await wait(for: key, atMost: 1, isAwaited: isAwaited, judge)
   }
 
   /// Patches of a keyspace without versions. A new one can be made only while the views of its push are still there.
@@ -128,7 +130,7 @@ extension RootPatchKeeper {
   {
     state.withLock { _ = $0.seenAbilities.insert(key.abilities) }
     if isAwaited { hurry(keyspace: key.keyspace) }
-    let result: Result<[RootPatch], Fallback> = try await wait(judge) { state in
+    let result: Result<[RootPatch], Fallback> = try await wait(isAwaited: isAwaited, judge) { state in
       if let chain = state.cache.chain(key, atMost: length) { return (.success(chain), []) }
       let jobs = state.jobs(towards: key, atMost: length)
       guard jobs.isEmpty else { return (nil, jobs) }
@@ -140,11 +142,17 @@ extension RootPatchKeeper {
   }
 
   /// - Parameter look: returns the value, or else the jobs for which it waits.
-  private func wait<Value: Sendable>(
-    _ judge: Judge, _ look: @escaping @Sendable (inout PatchJobs) -> (value: Value?, jobs: [PatchJob])
+  func wait<Value: Sendable>(
+    isAwaited: Bool = true, _ judge: Judge,
+    _ look: @escaping @Sendable (inout PatchJobs) -> (value: Value?, jobs: [PatchJob])
   ) async throws -> Value {
     if let value = state.withLock({ look(&$0).value }) { return value }
     while true {
+      // A step runs in the background, unless no other job makes what the receiver needs.
+      let awaited = isAwaited ? state.withLock { look(&$0).jobs.map { (id: $0.id, isStep: $0.isStep) } } : []
+      if !awaited.isEmpty, awaited.allSatisfy(\.isStep) {
+        hurry { job in awaited.contains { $0.id == job.id } }
+      }
       let value = try await withDeadline(.now + Self.waitPeriod) { [state] in
         try await state.waitUnlessCancelled { look(&$0).value }
       }

@@ -9,10 +9,10 @@ import Synchronization
 /// keeps neither files nor views. One thread starts the jobs, and each running job has a thread of its own.
 ///
 /// A push to an unversioned keyspace is encoded soon after its seal, so that its views can be released. Versions are encoded
-/// when followers watch or a receiver asks. A repair opens a new replica, and so starts with an empty cache.
+/// when followers watch or a receiver asks, and for `SavedSteps`. A repair opens a new replica, and so starts with an empty cache.
 final class RootPatchKeeper: Sendable {
   /// The time from a seal to its encoding, unless a receiver asks sooner. It lets the push finish first.
-  private static let delay = Duration.seconds(1)
+  static let delay = Duration.seconds(1)
   /// How often the disk is checked while there are views or files.
   private static let diskPeriod = Duration.seconds(1)
   /// How long pushes keep no views after the disk was short of space. A push that frees it may lift the disk above the
@@ -35,6 +35,7 @@ final class RootPatchKeeper: Sendable {
   let audience: Mutex<PatchAudience> = Mutex(PatchAudience())
   let started: ContinuousClock.Instant = .now
   let replica: SteppedReplica
+  let steps: SavedSteps
   private let pushes: PushViews
   private let logger: Logger
   private let files: PatchFiles
@@ -52,6 +53,7 @@ final class RootPatchKeeper: Sendable {
     files = PatchFiles(
       in: configuration.directory, limit: capacity > 0 ? configuration.patchDiskBytes : 0,
       freeBytes: freeBytes)
+    steps = SavedSteps(of: replica, in: configuration.directory, files: files)
     spool = SpoolSpace(home: configuration.directory, freeBytes: freeBytes)
     state = AsyncCondition(PatchJobs(cache: cache))
     guard capacity > 0, let started = WorkerThread("sd-patches", { self.run() }) else {
@@ -140,8 +142,13 @@ final class RootPatchKeeper: Sendable {
             try ReplicaContent(after, keyspace: keyspace.name)
           )
         })
-    case .droppedKeyspace:
+    case .changedVersions(let keyspace, let changes, let before, let after):
+      noteVersions(of: keyspace, changes, before: before, after: after)
+      bell.ring()
+    case .droppedKeyspace(let index):
       let kept = Set(store.keyspaces.map(\.id))
+      steps.remove { !kept.contains($0.keyspace) && !$0.isAhead(of: index) }
+      bell.ring()
       let former = state.update { state in
         state.cache.removeKeyspaces(except: kept)
         state.footprints.removeKeyspaces(except: kept)
@@ -164,9 +171,18 @@ final class RootPatchKeeper: Sendable {
     return refusal
   }
 
-  /// Lets the jobs of a keyspace start now, and run at full speed.
-  func hurry(keyspace: UInt32) {
-    state.withLock { $0.hurry(keyspace: keyspace) }
+  /// Removes the saved steps of a keyspace on this member.
+  func clearSteps(of keyspace: KeyspaceRecord) {
+    steps.remove { $0.keyspace == keyspace.id }
+    bell.ring()
+  }
+
+  /// Hurries the jobs of a keyspace, apart from its steps.
+  func hurry(keyspace: UInt32) { hurry { $0.keyspace.id == keyspace && !$0.isStep } }
+
+  /// Lets jobs start now, and run at full speed.
+  func hurry(where isHurried: (PatchJob) -> Bool) {
+    state.withLock { $0.hurry(where: isHurried) }
     bell.ring()
   }
 
@@ -185,7 +201,8 @@ final class RootPatchKeeper: Sendable {
         return true
       }
       for release in releases { release() }
-      guard !isStopped else { return }
+      steps.flush()
+      guard !isStopped else { return files.close() }
       if .now >= nextExpiry {
         pushes.expire(afterPeriods: Self.longestPush)
         nextExpiry = .now + Self.idlePeriod
@@ -271,7 +288,6 @@ final class RootPatchKeeper: Sendable {
     pushes.listen(nil)
     replica.whenDiskIsShort(nil)
     leader.set(nil)
-    files.removeAll()
     state.update { state in
       (state.waiting, state.isStopped) = ([], true)
       state.cancel { _ in true }

@@ -15,7 +15,7 @@ package struct PrivateDirectory: Sendable {
   /// - Returns: `nil` if it is missing, unreadable, too large, or another user's.
   package func read(_ name: Digest, limit: Int) -> [UInt8]? { Self.read(path(of: name), limit: limit) }
 
-  static func read(_ path: String, limit: Int) -> [UInt8]? {
+  package static func read(_ path: String, limit: Int) -> [UInt8]? {
     let descriptor = open(PathText.cString(path), O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC)
     guard descriptor >= 0 else { return nil }
     let file = OpenFile(owning: descriptor)
@@ -86,7 +86,7 @@ package struct PrivateDirectory: Sendable {
     return OpenFile(owning: descriptor)
   }
 
-  static func create(_ directory: String) -> Bool {
+  package static func create(_ directory: String) -> Bool {
     if PathText.exists(directory) { return true }
     let parent = PathText.split(directory).directory
     var status = stat()

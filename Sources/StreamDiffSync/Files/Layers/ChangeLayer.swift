@@ -40,7 +40,8 @@ struct ChangeLayer: Sendable {
 
   /// For each changed key, its encoded `Put`, or an empty value for a deletion. `nil` if there are no changes.
   fileprivate var index: SortedEntries?
-  fileprivate var files: [SpillFile] = []
+  /// `nil` for a file whose values later layers have all replaced.
+  fileprivate var files: [(spill: SpillFile, bytes: UInt64)?] = []
   /// Where the files are, and what later layers may still take there. `nil` before the first change.
   fileprivate(set) var place: SpoolSpace.Place?
 
@@ -56,6 +57,14 @@ struct ChangeLayer: Sendable {
     return layer
   }
 
+  /// Frees the disk space of the files that no change names. Each patch of a chain may rewrite a whole model.
+  mutating func releaseFiles(except used: Set<Int>) {
+    for number in files.indices where !used.contains(number) {
+      let freed = files[number].take()?.bytes ?? 0
+      place?.room += freed
+    }
+  }
+
   /// At most `limit` changes with `lower <= key < upper`, in key order.
   func changes(from lower: [UInt8], to upper: [UInt8]?, limit: Int) throws -> [Change] {
     try index?.entries(from: lower, to: upper, limit: limit).map { Change(key: $0.key, put: Put($0.value)) }
@@ -67,7 +76,9 @@ struct ChangeLayer: Sendable {
   /// Reads values that are adjacent in one file with one call, and checks them.
   func read(_ values: [(place: Spilled, bytes: Int)], _ visit: (Int, RawSpan) throws -> Void) throws {
     guard let first = values.first?.place else { return }
-    let spill = files[first.file]
+    guard let spill = files[first.file]?.spill else {
+      preconditionFailure("a file with values in use was released")
+    }
     let buffer = UnsafeMutableRawBufferPointer.allocate(
       byteCount: values.reduce(0) { $0 + $1.bytes }, alignment: 64)
     defer { buffer.deallocate() }
@@ -140,7 +151,8 @@ struct ChangeLayerWriter {
     let runs = (below.index.map { [$0.asRun] } ?? []) + sorter.runs
     let index = try SortedEntries(merging: runs, in: place.directory, blockBytes: ChangeLayer.indexBlockBytes)
     { _ in false }
-    return ChangeLayer(index: index, files: below.files + (values.map { [$0.spill] } ?? []), place: place)
+    return ChangeLayer(
+      index: index, files: below.files + (values.map { [($0.spill, $0.offset)] } ?? []), place: place)
   }
 
   private mutating func put(_ record: DigestRecord, at location: ChangeLayer.Location) throws {

@@ -46,11 +46,16 @@ package struct LayeredSource: SyncSource, DeltaBase {
     next.layer = layer
     var tree = base.tree
     var start: [UInt8]? = []
+    var usedFiles: Set<Int> = []
     while let lower = start {
       let page = try next.layer.changes(from: lower, to: nil, limit: SyncLimits.recordsPerRead)
-      for change in page { _ = tree.touch(change.key) }
+      for change in page {
+        _ = tree.touch(change.key)
+        if case .spilled(let place)? = change.put?.location { usedFiles.insert(place.file) }
+      }
       start = page.last.map { $0.key + [0] }
     }
+    next.layer.releaseFiles(except: usedFiles)
     _ = try tree.refresh(reading: &next)
     next.tree = tree
     return next

@@ -29,6 +29,15 @@ final class PushPatchSender: Sendable {
     }
   }
 
+  /// What a comparison with the receiver has found.
+  private struct Verdict: Sendable {
+    /// What it has compared; `nil` if it has found no slot.
+    var position: KeyspacePosition?
+    var renames: [Renames.Link] = []
+    /// `nil` unless the receiver retains the base as an earlier version.
+    var scope: VersionPatchScope?
+  }
+
   /// Bytes of the patch, and the size of the new values in them.
   private typealias Frame = (bytes: [UInt8], contentBytes: Int)
 
@@ -59,6 +68,7 @@ final class PushPatchSender: Sendable {
     offer.sparesOthers = options.sparesOthers
     offer.overwrites = options.overwrites
     offer.mayBePartial = kind == .directory
+    offer.mayUseVersion = true
     self.offer = offer
     self.base = base
     self.old = old
@@ -106,6 +116,7 @@ final class PushPatchSender: Sendable {
     -> Bool
   {
     var part: Part?
+    var verdict: Verdict?
     while true {
       switch base.action {
       case .ask:
@@ -113,11 +124,19 @@ final class PushPatchSender: Sendable {
         base.step(.answered(isWorthwhile: part != nil))
       case .judge(.base): base.step(try await judgeAgainstBase())
       case .judge(.receiver):
-        let (root, renames) = try await judgeAgainstReceiver()
-        part?.leaveToComparison(renames)
-        base.step(.judged(root: root, sparesEntries: false))
+        let found = try await judge(against: receiver)
+        verdict = found
+        part?.leaveToComparison(found.renames)
+        let isWhole = kind == .plain
+        base.step(
+          .judged(
+            root: found.position?.root, sparesEntries: isWhole && sparesEntries(of: found.position ?? .empty))
+        )
+      case .restore:
+        part = try await restore(after: verdict, at: receiver, over: transport)
+        base.step(.answered(isWorthwhile: part != nil))
       case .send:
-        part.map(report)
+        if kind == .directory { part.map(report) }
         return try await send(omitting: part?.omitted ?? [], to: receiver, over: transport, adaptation)
       case .call, .wait, .compare: return false
       }
@@ -173,10 +192,32 @@ final class PushPatchSender: Sendable {
       default: return try failure(error)
       }
     }
+    return .judged(root: old.tree.root, sparesEntries: sparesEntries(of: old.tree.position))
+  }
+
+  /// Whether the plan leaves entries of the compared content alone, which a whole patch would delete.
+  private func sparesEntries(of compared: KeyspacePosition) -> Bool {
     // The receiver knows no other reason to keep an entry, such as a key outside the prefix of another database.
-    let reachesSource = old.tree.count + progress.withLock(\.growth) == source.tree.count
-    return .judged(
-      root: old.tree.root, sparesEntries: !(offer.keepsExtra || offer.sparesOthers || reachesSource))
+    let reachesSource = compared.entries + progress.withLock(\.growth) == source.tree.count
+    return !(offer.keepsExtra || offer.sparesOthers || reachesSource)
+  }
+
+  /// Names the paths that the receiver takes from its earlier version.
+  /// - Returns: `nil` if a comparison is cheaper.
+  private func restore(after verdict: Verdict?, at receiver: Hello, over transport: any SyncTransport)
+    async throws -> Part?
+  {
+    guard let verdict, let scope = verdict.scope else { return nil }
+    let choice = try await pool.run { [self] in
+      try? scope.choose(
+        from: old, to: source, abilities: receiver.patchAbilities, renames: verdict.renames,
+        excluding: options.exclusions)
+    }
+    guard let choice else { return nil }
+    for question in PatchQuestion.about(choice.restored) {
+      try await transport.send(.rootPatch(question.encoded))
+    }
+    return Part(footprint: choice.changes, omitted: choice.omitted)
   }
 
   /// - Returns: `nil` if the files that the receiver has are not worth a patch.
@@ -221,20 +262,29 @@ final class PushPatchSender: Sendable {
   }
 
   /// Runs the deletion guard for the entire push, by a comparison with the receiver.
-  /// - Returns: the root that it has compared, or `nil` if it has found no slot, and the renames that it has found.
-  private func judgeAgainstReceiver() async throws -> (root: Digest?, renames: [Renames.Link]) {
+  private func judge(against receiver: Hello) async throws -> Verdict {
     var check = comparison()
     var settings = options.tuning.settings
     // Short keys, on every link.
     settings.delta = .always
     check.tuning = SessionTuning(settings)
-    check.onPlan = nil
-    let renames = Mutex<[Renames.Link]>([])
-    check.onRenames = { links in renames.withLock { $0 = links } }
-    let root = try await withThrowingTaskGroup(of: Digest?.self) { [check, base, source] group in
+    if receiver.draft == .resumed {
+      // The draft has passed the guard, and this call must not turn it on again.
+      check.deletionGuard = DeletionGuard()
+      check.deletionTally = nil
+      if check.deletions == .guarded { check.deletions = .allowed }
+    }
+    let verdict = Mutex(Verdict(scope: receiver.retainsBase ? VersionPatchScope(kind: kind) : nil))
+    check.onPlan = { [self] round, operations in
+      verdict.withLock { $0.scope?.add(operations) }
+      if kind == .plain { notePlan(operations, round: round) }
+    }
+    check.onRenames = { links in verdict.withLock { $0.renames = links } }
+    let position = try await withThrowingTaskGroup(of: KeyspacePosition?.self) {
+      [check, base, source] group in
       defer { group.cancelAll() }
       group.addTask {
-        try await base.receiver.compare(with: source, options: check).outcome.position.content.root
+        try await base.receiver.compare(with: source, options: check).outcome.position.content
       }
       group.addTask {
         repeat { try await Task.sleep(for: Self.slotWait) } while check.meter.peer != nil
@@ -242,7 +292,8 @@ final class PushPatchSender: Sendable {
       }
       return try await group.next() ?? nil
     }
-    return (root, renames.withLock { $0 })
+    verdict.withLock { $0.position = position }
+    return verdict.withLock { $0 }
   }
 
   /// The options of a session that finds what this one would change, and runs its deletion guard.
@@ -260,17 +311,20 @@ final class PushPatchSender: Sendable {
     return local
   }
 
+  /// Reports the operations that a whole patch will cause.
+  private func notePlan(_ operations: [PlannedOperation], round: Int) {
+    options.onPlan?(round, operations)
+    let deleted = operations.count { $0.change == .delete }
+    let created = operations.count { $0.change != .delete && $0.expectation == .absent }
+    progress.withLock { $0.growth += created - deleted }
+    guard options.onSend != nil else { return }
+    progress.withLock { $0.named += operations.filter { kind == .plain || DirectoryKey.isRecord($0.key) } }
+  }
+
   private func plan(against old: some SyncSource) async throws {
     var local = comparison()
     local.adaptToInProcessTransport()
-    local.onPlan = { [self] round, operations in
-      options.onPlan?(round, operations)
-      let deleted = operations.count { $0.change == .delete }
-      let created = operations.count { $0.change != .delete && $0.expectation == .absent }
-      progress.withLock { $0.growth += created - deleted }
-      guard options.onSend != nil else { return }
-      progress.withLock { $0.named += operations.filter { kind == .plain || DirectoryKey.isRecord($0.key) } }
-    }
+    local.onPlan = { [self] in notePlan($1, round: $0) }
     let receiving = SyncOptions(keyspace: options.keyspace, kind: kind, session: local.session)
     try await InProcessTransport.call { [pool] transport in
       let opening = try await transport.receive()

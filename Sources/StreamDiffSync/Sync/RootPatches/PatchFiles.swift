@@ -1,7 +1,8 @@
+import Glibc
 package import StreamDiffCore
 import Synchronization
 
-/// The files of large patches, within a disk budget. They have no names, so the end of the process removes them.
+/// The files of large patches, within a disk budget. Only saved ones have names, and outlast the process.
 ///
 /// Together they take at most `limit`, and no more than the space that they leave free. The file that was used least
 /// recently goes first, even if a receiver is still reading it. Calls block.
@@ -12,9 +13,19 @@ package final class PatchFiles: Sendable {
   }
 
   private struct Entry {
-    let spill: SpillFile
+    /// `nil` for a saved file that is opened for each read.
+    var spill: SpillFile?
+    var name: String?
     var bytes = 0
-    var lastUse: UInt64
+    var lastUse: UInt64 = 0
+
+    func removeName() { if let name { unlink(PathText.cString(name)) } }
+
+    func opened() throws -> SpillFile {
+      if let spill { return spill }
+      guard let name else { throw NoSpace() }
+      return try PatchFiles.open(name, flags: O_RDONLY)
+    }
   }
 
   private struct State {
@@ -30,11 +41,11 @@ package final class PatchFiles: Sendable {
     }
   }
 
-  /// Each file takes a descriptor.
+  /// Each open file takes a descriptor.
   private static let maximumFiles = 64
 
   private let directory: String?
-  private let limit: Int
+  package let limit: Int
   private let freeBytes: @Sendable () -> Int
   private let state = Mutex(State())
 
@@ -58,29 +69,78 @@ package final class PatchFiles: Sendable {
   /// Removes files until the rest fits the budget.
   package func trim() { shrink(to: budget) }
 
-  package func removeAll() { extendLifetime(state.withLock { exchange(&$0.entries, with: [:]) }) }
+  package func removeAll() {
+    for entry in state.withLock({ exchange(&$0.entries, with: [:]) }).values { entry.removeName() }
+  }
+
+  /// Releases all files. The saved ones stay on the disk.
+  package func close() { extendLifetime(state.withLock { exchange(&$0.entries, with: [:]) }) }
 
   private func shrink(to bytes: Int) {
     // Files are closed outside the lock, since that takes time.
     let removed = state.withLock { state in
       var removed: [Entry?] = []
-      while state.bytes > bytes || state.entries.count > Self.maximumFiles,
-        let oldest = state.entries.min(by: { $0.value.lastUse < $1.value.lastUse })
-      {
+      while state.bytes > bytes, let oldest = state.entries.min(by: { $0.value.lastUse < $1.value.lastUse }) {
         removed.append(state.entries.removeValue(forKey: oldest.key))
+      }
+      let open = state.entries.filter { $0.value.spill != nil }.sorted { $0.value.lastUse < $1.value.lastUse }
+      for (id, entry) in open.dropLast(Self.maximumFiles) {
+        if entry.name == nil {
+          removed.append(state.entries.removeValue(forKey: id))
+        } else {
+          state.entries[id]?.spill = nil
+        }
       }
       return removed
     }
-    extendLifetime(removed)
+    for entry in removed { entry?.removeName() }
   }
 
-  fileprivate func makeFile() throws -> File {
-    let spill = try SpillFile(in: directory)
-    return state.withLock { state in
+  fileprivate func makeFile() throws -> File { add(Entry(spill: try SpillFile(in: directory))) }
+
+  private func add(_ entry: Entry) -> File {
+    state.withLock { state in
       state.clock += 1
-      state.entries[state.clock] = Entry(spill: spill, lastUse: state.clock)
+      state.entries[state.clock] = entry
+      state.entries[state.clock]?.lastUse = state.clock
       return File(id: state.clock, owner: self)
     }
+  }
+
+  // MARK: Saved files
+
+  /// Keeps a patch under a name on the same disk. If it has a file here already, it takes no further space.
+  /// - Returns: the file, which stays for as long as the caller holds it, and after `close`.
+  package func save(_ patch: RootPatch, as name: String) throws -> any RootPatchFile {
+    if let file = patch.file as? File, file.link(as: name) { return file }
+    guard patch.byteCount <= budget else { throw NoSpace() }
+    let spill = try Self.open(name, flags: O_RDWR | O_CREAT | O_EXCL)
+    let file = add(Entry(spill: spill, name: name))
+    try patch.forEachPart(file.append)
+    // A failure shows when the checksum is verified.
+    _ = fdatasync(spill.file.descriptor)
+    extendLifetime(spill)
+    return file
+  }
+
+  /// Counts a file that an earlier process has saved.
+  package func adopt(_ name: String, byteCount: Int) -> any RootPatchFile {
+    add(Entry(name: name, bytes: byteCount))
+  }
+
+  /// Removes a name from the disk. Those who hold an open file of that name can still read it.
+  package func removeName(_ name: String) {
+    state.withLock { state in
+      guard let (id, entry) = state.entries.first(where: { $0.value.name == name }) else { return }
+      if entry.spill == nil { state.entries[id] = nil } else { state.entries[id]?.name = nil }
+    }
+    unlink(PathText.cString(name))
+  }
+
+  private static func open(_ name: String, flags: Int32) throws -> SpillFile {
+    let descriptor = Glibc.open(PathText.cString(name), flags | O_NOFOLLOW | O_CLOEXEC, 0o600)
+    guard descriptor >= 0 else { throw FileError.system("open", path: name) }
+    return SpillFile(OpenFile(owning: descriptor), path: name)
   }
 
   fileprivate final class File: RootPatchFile {
@@ -93,7 +153,22 @@ package final class PatchFiles: Sendable {
 
     var exists: Bool { owner.state.withLock { $0.entries[id] != nil } }
 
-    func remove() { extendLifetime(owner.state.withLock { $0.entries.removeValue(forKey: id) }) }
+    func remove() { owner.state.withLock { $0.entries.removeValue(forKey: id) }?.removeName() }
+
+    /// - Returns: `false` unless the file was made with O_TMPFILE, and has never had a name.
+    func link(as name: String) -> Bool {
+      guard let entry = owner.state.withLock({ $0.use(id) }), entry.name == nil, let file = entry.spill?.file
+      else { return false }
+      defer { extendLifetime(file) }
+      guard fdatasync(file.descriptor) == 0,
+        linkat(
+          AT_FDCWD, "/proc/self/fd/\(file.descriptor)", AT_FDCWD, PathText.cString(name), AT_SYMLINK_FOLLOW)
+          == 0
+      else { return false }
+      let isCounted = owner.state.withLock { ($0.entries[id]?.name = name) != nil }
+      if !isCounted { unlink(PathText.cString(name)) }
+      return isCounted
+    }
 
     func append(_ bytes: [UInt8]) throws {
       let budget = owner.budget
@@ -102,15 +177,15 @@ package final class PatchFiles: Sendable {
         state.entries[id]?.bytes += bytes.count
         return entry
       }
-      guard let entry else { throw NoSpace() }
+      guard let entry, let spill = entry.spill else { throw NoSpace() }
       owner.shrink(to: budget)
       try bytes.withUnsafeBytes {
-        try entry.spill.file.write($0, at: UInt64(entry.bytes), path: entry.spill.path)
+        try spill.file.write($0, at: UInt64(entry.bytes), path: spill.path)
       }
     }
 
     func read(_ range: Range<Int>) throws -> [UInt8] {
-      guard let spill = owner.state.withLock({ $0.use(id) })?.spill else { throw NoSpace() }
+      guard let spill = try owner.state.withLock({ $0.use(id) })?.opened() else { throw NoSpace() }
       var bytes = [UInt8](repeating: 0, count: range.count)
       let count = try bytes.withUnsafeMutableBytes {
         try spill.file.read(into: $0, at: UInt64(range.lowerBound), path: spill.path)

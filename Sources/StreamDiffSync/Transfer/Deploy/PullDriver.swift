@@ -32,6 +32,7 @@ package final class PullDriver: Sendable {
     (self.reporter, self.beforeRound) = (reporter, beforeRound)
     var options = options
     options.inputs += source.inputs
+    options.follows = source.following != nil
     options.claim = source.following == nil && options.lockWait > .zero ? DestinationClaim() : nil
     self.options = options
     site =

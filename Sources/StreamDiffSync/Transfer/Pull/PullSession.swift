@@ -170,6 +170,7 @@ final class PullSession: Sendable {
       return request
     }
     request.received = patches.position(over: base)
+    request.follows = options.follows
     request.takesPartialPatches = sink.kind == .directory
     request.answersQuestions = sink.kind == .directory && call.base == .entire
     return request

@@ -41,6 +41,8 @@ public struct PullOptions: Sendable {
   var updatedInputs: Set<[UInt8]> = []
   /// Set for the tree that will replace a deployment's current one.
   var deployed: DeployedContent?
+  /// Whether this pull is a round of a follower.
+  var follows: Bool = false
 
   public init(deletions: SyncOptions.Deletions = .guarded, exclude: [String] = [], isDryRun: Bool = false) {
     self.deletions = deletions
@@ -319,6 +321,7 @@ struct PullTransfer {
     sync.handshake = options.handshake
     sync.tuning = SessionTuning(requested: options.requestedSettings)
     sync.spool = sink.directory?.spool ?? .temporary
+    sync.follows = options.follows
     sync.exclusionsThere = rules.exclusions
     let session = PullSession(
       along: route, into: sink, rules, replacing: options.deployed, options: sync, assuming: assumption,

@@ -170,7 +170,11 @@ struct PushBases: Sendable {
     let (kept, record) = try await observer.show(.scan(check, as: .readingBase)) {
       await FileThreads.run { (memory.kept.content(asBaseOf: source.content, meter: check), memory.load()) }
     }
-    if let kept, kept.tree.root != source.tree.root, try await isCurrent(kept.tree.root) { return kept }
+    if let kept, kept.tree.root != source.tree.root || client.sendsPatches,
+      try await isCurrent(kept.tree.root)
+    {
+      return kept
+    }
     guard let record, record.root != source.tree.root else { throw Fallback.noKnownBase }
     let scan = ScanOptions(
       exclusions: exclusions, isArchive: format == .archive,

@@ -3,6 +3,10 @@ import Synchronization
 
 /// Connects the patch of a push with the server that receives it. The functions may block.
 package struct PushPatchHooks: Sendable {
+  package typealias OpenVersion = @Sendable () throws -> LayeredSource.Base
+
+  /// Finds a retained version with this root, unless the newest version has it.
+  package var earlierVersion: @Sendable (Digest) -> OpenVersion? = { _ in nil }
   /// Called before a patch is decoded. Its result, if any, gets the patch's origins before the first write.
   package var traceOrigins: @Sendable () -> (@Sendable (PatchOrigins) -> Void)? = { nil }
   /// The disk space that writes may still take, in bytes.
@@ -32,26 +36,33 @@ final class PushPatchDecoder: Sendable {
   private let base: LayeredSource.Base
   private let kind: KeyspaceKind
   private let root: Digest
+  /// Whether the entries that the patch deletes stay.
+  private let keepsEntries: Bool
   private let hooks: PushPatchHooks
   private let tracer: OriginTracer?
   private let decoder: PatchChainDecoder
   private let state = Mutex(State())
 
-  /// - Parameter isPartial: whether the patch may leave out files.
+  /// - Parameters:
+  ///   - start: what the patch reads in place of `base`, if it starts at an earlier version.
+  ///   - isPartial: whether the patch may leave out files.
   init(
-    base: LayeredSource.Base, kind: KeyspaceKind, leadingTo root: Digest, isPartial: Bool,
+    for offer: PatchOffer, base: LayeredSource.Base, startingAt start: LayeredSource? = nil,
+    kind: KeyspaceKind, leadingTo root: Digest, isPartial: Bool,
     hooks: PushPatchHooks
   ) {
     self.base = base
     self.kind = kind
     self.root = root
     self.hooks = hooks
-    tracer = hooks.traceOrigins().map { OriginTracer(in: hooks.spool, report: $0) }
+    keepsEntries = offer.keepsExtra || offer.sparesOthers
+    // The patches for followers can refer only to the present content.
+    tracer = start != nil ? nil : hooks.traceOrigins().map { OriginTracer(in: hooks.spool, report: $0) }
     var options = PatchChainDecoder.Options(
       timeLimit: IdleTimeout.serverSilence / 3, readsAhead: true, isPartial: isPartial, space: hooks.spool)
     if let tracer { options.trace = { tracer.noteRead(of: $0, $1) } }
     decoder = PatchChainDecoder(
-      over: LayeredSource(base), kind: kind, sizes: [PatchChainDecoder.unknownSize], options)
+      over: start ?? LayeredSource(base), kind: kind, sizes: [PatchChainDecoder.unknownSize], options)
   }
 
   /// Tells the sender which files the base has. Blocks.
@@ -76,13 +87,23 @@ final class PushPatchDecoder: Sendable {
     do { try state.spool?.append(part) } catch { state.spool = nil }
     guard decoder.isComplete else { return nil }
     let content = try decoder.finish(expecting: root)
-    // The local sender would have no round to seal, and the client waits for one.
-    guard content.tree.root != base.tree.root else {
+    guard try causesOperations(content) else {
       throw RootPatchError("none of its changes fits the keyspace")
     }
     tracer?.finish()
     hooks.verified(try? state.spool.take().flatMap { try reusablePatch(in: $0, leadingTo: content) })
     return content
+  }
+
+  /// Without operations the local sender has no round to seal, or an empty one, which tells the sink that the push is complete.
+  private func causesOperations(_ content: LayeredSource) throws -> Bool {
+    guard content.tree.root != base.tree.root else { return false }
+    guard keepsEntries, content.tree.root != root else { return true }
+    var hasPut = false
+    try content.forEachDifference { operations in
+      hasPut = hasPut || operations.contains { $0.change != .delete }
+    }
+    return hasPut
   }
 
   /// - Returns: `nil` unless the patch pays, and its header is the one that this server would have written.

@@ -7,8 +7,9 @@ import Synchronization
 ///     client ─ patch ─▶ decoder ─ layers ─▶ local sender ─ first round ─▶ receiving session
 ///        └──────────────── a comparison, or later rounds ─────────────────────────┘
 ///
-/// The patch is untrusted. It reads only the content that the session compares, and its root is checked before the first
-/// write. A partial patch brings only some files, as the first round of a comparison may. The local sender writes what the client would have, in the same order and with the same expectations, so
+/// The patch is untrusted. It reads only the content that the session compares, or a retained version of that keyspace, and its
+/// root is checked before the first write. A partial patch brings only some files, as the first round of a comparison may. The
+/// local sender writes what the client would have, in the same order and with the same expectations, so
 /// concurrent writes cause conflicts as usual. The client gets the acknowledgements and the seal, and runs any later round.
 final class PushPatchReceiver: Sendable {
   private enum Phase {
@@ -16,6 +17,8 @@ final class PushPatchReceiver: Sendable {
     case remote
     /// The session has accepted the offer, and the client asks which files it has.
     case answering(PushPatchDecoder)
+    /// The session has accepted the offer, and the client names the paths to take from an earlier version.
+    case restoring(RetainedBase)
     /// The session has accepted the offer.
     case decoding(PushPatchDecoder)
     case applying
@@ -25,6 +28,8 @@ final class PushPatchReceiver: Sendable {
     var phase = Phase.remote
     /// What the session compares. Released with its hello.
     var content: (any SyncContent)?
+    /// The version at which the offered patch starts. Released with the hello, too.
+    var version: PushPatchHooks.OpenVersion?
     /// The session's hello, which the local sender needs too.
     var hello: Hello?
     var hint = AdaptationHint()
@@ -67,7 +72,11 @@ final class PushPatchReceiver: Sendable {
     var options = options
     options.onOpen = { [onOpen = options.onOpen] content in
       try await onOpen?(content)
-      self.state.withLock { $0.content = content }
+      let version = try await self.earlierVersion(beside: content)
+      self.state.withLock { state in
+        state.content = content
+        state.version = version
+      }
     }
     try await withThrowingTaskGroup(of: Bool.self) { group in
       defer {
@@ -95,6 +104,13 @@ final class PushPatchReceiver: Sendable {
     fallback.map(hooks.compared)
   }
 
+  private func earlierVersion(beside content: any SyncContent) async throws -> PushPatchHooks.OpenVersion? {
+    guard let offer = sender.patchOffer, offer.mayUseVersion, offer.base != content.tree.root else {
+      return nil
+    }
+    return try await pool.run { [hooks] in hooks.earlierVersion(offer.base) }
+  }
+
   @Sendable private func readClient() async throws {
     defer { toReceiver.finish() }
     do {
@@ -114,6 +130,8 @@ final class PushPatchReceiver: Sendable {
       let answer = try await pool.run { try decoder.answer(question) }
       if question.isLast { state.withLock { $0.phase = .decoding(decoder) } }
       try await remote.send(.rootPatch(answer))
+    case (.rootPatch(let bytes), .restoring(let base)):
+      try await restore(try PatchQuestion(decoding: bytes), from: base)
     case (.rootPatch(let bytes), .decoding(let decoder)):
       try await decode(try PatchStream.part(in: bytes, meter: options.meter), with: decoder)
     // These parts have left before the refusal arrived.
@@ -127,6 +145,23 @@ final class PushPatchReceiver: Sendable {
     }
   }
 
+  private func restore(_ question: PatchQuestion, from base: RetainedBase) async throws {
+    do {
+      try base.add(question)
+      guard question.isLast, let offer = sender.patchOffer, let root = sender.root else { return }
+      state.withLock { $0.isWorking = true }
+      let decoder = try await pool.run { [hooks] in
+        try base.makeDecoder(for: offer, leadingTo: root, hooks: hooks)
+      }
+      state.withLock { state in
+        state.phase = .decoding(decoder)
+        state.isWorking = false
+      }
+    } catch {
+      try await refuse(error)
+    }
+  }
+
   private func decode(_ part: [UInt8], with decoder: PushPatchDecoder) async throws {
     state.withLock { $0.isWorking = true }
     do {
@@ -136,13 +171,18 @@ final class PushPatchReceiver: Sendable {
       state.withLock { $0.phase = .applying }
       await decoded.put(content)
     } catch {
-      try Task.checkCancellation()
-      hooks.refused(error)
-      state.withLock {
-        ($0.phase, $0.isWorking, $0.fallback) = (.remote, false, error is NoSpoolSpace ? .noSpace : .failed)
-      }
-      try await remote.send(.rootPatch(Array("\(error)".utf8)))
+      try await refuse(error)
     }
+  }
+
+  /// Tells the client to compare instead.
+  private func refuse(_ error: any Error) async throws {
+    try Task.checkCancellation()
+    hooks.refused(error)
+    state.withLock {
+      ($0.phase, $0.isWorking, $0.fallback) = (.remote, false, error is NoSpoolSpace ? .noSpace : .failed)
+    }
+    try await remote.send(.rootPatch(Array("\(error)".utf8)))
   }
 
   @Sendable private func runLocalSender() async throws {
@@ -208,15 +248,20 @@ extension PushPatchReceiver: SyncTransport {
   /// Accepts the offer in the session's hello, if it can.
   private func answer(with hello: Hello) -> Hello {
     var hello = hello
-    let content = state.withLock { $0.content.take() }
+    let (content, version) = state.withLock { ($0.content.take(), $0.version.take()) }
+    hello.retainsBase = version != nil
     if hello.canTakePatch(from: sender), let base = content as? LayeredSource.Base, let kind = options.kind,
       let root = sender.root, let offer = sender.patchOffer
     {
       (hello.takesPatch, hello.patchAbilities) = (true, .all)
-      let isPartial = !hello.isAtBase(of: offer)
-      let decoder = PushPatchDecoder(
-        base: base, kind: kind, leadingTo: root, isPartial: isPartial, hooks: hooks)
-      state.withLock { $0.phase = isPartial ? .answering(decoder) : .decoding(decoder) }
+      if let version {
+        state.withLock { $0.phase = .restoring(RetainedBase(version, beside: base, kind: kind)) }
+      } else {
+        let isPartial = !hello.isAtBase(of: offer)
+        let decoder = PushPatchDecoder(
+          for: offer, base: base, kind: kind, leadingTo: root, isPartial: isPartial, hooks: hooks)
+        state.withLock { $0.phase = isPartial ? .answering(decoder) : .decoding(decoder) }
+      }
     } else {
       state.withLock {
         $0.fallback = hello.deadlines == nil && !sender.carriesDeadlines ? .unknownBase : .deadlines

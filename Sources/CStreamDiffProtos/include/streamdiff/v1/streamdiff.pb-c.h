@@ -539,9 +539,9 @@ struct  Streamdiff__V1__Hello
  * With `may_be_partial`, a directory that is at another root, or is a resumed draft, accepts the offer too. The sender then
  * asks questions, as under PullRequest, up to one that is marked as the last. Its patch leaves out the paths at which the
  * receiver has something else, and the next round compares them.
- * With `may_use_version`, a receiver that has `base_root` as an earlier version says Hello.retains_base. A plain keyspace decodes
- * the whole patch over that version. A directory first takes each path that the questions name from that version, or
- * removes it if the version lacks it, and then decodes the patch. The questions name at most 262,144 paths.
+ * With `may_use_version`, a receiver that has `base_root` as an earlier version says Hello.retains_base. The sender's
+ * questions then name up to 262,144 paths, and get no answers. The receiver decodes the patch over its content, with these
+ * paths as that version has or lacks them. A plain keyspace gets one empty question, and decodes over the whole version.
  */
 struct  Streamdiff__V1__PatchOffer
 {
