@@ -144,7 +144,7 @@ struct Serve: AsyncParsableCommand {
     @Option(
       parsing: .unconditional,
       help: ArgumentHelp(
-        "Disk space for large patches (4GiB). They take at most half of the free space above the disk floor.",
+        "Disk space for large patches, and for those of forgotten versions (4GiB). They take at most half of the free space above the disk floor.",
         valueName: "bytes"))
     var patchDisk: ByteSize?
 

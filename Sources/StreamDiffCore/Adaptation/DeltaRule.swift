@@ -8,7 +8,7 @@ struct DeltaRule: Sendable {
   private static let distantProxiedRTT = Duration.milliseconds(10)
 
   /// The rate below which fewer bytes count more than time: 100 Mbit/s, and a margin for the error of a measurement.
-  private static let savingRate: Double = 16e6
+  static let savingRate: Double = 16e6
   /// The rate below which a high level pays for compressing literals against their blocks.
   private static let strongPackingRate = 1e6
   /// The rate assumed for a distant link that was never full.

@@ -27,6 +27,9 @@ struct EncodingSelector: Sendable {
   static let minimumRatio = 1.01
   /// The ratio from which data has clearly shrunk. Keys and lists alone shrink a transfer by less.
   static let shrinkingRatio: Double = 1.1
+  /// Plain bytes per second from which a sender is not short of processor time. It may then use the levels below 1 on a link
+  /// that seems slow, because data that shrinks very well would otherwise never show a faster link.
+  static let unstarvedRate: Double = 32e6
   /// Share of the time below which encoding is not worth saving.
   static let minimumWork = 0.2
   /// Share of the time spent waiting above which source or receiver are the limit.
@@ -142,12 +145,16 @@ struct EncodingSelector: Sendable {
   }
 
   /// The weakest encoding that a slow link gets. It also holds while a transfer that has shrunk passes data that does not:
-  /// level 1 costs little there, and a change back would come megabytes late.
+  /// zstd costs little there, and a change back would come megabytes late.
   private func floor(_ bounds: AdaptationBounds) -> ChunkEncoding? {
-    let floor = bounds.clamped(ChunkEncoding(codec: .zstd, level: 1))
-    guard bounds.savesBytes, floor.codec == .zstd, profile.isMeasured else { return nil }
-    let ratio = max(sent.plain / max(1, sent.payload), profile.estimate(floor).ratio)
-    return ratio >= Self.shrinkingRatio ? floor : nil
+    let usual = bounds.clamped(ChunkEncoding(codec: .zstd, level: 1))
+    guard bounds.savesBytes, usual.codec == .zstd, profile.isMeasured,
+      max(sent.plain / max(1, sent.payload), profile.estimate(usual).ratio) >= Self.shrinkingRatio
+    else { return nil }
+    guard sent.plain >= Self.unstarvedRate * last.seconds else { return usual }
+    // A link that carries almost the limit without being full is a faster one.
+    guard network.certain < DeltaRule.savingRate else { return nil }
+    return bounds.clamped(ChunkEncoding(codec: .zstd, level: bounds.levels.lowerBound))
   }
 
   private mutating func measure(_ observation: Observation, over length: Duration) {

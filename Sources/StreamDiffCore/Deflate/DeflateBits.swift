@@ -3,8 +3,8 @@ extension Span<UInt8> {
   @inline(__always)
   func bits(at offset: Int) -> Int {
     let start = offset >> 3
-    guard start + 8 <= count else { return lastBytes(from: start) &>> (offset & 7) }
-    return Int(littleEndian: unsafe bytes.unsafeLoadUnaligned(fromByteOffset: start, as: Int.self))
+    guard start >= 0, start &+ 8 <= count else { return lastBytes(from: start) &>> (offset & 7) }
+    return Int(littleEndian: unsafe bytes.unsafeLoadUnaligned(fromUncheckedByteOffset: start, as: Int.self))
       &>> (offset & 7)
   }
 

@@ -9,6 +9,7 @@ package enum DeflateFrame {
   package struct Content: Sendable {
     /// The bytes of the data that are Huffman blocks.
     package let codedBytes: Int
+    fileprivate let isMostlyCoded: Bool
     fileprivate let text: [UInt8]
     fileprivate let leadBytes: Int
     fileprivate let fingerprints: [UInt64]
@@ -38,8 +39,12 @@ package enum DeflateFrame {
       text = tokens.text
       leadBytes = input.count - data.count
       codedBytes = tokens.blocks.reduce(0) { $0 + $1.bits.count } / 8
-      fingerprints = tokens.blocks.flatMap(tokens.fingerprints)
+      isMostlyCoded = codedBytes >= data.count / 2
+      fingerprints = tokens.fingerprints
     }
+
+    /// The zstd level at which to try the data as it is. A high one finds little more in Huffman codes.
+    package func trialLevel(for level: Int32) -> Int32 { isMostlyCoded ? min(level, 3) : level }
 
     /// Whether a deflate frame can be clearly smaller than another frame of this size.
     package func mayImprove(on otherBytes: Int) -> Bool {
@@ -71,7 +76,7 @@ package enum DeflateFrame {
   {
     guard !runs.isEmpty, runs.count <= maximumRuns else { return (nil, content.fingerprints) }
     let old = DeflateTokens(searching: prefix, runs: runs)
-    let known = Set(old.blocks.flatMap(old.fingerprints))
+    let known = Set(old.fingerprints)
     let missed = content.fingerprints.filter { !known.contains($0) }
     let count = content.fingerprints.count
     guard count - missed.count >= count / fingerprintsPerMatch else { return (nil, missed) }
@@ -80,6 +85,8 @@ package enum DeflateFrame {
     writer.append(ascending: old.entries)
     writer.append(content.leadBytes)
     writer.append(content.text.count)
+    // There are half as many tokens again as bytes, and a high level spends most of its time on indexing the old ones.
+    let level = content.isMostlyCoded ? min(level, max(3, level - 4)) : level
     let body = try DenseCodec.compress(
       content.text, prefix: old.text, level: level, isThorough: level < 6, abilities: .denseFrames)
     return (writer.bytes + body.bytes, missed)

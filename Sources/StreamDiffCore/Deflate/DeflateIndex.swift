@@ -96,6 +96,8 @@ package struct DeflateIndex: Sendable {
 }
 
 extension DeflateTokens {
+  var fingerprints: [UInt64] { blocks.flatMap(fingerprints(of:)) }
+
   /// Hashes of 16 bytes each, at about every 256th byte of a block's tokens. The bytes themselves choose the places, so equal
   /// tokens have equal fingerprints wherever they are.
   func fingerprints(of block: Block) -> [UInt64] {

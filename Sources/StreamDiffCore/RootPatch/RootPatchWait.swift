@@ -4,13 +4,16 @@ package struct RootPatchWait: Sendable {
   package struct Receiver: Hashable, Sendable {
     /// Bytes per second on its link. Until that is measured, 200 Mbit/s are assumed.
     package var linkRate: Double = 25e6
-    /// Whether it follows the keyspace, or runs with `--delta always`.
+    /// Whether it runs with `--delta always`.
     package var wantsFewestBytes: Bool = false
+    /// Whether it follows the keyspace, so that no person waits for it.
+    package var follows: Bool = false
 
     package init() {}
 
     package init(_ settings: AdaptationSettings, follows: Bool = false) {
-      wantsFewestBytes = follows || settings.delta == .always
+      self.follows = follows
+      wantsFewestBytes = settings.delta == .always
       if let limit = settings.rateMax?.bytesPerSecond, limit > 0 { linkRate = min(linkRate, Double(limit)) }
     }
   }
@@ -19,6 +22,8 @@ package struct RootPatchWait: Sendable {
   package static let usual: Duration = .seconds(5)
   /// Bytes per second of CPU time at which a comparison reads and compresses new content.
   private static let comparisonRate: Double = 100e6
+  /// At 100 Mbit/s and below, a second of traffic counts as so many seconds of waiting.
+  private static let slowLinkWeight: Double = 4
   /// The time over which the encoder's speed is measured before it counts.
   private static let observation: Duration = .milliseconds(500)
 
@@ -43,11 +48,13 @@ package struct RootPatchWait: Sendable {
     guard let first, progress.content > first.content, now - first.time >= Self.observation else {
       return true
     }
+    if receiver.wantsFewestBytes, progress.output <= progress.unaided / 2 { return true }
     let whole = progress.scaled(toContent: putBytes)
-    // The first files may be new ones, so the rest gets the benefit of the doubt.
-    if receiver.wantsFewestBytes, progress.output <= whole.unaided / 2 { return true }
+    // The first files may be new ones, so a follower waits for as long as the whole patch can still save half.
+    if receiver.follows, progress.output <= whole.unaided / 2 { return true }
+    let weight = receiver.linkRate < DeltaRule.savingRate ? Self.slowLinkWeight : 1
     let gain =
-      Self.usual.seconds + Double(max(0, whole.unaided - whole.output)) / receiver.linkRate
+      Self.usual.seconds + weight * Double(max(0, whole.unaided - whole.output)) / receiver.linkRate
       + Double(putBytes) / (Self.comparisonRate * share)
     let rate = Double(progress.content - first.content) / (now - first.time).seconds
     return Double(putBytes - progress.content) <= rate * gain
@@ -56,6 +63,7 @@ package struct RootPatchWait: Sendable {
   /// Whether to wait for an encoding that has not begun, because others come first.
   /// - Parameter targetBytes: the size of the new content, which bounds what a comparison sends.
   package static func isWorthQueueing(for receiver: Receiver, targetBytes: Int, waited: Duration) -> Bool {
-    receiver.wantsFewestBytes || waited < usual + .seconds(Double(targetBytes) / receiver.linkRate)
+    receiver.wantsFewestBytes || receiver.follows
+      || waited < usual + .seconds(Double(targetBytes) / receiver.linkRate)
   }
 }

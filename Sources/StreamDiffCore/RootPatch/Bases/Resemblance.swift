@@ -52,3 +52,32 @@ package struct Resemblance: Sendable {
     }
   }
 }
+
+/// The same for a file with deflate streams, in which an edit changes all later bytes but few tokens.
+package struct DeflateResemblance: Sendable {
+  /// The number of changed pieces that are compared. Each takes about 20 ms.
+  package static let probes: Int = 8
+  /// How far the parts reach on each side of a piece. The new one then has a block's header.
+  private static let margin: (new: Int, old: Int) = (96 << 10, 1 << 20)
+
+  /// The parts of the two files to read.
+  package let newWindow: Range<Int>
+  package let oldWindow: Range<Int>
+
+  /// - Parameter offset: the piece's place in the new file.
+  package init(at offset: Int, newSize: Int, oldSize: Int) {
+    let aligned = Int(Double(offset) / Double(max(1, newSize)) * Double(oldSize))
+    newWindow = (offset - Self.margin.new..<offset + Self.margin.new).clamped(to: 0..<newSize)
+    oldWindow = (aligned - Self.margin.old..<aligned + Self.margin.old).clamped(to: 0..<oldSize)
+  }
+
+  /// Whether the old part has a quarter of the new part's tokens, without having its very bytes in their place.
+  package func holds(between new: [UInt8], and old: [UInt8]) -> Bool {
+    guard !old.dropFirst(max(0, newWindow.lowerBound - oldWindow.lowerBound)).starts(with: new) else {
+      return false
+    }
+    let wanted = DeflateTokens(searching: new, runs: [new.indices]).fingerprints
+    let known = Set(DeflateTokens(searching: old, runs: [old.indices]).fingerprints)
+    return 4 * wanted.count(where: known.contains) > wanted.count
+  }
+}

@@ -29,9 +29,9 @@ struct PatchWaiter {
   mutating func judge(_ prospect: PatchProspect?, steps: UInt64) async throws {
     stalled = (steps, steps == stalled.steps ? stalled.looks + 1 : 0)
     if !isWorthwhile(prospect), let measure = measure.take() {
-      let wantedFewestBytes = receiver.wantsFewestBytes
-      receiver = try await measure()
-      if wantedFewestBytes { receiver.wantsFewestBytes = true }
+      var measured = try await measure()
+      measured.follows = receiver.follows
+      receiver = measured
     }
     guard isWorthwhile(prospect), stalled.looks < Self.stalledLooks,
       sign != nil || .now - began < Self.longestSilence

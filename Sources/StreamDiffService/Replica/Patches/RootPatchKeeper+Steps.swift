@@ -1,9 +1,10 @@
 import StreamDiffCore
+import StreamDiffReplica
 import StreamDiffStorage
 
 /// Keeps the patches between consecutive versions, and finds them for receivers whose version is forgotten.
 extension RootPatchKeeper {
-  /// Runs on the apply thread, so that a withdrawal has cleared the steps before any read can see it.
+  /// Runs on the apply thread, so that a withdrawal has cleared the steps before it is acknowledged.
   func noteVersions(
     of keyspace: KeyspaceRecord, _ changes: [PatchHistory.Change], before: StateView?, after: StateView?
   ) {
@@ -13,9 +14,10 @@ extension RootPatchKeeper {
     else { return clearSteps(of: keyspace) }
     for (old, new) in steps.apply(changes, in: keyspace.id, from: former, to: present) {
       let key = RootPatchCache.Key(keyspace: keyspace.id, from: old.root, to: new.root)
-      // A restart would lose the step of a forgotten version. Any other encoding lets the rollout begin first.
-      let isUrgent =
-        !present.records.contains { $0.number == old.number } || state.withLock { $0.cache.knows(key) }
+      // A restart would lose the step of a forgotten version. Any other encoding lets a rollout begin first.
+      let isForgotten = !present.records.contains { $0.number == old.number }
+      let isWatched = replica.changes.withBuffer { $0.watchers(of: keyspace.name) } > 0
+      let isUrgent = isForgotten || !isWatched || state.withLock { $0.cache.knows(key) }
       let due = ContinuousClock.now + (isUrgent ? .zero : Self.delay)
       add(
         PatchJob(keyspace: keyspace, origin: .step(new.index), key: key, due: due, isAwaited: false) {

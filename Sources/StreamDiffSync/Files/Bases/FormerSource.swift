@@ -124,6 +124,11 @@ struct FormerSource: Sendable {
     let edits = probes.count { (try? isEdit($0, in: new, of: old, removed: removed)) == true }
     var share = Double(edits) / Double(probes.count)
     if share < 0.5 {
+      let few = Self.spread(DeflateResemblance.probes, over: pieces)
+      let streams = few.count { (try? isEditedStream($0, in: new, of: old, removed: removed)) == true }
+      share = max(share, Double(streams) / Double(few.count))
+    }
+    if share < 0.5 {
       share = max(share, movedShare(of: pieces, in: new, changes, among: record.largeFiles, of: old))
     }
     var changes = changes
@@ -139,18 +144,41 @@ struct FormerSource: Sendable {
     return location
   }
 
-  /// Compares a piece with the old file of the same path, or else with the removed file of the nearest size.
-  private func isEdit(
-    _ changed: ChangedPiece, in new: RootedDirectory, of old: RootedDirectory, removed: [SourceRecord.File]
-  ) throws -> Bool {
+  /// The old file of the same path, or else the removed file of the nearest size.
+  private func origin(of changed: ChangedPiece, in old: RootedDirectory, removed: [SourceRecord.File]) throws
+    -> OpenFile?
+  {
     let path = changed.entry.path
     let size = changed.entry.file?.size ?? 0
     func distance(_ file: SourceRecord.File) -> UInt64 { max(file.size, size) - min(file.size, size) }
     let hasSamePath = record.fileName.map { $0 == path } ?? ((try? old.status(of: path)) != nil)
-    guard let origin = hasSamePath ? path : removed.min(by: { distance($0) < distance($1) })?.path else {
-      return false
+    let origin = hasSamePath ? path : removed.min(by: { distance($0) < distance($1) })?.path
+    return try origin.map { try old.file($0) }
+  }
+
+  private func isEditedStream(
+    _ changed: ChangedPiece, in new: RootedDirectory, of old: RootedDirectory, removed: [SourceRecord.File]
+  ) throws -> Bool {
+    let file = try new.file(changed.entry.path)
+    let whole = 0..<Int(changed.entry.file?.size ?? 0)
+    let hasStreams = try DeflateContainer.hasStreams(
+      head: Self.read(whole.prefix(FastCDC.average), of: file)[...]
+    ) {
+      try Self.read(whole.suffix(FastCDC.average), of: file)
     }
-    let file = try old.file(origin)
+    guard hasStreams, let origin = try origin(of: changed, in: old, removed: removed) else { return false }
+    let resemblance = DeflateResemblance(
+      at: changed.place.lowerBound, newSize: whole.count, oldSize: Int(try origin.status(path: "").st_size))
+    return try resemblance.holds(
+      between: Self.read(resemblance.newWindow, of: file), and: Self.read(resemblance.oldWindow, of: origin))
+  }
+
+  private func isEdit(
+    _ changed: ChangedPiece, in new: RootedDirectory, of old: RootedDirectory, removed: [SourceRecord.File]
+  ) throws -> Bool {
+    guard let file = try origin(of: changed, in: old, removed: removed) else { return false }
+    let path = changed.entry.path
+    let size = changed.entry.file?.size ?? 0
     let place = changed.place
     let resemblance = Resemblance(
       of: place, newSize: Int(size), oldSize: Int(try file.status(path: "").st_size))

@@ -28,13 +28,16 @@ struct FramePacker {
     fileprivate let deflateRuns: [Range<Int>]
 
     func pack(_ data: [UInt8], _ deflate: DeflateFrame.Content?, level: Int32) throws(CodecError) -> Packed {
-      var plain = try pack(data, level: level)
-      guard let deflate, deflate.mayImprove(on: plain.bytes.count) else { return plain }
-      let (frame, missed) = try DeflateFrame.compress(
-        deflate, prefix: prefix, runs: deflateRuns, level: level)
-      plain.missed = missed
+      guard let deflate else { return try pack(data, level: level) }
+      let trialLevel = deflate.trialLevel(for: level)
+      let plain = try pack(data, level: trialLevel)
+      let (frame, missed) =
+        deflate.mayImprove(on: plain.bytes.count)
+        ? try DeflateFrame.compress(deflate, prefix: prefix, runs: deflateRuns, level: level) : (nil, [])
       guard let frame, DeflateFrame.isClearlySmaller(frame.count, than: plain.bytes.count) else {
-        return plain
+        var packed = trialLevel == level ? plain : try pack(data, level: level)
+        packed.missed = missed
+        return packed
       }
       return Packed(
         references: references,
