@@ -288,6 +288,8 @@ CHECKS = [
     *for_releases(V0_4, V0_4, ("intervals, gates and scoped roles", mixed_reports.check_fleet_features, (OLD, NEW))),
     *for_releases(V0_5, V0_5, ("the way back in either release", mixed_deployments.check_way_back, (OLD, NEW))),
     *for_releases(V0_5, V0_5, ("shared reports and retries", mixed_reports.check_shared_reports, (OLD, NEW))),
+    *for_releases(V0_5, V0_5, ("deflate frames and held pieces", mixed_patches.check_deflate, (OLD, NEW))),
+    *for_releases(V0_5, V0_5, ("saved patches across a downgrade", mixed_patches.check_saved_steps, (OLD, NEW))),
     *for_releases(V0_4, V0_4, ("data formats 9 and 10", check_history_in_packs, (OLD,))),
     *for_releases(V0_4, V0_4, ("patches after mishaps", mixed_patches.check_mishaps, (OLD, NEW))),
     *for_releases(V0_4, V0_4, ("patches of models", mixed_patches.check_models, (OLD, NEW))),

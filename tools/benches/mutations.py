@@ -618,7 +618,7 @@ ROUTE_RULES = [
     ("a pull's attempts have no bound", "PullRoute", "return attempts <= Self.maximumAttempts", "return true"),
     ("a scratch tree stands in for the current one", "PullRoute", "if destination.isScratchTree, clearance == nil {", "if attempts < 0 {"),
     ("a partial patch leaves without a verdict", "PushRoute", "receiver?.draft == .resumed ? .send : .judge(.receiver)", ".send"),
-    ("a verdict about other content lets a patch leave", "PushRoute", "root != receiver?.root ?", "root == nil ?"),
+    ("a verdict about other content lets a patch leave", "PushRoute", "root == receiver?.root || isResumed", "root != nil || isResumed"),
     ("a push's attempts have no bound", "PushRoute", " && attempts < Self.maximumAttempts", ""),
     ("a stranger gets a chain", "PatchChoice", "$0.steps == 1 ?", "$0.steps >= 1 ?"),
 ]  # fmt: skip

@@ -77,6 +77,19 @@ struct SweepTests {
     }
   }
 
+  @Test("at 100 Mbit/s a sender that is short of processor time still uses level 1") func starved() {
+    for seed in Self.seeds(20) {
+      var now = VirtualTransfer.Conditions()
+      now.rtt = 0.02
+      now.rate = 12.5e6
+      now.processor = 0.01
+      var transfer = VirtualTransfer(seed: seed)
+      _ = transfer.run(now, seconds: 20, settle: 0)
+      let weak = transfer.decisions.map(\.settings.encoding).first { $0.codec != .zstd || $0.level < 1 }
+      #expect(weak == nil, "seed \(seed)")
+    }
+  }
+
   @Test("incompressible data is sent without a codec, on any link")
   func incompressible() {
     for seed in Self.seeds(60) {

@@ -76,7 +76,10 @@ import Testing
     ([0b101_001, 0], "5 bytes are announced"),
     ([0b101, 0, 0], "is no piece"),
     ([0b101, 9, 0], "is no piece"),
-    ([0b111], "unknown instruction"),
+    ([0b10_111], "unknown instruction"),
+    ([0b1_111, 0, 0], "piece 0 is not held"),
+    ([0b1_111, 1, 0], "piece -1 is not held"),
+    ([0xa2, 6, 0, 0b111, 0], "too many or too large"),
     ([0b1_010], "truncated"),
     ([0, 0], "trailing bytes"),
     // All 100 blocks, 25 times.

@@ -54,6 +54,17 @@ import Testing
     #expect(plain.deltaRefinement(changedBytes: 0).packingLevel == nil)
   }
 
+  @Test(
+    "at 100 Mbit/s, and on a distant link that was never full, deltas are fine and never pause",
+    arguments: [0, 12_500_000])
+  func savingBytes(rate: UInt64) throws {
+    let slow = try controller(rtt: .milliseconds(20), rate: rate)
+    #expect(slow.leastDeltaShare == 0)
+    #expect(
+      slow.deltaRefinement(changedBytes: 40 << 20) == DeltaRefinement(packingLevel: 3, usesTwoSizes: true))
+    #expect(try controller(rtt: .milliseconds(20), rate: 25_000_000).leastDeltaShare >= 0.5)
+  }
+
   @Test("settings overrule the link")
   func settings() throws {
     #expect(try effort(rtt: .microseconds(30), ("rate-max", "20Mbit")) == .whileMatching)

@@ -21,6 +21,8 @@ import Testing
     arguments: [
       // The encoder's and the link's MB/s, and the patch's share of the compressed content in percent.
       (100.0, 25.0, 1, true), (5, 25, 1, false), (5, 1, 1, true), (5, 1, 95, false), (150, 1000, 95, true),
+      // At 100 Mbit/s the saved bytes are worth a longer wait, but not any.
+      (10, 12.5, 1, true), (2, 12.5, 1, false),
     ])
   func link(rate: Double, linkRate: Double, percent: Int, expected: Bool) {
     var receiver = RootPatchWait.Receiver()
@@ -38,6 +40,20 @@ import Testing
     settings.delta = .always
     #expect(waits(rate: 0.1, percent: 49, for: .init(settings)))
     #expect(!waits(rate: 0.1, percent: 60, for: .init(settings)))
+  }
+
+  @Test("a follower waits for any encoder, until the patch can no longer save half") func follower() {
+    let follower = RootPatchWait.Receiver(AdaptationSettings(), follows: true)
+    #expect(!waits(rate: 0.1, for: .init()) && waits(rate: 0.1, for: follower))
+    // The first files may be new ones.
+    #expect(waits(rate: 0.1, percent: 100, for: follower))
+    #expect(RootPatchWait.isWorthQueueing(for: follower, targetBytes: 1000, waited: .seconds(600)))
+    var wait = RootPatchWait()
+    for (second, bytes) in [(0, 1), (1000, 600)] {
+      wait.record(
+        RootPatchProgress(content: bytes, output: bytes, unaided: bytes), of: 1000, now: .seconds(second))
+    }
+    #expect(!wait.isWorthwhile(for: follower, now: .seconds(1000)))
   }
 
   @Test("a limit on the rate counts as the link's speed") func rateLimit() {

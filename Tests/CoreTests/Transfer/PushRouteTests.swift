@@ -3,7 +3,7 @@ import Testing
 
 /// Plays the connections and the receiver of a `PushRoute`, and checks each action against the rules of a push.
 private struct SimulatedPush {
-  enum Receiver: CaseIterable { case atBase, otherContent, resumedDraft, olderRelease, empty }
+  enum Receiver: CaseIterable { case atBase, otherContent, retainsBase, resumedDraft, olderRelease, empty }
   enum Fault: CaseIterable {
     case broken, brokenAfterApplying, unusable, fewMatches, changedMeanwhile, sparesEntries
   }
@@ -55,7 +55,7 @@ private struct SimulatedPush {
       route.step(.applied(isSealed: false))
       connect()
     case (_, .unusable): route.step(.unusable(.patchRefused("damaged")))
-    case (.ask, .fewMatches): route.step(.answered(isWorthwhile: false))
+    case (.ask, .fewMatches), (.restore, .fewMatches): route.step(.answered(isWorthwhile: false))
     case (.judge(.receiver), .changedMeanwhile):
       route.step(.judged(root: numberedRoot(9), sparesEntries: false))
     case (.judge(.base), .sparesEntries): route.step(.judged(root: receiverRoot, sparesEntries: true))
@@ -67,7 +67,7 @@ private struct SimulatedPush {
 
   private mutating func succeed(_ action: PushRoute.Action) {
     switch action {
-    case .ask: route.step(.answered(isWorthwhile: true))
+    case .ask, .restore: route.step(.answered(isWorthwhile: true))
     case .judge(let evidence):
       #expect(evidence == .receiver || receiver == .atBase, "the base is not what the push replaces")
       isJudged = true
@@ -78,7 +78,7 @@ private struct SimulatedPush {
   }
 
   private var receiverRoot: Digest {
-    [.otherContent, .empty].contains(receiver) ? numberedRoot(3) : Self.base.root
+    [.otherContent, .retainsBase, .empty].contains(receiver) ? numberedRoot(3) : Self.base.root
   }
 
   private mutating func hello(_ isOffered: Bool) -> Hello {
@@ -88,6 +88,7 @@ private struct SimulatedPush {
     hello.entries = receiver == .empty ? 0 : 10
     hello.draft = receiver == .resumedDraft ? .resumed : nil
     hello.takesPatch = isOffered && receiver != .olderRelease && receiver != .empty
+    hello.retainsBase = receiver == .retainsBase
     if hello.takesPatch { attempts += 1 }
     return hello
   }
@@ -109,6 +110,7 @@ private struct SimulatedPush {
     let call = PushRoute.Action.call(offersPatch: true)
     #expect(try Self.push(to: .atBase).actions == [call, .judge(.base), .send, .wait])
     #expect(try Self.push(to: .otherContent).actions == [call, .ask, .judge(.receiver), .send, .wait])
+    #expect(try Self.push(to: .retainsBase).actions == [call, .judge(.receiver), .restore, .send, .wait])
     #expect(try Self.push(to: .resumedDraft).actions == [call, .ask, .send, .wait])
   }
 

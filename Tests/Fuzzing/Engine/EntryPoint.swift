@@ -78,7 +78,8 @@ public struct Observation {
 public enum EntryPoints {
   public static let all: [EntryPoint] =
     core + selection + chunks + sync + wire + http2 + storage + state + entryFiles + unfinishedFiles + service
-    + exports + adapters + tuning + access + tracing + rootPatches + repositoryFormat + taggedBackups
+    + exports + adapters + tuning + access + tracing + rootPatches + deflate + repositoryFormat
+    + taggedBackups
     + objectStores
     + [
       rocksDBRecord, rocksDBBatch, rocksDBFile, storeCredentials, keyPattern, remotes, clusterNodes,

@@ -12,6 +12,14 @@ extension EntryPoints {
       let plan = try RootPatchPlan(decoding: input)
       try require((try? RootPatchPlan(decoding: plan.encoded)) == plan, "a plan changes when encoded")
     },
+    // The file of a history, which gets a valid checksum.
+    EntryPoint("patch-history", seeds: { [PatchBase.history.encoded.dropLast(4)] }) { input, seen in
+      let history = try PatchHistory(decoding: input + [UInt8](littleEndian: CRC32C(input).rawValue))
+      try require(
+        try PatchHistory(decoding: history.encoded).encoded == history.encoded,
+        "a history changes when encoded")
+      seen.note(count: history.steps.count)
+    },
     EntryPoint("dense-frame", seeds: { [DenseSample.seed] }) { input, seen in
       try DenseSample.decode(input, &seen)
     },
@@ -96,10 +104,22 @@ private struct PatchBase: DeltaBase {
     plan.steps = [
       .put(key: [1], bytes: 2, replaces: true), .delete(key: [2]),
       .beginFile(key: [97, 0], head: [1, 1, 0, 0, 1]),
-      .keep(pieces: 0..<1), .cut(bytes: 3), .piece(bytes: 1), .again(piece: 1), .source(key: [98, 0]),
+      .keep(pieces: 0..<1), .hold(true), .cut(bytes: 3), .hold(false), .take(pieces: 0..<1), .piece(bytes: 1),
+      .again(piece: 1), .source(key: [98, 0]),
       .keep(pieces: 0..<2), .endFile, .deleteAll(prefix: [98, 0]),
     ]
     return plan
+  }()
+
+  static let history: PatchHistory = {
+    var history = PatchHistory(keyspace: 1, stateNumber: 0, startingAt: .init([], keep: 2, at: .zero))
+    var sample = ChangeSample()
+    sample.add(from: nil, to: DigestRecord(key: [1], digest: root, valueBytes: 9), in: .plain)
+    let header = RootPatchHeader(kind: .directory, from: root, to: .empty, totals: RootPatchTotals())
+    let footprint = PatchFootprint([.init(path: [97], before: 5)])
+    history.add(
+      .of(RootPatch(header: header, bytes: [], sample: sample), at: LogIndex(1), footprint: footprint))
+    return history
   }()
 
   /// The totals of `plan`, so that the seeds are complete patches.

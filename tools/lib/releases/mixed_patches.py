@@ -5,13 +5,14 @@ import random
 from pathlib import Path
 
 from file_trees import read_tree
+from generated_archives import gnu_gzip, revised
 from generated_weights import fine_tuned, numbers, stepped
 from local_files import write_tree
 from member_patches import FORCED, counters, lead
 from mirrors import mirror_command
 from mishaps import weights
 from retries import eventually
-from streamdiff_tools import Server, keyspace, require, run, status
+from streamdiff_tools import Server, keyspace, require, run, status, wait_until
 from versions import V0_3, mixed_group, release_of
 
 
@@ -94,3 +95,64 @@ def check_models(work: Path, old: Path, new: Path) -> None:
         require(
             read_tree(work / "reader") == steps[step] and pulled["patches"] == (step == 2), f"step {step}: {pulled}"
         )
+
+
+def _web_build(number: int) -> dict[str, bytes]:
+    """Its patch has a deflate frame and held pieces, and pays without them too."""
+    copies = dict.fromkeys(["copy-1", "copy-2"], weights(2, 200_000, number))
+    bundle = gnu_gzip(revised(1, 900_000, number))
+    return {"model": weights(1, 2_000_000, number), "app.gz": bundle} | copies
+
+
+def _pull_build(work: Path, start: int, end: int, client: Path, *source: object) -> tuple[int, bool]:
+    """Returns the number of patches, and whether they have saved most of the gzip file."""
+    dest = write_tree(work / "dest", _web_build(start))
+    pulled = json.loads(run("pull", dest, "--json", *source, binary=client).stdout)
+    require(read_tree(dest) == _web_build(end) and not pulled.get("patch_failure"), f"{client} {source}: {pulled}")
+    return pulled["patches"], pulled["bytes_received"] < 150_000
+
+
+def check_deflate(work: Path, old: Path, new: Path) -> None:
+    """Release 0.5.0 gets a patch from every member and from a repository, which it also maintains."""
+    sources = [write_tree(work / f"v{number}", _web_build(number)) for number in range(4)]
+    with mixed_group(work, [old, new, new]) as group:
+        for name, *flags in (("versioned", "--atomic"), ("ordinary",)):
+            eventually("push", sources[0], "--keyspace", name, *flags, server=group)
+            for number, leader in ((1, 0), (2, 1)):
+                lead(group, group.replicas[leader])
+                run("push", sources[number], "--keyspace", name, "--base", sources[number - 1], server=group)
+                group.agreed()
+                for member in group.replicas:
+                    place = ("--server", member.address, "--keyspace", name)
+                    for client in (old, new):
+                        found = _pull_build(work, number - 1, number, client, *place)
+                        is_small = client == member.binary == new and leader == 1
+                        require(found == (1, is_small), f"{name} v{number} from member {member.number}: {found}")
+    repo = work / "repo"
+    run("repo", "init", repo)
+    for source in sources[:3]:
+        run("push", source, "--repo", repo)
+    run("repo", "prune", repo, "--keep-last=3", binary=old)
+    for client in (old, new):
+        require(_pull_build(work, 0, 2, client, "--repo", repo) == (2, client == new), f"{client} has another chain")
+    run("push", sources[3], "--repo", repo, binary=old)
+    for client in (old, new):
+        run("repo", "verify", repo, binary=client)
+        require(_pull_build(work, 1, 3, client, "--repo", repo)[0] == 2, f"{client} has lost the chain")
+
+
+def check_saved_steps(work: Path, old: Path, new: Path) -> None:
+    """Release 0.5.0 ignores the saved patches, and a revert under that release still clears them."""
+    with Server(work / "data", binary=new) as server:
+        for number in range(4):
+            run("push", write_tree(work / "source", _web_build(number)), "--atomic", server=server)
+            if number == 0:
+                run("version", "keep", 2, server=server)
+        wait_until(lambda: len(list(work.glob("data/patches/*.sdrp"))) == 3, 60, "the saved patches")
+        for client, patches in ((new, 3), (old, 0)):
+            found = _pull_build(work, 0, 3, client, "--server", server.address)[0]
+            require(found == patches, f"{client} got {found} patches")
+    with Server(work / "data", binary=old) as server:
+        run("version", "revert", "v3", server=server)
+    with Server(work / "data", binary=new):
+        require(not list(work.glob("data/patches/*")), "the patches have survived a revert")

@@ -143,7 +143,7 @@ def full(group):
     for replica in (first, second):
         replica.kill()
         replica.arguments = replica.arguments[:-2]
-        replica.start()
+        group.rejoin(replica)
     group.leader()
     run("put", "room", "1", server=group)
 

@@ -1,0 +1,99 @@
+"""Patches see through gzip and zip files, whatever their names and wherever their content has moved."""
+
+import hashlib
+import random
+
+import pytest
+
+from file_trees import read_tree
+from generated_archives import gnu_gzip, revised, source_text, zipped, zlib_gzip
+from local_files import write_tree
+from mirrors import mirror_command
+from streamdiff_tools import Server, run, run_json, status
+
+
+def bundles(release):
+    return {f"chunk{n}.js.gz": gnu_gzip(revised(n, 200_000, release), 9) for n in range(3)}
+
+
+def wheel(release):
+    members = {f"m{n}.py": revised(n, 20_000, release) for n in range(40)}
+    return {f"app-1.{release}.whl": zipped({"logo.png": random.Random(1).randbytes(50_000)} | members)}
+
+
+def blobs(release):
+    """Equal in size and named by their hashes, so only the content tells which is whose predecessor."""
+    layers = [zlib_gzip(revised(n, 200_000, release), flush_bytes=128_000) for n in range(8)]
+    return {f"blobs/{hashlib.sha256(each).hexdigest()}": each for each in layers}
+
+
+def layer(release):
+    """Several frames long. Its halves change places around bytes that deflate only stores."""
+    parts = [source_text(1, 8_000_000), random.Random(1).randbytes(300_000), source_text(2, 8_000_000)]
+    return {"layer": gnu_gzip(b"".join(parts if release == 1 else reversed(parts)))}
+
+
+def beside(release):
+    return {f"app-{n}.tgz": gnu_gzip(revised(1, 900_000, n)) for n in range(1, release + 1)}
+
+
+def write_releases(work, make):
+    """Returns both trees, and a fifth of the new files' size."""
+    old, new = make(1), make(2)
+    limit = sum(len(content) for name, content in new.items() if old.get(name) != content) // 5
+    return write_tree(work / "old", old), write_tree(work / "new", new), limit
+
+
+@pytest.mark.parametrize("make", [bundles, wheel, blobs, layer, beside])
+def test_a_push_and_a_pull_cost_a_small_part_of_the_archives(server, tmp_path, make):
+    old, new, limit = write_releases(tmp_path, make)
+    run("push", old, "--atomic", server=server)
+    pushed = run_json("push", new, "--base", old, "--delete-anyway", server=server)
+    assert pushed["patched"] and pushed["bytes_sent"] < limit
+    # The server encodes the way back itself.
+    for dest, version in ((old, "v2"), (new, "v1")):
+        pulled = run_json("pull", dest, "--at", version, "--delete-anyway", "--delta=always", server=server)
+        assert pulled["patches"] == 1 and pulled["bytes_received"] < limit
+        run("verify", dest, "--at", version, server=server)
+
+
+def test_the_source_of_the_last_push_is_the_base_if_its_tokens_are_related(server, tmp_path):
+    for number, (seed, is_related) in enumerate([(1, False), (1, True), (2, False)]):
+        files = {f"app-{number}.tgz": gnu_gzip(revised(seed, 5_000_000, number))}
+        pushed = run_json("push", write_tree(tmp_path / str(number), files), "--delete-anyway", server=server)
+        assert pushed.get("patched", False) == (pushed["bytes_sent"] < 300_000) == is_related
+
+
+def test_a_mirror_and_a_pull_with_exclusions_get_deflate_frames(server, tmp_path):
+    old, new, limit = write_releases(tmp_path, bundles)
+    pull = ("pull", tmp_path / "dest", "--exclude=chunk0*")
+    with Server(tmp_path / "target") as target:
+        for tree in (old, new):
+            run("push", tree, "--atomic", server=server)
+            run(*mirror_command(server, target))
+            pulled = run_json(*pull, server=target)
+        assert status(target)["counters"]["mirror_patches_decoded"] == 1
+    assert max(status(server)["counters"]["patch_sent_bytes"], pulled["bytes_received"]) < limit
+    assert read_tree(tmp_path / "dest") == {name: each for name, each in bundles(2).items() if "0" not in name}
+
+
+def test_a_repository_chains_them_and_keeps_them_in_a_prune(tmp_path):
+    repo = tmp_path / "repo"
+    run("repo", "init", repo)
+    for release in (1, 2, 3):
+        run("push", write_tree(tmp_path / "source", bundles(release)), "--repo", repo)
+    run("repo", "prune", repo, "--keep-last=3")
+    run("repo", "verify", repo)
+    pulled = run_json("pull", write_tree(tmp_path / "dest", bundles(1)), "--repo", repo)
+    assert pulled["patches"] == 2 and pulled["bytes_received"] < 30_000
+    assert read_tree(tmp_path / "dest") == bundles(3)
+
+
+def test_half_written_and_damaged_archives_arrive_as_they_are(server, tmp_path):
+    first, second, third = bundles(2).values()
+    damaged = [first[:40_000], second[:30_000] + bytes(99) + second[30_000:], third + third[:5]]
+    new = dict(zip(bundles(2), damaged, strict=True))
+    run("push", write_tree(tmp_path / "old", bundles(1)), server=server)
+    assert run_json("push", write_tree(tmp_path / "new", new), "--base", tmp_path / "old", server=server)["patched"]
+    assert run_json("pull", tmp_path / "old", server=server)["patches"] == 1
+    assert read_tree(tmp_path / "old") == new
