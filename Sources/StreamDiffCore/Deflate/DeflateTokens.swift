@@ -6,7 +6,8 @@
 ///     stretch = number of bits before it in its first byte | those bits | blocks | 0 | the bits after it in its last byte
 ///     block   = the bits of its header, padded with zeros | `DeflateBlock`
 ///
-/// Stored blocks, and whatever is no valid deflate, stay plain. The input may be hostile: time and memory are linear in its size.
+/// Stored blocks stay plain, and so do invalid bits, and blocks whose tokens exceed four times their size by over 4 KiB.
+/// The input may be hostile: time and memory are linear in its size.
 package struct DeflateTokens: Sendable {
   struct Block: Sendable {
     /// Its bits in the input.
@@ -23,6 +24,8 @@ package struct DeflateTokens: Sendable {
   private(set) var entries: [Int] = []
   private(set) var blocks: [Block] = []
   private var output: BitWriter = BitWriter()
+  /// The tokens of the block that was read last.
+  private var symbols: [UInt8] = []
   /// The bytes of the input that the text covers so far.
   private var covered: Int = 0
   /// The size of the text from which everything stays plain. Real streams grow by about half.
@@ -77,12 +80,15 @@ package struct DeflateTokens: Sendable {
     var offset = start
     var isInStretch = false
     while output.bytes.count < limit, let header = DeflateHeader(input.span, at: offset) {
-      let isCoded = header.kind != .stored
+      symbols.removeAll(keepingCapacity: true)
+      let block = DeflateBlock.read(
+        input.span, after: header, into: &symbols, limit: limit - output.bytes.count)
+      // The blocks of a long run of zeros would use up the limit, and they compress well as they are.
+      let isCoded = header.kind != .stored && symbols.count <= (block.end - offset) / 2 + 4096
       if isCoded, !isInStretch { beginStretch(of: input, at: offset) }
       if !isCoded, isInStretch { endStretch(of: input, at: offset) }
       isInStretch = isCoded
-      let block =
-        isCoded ? appendBlock(of: input.span, header, at: offset) : (end: header.end, isComplete: true)
+      if isCoded { appendBlock(offset..<block.end, of: input.span, header) }
       offset = block.end
       if header.isFinal || !block.isComplete { break }
     }
@@ -90,17 +96,14 @@ package struct DeflateTokens: Sendable {
     return offset
   }
 
-  private mutating func appendBlock(of input: Span<UInt8>, _ header: DeflateHeader, at start: Int)
-    -> (end: Int, isComplete: Bool)
-  {
+  private mutating func appendBlock(_ bits: Range<Int>, of input: Span<UInt8>, _ header: DeflateHeader) {
     let first = output.bytes.count
-    output.append(bits: start..<header.end, of: input)
+    output.append(bits: bits.lowerBound..<header.end, of: input)
     output.align()
-    let block = DeflateBlock.read(input, after: header, into: &output.bytes, limit: limit)
+    output.bytes += symbols
     if blocks.count < Self.notedBlocks {
-      blocks.append(Block(bits: start..<block.end, tokens: first..<output.bytes.count))
+      blocks.append(Block(bits: bits, tokens: first..<output.bytes.count))
     }
-    return block
   }
 
   private mutating func beginStretch(of input: ArraySlice<UInt8>, at offset: Int) {

@@ -68,7 +68,12 @@ package struct PatchQuestion: Hashable, Sendable {
 
   /// - Parameter fingerprint: that of the receiver's own content at a path; `nil` if it has none.
   package func answer(_ fingerprint: ([UInt8]) throws -> UInt64?) rethrows -> [UInt8] {
-    PackedWriter(bytes: try files.map { try fingerprint($0.path) == $0.fingerprint ? 1 : 0 }).compressed
+    try mark(where: { try fingerprint($0.path) == $0.fingerprint })
+  }
+
+  /// The answer of a receiver that has these files.
+  package func mark(where isHeld: (File) throws -> Bool) rethrows -> [UInt8] {
+    PackedWriter(bytes: try files.map { try isHeld($0) ? 1 : 0 }).compressed
   }
 
   /// - Returns: for each file, whether the receiver has it.

@@ -123,7 +123,7 @@ public struct Hello: Hashable, Sendable {
   package var takesPatch = false
   /// Receiver: what it decodes in that patch.
   package var patchAbilities: PatchAbilities = .denseFrames
-  /// The receiver has the base of the offered patch as an earlier version; see `VersionPatchScope`.
+  /// The receiver looks for the base of the offered patch in its earlier versions; see `VersionPatchScope`.
   package var retainsBase: Bool = false
   /// Receiver: what that patch is worth to the machines that get it from there.
   package var patchEffort: PatchEffort = .thorough

@@ -13,7 +13,7 @@ package struct PushRoute: Sendable {
     case call(offersPatch: Bool)
     /// Ask the receiver which files of the base it has.
     case ask
-    /// Tell the receiver which paths to take from the version that equals the base. Its result is `answered`.
+    /// Ask the receiver to take the base's files from its earlier versions. Its result is `answered`.
     case restore
     /// Compare the source with this content, and run the deletion guard on the result. A refusal ends the push.
     case judge(Evidence)
@@ -185,7 +185,8 @@ package struct PushRoute: Sendable {
     case .success where receiver.entries == 0: return .emptyKeyspace
     case .success(let base) where base.root != receiver.root:
       let obstacle: Fallback.StaleBase.Obstacle? =
-        receiver.kind != .directory ? nil : receiver.takesPatch ? .fewMatches : .olderServer
+        receiver.kind != .directory || !isWorthEncoding
+        ? nil : receiver.takesPatch ? .fewMatches : .olderServer
       return .staleBase(
         .init(base: base.root, keyspace: receiver.root, isFiltered: isFiltered, obstacle: obstacle))
     case .success where receiver.deadlines != nil || source.hasDeadlines: return .deadlines

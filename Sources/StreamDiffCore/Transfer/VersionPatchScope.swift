@@ -1,19 +1,32 @@
-/// Decides what a push patches if its base is not the receiver's content, but an earlier version that the receiver retains.
+/// Decides what a push patches if its base is not the receiver's content, but may be an earlier version that the receiver retains.
 ///
 /// The receiver takes the chosen paths from that version, and applies the patch to them. It keeps its other paths, so that an
 /// old base never sends again what has arrived since.
 package struct VersionPatchScope: Sendable {
   package struct Choice: Sendable {
-    /// The paths that the receiver takes from the version.
-    package let restored: [PatchFootprint.Entry]
+    /// The paths that the receiver is to have as the base has them. The caller fills in the base's fingerprints.
+    package var restored: [PatchFootprint.Entry] = []
     /// The paths that the patch leaves out.
-    package let omitted: Set<[UInt8]>
+    package var omitted: Set<[UInt8]> = []
     /// What restoring and patching change at the receiver. `before` tells only whether it has the path.
-    package let changes: PatchFootprint
+    package var changes: PatchFootprint = PatchFootprint([])
+    var renames: [[UInt8]: [UInt8]] = [:]
+    /// Whether the patch may find content in files that stay.
+    var hasOtherBase: Bool = false
+
+    /// Leaves out what the receiver has in none of its versions, and the new names of such files.
+    /// - Returns: `nil` if the rest is not worth a patch.
+    package func limited(to held: Set<PatchFootprint.Entry>) -> Choice? {
+      let lacking = Set(restored.lazy.filter { !held.contains($0) }.map(\.path))
+      guard !lacking.isEmpty else { return self }
+      guard PatchFootprint(restored).oldBytes(omitting: lacking) >= PatchFootprint.leastBytes || hasOtherBase
+      else { return nil }
+      var choice = self
+      choice.omitted.formUnion(lacking.union(renames.filter { lacking.contains($0.value) }.keys))
+      return changes.entries.contains { !$0.isDeleted && !choice.omitted.contains($0.path) } ? choice : nil
+    }
   }
 
-  /// The most paths that a receiver takes from a version.
-  package static let maximumPaths: Int = 2 * PatchFootprint.maximumEntries
   /// The largest doubtful files get an estimate each, and the others share one.
   private static let estimatedFiles: Int = 4
 
@@ -47,7 +60,7 @@ package struct VersionPatchScope: Sendable {
   package func chooseWhole(putBytes: Int, estimate: () throws -> Int) rethrows -> Choice? {
     guard totalBytes > 0, try !Self.isDoubtful(putBytes, beside: totalBytes) || estimate() <= totalBytes / 2
     else { return nil }
-    return Choice(restored: [], omitted: [], changes: PatchFootprint([]))
+    return Choice()
   }
 
   /// - Parameters:
@@ -77,7 +90,8 @@ package struct VersionPatchScope: Sendable {
       restored: restored.sorted { KeyOrder.precedes($0, $1) }.map {
         PatchFootprint.Entry(path: $0, before: nil)
       },
-      omitted: changed.subtracting(restored), changes: PatchFootprint(changes))
+      omitted: changed.subtracting(restored), changes: PatchFootprint(changes), renames: renames,
+      hasOtherBase: !footprint.unchanged.isEmpty)
   }
 
   /// The files of which the receiver has a much closer version than the base, unless their patch is small all the same.

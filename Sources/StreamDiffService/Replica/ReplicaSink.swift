@@ -77,11 +77,8 @@ public final class ReplicaSink: SyncSink {
       return { patcher.adopt($0) }
     }
     let keeper = replica.patches
-    hooks.earlierVersion = { [keyspace] root in
-      guard let view = try? keeper.store.view(), (try? view.version(of: keyspace))?.root != root,
-        let version = try? view.pinned(to: root, of: keyspace)
-      else { return nil }
-      return { try ReplicaContent(version, keyspace: keyspace).readInFileOrder }
+    hooks.earlierVersions = { [keyspace] in
+      try keeper.store.view().earlierVersions(of: keyspace, unlessNewestIs: $0)
     }
     hooks.freeBytes = { keeper.freeBytes }
     hooks.spool = keeper.spool

@@ -69,14 +69,15 @@ import Testing
     #expect(DeflateTokens(searching: stream, runs: [stream.indices]).text == text)
   }
 
-  @Test("a stream that inflates a thousandfold has a text of at most four times its size") func bomb() {
+  @Test("a stream that inflates a thousandfold stays as it is, and later streams do not") func bomb() throws {
     // One dynamic block of zlib for zeros, in which each further pair of bits is a match of 258 bytes.
     let start: [UInt8] = [
       0x1F, 0x8B, 8, 0, 0, 0, 0, 0, 0, 3, 0xEC, 0xC1, 1, 1, 0, 0, 0, 0x80, 0x90, 0xFE, 0xAF, 0xEE, 8, 0x0A,
     ]
-    let input = start + [UInt8](repeating: 0, count: 200_000)
+    let zeros = start + [UInt8](repeating: 0, count: 200_000)
+    let input = try zeros + sample("new.zip")
     let text = DeflateTokens(searching: input, runs: [input.indices]).text
-    #expect((3 * input.count...4 * input.count + 66_560).contains(text.count))
+    #expect(text.dropFirst(3).starts(with: zeros) && (1000...10_000).contains(text.count - input.count))
     #expect(DeflateTokens.restore(text, byteCount: input.count) == input)
   }
 

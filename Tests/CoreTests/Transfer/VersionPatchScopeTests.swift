@@ -50,6 +50,22 @@ import Testing
     #expect(choice?.restored == ["small"] && choice?.omitted == ["new"])
   }
 
+  @Test("a server takes files from at most four versions, and only from the base's if it has that")
+  func search() throws {
+    var offer = PatchOffer(base: numberedRoot(9))
+    offer.mayUseVersion = true
+    var hello = Hello(role: .receiver, keyspace: .default)
+    let roots = (0..<8).map { numberedRoot($0) }
+    #expect(VersionSearch(for: offer, among: roots, at: hello) == nil)
+    hello.kind = .directory
+    var search = try #require(VersionSearch(for: offer, among: roots, at: hello))
+    let found = [5, 1, 8, 2, 3, 4, 5].enumerated().map { path, version in
+      search.find([UInt8(path)]) { $0 == version }
+    }
+    #expect(found == [true, true, false, true, true, false, true] && search.found[5] == [[0], [6]])
+    #expect(VersionSearch(for: offer, among: roots + [offer.base], at: hello)?.likeliest == 8)
+  }
+
   @Test("deletions alone need no patch") func deletions() {
     #expect(choose(receiver: ["gone": 0], base: ["gone": 0, "arrived": 1]) == nil)
   }

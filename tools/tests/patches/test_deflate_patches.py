@@ -37,6 +37,10 @@ def beside(release):
     return {f"app-{n}.tgz": gnu_gzip(revised(1, 900_000, n)) for n in range(1, release + 1)}
 
 
+def disk(release):
+    return {"disk.img.gz": gnu_gzip(revised(1, 100_000, release) + bytes(100_000_000) + revised(2, 600_000, release))}
+
+
 def write_releases(work, make):
     """Returns both trees, and a fifth of the new files' size."""
     old, new = make(1), make(2)
@@ -44,7 +48,7 @@ def write_releases(work, make):
     return write_tree(work / "old", old), write_tree(work / "new", new), limit
 
 
-@pytest.mark.parametrize("make", [bundles, wheel, blobs, layer, beside])
+@pytest.mark.parametrize("make", [bundles, wheel, blobs, layer, beside, disk])
 def test_a_push_and_a_pull_cost_a_small_part_of_the_archives(server, tmp_path, make):
     old, new, limit = write_releases(tmp_path, make)
     run("push", old, "--atomic", server=server)

@@ -58,6 +58,18 @@ def test_an_old_base_does_not_send_again_what_has_arrived_since(server, tmp_path
     run("verify", tmp_path / "new", server=server)
 
 
+@pytest.mark.parametrize("flaw", ["stray file", "edited file", "other modes", "half-written file"])
+def test_an_old_base_that_differs_from_its_version_costs_only_those_files(server, tmp_path, flaw):
+    first, second, third, new = (model(step) | {"small": weights(2, 40_000, step)} for step in range(4))
+    base = publish(server, tmp_path, first, second, third)
+    flaws = {"stray file": {".DS_Store": b"1"}, "edited file": {"small": b"1"}}
+    write_tree(base, (flaws | {"half-written file": {"small": first["small"][:20_000]}}).get(flaw, {}))
+    if flaw == "other modes":
+        (base / "model").chmod(0o666)
+    push_cheaply(server, write_tree(tmp_path / "new", new), "--base", base)
+    run("verify", tmp_path / "new", server=server)
+
+
 def test_it_has_the_predecessor_of_a_file_whose_name_changes_in_each_release(server, tmp_path):
     first, second, third = ({f"step-{step}/model": model(step)["model"]} for step in (1, 2, 3))
     push_cheaply(server, write_tree(tmp_path / "new", third), "--base", publish(server, tmp_path, first, second))

@@ -75,6 +75,9 @@ struct PatchSearch {
       let (shared, own) = step.footprint.omissions(
         excluding: { exclusions.contains($0) }, lacking: lacking)
       if step.footprint.entries.allSatisfy({ own.contains($0.path) }) { continue }
+      guard shared.isEmpty || saved[step.from] == nil || step.to == content.tree.root else {
+        throw Fallback.lackingFiles
+      }
       guard shared.isEmpty || way.wanted.hasBase(omitting: lacking) else {
         throw lacking.isEmpty ? Fallback.smallGain : .otherFiles
       }

@@ -167,6 +167,19 @@ extension RootPatchKeeper {
 }
 
 extension StateView {
+  /// See `PushPatchHooks.earlierVersions`. Blocks.
+  func earlierVersions(of name: KeyspaceName, unlessNewestIs root: Digest) throws -> [EarlierVersion] {
+    guard let keyspace = keyspace(named: name), let versions = try versions(of: name),
+      versions.last?.root != root
+    else { return [] }
+    return try versions.dropLast().reversed().compactMap { version in
+      guard let view = try pinned(to: version.number, of: name) else { return nil }
+      return EarlierVersion(
+        root: version.root, value: { try view.get($0, in: keyspace) },
+        open: { try ReplicaContent(view, keyspace: name).readInFileOrder })
+    }
+  }
+
   /// A view of the newest retained version with this root. Blocks.
   func pinned(to root: Digest, of name: KeyspaceName) throws -> StateView? {
     try versions(of: name)?.last { $0.position.root == root }.flatMap { try pinned(to: $0.number, of: name) }

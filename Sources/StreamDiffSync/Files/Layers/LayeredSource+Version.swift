@@ -1,27 +1,29 @@
 import StreamDiffCore
 
 extension LayeredSource {
-  /// The content of a directory keyspace, with some paths as an earlier version has them. It copies no value. Blocks.
-  init(_ present: Base, taking paths: Set<[UInt8]>, from version: Base, in space: SpoolSpace) throws {
-    let unchanged = LayeredSource(ContentAndVersion(present: present, version: version))
+  /// The content of a directory keyspace, with some paths as a few earlier versions have them. It copies no value. Blocks.
+  init(_ present: Base, taking parts: [(paths: [[UInt8]], version: Base)], in space: SpoolSpace) throws {
+    let unchanged = LayeredSource(ContentAndVersions(present: present, versions: parts.map(\.version)))
     var writer = ChangeLayerWriter(over: unchanged.layer, in: space)
-    let ranges = paths.sorted { KeyOrder.precedes($0, $1) }.map { KeyRange(under: DirectoryKey.record($0)) }
-    let earlier = RootPatchContent(base: version) {}
-    try earlier.forEachDifference(from: RootPatchContent(base: present) {}, in: ranges) { key, _, record in
-      guard let record else { return try writer.delete(key) }
-      try writer.put(record, copying: [ContentAndVersion.versionMark] + key)
+    for (number, part) in parts.enumerated() {
+      let ranges = part.paths.map { KeyRange(under: DirectoryKey.record($0)) }
+      let earlier = RootPatchContent(base: part.version) {}
+      try earlier.forEachDifference(from: RootPatchContent(base: present) {}, in: ranges) { key, _, record in
+        guard let record else { return try writer.delete(key) }
+        try writer.put(record, copying: [ContentAndVersions.versionMark, UInt8(number)] + key)
+      }
     }
     self = try unchanged.adding(&writer)
   }
 }
 
-/// The present content, which also reads the values of a version under marked keys.
-private struct ContentAndVersion: SyncContent, DeltaBase {
+/// The present content, which also reads the values of versions. Their keys follow a mark and the version's position.
+private struct ContentAndVersions: SyncContent, DeltaBase {
   /// No path of a directory keyspace starts with this byte.
   static let versionMark: UInt8 = UInt8(ascii: "/")
 
   let present: LayeredSource.Base
-  let version: LayeredSource.Base
+  let versions: [LayeredSource.Base]
 
   var index: LogIndex { present.index }
   var tree: MerkleTree { present.tree }
@@ -35,13 +37,18 @@ private struct ContentAndVersion: SyncContent, DeltaBase {
   func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {
     var rest = keys[...]
     while let first = rest.first {
-      let isMarked = first.first == Self.versionMark
-      let run = rest.prefix { ($0.first == Self.versionMark) == isMarked }
-      try (isMarked ? version : present).readValues(of: run.map { isMarked ? Array($0.dropFirst()) : $0 }) {
+      let number = version(of: first)
+      let run = rest.prefix { version(of: $0) == number }
+      let content = number.map { versions[$0] } ?? present
+      try content.readValues(of: run.map { number == nil ? $0 : Array($0.dropFirst(2)) }) {
         try visit(run.startIndex + $0, $1)
       }
       rest = rest.dropFirst(run.count)
     }
+  }
+
+  private func version(of key: [UInt8]) -> Int? {
+    key.count > 2 && key[0] == Self.versionMark && key[1] < versions.count ? Int(key[1]) : nil
   }
 
   func expectations(of keys: [[UInt8]]) throws -> [Expectation] { try present.expectations(of: keys) }

@@ -202,7 +202,7 @@ final class PushPatchSender: Sendable {
     return !(offer.keepsExtra || offer.sparesOthers || reachesSource)
   }
 
-  /// Names the paths that the receiver takes from its earlier version.
+  /// Asks the receiver to take the base's files from its earlier versions.
   /// - Returns: `nil` if a comparison is cheaper.
   private func restore(after verdict: Verdict?, at receiver: Hello, over transport: any SyncTransport)
     async throws -> Part?
@@ -214,10 +214,18 @@ final class PushPatchSender: Sendable {
         excluding: options.exclusions)
     }
     guard let choice else { return nil }
-    for question in PatchQuestion.about(choice.restored) {
-      try await transport.send(.rootPatch(question.encoded))
+    let held = try await held(among: choice.restored, over: transport)
+    return choice.limited(to: held).map { Part(footprint: $0.changes, omitted: $0.omitted) }
+  }
+
+  private func held(among entries: [PatchFootprint.Entry], over transport: any SyncTransport) async throws
+    -> Set<PatchFootprint.Entry>
+  {
+    try await PatchQuestion.held(among: entries) { question in
+      progress.withLock { $0.isAsking = true }
+      try await transport.send(.rootPatch(question))
+      return try await answers.waitUnlessCancelled { $0.take() }
     }
-    return Part(footprint: choice.changes, omitted: choice.omitted)
   }
 
   /// - Returns: `nil` if the files that the receiver has are not worth a patch.
@@ -227,11 +235,7 @@ final class PushPatchSender: Sendable {
     }
     // A kept base may have paths that this push excludes. The receiver does not know the patterns, and would delete them.
     let included = footprint.removing { options.exclusions.contains($0) }
-    let held = try await PatchQuestion.held(among: included.entries + included.unchanged) { question in
-      progress.withLock { $0.isAsking = true }
-      try await transport.send(.rootPatch(question))
-      return try await answers.waitUnlessCancelled { $0.take() }
-    }
+    let held = try await held(among: included.entries + included.unchanged, over: transport)
     let (omitted, resembles) = try await pool.run { [self] in
       var resembles = false
       let omitted = footprint.omissions(ofPushUnlessHeld: held) { others in

@@ -20,11 +20,19 @@ extension VersionPatchScope {
       }
     }
     let oldNames = Dictionary(renames.map { ($0.local, $0.remote) }) { first, _ in first }
-    return try choose(
+    var choice = try choose(
       in: footprint, putBytes: putBytes, renames: oldNames, excluding: { exclusions.contains($0) }
     ) {
       try RootPatchEncoder(from: base, to: source, kind: .directory, abilities: abilities, omitting: $0)
         .estimate().output
     }
+    let content = RootPatchContent(source: base)
+    let described = try choice?.restored.map { entry in
+      guard let record = try content.value(of: DirectoryKey.record(entry.path)) else { return entry }
+      let (fingerprint, size) = PatchFootprint.describe(record.span.bytes, at: entry.path)
+      return PatchFootprint.Entry(path: entry.path, before: fingerprint, oldBytes: size)
+    }
+    choice?.restored = described ?? []
+    return choice
   }
 }

@@ -67,7 +67,7 @@ extension PatchFootprint {
   }
 
   /// The fingerprint of a record, and the size of its file.
-  fileprivate static func describe(_ value: RawSpan, at path: [UInt8]) -> (fingerprint: UInt64?, size: Int) {
+  static func describe(_ value: RawSpan, at path: [UInt8]) -> (fingerprint: UInt64?, size: Int) {
     var bytes = value.withUnsafeBytes { Array($0) }
     var size = 0
     if var record = try? DirectoryRecord(decoding: bytes, path: path), case .file = record.content {

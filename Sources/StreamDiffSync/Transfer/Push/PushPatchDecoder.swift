@@ -3,10 +3,8 @@ import Synchronization
 
 /// Connects the patch of a push with the server that receives it. The functions may block.
 package struct PushPatchHooks: Sendable {
-  package typealias OpenVersion = @Sendable () throws -> LayeredSource.Base
-
-  /// Finds a retained version with this root, unless the newest version has it.
-  package var earlierVersion: @Sendable (Digest) -> OpenVersion? = { _ in nil }
+  /// The retained versions before the newest one, with the oldest last. None if the newest one has this root.
+  package var earlierVersions: @Sendable (Digest) throws -> [EarlierVersion] = { _ in [] }
   /// Called before a patch is decoded. Its result, if any, gets the patch's origins before the first write.
   package var traceOrigins: @Sendable () -> (@Sendable (PatchOrigins) -> Void)? = { nil }
   /// The disk space that writes may still take, in bytes.

@@ -17,7 +17,7 @@ final class PushPatchReceiver: Sendable {
     case remote
     /// The session has accepted the offer, and the client asks which files it has.
     case answering(PushPatchDecoder)
-    /// The session has accepted the offer, and the client names the paths to take from an earlier version.
+    /// The session has accepted the offer, and the client asks which files it has in any version.
     case restoring(RetainedBase)
     /// The session has accepted the offer.
     case decoding(PushPatchDecoder)
@@ -28,8 +28,8 @@ final class PushPatchReceiver: Sendable {
     var phase = Phase.remote
     /// What the session compares. Released with its hello.
     var content: (any SyncContent)?
-    /// The version at which the offered patch starts. Released with the hello, too.
-    var version: PushPatchHooks.OpenVersion?
+    /// The versions at which the offered patch may start. Released with the hello, too.
+    var versions: [EarlierVersion] = []
     /// The session's hello, which the local sender needs too.
     var hello: Hello?
     var hint = AdaptationHint()
@@ -72,10 +72,10 @@ final class PushPatchReceiver: Sendable {
     var options = options
     options.onOpen = { [onOpen = options.onOpen] content in
       try await onOpen?(content)
-      let version = try await self.earlierVersion(beside: content)
+      let versions = try await self.earlierVersions(beside: content)
       self.state.withLock { state in
         state.content = content
-        state.version = version
+        state.versions = versions
       }
     }
     try await withThrowingTaskGroup(of: Bool.self) { group in
@@ -104,11 +104,9 @@ final class PushPatchReceiver: Sendable {
     fallback.map(hooks.compared)
   }
 
-  private func earlierVersion(beside content: any SyncContent) async throws -> PushPatchHooks.OpenVersion? {
-    guard let offer = sender.patchOffer, offer.mayUseVersion, offer.base != content.tree.root else {
-      return nil
-    }
-    return try await pool.run { [hooks] in hooks.earlierVersion(offer.base) }
+  private func earlierVersions(beside content: any SyncContent) async throws -> [EarlierVersion] {
+    guard let offer = sender.patchOffer, offer.base != content.tree.root else { return [] }
+    return try await pool.run { [hooks] in (try? hooks.earlierVersions(offer.base)) ?? [] }
   }
 
   @Sendable private func readClient() async throws {
@@ -146,8 +144,8 @@ final class PushPatchReceiver: Sendable {
   }
 
   private func restore(_ question: PatchQuestion, from base: RetainedBase) async throws {
+    try await remote.send(.rootPatch(try await pool.run { try base.answer(question) }))
     do {
-      try base.add(question)
       guard question.isLast, let offer = sender.patchOffer, let root = sender.root else { return }
       state.withLock { $0.isWorking = true }
       let decoder = try await pool.run { [hooks] in
@@ -248,14 +246,15 @@ extension PushPatchReceiver: SyncTransport {
   /// Accepts the offer in the session's hello, if it can.
   private func answer(with hello: Hello) -> Hello {
     var hello = hello
-    let (content, version) = state.withLock { ($0.content.take(), $0.version.take()) }
-    hello.retainsBase = version != nil
+    let (content, versions) = state.withLock { ($0.content.take(), exchange(&$0.versions, with: [])) }
+    let search = sender.patchOffer.flatMap { VersionSearch(for: $0, among: versions.map(\.root), at: hello) }
+    hello.retainsBase = search != nil
     if hello.canTakePatch(from: sender), let base = content as? LayeredSource.Base, let kind = options.kind,
       let root = sender.root, let offer = sender.patchOffer
     {
       (hello.takesPatch, hello.patchAbilities) = (true, .all)
-      if let version {
-        state.withLock { $0.phase = .restoring(RetainedBase(version, beside: base, kind: kind)) }
+      if let search {
+        state.withLock { $0.phase = .restoring(RetainedBase(search, in: versions, beside: base, kind: kind)) }
       } else {
         let isPartial = !hello.isAtBase(of: offer)
         let decoder = PushPatchDecoder(

@@ -519,7 +519,7 @@ struct  Streamdiff__V1__Hello
    */
   protobuf_c_boolean takes_held_pieces;
   /*
-   * receiver, with `takes_patch`: it has PatchOffer.base_root as an earlier version
+   * receiver, with `takes_patch`: it looks for the base in its earlier versions
    */
   protobuf_c_boolean retains_base;
 };
@@ -539,9 +539,9 @@ struct  Streamdiff__V1__Hello
  * With `may_be_partial`, a directory that is at another root, or is a resumed draft, accepts the offer too. The sender then
  * asks questions, as under PullRequest, up to one that is marked as the last. Its patch leaves out the paths at which the
  * receiver has something else, and the next round compares them.
- * With `may_use_version`, a receiver that has `base_root` as an earlier version says Hello.retains_base. The sender's
- * questions then name up to 262,144 paths, and get no answers. The receiver decodes the patch over its content, with these
- * paths as that version has or lacks them. A plain keyspace gets one empty question, and decodes over the whole version.
+ * With `may_use_version`, a receiver that has earlier versions may say Hello.retains_base. It then also agrees with a question
+ * if one of those has, or lacks, the file as it is named, and decodes the patch as if its content did too. A plain keyspace
+ * needs a version with `base_root`, gets one empty question, and decodes the whole patch over that version.
  */
 struct  Streamdiff__V1__PatchOffer
 {
