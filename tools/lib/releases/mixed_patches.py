@@ -141,7 +141,7 @@ def check_deflate(work: Path, old: Path, new: Path) -> None:
         require(_pull_build(work, 1, 3, client, "--repo", repo)[0] == 2, f"{client} has lost the chain")
 
 
-def check_saved_steps(work: Path, old: Path, new: Path) -> None:
+def check_saved_steps(work: Path, old: Path, new: Path, is_killed: bool) -> None:
     """Release 0.5.0 ignores the saved patches, and a revert under that release still clears them."""
     with Server(work / "data", binary=new) as server:
         for number in range(4):
@@ -154,5 +154,8 @@ def check_saved_steps(work: Path, old: Path, new: Path) -> None:
             require(found == patches, f"{client} got {found} patches")
     with Server(work / "data", binary=old) as server:
         run("version", "revert", "v3", server=server)
-    with Server(work / "data", binary=new):
-        require(not list(work.glob("data/patches/*")), "the patches have survived a revert")
+        # After a kill the new release replays the revert. After a stop it sees only the result.
+        (server.kill if is_killed else server.stop)()
+    with Server(work / "data", binary=new) as server:
+        require(_pull_build(work, 0, 2, new, "--server", server.address)[0] == 0, "the patches have survived a revert")
+        wait_until(lambda: not list(work.glob("data/patches/*.sdrp")), 60, "the removal of the patches")
