@@ -3,7 +3,8 @@ import StreamDiffCore
 extension EntryPoints {
   static let deflate = [
     // A file of a user, which both the encoder and the decoder turn into tokens.
-    EntryPoint("deflate-stream", seeds: { [DeflateSample.file, DeflateSample.headless] }) { input, seen in
+    EntryPoint("deflate-stream", maximumBytes: 8192, seeds: { [DeflateSample.file, DeflateSample.headless] })
+    { input, seen in
       let text = DeflateTokens(searching: input, runs: [input.indices]).text
       try require(text.count <= 4 * input.count + (65 << 10), "the tokens exceed their limit")
       try require(
