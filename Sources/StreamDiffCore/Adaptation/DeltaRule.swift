@@ -55,7 +55,7 @@ struct DeltaRule: Sendable {
     Self.cap(settings) < Self.savingRate || (measuredRate != nil || isDistant) && provenRate < Self.savingRate
   }
 
-  /// The same for deltas, which also go by what an earlier session has found.
+  /// Whether deltas put bytes before time. Unlike `savesBytes`, it also uses the rate from an earlier session.
   private func savesDeltaBytes(_ settings: AdaptationSettings) -> Bool {
     savesBytes(settings) && leastRate(settings) < Self.savingRate
   }

@@ -64,7 +64,7 @@ package struct RepeatedPieces: Sendable {
     return .sendAndHold
   }
 
-  /// The same for any put of a directory.
+  /// Decides for any put of a directory. Records and pages are always sent.
   mutating func use(key: [UInt8], bytes: Int) -> Use {
     guard !repeated.isEmpty, ContentID(key: key)?.isPiece == true, !ContentID.isShort(key) else {
       return .send

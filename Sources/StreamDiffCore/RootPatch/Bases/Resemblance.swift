@@ -53,7 +53,7 @@ package struct Resemblance: Sendable {
   }
 }
 
-/// The same for a file with deflate streams, in which an edit changes all later bytes but few tokens.
+/// Tells whether a changed piece of a gzip or zip file is an edit of an old file, by comparing their deflate tokens.
 package struct DeflateResemblance: Sendable {
   /// The number of changed pieces that are compared. Each takes about 20 ms.
   package static let probes: Int = 8
