@@ -55,7 +55,7 @@ extension RolloutStatus {
   }
 
   /// Unicode's direction controls would let a name reverse the rest of its row.
-  fileprivate static func cell(_ text: String) -> String {
+  static func cell(_ text: String) -> String {
     printable(text.utf8).unicodeScalars.map { scalar in
       scalar.properties.isBidiControl ? "\\u{\(String(scalar.value, radix: 16))}" : String(scalar)
     }.joined()
@@ -183,12 +183,12 @@ extension KeyspaceRollout.Outcome {
     for line in details + Self.lines(warning: shown) { Output.note(line + "\n") }
   }
 
-  private func table(of machines: [RolloutStatus.Machine], total: Int) -> [String] {
+  func table(of machines: [RolloutStatus.Machine], total: Int) -> [String] {
     let listed = Array(machines.prefix(Self.listed))
     return status.lines(of: listed) + (total > listed.count ? ["and \(total - listed.count) more"] : [])
   }
 
-  private static func names(of machines: [RolloutStatus.Machine]) -> String {
+  static func names(of machines: [RolloutStatus.Machine]) -> String {
     machineList(machines.map(\.held.report.label), count: machines.count)
   }
 
@@ -259,7 +259,7 @@ private func machineList(_ labels: [String], count: Int) -> String {
     + (count > named.count ? " and \(count - named.count) more" : "")
 }
 
-private func machineCount(_ count: Int) -> String { "\(count) \(count == 1 ? "machine" : "machines")" }
+func machineCount(_ count: Int) -> String { "\(count) \(count == 1 ? "machine" : "machines")" }
 
 private func channelPhrase(_ channel: String?) -> String {
   channel.map { $0.isEmpty ? " without a channel" : " on channel \($0)" } ?? ""
