@@ -33,13 +33,37 @@ struct HTTPEndpoints: Sendable {
         200, ServerStatus(await snapshot(for: rights, countsFiles: true).response).json.text + "\n",
         type: "application/json")
     case "/api/rollout" where isReader:
-      let json = JSON.object([("rollouts", .array(await rollouts()?.json(for: rights) ?? []))])
-      return HTTPResponse(200, json.text + "\n", type: "application/json")
+      return HTTPResponse(200, await rollout(for: rights).text + "\n", type: "application/json")
     case "/" where isReader: return StatusPage.response
     case "/", "/api/status", "/api/rollout", "/metrics": return access.refusal(of: request)
     default:
       return HTTPResponse(404, "not found: try /, /api/status, /api/rollout, /metrics, /livez or /readyz\n")
     }
+  }
+
+  private func rollout(for rights: Rights) async -> JSON {
+    let statuses: [JSON] = await rollouts()?.json(for: rights) ?? []
+    let histories: [JSON]? = await current()?.histories()?.filter { rights.maySee($0.keyspace) }.map(\.json)
+    var connections: [JSON] = []
+    for each in current()?.group.sessions.connections ?? [] where rights.maySee(each.keyspace.description) {
+      connections.append(await Self.describe(each))
+    }
+    return .object([
+      ("rollouts", .array(statuses)), ("histories", histories.map { .array($0) } ?? .null),
+      ("connections", .array(connections)), ("time", .number(UnixTime.milliseconds / 1000)),
+    ])
+  }
+
+  /// A session counts bytes when it queues them, in bursts that are seconds apart on a slow link. The kernel's count of
+  /// acknowledged bytes rises as they arrive, so the page takes the rate of a download from that.
+  private static func describe(_ connection: SyncRegistry.Connection) async -> JSON {
+    let machine: String? = await connection.link.machine(in: connection.keyspace) ?? connection.writer
+    let delivered: UInt64? = await connection.link.sample(measuring: false).kernel?.bytesAcknowledged
+    return .object([
+      ("number", .number(connection.session)), ("peer", .string(connection.peer)),
+      ("machine", machine.map { .string($0) } ?? .null),
+      ("delivered_bytes", delivered.map { .number($0) } ?? .null),
+    ])
   }
 
   private func snapshot(for rights: Rights, countsFiles: Bool) async -> StatusSnapshot {

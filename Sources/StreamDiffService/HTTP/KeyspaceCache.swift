@@ -11,6 +11,7 @@ final class KeyspaceCache: Sendable {
   private struct State {
     var keyspaces: [StatusResponse.KeyspaceStatus]?
     var versions = VersionStatus()
+    var histories: [PublishedHistory]?
     var expiry = ExpiryStatus()
     var isRefreshing = false
     var nextRefresh = ContinuousClock.now
@@ -48,6 +49,13 @@ final class KeyspaceCache: Sendable {
     }
   }
 
+  /// The versions and channels of each versioned keyspace; `nil` while the replica cannot be read.
+  func histories() async -> [PublishedHistory]? {
+    // The page asks for the status at the same time, which then shares this refresh and needs the counts.
+    _ = await keyspaces(countsFiles: true)
+    return state.withLock { $0.histories }
+  }
+
   /// The versions as of the last refresh.
   var versions: VersionStatus { state.withLock { $0.versions } }
   /// The deadlines as of the last refresh.
@@ -62,6 +70,8 @@ final class KeyspaceCache: Sendable {
       let view = try? refreshed.get()
       let keyspaces = view.map { group.builder.keyspaces($0, roots: true) }
       let versions = view.map(VersionStatus.init) ?? VersionStatus()
+      let histories = view.map { view in versions.logs.map { PublishedHistory($0.log, of: $0.name, in: view) }
+      }
       let expiry = view.map(ExpiryStatus.init) ?? ExpiryStatus()
       let pause = min((start.duration(to: .now) - Self.cheapRefresh) * Self.pauseFactor, Self.longestPause)
       if let view { group.replica.space.measureIfDue(group.replica, view) }
@@ -69,6 +79,7 @@ final class KeyspaceCache: Sendable {
       state.update { state in
         state.keyspaces = keyspaces
         state.versions = versions
+        state.histories = histories
         state.expiry = expiry
         state.isRefreshing = false
         state.nextRefresh = .now + pause

@@ -3,7 +3,7 @@ import StreamDiffStorage
 
 /// The histories of a replica's versioned keyspaces, for `status`, the metrics and the page.
 struct VersionStatus: Sendable {
-  private var logs: [(name: String, log: VersionLog)] = []
+  private(set) var logs: [(name: String, log: VersionLog)] = []
 
   init() {}
 

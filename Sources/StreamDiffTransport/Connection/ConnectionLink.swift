@@ -51,6 +51,16 @@ public final class ConnectionLink: Sendable {
     queue.post { [connection] in connection().expectSilence(TimeAmount(silence ?? .zero)) }
   }
 
+  /// Remembers, for the life of the connection, the name under which its client reports on `keyspace`.
+  package func noteMachine(_ name: String, in keyspace: KeyspaceName) {
+    queue.post { [connection] in connection().machine = (name, keyspace) }
+  }
+
+  /// The name from the latest `noteMachine`; `nil` if that was for another keyspace, which may have other readers.
+  package func machine(in keyspace: KeyspaceName) async -> String? {
+    await onConnection { $0.machine?.keyspace == keyspace ? $0.machine?.name : nil }
+  }
+
   /// Bytes of messages that the socket has not taken.
   func unsentBytes() async -> Int { await onConnection { $0.isOpen ? $0.session.retainedBytes : 0 } }
 

@@ -41,6 +41,8 @@ class HTTP2Connection: ChannelInboundHandler {
   /// Payload that has arrived since `measureDistance` last asked for a PING.
   var unmeasuredBytes: Int = 0
   var steering = ConnectionSteering()
+  /// The machine that sent the latest rollout report on this connection.
+  var machine: (name: String, keyspace: KeyspaceName)?
   private var hasOpened = false
   /// Within a batch of reads or a timer, which ends with a flush: what is sent now need not schedule one.
   private(set) var isInBatch = false

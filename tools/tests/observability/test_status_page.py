@@ -1,21 +1,27 @@
 """The status page in headless Chromium."""
 
 import contextlib
+import json
 import queue
 import random
 import re
 import shutil
+import socket
 import subprocess
 
 import pytest
 from playwright.sync_api import expect, sync_playwright
 
+from background_command import BackgroundCommand
+from certificates import Authority
 from local_files import write_tree
-from monitoring import HTTP_FLAGS, http_address, page_status
+from monitoring import HTTP_FLAGS, fetch, http_address, page_status
 from replica_group import Group
 from streamdiff_tools import BINARY, Server, keyspace, run
 from sync_client import generate_stubs
+from tcp_proxy import Proxy
 from test_health import connect
+from test_rollout import Site, reporter
 
 MARKUP = "<img src=x onerror=alert(1)>"
 expect.set_options(timeout=60_000)
@@ -78,7 +84,9 @@ def test_group_with_a_member_down_and_a_transfer(browser, tmp_path):
                 expect(page.locator("h1.warning")).to_contain_text(f"{dead.address} is unreachable")
                 expect(page.locator("#alarms")).to_contain_text(f"streamdiff member remove {dead.number}")
                 expect(page.locator("#members tr", has_text=dead.address)).to_have_text(re.compile("unreachable.*entr"))
-                transfer = page.locator("article", has_text="Receiving photos")
+                transfer = page.locator("article", has_text="Uploading photos")
+                expect(transfer.locator(".name")).to_contain_text(socket.gethostname())
+                expect(page.locator("article", has_text=f"Node {follower.number}")).to_contain_text("Replication")
                 values = [r"[1-9].*B/s", r"\d [µm]?s", r"\d [KM]iB", "zstd|none"]
                 expect(transfer.locator("figure b")).to_have_text([re.compile(each) for each in values])
                 for line in transfer.locator("polyline").all():
@@ -115,24 +123,112 @@ def test_text_from_a_client_stays_text(browser, tmp_path):
         requests.put(None)
 
 
-def test_the_rollout_panel_shows_a_name_with_html_as_text(browser, tmp_path):
+def test_empty_states_name_the_next_commands(browser, tmp_path):
+    steps = ["streamdiff publish ./public site", "streamdiff invite site", "streamdiff deploy site /srv/site"]
     with Server(tmp_path / "data", *HTTP_FLAGS) as server, opened(browser, server) as (page, problems):
-        run("push", write_tree(tmp_path / "source", {"page": b"1"}), "--atomic", "--tag", "stable", server=server)
-        run("pull", tmp_path / "good", "--atomic", "--at", "stable", server=server)
-        pull = ("pull", tmp_path / "<i>", "--atomic", "--at", "stable", "--name", MARKUP)
+        commands = page.locator("#start code")
+        expect(commands).to_have_text(steps)
+        assert_fits_a_phone(page)
+        run("put", "k", "v", server=server)
+        expect(commands).to_have_text(steps[:1])
+        site = Site(tmp_path, server)
+        site.publish("--keyspace", "site", "--tag", "stable")
+        expect(commands).to_have_text(steps[1:])
+        site.publish("--keyspace", "site")
+        expect(page.locator(".version .line")).to_have_text(["v2on no channel", "v1stable"])
+        assert problems == []
+        page.route("**/api/rollout", lambda route: route.fulfill(status=404))
+        expect(page.locator("#rollout")).to_contain_text("unknown")
+        expect(page.locator("#versions")).to_contain_text("site")
+
+
+def test_a_channel_through_a_failure_and_a_rollback_with_html_as_text(browser, tmp_path):
+    with Server(tmp_path / "data", *HTTP_FLAGS) as server, opened(browser, server) as (page, problems):
+        site = Site(tmp_path, server)
+        site.publish("--tag", "stable", "--message", "First")
+        site.publish("--tag", "stable", "--move", "--message", MARKUP + "W" * 900)
+        site.pull("good", "--at", "stable")
+        pull = ("pull", tmp_path / "<i>", "--atomic", "--at", "stable", "--name", MARKUP + "W" * 100)
         run(*pull, "--check", "false", server=server, codes=(1,))
-        panel = page.locator("#rollout-default")
-        expect(panel.locator("h2")).to_have_text("Rollout of default2 machines")
-        expect(panel.locator(".badge")).to_have_text(["1 current", "1 failed", "failed"])
-        expect(panel.locator("td b")).to_have_text(MARKUP)
-        expect(panel.locator("td[data-label=Details]")).to_contain_text("<i>/current stays as it is")
+        channel = page.locator(".channel")
+        expect(page.locator("h2")).to_have_text(["Rollout", "Versions", "Server"])
+        expect(channel).to_contain_text(f"defaultstablev2{MARKUP}")
+        expect(channel.locator("bdi")).to_contain_text([socket.gethostname()])
+        expect(channel.locator(".legend > *")).to_have_text(["1 of 2 up to date", "1 failed"])
+        expect(page.locator(".machine .name")).to_contain_text(MARKUP)
+        expect(page.locator(".reason")).to_contain_text("<i>/current stays as it is")
         assert page.locator("img, i").count() == 0
-        expect(page.locator("h1.warning")).to_contain_text("1 failed machine in default")
+        expect(page.locator("h1.warning")).to_have_text("1 of 2 machines needs attention: 1 failed.")
         assert_fits_a_phone(page)
         run(*pull, server=server)
-        expect(page.locator("h1.ok")).to_be_visible()
-        expect(panel.locator(".badge")).to_have_text(["2 current"])
+        expect(page.locator("h1.ok")).to_contain_text("2 machines are up to date")
+        expect(page.locator("#attention")).to_have_count(0)
+        run("version", "rollback", "stable", server=server)
+        expect(channel).to_have_text(re.compile("v1First.*Rolled back from v2.*2 behind"))
+        expect(page.locator(".reason").first).to_contain_text("does not follow")
         assert problems == []
+
+
+def test_a_large_fleet_is_folded_and_hides_no_state(browser, tmp_path, all_stubs):
+    with Server(tmp_path / "data", *HTTP_FLAGS) as server, connect(server) as channel:
+        Site(tmp_path, server).publish("--tag", "stable")
+        send = reporter(channel)
+        send("quiet", channel="stable", follows=True, interval_ms=1000).result()
+        send("broken", channel="zone-z", failure={"message": "disk full"}).result()
+        for number in range(498):
+            send(f"web-{number}", channel=f"zone-{number % 10}").result()
+        with opened(browser, server) as (page, problems):
+            expect(page.locator(".machine .badge")).to_have_text(["failed", "silent", *["behind"] * 4])
+            expect(page.locator(".reason")).to_contain_text(["disk full", "No report for", "has no version"])
+            expect(page.locator(".channel")).to_have_count(8)
+            expect(page.locator(".channel .tag").first).to_have_text("zone-z")
+            page.get_by_text("Show 44 more machines").click()
+            expect(page.locator(".machine")).to_have_count(50)
+            expect(page.locator("#attention")).to_contain_text("450 more in streamdiff rollout status")
+            assert_fits_a_phone(page)
+            assert problems == []
+
+
+def publish_large(server, work):
+    source = write_tree(work / "large", {"file": random.Random(1).randbytes(16 << 20)})
+    run("push", source, "--atomic", server=server)
+
+
+def test_a_download_over_a_slow_link_has_a_name_and_a_steady_rate(browser, tmp_path):
+    with Server(tmp_path / "data", *HTTP_FLAGS) as server, Proxy(server.port, rate=100_000) as link:
+        publish_large(server, tmp_path)
+        pull = ("pull", tmp_path / "copy", "--atomic", "--follow", "--name", MARKUP)
+        with opened(browser, server) as (page, problems), BackgroundCommand(tmp_path, *pull, server=link):
+            expect(page.locator("article .name")).to_have_text(MARKUP)
+            throughput = page.locator("article figure b").first
+            expect(throughput).to_contain_text("kB/s")
+            # At this rate, the server queues a burst every five seconds.
+            for _ in range(6):
+                page.wait_for_event("response", lambda response: response.url.endswith("/api/rollout"))
+                assert re.fullmatch(r"[1-9].* [kM]B/s", throughput.inner_text())
+            assert problems == []
+
+
+def test_a_caller_sees_versions_and_connections_only_of_its_keyspaces(tmp_path):
+    authority = Authority(tmp_path / "certs")
+    authority.node()
+    for name in ("admin", "alice"):
+        authority.client(name)
+    authority.roles.write_text("reader site = alice\n")
+    with Server(tmp_path / "data", *authority["node"].flags, *HTTP_FLAGS) as server:
+
+        def seen_by(name):
+            answer = json.loads(fetch(server, "/api/rollout", tls=authority[name].context()).text)
+            keyspaces = {each["keyspace"] for each in answer["histories"] or []}
+            return keyspaces, [each["machine"] for each in answer["connections"] if each["delivered_bytes"]]
+
+        server.client_flags = authority["admin"].flags
+        publish_large(server, tmp_path)
+        Site(tmp_path, server).publish("--keyspace", "site")
+        pull = ("pull", tmp_path / "copy", "--follow", "--name", "web", "--rate-max", "100KiB", *server.client_flags)
+        with BackgroundCommand(tmp_path, *pull, server=server) as follower:
+            follower.wait_until(lambda: seen_by("admin") == ({"default", "site"}, ["web"]), "the download")
+            assert seen_by("alice") == ({"site"}, [])
 
 
 def test_alarms_and_tables_of_features_stay_text(browser, tmp_path):

@@ -68,6 +68,21 @@ final class RolloutCache: Sendable {
       status.isComplete, ["keyspace": keyspace.description])
   }
 
+  /// Keeps `listedMachines` machines, in their order. The states take turns, so that the many machines that are behind
+  /// during a rollout do not displace the silent ones.
+  private static func shortened(_ status: RolloutStatus) -> RolloutStatus {
+    var seen: RolloutStatus.Counts = RolloutStatus.Counts()
+    var candidates: [(turn: Int, index: Int)] = []
+    for (index, machine) in status.machines.enumerated() where seen[machine.state] < listedMachines {
+      seen[machine.state] += 1
+      candidates.append((seen[machine.state], index))
+    }
+    let kept: [Int] = candidates.sorted { $0 < $1 }.prefix(listedMachines).map(\.index)
+    var shortened: RolloutStatus = status
+    shortened.machines = kept.sorted().map { status.machines[$0] }
+    return shortened
+  }
+
   private func overview() async -> Overview {
     refreshIfDue()
     _ = try? await withDeadline(.now + Self.timeout) { [state] in
@@ -82,13 +97,12 @@ final class RolloutCache: Sendable {
       return
     }
     Task { [survey, state] in
-      var query: RolloutQuery = RolloutQuery()
-      query.limit = Self.listedMachines
       // A group that deploys nothing is spared the calls between its members.
-      let overview: Overview? = try? await survey.mayHaveRollouts() ? survey.overview(query) : []
+      let overview: Overview? = try? await survey.mayHaveRollouts() ? survey.overview(RolloutQuery()) : []
+      let shortened: Overview = (overview ?? []).map { ($0.keyspace, Self.shortened($0.status)) }
       let excess: Duration = start.duration(to: .now) - Self.cheapRefresh
       state.update { state in
-        state.overview = overview ?? []
+        state.overview = shortened
         state.isRefreshing = false
         state.nextRefresh = .now + min(excess * Self.pauseFactor, Self.longestPause)
       }

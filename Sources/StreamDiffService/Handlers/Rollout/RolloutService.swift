@@ -28,6 +28,7 @@ struct RolloutService: Sendable {
     do {
       let request: ReportRequest = try ReportRequest(decoding: call.request)
       let machine: MachineKey = try Self.machine(of: request, from: call.caller)
+      call.link.noteMachine(request.report.label, in: machine.keyspace)
       // The follower's watch may be on another connection.
       if let interval = request.report.interval { call.link.expectSilence(WatchPace.silence(at: interval)) }
       let outcome = survey.store.store(request.report, of: machine) { response in

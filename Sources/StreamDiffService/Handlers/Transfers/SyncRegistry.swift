@@ -19,6 +19,16 @@ public final class SyncRegistry: Sendable {
     fileprivate let hasStarted: AsyncCondition<Bool>?
   }
 
+  /// The connection of a running session, for the status page.
+  struct Connection: Sendable {
+    let session: UInt64
+    let peer: String
+    let keyspace: KeyspaceName
+    let link: ConnectionLink
+    /// `nil` unless the session is a push that has named its writer.
+    let writer: String?
+  }
+
   private struct Session {
     var peer: String
     var keyspace: KeyspaceName
@@ -27,6 +37,8 @@ public final class SyncRegistry: Sendable {
     var timeout: IdleTimeout
     /// `nil` where the client sends no operations.
     var id: SessionID?
+    var link: ConnectionLink?
+    var writer: String?
   }
 
   private struct State {
@@ -168,6 +180,24 @@ public final class SyncRegistry: Sendable {
       return older
     }
     for timeout in older { timeout.end(SyncProtocolError(StateMachine.Refusal.superseded)) }
+  }
+
+  /// Makes `connections` list a session while it runs. The session may still be waiting for its slot.
+  func attach(_ link: ConnectionLink, writer: String?, to number: UInt64) {
+    func attach(to session: inout Session) { (session.link, session.writer) = (link, writer) }
+    state.withLock { state in
+      if let index = state.sessions.index(forKey: number) { attach(to: &state.sessions.values[index]) }
+      if let index = state.waiting.index(forKey: number) { attach(to: &state.waiting.values[index].session) }
+    }
+  }
+
+  /// The connections of the running sessions, in the order in which the sessions were opened.
+  var connections: [Connection] {
+    state.withLock { $0.sessions }.sorted { $0.key < $1.key }.compactMap { number, session in
+      guard let link = session.link else { return nil }
+      return Connection(
+        session: number, peer: session.peer, keyspace: session.keyspace, link: link, writer: session.writer)
+    }
   }
 
   /// The handles with which to end the sessions that write a keyspace now.

@@ -1,0 +1,198 @@
+extension StatusPage {
+  /// Draws the channels, the machines that need attention, and the versions. Names and messages come from clients.
+  static let rolloutScript: String = #"""
+    // The tone of each state, in the order of a bar's segments.
+    const STATES = { current: "ok", unversioned: "ok", behind: "active", failed: "critical", silent: "unknown" };
+    const versionName = number => number ? `v${number}` : "–";
+    const machineCount = groups => sum(groups.flatMap(each => Object.values(each.counts)));
+    const message = text => text ? clipped("span.message", text) : element("span.message.absent", "No message");
+
+    // The server's own health leaves the machines out, so that they cannot fail its checks. Null without machines.
+    function rolloutHealth(rollouts) {
+      const total = sum(rollouts.map(each => each.total));
+      if (!total) return null;
+      const inState = state => sum(rollouts.map(each => each.counts[state]));
+      const are = number => number === 1 ? "is" : "are";
+      const ended = sum(rollouts.map(each => each.ended));
+      const [failed, silent, behind, upToDate] = [inState("failed"), inState("silent") - ended, inState("behind"), inState("current")];
+      if (failed || silent) {
+        const problems = Object.entries({ failed, silent, behind }).filter(([, number]) => number)
+          .map(([state, number]) => `${count(number)}\u00a0${state}`);
+        const affected = failed + silent + behind, verb = affected === 1 ? "needs" : "need";
+        return { level: "warning", summary: `${count(affected)} of ${counted(total, "machine")} ${verb} attention: ${problems.join(", ")}` };
+      }
+      if (behind) return { level: "active", summary: `${count(behind)} of ${counted(total, "machine")} ${are(behind)} behind` };
+      if (!upToDate) return null;
+      const subject = upToDate < total ? `${count(upToDate)} of ${count(total)} machines`
+        : `${total > 1 && rollouts.every(each => each.complete) ? "all " : ""}${counted(total, "machine")}`;
+      return { level: "ok", summary: `${subject} ${are(upToDate)} up to date` };
+    }
+
+    // Channels
+
+    // Each tag, and each channel that machines ask for. The name is null for the newest version.
+    function channelsOf(keyspace, fleet) {
+      const history = fleet.histories?.find(each => each.keyspace === keyspace);
+      const allGroups = fleet.rollouts.find(each => each.keyspace === keyspace)?.groups ?? [];
+      const names = new Set([...history?.channels.map(each => each.name) ?? [], ...allGroups.map(each => each.channel)]);
+      if (!names.size && history?.versions.length) names.add(null);
+      return [...names].map(name => {
+        const groups = allGroups.filter(each => each.channel === name);
+        const tag = name === null ? history?.versions[0] : history?.channels.find(each => each.name === name);
+        // The counts refer to the target of the groups, which may be a moment older or newer than the history.
+        const number = groups.length ? groups[0].target : tag.version;
+        return {
+          keyspace, name, number, total: machineCount(groups), move: tag?.version === number ? tag.move : null,
+          version: history?.versions.find(each => each.version === number),
+          counts: Object.fromEntries(Object.keys(STATES).map(state => [state, sum(groups.map(each => each.counts[state]))])),
+        };
+      });
+    }
+
+    function release({ name, number, version, move }, now) {
+      if (!number) return element("div.release.absent", name === null ? "This keyspace has no versions." : "No version has this tag.");
+      const event = (action, { time, writer }, reason) => element("p.muted", `${action} `, ago(time, now),
+        writer ? [" by ", element("bdi", writer)] : [], reason ? clipped("span", reason) : []);
+      // A push that moves the tag records its own writer and message for the move.
+      const isSeparateMove = move && (move.rollback || move.writer !== version?.writer);
+      return element("div.release",
+        element("p.title", element("b", versionName(number)), version ? message(version.message) : []),
+        version ? event("Published", version) : [],
+        isSeparateMove ? event(move.rollback || move.from > number ? `Rolled back from v${move.from}` : "Promoted", move, move.message) : []);
+    }
+
+    function progress({ number, total, counts }) {
+      if (!total) return element("div.progress", element("div.bar"), element("p.muted", "No machine follows this channel."));
+      const states = Object.keys(STATES).filter(state => counts[state]);
+      const label = state => `${count(counts[state])} ${state}`;
+      const segment = state => {
+        const node = titled(element(`span.${STATES[state]}`), label(state));
+        node.style.flexGrow = counts[state];
+        return node;
+      };
+      const summary = number ? `${count(counts.current)} of ${count(total)} up to date` : counted(total, "machine");
+      return element("div.progress", element("div.bar", states.map(segment)),
+        element("p.legend", element("b", summary),
+          element("small", states.filter(state => STATES[state] !== "ok").map(state => element(`span.${STATES[state]}`, label(state))))));
+    }
+
+    function channelList(channels, fleet) {
+      const urgency = ({ counts, total }) => counts.failed ? 0 : counts.silent || counts.behind ? 1 : total ? 2 : 3;
+      const byName = (a, b) => a.keyspace.localeCompare(b.keyspace, "en", { numeric: true }) || b.total - a.total;
+      const limit = Math.min(Math.max(channels.filter(each => each.total).length, 4), 8);
+      // A short list keeps its order during a rollout. A long one must not fold its problems away.
+      channels.sort((a, b) => (channels.length > limit ? urgency(a) - urgency(b) : 0) || byName(a, b));
+      const [shown, button] = fold("channels", channels, limit, "channel");
+      const rows = shown.map(each => element("div.row.channel",
+        element("div", clipped("b.name", each.keyspace), each.name === null ? element("small", "newest version") : clipped("span.tag", each.name)),
+        release(each, fleet.time), progress(each)));
+      const warnings = [...new Set(fleet.rollouts.flatMap(each => each.warnings))].map(each => note(`${capitalized(each)}.`));
+      return Object.assign(element("section", rows, button, warnings), { id: "channels" });
+    }
+
+    // Machines
+
+    function reasons(machine, now) {
+      const { state, failure, download, target } = machine;
+      const failed = ({ stage, version, message }) => {
+        // The message about a failed command usually names the command and the version.
+        if (message.includes(`--${stage}`)) return message;
+        const what = { pull: "Download failed", held: "Held back" }[stage] ?? `--${stage} failed`;
+        return `${what}${version ? ` (v${version})` : ""}: ${message}`;
+      };
+      const delay = () => {
+        if (machine.retrying) return "Asked to try again";
+        if (download) return `Downloading ${download.version ? `v${download.version}` : "changes"}: ${bytes(download.received_bytes)} received`;
+        if (machine.remaining_delay_seconds) return `Switches in ${age(machine.remaining_delay_seconds)} (--spread)`;
+        if (state !== "behind") return null;
+        if (!target) return "Its channel has no version";
+        if (machine.changing) return `Switching to v${target}`;
+        return machine.follows ? `Has not switched to v${target} yet` : `Pulled once ${age(machine.age_seconds)} ago, and does not follow`;
+      };
+      return [
+        state !== "silent" ? delay() : machine.ended ? `Ended cleanly ${age(machine.age_seconds)} ago` : `No report for ${age(machine.age_seconds)}`,
+        failure && failed(failure), machine.stopped && "The follower has stopped",
+        machine.name_shared && "Several followers share this name",
+        machine.certificate_expiring && `Certificate ${machine.certificate_expiry < now ? "expired" : "expires"} ${dateTime(machine.certificate_expiry)}`,
+      ].filter(Boolean).map(each => clipped("p.message", each));
+    }
+
+    function attention({ rollouts, time }) {
+      const urgency = each => each.ended ? 3 : { failed: 0, silent: 1, behind: 2 }[each.state] ?? 4;
+      const machines = rollouts.flatMap(({ keyspace, machines }) => machines.map(each => ({ keyspace, ...each })))
+        .sort((a, b) => urgency(a) - urgency(b) || a.name.localeCompare(b.name, "en", { numeric: true }));
+      if (!machines.length) return [];
+      const [shown, button] = fold("attention", machines, 6, "machine");
+      const runs = each => each.version ? ` · runs v${each.version}${each.other_content ? " (other content)" : ""}` : "";
+      const rows = shown.map(each => element("div.row.machine",
+        element("div", clipped("b.name", each.name), [each.destination, each.identity].filter(Boolean).map(text => clipped("small", text))),
+        badge(STATES[each.state], each.state), element("div.reason", reasons(each, time)),
+        clipped("small.position", `${each.keyspace}${each.channel ? `:${each.channel}` : ""}${runs(each)}`)));
+      const unlisted = ({ counts, machines }) => Math.max(0, counts.failed + counts.behind + counts.silent - machines.length);
+      const rest = shown.length < machines.length ? [] : rollouts.filter(unlisted).map(each =>
+        note(withCommands(`${count(unlisted(each))} more in \`streamdiff rollout status --keyspace ${each.keyspace}\``)));
+      return section("attention", "Needs attention", counted(machines.length + sum(rollouts.map(unlisted)), "machine"), rows, rest, button);
+    }
+
+    // Empty states
+
+    function firstSteps(status, channels) {
+      const channel = channels.find(each => each.name === "stable") ?? channels.find(each => each.name !== null);
+      const name = channel?.keyspace ?? "site";
+      const publish = `streamdiff publish ./public ${name}`;
+      // A server that only replicates keys may never deploy anything, so it gets one line.
+      if (!channels.length && status.keyspaces.length) {
+        const hint = note(withCommands(`No keyspace has versions. To deploy a directory, start with \`${publish}\``));
+        return Object.assign(element("section", hint), { id: "start" });
+      }
+      const step = (title, place, command) => element("li", element("b", title), element("small", place), element("code", command));
+      const source = channel && channel.name !== "stable" ? `${name}:${channel.name}` : name;
+      return section("start", channels.length ? "Add the first machine" : "Nothing is published yet", "", element("ol.row.steps",
+        channel ? [] : step("Publish a directory", "on your computer", publish),
+        step("Create a token", "on the server, if it uses TLS", `streamdiff invite ${name}`),
+        step("Deploy", "on each machine", `streamdiff deploy ${source} /srv/${name}`)));
+    }
+
+    function rolloutPart(status, fleet) {
+      if (!fleet?.histories && !fleet?.rollouts.length) {
+        return part("rollout", "Rollout", element("section", note("The channels and machines are unknown at the moment.")));
+      }
+      const keyspaces = new Set([...fleet.histories ?? [], ...fleet.rollouts].map(each => each.keyspace));
+      const channels = [...keyspaces].flatMap(each => channelsOf(each, fleet));
+      return part("rollout", "Rollout", channels.length ? channelList(channels, fleet) : [], attention(fleet),
+        channels.some(each => each.total) ? [] : firstSteps(status, channels));
+    }
+
+    // Versions
+
+    function versionList({ keyspace, versions, channels }, status, fleet) {
+      const groups = fleet.rollouts.find(each => each.keyspace === keyspace)?.groups ?? [];
+      const { retained = versions.length, history_bytes, draft, job } = status.versions?.find(each => each.keyspace === keyspace) ?? {};
+      const [shown, button] = fold(`versions/${keyspace}`, versions, 4, "version");
+      const rows = shown.map((each, index) => {
+        const tags = channels.filter(channel => channel.version === each.version).map(channel => clipped("span.tag", channel.name));
+        const machines = machineCount(groups.filter(group => group.version === each.version && !group.other_content));
+        const isWithdrawn = channels.some(({ move }) => move?.rollback && move.from === each.version);
+        return element("div.row.version",
+          element("div.line", element("b", versionName(each.version)), tags,
+            tags.length ? [] : isWithdrawn ? badge("unknown", "rolled back") : !index && channels.length ? badge("warning", "on no channel") : [],
+            each.unfinished_push ? badge("warning", "unfinished push") : []),
+          message(each.message), element("small.writer", element("bdi", each.writer)),
+          element("div.facts", element("small", machines ? counted(machines, "machine") : []),
+            element("small", bytes(each.bytes)), element("small", ago(each.time, fleet.time))));
+      });
+      const facts = [job, draft && "unpublished changes", `${count(retained)} retained`, history_bytes && `${bytes(history_bytes)} of history`];
+      const rest = shown.length < versions.length || retained <= versions.length ? []
+        : note(withCommands(`${retained - versions.length} more in \`streamdiff version log --keyspace ${keyspace}\``));
+      return section(`versions-${keyspace}`, keyspace, facts.filter(Boolean).join(" · "),
+        rows.length ? rows : note("The first version is not complete yet."), rest, button);
+    }
+
+    function versionsPart(status, fleet) {
+      if (!fleet?.histories?.length) return [];
+      const latest = history => history.versions[0]?.time ?? fleet.time;
+      const [shown, button] = fold("histories", [...fleet.histories].sort((a, b) => latest(b) - latest(a)), 3, "keyspace");
+      return part("history", "Versions", shown.map(each => versionList(each, status, fleet)), button);
+    }
+    """#
+}
