@@ -56,6 +56,8 @@ struct SyncService: Sendable {
       let number = ticket.number
       defer { registry.remove(number) }
       let queued = try await waitForSlot(ticket, for: opening, on: stream, readsSnapshot: snapshot != nil)
+      let isNamedPush: Bool = read == nil && opening.role == .sender && opening.writer != stream.peer
+      registry.attach(stream.link, writer: isNamedPush ? opening.writer : nil, to: number)
       let totals = opening.role == .receiver ? counters.sent : counters.received
       totals.begin(meter)
       defer { totals.end(meter) }
