@@ -11,7 +11,7 @@ public struct KeyspaceWriter: Hashable, Sendable {
   /// The log index of the entry that made the session the writer. Once the session's record has another fence, the
   /// keyspace is free.
   public var fence: LogIndex
-  /// The writer's name for people, as the client gives it.
+  /// The writer's name for people; see `WriterText`.
   public var name: String
 
   public init(session: SessionID, fence: LogIndex, name: String) {

@@ -149,7 +149,9 @@ enum MethodRoles {
     }
   }
 
-  private static func permissions(forSync message: ByteBuffer) throws -> [Permission]? {
+  private static func permissions(forSync message: ByteBuffer) throws -> (
+    needed: [Permission], action: String?
+  )? {
     guard message.readableBytes > 0 else { return nil }
     let opening: SyncMessage
     do { opening = try SyncMessage(decoding: message) } catch { throw GRPCStatus(mapping: error) }
@@ -160,8 +162,11 @@ enum MethodRoles {
     let access = Permission(writes ? .writer : .reader, in: .keyspace(hello.governingKeyspace))
     let moving: [Permission] =
       writes && hello.publish?.movesTag == true ? [Permission(.operator, in: access.scope)] : []
+    // A call that waits for its turn, or that has no root yet, publishes nothing.
+    let movedTag = moving.isEmpty || hello.awaitsTurn || hello.root == nil ? nil : hello.publish?.tag
+    let action = movedTag.map { "push --tag \($0) --move --keyspace \(hello.governingKeyspace)" }
     // Only a repair reads the state at a mark.
-    return (hello.mark == .zero ? [access] : [Permission(.node), access]) + moving
+    return ((hello.mark == .zero ? [access] : [Permission(.node), access]) + moving, action)
   }
 
   private static func describe(memberChange message: ByteBuffer) throws -> String {

@@ -9,8 +9,10 @@ import StreamDiffStorage
 struct MirrorPublisher: Sendable {
   private let attachment: MirrorAttachment
   private let writer: DraftWriter
+  private let caller: CallerIdentity?
 
-  init(_ attachment: MirrorAttachment, sink: ReplicaSink) {
+  init(_ attachment: MirrorAttachment, sink: ReplicaSink, caller: CallerIdentity?) {
+    self.caller = caller
     self.attachment = attachment
     writer = DraftWriter(sink, replica: attachment.host.replica, keyspace: attachment.keyspace)
   }
@@ -31,7 +33,7 @@ struct MirrorPublisher: Sendable {
     // The source's root is not part of the identity: a round corrects whatever an earlier one has left.
     let identity = DraftIdentity(root: MerkleTree().root, options: Array(Self.name(of: record).utf8))
     let opening = DraftOpening(
-      session: attachment.session, kind: attachment.kind, writer: Self.name(of: record), identity: identity)
+      session: attachment.session, kind: attachment.kind, writer: writerText(for: record), identity: identity)
     _ = try await writer.begin(opening)
   }
 
@@ -54,7 +56,7 @@ struct MirrorPublisher: Sendable {
     }
     let note = VersionNote(
       session: attachment.session, time: UnixTime.milliseconds,
-      writer: Self.name(of: try attachment.record()),
+      writer: writerText(for: try attachment.record()),
       message: "source index \(position.index.rawValue)")
     return try await writer.publish(content, note: note, mirrorPosition: position).version.number
   }
@@ -62,6 +64,10 @@ struct MirrorPublisher: Sendable {
   private func versions() async throws -> VersionState? {
     let (replica, keyspace) = (writer.replica, writer.keyspace)
     return try await attachment.host.pool.run { try replica.view().versionState(of: keyspace) }
+  }
+
+  private func writerText(for record: MirrorRecord) -> String {
+    WriterText.mirror(Self.name(of: record), verifiedAs: caller)
   }
 
   private static func name(of record: MirrorRecord) -> String {

@@ -47,7 +47,9 @@ final class MirrorTarget: Sendable {
     deadlineSink = ReplicaSink(
       replica: attachment.host.replica, keyspace: attachment.keyspace.deadlines, kind: .plain,
       session: attachment.session)
-    publisher = attachment.report.isVersioned ? MirrorPublisher(attachment, sink: sink) : nil
+    publisher =
+      attachment.report.isVersioned
+      ? MirrorPublisher(attachment, sink: sink, caller: stream.call.caller.identity) : nil
   }
 
   /// Receives rounds until the call fails or is cancelled.

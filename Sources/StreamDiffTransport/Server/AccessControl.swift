@@ -8,8 +8,9 @@ package enum AccessRule: Sendable {
   case needs(Permission)
   /// The role, in the keyspace that the request names.
   case inKeyspace(AccessRole, @Sendable (ByteBuffer) throws -> KeyspaceName)
-  /// Whatever the stream's opening message requires. The function returns `nil` for a heartbeat before it.
-  case byOpening(@Sendable (ByteBuffer) throws -> [Permission]?)
+  /// Whatever the stream's opening message requires. The function returns `nil` for a heartbeat before it. `action`
+  /// describes an operator's request for the log.
+  case byOpening(@Sendable (ByteBuffer) throws -> (needed: [Permission], action: String?)?)
   /// The role `operator`. The function describes the request for the log.
   case operatorAction(@Sendable (ByteBuffer) throws -> String)
   /// The role `operator` in one keyspace. The function names it, and describes the request for the log.
@@ -75,7 +76,8 @@ package final class AccessControl: Sendable {
         needed = [Permission(role, in: .keyspace(try keyspace(message)))]
       case .byOpening(let permissions):
         guard let found = try permissions(message) else { return }
-        needed = found
+        needed = found.needed
+        action = found.action
       case .operatorAction(let describe): action = try describe(message)
       case .keyspaceAction(let describe):
         let (keyspace, text) = try describe(message)

@@ -342,6 +342,7 @@ struct VersionService: Sendable {
   private func run(_ change: @escaping Change, for stream: ServerStream, warnsOfDamage: Bool) async throws {
     var request = try VersionRequest(decoding: await Self.request(of: stream))
     if request.writer.isEmpty { request.writer = stream.peer }
+    request.writer = WriterText.client(claiming: request.writer, verifiedAs: stream.caller.identity)
     let name = try KeyValueService.keyspace(request.keyspace)
     if SnapshotRead.isRequested(by: stream.metadata) { throw SnapshotRead.writeRefusal }
     try await replica.waitForLeader()

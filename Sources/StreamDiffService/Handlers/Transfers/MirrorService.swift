@@ -37,7 +37,7 @@ struct MirrorService: Sendable {
   static func rule(_ role: AccessRole) -> AccessRule {
     .byOpening { message in
       guard message.readableBytes > 0 else { return nil }
-      return [Permission(role, in: .keyspace(try MirrorMessage.Start(opening: message).keyspace))]
+      return ([Permission(role, in: .keyspace(try MirrorMessage.Start(opening: message).keyspace))], nil)
     }
   }
 

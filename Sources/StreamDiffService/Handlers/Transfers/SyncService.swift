@@ -142,6 +142,7 @@ struct SyncService: Sendable {
     }
     try hello.checkKeyspace()
     if hello.writer.isEmpty { hello.writer = stream.peer }
+    hello.writer = WriterText.client(claiming: hello.writer, verifiedAs: stream.caller.identity)
     return hello
   }
 
