@@ -161,7 +161,7 @@ struct Certs: ParsableCommand {
         return Output.print(JSON.object([("certificates", .array(entries.map(Self.json)))]).text)
       }
       let rows = [["FILE", "NAME", "ROLES", "HOSTS", "EXPIRES", "STATE"]] + entries.map(Self.row)
-      Output.print(TextTable.lines(rows).joined(separator: "\n"))
+      Output.print(TextTable.lines(rows, otherStates: .bad).joined(separator: "\n"))
     }
 
     private static func row(_ entry: CertificateDirectory.Entry) -> [String] {

@@ -49,7 +49,7 @@ extension GroupHealth {
       let source = "reported by node\(nodes.count == 1 ? "" : "s") \(nodes.joined(separator: ", "))"
       return finding.alarm.lines(remark: nodes.isEmpty ? nil : source)
     }
-    return table + alarms + ["health   \(level.rawValue): \(printable(summary.utf8))"]
+    return table + alarms + ["health   \(Tint.states(in: level.rawValue)): \(printable(summary.utf8))"]
   }
 
   fileprivate var json: JSON {

@@ -89,7 +89,7 @@ struct ListFiles: AsyncParsableCommand {
     guard !server.json else {
       return Output.print(JSON.object([("keyspaces", .array(listed.map(\.listedJSON)))]).text)
     }
-    for line in TextTable.lines(listed.map(\.columns), right: [2]) { Output.print(line) }
+    for line in TextTable.lines(listed.map(\.columns), right: [2], hasHeadings: false) { Output.print(line) }
   }
 }
 

@@ -137,7 +137,7 @@ struct Status: AsyncParsableCommand {
     }
     let health = status.health
     if health.level != .unknown {
-      lines.append("health   \(health.level.rawValue): \(printable(health.summary.utf8))")
+      lines.append("health   \(Tint.states(in: health.level.rawValue)): \(printable(health.summary.utf8))")
     }
     return lines
   }

@@ -19,6 +19,7 @@ enum Program {
     await ShellCommand.finishTerminations()
     await Tracing.flush()
     if let help = failure.flatMap(StreamDiff.shortHelp) { return Output.print(help) }
+    if let script = failure.flatMap(BashCompletion.script) { return Output.print(script) }
     skipStaticDestructors()
     StreamDiff.exit(withError: failure)
   }

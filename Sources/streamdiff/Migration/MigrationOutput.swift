@@ -33,7 +33,8 @@ extension MigrationStatus {
     let header = [owner == plan.origin ? "CUTOVER GATE" : "ROLLBACK GATE", "STATE", "VALUE", "REQUIRED"]
     let rows = gates.map { [$0.name, $0.isOpen ? "open" : "closed", $0.value, $0.limit] }
     let sections = [
-      [headline] + TextTable.lines(facts), TextTable.lines([header] + rows), timingLines + remarks,
+      [headline] + TextTable.lines(facts, hasHeadings: false), TextTable.lines([header] + rows),
+      timingLines + remarks,
     ]
     return Array(sections.filter { !$0.isEmpty }.joined(separator: [""]))
   }

@@ -12,6 +12,8 @@ struct LocationArgument: ExpressibleByArgument {
     case rocksDB(directory: String)
   }
 
+  static var defaultCompletionKind: CompletionKind { .file() }
+
   /// As the user typed it.
   let text: String
   let kind: Kind

@@ -23,7 +23,8 @@ extension VersionLog {
       "WRITER", "MESSAGE",
     ]
     var lines =
-      versions.isEmpty ? [] : TextTable.lines([columns] + versions.map { $0.row(kind) }, right: [3, 4, 5])
+      versions.isEmpty
+      ? [] : TextTable.lines([columns] + versions.map { $0.row(kind) }, right: [3, 4, 5], minor: [2, 7, 8])
     lines.append(summary)
     if let ownNumbers { lines.append("note: \(printable(ownNumbers.utf8))") }
     lines += versions.compactMap(\.warning)
