@@ -41,12 +41,13 @@ struct Expire: AsyncParsableCommand {
         let change = try await client.expire(key, after: ttl, ifValue: Array(ifValue.utf8), in: keyspace.name)
         return (change: change, lacksKeyspace: false)
       }
+      let missing =
+        lacksKeyspace ? await client.addingKeyspaceHint(to: ClientFailure(missing: keyspace.name)) : nil
       await client.close()
       guard let change else {
         if server.json { Output.print(JSON.object([("outcome", "absent")]).text) }
-        Output.complain(
-          lacksKeyspace
-            ? "there is no keyspace \(keyspace.name)" : "\(printable(key)) is not in \(keyspace.name)")
+        if let missing { throw missing }
+        Output.complain("\(printable(key)) is not in \(keyspace.name)")
         throw Exit.failed
       }
       if server.json { Output.print(JSON.applied(at: change.index, deadline: change.deadline).text) }

@@ -81,9 +81,8 @@ struct Get: AsyncParsableCommand {
     }
     guard isFound else {
       if server.json { Output.print(JSON.object([("found", .bool(false))]).text) }
-      Output.complain(
-        entry.kind == nil
-          ? "there is no keyspace \(keyspace.name)" : "\(self.key) is not in \(keyspace.name)")
+      if entry.kind == nil { throw ClientFailure(missing: keyspace.name) }
+      Output.complain("\(self.key) is not in \(keyspace.name)")
       throw Exit.failed
     }
     printer.finish(index: entry.index, deadline: entry.deadline)

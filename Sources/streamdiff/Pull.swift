@@ -186,7 +186,8 @@ struct Pull: AsyncParsableCommand {
       if flags.follow, !flags.waitForKeyspace, let failure = error as? ClientFailure,
         failure.cause == .missing, repository.repo == nil
       {
-        Output.complain("\(failure.detail); --wait-for-keyspace waits for its first push")
+        Output.complain(
+          "\(failure.detail)\(failure.keyspaceHint); --wait-for-keyspace waits for its first push")
         throw Exit.code(of: failure)
       }
       if !flags.follow, flags.wait?.duration ?? .zero == .zero,

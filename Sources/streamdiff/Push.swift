@@ -275,6 +275,7 @@ struct Push: AsyncParsableCommand {
       let mayHaveEnabled = versions.atomic && repository.repo == nil && version.number == 1 && !version.isNew
       Output.print(
         version.text + (mayHaveEnabled ? "; keyspace \(flags.keyspace.name) is now versioned" : ""))
+      versions.mentionChannels(after: version)
     }
     if let version = result.version, let tag = versions.tag, versions.move {
       Output.print("tag \(tag) names v\(version.number)")

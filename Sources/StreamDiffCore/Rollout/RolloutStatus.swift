@@ -112,6 +112,8 @@ package struct RolloutStatus: Hashable, Sendable {
   package var ended: Int = 0
   package var sharedNames: Int = 0
   package var expiringCertificates: Int = 0
+  /// The newest version, if `ChannelHints.lacksChannel` holds for it.
+  package var versionWithoutChannel: UInt64?
 
   package init() {}
 

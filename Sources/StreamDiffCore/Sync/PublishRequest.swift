@@ -54,6 +54,8 @@ public struct PublishedVersion: Hashable, Sendable {
   public let number: UInt64
   /// `false` if the push changed nothing, so that the newest version already had its content.
   public let isNew: Bool
+  /// Some of the keyspace's channels, if the version is on none of them.
+  package var missedChannels: [VersionTag] = []
 
   package init(number: UInt64, isNew: Bool) {
     self.number = number

@@ -38,6 +38,9 @@ struct VersionHistory: Sendable {
     epochs = view.epochs
   }
 
+  /// Whether the tag that `init` was given, or else a tag of the newest version, has a recorded move.
+  var hasMovedTag: Bool { tags.contains { $0.moved != nil } }
+
   func version(named name: String) throws(GRPCStatus) -> VersionRecord {
     let selector = try VersionSelector(requested: name)
     guard let record = records.version(selector) else {

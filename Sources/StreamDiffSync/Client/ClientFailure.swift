@@ -46,6 +46,8 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
   private(set) var statusReason: StatusReason?
   /// The client's only server, if it could not reach it. `detail` then names it.
   package internal(set) var unreachedServer: ServerAddress?
+  /// A text to append to `detail`, which lists the existing keyspaces if the requested one is missing. Otherwise empty.
+  package internal(set) var keyspaceHint: String = ""
 
   /// A full disk or queue passes, a server or proxy may reset a stream, and the next attempt has a new session.
   private static let resumableCodes: Set<GRPCStatusCode> = [

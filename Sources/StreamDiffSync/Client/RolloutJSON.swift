@@ -7,6 +7,7 @@ extension RolloutStatus {
       ("keyspace", .string(keyspace.description)), ("complete", .bool(isComplete)),
       ("warnings", .array(warnings.map { .string($0) })), ("total", .number(counts.total)),
       ("counts", counts.json), ("ended", .number(ended)),
+      ("version_without_channel", versionWithoutChannel.map { .number($0) } ?? .null),
       ("groups", .array(groups.map { .object($0.position.members + [("counts", $0.counts.json)]) })),
       ("machines", .array(machines.map(\.json))), ("members", .array(members.map(\.json))),
     ])

@@ -111,8 +111,9 @@ public final class StreamDiffClient: Sendable {
       await close()
       return value
     } catch {
+      let explained = await addingKeyspaceHint(to: error)
       await close()
-      throw error
+      throw explained
     }
   }
 

@@ -43,12 +43,19 @@ extension PublishedVersion {
   init?(_ message: UnsafeMutablePointer<Streamdiff__V1__PublishedVersion>?) {
     guard let fields = message?.pointee else { return nil }
     self.init(number: fields.number, isNew: fields.is_new != 0)
+    missedChannels = (0..<min(fields.n_missed_channels, ChannelHints.listed)).compactMap { position in
+      (try? ProtoCoding.string(fields.missed_channels[position], "missed_channels")).flatMap {
+        VersionTag($0)
+      }
+    }
   }
 
   func encoded(in arena: inout MessageArena) -> UnsafeMutablePointer<Streamdiff__V1__PublishedVersion>? {
-    arena.message(streamdiff__v1__published_version__init) { message, _ in
+    arena.message(streamdiff__v1__published_version__init) { message, arena in
       message.number = number
       message.is_new = isNew ? 1 : 0
+      message.n_missed_channels = missedChannels.count
+      message.missed_channels = arena.strings(missedChannels.map(\.description))
     }
   }
 }

@@ -101,6 +101,7 @@ extension RolloutStatus {
     ended = Int(message.ended)
     sharedNames = Int(message.shared_names)
     expiringCertificates = Int(message.expiring_certificates)
+    versionWithoutChannel = message.version_without_channel > 0 ? message.version_without_channel : nil
   }
 
   fileprivate func fill(_ message: inout Streamdiff__V1__RolloutSummary, _ arena: inout MessageArena) {
@@ -130,6 +131,7 @@ extension RolloutStatus {
     message.ended = UInt32(clamping: ended)
     message.shared_names = UInt32(clamping: sharedNames)
     message.expiring_certificates = UInt32(clamping: expiringCertificates)
+    message.version_without_channel = versionWithoutChannel ?? 0
   }
 }
 

@@ -35,6 +35,13 @@ struct PublishOptions: ParsableArguments {
     options.message = message
   }
 
+  /// Mentions channels at a keyspace's first version, when it has none that the push could miss. Many keyspaces never need
+  /// one, so only a person at a terminal is told.
+  func mentionChannels(after version: PublishedVersion) {
+    guard Output.isTerminal, tag == nil, version.number == 1, version.isNew else { return }
+    Output.complain("v1 is on no channel: if machines are to follow stable, push with --tag stable --move")
+  }
+
   private var condition: RootCondition? {
     ifRoot == "none" ? .absent : ifRoot.flatMap { Digest(hex: $0) }.map { .root($0) }
   }

@@ -18,8 +18,24 @@ enum UsageHint {
     return (["Error: \(improved)"] + usage.map(String.init)).joined(separator: "\n") + "\n"
   }
 
+  /// Finds HOST:PORT among the operands that `message` quotes, or in the place of the path.
+  private static func misplacedServer(in arguments: [String], refusedBy message: String) -> String? {
+    zip(arguments, arguments.dropFirst()).first { previous, word in
+      let parts = word.split(separator: ":")
+      return parts.count > 1 && UInt16(parts[parts.count - 1]) != nil && !word.contains("/")
+        && !word.hasPrefix("-")
+        && (message.contains("'\(word)'") || !previous.hasPrefix("-"))
+    }?.1
+  }
+
   private static func improve(_ message: String, in arguments: [String]) -> String? {
     guard let first = arguments.first else { return nil }
+    if message.lowercased().contains("unexpected argument"),
+      ["push", "pull", "verify", "ls"].contains(first),
+      let address = misplacedServer(in: arguments, refusedBy: message)
+    {
+      return "\(message). This command takes one path; name the server with --server \(address)."
+    }
     if message.hasPrefix("Unexpected argument"), ["push", "pull", "verify", "ls"].contains(first) {
       return "\(message). This command takes one path; name a keyspace with --keyspace."
     }

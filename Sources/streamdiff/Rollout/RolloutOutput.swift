@@ -13,15 +13,25 @@ extension RolloutStatus {
           + "but readers of a repository do not"
       ] + warnings
     }
-    var lines: [String] = ["\(keyspace): \(machineCount(counts.total)) (\(counts.text))"] + warnings
-    lines += [""] + groupLines
-    if !machines.isEmpty { lines += [""] + self.lines(of: machines) }
+    var lines: [String] =
+      ["\(keyspace): \(machineCount(counts.total)) (\(Tint.states(in: counts.text)))"] + warnings
+    lines += [""] + groupLines(on: STDOUT_FILENO)
+    if !machines.isEmpty { lines += [""] + self.lines(of: machines, on: STDOUT_FILENO) }
     let unlisted: Int = counts[.failed] + counts[.behind] + counts[.silent] - machines.count
     if unlisted > 0 { lines.append("and \(unlisted) more; --all lists them") }
     return lines
   }
 
-  fileprivate var groupLines: [String] {
+  /// Says that the newest version is on no channel, and how to put it on one.
+  func channelHint(for keyspace: KeyspaceName) -> String? {
+    guard let number = versionWithoutChannel else { return nil }
+    let channels = Set(groups.compactMap { VersionTag($0.position.channel)?.description })
+    let channel = channels.count > 1 ? "CHANNEL" : channels.first ?? "stable"
+    return "the newest version, v\(number), is on no channel: "
+      + "`streamdiff version tag v\(number) \(channel) --move --keyspace \(keyspace)` rolls it out"
+  }
+
+  fileprivate func groupLines(on descriptor: Int32) -> [String] {
     let rows: [[String]] = groups.map { group in
       let position: Position = group.position
       return [
@@ -30,11 +40,11 @@ extension RolloutStatus {
       ]
     }
     let omitted: Int = groups.reduce(counts.total) { $0 - $1.counts.total }
-    return table([["CHANNEL", "TARGET", "RUNS", "MACHINES", "STATES"]] + rows, right: [3])
+    return table([["CHANNEL", "TARGET", "RUNS", "MACHINES", "STATES"]] + rows, right: [3], on: descriptor)
       + (omitted > 0 ? ["and \(machineCount(omitted)) on other channels or versions"] : [])
   }
 
-  fileprivate func lines(of machines: [Machine]) -> [String] {
+  fileprivate func lines(of machines: [Machine], on descriptor: Int32) -> [String] {
     let hasIdentities: Bool = machines.contains { $0.held.identity.key != nil }
     let headings: [String] =
       ["MACHINE"] + (hasIdentities ? ["IDENTITY"] : []) + ["STATE", "CHANNEL", "RUNS", "REPORTED", "DETAILS"]
@@ -47,11 +57,13 @@ extension RolloutStatus {
         machine.details,
       ]
     }
-    return table([headings] + rows)
+    return table([headings] + rows, minor: hasIdentities ? [1] : [], on: descriptor)
   }
 
-  private func table(_ rows: [[String]], right: Set<Int> = []) -> [String] {
-    TextTable.lines(rows.map { $0.map(Self.cell) }, right: right)
+  private func table(_ rows: [[String]], right: Set<Int> = [], minor: Set<Int> = [], on descriptor: Int32)
+    -> [String]
+  {
+    TextTable.lines(rows.map { $0.map(Self.cell) }, right: right, minor: minor, on: descriptor)
   }
 
   /// Unicode's direction controls would let a name reverse the rest of its row.
@@ -165,7 +177,7 @@ extension KeyspaceRollout.Outcome {
       Output.complain("timed out: \(progress), and the channel does not name that version")
     case .timeout where gate.goal != .all:
       Output.complain("timed out: \(progress); `streamdiff rollout status` lists the others")
-      if status.counts.total > 0 { details = status.groupLines }
+      if status.counts.total > 0 { details = status.groupLines(on: STDERR_FILENO) }
     case .timeout where gate.pending.isEmpty:
       Output.complain(
         gate.running > 0
@@ -183,9 +195,11 @@ extension KeyspaceRollout.Outcome {
     for line in details + Self.lines(warning: shown) { Output.note(line + "\n") }
   }
 
+  /// Lays out the first of `total` machines for standard error.
   func table(of machines: [RolloutStatus.Machine], total: Int) -> [String] {
     let listed = Array(machines.prefix(Self.listed))
-    return status.lines(of: listed) + (total > listed.count ? ["and \(total - listed.count) more"] : [])
+    return status.lines(of: listed, on: STDERR_FILENO)
+      + (total > listed.count ? ["and \(total - listed.count) more"] : [])
   }
 
   static func names(of machines: [RolloutStatus.Machine]) -> String {

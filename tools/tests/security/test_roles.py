@@ -8,7 +8,7 @@ import pytest
 
 from certificates import Authority
 from replica_group import Group
-from streamdiff_tools import ROOT, run, run_json, wait_until
+from streamdiff_tools import ROOT, Server, run, run_json, wait_until
 
 DENIED = grpc.StatusCode.PERMISSION_DENIED
 OK = grpc.StatusCode.OK
@@ -249,6 +249,15 @@ def test_commands_exit_with_5_without_their_role(secured, authority, tmp_path):
     assert [each["root"] for each in secured.agreed()] == [each["root"] for each in before]
     status = run_json("status", "--server", secured.address, *authority["scoped"].flags)
     assert {each["name"] for each in status["keyspaces"]} == {"docs", "photos"}
+
+
+def test_an_unknown_keyspace_lists_only_those_of_the_caller(tmp_path, authority):
+    with Server(tmp_path / "data", *authority["node"].flags) as server:
+        for name in ("docs", "payroll"):
+            run("put", "k", "v", "--keyspace", name, *authority["writer"].flags, server=server)
+        listing = ("ls", *authority["scoped"].flags, "--keyspace")
+        assert "(available: docs)" in run(*listing, "photos", server=server, codes=(1,)).stderr
+        assert "payroll" not in run(*listing, "pay", server=server, codes=(5,)).stderr
 
 
 def test_operator_requests_are_logged_with_the_name(secured, authority):

@@ -2,6 +2,7 @@
 
 import pytest
 
+from background_command import BackgroundCommand
 from local_files import write_tree
 from shared_server import own_keyspace
 from streamdiff_tools import run, run_json
@@ -21,6 +22,8 @@ def site(tmp_path, server, monkeypatch):
         ("push x --delete", "deletes by default"),
         ("pull x --delete", "deletes by default"),
         ("push x site", "--keyspace"),
+        ("push site example.com:7400", "--server example.com:7400"),
+        ("pull [::1]:7400 site", "--server [::1]:7400"),
         ("--remote l ls", "Options follow the command"),
         ("--server=127.0.0.1:1 ls", "Options follow the command"),
         ("put n -5", "then --,"),
@@ -74,3 +77,45 @@ def test_paths_that_users_guess(server, site):
         assert run("get", *arguments, *named, server=server).stdout == "index"
     assert "not patterns" in run("pull", site, "--path", "v1/*", *named, server=server, codes=(1,)).stderr
     assert "its target" in run("pull", site, "--path", "latest/site.css", *named, server=server, codes=(5,)).stderr
+
+
+def test_a_version_on_no_channel_is_pointed_out(server, site):
+    def push(content, *flags):
+        (site / "index.html").write_text(content)
+        return run("push", site, "--atomic", *flags, server=server).stderr
+
+    assert push("1", "--tag=release-1") + push("2") + push("3", "--tag=live", "--move") + push("3") == ""
+    run("pull", "web", "--atomic", "--at=live", server=server)
+    assert run("rollout", "status", server=server).stderr == ""
+    for said in (push("4", "--tag=release-4"), push("4")):
+        assert "v4 is on no channel" in said and "--tag live --move" in said
+    assert run_json("rollout", "status", server=server)["version_without_channel"] == 4
+    suggested = run("rollout", "status", server=server).stderr.split("`")[1]
+    for command in (suggested.split()[1:], ["version", "rollback", "live"]):
+        run(*command, server=server)
+        assert run("rollout", "status", server=server).stderr == ""
+    assert push("5", "--tag=canary", "--move") == ""
+
+
+@pytest.mark.parametrize("flags", [["--atomic"], []])
+def test_a_pull_warns_once_when_dest_leaves_its_channel(tmp_path, server, site, flags):
+    def pull(*more):
+        return run("pull", "web", *flags, *more, server=server, codes=(0, 1)).stderr
+
+    for tag in ("stable", "canary"):
+        run("push", site, "--atomic", "--tag", tag, "--move", server=server)
+    follow = ("pull", "web", *flags, "--at=stable", "--follow", "--json")
+    with BackgroundCommand(tmp_path, *follow, server=server) as first:
+        first.wait_until(first.lines, "the first round")
+    assert pull("--at=stable") == ""
+    for more in (["--at=missing"], ["--at=canary", "--dry-run"], []):
+        assert "web followed channel stable before" in pull(*more)
+    assert pull() == ""
+
+
+def test_an_unknown_keyspace_lists_the_closest_ones(server, site):
+    for name in [*"abcdefghij", "website"]:
+        run("put", "k", "v", "--keyspace", name, server=server)
+    for typed in ("pull web", "pull web --follow", "ls", "get k", "expire k 1h", "version log", "rollout status"):
+        said = run(*typed.split(), "--keyspace=websit", server=server, codes=(1,)).stderr
+        assert "no keyspace websit (available: website, a, b, c, d, e, f, g, h, i and " in said, typed

@@ -1740,7 +1740,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__rollout_response__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__rollout_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__rollout_summary__field_descriptors[9] =
+static const ProtobufCFieldDescriptor streamdiff__v1__rollout_summary__field_descriptors[10] =
 {
   {
     "groups",
@@ -1850,6 +1850,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__rollout_summary__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "version_without_channel",
+    10,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__RolloutSummary, version_without_channel),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__rollout_summary__field_indices_by_name[] = {
   4,   /* field[4] = awaited_failed */
@@ -1861,11 +1873,12 @@ static const unsigned streamdiff__v1__rollout_summary__field_indices_by_name[] =
   1,   /* field[1] = members */
   7,   /* field[7] = shared_names */
   5,   /* field[5] = stale_versions */
+  9,   /* field[9] = version_without_channel */
 };
 static const ProtobufCIntRange streamdiff__v1__rollout_summary__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 9 }
+  { 0, 10 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__rollout_summary__descriptor =
 {
@@ -1875,7 +1888,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__rollout_summary__descriptor =
   "Streamdiff__V1__RolloutSummary",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__RolloutSummary),
-  9,
+  10,
   streamdiff__v1__rollout_summary__field_descriptors,
   streamdiff__v1__rollout_summary__field_indices_by_name,
   1,  streamdiff__v1__rollout_summary__number_ranges,

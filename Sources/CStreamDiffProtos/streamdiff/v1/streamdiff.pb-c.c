@@ -2683,7 +2683,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__publish_request__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__publish_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__published_version__field_descriptors[2] =
+static const ProtobufCFieldDescriptor streamdiff__v1__published_version__field_descriptors[3] =
 {
   {
     "number",
@@ -2709,15 +2709,28 @@ static const ProtobufCFieldDescriptor streamdiff__v1__published_version__field_d
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "missed_channels",
+    3,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_STRING,
+    offsetof(Streamdiff__V1__PublishedVersion, n_missed_channels),
+    offsetof(Streamdiff__V1__PublishedVersion, missed_channels),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__published_version__field_indices_by_name[] = {
   1,   /* field[1] = is_new */
+  2,   /* field[2] = missed_channels */
   0,   /* field[0] = number */
 };
 static const ProtobufCIntRange streamdiff__v1__published_version__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 2 }
+  { 0, 3 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__published_version__descriptor =
 {
@@ -2727,7 +2740,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__published_version__descriptor =
   "Streamdiff__V1__PublishedVersion",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__PublishedVersion),
-  2,
+  3,
   streamdiff__v1__published_version__field_descriptors,
   streamdiff__v1__published_version__field_indices_by_name,
   1,  streamdiff__v1__published_version__number_ranges,

@@ -102,11 +102,18 @@ final class RolloutSurvey: Sendable {
     guard replica.store.keyspace(named: keyspace) != nil else { return nil }
     return try await pool.run { [replica] in
       let view: StateView = try replica.view()
-      let versions: [VersionLog.Version] =
-        view.isVersioned(keyspace) ? try VersionHistory(of: keyspace, in: view).log().versions : []
+      let history = view.isVersioned(keyspace) ? try VersionHistory(of: keyspace, in: view) : nil
+      let versions = history?.log().versions ?? []
+      let reports = findings.answers.reports(in: keyspace)
       var status: RolloutStatus = RolloutStatus(
-        findings.answers.reports(in: keyspace), versions: versions, query,
+        reports, versions: versions, query,
         awaitsRetry: { findings.orders.awaitsRetry($0, in: keyspace, now: findings.start) })
+      if let history, let newest = versions.first,
+        ChannelHints.lacksChannel(
+          newest, hasMovedTag: history.hasMovedTag, pulled: Set(reports.lazy.map(\.report.channel)))
+      {
+        status.versionWithoutChannel = newest.number
+      }
       status.members = findings.answers.map { answer in
         var member: RolloutStatus.Member = answer.member
         member.reports = answer.reports[keyspace]?.count ?? 0

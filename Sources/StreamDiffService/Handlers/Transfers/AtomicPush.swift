@@ -14,6 +14,8 @@ final class AtomicPush: Sendable {
     /// Set while an ordinary keyspace is only compared: the root that the sender has seen.
     var comparedRoot: Digest?
     var hasUnsealedRuns = false
+    /// The keyspace's tags before the push, and whether each has a recorded move. Empty if the push moves a tag.
+    var tags: [VersionTag: Bool] = [:]
     var published: (version: VersionRecord, isNew: Bool)?
   }
 
@@ -60,7 +62,7 @@ final class AtomicPush: Sendable {
     options.handshake.completeHello = { $0.draft = self.state.withLock { $0.start } }
     options.published = {
       self.state.withLock { $0.published }.map {
-        (PublishedVersion(number: $0.version.number.rawValue, isNew: $0.isNew), $0.version.index)
+        (self.describe($0.version, isNew: $0.isNew), $0.version.index)
       }
     }
     do {
@@ -90,6 +92,7 @@ final class AtomicPush: Sendable {
     let isVersioned = view.isVersioned(keyspace)
     guard isVersioned || request.enablesVersions else { throw PublishRequest.notVersioned(keyspace) }
     if request.movesTag { try replica.checkSupport(of: .channels) }
+    if isVersioned, !request.movesTag { await readTags(in: view) }
     let head = try await published(in: view)
     if let record = head.keyspace, record.kind != opening.kind {
       throw SyncProtocolError(StateMachine.Refusal.wrongKind(keyspace, is: record.kind))
@@ -213,6 +216,17 @@ final class AtomicPush: Sendable {
     }
   }
 
+  /// Only a hint depends on the tags, so a failure to read them does not fail the push.
+  private func readTags(in view: StateView) async {
+    let tags = try? await pool.run { [keyspace] in
+      try (view.versions(of: keyspace) ?? []).flatMap(\.tags).reduce(into: [VersionTag: Bool]()) {
+        tags, tag in
+        tags[tag] = try !view.moves(of: tag, in: keyspace).isEmpty
+      }
+    }
+    state.withLock { $0.tags = tags ?? [:] }
+  }
+
   private func hasDraft(_ view: StateView) async throws -> Bool {
     try await pool.run { [keyspace] in try view.versionState(of: keyspace)?.hasUnpublishedChanges == true }
   }
@@ -248,13 +262,20 @@ final class AtomicPush: Sendable {
     state.withLock { $0.published = result }
   }
 
+  private func describe(_ version: VersionRecord, isNew: Bool) -> PublishedVersion {
+    var published = PublishedVersion(number: version.number.rawValue, isNew: isNew)
+    published.missedChannels = ChannelHints.missed(
+      byVersionWith: version.tags, among: state.withLock { $0.tags })
+    return published
+  }
+
   /// Answers a push that is complete.
   private func greet() async throws {
     guard let (version, isNew) = state.withLock({ $0.published }) else {
       preconditionFailure("a complete push has no version")
     }
     var reply = receiverHello(at: version.position, index: version.index)
-    reply.published = PublishedVersion(number: version.number.rawValue, isNew: isNew)
+    reply.published = describe(version, isNew: isNew)
     try await transport.send(.hello(reply))
   }
 

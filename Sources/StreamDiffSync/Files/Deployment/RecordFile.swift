@@ -1,7 +1,8 @@
 import Glibc
 import StreamDiffCore
 
-/// The files of a `DeploymentRecord`: `record`, and `attempts` for its `AttemptRecord`. Calls block.
+/// The files of a `DeploymentRecord`: `record`, and `attempts` for its `AttemptRecord`; also `channel`, for
+/// `ChannelMemory`. Calls block.
 ///
 /// Each has a second file with the suffix `.new`. A write overwrites that one and then exchanges the two, so it needs no new
 /// block on a full disk. They are readable for all who can enter their directory, so that a pull under `sudo` does not lock
@@ -9,6 +10,7 @@ import StreamDiffCore
 struct RecordFile {
   private static let maximumBytes: Int = 1 << 20
   private static let names: (record: String, attempts: String) = ("record", "attempts")
+  private static let channelName: String = "channel"
 
   private let directory: String
 
@@ -38,6 +40,15 @@ struct RecordFile {
       do { try replace(name, by: bytes, in: parent) } catch { failure = error }
     }
     if let failure { throw failure }
+  }
+
+  func readChannel() -> [UInt8]? { try? bytes(of: Self.channelName) }
+
+  /// The caller holds the lock of the deployment.
+  func write(channel: [UInt8]) throws {
+    let parent = try TreeLocation(directory: directory).openDirectory(O_RDONLY)
+    defer { extendLifetime(parent) }
+    try replace(Self.channelName, by: channel, in: parent)
   }
 
   private func read<Value>(_ name: String, as decode: ([UInt8]) -> Value?) -> Value? {

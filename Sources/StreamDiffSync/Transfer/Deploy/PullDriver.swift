@@ -19,6 +19,7 @@ package final class PullDriver: Sendable {
   let beforeRound: @Sendable () async throws -> Void
   private let options: PullOptions
   private let reporter: PullReporter?
+  private let channel: ChannelMemory?
   private let state: Mutex<DeploymentMachine>
   private let start: ContinuousClock.Instant = .now
 
@@ -35,6 +36,7 @@ package final class PullDriver: Sendable {
     options.follows = source.following != nil
     options.claim = source.following == nil && options.lockWait > .zero ? DestinationClaim() : nil
     self.options = options
+    channel = ChannelMemory(of: destination, pulling: source.tag, options)
     site =
       if case .path(let path) = destination, options.deployment != nil {
         DeploymentSite(at: path, under: options.claim)
@@ -68,6 +70,7 @@ package final class PullDriver: Sendable {
   // MARK: One round
 
   package func pull() async throws(ClientFailure) -> PullResult {
+    await channel?.check(warn: observer.warn)
     do {
       return try await observer.timing {
         guard let claim = options.claim else { return try await pullOnce() }
@@ -109,6 +112,7 @@ package final class PullDriver: Sendable {
       var interruption: (any Error)?
       do { try await step(&round, isOffline: isOffline) } catch { interruption = error }
       await round.reader?.close()
+      if interruption == nil, !options.isDryRun, (try? result(of: round)) != nil { await channel?.save() }
       await site?.unlock()
       if let interruption, !(interruption is DeploymentSite.Changed) { throw interruption }
       if interruption == nil, machine.action != .finish(.withdrawn) { return round }
@@ -162,6 +166,7 @@ package final class PullDriver: Sendable {
   /// - Parameter onRound: takes the result of each round, unless it has only undone local edits.
   package func follow(onRound: @escaping @Sendable (PullResult) -> Void) async throws(ClientFailure) {
     guard let following = source.following else { preconditionFailure("the source is that of a single pull") }
+    await channel?.check(warn: observer.warn)
     do {
       // Wrong usage ends even an unattended follower, and an interrupted rollback does not wait for the source.
       _ = (try options.exclusions(), try await PullRound(self, options))

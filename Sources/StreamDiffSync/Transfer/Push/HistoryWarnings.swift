@@ -1,17 +1,35 @@
 import StreamDiffCore
 
-/// Tells when a push has shortened the history in a way that its user may not expect.
+/// Tells when a push has missed all channels, or has shortened the history in a way that its user may not expect.
 package struct HistoryWarnings: Sendable {
   /// Versions that follow each other within this time are one burst.
   private static let burstGap = Duration.seconds(60)
 
   /// The versions that preceded the burst, and the first number and the latest time of the burst itself.
   private var burst: (before: Set<UInt64>, first: UInt64, time: ContinuousClock.Instant)?
+  /// A continuous push names the missed channels only once.
+  private var hasNamedChannels: Bool = false
 
   package init() {}
 
   /// - Parameter log: is called only if there may be something to tell.
   package mutating func warnings(
+    after version: PublishedVersion, now: ContinuousClock.Instant, log: () async -> VersionLog?
+  ) async -> [String] {
+    let missed = channelWarnings(after: version)
+    return missed + (await retentionWarnings(after: version, now: now, log: log))
+  }
+
+  private mutating func channelWarnings(after version: PublishedVersion) -> [String] {
+    let names = version.missedChannels.map(\.description)
+    guard !names.isEmpty, !exchange(&hasNamedChannels, with: true) else { return [] }
+    return [
+      "v\(version.number) is on no channel, so machines that follow \(names.joined(separator: " or ")) do not get it: "
+        + "push with --tag \(names.count == 1 ? names[0] : "CHANNEL") --move"
+    ]
+  }
+
+  private mutating func retentionWarnings(
     after version: PublishedVersion, now: ContinuousClock.Instant, log: () async -> VersionLog?
   ) async -> [String] {
     let number: UInt64 = version.number

@@ -367,10 +367,14 @@ struct  Streamdiff__V1__RolloutSummary
    * followers that are not silent, and report `certificate_expiring`
    */
   uint32_t expiring_certificates;
+  /*
+   * the newest version, if it is on no channel; 0 also after a rollback from it, and if
+   */
+  uint64_t version_without_channel;
 };
 #define STREAMDIFF__V1__ROLLOUT_SUMMARY__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__rollout_summary__descriptor) \
-    , 0,NULL, 0,NULL, NULL, 0, 0, 0, 0, 0, 0 }
+    , 0,NULL, 0,NULL, NULL, 0, 0, 0, 0, 0, 0, 0 }
 
 
 /*

@@ -777,10 +777,15 @@ struct  Streamdiff__V1__PublishedVersion
    * false: the push changed nothing, and this is the newest version
    */
   protobuf_c_boolean is_new;
+  /*
+   * if the version is on no channel: up to 4 of the keyspace's channels
+   */
+  size_t n_missed_channels;
+  char **missed_channels;
 };
 #define STREAMDIFF__V1__PUBLISHED_VERSION__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__published_version__descriptor) \
-    , 0, 0 }
+    , 0, 0, 0,NULL }
 
 
 /*

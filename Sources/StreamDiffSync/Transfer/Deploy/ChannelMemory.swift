@@ -1,0 +1,70 @@
+import StreamDiffCore
+import Synchronization
+
+/// Remembers the channel that a destination follows, so that a pull of anything else can warn.
+///
+/// A deployment keeps the name in its own state, and any other destination in the user's cache. Only the warning depends on
+/// it, so errors are ignored.
+final class ChannelMemory: Sendable {
+  /// Limits for the files in the cache.
+  private static let maximumFiles: Int = 256
+  private static let fileBytes: Int = 1024
+
+  private let path: String
+  private let isDeployment: Bool
+  private let cacheDirectory: String?
+  private let pulled: VersionTag?
+  /// The tag to remember. A single pull that writes in place makes a copy, and follows nothing.
+  private let followed: VersionTag?
+  private let needsSaving: Mutex<Bool> = Mutex(false)
+
+  /// - Returns: `nil` unless the destination is a path.
+  init?(of destination: TransferLocation, pulling tag: VersionTag?, _ options: PullOptions) {
+    guard case .path(let path) = destination else { return nil }
+    self.path = path
+    isDeployment = options.deployment != nil
+    cacheDirectory = options.cache.directory
+    pulled = tag
+    followed = isDeployment || options.follows ? tag : nil
+  }
+
+  /// Warns if the destination followed another channel. Call it before the first round.
+  func check(warn: (String) -> Void) async {
+    let (former, exists) = await FileThreads.run { (self.read(), PathText.exists(self.path)) }
+    // The cache may still describe an earlier directory at this path.
+    needsSaving.withLock { $0 = former != pulled || !exists }
+    ChannelHints.warning(for: PathText.display(path), from: former, to: pulled).map(warn)
+  }
+
+  /// Call it after a round that has succeeded, while that holds the lock of a deployment.
+  func save() async {
+    guard needsSaving.withLock({ exchange(&$0, with: false) }) else { return }
+    await FileThreads.run { [self] in
+      guard read() != followed else { return }
+      let bytes = Array((followed?.description ?? "").utf8)
+      if isDeployment {
+        try? RecordFile(ofDeploymentAt: path).write(channel: bytes)
+      } else if let (files, name) = cacheEntry {
+        try? files.write(bytes, as: name, isDurable: false)
+        files.prune(keepingFiles: Self.maximumFiles, bytes: Self.maximumFiles * Self.fileBytes)
+      }
+    }
+  }
+
+  private func read() -> VersionTag? {
+    let bytes =
+      isDeployment
+      ? RecordFile(ofDeploymentAt: path).readChannel()
+      : cacheEntry.flatMap { $0.files.read($0.name, limit: Self.fileBytes) }
+    return bytes.flatMap { VersionTag(String(decoding: $0, as: UTF8.self)) }
+  }
+
+  /// `nil` if there is no cache, or it lies within the destination.
+  private var cacheEntry: (files: PrivateDirectory, name: Digest)? {
+    guard let root = PathText.resolved(path),
+      let directory = cacheDirectory.flatMap({ ScanCacheFile.resolve($0) }),
+      root != "/", !"\(directory)/".hasPrefix("\(root)/")
+    else { return nil }
+    return (PrivateDirectory(directory, suffix: ".channel"), SHA256.digest(PathText.bytes(root)))
+  }
+}
