@@ -22,6 +22,11 @@ static inline long streamdiff_copy_range(int from, long from_offset, int to, lon
   return copy_file_range(from, &from_offset, to, &to_offset, (unsigned long)count, 0);
 }
 
+long tee(int from, int to, unsigned long count, unsigned flags);
+
+// Copies the bytes that wait in one pipe to another, without consuming them or blocking: tee(2) with SPLICE_F_NONBLOCK.
+static inline long streamdiff_copy_pipe(int from, int to, long count) { return tee(from, to, (unsigned long)count, 2); }
+
 int renameat2(int old_directory, const char *old_name, int new_directory, const char *new_name, unsigned flags);
 
 // Renames within a directory unless the new name is taken, then EEXIST: renameat2(2) with RENAME_NOREPLACE. EINVAL where

@@ -1,5 +1,5 @@
 package import StreamDiffCore
-import StreamDiffTransport
+package import StreamDiffTransport
 
 /// How to reach one group, as a section of the user's configuration file describes it.
 package struct Remote: Equatable, Sendable {
@@ -13,6 +13,27 @@ package struct Remote: Equatable, Sendable {
   /// `required`, `optional` or `off`.
   package var tls: String?
   package var allowsCleartext = false
+  /// The file of a token, which stands for the TLS files and gives a default for `servers`.
+  package var tokenPath: String?
+  package private(set) var token: LoadedToken?
+
+  package init(name: String) { self.name = name }
+
+  /// Takes the credentials of a token, and its servers unless the remote has its own.
+  package mutating func use(_ token: LoadedToken) throws(TLSError) {
+    self.token = token
+    if servers.isEmpty { servers = try token.addresses() }
+  }
+}
+
+extension LoadedToken {
+  package func addresses() throws(TLSError) -> [ServerAddress] {
+    let addresses = value.servers.compactMap { ServerAddress($0) }
+    guard addresses.count == value.servers.count else {
+      throw TLSError("\(place) \(AccessToken.Fault.damaged)")
+    }
+    return addresses
+  }
 }
 
 /// The user's configuration file.
@@ -80,6 +101,10 @@ extension Remote {
   private typealias Fault = SettingsLine.Fault
 
   fileprivate var fault: String? {
+    if tokenPath != nil {
+      return [ca, certificate, key, tls].allSatisfy { $0 == nil }
+        ? nil : "has a token, and so takes no ca, cert, key or tls"
+    }
     if servers.isEmpty { return "needs a line such as server = HOST:PORT" }
     return (certificate == nil) == (key == nil) ? nil : "must set cert and key together"
   }
@@ -89,6 +114,9 @@ extension Remote {
   {
     guard value.unicodeScalars.first?.properties.isQuotationMark != true else {
       throw Fault("only a pair of straight double quotes may enclose a value")
+    }
+    guard !AccessToken.appears(in: Array(value.utf8)) else {
+      throw Fault("save the token in a file with mode 0600, and write token = PATH")
     }
     switch name {
     case "server": servers = try Self.servers(in: value)
@@ -101,6 +129,7 @@ extension Remote {
     case "ca": ca = try Self.path(value, directory: directory, home: home)
     case "cert": certificate = try Self.path(value, directory: directory, home: home)
     case "key": key = try Self.path(value, directory: directory, home: home)
+    case "token": tokenPath = try Self.path(value, directory: directory, home: home)
     case "tls":
       guard value == "off" || TLSFiles.Mode(rawValue: value) != nil else {
         throw Fault("tls is required, optional or off")
@@ -110,7 +139,8 @@ extension Remote {
       guard let isAllowed = Bool(value.lowercased()) else { throw Fault("insecure is true or false") }
       allowsCleartext = isAllowed
     default:
-      throw Fault("unknown setting; the settings are server, keyspace, ca, cert, key, tls, insecure and zone")
+      throw Fault(
+        "unknown setting; the settings are server, keyspace, token, ca, cert, key, tls, insecure and zone")
     }
   }
 

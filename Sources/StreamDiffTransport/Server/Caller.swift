@@ -26,7 +26,11 @@ package final class Caller: Sendable, CustomStringConvertible {
   }
 
   var name: String { identity?.description ?? "a cleartext client" }
-  package var description: String { identity == nil ? name : "\(name) (\(rights))" }
+  package var description: String {
+    guard identity != nil else { return name }
+    let isRevoked = rights.isLockedOut && TokenName(name) != nil
+    return "\(name) (\(isRevoked ? "revoked; `streamdiff invite` issues a new token" : rights.description))"
+  }
 
   /// The metadata with which a node forwards a call of this caller.
   package var forwarded: Metadata {

@@ -203,8 +203,14 @@ final class PrivateKey {
     pointer = key
   }
 
+  init?(der: [UInt8]) {
+    guard let key = MemoryBIO.reading(der, { d2i_PrivateKey_bio($0, nil) }) else { return nil }
+    pointer = key
+  }
+
   deinit { EVP_PKEY_free(pointer) }
 
+  var der: [UInt8] { MemoryBIO.writing { i2d_PrivateKey_bio($0, pointer) } }
   var pem: [UInt8] { MemoryBIO.writing { PEM_write_bio_PrivateKey($0, pointer, nil, nil, 0, nil, nil) } }
 
   func belongs(to certificate: Certificate) -> Bool {

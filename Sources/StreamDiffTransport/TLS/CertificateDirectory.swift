@@ -55,6 +55,30 @@ package struct CertificateDirectory {
   package func issue(
     _ name: String, role: AccessRole, hosts: [String] = [], lifetime: Duration, into output: Self? = nil
   ) throws(TLSError) -> Issued {
+    let (certificate, key) = try sign(name, role: role, hosts: hosts, lifetime: lifetime)
+    return try (output ?? self).store(certificate, key, as: name)
+  }
+
+  /// Replaces the certificate and the key of a server. The files keep their permissions, and the certificate its hosts.
+  package func renewNode(_ name: String, adding hosts: [String], lifetime: Duration) throws(TLSError)
+    -> Certificate
+  {
+    let certificatePath = "\(path)/\(name).crt"
+    let former =
+      (try? Certificate.all(in: CredentialFile.read(certificatePath), path: certificatePath))?[0].hosts ?? []
+    let (certificate, key) = try sign(
+      name, role: .node, hosts: former + hosts.filter { !former.contains($0) }, lifetime: lifetime)
+    for (file, bytes) in [("\(path)/\(name).key", key.pem), (certificatePath, certificate.pem)] {
+      try CredentialFile.replace(file, bytes, access: .init(of: file) ?? .init(mode: 0o600))
+    }
+    return certificate
+  }
+
+  /// Makes a certificate and its key without storing them.
+  /// - Parameter lifetime: `nil` for that of the CA.
+  func sign(_ name: String, role: AccessRole?, hosts: [String], lifetime: Duration?) throws(TLSError) -> (
+    Certificate, PrivateKey
+  ) {
     guard Self.isName(name), hosts.allSatisfy(Self.isHost) else {
       throw TLSError("the name or a host is not valid")
     }
@@ -71,9 +95,9 @@ package struct CertificateDirectory {
     }
     if let problem = authority.timeProblem { throw TLSError("the CA in \(path)/ca.crt \(problem)") }
     let key = try PrivateKey()
-    let seconds = min(Int(lifetime.components.seconds), authority.secondsLeft)
+    let seconds = min(lifetime.map { Int($0.components.seconds) } ?? .max, authority.secondsLeft)
     let request = CertificateRequest(name: name, role: role, hosts: hosts, lifetimeSeconds: seconds)
-    return try (output ?? self).store(try request.sign(key, issuer: (authority, signer)), key, as: name)
+    return (try request.sign(key, issuer: (authority, signer)), key)
   }
 
   /// Describes each CA in `ca.crt` and the first certificate of every other `.crt` file.
@@ -106,7 +130,7 @@ package struct CertificateDirectory {
     return entries
   }
 
-  private func authorities() throws(TLSError) -> TrustedAuthorities {
+  func authorities() throws(TLSError) -> TrustedAuthorities {
     try TrustedAuthorities(pem: try CredentialFile.read("\(path)/ca.crt"), path: "\(path)/ca.crt")
   }
 

@@ -4,10 +4,10 @@ import StreamDiffCore
 /// The content of a certificate that `streamdiff certs` issues.
 struct CertificateRequest {
   /// Certificates start this many seconds in the past, so that a machine with a slow clock accepts them at once.
-  private static let clockSkew = 3600
+  static let clockSkew = 3600
 
   var name: String
-  /// `nil` for a CA.
+  /// `nil` for a CA, and for a token, whose rights come only from `roles.conf`.
   var role: AccessRole?
   /// Valid DNS names and IP addresses.
   var hosts: [String] = []
@@ -30,7 +30,9 @@ struct CertificateRequest {
     try check(X509_gmtime_adj(X509_getm_notBefore(new), -Self.clockSkew) != nil, "start")
     try check(X509_gmtime_adj(X509_getm_notAfter(new), lifetimeSeconds) != nil, "expiry")
     try check(X509_set_pubkey(new, key.pointer) == 1, "public key")
-    for (field, text) in [("OU", role.map(Certificate.unit) ?? Certificate.authorityUnit), ("CN", name)] {
+    let isAuthority = issuer == nil && role == nil
+    let unit = isAuthority ? Certificate.authorityUnit : role.map(Certificate.unit)
+    for case (let field, let text?) in [("OU", unit), ("CN", name)] {
       try check(
         X509_NAME_add_entry_by_txt(X509_get_subject_name(new), field, MBSTRING_UTF8, text, -1, -1, 0) == 1,
         field)
@@ -38,7 +40,7 @@ struct CertificateRequest {
     try check(X509_set_issuer_name(new, X509_get_subject_name(parent)) == 1, "issuer")
     var context = X509V3_CTX()
     X509V3_set_ctx(&context, parent, new, nil, nil, 0)
-    for (field, text) in extensions {
+    for (field, text) in extensions(isAuthority: isAuthority) {
       let value = X509V3_EXT_nconf(nil, &context, field, text)
       defer { X509_EXTENSION_free(value) }
       try check(value != nil && X509_add_ext(new, value, -1) == 1, field)
@@ -48,8 +50,8 @@ struct CertificateRequest {
   }
 
   /// Extensions in the syntax of x509v3_config(5).
-  private var extensions: [(String, String)] {
-    guard let role else {
+  private func extensions(isAuthority: Bool) -> [(String, String)] {
+    guard !isAuthority else {
       return [
         ("basicConstraints", "critical,CA:TRUE,pathlen:0"), ("keyUsage", "critical,keyCertSign,cRLSign"),
         ("subjectKeyIdentifier", "hash"),

@@ -11,7 +11,7 @@ package enum CredentialFile {
     return bytes
   }
 
-  static func readIfPresent(_ path: String) throws(TLSError) -> [UInt8]? {
+  package static func readIfPresent(_ path: String) throws(TLSError) -> [UInt8]? {
     let descriptor = open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK)
     if descriptor < 0, errno == ENOENT { return nil }
     guard descriptor >= 0 else { throw failure("read", path) }
@@ -32,7 +32,7 @@ package enum CredentialFile {
   }
 
   /// Fails if anything exists at `path`, even a dangling link.
-  static func create(_ path: String, _ bytes: [UInt8], mode: mode_t) throws(TLSError) {
+  package static func create(_ path: String, _ bytes: [UInt8], mode: UInt32) throws(TLSError) {
     let descriptor = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, mode)
     if descriptor < 0, errno == EEXIST {
       throw TLSError("\(path) already exists and is never overwritten; choose another name or directory")
@@ -46,14 +46,14 @@ package enum CredentialFile {
     }
   }
 
-  static func createParents(of path: String) throws(TLSError) {
+  package static func createParents(of path: String) throws(TLSError) {
     for end in path.indices.dropFirst() where path[end] == "/" {
       let parent = String(path[..<end])
       guard mkdir(parent, 0o755) == 0 || errno == EEXIST else { throw failure("create", parent) }
     }
   }
 
-  static func names(in directory: String) throws(TLSError) -> [String] {
+  package static func names(in directory: String) throws(TLSError) -> [String] {
     guard let stream = opendir(directory) else { throw failure("read", directory) }
     defer { closedir(stream) }
     var names: [String] = []
@@ -63,7 +63,7 @@ package enum CredentialFile {
     return names.sorted()
   }
 
-  private static func failure(_ action: String, _ path: String, _ code: CInt = errno) -> TLSError {
+  static func failure(_ action: String, _ path: String, _ code: CInt = errno) -> TLSError {
     TLSError("cannot \(action) \(path): \(String(cString: strerror(code)))")
   }
 }

@@ -10,7 +10,17 @@ final class TLSContexts: Sendable {
     var key: [UInt8] = []
     var ca: [UInt8]
 
+    init(certificate: [UInt8], key: [UInt8], ca: [UInt8]) {
+      self.certificate = certificate
+      self.key = key
+      self.ca = ca
+    }
+
     init(reading files: TLSFiles) throws(TLSError) {
+      if let token = files.token {
+        self = try token.currentSource()
+        return
+      }
       ca = try CredentialFile.read(files.ca)
       if let path = files.certificate { certificate = try CredentialFile.read(path) }
       if let path = files.key { key = try CredentialFile.read(path) }

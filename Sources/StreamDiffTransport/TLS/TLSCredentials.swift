@@ -70,6 +70,8 @@ package final class TLSCredentials: Sendable {
 
   var contexts: TLSContexts { state.withLock { $0.contexts } }
   package var roles: RolesFile { state.withLock { $0.roles } }
+  /// Why the files on disk are not in use.
+  package var reloadProblems: [String] { state.withLock { $0.reloadProblems } }
 
   /// When this side's certificate or one of its intermediates expires.
   package var expiry: MachineReport.CertificateExpiry? {

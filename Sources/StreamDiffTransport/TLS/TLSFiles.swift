@@ -19,6 +19,8 @@ public struct TLSFiles: Hashable, Sendable {
   /// A server's roles file. If `nil`, the server reads `roles.conf` in the directory of `ca` whenever that exists.
   public var roles: String?
   public var mode: Mode
+  /// A token that supplies the certificate, the key and the CAs in place of the files.
+  package var token: LoadedToken?
 
   public init(certificate: String?, key: String?, ca: String, roles: String? = nil, mode: Mode = .required) {
     self.certificate = certificate
@@ -27,6 +29,9 @@ public struct TLSFiles: Hashable, Sendable {
     self.roles = roles
     self.mode = mode
   }
+
+  /// `nil` for a token, which has no CA file.
+  package var caPath: String? { token == nil ? ca : nil }
 
   var rolesPath: String { roles ?? (ca.lastIndex(of: "/").map { String(ca[...$0]) } ?? "") + Self.rolesName }
 }

@@ -1,8 +1,29 @@
 import StreamDiffCore
 
 extension EntryPoints {
-  /// `roles.conf`, which operators write, the identities that nodes forward, and the variables that name a proxy.
-  static let access = [rolesFile, forwardedIdentity, proxyVariables]
+  /// `roles.conf`, which operators write, the identities that nodes forward, pasted tokens, and the variables that name a proxy.
+  static let access = [rolesFile, forwardedIdentity, accessToken, proxyVariables]
+
+  static let accessToken = EntryPoint(
+    "access-token", shape: .lines,
+    dictionary: ["sdtoken1", "sdtoken2", "AAAA", "////", "\\n", "> ", "=\r\n"].map { Array($0.utf8) },
+    seeds: {
+      (1...3).compactMap { count in
+        AccessToken(
+          servers: ["a:1", "b:2"], certificate: [1], key: [2, 3],
+          authorities: Array(repeating: [4, 5], count: count))
+      }.map { Array($0.text.utf8) }
+    }
+  ) { input, seen in
+    let token: AccessToken
+    do throws(AccessToken.Fault) { token = try AccessToken(in: input) } catch {
+      return seen.note(error.description)
+    }
+    seen.note(count: token.authorities.count)
+    let quoted = token.text.utf8.flatMap { [$0] + "\r\n> ".utf8 }
+    try require((try? AccessToken(in: quoted)) == token, "wrapping changes the token")
+    try require((try? AccessToken(in: Array(token.text.utf8.dropLast()))) == nil, "a cut token is accepted")
+  }
 
   static let proxyVariables = EntryPoint(
     "proxy-variables", shape: .lines,

@@ -6,6 +6,7 @@ extension EntryPoints {
     "remotes", shape: .lines,
     dictionary: [
       "[", "]", "=", ",", ":", "\"", "#", "~/", "http://", "server", "keyspace", "cert", "key", "tls",
+      "token",
     ]
     .map { Array($0.utf8) },
     seeds: {
@@ -31,8 +32,8 @@ extension EntryPoints {
       "CRLF changes the remotes")
     try require(Set(file.remotes.map(\.name)).count == file.remotes.count, "two remotes have one name")
     for remote in file.remotes {
-      try require(!remote.servers.isEmpty, "\(remote.name) has no server")
-      let paths = [remote.ca, remote.certificate, remote.key].compactMap(\.self)
+      try require(!remote.servers.isEmpty || remote.tokenPath != nil, "\(remote.name) has no server")
+      let paths = [remote.ca, remote.certificate, remote.key, remote.tokenPath].compactMap(\.self)
       try require(
         paths.allSatisfy { $0.utf8.first == UInt8(ascii: "/") }, "a path depends on the working directory")
     }

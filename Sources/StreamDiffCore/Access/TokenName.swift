@@ -1,0 +1,82 @@
+/// The common name of a token's certificate, such as `token-web-1-5f0c29ab`.
+///
+/// The prefix keeps a rule such as `reader = web-*` from matching a token. The random suffix keeps a new token from inheriting
+/// the rules of an old one.
+package struct TokenName: Hashable, Sendable, CustomStringConvertible {
+  package static let labelRule = "1 to \(labelBytes) of A-Z a-z 0-9 . _ - @"
+
+  /// With the prefix and the suffix, this stays within the 64 characters of a common name.
+  private static let labelBytes = 48
+  private static let prefix = "token-"
+  private static let suffixDigits = 8
+
+  /// What the operator calls the token. Several tokens may have the same label.
+  package let label: String
+  private let suffix: String
+
+  /// - Parameter label: a valid label or the name of a keyspace, which is cut to fit.
+  package init(label: String, using random: inout some RandomNumberGenerator) {
+    self.label = String(label.prefix(Self.labelBytes))
+    suffix = String(UInt32.random(in: 0x1000_0000 ... .max, using: &random), radix: 16)
+  }
+
+  /// - Returns: `nil` for the name of any other certificate.
+  package init?(_ text: String) {
+    guard text.hasPrefix(Self.prefix) else { return nil }
+    label = String(text.dropFirst(Self.prefix.count).dropLast(Self.suffixDigits + 1))
+    suffix = String(text.suffix(Self.suffixDigits))
+    guard Self.isLabel(label), suffix.allSatisfy("0123456789abcdef".contains), description == text else {
+      return nil
+    }
+  }
+
+  package static func isLabel(_ text: String) -> Bool {
+    (1...labelBytes).contains(text.utf8.count)
+      && text.allSatisfy { $0.isASCII && ($0.isLetter || $0.isNumber || "._-@".contains($0)) }
+  }
+
+  package var description: String { "\(Self.prefix)\(label)-\(suffix)" }
+  package var identity: CallerIdentity {
+    CallerIdentity(names: [.init(.common, description.utf8)], role: nil)
+  }
+
+  /// The line of `roles.conf` that revokes the token. Removing its grant would not be enough, because `*` may match it too.
+  package var denial: String { "deny = CN=\(self)" }
+
+  /// The tokens that an operator may mean by a full name or a label. A label means a revoked token only if no other has it.
+  package static func matching(_ text: String, among names: [TokenName], roles: RolesFile) -> [TokenName] {
+    if let exact = names.first(where: { $0.description == text }) { return [exact] }
+    let labelled = names.filter { $0.label == text }
+    let active = labelled.filter { !roles.rights(of: $0.identity).isLockedOut }
+    return active.isEmpty ? labelled : active
+  }
+}
+
+/// What a token is for.
+package enum TokenPurpose: Hashable, Sendable {
+  case deploying(KeyspaceName)
+  case publishing(KeyspaceName)
+  case operating
+
+  package var defaultLabel: String {
+    switch self {
+    case .deploying(let keyspace): "\(keyspace)"
+    case .publishing(let keyspace): "\(keyspace)-ci"
+    case .operating: "admin"
+    }
+  }
+
+  /// `nil` for the lifetime of the CA. Nobody would notice that the token of an unattended machine has expired.
+  package var defaultLifetime: Duration? {
+    if case .deploying = self { nil } else { .seconds(365 * 86_400) }
+  }
+
+  /// The line of `roles.conf` that gives a token its rights.
+  package func grant(to name: TokenName) -> String {
+    switch self {
+    case .deploying(let keyspace): "reader \(keyspace) = CN=\(name)"
+    case .publishing(let keyspace): "operator \(keyspace) = CN=\(name)"
+    case .operating: "operator = CN=\(name)"
+    }
+  }
+}
