@@ -1,10 +1,12 @@
-/// A credential in the source of a push. The push sends it, as a backup must, but warns first.
+/// A credential in the source of a push. `push` sends it after a warning, as a backup must, and `publish` refuses it.
 package struct ExposedCredential: Equatable, Sendable {
   package enum Kind: Equatable, Sendable {
     /// A credential of the command, with its flag or a description such as "the TLS key".
     case own(String)
     /// A private key in the directory of this CA file. The path is printable.
     case besideAuthority(String)
+    /// A file that holds a token for any group.
+    case token
   }
 
   /// The path in the keyspace.
@@ -15,14 +17,23 @@ package struct ExposedCredential: Equatable, Sendable {
 
   /// - Parameter canBeExcluded: false if the file is the entire source.
   package func warning(canBeExcluded: Bool) -> String {
-    let what: String
-    switch kind {
-    case .own(let name): what = name.hasPrefix("--") ? "the file of \(name)" : name
-    case .besideAuthority(let authority): what = "a private key beside the CA file \(authority)"
-    }
     let fact = "warning: \(printable(path)) is \(what), and the push gives it to every reader of the keyspace"
     return canBeExcluded
-      ? "\(fact): if that is a mistake, replace the key and add --exclude \(Self.shellWord(pattern))" : fact
+      ? "\(fact): if that is a mistake, replace the key and add --exclude \(shellQuoted(pattern))" : fact
+  }
+
+  /// - Parameter canBeExcluded: false if the file is the entire source.
+  package func refusal(canBeExcluded: Bool) -> String {
+    let fact = "\(printable(path)) is \(what), and every machine would get it, so nothing was published"
+    return canBeExcluded ? "\(fact): move it out of SOURCE, or add --exclude \(shellQuoted(pattern))" : fact
+  }
+
+  private var what: String {
+    switch kind {
+    case .own(let name): name.hasPrefix("--") ? "the file of \(name)" : name
+    case .besideAuthority(let authority): "a private key beside the CA file \(authority)"
+    case .token: "a StreamDiff token"
+    }
   }
 
   /// A pattern that excludes the file. A "?" stands for each character that a terminal or an argument cannot carry.
@@ -45,12 +56,6 @@ package struct ExposedCredential: Equatable, Sendable {
     }
     return text
   }
-
-  /// Quotes text for a POSIX shell.
-  private static func shellWord(_ text: String) -> String {
-    let parts: [String] = text.unicodeScalars.map { $0 == "'" ? "'\\''" : String($0) }
-    return "'\(parts.joined())'"
-  }
 }
 
 /// Recognizes the private keys among the files beside a CA file.
@@ -63,12 +68,22 @@ package enum PrivateKeyFile {
 
   /// The suffixes of keys that need not be PEM.
   private static let keySuffixes = [".key", ".p12", ".pfx"]
+  private static let tokenSuffixes = ["token", "token.txt", ".env"].map { Array($0.utf8) }
+  private static let tokenFileSizes = 1000...UInt64(maximumBytes)
 
   /// Chooses the names in a directory that are worth examining.
   package static func candidates(among names: [[UInt8]]) -> [[UInt8]] {
     guard names.count > maximumNames else { return names }
     let suffixes = keySuffixes + [".pem"]
     return names.filter { name in suffixes.contains { ends(name, with: $0) } }
+  }
+
+  /// Whether a file in any directory is worth reading for a token: its name and its size both suggest one.
+  package static func mayHoldToken(at path: [UInt8], size: UInt64) -> Bool {
+    guard tokenFileSizes.contains(size) else { return false }
+    let name = path[(path.lastIndex(of: UInt8(ascii: "/")).map { $0 + 1 } ?? 0)...]
+    return name.starts(with: ".env".utf8)
+      || tokenSuffixes.contains { name.suffix($0.count).elementsEqual($0) }
   }
 
   /// A PEM file (RFC 7468) is judged by its labels, and any other by its name.

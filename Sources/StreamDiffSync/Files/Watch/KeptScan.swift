@@ -36,7 +36,7 @@ struct KeptScan: Sendable {
       try PartialWalk(names, of: scan.content, inodes, in: RootedDirectory(opening: location), options)
     }
     let found = part.walk.found.sorted { KeyOrder.precedes($0.path, $1.path) }
-    if let didWalk = options.didWalk { await FileThreads.run { didWalk(found, location) } }
+    if let didWalk = options.didWalk { try await FileThreads.run { try didWalk(found, location) } }
     var known = options.cache.readsEverything ? nil : CachedScan(part.old, distrusting: distrusted)
     known?.written.add(written)
     known?.isForSource = options.isSource

@@ -36,7 +36,7 @@ enum LocalSource {
       return .export(source)
     case .lines(let path):
       if let credentials, path != StandardStream.name {
-        await FileThreads.run { credentials.warn(ofLinesIn: path) }
+        try await FileThreads.run { try credentials.check(linesIn: path) }
       }
       return try await observer.show(.scan(meter, as: activity)) {
         var file = EntryFile(path: path, exclusions: exclusions, meter: meter, bounds: SortBounds())
@@ -49,7 +49,7 @@ enum LocalSource {
         willRead: willRead)
       if credentials != nil || bytecode != nil {
         options.didWalk = { found, walked in
-          credentials?.warn(of: found, canBeExcluded: walked.file == nil)
+          try credentials?.check(found, in: walked.file == nil ? walked.path : nil)
           if format != .archive { bytecode?.examine(found, in: walked) }
         }
       }

@@ -1,7 +1,7 @@
 import Glibc
 import StreamDiffCore
 
-/// Warns of the files of a source that are the command's credentials, or private keys beside one of its CA files.
+/// Warns of the files of a source that are tokens, the command's credentials, or private keys beside one of its CA files.
 ///
 /// Like `LinkResolver`, it knows them by their inodes, so no linked directory or hard link hides one. Each call looks them up
 /// anew, because keys are issued and renewed while a push follows its source. All functions block.
@@ -17,10 +17,12 @@ struct CredentialCheck: Sendable {
   /// The paths that have had their warning.
   let reported: AsyncCondition<Set<[UInt8]>>
   let observer: any TransferObserver
+  /// Whether to throw instead of warning.
+  let refuses: Bool
 
-  /// - Parameter canBeExcluded: false if the source is a single file.
-  func warn(of found: [FoundEntry], canBeExcluded: Bool) {
-    guard !inputs.isEmpty, found.contains(where: { $0.kind == .file }) else { return }
+  /// - Parameter tree: the path of the source; `nil` if the source is a single file.
+  func check(_ found: [FoundEntry], in tree: String?) throws(ClientFailure) {
+    guard found.contains(where: { $0.kind == .file }) else { return }
     var own: [FileStamp.Identity: String] = [:]
     var neighbors: [FileStamp.Identity: [Neighbor]] = [:]
     var listed: Set<String> = []
@@ -35,24 +37,28 @@ struct CredentialCheck: Sendable {
     }
     for entry in found where entry.kind == .file {
       let kind: ExposedCredential.Kind
-      if let name = own[entry.stamp.identity] {
+      if let tree, Self.holdsToken(entry, in: tree) {
+        kind = .token
+      } else if let name = own[entry.stamp.identity] {
         kind = .own(name)
       } else if let key = neighbors[entry.stamp.identity]?.first(where: Self.holdsKey) {
         kind = .besideAuthority(printable(PathText.bytes(key.authority)))
       } else {
         continue
       }
+      let exposed = ExposedCredential(path: entry.path, kind: kind)
+      if refuses { throw ClientFailure(.refused, exposed.refusal(canBeExcluded: tree != nil)) }
       let isNew: Bool = reported.withLock { $0.insert(entry.path).inserted }
       guard isNew else { continue }
-      observer.warn(ExposedCredential(path: entry.path, kind: kind).warning(canBeExcluded: canBeExcluded))
+      observer.warn(exposed.warning(canBeExcluded: tree != nil))
     }
   }
 
   /// Checks a source that is a file of NDJSON.
-  func warn(ofLinesIn path: String) {
+  func check(linesIn path: String) throws(ClientFailure) {
     var status = stat()
     guard stat(PathText.cString(path), &status) == 0 else { return }
-    warn(of: [FoundEntry(PathText.bytes(path), status, isArchive: false)], canBeExcluded: false)
+    try check([FoundEntry(PathText.bytes(path), status, isArchive: false)], in: nil)
   }
 
   /// - Returns: `nil` unless the path leads to a regular file.
@@ -85,13 +91,22 @@ struct CredentialCheck: Sendable {
     return neighbors
   }
 
-  /// A file that cannot be read is not sent either.
   private static func holdsKey(_ neighbor: Neighbor) -> Bool {
-    let descriptor = open(PathText.cString(neighbor.path), O_RDONLY | O_NONBLOCK | O_CLOEXEC)
-    guard descriptor >= 0 else { return false }
+    PrivateKeyFile.holdsKey(content(of: neighbor.path), named: neighbor.name)
+  }
+
+  private static func holdsToken(_ entry: FoundEntry, in tree: String) -> Bool {
+    PrivateKeyFile.mayHoldToken(at: entry.path, size: entry.stamp.size)
+      && AccessToken.appears(in: content(of: "\(tree)/\(PathText.string(entry.path))"))
+  }
+
+  /// - Returns: nothing for a file that cannot be read, since that is not sent either.
+  private static func content(of path: String) -> [UInt8] {
+    let descriptor = open(PathText.cString(path), O_RDONLY | O_NONBLOCK | O_CLOEXEC)
+    guard descriptor >= 0 else { return [] }
     let file = OpenFile(owning: descriptor)
     var bytes = [UInt8](repeating: 0, count: PrivateKeyFile.maximumBytes)
     let count: Int = bytes.withUnsafeMutableBytes { (try? file.read(into: $0, at: 0, path: "")) ?? 0 }
-    return PrivateKeyFile.holdsKey(Array(bytes[..<count]), named: neighbor.name)
+    return Array(bytes[..<count])
   }
 }

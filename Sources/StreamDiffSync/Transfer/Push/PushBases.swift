@@ -93,13 +93,16 @@ struct PushBases: Sendable {
     do {
       let content = try await rememberedBase(for: local, as: format, choice, beside: early)
       choice.base = .success(
-        PushBase(.success(content), isFiltered: !exclusions.isEmpty, of: client) { _ in })
+        PushBase(.success(content), isFiltered: isFiltered, of: client) { _ in })
     } catch {
       try Task.checkCancellation()
       choice.base = .failure(error as? Fallback ?? .baseGone)
     }
     return choice
   }
+
+  /// Whether the keyspace may keep paths that the scan of a base leaves out.
+  private var isFiltered: Bool { !exclusions.isEmpty && !options.deletesExcluded }
 
   private func memory(for source: DirectorySource) -> Memory? {
     let directory = options.cacheDirectory(
@@ -133,7 +136,7 @@ struct PushBases: Sendable {
       try Task.checkCancellation()
       content = .failure(.baseUnreadable(ClientFailure(error).detail))
     }
-    return PushBase(content, isFiltered: !exclusions.isEmpty, of: client) {
+    return PushBase(content, isFiltered: isFiltered, of: client) {
       [observer, fallback = client.baseFallback] reason in
       observer.warn("--base \(path.isEmpty ? "''" : PathText.display(path)) \(fallback): \(reason)")
     }

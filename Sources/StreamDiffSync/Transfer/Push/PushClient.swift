@@ -53,7 +53,7 @@ extension StreamDiffClient: PushClient {
   package var secrets: [PullInput] {
     [
       PullInput("the TLS key", tls?.files.key, isSecret: true),
-      PullInput("the TLS CA", tls?.files.ca, isAuthority: true),
+      PullInput("the TLS CA", tls?.files.caPath, isAuthority: true),
     ].compactMap(\.self)
   }
   package var sendsPatches: Bool { true }

@@ -21,6 +21,10 @@ public struct PushOptions: Sendable {
   public var copiesLinks = false
   /// The credentials and CA files that the client does not know of, for `copiesLinks` and `CredentialCheck`.
   package var secrets: [PullInput] = []
+  /// Fails before anything is sent if the source holds a credential, instead of warning.
+  package var refusesSecrets = false
+  /// Applies `exclude` only to the source, so that the keyspace loses the matching paths that an earlier push has sent.
+  package var deletesExcluded = false
   public var cache = ScanCache.standard
   /// Makes the keyspace versioned, so that readers see none or all of this push and of every later one.
   public var isAtomic = false
@@ -209,7 +213,8 @@ struct PushTransfer {
     _ client: any PushClient
   ) async throws -> PushAttempt? {
     let credentials = CredentialCheck(
-      inputs: options.secrets + client.secrets, reported: warnings.credentials, observer: observer)
+      inputs: options.secrets + client.secrets, reported: warnings.credentials, observer: observer,
+      refuses: options.refusesSecrets)
     let local = try await ClientFailure.readingSource {
       try await scan(
         as: format, excluding: exclusions, copying: options.copiedLinks(for: client), checking: credentials,
@@ -375,7 +380,7 @@ struct PushTransfer {
     session.deletionTally = options.deletionTally
     session.overwrites = options.overwrites
     session.writer = WriterQueue.name
-    session.exclusions = exclusions
+    if !options.deletesExcluded { session.exclusions = exclusions }
     session.tuning = SessionTuning(options.settings)
     session.trace = options.trace
     session.refusals = CongestionRefusals { [observer] control, reason in

@@ -13,6 +13,7 @@ extension PushOptions {
     var filters = (exclude.contains(where: Exclusions.isException) ? exclude : exclude.sorted()).map {
       [1] + Array($0.utf8)
     }
+    if deletesExcluded { filters = [] }
     if case .external(let content)? = local, !content.prefix.isEmpty { filters.append([2] + content.prefix) }
     if deletions != .guarded { filters.append([deletions == .allowed ? 3 : 4]) }
     if !filters.isEmpty { request.filters = SHA256.digest(filters.flatMap { SHA256.digest($0).bytes }) }

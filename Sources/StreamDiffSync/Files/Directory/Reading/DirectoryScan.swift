@@ -23,7 +23,7 @@ struct ScanOptions: Sendable {
   /// Receives the entries that a walk has found, before any is read. An update of a watched tree finds only those that may
   /// have changed. The function may block. It must not capture the location: a watched tree keeps the function between scans,
   /// and a pinned location would keep the file system from being unmounted.
-  var didWalk: (@Sendable ([FoundEntry], TreeLocation) -> Void)?
+  var didWalk: (@Sendable ([FoundEntry], TreeLocation) throws -> Void)?
   /// Called before files are read, if every name could be listed.
   var willRead: (@Sendable (GrowingSource) -> Void)?
 }
@@ -61,7 +61,7 @@ struct DirectoryScan {
     }
     async let loading = FileThreads.run { options.cache.readsEverything ? nil : cache?.load() }
     let walk = try await FileThreads.run { try DirectoryWalk(RootedDirectory(opening: location), options) }
-    if let didWalk = options.didWalk { await FileThreads.run { didWalk(walk.found, location) } }
+    if let didWalk = options.didWalk { try await FileThreads.run { try didWalk(walk.found, location) } }
     let earlier = await loading.map { loaded in
       var loaded = loaded
       loaded.isForSource = options.isSource
