@@ -13,6 +13,12 @@ package struct ProgressLine: Sendable {
 
   package init(_ estimate: ProgressEstimate) {
     let reading = estimate.reading
+    guard reading.activity != .waitingForMachines else {
+      label = reading.activity.rawValue
+      amount = reading.total > 0 ? "\(reading.done) of \(reading.total)" : nil
+      share = reading.total > 0 ? min(1, Double(reading.done) / Double(reading.total)) : nil
+      return
+    }
     if reading.total > 0 {
       let done = min(reading.done, reading.total)
       let about = reading.isTotalEstimated ? "about " : ""

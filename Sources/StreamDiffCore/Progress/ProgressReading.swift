@@ -25,6 +25,8 @@ package struct ProgressReading: Equatable, Sendable {
     case preparingTree = "preparing the next tree"
     case removingTrees = "removing old trees"
     case checking
+    /// Its reading counts machines instead of bytes.
+    case waitingForMachines = "waiting for machines"
   }
 
   package var activity: Activity

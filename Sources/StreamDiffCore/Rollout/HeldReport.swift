@@ -56,6 +56,28 @@ package struct HeldReport: Hashable, Sendable {
     return newest
   }
 
+  /// Leaves out what a machine has reported with a token that it has since replaced. Each token is an identity of its own, so
+  /// the machine would otherwise be listed twice.
+  /// - Parameter reports: the newest of each identity and machine.
+  static func withoutReplacedTokens(_ reports: [HeldReport]) -> [HeldReport] {
+    var latest: [String: HeldReport] = [:]
+    for held in reports where held.report.isOfFollower && held.identity.key != nil {
+      if latest[held.report.label].map({ held.age < $0.age }) ?? true { latest[held.report.label] = held }
+    }
+    return reports.filter { held in latest[held.report.label]?.replacesToken(of: held) != true }
+  }
+
+  private func replacesToken(of earlier: HeldReport) -> Bool {
+    guard identity != earlier.identity, TokenName(identity.name) != nil,
+      TokenName(earlier.identity.name) != nil
+    else {
+      return false
+    }
+    let continuesProcess =
+      report.process == earlier.report.process && age + span <= earlier.age + Self.surveySkew
+    return continuesProcess || earlier.isOverdue || earlier.report.hasEnded || earlier.report.hasStopped
+  }
+
   /// Orders two reports of one machine without its clock. Ages alone would misjudge a report that was delayed on its way.
   func isNewer(than other: HeldReport) -> Bool {
     if report.process == other.report.process, report.sequence != other.report.sequence {

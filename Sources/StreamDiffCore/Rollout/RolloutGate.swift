@@ -4,9 +4,21 @@ package struct RolloutGate: Sendable {
     case count(Int)
     /// Every known follower, and at least one.
     case all
+    /// The followers that are connected at any time during the wait, which may be none. It fails if one falls silent.
+    case connected
+    /// Every known follower, and at least one. It fails at once if there is none, or if one is silent.
+    case canaries
+
+    /// Whether the wait ends when its channel moves on, because the machines may then never run the version.
+    package var endsWithChannel: Bool { self == .connected || self == .canaries }
   }
 
   package enum Verdict: String, Sendable { case done, failed, timeout }
+
+  private struct Follower: Hashable {
+    let identity: ReporterIdentity
+    let label: String
+  }
 
   /// Failures that a wait for a count lists.
   private static let listedFailures: Int = 20
@@ -16,10 +28,16 @@ package struct RolloutGate: Sendable {
   package private(set) var running: Int = 0
   package private(set) var failed: Int = 0
   package private(set) var failures: [RolloutStatus.Machine] = []
-  /// For `all`, the followers that are not known to run the version, and have not failed at it.
+  /// Except for `count`, the followers that are not known to run the version, and have not failed at it.
   package private(set) var pending: [RolloutStatus.Machine] = []
-  /// For `all`, the followers that have ended cleanly.
+  /// Except for `count`, the followers that have ended cleanly.
   package private(set) var ended: [RolloutStatus.Machine] = []
+  /// For `connected` and `canaries`, the followers that have been silent since before the wait.
+  package private(set) var silent: [RolloutStatus.Machine] = []
+  /// For `connected` and `canaries`, the followers that have fallen silent during the wait.
+  package private(set) var lost: [RolloutStatus.Machine] = []
+  /// The followers that have been connected during the wait.
+  private var expected: Set<Follower> = []
   /// How many machines must run the version.
   package private(set) var required: Int = 0
 
@@ -32,17 +50,29 @@ package struct RolloutGate: Sendable {
   {
     var query = RolloutQuery()
     query.channel = channel
-    if goal == .all {
-      query.listsAll = true
-    } else {
+    if case .count = goal {
       (query.awaited, query.limit) = (awaited, listedFailures)
+    } else {
+      query.listsAll = true
     }
     return query
   }
 
-  /// - Parameter status: the answer to `query`.
-  package init(_ goal: Goal, awaiting awaited: MachineReport.Content, _ status: RolloutStatus) {
+  /// - Parameters:
+  ///   - status: the answer to `query`.
+  ///   - earlier: the gate for the previous status of the same wait.
+  package init(
+    _ goal: Goal, awaiting awaited: MachineReport.Content, _ status: RolloutStatus,
+    after earlier: RolloutGate? = nil
+  ) {
     (self.goal, self.status) = (goal, status)
+    if goal == .connected || goal == .canaries {
+      expected = earlier?.expected ?? []
+      for machine in status.machines { judge(machine, awaiting: awaited) }
+      failed = failures.count
+      required = running + pending.count + failed + lost.count
+      return
+    }
     if case .count(let count) = goal {
       (required, running, failed, failures) = (
         count, status.awaitedRunning, status.awaitedFailed, status.machines
@@ -68,10 +98,46 @@ package struct RolloutGate: Sendable {
     required = max(1, running + pending.count + failures.count(where: \.held.report.isOfFollower))
   }
 
+  private mutating func judge(_ machine: RolloutStatus.Machine, awaiting awaited: MachineReport.Content) {
+    let held = machine.held
+    let report = held.report
+    guard report.isOfFollower || held.hidesFollower else { return }
+    // A restart of the follower or of its member has until the next report is overdue.
+    let isGone = held.isOverdue || report.hasStopped
+    let hasFailed = report.failure?.content == awaited && !report.isRetrying
+    let hasTried = hasFailed || report.isChanging && awaited.hasSameRoot(as: report.running)
+    let isConnected = report.follows && !isGone && !report.hasEnded
+    // Stopping a machine does not hide what the version has done to it.
+    let hasJustTried = hasTried && (goal == .canaries || held.age < report.silence)
+    let follower = Follower(identity: held.identity, label: report.label)
+    if isConnected || hasJustTried { expected.insert(follower) }
+    if !expected.contains(follower) {
+      if report.hasEnded { ended.append(machine) } else { silent.append(machine) }
+    } else if hasFailed {
+      failures.append(machine)
+    } else if isGone {
+      lost.append(machine)
+    } else if held.isLiveFollower, !held.isNameShared, report.runs(awaited) {
+      running += 1
+    } else {
+      pending.append(machine)
+    }
+  }
+
   /// The result if the wait ends now. It goes on while that is `timeout`.
   package var verdict: Verdict {
-    if failed > 0 { return .failed }
-    return running >= required && !isWithheld && (goal != .all || status.isComplete) ? .done : .timeout
+    let lacksCanaries = goal == .canaries && (!silent.isEmpty || required == 0 && isListSufficient)
+    if failed > 0 || !lost.isEmpty || lacksCanaries { return .failed }
+    return running >= required && !isWithheld && isListSufficient ? .done : .timeout
+  }
+
+  private var isListSufficient: Bool {
+    switch goal {
+    case .count: true
+    case .all: status.isComplete
+    // A member that has just started has its saved reports. Waiting for more would delay the first version of every server.
+    case .connected, .canaries: status.members.allSatisfy { $0.error == nil ? !$0.isRefusing : $0.isCovered }
+    }
   }
 }
 

@@ -128,7 +128,7 @@ package struct RolloutStatus: Hashable, Sendable {
     let history: History = History(versions)
     var counted: [Position: Counts] = [:]
     var listed: [State: [Machine]] = [:]
-    for var held in HeldReport.newest(of: reports)
+    for var held in HeldReport.withoutReplacedTokens(HeldReport.newest(of: reports))
     where query.channel == nil || query.channel == held.report.channel {
       if awaitsRetry(held) { held.report.isRetrying = true }
       let machine: Machine = history.judge(held)

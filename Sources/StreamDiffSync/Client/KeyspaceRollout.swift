@@ -74,6 +74,7 @@ package struct KeyspaceRollout: Sendable {
       }
       outcome.gate.isWithheld = isWithheld
       guard outcome.gate.verdict == .timeout, .now < end else { return outcome }
+      if goal.endsWithChannel, outcome.movedTag != nil { return outcome }
       onProgress(outcome)
       let pause: Duration = min(
         max(start.duration(to: .now) * Self.pauseFactor, Self.pauses.lowerBound), Self.pauses.upperBound)
@@ -84,7 +85,7 @@ package struct KeyspaceRollout: Sendable {
         let next: RolloutStatus? = try await withDeadline(max(end, start + Self.pauses.upperBound)) {
           try await self.status(query)
         }
-        if let next { outcome.gate = RolloutGate(goal, awaiting: awaited, next) }
+        if let next { outcome.gate = RolloutGate(goal, awaiting: awaited, next, after: outcome.gate) }
         outcome.outage = next == nil ? ClientFailure(.unreachable, "no member has answered in time") : nil
       } catch {
         let failure: ClientFailure = ClientFailure(error)

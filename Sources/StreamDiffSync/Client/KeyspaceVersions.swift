@@ -139,6 +139,16 @@ public struct KeyspaceVersions: Sendable {
     try await log(of: tag, movesOf: tag)
   }
 
+  /// Where a channel stands now. Neither the channel nor the keyspace has to exist.
+  package func position(of channel: VersionTag) async throws(ClientFailure) -> ChannelPosition {
+    do {
+      return ChannelPosition(of: channel, in: try await log(of: "", movesOf: channel.description))
+    } catch {
+      guard error.missingKeyspace != nil || error.statusReason == .notVersioned else { throw error }
+      return ChannelPosition(of: channel, in: nil)
+    }
+  }
+
   /// Removes a tag. Its version is forgotten unless `keep` or another tag retains it.
   /// - Returns: the remaining history.
   @discardableResult

@@ -1,0 +1,59 @@
+/// A keyspace and one of its tags, which users write as `NAME[:CHANNEL]`.
+package struct ChannelReference: Hashable, Sendable, CustomStringConvertible {
+  package struct Fault: Error, Hashable, Sendable, CustomStringConvertible {
+    package let description: String
+  }
+
+  private static let defaultChannel = "stable"
+
+  package let keyspace: KeyspaceName
+  package var channel: VersionTag
+
+  package init(_ text: String) throws(Fault) {
+    let parts = text.split(separator: ":", maxSplits: 1, omittingEmptySubsequences: false).map(String.init)
+    // "." and ".." are valid names of keyspaces, but here they are paths in the wrong position.
+    guard !["", ".", ".."].contains(parts[0]), let keyspace = KeyspaceName(parts[0]) else {
+      throw Fault(description: "NAME is 1 to 128 of A-Z a-z 0-9 . _ -, and not a path")
+    }
+    let name = parts.count > 1 ? parts[1] : Self.defaultChannel
+    guard let channel = VersionTag(name) else { throw Fault(description: VersionTag.fault(of: name)) }
+    self.keyspace = keyspace
+    self.channel = channel
+  }
+
+  package var description: String {
+    channel.description == Self.defaultChannel ? "\(keyspace)" : "\(keyspace):\(channel)"
+  }
+}
+
+/// Where a channel stands at one moment. Two values differ if it has moved in between, even if it has moved back.
+package struct ChannelPosition: Hashable, Sendable {
+  /// `nil` if the channel does not exist.
+  package let version: UInt64?
+  private let moves: [VersionLog.Move]
+
+  /// - Parameter log: the history with the moves of `channel`; `nil` if the keyspace has none.
+  package init(of channel: VersionTag, in log: VersionLog?) {
+    version = log?.versions.first { $0.tags.contains(channel.description) }?.number
+    moves = log?.moves ?? []
+  }
+
+  /// Whether the last move was a rollback or led to an older version. A rollback would then deploy the withdrawn version again.
+  package var isRolledBack: Bool { moves.first.map { $0.isRollback || $0.to < $0.from ?? 0 } ?? false }
+
+  /// Lets a move succeed only while the channel names this version.
+  package var condition: TagChange.Condition { version.map { .version(VersionNumber($0)) } ?? .absent }
+}
+
+extension RolloutStatus {
+  /// The version on which most machines of a channel have stayed because the channel's own version has failed.
+  /// - Returns: `nil` if no machine has stayed behind for that reason, or if more machines run the channel's version.
+  package func fallbackVersion(on channel: VersionTag) -> UInt64? {
+    let own = groups.filter { $0.position.channel == channel.description && !$0.position.isOtherContent }
+    let current = own.reduce(0) { $0 + $1.counts[.current] }
+    let stayed = own.filter {
+      ![0, $0.position.target].contains($0.position.version) && $0.counts[.failed] > current
+    }
+    return stayed.max { $0.counts[.failed] < $1.counts[.failed] }?.position.version
+  }
+}

@@ -1,0 +1,120 @@
+import StreamDiffCore
+import Testing
+
+private let version = VersionLog.Version(number: 2, root: SHA256.digest([2]))
+private let awaited = MachineReport.Content(version)
+private let failure = MachineReport.Failure(.exec, at: awaited, message: "")
+
+private func machine(
+  _ name: String = "m", runs: Bool = true, age: Int = 0, as identity: String = "token-site-10000000",
+  _ change: (inout HeldReport) -> Void = { _ in }
+) -> HeldReport {
+  let reporter = ReporterIdentity(CallerIdentity(names: [.init(.common, identity.utf8)], role: nil))
+  var held = HeldReport(MachineReport(name: name), from: reporter, age: .seconds(age))
+  held.report.follows = true
+  held.report.process = 1
+  held.report.running = runs ? awaited : nil
+  change(&held)
+  return held
+}
+
+/// The gate after a wait has seen each list of reports in turn.
+private func gate(
+  _ goal: RolloutGate.Goal, _ polls: [HeldReport]..., member: (inout RolloutStatus.Member) -> Void = { _ in }
+) -> RolloutGate {
+  var gate: RolloutGate?
+  for reports in polls {
+    var status = RolloutStatus(
+      reports, versions: [version], RolloutGate.query(for: goal, awaiting: awaited, on: ""))
+    status.members = [.init(node: 1, address: "")]
+    member(&status.members[0])
+    gate = RolloutGate(goal, awaiting: awaited, status, after: gate)
+  }
+  return gate!
+}
+
+@Suite struct ChannelWaitTests {
+  @Test func aChannelMayHaveNoMachineButCanariesMayNot() {
+    let others = [
+      machine("once") { $0.report.follows = false }, machine("stopped") { $0.report.hasEnded = true },
+    ]
+    #expect(gate(.connected, others).verdict == .done)
+    #expect(gate(.canaries, others).verdict == .failed)
+    #expect(gate(.canaries, others + [machine()]).verdict == .done)
+  }
+
+  @Test func aMachineThatWasSilentBlocksOnlyAPromotion() {
+    let reports = [machine(), machine("dead", runs: false, age: 30)]
+    let connected = gate(.connected, reports, reports)
+    #expect(
+      connected.verdict == .done && connected.required == 1
+        && connected.silent.map(\.held.report.name) == ["dead"])
+    #expect(gate(.canaries, reports).verdict == .failed)
+  }
+
+  @Test(arguments: [false, true]) func aMachineThatFallsSilentFailsTheWait(hasSwitched: Bool) {
+    let result = gate(.connected, [machine(runs: false, age: 29)], [machine(runs: hasSwitched, age: 30)])
+    #expect(result.verdict == .failed && result.lost.count == 1)
+  }
+
+  @Test func aRestartOfEitherSideIsAwaited() {
+    let behind = [machine(runs: false)]
+    let ended = [machine(runs: false) { $0.report.hasEnded = true }]
+    #expect(gate(.connected, behind, ended).verdict == .timeout)
+    #expect(gate(.connected, behind, ended, [machine()]).verdict == .done)
+    #expect(gate(.connected, [machine { $0.isReloaded = true }]).verdict == .timeout)
+  }
+
+  @Test func stoppingAFailedMachineDoesNotHideItsFailure() {
+    func stopped(age: Int) -> [HeldReport] {
+      let failed = machine(runs: false, age: age) { held in
+        held.report.hasEnded = true
+        held.report.failure = failure
+      }
+      return [machine("healthy"), failed]
+    }
+    #expect(gate(.connected, stopped(age: 1)).verdict == .failed)
+    #expect(gate(.connected, stopped(age: 999)).verdict == .done)
+    #expect(gate(.canaries, stopped(age: 999)).verdict == .failed)
+  }
+
+  @Test func aMemberWhoseReportsAreMissingBlocksTheWait() {
+    #expect(gate(.connected, [machine()]) { $0.isStarting = true }.verdict == .done)
+    #expect(gate(.connected, [machine()]) { $0.error = "down" }.verdict == .timeout)
+    #expect(gate(.canaries, []) { $0.error = "down" }.verdict == .timeout)
+  }
+
+  @Test func aMachineWithANewTokenCountsOnce() {
+    let old = machine(runs: false, age: 8)
+    let restarted = machine(as: "token-site-20000000") { $0.report.process = 2 }
+    #expect(gate(.canaries, [old], [old, machine(as: "token-site-20000000")]).verdict == .done)
+    #expect(gate(.canaries, [machine(runs: false, age: 99), restarted]).verdict == .done)
+    #expect(gate(.canaries, [old, restarted]).required == 2)
+    #expect(gate(.canaries, [machine(age: 99, as: "web-1"), restarted]).silent.count == 1)
+  }
+
+  @Test func anUndoSkipsAVersionThatMostMachinesHaveRejected() throws {
+    let channel = try ChannelReference("site").channel
+    func fallback(_ rows: (version: UInt64, state: RolloutStatus.State, machines: Int)...) -> UInt64? {
+      var status = RolloutStatus()
+      for row in rows {
+        var counts = RolloutStatus.Counts()
+        counts[row.state] = row.machines
+        status.groups.append(
+          .init(.init(channel: "stable", target: 3, version: row.version, isOtherContent: false), counts))
+      }
+      return status.fallbackVersion(on: channel)
+    }
+    #expect(fallback((3, .current, 1), (2, .failed, 3), (1, .failed, 2)) == 2)
+    #expect(fallback((3, .current, 2), (2, .failed, 2)) == nil)
+    #expect(fallback((2, .behind, 3), (0, .failed, 3), (3, .failed, 1)) == nil)
+  }
+
+  @Test func aReferenceDefaultsToStable() throws {
+    #expect(try ChannelReference("site") == ChannelReference("site:stable"))
+    #expect(try ChannelReference("site:canary").description == "site:canary")
+    for text in ["", ".", "./public", "site:", ":canary", "site:v2", "host:7400:x"] {
+      #expect(throws: ChannelReference.Fault.self) { try ChannelReference(text) }
+    }
+  }
+}
