@@ -1,0 +1,55 @@
+/// The names under which `deploy --service` installs a follower. They depend only on DEST, so a second run finds the same unit.
+package struct DeploymentService: Hashable, Sendable {
+  /// Who runs the follower.
+  package enum Account: Hashable, Sendable {
+    /// The owner of DEST.
+    case owner(String)
+    /// The user `ownUser`, who becomes the owner of DEST.
+    case dedicated
+    /// Nobody can: DEST needs another owner, who would also gain control of this entry.
+    case blocked(by: String)
+  }
+
+  /// The user who owns a server's data. A deployed application must not have that user's rights.
+  package static let serverUser = "streamdiff"
+
+  private static let userPrefix = "streamdiff-"
+  /// useradd refuses a name of more than 32 characters.
+  private static let instanceLength = 32 - userPrefix.count
+  private static let hashDigits = 8
+  private static let stateName = ".streamdiff-atomic"
+
+  /// An absolute path without links.
+  package let destination: String
+  /// `srv-site` for /srv/site. It ends with a hash if the path is long, or if another path could give the same text.
+  package let instance: String
+
+  package init(destination: String) {
+    self.destination = destination
+    let words = destination.lowercased().split { !($0.isASCII && ($0.isLetter || $0.isNumber)) }
+    let name = words.joined(separator: "-")
+    if "/" + words.joined(separator: "/") == destination, (1...Self.instanceLength).contains(name.count) {
+      instance = name
+    } else {
+      let hash = SHA256.digest(Array(destination.utf8)).description.prefix(Self.hashDigits)
+      instance = "\(name.suffix(Self.instanceLength - Self.hashDigits - 1).drop { $0 == "-" })_\(hash)"
+    }
+  }
+
+  package var unit: String { "streamdiff-deploy@\(instance).service" }
+  package var ownUser: String { Self.userPrefix + instance }
+  package var tokenPath: String { "/etc/streamdiff/deploy/\(instance).token" }
+  /// The follower's directory in /var/cache and in /var/lib.
+  package var directoryName: String { "streamdiff-deploy/\(instance)" }
+
+  /// - Parameters:
+  ///   - owner: the name of DEST's owner; `nil` if DEST does not exist.
+  ///   - entries: the names in DEST.
+  package static func account(owner: String?, entries: [String]) -> Account {
+    if let owner, owner != "root", owner != serverUser { return .owner(owner) }
+    let deployed = entries.contains(stateName) ? ["current", "trees", "set-aside"] : []
+    let expected = [".", "..", "lost+found", "shared"] + deployed
+    let foreign = entries.first { !expected.contains($0) && !$0.hasPrefix(".streamdiff") }
+    return foreign.map { .blocked(by: $0) } ?? .dedicated
+  }
+}
