@@ -53,7 +53,7 @@ struct Certs: ParsableCommand {
     }
   }
 
-  private static func check(lifetime: TimeSpan) throws {
+  static func check(lifetime: TimeSpan) throws {
     guard (1...36_500 * 86_400).contains(lifetime.duration.components.seconds) else {
       throw ValidationError("--valid-for \(lifetime): choose 1s to 36500d")
     }

@@ -27,7 +27,8 @@ extension StreamDiff {
     let name = CommandLine.arguments.dropFirst().first ?? ""
     // `serve` starts the exporter itself, with its logger.
     if name != "serve" { Tracing.start(service: "streamdiff-cli", version: version) { Output.complain($0) } }
-    if untraced.contains(name) || CommandLine.arguments.contains("--follow") {
+    let follows = CommandLine.arguments.contains("--follow") || (command as? Deploy)?.once == false
+    if untraced.contains(name) || follows {
       return try await execute(command)
     }
     try await Tracing.withSpan(

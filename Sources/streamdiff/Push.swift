@@ -42,7 +42,7 @@ struct Push: AsyncParsableCommand {
       to, as a snapshot of the Hugging Face cache needs. Dead links, loops and links to this command's credentials \
       then count as unreadable. Any other file that you can read may be sent, so use it only on a SOURCE that you trust.
 
-      If SOURCE holds a credential of this command, or a private key beside its CA file, the push warns and sends it.
+      If SOURCE holds a token, a credential of this command, or a private key beside its CA file, the push warns and sends it.
 
       A new keyspace remembers --archive, so later pushes need not repeat it.
 
@@ -165,7 +165,7 @@ struct Push: AsyncParsableCommand {
     try validateRepository()
   }
 
-  private func patterns() throws -> [String] {
+  func patterns() throws -> [String] {
     let patterns = try flags.exclusions.patterns()
     var options = PushOptions(exclude: patterns)
     do {
@@ -187,7 +187,9 @@ struct Push: AsyncParsableCommand {
       ("--sign-key", repository.keys.signKey), ("--encrypt-key", repository.keys.reading.encryptKey),
       ("the TLS key", tls?.key), ("the TLS key for tracing", tracing?.keyFile),
     ]
-    let authorities: [String?] = [tls?.ca, tracing?.caFile]
+    let authorities: [String?] =
+      [tls?.caPath, tracing?.caFile]
+      + SetupOption.defaultDirectories.map { $0 + "/ca.crt" }.filter(PathText.exists)
     let keys: [PullInput] = files.compactMap { PullInput($0, $1, isSecret: true) }
     return keys + authorities.compactMap { PullInput("the TLS CA", $0, isAuthority: true) }
   }
@@ -220,9 +222,7 @@ struct Push: AsyncParsableCommand {
     }
   }
 
-  private func push(
-    excluding patterns: [String], afterScan: (@Sendable () async throws -> Void)?, _ trace: AdaptationTrace?
-  ) async throws -> PushResult {
+  func options(excluding patterns: [String]) throws -> PushOptions {
     var options = PushOptions(exclude: patterns, isDryRun: flags.dryRun)
     if flags.verbose { options.onChange = { Output.print($0.line(isJSON: server.json)) } }
     options.deletions = flags.noDelete ? .none : flags.deleteAnyway ? .allowed : .guarded
@@ -235,12 +235,19 @@ struct Push: AsyncParsableCommand {
     options.exportedKeyspace = flags.fromKeyspace.flatMap { KeyspaceName($0) }
     options.wait = flags.wait.duration
     options.settings = try tunables.settings()
-    options.trace = trace
-    options.afterScan = afterScan
     options.settleTime = flags.settle?.duration ?? .zero
     versions.apply(to: &options)
     if repository.repo != nil { options.isAtomic = true }
     if flags.follow { options.deletionTally = flags.massDeletion.makeTally() }
+    return options
+  }
+
+  private func push(
+    excluding patterns: [String], afterScan: (@Sendable () async throws -> Void)?, _ trace: AdaptationTrace?
+  ) async throws -> PushResult {
+    var options = try options(excluding: patterns)
+    options.trace = trace
+    options.afterScan = afterScan
     let followed = try (flags.follow ? source.rocksDBDirectory : nil).map(store.rocksDB)
     let location =
       try followed.map { TransferLocation.external($0) }
@@ -257,7 +264,7 @@ struct Push: AsyncParsableCommand {
     }
   }
 
-  private func report(_ result: PushResult) {
+  func report(_ result: PushResult) {
     complain(of: result.unread)
     result.unsupported.complain()
     if server.json {

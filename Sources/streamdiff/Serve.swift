@@ -14,6 +14,7 @@ struct Serve: AsyncParsableCommand {
     abstract: "Run a server, alone or as a member of a group.",
     discussion: """
       Examples:
+        streamdiff serve                      (after `streamdiff init`)
         streamdiff serve --data-dir /var/lib/streamdiff
         streamdiff serve --data-dir ./data --listen 127.0.0.1:0
         streamdiff serve --data-dir ./data --listen 0.0.0.0:7400 --insecure
@@ -33,6 +34,7 @@ struct Serve: AsyncParsableCommand {
       """)
 
   @OptionGroup(title: "Server") var flags: Flags
+  @OptionGroup(title: "Server") var location: SetupOption
   @OptionGroup(title: "Server") var packs: PacksOption
   @OptionGroup(title: "Monitoring") var monitoring: MonitoringOptions
   @OptionGroup(title: "TLS") var security: TLSOptions
@@ -43,11 +45,16 @@ struct Serve: AsyncParsableCommand {
   @OptionGroup(title: "Hooks") var hooks: HookOptions
 
   struct Flags: ParsableArguments {
-    @Option(help: ArgumentHelp("Directory of the log and the state; created if missing.", valueName: "dir"))
-    var dataDir: String
+    @Option(
+      help: ArgumentHelp(
+        "Directory of the log and the state; created if missing. Default: that of `init`.", valueName: "dir"))
+    var dataDir: String?
 
-    @Option(help: ArgumentHelp("Address to listen on; port 0 picks a free port.", valueName: "host:port"))
-    var listen = "127.0.0.1:7400"
+    @Option(
+      help: ArgumentHelp(
+        "Address to listen on; port 0 picks a free port. Default: that of `init`, or 127.0.0.1:7400.",
+        valueName: "host:port"))
+    var listen: String?
 
     @Option(help: ArgumentHelp("This replica's number in its group, 1 or more.", valueName: "n"))
     var nodeID: UInt64?
@@ -209,8 +216,8 @@ struct Serve: AsyncParsableCommand {
   }
 
   func validate() throws {
-    guard ServerAddress(flags.listen) != nil else {
-      throw ValidationError(ServerAddress.fault(of: flags.listen))
+    if let listen = flags.listen, ServerAddress(listen) == nil {
+      throw ValidationError(ServerAddress.fault(of: listen))
     }
     guard SessionExpiryPolicy.lifetimes.contains(flags.sessionLifetime.duration) else {
       throw ValidationError("--session-lifetime \(flags.sessionLifetime): choose 200ms to 744h")
@@ -251,13 +258,26 @@ struct Serve: AsyncParsableCommand {
     guard !flags.readdress || !peers.isEmpty || flags.advertise != nil else {
       throw ValidationError("--readdress needs the new addresses: --peers, or --advertise in a group of one")
     }
-    guard !flags.dataDir.isEmpty else { throw ValidationError("--data-dir is empty") }
+    guard flags.dataDir != "" else { throw ValidationError("--data-dir is empty") }
     _ = try Self.prefillsLog()
     _ = try tunables.settings()
     do { try AdaptationSettings.check(requested: serverRate) } catch {
       throw ValidationError("--\(error.detail)")
     }
-    _ = try security.serverFiles(roles: flags.roles)
+    _ = try security.serverFiles(roles: flags.roles, setup: locate().setup)
+  }
+
+  /// Finds the data directory, and the defaults that `init` has stored for it.
+  private func locate() throws(ValidationError) -> (dataDirectory: String, setup: ServerSetup?) {
+    let setup: ServerSetup?
+    do { setup = try location.find(forDataDirectory: flags.dataDir) } catch {
+      throw ValidationError("\(error)")
+    }
+    guard let directory = flags.dataDir ?? setup?.dataDirectory else {
+      throw ValidationError(
+        "give --data-dir, or run `streamdiff init HOST` first to set up a server with TLS")
+    }
+    return (directory, setup)
   }
 
   private var serverRate: [Setting] {
@@ -284,16 +304,18 @@ struct Serve: AsyncParsableCommand {
     let logger = monitoring.startLogging()
     tunables.warnWithoutEffect()
     do {
-      guard let address = ServerAddress(flags.listen) else {
-        throw ClientFailure(.refused, ServerAddress.fault(of: flags.listen))
-      }
-      var replica = ReplicaConfiguration(directory: flags.dataDir)
+      let (directory, setup) = try locate()
+      let address =
+        flags.listen.flatMap { ServerAddress($0) } ?? setup?.listen
+        ?? ServerAddress(host: "127.0.0.1", port: ServerAddress.defaultPort)
+      var replica = ReplicaConfiguration(directory: directory)
       replica.nodeID = flags.nodeID.map { NodeID($0) }
       replica.peers = try Self.peers(flags.peers)
       replica.joins = flags.join
       replica.zone = zones.zone
       replica.lostGroup = flags.forceNewGroup.flatMap { GroupID($0) }
-      replica.advertisedAddress = flags.advertise
+      let keepsAddress = flags.peers == nil && address.port == setup?.listen.port
+      replica.advertisedAddress = flags.advertise ?? (keepsAddress ? setup?.address.description : nil)
       replica.readdresses = flags.readdress
       replica.timers = RaftTimers(heartbeat: flags.heartbeat.duration, election: flags.election.duration)
       replica.rootInterval = flags.rootInterval.duration
@@ -307,7 +329,7 @@ struct Serve: AsyncParsableCommand {
       var server = ServerConfiguration(
         directory: replica.directory, host: address.host, port: address.port, version: StreamDiff.version)
       server.replica = replica
-      server.tls = try security.serverFiles(roles: flags.roles)
+      server.tls = try security.serverFiles(roles: flags.roles, setup: setup)
       server.http = monitoring.http
       server.storeCredentials = flags.storeCredentials
       server.isInsecure = flags.insecure

@@ -13,6 +13,7 @@ enum Program {
     Allocator.configure()
     var failure: (any Error)?
     do {
+      try TokenInput.protect(arguments: Array(CommandLine.arguments.dropFirst()))
       try RepositoryKeyOptions.checkSecrets(in: CommandLine.arguments)
       try await StreamDiff.runTraced()
     } catch { failure = error }
@@ -49,26 +50,30 @@ struct StreamDiff: AsyncParsableCommand {
     commandName: "streamdiff",
     abstract: "Ships versions of a directory or a model to many machines, and keeps keys replicated.",
     discussion: """
-      Start a server, and publish ./site as a version with the tag stable:
+      Publish a directory, run it on each machine, and go back if you must:
+        streamdiff publish ./public site
+        sudo streamdiff deploy site /srv/site --service
+        streamdiff rollback site
+
+      Set up once:
+        sudo streamdiff init deploy.example.com   on the server; prints your token
+        streamdiff login                          on your computer; saves it
+        sudo streamdiff invite site               on the server; a token for machines
+
+      Or try it on one machine, without tokens:
         streamdiff serve --data-dir ./data
-        streamdiff push ./site --atomic --tag stable --move
 
-      On each machine, deploy every version that the tag names to ./web/current:
-        streamdiff pull ./web --atomic --follow --at stable
-
-      See which machine runs which version, and go back to the previous one:
-        streamdiff rollout status
-        streamdiff version rollback stable
-
-      Give --server to reach a server on another machine. Push and pull delete what the source lacks. Without \
-      --atomic, they apply the changes file by file.
+      The other commands take --keyspace, and --login or --server.
 
       \(Exit.table)
       """,
     version: version,
     groupedSubcommands: [
+      CommandGroup(name: "Shipping", subcommands: [Publish.self, Deploy.self, RollbackCommand.self]),
+      CommandGroup(name: "Setup", subcommands: [InitCommand.self, Login.self, Invite.self]),
       CommandGroup(
-        name: "Shipping", subcommands: [Push.self, Pull.self, Verify.self, Versions.self, Rollout.self]),
+        name: "Transfer and version",
+        subcommands: [Push.self, Pull.self, Verify.self, Versions.self, Rollout.self]),
       CommandGroup(
         name: "Key and file",
         subcommands: [ListFiles.self, Get.self, Put.self, Expire.self, Delete.self, Scan.self, Watch.self]),

@@ -16,9 +16,18 @@ struct ServerOptions: ParsableArguments {
 
   @Option(
     help: ArgumentHelp(
-      "Take servers, TLS files and a default keyspace from [NAME] in ~/.config/streamdiff/config.",
+      "Take servers, TLS files and a default keyspace from [NAME] in ~/.config/streamdiff/config. Also STREAMDIFF_REMOTE.",
       valueName: "name"))
   var remote: String?
+
+  @Option(
+    help: ArgumentHelp(
+      "Use the token in this file, or - for standard input. STREAMDIFF_TOKEN may hold one too.",
+      valueName: "file"),
+    completion: .file())
+  var tokenFile: String?
+
+  @Flag(help: "Use the token that `streamdiff login` has saved.") var login = false
 
   @Option(
     help: ArgumentHelp(
@@ -34,14 +43,31 @@ struct ServerOptions: ParsableArguments {
 
   @OptionGroup(title: "TLS") var security: TLSOptions
 
+  var settings: ConnectionSettings {
+    let given: [ConnectionSettings.Profile: Bool] = [
+      .remoteFlag: remote != nil, .tokenFile: tokenFile != nil, .login: login,
+      .remoteVariable: Remotes.variable != nil, .tokenVariable: TokenInput.variable != nil,
+    ]
+    var settings = ConnectionSettings()
+    settings.profiles = Set(given.filter(\.value).keys)
+    settings.hasAddress = server != nil || getenv("STREAMDIFF_SERVER") != nil
+    settings.hasTLSFlags = security.overridesToken
+    settings.hasTLSVariables = TLSOptions.hasFileVariables
+    return settings
+  }
+
   func validate() throws {
-    try Remotes.select(remote)
+    if tokenFile == "-", ["push", "put", "verify", "snapshot"].contains(CommandLine.arguments[1]) {
+      throw ValidationError(
+        "this command may read its data from standard input: put the token in a file or in STREAMDIFF_TOKEN")
+    }
+    try Remotes.select(for: self)
     _ = try security.files(remote: Remotes.selected)
     _ = try addresses()
     _ = try ownZone()
   }
 
-  private func ownZone() throws(ValidationError) -> ZoneName? {
+  func ownZone() throws(ValidationError) -> ZoneName? {
     let zone = zone ?? Remotes.selected?.zone
     guard zone == nil, let text = getenv("STREAMDIFF_ZONE").map({ String(cString: $0) }), !text.isEmpty else {
       return zone
@@ -110,7 +136,7 @@ struct ServerOptions: ParsableArguments {
     try await connect().closing { try await body($0) }
   }
 
-  private func addresses() throws(ValidationError) -> [ServerAddress] {
+  func addresses() throws(ValidationError) -> [ServerAddress] {
     if server == nil, let remote = Remotes.selected { return remote.servers }
     let text = server ?? getenv("STREAMDIFF_SERVER").map { String(cString: $0) } ?? "127.0.0.1"
     return try Self.addresses(in: text)

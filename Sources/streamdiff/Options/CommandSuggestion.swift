@@ -7,11 +7,12 @@ enum CommandSuggestion {
   private static let synonyms = [
     "sync": "push", "upload": "push", "download": "pull", "clone": "pull", "cat": "get", "set": "put",
     "rm": "delete", "del": "delete", "list": "ls", "ls": "list", "remove": "delete", "start": "serve",
+    "release": "publish", "undo": "rollback", "token": "invite",
   ]
 
   /// Jobs that take a command with options.
   private static let jobs: [String: [String]] = [
-    "publish": ["push SOURCE --atomic"], "deploy": ["pull DEST --atomic"],
+    "revoke": ["invite --revoke LABEL", "snapshot revoke"],
     "promote": ["version tag VERSION TAG --move", "member promote"],
   ]
 

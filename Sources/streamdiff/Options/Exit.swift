@@ -41,8 +41,16 @@ enum Exit {
     if failure.missingKeyspace == .default {
       return "; pass --keyspace with a name that `streamdiff ls --keyspaces` lists"
     }
-    if failure.isTransient, failure.unreachedServer == ServerAddress("127.0.0.1") {
-      return "; start `streamdiff serve`, or pass --server"
+    if failure.isTransient, failure.unreachedServer == ServerAddress("127.0.0.1"),
+      Remotes.selected?.token == nil
+    {
+      let isVerb = ["publish", "deploy", "rollback"].contains(CommandLine.arguments[1])
+      if isVerb {
+        return
+          "; give a token from `streamdiff init` or `invite` to `streamdiff login`, or start `streamdiff serve`"
+      }
+      return TokenInput.hasLogin
+        ? "; pass --login to use your saved token" : "; start `streamdiff serve`, or pass --server"
     }
     return ""
   }

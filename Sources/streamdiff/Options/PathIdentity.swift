@@ -11,6 +11,21 @@ enum PathIdentity {
     return isBeneath(parent, target)
   }
 
+  /// Prefixes a relative path with the working directory. Links stay unresolved.
+  static func absolute(_ path: String) -> String {
+    path.hasPrefix("/") ? path : "\(PathText.resolved(".") ?? ".")/\(path)"
+  }
+
+  /// The absolute path without links, `.` and `..`. Its last names need not exist.
+  static func canonical(_ path: String) -> String {
+    var names: [Substring] = []
+    for name in absolute(path).split(separator: "/") where name != "." {
+      if name == ".." { _ = names.popLast() } else { names.append(name) }
+      names = PathText.resolved("/" + names.joined(separator: "/"))?.split(separator: "/") ?? names
+    }
+    return "/" + names.joined(separator: "/")
+  }
+
   private struct Identity: Equatable {
     var device: dev_t
     var inode: ino_t

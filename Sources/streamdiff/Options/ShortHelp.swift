@@ -7,9 +7,13 @@ import ArgumentParser
 protocol ShortHelpCommand: ParsableCommand {
   /// The options that `--help` describes, in its order.
   static var commonOptions: [String] { get }
+  /// Whether `--help` ends with the names of all other options.
+  static var namesOtherOptions: Bool { get }
 }
 
 extension ShortHelpCommand {
+  static var namesOtherOptions: Bool { true }
+
   /// The abstract, the first two paragraphs of the discussion, the common options, and the names of the others.
   static var shortHelp: String {
     let paragraphs = StreamDiff.helpMessage(for: self, columns: HelpEntry.columns).split(separator: "\n\n")
@@ -23,7 +27,10 @@ extension ShortHelpCommand {
     let described = ([usage] + (arguments + common).map(\.text)).joined(separator: "\n")
     let more =
       "--help-hidden adds details, exit codes, the controller's settings\(others.isEmpty ? "." : " and")"
-    let footer = wrapped(more.split(separator: " ").map(String.init) + others)
+    let footer =
+      namesOtherOptions
+      ? wrapped(more.split(separator: " ").map(String.init) + others)
+      : "--help-hidden adds details, exit codes and rarely needed options."
     return (introduction.prefix(3).map(String.init) + [described, footer]).joined(separator: "\n\n")
   }
 
@@ -75,18 +82,46 @@ extension StreamDiff {
   }
 }
 
+extension Publish: ShortHelpCommand {
+  static let namesOtherOptions = false
+  static let commonOptions = [
+    "--message", "--via", "--no-wait", "--timeout", "--exclude", "--dry-run", "--delete-anyway",
+    "--copy-links",
+    "--keep-base", "--token-file", "--server", "--remote", "--json",
+  ]
+}
+
+extension Deploy: ShortHelpCommand {
+  static let namesOtherOptions = false
+  static let commonOptions = [
+    "--service", "--once", "--check", "--exec", "--shared", "--disposable", "--keep", "--name", "--spread",
+    "--token-file", "--server", "--remote", "--json",
+  ]
+}
+
+extension RollbackCommand: ShortHelpCommand {
+  static let namesOtherOptions = false
+  static let commonOptions = [
+    "--to", "--message", "--if-version", "--no-wait", "--timeout", "--token-file", "--server", "--remote",
+    "--json",
+  ]
+}
+
 extension Push: ShortHelpCommand {
   static let commonOptions = [
-    "--keyspace", "--dry-run", "--verbose", "--follow", "--atomic", "--exclude", "--exclude-from",
-    "--no-delete", "--delete-anyway", "--file", "--archive", "--server", "--remote", "--repo", "--sign-key",
-    "--base", "--copy-links", "--json",
+    "--keyspace", "--dry-run", "--verbose", "--follow", "--atomic", "--tag", "--move", "--exclude",
+    "--no-delete", "--delete-anyway", "--file", "--server", "--login", "--tls-cert", "--tls-key", "--tls-ca",
+    "--repo",
+    "--base", "--json",
   ]
 }
 
 extension Pull: ShortHelpCommand {
   static let commonOptions = [
-    "--keyspace", "--path", "--at", "--dry-run", "--verbose", "--follow", "--atomic", "--exec", "--keep",
-    "--exclude", "--no-delete", "--delete-anyway", "--server", "--remote", "--repo", "--trust", "--json",
+    "--keyspace", "--at", "--dry-run", "--verbose", "--follow", "--atomic", "--check", "--exec",
+    "--unattended",
+    "--exclude", "--no-delete", "--server", "--login", "--tls-cert", "--tls-key", "--tls-ca", "--repo",
+    "--json",
   ]
 }
 

@@ -23,8 +23,16 @@ struct TLSOptions: ParsableArguments {
       """, valueName: "mode"))
   var tls: String?
 
+  /// Whether the flags ask for other files or another mode than a token has.
+  var overridesToken: Bool { (tlsCert ?? tlsKey ?? tlsCa) != nil || (tls ?? "required") != "required" }
+
+  static var hasFileVariables: Bool {
+    (variable("STREAMDIFF_TLS_CA") ?? variable("STREAMDIFF_TLS_CERT")) != nil
+  }
+
   /// - Returns: `nil` for cleartext.
   func files(remote: Remote? = nil) throws(ValidationError) -> TLSFiles? {
+    if let token = remote?.token, !overridesToken { return token.files }
     let remoteHasFiles = (remote?.ca ?? remote?.certificate) != nil
     let name = tls ?? remote?.tls ?? (remoteHasFiles ? nil : Self.variable("STREAMDIFF_TLS"))
     guard name != "off" else {
@@ -53,15 +61,15 @@ struct TLSOptions: ParsableArguments {
   }
 
   /// The files of a server, which must have a certificate.
-  func serverFiles(roles: String?) throws(ValidationError) -> TLSFiles? {
-    guard var files = try files() else {
+  func serverFiles(roles: String?, setup: ServerSetup?) throws(ValidationError) -> TLSFiles? {
+    guard var files = try files(remote: setup?.credentials) else {
       guard roles == nil else { throw ValidationError("--roles needs --tls-cert, --tls-key and --tls-ca") }
       return nil
     }
     guard files.certificate != nil else {
       throw ValidationError("a TLS server needs --tls-cert and --tls-key")
     }
-    files.roles = roles
+    files.roles = roles ?? setup?.rolesPath
     return files
   }
 

@@ -34,6 +34,8 @@ extension Pull {
         "--interval: with a server, choose \(TimeSpan(range.lowerBound)) to \(TimeSpan(range.upperBound))")
       return try flags.snapshot.validate()
     }
+    try refuse(
+      server.tokenFile != nil || server.login, "a token has no effect with --repo, which needs no server")
     do { _ = try flags.at.map(RepositoryHead.Selector.parse) } catch {
       throw ValidationError("--at: \(error)")
     }

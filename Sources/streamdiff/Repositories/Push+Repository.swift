@@ -9,7 +9,8 @@ extension Push {
     guard let url = repository.repo else { return }
     let forServers = [
       ("--server", server.server != nil), ("--remote", server.remote != nil), ("--zone", server.zone != nil),
-      ("--force", flags.force), ("--trace", flags.trace != nil),
+      ("--token-file", server.tokenFile != nil), ("--login", server.login), ("--force", flags.force),
+      ("--trace", flags.trace != nil),
     ]
     if let flag = forServers.first(where: \.1)?.0 ?? tunables.firstForServers.map({ "--\($0.name)" }) {
       throw ValidationError("\(flag) has no effect with --repo, which needs no server")

@@ -1,6 +1,7 @@
 import ArgumentParser
 import StreamDiffCore
 import StreamDiffService
+import StreamDiffTransport
 
 /// The flag of `pull` for `streamdiff rollout`.
 struct ReportFlags: ParsableArguments {
@@ -33,6 +34,17 @@ extension Pull {
     }
   }
 
+  /// Says once why a follower has not taken the new content of its token's file.
+  private static func warnOfUnusableToken(in credentials: TLSCredentials?) async throws {
+    guard let credentials, credentials.files.token != nil else { return }
+    var reported: [String] = []
+    while true {
+      try await Task.sleep(for: .seconds(1))
+      let earlier = exchange(&reported, with: credentials.reloadProblems)
+      for problem in reported where !earlier.contains(problem) { Output.complain(problem) }
+    }
+  }
+
   /// Runs all rounds of a pull, with a reporter if the pull reports, and closes the client.
   func reporting<Value>(
     over client: StreamDiffClient, about location: TransferLocation,
@@ -43,6 +55,8 @@ extension Pull {
       let reporter = PullReporter(
         name: reports.name, of: flags.keyspace.name, channel: flags.tag, to: location, follows: flags.follow
       ) { Output.complain($0) }
+      let watcher = Task { try await Self.warnOfUnusableToken(in: client.tls) }
+      defer { watcher.cancel() }
       return try await reporter.reporting(to: client) { try await body(client, reporter) }
     }
   }

@@ -127,7 +127,7 @@ extension KeyspaceRollout.Outcome {
 
   private var status: RolloutStatus { gate.status }
 
-  private var tagWarnings: [String] {
+  var tagWarnings: [String] {
     guard let (tag, number) = movedTag else { return [] }
     if number == 0 { return ["there is no tag \(tag)"] }
     let hasMoved = version.tags.contains(tag) || number > version.number
@@ -136,7 +136,7 @@ extension KeyspaceRollout.Outcome {
     ]
   }
 
-  private var warnings: [String] {
+  var warnings: [String] {
     tagWarnings + status.warnings + (outage.map { ["the counts are not up to date: \($0.detail)"] } ?? [])
   }
 
@@ -148,7 +148,13 @@ extension KeyspaceRollout.Outcome {
   }
 
   func json(of keyspace: KeyspaceName) -> JSON {
-    let lists = [("pending", gate.pending), ("ended", gate.ended)].map { ($0, JSON.array($1.map(\.json))) }
+    let lists: [(String, [RolloutStatus.Machine])] =
+      switch gate.goal {
+      case .count: []
+      case .all: [("pending", gate.pending), ("ended", gate.ended)]
+      case .connected, .canaries:
+        [("pending", gate.pending), ("ended", gate.ended), ("silent", gate.silent), ("lost", gate.lost)]
+      }
     let members: [(String, JSON)] = [
       ("outcome", .string(gate.verdict.rawValue)), ("keyspace", .string(keyspace.description)),
       ("version", .number(version.number)), ("root", .string(version.root.description)),
@@ -158,7 +164,7 @@ extension KeyspaceRollout.Outcome {
       ("complete", .bool(status.isComplete && outage == nil)),
       ("warnings", .array(warnings.map { .string($0) })), ("tag_moved", .bool(movedTag != nil)),
     ]
-    return .object(members + (gate.goal == .all ? lists : []))
+    return .object(members + lists.map { ($0, JSON.array($1.map(\.json))) })
   }
 
   func print() {

@@ -51,7 +51,9 @@ extension PushResult {
     return [fallback, patchHint, kept].compactMap(\.self)
   }
 
-  func json(isDryRun: Bool) -> JSON {
+  func json(isDryRun: Bool) -> JSON { .object(members(isDryRun: isDryRun)) }
+
+  func members(isDryRun: Bool) -> [(String, JSON)] {
     var members = summary.members
     members += [
       ("entries_deleted", .number(deleted)), ("index", .number(index.rawValue)),
@@ -79,7 +81,7 @@ extension PushResult {
       members.append(("differing", .array(differing.map { .object(JSON.key($0)) })))
     }
     if let refusal { members.append(("refused", .string(refusal.detail))) }
-    return .object(members)
+    return members
   }
 }
 

@@ -111,10 +111,16 @@ extension VersionSubcommand {
       ("from", moved.move?.from.map { .number($0) } ?? .null),
     ]
     print((moved.version?.json ?? [("version", .number(moved.number))]) + fields, or: text)
-    if let warning = moved.version?.warning { Output.complain(warning) }
-    if let damage = moved.damage {
+    moved.warn()
+  }
+}
+
+extension MovedTag {
+  func warn() {
+    if let warning = version?.warning { Output.complain(warning) }
+    if let damage {
       Output.complain(
-        "only machines that still have v\(moved.number) can go back to it, because the server cannot read it: \(damage)"
+        "only machines that still have v\(number) can go back to it, because the server cannot read it: \(damage)"
       )
     }
   }

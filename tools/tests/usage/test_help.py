@@ -44,6 +44,12 @@ def test_the_short_help_fits_a_screen_and_names_every_flag(commands, name):
     assert settings | others <= mentioned(run(name, "--help-hidden").stdout)
 
 
+def test_the_short_help_describes_channels_and_tls():
+    for name, own in [("push", {"--tag", "--move"}), ("pull", {"--check", "--unattended"})]:
+        described = set(re.findall(r"^  (--[a-z-]+)", run(name, "--help").stdout, re.MULTILINE))
+        assert own | {"--tls-cert", "--tls-key", "--tls-ca"} <= described
+
+
 def test_man_pages_and_completions_have_the_flags_that_the_short_help_omits(commands):
     everything = set().union(*flags(commands["push"]))
     assert everything <= mentioned(man_pages(BINARY, "1.0", "2026-01-01")["streamdiff-push"].replace("\\-", "-"))
@@ -54,10 +60,10 @@ def test_man_pages_and_completions_have_the_flags_that_the_short_help_omits(comm
 def test_the_overview_begins_with_shipping_a_version(commands):
     overview = run("--help").stdout
     assert overview.startswith("OVERVIEW: Ships versions")
-    shown = re.findall(r"^  streamdiff (push|pull) (.*)", overview, re.MULTILINE)
-    assert [name for name, _ in shown] == ["push", "pull"]
+    shown = re.findall(r"^  (?:sudo )?streamdiff (\w+) (.*)", overview, re.MULTILINE)
+    assert [name for name, _ in shown[:6]] == ["publish", "deploy", "rollback", "init", "login", "invite"]
     for name, arguments in shown:
-        assert {"--atomic"} <= mentioned(arguments) <= flags(commands[name])[1]
+        assert mentioned(arguments) <= flags(commands[name])[1]
     assert "version" not in commands["snapshot"]["abstract"]
 
 
@@ -66,7 +72,7 @@ def test_commands_are_grouped_and_start_with_an_example(commands):
     assert len(re.findall(r"^[A-Z ]+ SUBCOMMANDS:$", overview, re.MULTILINE)) >= 4
     assert "\nSUBCOMMANDS:" not in overview
     for name, command in commands.items():
-        assert re.match(r"Examples?:\n  streamdiff ", command["discussion"]), name
+        assert re.match(r"Examples?:\n  (sudo )?streamdiff ", command["discussion"]), name
 
 
 @pytest.mark.parametrize(
@@ -79,8 +85,8 @@ def test_commands_are_grouped_and_start_with_an_example(commands):
         ("transfer", "transfer-leader"),
         ("rm key", "delete"),
         ("prune", "repo prune"),
-        ("deploy ./site", "pull DEST --atomic"),
-        ("publish ./site", "push SOURCE --atomic"),
+        ("undo site", "rollback"),
+        ("release ./site", "publish"),
         ("frobnicate", None),
     ],
 )

@@ -1,0 +1,104 @@
+import ArgumentParser
+import StreamDiffCore
+import StreamDiffService
+import StreamDiffTransport
+
+/// The members of the group for which `invite` issues tokens. Each has its own `roles.conf`, so each is asked about a change.
+struct MemberSurvey {
+  /// A member that does not treat a token as this machine's `roles.conf` does.
+  struct Gap {
+    let member: String
+    let reason: String
+  }
+
+  /// A server reloads its roles within this time. It would log an earlier call with a new token as denied.
+  private static let reloadTime = Duration.milliseconds(1100)
+  /// The further time that a busy member gets.
+  private static let reloadTimeout = Duration.seconds(4)
+
+  private let issuer: TokenIssuer
+  /// The addresses that new tokens hold.
+  private(set) var publicAddresses: [String]
+  private var members: [(name: String, address: ServerAddress)] = []
+  /// Why the members are unknown.
+  private var failure: ClientFailure?
+
+  /// - Parameter named: the addresses of `--server`, if it is given.
+  init(of directory: String, named: [ServerAddress]?) async throws {
+    let setup = try ServerSetup(in: directory)
+    guard let addresses = named ?? setup.map({ [$0.address] }) else {
+      throw ValidationError("`init` has not set up \(directory), so name the servers with --server")
+    }
+    issuer = TokenIssuer(directory)
+    publicAddresses = addresses.map(\.description)
+    let asked = (setup.map { [$0.localAddress] } ?? []) + (named ?? []).filter { $0 != setup?.localAddress }
+    let dialer = try Dialer(allowsCleartext: false, files: issuer.probe(as: nil, servers: publicAddresses))
+    for server in asked where members.isEmpty {
+      do {
+        let client = try StreamDiffClient([server], dialer: dialer, isPatient: false, readsLocally: false) {
+          _ in
+        }
+        let status = try await client.opened(awaitingAcceptance: true).closing {
+          try await $0.status(roots: false)
+        }
+        list(status, answeredAt: server, isLocal: server == setup?.localAddress, addsAddresses: named == nil)
+      } catch {
+        failure = failure ?? ClientFailure(error)
+      }
+    }
+    // A server that has never run belongs to no group, and reads its roles when it starts.
+    let hasNeverRun = (try? setup.map { try CredentialFile.names(in: $0.dataDirectory) })?.allSatisfy {
+      $0.hasPrefix(".")
+    }
+    if !members.isEmpty || hasNeverRun == true { failure = nil }
+  }
+
+  private mutating func list(
+    _ status: ServerStatus, answeredAt server: ServerAddress, isLocal: Bool, addsAddresses: Bool
+  ) {
+    guard status.members.count > 1 else { return members = [("the server (\(server))", server)] }
+    for member in status.members {
+      let isOwn = isLocal && member.nodeID == status.nodeID
+      // No connection to port 0 succeeds, so a member without a valid address counts as one that cannot be asked.
+      let address = ServerAddress(member.address) ?? ServerAddress(host: server.host, port: 0)
+      members.append(("node \(member.nodeID) (\(printable(member.address.utf8)))", isOwn ? server : address))
+      if addsAddresses, !isOwn, address.port > 0, !publicAddresses.contains("\(address)") {
+        publicAddresses.append("\(address)")
+      }
+    }
+  }
+
+  /// Waits until each member admits the token, or refuses it, as this machine's `roles.conf` says.
+  func gaps(for name: TokenName) async throws -> [Gap] {
+    if let failure { return [Gap(member: "the server", reason: "cannot be asked: \(failure.detail)")] }
+    let isAllowed = try issuer.roles().rights(of: name.identity).allows(Permission(.reader, in: .anyKeyspace))
+    let probe = try AccessProbe(issuer.probe(as: name, servers: publicAddresses))
+    if isAllowed, !members.isEmpty { try await Task.sleep(for: Self.reloadTime) }
+    let deadline = ContinuousClock.now + Self.reloadTimeout
+    let waits = members.map { member in
+      Task { await probe.wait(for: member.address, isAllowed: isAllowed, until: deadline) }
+    }
+    var gaps: [Gap] = []
+    for (member, wait) in zip(members, waits) {
+      switch await wait.value {
+      case nil: break
+      case .allowed: gaps.append(Gap(member: member.name, reason: "still accepts the token"))
+      case .denied: gaps.append(Gap(member: member.name, reason: "does not accept the token yet"))
+      case .failed(let failure):
+        gaps.append(Gap(member: member.name, reason: "cannot be asked: \(failure.detail)"))
+      }
+    }
+    return gaps
+  }
+
+  /// Names the members that lack a change.
+  /// - Parameter check: the command that asks them again.
+  /// - Throws: an exit code, unless there are none.
+  func report(_ gaps: [Gap], check: String) throws(ExitCode) {
+    guard !gaps.isEmpty else { return }
+    for gap in gaps { Output.complain("\(gap.member) \(gap.reason)") }
+    let remedy = failure == nil ? "copy it to each of these members" : "the server reads it when it starts"
+    Output.complain("the change is in \(issuer.rolesPath); \(remedy). Then run `\(check)`")
+    throw failure == nil ? Exit.partial : Exit.unreachable
+  }
+}

@@ -1,0 +1,129 @@
+import ArgumentParser
+import Glibc
+import StreamDiffCore
+import StreamDiffService
+import StreamDiffTransport
+
+/// The option `--setup` of `init`, `invite` and `serve`.
+struct SetupOption: ParsableArguments {
+  @Option(
+    help: ArgumentHelp(
+      "The directory that `init` fills. Also STREAMDIFF_SETUP. Default: /etc/streamdiff for root, otherwise ~/.config/streamdiff/server.",
+      valueName: "dir"), completion: .directory)
+  var setup: String?
+
+  private static var variable: String? { getenv("STREAMDIFF_SETUP").map { String(cString: $0) } }
+
+  func validate() throws {
+    if (setup ?? Self.variable) == "" { throw ValidationError("--setup or STREAMDIFF_SETUP is empty") }
+  }
+
+  /// The directories to search, in order. `init` uses the first.
+  var directories: [String] { setup.map { [PathIdentity.canonical($0)] } ?? Self.defaultDirectories }
+
+  static var defaultDirectories: [String] {
+    if let variable { return [PathIdentity.canonical(variable)] }
+    let own = geteuid() == 0 ? nil : Remotes.directory.map { $0 + "/server" }
+    return [own, ServerSetup.systemDirectory].compactMap(\.self)
+  }
+
+  /// The directory whose CA issues tokens and certificates.
+  func authorityDirectory() throws(ClientFailure) -> String {
+    guard let directory = directories.first(where: { PathText.exists($0 + "/ca.key") }) else {
+      throw ClientFailure(
+        .refused,
+        "there is no ca.key in \(directories.joined(separator: " or ")): run this command where `streamdiff init` ran, "
+          + "as the same user, or name the CA's directory with --setup")
+    }
+    guard access(directory + "/ca.key", R_OK) == 0 else {
+      throw ClientFailure(.refused, "only its owner can use \(directory)/ca.key: run the command with sudo")
+    }
+    return directory
+  }
+
+  /// The setup that applies to a server. A server with another data directory takes none, unless `--setup` names it.
+  func find(forDataDirectory path: String?) throws(TLSError) -> ServerSetup? {
+    for directory in directories {
+      guard let found = try ServerSetup(in: directory) else { continue }
+      guard let path, setup == nil else { return found }
+      if PathIdentity.canonical(path) == PathIdentity.canonical(found.dataDirectory) { return found }
+    }
+    if let setup {
+      throw TLSError("\(setup) has no \(ServerSetup.fileName): run `streamdiff init` with this --setup")
+    }
+    return nil
+  }
+
+  /// Repeats the option in a command that the program suggests.
+  func hint(_ words: [String]) -> String {
+    shellCommandLine(["streamdiff"] + words + (setup.map { ["--setup", $0] } ?? []))
+  }
+}
+
+/// The settings of the server that `init` has set up, from `server.conf`. Its TLS files are in the same directory.
+struct ServerSetup {
+  static let systemDirectory = "/etc/streamdiff"
+  static let fileName = "server.conf"
+  static let nodeName = "node"
+
+  let directory: String
+  /// Where clients and other members reach the server.
+  let address: ServerAddress
+  let listen: ServerAddress
+  let dataDirectory: String
+
+  var path: String { "\(directory)/\(Self.fileName)" }
+  var rolesPath: String { TokenIssuer(directory).rolesPath }
+  var keyPath: String { "\(directory)/\(Self.nodeName).key" }
+
+  /// Where a command on the same machine reaches the server. Its public name may not resolve there.
+  var localAddress: ServerAddress {
+    listen.isWildcard ? ServerAddress(host: "127.0.0.1", port: listen.port) : listen
+  }
+
+  /// The TLS files, as defaults that flags override.
+  var credentials: Remote {
+    var remote = Remote(name: directory)
+    remote.ca = "\(directory)/ca.crt"
+    remote.certificate = "\(directory)/\(Self.nodeName).crt"
+    remote.key = keyPath
+    return remote
+  }
+
+  var text: String {
+    """
+    # `streamdiff serve` and `streamdiff invite` read this file.
+    # Where clients and other members reach this server. New tokens hold this address.
+    address = \(address)
+    listen = \(listen)
+    data-dir = "\(dataDirectory)"
+
+    """
+  }
+}
+
+extension ServerSetup {
+  /// - Returns: `nil` if `init` has not filled the directory.
+  init?(in directory: String) throws(TLSError) {
+    let path = "\(directory)/\(Self.fileName)"
+    guard PathText.exists(path) else { return nil }
+    let bytes = try CredentialFile.read(path)
+    var values: [String: String] = [:]
+    do {
+      for line in try ConfigurationText.lines(of: bytes) {
+        if case .setting(let name, let value) = try SettingsLine(line, section: "SECTION") {
+          values[name] = value
+        }
+      }
+    } catch {
+      throw TLSError("\(path): \(error)")
+    }
+    guard values.count == 3, let address = values["address"].flatMap({ ServerAddress($0) }),
+      let listen = values["listen"].flatMap({ ServerAddress($0) }), let data = values["data-dir"],
+      data.hasPrefix("/")
+    else {
+      throw TLSError("\(path) must set exactly address = HOST:PORT, listen = HOST:PORT and data-dir = /PATH")
+    }
+    self.init(directory: directory, address: address, listen: listen, dataDirectory: data)
+  }
+}

@@ -1,0 +1,107 @@
+import ArgumentParser
+import StreamDiffCore
+import StreamDiffService
+
+/// `pull --atomic --at CHANNEL --follow --unattended --rollback-on-failure`, in this process or as a service.
+struct Deploy: AsyncParsableCommand {
+  static let configuration = CommandConfiguration(
+    commandName: "deploy",
+    abstract: "Keep DEST/current at the version that a channel names.",
+    discussion: """
+      Examples:
+        sudo streamdiff deploy site /srv/site --service
+        streamdiff deploy site:canary ./site --exec ./reload-and-probe
+        streamdiff deploy model /models/bert --once
+
+      It asks for the token from `streamdiff invite` unless it has one. It verifies each version before the switch, retries \
+      after every failure, and goes back to the last good version if --exec fails.
+
+      A service runs as the owner of DEST. If that is root or streamdiff, or DEST does not exist, it gets a system user of \
+      its own. Run the command again to change the service's token or flags.
+
+      \(Exit.table)
+      """)
+
+  @Argument(help: ChannelReference.help, transform: ChannelReference.parse) var target: ChannelReference
+  @Argument(help: "A directory; created if missing.", completion: .directory) var dest: String
+  @Flag(help: "Write, enable and start a systemd unit.") var service = false
+  @Flag(help: "Deploy the current version, and exit.") var once = false
+  @Option(
+    help: ArgumentHelp(
+      "Run before a switch, with the new tree in $STREAMDIFF_TREE. A failure prevents the switch.",
+      valueName: "command"))
+  var check: String?
+  @Option(help: ArgumentHelp("Run after a switch. A failure undoes the switch.", valueName: "command"))
+  var exec: String?
+  @Option(help: ArgumentHelp("End either command after this time. (default: 10m)", valueName: "time"))
+  var execTimeout: TimeSpan?
+  @Option(
+    parsing: .singleValue,
+    help: ArgumentHelp("Keep this path across versions, in DEST/shared. Repeatable.", valueName: "path"))
+  var shared: [String] = []
+  @Option(
+    parsing: .singleValue, help: ArgumentHelp("Ignore caches that match. Repeatable.", valueName: "glob"))
+  var disposable: [String] = []
+  @Option(parsing: .singleValue, help: ArgumentHelp("Skip paths that match. Repeatable.", valueName: "glob"))
+  var exclude: [String] = []
+  @Option(help: ArgumentHelp("Trees to keep on disk. (default: 2)", valueName: "count")) var keep: Int?
+  @Option(help: ArgumentHelp("This machine's name. Default: the host's name.", valueName: "name")) var name:
+    String?
+  @Option(help: ArgumentHelp("Spread the machines' switches over this time.", valueName: "time")) var spread:
+    TimeSpan?
+  @Option(help: ArgumentHelp("The time between reports to the server. (default: 10s)", valueName: "time"))
+  var interval: TimeSpan?
+  @Flag(help: "Allow deletion of more than half of the files.") var deleteAnyway = false
+  @OptionGroup(title: "Connection") var server: ServerOptions
+
+  func validate() throws {
+    guard case .path? = LocationArgument(argument: dest).local, !dest.isEmpty else {
+      throw ValidationError("DEST is a directory; `streamdiff pull` writes to streams and databases")
+    }
+    if once, service { throw ValidationError("--once and --service contradict each other") }
+    if once, interval != nil { throw ValidationError("--interval has no effect with --once") }
+  }
+
+  /// The options that `pull` and a service's `deploy` take unchanged.
+  private var forwarded: [String] {
+    var list = ArgumentList()
+    list.add("--check", check)
+    list.add("--exec", exec)
+    list.add("--exec-timeout", execTimeout)
+    list.add("--shared", each: shared)
+    list.add("--disposable", each: disposable)
+    list.add("--exclude", each: exclude)
+    list.add("--keep", keep)
+    list.add("--name", name)
+    list.add("--spread", spread)
+    list.add("--interval", interval)
+    list.add("--delete-anyway", if: deleteAnyway)
+    return list.words
+  }
+
+  private func preset() throws -> Pull {
+    // Containers that share a volume start at the same time, so a single pull waits for the lock on DEST.
+    let mode = once ? ["--wait", "10m"] : ["--follow", "--unattended"]
+    var list = ArgumentList(["--atomic"] + mode + forwarded + server.arguments())
+    list.add("--keyspace", target.keyspace)
+    list.add("--at", target.channel)
+    list.add("--rollback-on-failure", if: exec != nil)
+    list.add("--json", if: server.json)
+    return try list.parsed(as: Pull.self, path: dest)
+  }
+
+  func run() async throws {
+    let pull = try preset()
+    do {
+      if service {
+        _ = try pull.flags.exclusions.sent(selecting: [])
+        let installer = try FollowerInstaller(of: target, at: dest, server: server)
+        return try await installer.install(with: forwarded, runsCommands: (check ?? exec) != nil)
+      }
+      try await DefaultToken.select(for: server)
+    } catch  where !(error is ValidationError) {
+      throw Exit.because(of: error)
+    }
+    try await pull.run()
+  }
+}

@@ -1,0 +1,207 @@
+import ArgumentParser
+import Glibc
+import StreamDiffCore
+import StreamDiffService
+
+/// `push --atomic --tag CHANNEL --move`, followed by a wait for the machines.
+struct Publish: AsyncParsableCommand {
+  static let configuration = CommandConfiguration(
+    commandName: "publish",
+    abstract: "Publish a new version, and wait until the machines run it.",
+    discussion: """
+      Examples:
+        streamdiff publish ./public site
+        streamdiff publish ./public site:staging --message 'New prices'
+        streamdiff publish ./public site --via canary
+
+      The version is SOURCE without .git. The exit code is 1 if a connected machine fails, falls silent or times out. The \
+      channel then keeps the version, and `streamdiff rollback` moves it back.
+
+      A SOURCE that holds a token or a key of this command is refused, and so is one that would delete more than half of \
+      the files. --via promotes only if every canary runs the version, there is at least one, and nobody has moved the \
+      channel meanwhile. `streamdiff push --help-hidden` describes patterns and patches.
+
+      \(Exit.table)
+      """)
+
+  @Argument(help: "A directory, or one file.", completion: .file()) var source: String
+  @Argument(help: ChannelReference.help, transform: ChannelReference.parse) var target: ChannelReference
+  @Option(name: .shortAndLong, help: ArgumentHelp("Describe the version.", valueName: "text")) var message:
+    String?
+  @Option(help: ArgumentHelp("Try the version on this channel first.", valueName: "channel")) var via: String?
+  @OptionGroup var waiting: WaitOptions
+  @OptionGroup var exclusions: ExcludeOptions
+  @Flag(help: "Only list what would change.") var dryRun = false
+  @Flag(help: "Allow deletion of more than half of the files.") var deleteAnyway = false
+  @Flag(help: "Send what symbolic links lead to.") var copyLinks = false
+  @Flag(help: "Keep a copy of SOURCE, so that the next version travels as a patch.") var keepBase = false
+  @Option(
+    help: ArgumentHelp("A copy of the previous version, for a patch.", valueName: "old"), completion: .file())
+  var base: String?
+  @Flag(help: "Read every file, even if the scan cache shows it unchanged.") var checksum = false
+  @Flag(help: "Include times, owners, extended attributes, hard links and special files.") var archive = false
+  @OptionGroup(title: "Connection") var server: ServerOptions
+
+  /// The channel that the push moves.
+  private var first: ChannelReference {
+    var first = target
+    first.channel = via.flatMap { VersionTag($0) } ?? target.channel
+    return first
+  }
+
+  func validate() throws {
+    guard case .path? = LocationArgument(argument: source).local else {
+      throw ValidationError("SOURCE is a directory or a file; `streamdiff push` reads streams and databases")
+    }
+    guard let via else { return }
+    guard VersionTag(via) != nil else { throw ValidationError("--via: \(VersionTag.fault(of: via))") }
+    guard first != target else {
+      throw ValidationError("--via needs another channel than \(target.channel), such as canary")
+    }
+    guard !waiting.noWait else {
+      throw ValidationError("--via must wait for the canaries: leave out --no-wait")
+    }
+  }
+
+  private func preset() throws -> Push {
+    var status = stat()
+    let isFile = stat(PathText.cString(source), &status) == 0 && status.st_mode & S_IFMT == S_IFREG
+    var list = ArgumentList(["--atomic", "--move"] + server.arguments())
+    list.add("--keyspace", target.keyspace)
+    list.add("--tag", first.channel)
+    list.add("--message", message)
+    list.add("--exclude", each: (isFile ? [] : [".git"]) + exclusions.exclude)
+    list.add("--exclude-from", each: exclusions.excludeFrom)
+    list.add("--base", base)
+    list.add("--file", if: isFile)
+    list.add("--dry-run", if: dryRun)
+    list.add("--delete-anyway", if: deleteAnyway)
+    list.add("--copy-links", if: copyLinks)
+    list.add("--keep-base", if: keepBase)
+    list.add("--checksum", if: checksum)
+    list.add("--archive", if: archive)
+    list.add("--json", if: server.json)
+    return try list.parsed(as: Push.self, path: source)
+  }
+
+  func run() async throws {
+    let push = try preset()
+    let patterns = try push.patterns()
+    MisplacedPatterns.warn(of: patterns, in: push.source)
+    do {
+      try await DefaultToken.select(for: server)
+      var options = try push.options(excluding: patterns)
+      options.refusesSecrets = true
+      options.deletesExcluded = true
+      try await SignalHandler.ending { [options] in
+        try await server.client().closing { try await publish(push, options, with: $0) }
+      }.get()
+    } catch {
+      throw Exit.because(of: error, json: server.json)
+    }
+  }
+
+  private func publish(_ push: Push, _ options: PushOptions, with client: StreamDiffClient) async throws {
+    async let undo = undoCommand(client)
+    let start = try await client.versions(of: target.keyspace).position(of: target.channel)
+    if via != nil { try await requireCanaries(client) }
+    let closing = "Undo: \(await undo)"
+    let result = try await client.push(
+      .path(source), to: target.keyspace, options: options, observer: server.observer)
+    guard let version = result.version else {
+      push.report(result)
+      if let refusal = result.refusal { throw refusal }
+      if !dryRun || !result.isComplete { throw Exit.failed }
+      return
+    }
+    var members =
+      result.members(isDryRun: false) + [
+        ("keyspace", .string("\(target.keyspace)")), ("channel", .string("\(target.channel)")),
+        ("previous_version", start.version.map { .number($0) } ?? .null),
+      ]
+    defer { if server.json { Output.print(JSON.object(members).text) } }
+    if !server.json { result.baseLines(isToRepository: false).forEach(Output.complain) }
+
+    var headline =
+      "published \(target.keyspace) v\(version.number) to \(first.channel): \(Self.amount(of: result))"
+    if via != nil {
+      let canaries = await ChannelWait(
+        for: version.number, on: first, .canaries, waiting, client: client, server: server)
+      canaries.print(headline)
+      members.append(("canary", canaries.json))
+      do { try await promote(version.number, after: canaries, from: start, client) } catch {
+        members.append(("promoted", ClientFailure(error).kind == .unknown ? .null : .bool(false)))
+        throw Exit.because(of: error)
+      }
+      members.append(("promoted", .bool(true)))
+      headline = "promoted \(target.keyspace) v\(version.number) to \(target.channel)"
+    }
+    let hasMoved = start.version != version.number
+    if !hasMoved {
+      headline = "\(target.keyspace) v\(version.number) is already on \(target.channel): nothing changed"
+    }
+    let wait = await ChannelWait(
+      for: version.number, on: target, .connected, waiting, client: client, server: server)
+    let canUndo = hasMoved && start.version != nil && !wait.isSuperseded
+    wait.print(headline, closing: canUndo ? closing : nil)
+    members.append(("rollout", wait.json))
+    if let code = wait.exitCode { throw code }
+  }
+
+  /// The command that leads back to what the machines run now. A plain rollback may lead to a version that has failed.
+  private func undoCommand(_ client: StreamDiffClient) async -> String {
+    var query = RolloutQuery()
+    query.channel = "\(target.channel)"
+    query.limit = 0
+    let fallback = try? await client.rollout(of: target.keyspace).status(query).fallbackVersion(
+      on: target.channel)
+    return server.hint(verb: ["rollback", "\(target)"] + (fallback.map { ["--to", "v\($0)"] } ?? []))
+  }
+
+  /// Refuses before the upload if the version could not be promoted after it.
+  private func requireCanaries(_ client: StreamDiffClient) async throws {
+    let unknown = MachineReport.Content(version: 0, root: nil)
+    let query = RolloutGate.query(for: .canaries, awaiting: unknown, on: "\(first.channel)")
+    let status: RolloutStatus
+    do { status = try await client.rollout(of: target.keyspace).status(query) } catch {
+      // A server lists the canaries that wait for a new keyspace only after its first push.
+      if error.missingKeyspace != nil { return }
+      throw error
+    }
+    let gate = RolloutGate(.canaries, awaiting: unknown, status)
+    guard gate.verdict == .failed, gate.failed == 0 else { return }
+    let cause =
+      gate.silent.isEmpty
+      ? "no machine follows \(first.channel): run `streamdiff deploy \(first) DEST` on one"
+      : "a canary is \(ChannelWait.text(silent: gate.silent, of: first, server))"
+    throw ClientFailure(.failed, "nothing was published, because \(cause)")
+  }
+
+  private func promote(
+    _ version: UInt64, after canaries: ChannelWait, from start: ChannelPosition, _ client: StreamDiffClient
+  ) async throws {
+    let refusal = "v\(version) was not promoted to \(target.channel)"
+    if let code = canaries.exitCode {
+      Output.complain(refusal)
+      throw code
+    }
+    let versions = client.versions(of: target.keyspace)
+    guard try await versions.position(of: target.channel) == start else {
+      let history = server.hint(["version", "moves", "\(target.channel)"], in: target.keyspace)
+      throw ClientFailure(.refused, "\(refusal), because that channel has moved meanwhile: see `\(history)`")
+    }
+    _ = try await versions.move(
+      "\(target.channel)", to: "v\(version)", if: start.condition, message: message ?? "")
+  }
+
+  private static func amount(of result: PushResult) -> String {
+    let summary = result.summary
+    guard result.version?.isNew == true else { return "the server had this version already" }
+    guard summary.mode != .full else {
+      return "\(EntryCount(summary.entriesTotal, areFiles: true)), \(readable(bytes: summary.bytesLogical))"
+    }
+    let deleted = result.deleted > 0 ? " (\(result.deleted) deleted)" : ""
+    return
+      "\(EntryCount(summary.entriesChanged, areFiles: true)) changed\(deleted), \(readable(bytes: summary.bytesSent)) sent"
+  }
+}

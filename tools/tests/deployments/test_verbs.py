@@ -1,0 +1,184 @@
+"""`publish`, `deploy` and `rollback` against a server without TLS."""
+
+import contextlib
+import json
+import random
+import re
+import signal
+
+import pytest
+
+from background_command import BackgroundCommand
+from initialized_server import command
+from local_files import write_tree
+from streamdiff_tools import wait_until
+
+
+class Fleet(contextlib.ExitStack):
+    def __init__(self, work):
+        super().__init__()
+        self.work = work
+        self.site = write_tree(work / "site", {"index.html": b"one", "style.css": b"css"})
+
+    def start(self, *arguments):
+        return self.enter_context(BackgroundCommand(self.work, *arguments))
+
+    def publish(self, content, *flags, to="site", code=0):
+        (self.site / "index.html").write_text(content)
+        return command("publish", self.site, to, *flags, code=code)
+
+    def states(self):
+        return {each["name"]: each["state"] for each in ask("rollout", "status")["machines"]}
+
+    def deploy(self, name, channel="stable", *flags):
+        """Starts a machine whose --check waits while the file `hold` exists, and whose --exec rejects "bad"."""
+        check = f"cd {self.work}; while test -e hold && kill -0 $PPID; do touch held; sleep 0.05; done"
+        commands = ["--check", check, "--exec", '! grep -q bad "$STREAMDIFF_TREE/index.html"']
+        machine = self.start("deploy", f"site:{channel}", self.work / name, "--name", name, *commands, *flags)
+        machine.wait_until(lambda: self.states().get(name) == "current", "the first deployment")
+        return machine
+
+    def held_publish(self, content, *flags):
+        """Starts a publish, and returns while a machine checks its version."""
+        (self.work / "hold").touch()
+        (self.site / "index.html").write_text(content)
+        publish = self.start("publish", self.site, "site", *flags)
+        publish.wait_until((self.work / "held").exists, "a machine to check the version")
+        return publish
+
+
+def ask(*words):
+    return json.loads(command(*words, "--keyspace=site", "--json").stdout)
+
+
+def stable():
+    return ask("version", "moves", "stable")["version"]
+
+
+@pytest.fixture
+def fleet(server, tmp_path, monkeypatch):
+    monkeypatch.setenv("STREAMDIFF_SERVER", server.address)
+    with Fleet(tmp_path) as running:
+        yield running
+
+
+@pytest.mark.parametrize("verb", ["publish", "deploy", "rollback"])
+def test_the_help_has_at_most_15_flags(verb):
+    flags = set(re.findall(r"--[a-z-]+", command(verb, "--help").stdout))
+    assert "--json" in flags and len(flags) <= 15
+
+
+@pytest.mark.parametrize(
+    ("words", "advice"),
+    [
+        ("publish site ./public", "not a path"),
+        ("publish . site --via canary --no-wait", "leave out --no-wait"),
+        ("publish . site --via stable", "another channel"),
+        ("publish - site", "a directory or a file"),
+        ("deploy site web --once --service", "contradict"),
+        ("deploy site web --keep 0", "at least 1"),
+    ],
+)
+def test_wrong_usage_gets_advice(words, advice):
+    said = command(*words.split(), code=64).stderr
+    assert advice in said and f"Usage: streamdiff {words.split()[0]}" in said
+
+
+def test_a_version_lacks_git_even_if_an_earlier_push_has_sent_it(fleet, tmp_path):
+    write_tree(fleet.site, {".git/config": b"secret", "module/.git": b"link", ".gitignore": b"", "module/a": b"a"})
+    command("push", fleet.site, "--keyspace=site")
+    assert ".git/config" in fleet.publish("one", "--dry-run").stdout
+    assert "2 files changed (2 deleted)" in fleet.publish("one").stdout
+    command("deploy", "site", tmp_path / "web", "--once")
+    assert [path.name for path in (tmp_path / "web/current").rglob(".git*")] == [".gitignore"]
+    repeated = fleet.publish("one").stdout
+    assert "already on stable" in repeated and "Undo" not in repeated
+
+
+def test_an_empty_or_missing_source_leaves_the_channel_alone(fleet, tmp_path):
+    fleet.publish("one")
+    command("publish", write_tree(tmp_path / "empty", {".git/HEAD": b"main"}), "site", code=5)
+    command("publish", tmp_path / "missing", "site", code=1)
+    assert stable() == 1
+
+
+@pytest.mark.parametrize("source", ["model", "model/weights"])
+def test_a_kept_base_gives_a_patch(fleet, tmp_path, source):
+    weights = bytearray(random.Random(1).randbytes(2 << 20))
+    for version in range(2):
+        weights[::4096] = bytes([version]) * 512
+        write_tree(tmp_path / "model", {"weights": bytes(weights), ".git/HEAD": bytes([version])})
+        result = json.loads(command("publish", tmp_path / source, "model", "--keep-base", "--json").stdout)
+    assert result["patched"] and result["bytes_sent"] < 50_000 and result["previous_version"] == 1
+    command("deploy", "model", tmp_path / "web", "--once")
+    assert (tmp_path / "web/current/weights").read_bytes() == weights
+
+
+def test_a_failed_version_fails_again_until_it_is_rolled_back(fleet, server, tmp_path):
+    fleet.publish("one")
+    fleet.deploy("web")
+    failed = fleet.publish("bad", "--server", server.address, code=1)
+    assert f"0 of 1 machine runs v2. Undo: streamdiff rollback site --server {server.address}\n" in failed.stdout
+    assert "rollout retry" in fleet.publish("bad", code=1).stderr
+    result = json.loads(command("rollback", "site", "--json").stdout)
+    assert (result["previous_version"], result["version"], result["rollout"]["running"]) == (2, 1, 1)
+    assert (tmp_path / "web/current/index.html").read_text() == "one"
+    command("rollback", "site", code=5)
+
+
+def test_the_undo_command_skips_a_version_that_the_machines_have_rejected(fleet):
+    fleet.publish("one")
+    fleet.deploy("web")
+    fleet.publish("bad", code=1)
+    wait_until(lambda: ask("rollout", "status")["machines"][0]["version"] == 1, 90, "the machine to go back")
+    undo = fleet.publish("three").stdout.split("Undo: streamdiff ")[1].split()
+    assert "from v3 to v1 on stable. 1 of 1 machine runs v1" in command(*undo).stdout
+    assert "already rolled back" in command("rollback", "site", code=5).stderr
+    assert "no channel stabel" in command("rollback", "site:stabel", "--to=v1", code=1).stderr
+
+
+def test_a_machine_that_falls_silent_fails_one_publish_and_is_named_by_the_next(fleet):
+    fleet.publish("one")
+    machine = fleet.deploy("web", "stable", "--interval=2s")
+    publish = fleet.held_publish("two")
+    machine.process.kill()
+    assert publish.process.wait(90) == 1 and "1 machine fell silent" in publish.stderr.read_text()
+    assert "already silent on stable: web" in fleet.publish("three").stderr
+    assert "a canary is already silent" in fleet.publish("four", "--via=stable", to="site:wide", code=1).stderr
+
+
+def test_a_wait_that_ends_early_still_reports_the_version(fleet):
+    fleet.publish("one")
+    fleet.deploy("web")
+    overtaken = fleet.held_publish("two")
+    late = fleet.publish("three", "--timeout=1ms", code=1)
+    assert "published site v3" in late.stdout and "timed out" in late.stderr
+    assert overtaken.process.wait(90) == 1 and "has moved to v3" in overtaken.stderr.read_text()
+    # That hint would withdraw the other publisher's version.
+    assert "Undo" not in overtaken.stdout.read_text()
+    assert json.loads(fleet.publish("four", "--no-wait", "--json").stdout)["rollout"] is None
+
+
+def test_via_needs_a_canary(fleet):
+    assert "not promoted" in fleet.publish("one", "--via=canary", code=1).stderr
+    fleet.publish("one")
+    assert "nothing was published" in fleet.publish("two", "--via=canary", code=1).stderr
+    assert len(ask("version", "log")["versions"]) == 1
+
+
+@pytest.mark.parametrize("meanwhile", ["newer version", "moved", "moved back", "interrupt"])
+def test_via_promotes_only_its_own_version_to_an_unmoved_channel(fleet, meanwhile):
+    fleet.publish("one")
+    fleet.publish("one", to="site:canary")
+    fleet.deploy("canary", "canary")
+    publish = fleet.held_publish("two", "--via=canary", "--json")
+    fleet.publish("three", to="site" if meanwhile.startswith("moved") else "site:other")
+    if meanwhile == "moved back":
+        command("rollback", "site")
+    if meanwhile == "interrupt":
+        publish.process.terminate()
+        wait_until(lambda: publish.process.poll() is not None, 90, "the publish to end")
+    (fleet.work / "hold").unlink()
+    expected = {"newer version": (0, 2), "moved": (5, 3), "moved back": (5, 1), "interrupt": (-signal.SIGTERM, 1)}
+    assert (publish.process.wait(90), stable()) == expected[meanwhile]
+    assert publish.lines()[0]["promoted"] == (meanwhile == "newer version")
