@@ -27,6 +27,7 @@ class BackgroundCommand:
         server: Any = None,
         prefix: Sequence[str] = (),
         binary: pathlib.Path | None = None,
+        stdin: int | None = None,
     ) -> None:
         folder = pathlib.Path(tempfile.mkdtemp(dir=work))
         self.stdout = folder / "stdout"
@@ -34,7 +35,7 @@ class BackgroundCommand:
         program = str(binary or BINARY)
         command = [*prefix, program, *map(str, arguments), *(["--server", server.address] if server else [])]
         with self.stdout.open("wb") as stdout, self.stderr.open("wb") as stderr:
-            self.process = subprocess.Popen(command, stdout=stdout, stderr=stderr)
+            self.process = subprocess.Popen(command, stdin=stdin, stdout=stdout, stderr=stderr)
 
     def __enter__(self) -> "BackgroundCommand":
         return self
