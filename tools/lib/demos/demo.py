@@ -2,6 +2,7 @@
 
 import os
 import pathlib
+import shlex
 import subprocess
 import sys
 
@@ -61,41 +62,41 @@ def demo():
         with Server(work / "data") as server:
             site, current = work / "site", work / "site/current"
 
-            def transfer(*arguments):
-                return run_json(*arguments, "--atomic", "--keyspace", "demo", server=server)
+            def show(*arguments):
+                print(f"$ streamdiff {shlex.join(map(str, arguments))}", flush=True)
+                print(run(*arguments, server=server).stdout, end="")
 
-            def version(*arguments):
-                print(run("version", *arguments, "--keyspace", "demo", server=server).stdout, end="")
+            def measure(*arguments):
+                print(f"$ streamdiff {shlex.join(map(str, arguments))}", flush=True)
+                return run_json(*arguments, server=server)
 
             say(f"a server on {server.address}: publish and deploy the old version, then the new one")
-            # On loopback, the controller would choose neither deltas nor compression.
-            as_on_slow_link = ("--delta", "always", "--policy", "fixed", "--level", "6")
+            deploy = ("deploy", "demo", site, "--once")
             results = {
-                "push old": transfer("push", old, "--tag", "old"),
-                "pull old": transfer("pull", site),
-                "push new": transfer("push", new, "--tag", "new", *as_on_slow_link),
-                "pull new": transfer("pull", site, "--delta", "always"),
+                "publish old": measure("publish", old, "demo"),
+                "deploy old": measure(*deploy),
+                "publish new": measure("publish", new, "demo"),
+                "deploy new": measure(*deploy),
             }
             print(f"current -> {os.readlink(current)}")
             prove_equal(new, current.resolve())
             run("verify", current, "--keyspace", "demo", server=server)
-            roots = {results["push new"]["root"], results["pull new"]["root"], keyspace(server, "demo")["root"]}
+            roots = {results["publish new"]["root"], results["deploy new"]["root"], keyspace(server, "demo")["root"]}
             require(len(roots) == 1, f"roots differ: {sorted(roots)}")
-            print(f"root of the push, of what was pulled and of the server: {roots.pop()}")
+            print(f"root of the source, of the deployed tree and of the server: {roots.pop()}")
 
-            say("revert to the old version, and deploy that")
-            version("revert", "old")
-            results["pull reverted"] = transfer("pull", site, "--delta", "always")
+            say("roll back to the old version, and deploy that")
+            show("rollback", "demo")
+            results["deploy rollback"] = measure(*deploy)
             print(f"current -> {os.readlink(current)}")
             prove_equal(old, current.resolve())
-            version("log")
+            show("version", "log", "--keyspace", "demo")
 
             table(results)
-            push, pull = (results[step]["bytes_sent"] + results[step]["bytes_received"] for step in ("push new", "pull new"))
+            up, down = (results[step]["bytes_sent"] + results[step]["bytes_received"] for step in ("publish new", "deploy new"))
             print(
-                f"\nThe new version of the {results['push new']['bytes_logical'] / 1e6:.0f} MB tree took {push / 1e6:.1f} MB"
-                f" to push, with {' '.join(as_on_slow_link)}.\n"
-                f"It took {pull / 1e6:.1f} MB to pull, {PATCHED if results['pull new']['patches'] else COMPARED}."
+                f"\nThe new version of the {results['publish new']['bytes_logical'] / 1e6:.0f} MB tree took {up / 1e6:.1f} MB to publish.\n"
+                f"It took {down / 1e6:.1f} MB to deploy, {PATCHED if results['deploy new']['patches'] else COMPARED}."
             )
             require(server.stop() == 0, "the server did not end well")
 

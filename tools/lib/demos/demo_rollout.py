@@ -4,6 +4,7 @@ import contextlib
 import os
 import shlex
 import shutil
+import subprocess
 import sys
 from pathlib import Path
 
@@ -18,8 +19,8 @@ CHECK = 'python3 -m json.tool "$STREAMDIFF_TREE/settings.json" >/dev/null'
 
 def build(settings: str) -> None:
     """The site is this project's manual, with one file of settings that the machines check."""
-    shutil.copytree(Path(__file__).parents[3] / "Sources/streamdiff/CommandLine.docc", "site", dirs_exist_ok=True)
-    Path("site/settings.json").write_text(settings)
+    shutil.copytree(Path(__file__).parents[3] / "Sources/streamdiff/CommandLine.docc", "public", dirs_exist_ok=True)
+    Path("public/settings.json").write_text(settings)
 
 
 def require_settings(machines: list[str], settings: str) -> None:
@@ -38,36 +39,32 @@ def demo(group: Group, stack: contextlib.ExitStack) -> None:
     fleet = [f"web-{number}" for number in range(1, FLEET + 1)]
     say(f"v1 runs on a canary and on {FLEET} machines")
     build(first)
-    show("push site --atomic --tag stable")
-    show("version tag stable canary")
-    print(f"\neach machine runs: streamdiff pull DEST --atomic --follow --at CHANNEL --check '{CHECK}'")
+    show("publish ./public site")
+    show("version tag stable canary --keyspace site")
+    print(f"\neach machine runs: streamdiff deploy site:CHANNEL DEST --check '{CHECK}'")
     for name in ["canary-1", *fleet]:
         channel = "stable" if name in fleet else "canary"
-        pull = ("pull", name, "--atomic", "--follow", "--at", channel, "--name", name, "--check", CHECK)
-        stack.enter_context(BackgroundCommand(Path.cwd(), *pull, server=group))
-    show(f"rollout wait v1 --count {FLEET + 1}")
+        deploy = ("deploy", f"site:{channel}", name, "--name", name, "--check", CHECK)
+        stack.enter_context(BackgroundCommand(Path.cwd(), *deploy, server=group, stdin=subprocess.DEVNULL))
+    show(f"rollout wait v1 --count {FLEET + 1} --keyspace site")
 
     say("v2 has a syntax error, and fails the canary's check")
     build(broken)
-    show("push site --tag canary --move")
-    show("rollout wait v2 --channel canary --count 1", code=1)
-    show("rollout status")
+    show("publish ./public site --via canary", code=1)
+    show("rollout status --keyspace site")
     require_settings(["canary-1"], first)
+    require_settings(fleet, first)
 
     say("v3 fixes it, and is promoted")
     build(fixed)
-    show("push site --tag canary --move")
-    show("rollout wait v3 --channel canary --count 1")
-    show("version tag v3 stable --move --if-version v1")
-    show(f"rollout wait v3 --channel stable --count {FLEET}")
+    show("publish ./public site --via canary")
     require_settings(fleet, fixed)
 
     say("the channel moves back")
-    show("version rollback stable --message 'too many workers'")
-    show(f"rollout wait stable --count {FLEET}")
+    show("rollback site --message 'too many workers'")
     require_settings(fleet, first)
-    show("version moves stable")
-    show("rollout status")
+    show("version moves stable --keyspace site")
+    show("rollout status --keyspace site")
 
 
 if __name__ == "__main__":
