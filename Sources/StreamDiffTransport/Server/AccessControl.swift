@@ -117,6 +117,7 @@ package final class AccessControl: Sendable {
     throws(GRPCStatus)
   {
     if caller.rights.allows(permission) { return }
+    if let revocation = caller.revocation { throw denial(revocation, at: host) }
     let isLimited =
       permission.scope == .allKeyspaces && caller.rights.allows(Permission(permission.role, in: .anyKeyspace))
     let scope = isLimited ? ", and not only in single keyspaces" : ""

@@ -26,10 +26,12 @@ package final class Caller: Sendable, CustomStringConvertible {
   }
 
   var name: String { identity?.description ?? "a cleartext client" }
-  package var description: String {
-    guard identity != nil else { return name }
-    let isRevoked = rights.isLockedOut && TokenName(name) != nil
-    return "\(name) (\(isRevoked ? "revoked; `streamdiff invite` issues a new token" : rights.description))"
+  package var description: String { identity == nil ? name : "\(name) (\(rights))" }
+
+  /// What to tell the holder of a revoked token; `nil` for any other caller.
+  var revocation: String? {
+    guard rights.isLockedOut, TokenName(name) != nil else { return nil }
+    return "\(name) has been revoked: get a new token from `streamdiff invite` on the server"
   }
 
   /// The metadata with which a node forwards a call of this caller.

@@ -25,6 +25,8 @@ final class TLSPeerMonitor: ChannelInboundHandler {
   private let purpose: Certificate.Purpose
   /// The CAs against which the peer was last verified.
   private var verifiedBy: TrustedAuthorities
+  /// The certificate of the token with which this side has connected; `nil` without a token.
+  private let ownToken: Certificate?
   private var caller: Caller?
   private var timer: Scheduled<Void>?
   private var hasData = false
@@ -43,6 +45,7 @@ final class TLSPeerMonitor: ChannelInboundHandler {
     self.credentials = credentials
     self.purpose = purpose
     self.onEvent = onEvent
+    ownToken = credentials.files.token == nil ? nil : contexts.chain.first
     verifiedBy = contexts.authorities
   }
 
@@ -77,6 +80,10 @@ final class TLSPeerMonitor: ChannelInboundHandler {
     guard let onEvent else { return }
     guard let certificate = chain.first else { return refuse(TLSError("its certificate cannot be read")) }
     let contexts = credentials.contexts
+    // Unlike a renewed certificate, a new token has another name, and the old one may already be revoked.
+    if let ownToken, ownToken != contexts.chain.first {
+      return refuse(TLSError("connecting again with the new token"))
+    }
     // A resumed session skips verification, so the dates are checked even right after a handshake.
     var problem = certificate.timeProblem
     if !contexts.authorities.covers(verifiedBy) {
@@ -89,7 +96,7 @@ final class TLSPeerMonitor: ChannelInboundHandler {
     let current = Caller(identity, roles: credentials.roles)
     // Open streams were authorized with the earlier rights.
     if purpose == .client, let caller, !current.rights.covers(caller.rights) {
-      return refuse(TLSError("\(current) has lost a role"))
+      return refuse(TLSError(current.revocation ?? "\(current) has lost a role"))
     }
     // Raft messages and repairs also flow from the side that accepted the connection.
     if purpose == .server, credentials.purpose == .server, !current.rights.allows(Permission(.node)) {

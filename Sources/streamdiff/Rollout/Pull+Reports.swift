@@ -34,13 +34,20 @@ extension Pull {
     }
   }
 
-  /// Says once why a follower has not taken the new content of its token's file.
+  /// Says once why a follower cannot use all of the new content of its token's file.
   private static func warnOfUnusableToken(in credentials: TLSCredentials?) async throws {
-    guard let credentials, credentials.files.token != nil else { return }
+    guard let credentials, let token = credentials.files.token, token.isFile else { return }
     var reported: [String] = []
     while true {
       try await Task.sleep(for: .seconds(1))
-      let earlier = exchange(&reported, with: credentials.reloadProblems)
+      var problems = credentials.reloadProblems
+      if problems.isEmpty, let current = try? LoadedToken(file: token.place),
+        current.value.servers != token.value.servers
+      {
+        problems.append(
+          "\(token.place) now holds \(current.value): restart this command to use those addresses")
+      }
+      let earlier = exchange(&reported, with: problems)
       for problem in reported where !earlier.contains(problem) { Output.complain(problem) }
     }
   }
