@@ -111,7 +111,12 @@ package struct RolloutGate: Sendable {
     let hasJustTried = hasTried && (goal == .canaries || held.age < report.silence)
     let follower = Follower(identity: held.identity, label: report.label)
     if isConnected || hasJustTried { expected.insert(follower) }
-    if !expected.contains(follower) {
+    // After an outage of the server, every report is overdue until its machine has had the time to reconnect.
+    let mayReconnect =
+      held.isReloaded && report.follows && !report.hasEnded && status.members.contains(where: \.isStarting)
+    if mayReconnect, isGone {
+      pending.append(machine)
+    } else if !expected.contains(follower) {
       if report.hasEnded { ended.append(machine) } else { silent.append(machine) }
     } else if hasFailed {
       failures.append(machine)

@@ -65,6 +65,13 @@ private func gate(
     #expect(gate(.connected, [machine { $0.isReloaded = true }]).verdict == .timeout)
   }
 
+  @Test func machinesGetTimeToReconnectAfterAnOutageOfTheServer() {
+    let saved = [machine(runs: false, age: 600) { $0.isReloaded = true }]
+    #expect(gate(.connected, saved) { $0.isStarting = true }.verdict == .timeout)
+    #expect(gate(.canaries, saved) { $0.isStarting = true }.verdict == .timeout)
+    #expect(gate(.connected, saved).verdict == .done)
+  }
+
   @Test func stoppingAFailedMachineDoesNotHideItsFailure() {
     func stopped(age: Int) -> [HeldReport] {
       let failed = machine(runs: false, age: age) { held in
