@@ -305,6 +305,10 @@ struct Serve: AsyncParsableCommand {
     tunables.warnWithoutEffect()
     do {
       let (directory, setup) = try locate()
+      if let setup, let owner = SystemUser(ownerOf: directory), geteuid() == 0, owner.id != 0 {
+        // A server that ran as root could read the CA's key, and would leave files that its own user cannot write.
+        try owner.restartCommand(needing: setup.keyPath)
+      }
       let address =
         flags.listen.flatMap { ServerAddress($0) } ?? setup?.listen
         ?? ServerAddress(host: "127.0.0.1", port: ServerAddress.defaultPort)

@@ -10,7 +10,12 @@ struct SystemUser {
   let group: gid_t
 
   init?(named name: String) { self.init(getpwnam(name)) }
-  init?(id: uid_t) { self.init(getpwuid(id)) }
+
+  /// - Returns: `nil` if the path does not exist, or its owner has no name.
+  init?(ownerOf path: String) {
+    var status = stat()
+    self.init(stat(path, &status) == 0 ? getpwuid(status.st_uid) : nil)
+  }
 
   private init?(_ entry: UnsafeMutablePointer<passwd>?) {
     guard let entry = entry?.pointee else { return nil }
@@ -30,6 +35,20 @@ struct SystemUser {
       throw ClientFailure(.failed, "useradd has not created the user \(name)")
     }
     return user
+  }
+
+  /// Gives up root's privileges, and starts this command again as this user. Changing the ids is not enough, because glibc
+  /// skips the main thread once Dispatch has parked it.
+  /// - Parameter needed: a file that the new process must be able to read.
+  func restartCommand(needing needed: String) throws(ClientFailure) -> Never {
+    let path = Executable.startPath()
+    guard initgroups(name, group) == 0, setgid(group) == 0, setuid(id) == 0, access(needed, R_OK) == 0 else {
+      throw ClientFailure(
+        .failed, "cannot read \(needed) as the user \(name): \(String(cString: strerror(errno)))")
+    }
+    let reason = Executable(access(path, X_OK) == 0 ? path : Executable.runningPath).execute(
+      keeping: [], variables: [])
+    throw ClientFailure(.failed, "the user \(name) cannot run \(path): \(reason)")
   }
 
   /// Whether a command succeeds with this user's rights.

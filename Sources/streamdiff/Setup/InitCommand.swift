@@ -28,7 +28,8 @@ struct InitCommand: AsyncParsableCommand {
   var hosts: [String] = []
   @Option(
     help: ArgumentHelp(
-      "Address to listen on. Default: all, with the port of the first host.", valueName: "host:port"))
+      "Address to listen on. Default: all IPv4 addresses, unless the host is a loopback address.",
+      valueName: "host:port"))
   var listen: String?
   @Option(
     help: ArgumentHelp(
@@ -61,6 +62,7 @@ struct InitCommand: AsyncParsableCommand {
   }
 
   private static func address(_ text: String) throws -> ServerAddress {
+    guard !text.contains("/") else { throw ValidationError("write HOST or HOST:PORT, not a URL") }
     guard let address = ServerAddress(text), address.port > 0 else {
       throw ValidationError(ServerAddress.fault(of: text))
     }
@@ -70,7 +72,7 @@ struct InitCommand: AsyncParsableCommand {
   func run() async throws {
     let addresses = try hosts.map(Self.address)
     do {
-      if renew { return try renewCertificate(adding: addresses.map(\.host)) }
+      if renew { return try await renewCertificate(adding: addresses.map(\.host)) }
       let installer = ServerInstaller(
         in: location.directories[0], address: addresses[0], listen: try listen.map(Self.address),
         dataDirectory: dataDir)
@@ -85,7 +87,7 @@ struct InitCommand: AsyncParsableCommand {
     }
   }
 
-  private func renewCertificate(adding hosts: [String]) throws {
+  private func renewCertificate(adding hosts: [String]) async throws {
     let directory = try location.authorityDirectory()
     guard let setup = try ServerSetup(in: directory) else {
       throw ClientFailure(
@@ -94,6 +96,7 @@ struct InitCommand: AsyncParsableCommand {
     let certificate = try CertificateDirectory(directory).renewNode(
       ServerSetup.nodeName, adding: ServerInstaller.certifiedHosts(of: setup, adding: hosts),
       lifetime: ServerInstaller.lifetime)
+    try await Task.sleep(for: MemberSurvey.reloadTime)
     let result = JSON.object([
       ("hosts", .array(certificate.hosts.map { .string($0) })), ("expires", .string(certificate.expiry)),
     ])
@@ -133,10 +136,7 @@ struct InitCommand: AsyncParsableCommand {
     Output.print(installed.token.text)
 
     var steps: [String] = []
-    if !installer.usesSystemd {
-      let asUser = installed.user.map { "runuser -u \($0.name) -- " } ?? ""
-      steps.append("Start the server:   \(asUser)\(location.hint(["serve"]))")
-    }
+    if !installer.usesSystemd { steps.append("Start the server:   \(location.hint(["serve"]))") }
     if !setup.listen.isLoopback { steps.append("In any firewall:    open TCP port \(setup.address.port)") }
     steps += ["On your computer:   streamdiff login", "                    streamdiff publish ./public site"]
     Output.note("\n" + steps.joined(separator: "\n") + "\n")

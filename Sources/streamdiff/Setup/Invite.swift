@@ -84,7 +84,9 @@ struct Invite: AsyncParsableCommand {
       }
       let named = try server.map(ServerOptions.addresses(in:))
       if let purpose {
-        try await issue(for: purpose, issuer, MemberSurvey(of: directory, named: named))
+        let survey = try await MemberSurvey(of: directory, named: named)
+        try await survey.checkCertificates(at: named ?? [])
+        try await issue(for: purpose, issuer, survey)
       } else {
         let token = try find(revoke ?? check ?? "", issuer)
         // The revocation must not wait for a server that does not answer.

@@ -11,8 +11,8 @@ struct MemberSurvey {
     let reason: String
   }
 
-  /// A server reloads its roles within this time. It would log an earlier call with a new token as denied.
-  private static let reloadTime = Duration.milliseconds(1100)
+  /// A server reloads its roles and its certificate within this time.
+  static let reloadTime = Duration.milliseconds(1100)
   /// The further time that a busy member gets.
   private static let reloadTimeout = Duration.seconds(4)
 
@@ -68,11 +68,23 @@ struct MemberSurvey {
     }
   }
 
+  /// Refuses an address at which the holder of a token could not verify the server, such as that of a new load balancer.
+  func checkCertificates(at addresses: [ServerAddress]) async throws {
+    let probe = try AccessProbe(issuer.probe(as: nil, servers: publicAddresses))
+    for address in addresses {
+      guard case .failed(let failure) = await probe.ask(address), failure.kind == .refused else { continue }
+      throw ClientFailure(
+        .refused,
+        "\(failure.detail); `streamdiff init --renew \(address)` adds that host to the server's certificate")
+    }
+  }
+
   /// Waits until each member admits the token, or refuses it, as this machine's `roles.conf` says.
   func gaps(for name: TokenName) async throws -> [Gap] {
     if let failure { return [Gap(member: "the server", reason: "cannot be asked: \(failure.detail)")] }
     let isAllowed = try issuer.roles().rights(of: name.identity).allows(Permission(.reader, in: .anyKeyspace))
     let probe = try AccessProbe(issuer.probe(as: name, servers: publicAddresses))
+    // The server would log an earlier call as denied.
     if isAllowed, !members.isEmpty { try await Task.sleep(for: Self.reloadTime) }
     let deadline = ContinuousClock.now + Self.reloadTimeout
     let waits = members.map { member in
@@ -97,7 +109,10 @@ struct MemberSurvey {
   func report(_ gaps: [Gap], check: String) throws(ExitCode) {
     guard !gaps.isEmpty else { return }
     for gap in gaps { Output.complain("\(gap.member) \(gap.reason)") }
-    let remedy = failure == nil ? "copy it to each of these members" : "the server reads it when it starts"
+    let remedy =
+      failure == nil
+      ? "copy it to each of these members"
+      : "the server reads it when it starts. Other members of a group do not have it: copy it to them, and name them with --server"
     Output.complain("the change is in \(issuer.rolesPath); \(remedy). Then run `\(check)`")
     throw failure == nil ? Exit.partial : Exit.unreachable
   }

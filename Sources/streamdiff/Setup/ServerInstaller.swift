@@ -122,6 +122,11 @@ struct ServerInstaller {
     guard !(PathIdentity.canonical(setup.directory) + "/").hasPrefix(dataPrefix) else {
       throw refuse("the CA's key would be inside the data directory: choose another --data-dir")
     }
+    guard !isSystemWide || setup.listen.port >= 1024 else {
+      throw refuse(
+        "the service may not listen on a port below 1024: choose another, or forward the port and add --listen 0.0.0.0:7400"
+      )
+    }
     if usesSystemd {
       if await SystemTools.succeeds(["systemctl", "--quiet", "is-active", Self.unit]) {
         throw refuse(
@@ -131,11 +136,6 @@ struct ServerInstaller {
         decoding: try CredentialFile.readIfPresent(Self.environmentFile) ?? [], as: UTF8.self)
       if hasPackagedUnit, let setting = SystemdUnit.serverSetting(inEnvironmentFile: settings) {
         throw refuse("\(Self.environmentFile) sets \(setting): remove that first")
-      }
-      guard setup.listen.port >= 1024 else {
-        throw refuse(
-          "the service may not listen on a port below 1024: choose another, or forward the port and add --listen 0.0.0.0:7400"
-        )
       }
       do {
         try ListeningSockets.shared.checkAvailable(

@@ -80,12 +80,11 @@ struct FollowerInstaller {
 
   /// - Returns: `nil` if DEST does not exist.
   private func owner() throws(ClientFailure) -> SystemUser? {
-    var status = stat()
-    guard stat(destination, &status) == 0 else { return nil }
-    guard let user = SystemUser(id: status.st_uid) else {
+    guard PathText.exists(destination) else { return nil }
+    guard let user = SystemUser(ownerOf: destination) else {
       throw ClientFailure(
         .refused,
-        "\(destination) belongs to the unknown user \(status.st_uid): `chown` it to the user who should run the service"
+        "\(destination) belongs to an unknown user: `chown` it to the user who should run the service"
       )
     }
     return user
