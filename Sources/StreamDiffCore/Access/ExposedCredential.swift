@@ -86,6 +86,9 @@ package enum PrivateKeyFile {
       || tokenSuffixes.contains { name.suffix($0.count).elementsEqual($0) }
   }
 
+  /// Whether a file of this size may be a token and little else, whatever its name is. Few files of a tree have such a size.
+  package static func hasSizeOfToken(_ size: UInt64) -> Bool { (1300...1800).contains(size) }
+
   /// A PEM file (RFC 7468) is judged by its labels, and any other by its name.
   package static func holdsKey(_ content: [UInt8], named name: [UInt8]) -> Bool {
     let lines: [ArraySlice<UInt8>] = content.split { $0 == UInt8(ascii: "\n") || $0 == UInt8(ascii: "\r") }

@@ -26,16 +26,24 @@ package struct ChannelReference: Hashable, Sendable, CustomStringConvertible {
   }
 }
 
-/// Where a channel stands at one moment. Two values differ if it has moved in between, even if it has moved back.
-package struct ChannelPosition: Hashable, Sendable {
+/// Where a channel stands at one moment.
+package struct ChannelPosition: Sendable {
   /// `nil` if the channel does not exist.
   package let version: UInt64?
+  /// The version of the channel if the keyspace has a newer one, as after a rollback.
+  package let olderVersion: UInt64?
   private let moves: [VersionLog.Move]
 
   /// - Parameter log: the history with the moves of `channel`; `nil` if the keyspace has none.
   package init(of channel: VersionTag, in log: VersionLog?) {
     version = log?.versions.first { $0.tags.contains(channel.description) }?.number
+    olderVersion = version == log?.head?.number ? nil : version
     moves = log?.moves ?? []
+  }
+
+  /// Also true if the channel has moved away and back.
+  package func hasMoved(since earlier: ChannelPosition) -> Bool {
+    version != earlier.version || moves != earlier.moves
   }
 
   /// Whether the last move was a rollback or led to an older version. A rollback would then deploy the withdrawn version again.
@@ -46,6 +54,12 @@ package struct ChannelPosition: Hashable, Sendable {
 }
 
 extension RolloutStatus {
+  /// The channels that machines follow, unless `channel` is among them. Its name may then be mistyped.
+  package func followedChannels(insteadOf channel: VersionTag) -> [String] {
+    let followed = Set(groups.map(\.position.channel)).subtracting([""])
+    return followed.contains(channel.description) ? [] : Array(followed.sorted().prefix(ChannelHints.listed))
+  }
+
   /// The version on which most machines of a channel have stayed because the channel's own version has failed.
   /// - Returns: `nil` if no machine has stayed behind for that reason, or if more machines run the channel's version.
   package func fallbackVersion(on channel: VersionTag) -> UInt64? {

@@ -1,3 +1,4 @@
+import ArgumentParser
 import StreamDiffCore
 import StreamDiffService
 import StreamDiffTransport
@@ -23,6 +24,16 @@ extension ServerOptions {
   func hint(verb words: [String]) -> String {
     let wasPasted = settings.profiles.isEmpty && Remotes.selected?.token?.isFile == false
     return shellCommandLine(["streamdiff"] + words + arguments() + (wasPasted ? ["--token-file", "-"] : []))
+  }
+
+  /// Reports the failure of `publish` or `rollback`. A server's advice lacks the flags that its commands need here.
+  func exit(after error: any Error, in keyspace: KeyspaceName) -> ExitCode {
+    let failure = ClientFailure(error)
+    let completed = failure.detail
+      .replacing("`streamdiff version log`", with: "`\(hint(["version", "log"], in: keyspace))`")
+      .replacing("`streamdiff version tag ", with: "`\(hint(["version", "tag"], in: keyspace)) ")
+    return Exit.because(
+      of: completed == failure.detail ? error : ClientFailure(failure.kind, completed), json: json)
   }
 
   /// A command line for any other command that reaches the same group as this command.

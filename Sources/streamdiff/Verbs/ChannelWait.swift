@@ -85,6 +85,7 @@ struct ChannelWait {
       guard gate.silent.isEmpty, gate.ended.isEmpty, gate.verdict != .timeout else {
         return "No machine is connected"
       }
+      guard gate.status.machines.isEmpty else { return "Machines get it with their next `deploy --once`" }
       let isEncrypted = (try? server.security.files(remote: Remotes.selected)) != nil
       let next =
         isEncrypted
@@ -106,7 +107,10 @@ struct ChannelWait {
       for line in outcome.table(of: machines, total: machines.count) { Output.note(line + "\n") }
     }
     list(gate.failures, under: "\(version) has failed on \(machineCount(gate.failed))")
-    if gate.failed > 0 {
+    if gate.failures.contains(where: { $0.held.report.failure?.stage == .held }) {
+      Output.complain(
+        "to release a hold, run `deploy --once` on that machine, with the user and the flags of its follower")
+    } else if gate.failed > 0 {
       Output.complain(
         "to try \(version) again, run `\(server.hint(["rollout", "retry"], in: target.keyspace))`")
     }

@@ -97,17 +97,16 @@ struct Publish: AsyncParsableCommand {
         try await server.client().closing { try await publish(push, options, with: $0) }
       }.get()
     } catch {
-      throw Exit.because(of: error, json: server.json)
+      throw server.exit(after: error, in: target.keyspace)
     }
   }
 
   private func publish(_ push: Push, _ options: PushOptions, with client: StreamDiffClient) async throws {
-    async let undo = undoCommand(client)
+    async let counting = machineCounts(client)
     let start = try await client.versions(of: target.keyspace).position(of: target.channel)
     if via != nil { try await requireCanaries(client) }
-    let closing = "Undo: \(await undo)"
-    let result = try await client.push(
-      .path(source), to: target.keyspace, options: options, observer: server.observer)
+    let machines = await counting
+    let result = try await send(options, replacing: start, client)
     guard let version = result.version else {
       push.report(result)
       if let refusal = result.refusal { throw refusal }
@@ -122,8 +121,8 @@ struct Publish: AsyncParsableCommand {
     defer { if server.json { Output.print(JSON.object(members).text) } }
     if !server.json { result.baseLines(isToRepository: false).forEach(Output.complain) }
 
-    var headline =
-      "published \(target.keyspace) v\(version.number) to \(first.channel): \(Self.amount(of: result))"
+    let amount = Self.amount(of: result, isFirst: start.version == nil)
+    var headline = "published \(target.keyspace) v\(version.number) to \(first.channel): \(amount)"
     if via != nil {
       let canaries = await ChannelWait(
         for: version.number, on: first, .canaries, waiting, client: client, server: server)
@@ -143,18 +142,43 @@ struct Publish: AsyncParsableCommand {
     let wait = await ChannelWait(
       for: version.number, on: target, .connected, waiting, client: client, server: server)
     let canUndo = hasMoved && start.version != nil && !wait.isSuperseded
-    wait.print(headline, closing: canUndo ? closing : nil)
+    wait.print(headline, closing: canUndo ? "Undo: \(undoCommand(for: machines))" : nil)
+    if start.version == nil, let machines { warnOfOtherChannels(of: machines) }
+    if result.summary.entriesTotal == 0 { Output.complain("warning: v\(version.number) has no files") }
     members.append(("rollout", wait.json))
     if let code = wait.exitCode { throw code }
   }
 
-  /// The command that leads back to what the machines run now. A plain rollback may lead to a version that has failed.
-  private func undoCommand(_ client: StreamDiffClient) async -> String {
+  private func send(_ options: PushOptions, replacing start: ChannelPosition, _ client: StreamDiffClient)
+    async throws -> PushResult
+  {
+    func push(_ options: PushOptions) async throws -> PushResult {
+      try await client.push(.path(source), to: target.keyspace, options: options, observer: server.observer)
+    }
+    guard let number = start.olderVersion else { return try await push(options) }
+    return try await client.withVersion("v\(number)", of: target.keyspace) { reader in
+      var options = options
+      options.replacedVersion = ReplacedVersion(readBy: reader)
+      return try await push(options)
+    }
+  }
+
+  /// Only hints depend on the counts, so a failure gives `nil`.
+  private func machineCounts(_ client: StreamDiffClient) async -> RolloutStatus? {
     var query = RolloutQuery()
-    query.channel = "\(target.channel)"
     query.limit = 0
-    let fallback = try? await client.rollout(of: target.keyspace).status(query).fallbackVersion(
-      on: target.channel)
+    return try? await client.rollout(of: target.keyspace).status(query)
+  }
+
+  private func warnOfOtherChannels(of machines: RolloutStatus) {
+    let others = printable(machines.followedChannels(insteadOf: target.channel).joined(separator: ", ").utf8)
+    guard !others.isEmpty else { return }
+    Output.complain("\(target.channel) is a new channel; the machines of \(target.keyspace) follow \(others)")
+  }
+
+  /// The command that leads back to what the machines ran before. A plain rollback may lead to a version that has failed.
+  private func undoCommand(for machines: RolloutStatus?) -> String {
+    let fallback = machines?.fallbackVersion(on: target.channel)
     return server.hint(verb: ["rollback", "\(target)"] + (fallback.map { ["--to", "v\($0)"] } ?? []))
   }
 
@@ -186,7 +210,7 @@ struct Publish: AsyncParsableCommand {
       throw code
     }
     let versions = client.versions(of: target.keyspace)
-    guard try await versions.position(of: target.channel) == start else {
+    guard try await !versions.position(of: target.channel).hasMoved(since: start) else {
       let history = server.hint(["version", "moves", "\(target.channel)"], in: target.keyspace)
       throw ClientFailure(.refused, "\(refusal), because that channel has moved meanwhile: see `\(history)`")
     }
@@ -194,10 +218,9 @@ struct Publish: AsyncParsableCommand {
       "\(target.channel)", to: "v\(version)", if: start.condition, message: message ?? "")
   }
 
-  private static func amount(of result: PushResult) -> String {
+  private static func amount(of result: PushResult, isFirst: Bool) -> String {
     let summary = result.summary
-    guard result.version?.isNew == true else { return "the server had this version already" }
-    guard summary.mode != .full else {
+    guard !isFirst else {
       return "\(EntryCount(summary.entriesTotal, areFiles: true)), \(readable(bytes: summary.bytesLogical))"
     }
     let deleted = result.deleted > 0 ? " (\(result.deleted) deleted)" : ""

@@ -35,7 +35,7 @@ struct RollbackCommand: AsyncParsableCommand {
       try await DefaultToken.select(for: server)
       try await SignalHandler.ending { try await server.withClient(rollBack) }.get()
     } catch {
-      throw Exit.because(of: error, json: server.json)
+      throw server.exit(after: error, in: target.keyspace)
     }
   }
 
@@ -63,9 +63,10 @@ struct RollbackCommand: AsyncParsableCommand {
     let wait = await ChannelWait(
       for: moved.number, on: target, .connected, waiting, client: client, server: server)
     let previous = moved.move?.from
+    let change = "\(previous.map { "from v\($0) " } ?? "")to v\(moved.number) on \(target.channel)"
     wait.print(
-      "rolled \(target.keyspace) back \(previous.map { "from v\($0) " } ?? "")to v\(moved.number) on \(target.channel)"
-    )
+      moved.number < previous ?? 0
+        ? "rolled \(target.keyspace) back \(change)" : "set \(target.keyspace) \(change)")
     if server.json {
       let result = JSON.object([
         ("keyspace", .string("\(target.keyspace)")), ("channel", .string("\(target.channel)")),

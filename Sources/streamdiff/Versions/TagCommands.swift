@@ -22,7 +22,8 @@ struct TagConditionOption: ParsableArguments {
 /// The options of the commands that move a tag of a group.
 struct MoveOptions: ParsableArguments {
   @OptionGroup var condition: TagConditionOption
-  @Option(help: ArgumentHelp("Describe the move in `version moves`.", valueName: "text")) var message: String?
+  @Option(name: .shortAndLong, help: ArgumentHelp("Describe the move in `version moves`.", valueName: "text"))
+  var message: String?
 
   func validate() throws {
     if let message, message.utf8.count > VersionLimits.messageBytes {

@@ -86,7 +86,7 @@ def test_wrong_usage_gets_advice(words, advice):
 
 def test_a_version_lacks_git_even_if_an_earlier_push_has_sent_it(fleet, tmp_path):
     write_tree(fleet.site, {".git/config": b"secret", "module/.git": b"link", ".gitignore": b"", "module/a": b"a"})
-    command("push", fleet.site, "--keyspace=site")
+    command("push", fleet.site, "--keyspace=site", "--atomic", "--tag=stable")
     assert ".git/config" in fleet.publish("one", "--dry-run").stdout
     assert "2 files changed (2 deleted)" in fleet.publish("one").stdout
     command("deploy", "site", tmp_path / "web", "--once")
@@ -100,6 +100,29 @@ def test_an_empty_or_missing_source_leaves_the_channel_alone(fleet, tmp_path):
     command("publish", write_tree(tmp_path / "empty", {".git/HEAD": b"main"}), "site", code=5)
     command("publish", tmp_path / "missing", "site", code=1)
     assert stable() == 1
+
+
+@pytest.mark.parametrize("newest", ["preview", "withdrawn"])
+def test_the_guard_judges_what_the_channel_would_lose(fleet, tmp_path, newest):
+    fleet.publish("one")
+    other = write_tree(tmp_path / "other", {"error.log": b"the build has failed"})
+    command("publish", other, "site:preview" if newest == "preview" else "site", "--delete-anyway")
+    if newest == "withdrawn":
+        command("rollback", "site")
+    assert "2 of the 2 files" in command("publish", other, "site", code=5).stderr
+    assert "style.css" in command("publish", other, "site", "--dry-run", code=5).stdout
+    assert stable() == 1
+    assert "v3 to stable: 1 file changed," in fleet.publish("two").stdout
+    command("verify", fleet.site, "--keyspace=site", "--at=stable")
+
+
+def test_the_next_checkpoint_passes_the_guard_after_a_rollback(fleet, tmp_path):
+    for step in [100, 200, 300]:
+        files = {f"checkpoint-{step}/weights": random.Random(step).randbytes(50_000)}
+        command("publish", write_tree(tmp_path / str(step), files), "site")
+        if step == 200:
+            command("rollback", "site")
+    assert stable() == 3
 
 
 @pytest.mark.parametrize("source", ["model", "model/weights"])
@@ -135,6 +158,8 @@ def test_the_undo_command_skips_a_version_that_the_machines_have_rejected(fleet)
     assert "from v3 to v1 on stable. 1 of 1 machine runs v1" in command(*undo).stdout
     assert "already rolled back" in command("rollback", "site", code=5).stderr
     assert "no channel stabel" in command("rollback", "site:stabel", "--to=v1", code=1).stderr
+    assert "version log --keyspace site`" in command("rollback", "site:stabel", code=1).stderr
+    assert "the machines of site follow stable" in fleet.publish("four", to="site:stabel").stderr
 
 
 def test_a_machine_that_falls_silent_fails_one_publish_and_is_named_by_the_next(fleet):

@@ -9,13 +9,14 @@ import tarfile
 import termios
 import textwrap
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 
 from background_command import BackgroundCommand
 from initialized_server import InitializedServer, command
 from local_files import write_tree
-from streamdiff_tools import BINARY, ROOT, Server, wait_until
+from streamdiff_tools import BINARY, ROOT, Server, scratch, wait_until
 
 
 @pytest.fixture(autouse=True)
@@ -70,6 +71,28 @@ def test_a_running_server_takes_a_renewed_certificate(host):
     assert (host.setup / "node.key").read_bytes() != before
     wait_until(lambda: host.log_text().count("reloaded the TLS files") > reloads, 60, "the reload")
     host.operate("ls", "--keyspace=site")
+
+
+def test_invite_refuses_an_address_that_the_certificate_lacks(tmp_path):
+    server = InitializedServer(tmp_path)
+    address = f"127.0.0.2:{server.port}"
+    with BackgroundCommand(tmp_path, "serve", "--setup", server.setup, "--listen", address) as serve:
+        serve.wait_until(serve.stdout.read_text, "the server to listen")
+        said = command("invite", "site", "--server", address, "--setup", server.setup, code=5)
+        assert f"init --renew {address}" in said.stderr and not said.stdout
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_a_server_that_root_starts_runs_as_the_owner_of_its_data():
+    with scratch() as work:
+        os.chmod(work, 0o755)
+        server = InitializedServer(Path(work))
+        for path in [server.data_dir, server.setup / "node.key"]:
+            shutil.chown(path, "nobody")
+        with server:
+            server.operate("put", "key", "value")
+            assert "Uid:\t0" not in Path(f"/proc/{server.pid}/status").read_text()
+        assert {path.owner() for path in server.data_dir.rglob("*")} == {"nobody"}
 
 
 def test_each_kind_of_token_has_only_its_rights(host, site, tmp_path):
@@ -171,12 +194,12 @@ def test_a_token_reaches_no_message_and_no_command(host, tmp_path):
     assert "sdtoken" not in done.stdout + done.stderr + host.log_text()
 
 
-@pytest.mark.parametrize("name", ["ca.key", "machines.token", ".env", "own"])
+@pytest.mark.parametrize("name", ["ca.key", "notes", ".env", "own"])
 def test_publish_refuses_a_secret_before_it_sends_anything(host, site, name):
     if name == "ca.key":
         os.link(host.setup / name, site / name)
     else:
-        (site / name).write_text(f"STREAMDIFF_TOKEN={host.operator}")
+        (site / name).write_text(f"STREAMDIFF_TOKEN={host.operator}" + ("" if name == "notes" else "#" * 2000))
     words = ["publish", site, f"with-{name}", *([f"--token-file={site / name}"] if name == "own" else [])]
     variables = {"STREAMDIFF_TOKEN": host.operator, "STREAMDIFF_SETUP": host.setup}
     assert f"--exclude '/{name}'" in command(*words, code=5, **variables).stderr
@@ -194,8 +217,9 @@ def test_a_running_follower_takes_a_new_token_and_still_counts_once(host, site, 
         for content, cause in [(new["token"][:99], "incomplete"), (InitializedServer(tmp_path).operator, "restart")]:
             file.write_text(content)
             follower.wait_until(lambda cause=cause: cause in follower.stderr.read_text(), "a warning")
-        file.write_text(new["token"])
         host.invite("--revoke", old["name"])
+        follower.wait_until(lambda: "permission denied" in follower.stderr.read_text(), "a denied call")
+        file.write_text(new["token"])
         (site / "index.html").write_text("two")
         assert "1 of 1 machine runs v2" in host.operate("publish", site, "renewed").stdout
         listed = host.operate("rollout", "status", "--all", "--keyspace=renewed").stdout

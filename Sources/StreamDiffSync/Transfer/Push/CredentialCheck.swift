@@ -37,7 +37,7 @@ struct CredentialCheck: Sendable {
     }
     for entry in found where entry.kind == .file {
       let kind: ExposedCredential.Kind
-      if let tree, Self.holdsToken(entry, in: tree) {
+      if let tree, holdsToken(entry, in: tree) {
         kind = .token
       } else if let name = own[entry.stamp.identity] {
         kind = .own(name)
@@ -95,9 +95,13 @@ struct CredentialCheck: Sendable {
     PrivateKeyFile.holdsKey(content(of: neighbor.path), named: neighbor.name)
   }
 
-  private static func holdsToken(_ entry: FoundEntry, in tree: String) -> Bool {
-    PrivateKeyFile.mayHoldToken(at: entry.path, size: entry.stamp.size)
-      && AccessToken.appears(in: content(of: "\(tree)/\(PathText.string(entry.path))"))
+  /// A push that only warns reads fewer files, so that it keeps the full benefit of its scan cache.
+  private func holdsToken(_ entry: FoundEntry, in tree: String) -> Bool {
+    let size = entry.stamp.size
+    let isCandidate =
+      PrivateKeyFile.mayHoldToken(at: entry.path, size: size)
+      || refuses && PrivateKeyFile.hasSizeOfToken(size)
+    return isCandidate && AccessToken.appears(in: Self.content(of: "\(tree)/\(PathText.string(entry.path))"))
   }
 
   /// - Returns: nothing for a file that cannot be read, since that is not sent either.

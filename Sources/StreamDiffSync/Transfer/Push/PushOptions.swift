@@ -1,0 +1,117 @@
+public import StreamDiffCore
+
+/// The choices of a push. The defaults are those of `streamdiff push`.
+public struct PushOptions: Sendable {
+  /// What happens to entries that only the keyspace has.
+  public var deletions: SyncOptions.Deletions
+  /// Glob patterns of paths that are neither read, sent nor deleted.
+  public var exclude: [String]
+  /// Reports what would change, and changes nothing.
+  public var isDryRun: Bool
+  /// Overwrites what other clients write during the push without comparing it first.
+  public var overwrites = false
+  /// How long to wait for another push that writes the same directory keyspace.
+  public var wait = Duration.seconds(600)
+  /// The keyspace to take from an export file or a snapshot; `nil` for the one with the destination's name.
+  public var exportedKeyspace: KeyspaceName?
+  public var format = SourceFormat.automatic
+  /// Sends the files and directories that symbolic links lead to, and reads a base in the same way. Dead links, loops and
+  /// links to the client's TLS key count as unreadable. Any other file that the process can read may be sent.
+  public var copiesLinks = false
+  /// The credentials and CA files that the client does not know of, for `copiesLinks` and `CredentialCheck`.
+  package var secrets: [PullInput] = []
+  /// Fails before anything is sent if the source holds a credential, instead of warning.
+  package var refusesSecrets = false
+  /// Applies `exclude` only to the source, so that the keyspace loses the matching paths that an earlier push has sent.
+  package var deletesExcluded = false
+  /// What the deletion guard judges against, in place of the newest version.
+  package var replacedVersion: ReplacedVersion?
+  public var cache = ScanCache.standard
+  /// Makes the keyspace versioned, so that readers see none or all of this push and of every later one.
+  public var isAtomic = false
+  /// Publishes only if the keyspace holds this; otherwise the push throws `.refused` with the reason `.conflict`.
+  /// This option, `tag` and `message` need `isAtomic` or a keyspace that is versioned already.
+  public var ifRoot = RootCondition.any
+  /// A name for the version.
+  public var tag: VersionTag?
+  /// Takes `tag` from the version that has it.
+  package var movesTag = false
+  /// The version keeps the first 1,024 bytes.
+  public var message: String?
+  /// The path of a copy of the keyspace's current content, in the source's format. The push is then sent as a patch. If the
+  /// copy gives no patch, the push warns and compares. With `nil`, the source of the last push serves where that pays,
+  /// unless `cache` is off.
+  public var base: String?
+  /// Keeps a private copy of the source in the directory of `cache`, as the base of the next push.
+  package var keepsBase = false
+  /// Called from any thread for each file, link or line when its change is sent. The push waits for it.
+  package var onChange: (@Sendable (PullResult.Change) -> Void)?
+  package var settings = AdaptationSettings()
+  package var trace: AdaptationTrace?
+  /// Shared by the rounds of a continuous push. It counts only guarded deletions.
+  package var deletionTally: DeletionTally?
+  /// Called between each scan and its transfer. An error ends the push.
+  package var afterScan: (@Sendable () async throws -> Void)?
+  /// A round of a continuous push waits until the source has been quiet for so long.
+  package var settleTime = Duration.zero
+  /// Shared by the rounds of a continuous push.
+  let history = AsyncCondition(HistoryWarnings())
+  /// Shared by the rounds of a continuous push.
+  var sourceWarnings: SourceWarnings?
+
+  public init(deletions: SyncOptions.Deletions = .guarded, exclude: [String] = [], isDryRun: Bool = false) {
+    self.deletions = deletions
+    self.exclude = exclude
+    self.isDryRun = isDryRun
+  }
+
+  /// - Throws: `.refused` for a pattern that is malformed or can never match in `source`.
+  package func exclusions(for source: TransferLocation?) throws(ClientFailure) -> Exclusions {
+    let exclusions: Exclusions
+    do { exclusions = try Exclusions(exclude) } catch { throw ClientFailure(.refused, "--exclude: \(error)") }
+    if format == .file, !exclude.isEmpty {
+      throw ClientFailure(.refused, "--exclude has no meaning with --file")
+    }
+    if (try? source?.isDirectory()) == true { try exclusions.checkForDirectory() }
+    return exclusions
+  }
+
+  func copiedLinks(for client: (any PushClient)?) -> CopiedLinks? {
+    copiesLinks ? CopiedLinks(sparing: secrets + (client?.secrets ?? [])) : nil
+  }
+}
+
+/// The result of a push, or of its dry run.
+public struct PushResult: Sendable {
+  public internal(set) var summary: TransferSummary
+  /// Files and links, or lines, that the push deleted.
+  public internal(set) var deleted: Int
+  /// The server's log index at each comparison, and the one at which the result holds.
+  public internal(set) var comparedAt: [LogIndex]
+  public internal(set) var index: LogIndex
+  /// Entries that others changed meanwhile and that still differ from SOURCE; at most `PlanSummary.listed` names.
+  public internal(set) var differing: [[UInt8]] = []
+  public internal(set) var stillDiffers = false
+  /// Entries of SOURCE that could not be read, or kept changing. The keyspace keeps what it has of them, and what SOURCE lacks.
+  public internal(set) var unread: [UnreadEntry] = []
+  /// Why the push would stop before its first deletion; only in a dry run.
+  public internal(set) var refusal: ClientFailure?
+  /// `nil` in a dry run, and if the keyspace is not versioned.
+  public internal(set) var version: PublishedVersion?
+  /// Planned changes in key order; only in a dry run.
+  public internal(set) var changes: [PullResult.Change] = []
+  /// Whether the changes were sent as a patch, against `PushOptions.base` or the source of the last push.
+  public internal(set) var isPatched = false
+  /// Why the push compared although it had `PushOptions.base`, or why it sent 1 MB of changes without a patch.
+  public internal(set) var patchFallback: String?
+  /// Whether the fallback has cost enough for the summary to explain it.
+  package internal(set) var isFallbackLarge = false
+  /// A large file that was mostly sent again, if a base from the user might have prevented that.
+  package internal(set) var resentFile: [UInt8]?
+  /// The directory and the size of the copy that `PushOptions.keepsBase` has left.
+  package internal(set) var keptBase: (path: String, bytes: UInt64)?
+  package internal(set) var unsupported = UnsupportedKeys()
+
+  /// Whether the whole source arrived. If not, `unread`, `differing` or `refusal` gives the reason.
+  public var isComplete: Bool { !stillDiffers && unread.isEmpty && refusal == nil }
+}
