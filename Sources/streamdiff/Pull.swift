@@ -187,7 +187,7 @@ struct Pull: AsyncParsableCommand {
         failure.cause == .missing, repository.repo == nil
       {
         Output.complain(
-          "\(failure.detail)\(failure.keyspaceHint); --wait-for-keyspace waits for its first push")
+          "\(failure.detail); --wait-for-keyspace waits for its first push")
         throw Exit.code(of: failure)
       }
       if !flags.follow, flags.wait?.duration ?? .zero == .zero,

@@ -35,7 +35,7 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
   }
 
   public let kind: Kind
-  public let detail: String
+  public private(set) var detail: String
   /// Whether another attempt may succeed.
   public let isTransient: Bool
   public let reason: Reason?
@@ -46,8 +46,6 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
   private(set) var statusReason: StatusReason?
   /// The client's only server, if it could not reach it. `detail` then names it.
   package internal(set) var unreachedServer: ServerAddress?
-  /// A text to append to `detail`, which lists the existing keyspaces if the requested one is missing. Otherwise empty.
-  package internal(set) var keyspaceHint: String = ""
 
   /// A full disk or queue passes, a server or proxy may reset a stream, and the next attempt has a new session.
   private static let resumableCodes: Set<GRPCStatusCode> = [
@@ -80,6 +78,13 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
 
   /// Whether the server could not read its own data.
   package var isStoredDamage: Bool { statusReason == .storedDamage }
+
+  /// Appends a hint to `detail`, unless a nested call has done so.
+  func adding(hint: String) -> Self {
+    var failure = self
+    if !detail.hasSuffix(hint) { failure.detail += hint }
+    return failure
+  }
 
   package func caused(by cause: FailureCause) -> Self {
     var failure = self

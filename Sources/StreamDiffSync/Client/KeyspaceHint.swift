@@ -6,11 +6,11 @@ extension StreamDiffClient {
   private static let hintTimeout: Duration = .seconds(2)
   private static let hintedKeyspaces: Int = 10
 
-  /// Sets `ClientFailure.keyspaceHint` if `error` says that a keyspace does not exist. The names come from the server's
+  /// Adds the existing keyspaces to an error which says that one does not exist. The names come from the server's
   /// status, which has only those that the caller may see.
   package func addingKeyspaceHint(to error: any Error) async -> any Error {
-    guard var failure = error as? ClientFailure, let missing = failure.missingKeyspace?.description,
-      failure.keyspaceHint.isEmpty, !failure.isTransient,
+    guard let failure = error as? ClientFailure, let missing = failure.missingKeyspace?.description,
+      !failure.isTransient,
       let names = try? await withDeadline(
         .now + Self.hintTimeout, { try await self.keyspaces().map(\.name) }),
       !names.contains(missing)
@@ -19,8 +19,8 @@ extension StreamDiffClient {
     func rank(_ name: String) -> (Int, String) { (-zip(name, missing).prefix { $0 == $1 }.count, name) }
     let listed = names.sorted { rank($0) < rank($1) }.prefix(Self.hintedKeyspaces).map { printable($0.utf8) }
     let rest = names.count > listed.count ? " and \(names.count - listed.count) more" : ""
-    failure.keyspaceHint =
+    let hint =
       names.isEmpty ? " (none is available)" : " (available: \(listed.joined(separator: ", "))\(rest))"
-    return failure
+    return failure.adding(hint: hint)
   }
 }

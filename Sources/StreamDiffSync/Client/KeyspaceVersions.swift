@@ -356,7 +356,8 @@ extension StreamDiffClient {
     guard connection.snapshot == nil else {
       throw ClientFailure(.refused, "a snapshot shows only the version that was the newest at its index")
     }
-    return try await reader(of: versions(of: keyspace).resolve(name), in: keyspace).closing(after: body)
+    return try await reader(of: versions(of: keyspace).resolve(name), in: keyspace).closing(
+      addsHint: false, after: body)
   }
 
   /// A client that reads one version over this client's connection. The caller closes it.

@@ -64,7 +64,7 @@ extension StreamDiffClient {
     at index: LogIndex, _ body: nonisolated(nonsending) (StreamDiffClient) async throws -> Value
   ) async throws -> Value {
     let reader = StreamDiffClient(over: try connection.sibling())
-    return try await reader.closing { reader in
+    return try await reader.closing(addsHint: false) { reader in
       let lease = try await reader.acquire(index)
       let renewal = Task { try await reader.renewWhileReadingFiles(lease) }
       let outcome: Result<Value, any Error>

@@ -72,7 +72,7 @@ public final class StreamDiffClient: Sendable {
     _ servers: [ServerAddress], tls: TLSFiles? = nil, isInsecure: Bool = false,
     _ body: nonisolated(nonsending) (StreamDiffClient) async throws -> Value
   ) async throws -> Value {
-    try await connect(servers, tls: tls, isInsecure: isInsecure).closing(after: body)
+    try await connect(servers, tls: tls, isInsecure: isInsecure).closing(addsHint: false, after: body)
   }
 
   /// Connects unless a connection is open, trying each server once. If the server refuses this client's certificate, the
@@ -103,15 +103,16 @@ public final class StreamDiffClient: Sendable {
     return self
   }
 
+  /// - Parameter addsHint: whether the error for a missing keyspace lists the others. The library's errors keep their text.
   package nonisolated(nonsending) func closing<Value>(
-    after body: nonisolated(nonsending) (StreamDiffClient) async throws -> Value
+    addsHint: Bool = true, after body: nonisolated(nonsending) (StreamDiffClient) async throws -> Value
   ) async throws -> Value {
     do {
       let value = try await body(self)
       await close()
       return value
     } catch {
-      let explained = await addingKeyspaceHint(to: error)
+      let explained = addsHint ? await addingKeyspaceHint(to: error) : error
       await close()
       throw explained
     }

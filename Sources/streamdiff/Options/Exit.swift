@@ -32,7 +32,7 @@ enum Exit {
   static func because(of error: any Error, adding hint: String = "") -> ExitCode {
     if let code = error as? ExitCode { return code }
     let failure = ClientFailure(error)
-    Output.complain(failure.detail + failure.keyspaceHint + advice(for: failure) + hint)
+    Output.complain(failure.detail + advice(for: failure) + hint)
     return code(of: failure)
   }
 
