@@ -9,6 +9,8 @@ import StreamDiffTransport
 enum DefaultToken {
   /// Many callers leave a pipe open without ever writing to it, so it gets little time if there is another choice.
   private static let shortPipeWait = Duration.seconds(1)
+  /// A second `deploy --service` is often meant to replace the saved token, so its pipe gets more time.
+  private static let replacementPipeWait = Duration.seconds(10)
   /// Without another choice, the writer of a pipe has time to log in to the server.
   private static let longPipeWait = Duration.seconds(60)
   private static let localServer = ServerAddress(host: "127.0.0.1", port: ServerAddress.defaultPort)
@@ -21,7 +23,8 @@ enum DefaultToken {
     let candidates = [servicePath, hasAddress ? nil : TokenInput.loginPath]
     let saved = candidates.compactMap(\.self).first(where: PathText.exists)
     let isService = servicePath != nil
-    var token = try piped(within: isService && saved != nil ? longPipeWait / 6 : shortPipeWait, orElse: saved)
+    var token = try piped(
+      within: isService && saved != nil ? replacementPipeWait : shortPipeWait, orElse: saved)
     if token == nil, let saved {
       if isService, TokenInput.canPrompt { token = try TokenInput.fromPrompt(orElse: saved) }
       token = try token ?? LoadedToken(file: saved)

@@ -106,7 +106,10 @@ struct Publish: AsyncParsableCommand {
     let start = try await client.versions(of: target.keyspace).position(of: target.channel)
     if via != nil { try await requireCanaries(client) }
     let machines = await counting
-    let result = try await send(options, replacing: start, client)
+    var options = options
+    if start.version != nil { options.replacedVersion = ReplacedVersion(on: target.channel, readBy: client) }
+    let result = try await client.push(
+      .path(source), to: target.keyspace, options: options, observer: server.observer)
     guard let version = result.version else {
       push.report(result)
       if let refusal = result.refusal { throw refusal }
@@ -147,20 +150,6 @@ struct Publish: AsyncParsableCommand {
     if result.summary.entriesTotal == 0 { Output.complain("warning: v\(version.number) has no files") }
     members.append(("rollout", wait.json))
     if let code = wait.exitCode { throw code }
-  }
-
-  private func send(_ options: PushOptions, replacing start: ChannelPosition, _ client: StreamDiffClient)
-    async throws -> PushResult
-  {
-    func push(_ options: PushOptions) async throws -> PushResult {
-      try await client.push(.path(source), to: target.keyspace, options: options, observer: server.observer)
-    }
-    guard let number = start.olderVersion else { return try await push(options) }
-    return try await client.withVersion("v\(number)", of: target.keyspace) { reader in
-      var options = options
-      options.replacedVersion = ReplacedVersion(readBy: reader)
-      return try await push(options)
-    }
   }
 
   /// Only hints depend on the counts, so a failure gives `nil`.

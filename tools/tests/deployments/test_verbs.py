@@ -8,7 +8,7 @@ import signal
 
 import pytest
 
-from background_command import BackgroundCommand
+from background_command import BackgroundCommand, held_command
 from initialized_server import command
 from local_files import write_tree
 from streamdiff_tools import wait_until
@@ -114,6 +114,18 @@ def test_the_guard_judges_what_the_channel_would_lose(fleet, tmp_path, newest):
     assert stable() == 1
     assert "v3 to stable: 1 file changed," in fleet.publish("two").stdout
     command("verify", fleet.site, "--keyspace=site", "--at=stable")
+
+
+def test_the_guard_holds_after_a_wait_for_another_push(fleet, server, tmp_path):
+    fleet.publish("one")
+    other = write_tree(tmp_path / "other", {"core": random.Random(1).randbytes(500_000)})
+    preview = ["push", other, "--keyspace=site", "--delete-anyway"]
+    with held_command(tmp_path, *preview, server=server, after=200_000) as (push, hold):
+        publish = fleet.start("publish", other, "site")
+        publish.wait_until(lambda: "waiting" in publish.stderr.read_text(), "the wait for the other push")
+        hold.resume()
+        assert push.process.wait(90) == 0
+    assert publish.process.wait(90) == 5 and stable() == 1
 
 
 def test_the_next_checkpoint_passes_the_guard_after_a_rollback(fleet, tmp_path):

@@ -203,6 +203,7 @@ def test_publish_refuses_a_secret_before_it_sends_anything(host, site, name):
     words = ["publish", site, f"with-{name}", *([f"--token-file={site / name}"] if name == "own" else [])]
     variables = {"STREAMDIFF_TOKEN": host.operator, "STREAMDIFF_SETUP": host.setup}
     assert f"--exclude '/{name}'" in command(*words, code=5, **variables).stderr
+    command("publish", site / name, *words[2:], code=5, **variables)
     assert "no keyspace" in host.operate("version", "log", f"--keyspace=with-{name}", code=1).stderr
     assert "1 file," in command(*words, f"--exclude=/{name}", **variables).stdout
 

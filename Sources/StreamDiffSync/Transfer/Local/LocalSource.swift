@@ -49,7 +49,7 @@ enum LocalSource {
         willRead: willRead)
       if credentials != nil || bytecode != nil {
         options.didWalk = { found, walked in
-          try credentials?.check(found, in: walked.file == nil ? walked.path : nil)
+          try credentials?.check(found, in: walked)
           if format != .archive { bytecode?.examine(found, in: walked) }
         }
       }

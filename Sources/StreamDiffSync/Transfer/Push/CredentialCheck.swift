@@ -20,8 +20,9 @@ struct CredentialCheck: Sendable {
   /// Whether to throw instead of warning.
   let refuses: Bool
 
-  /// - Parameter tree: the path of the source; `nil` if the source is a single file.
-  func check(_ found: [FoundEntry], in tree: String?) throws(ClientFailure) {
+  /// - Parameter tree: `nil` for a file of NDJSON.
+  func check(_ found: [FoundEntry], in tree: TreeLocation?) throws(ClientFailure) {
+    let isDirectory = tree != nil && tree?.file == nil
     guard found.contains(where: { $0.kind == .file }) else { return }
     var own: [FileStamp.Identity: String] = [:]
     var neighbors: [FileStamp.Identity: [Neighbor]] = [:]
@@ -47,10 +48,10 @@ struct CredentialCheck: Sendable {
         continue
       }
       let exposed = ExposedCredential(path: entry.path, kind: kind)
-      if refuses { throw ClientFailure(.refused, exposed.refusal(canBeExcluded: tree != nil)) }
+      if refuses { throw ClientFailure(.refused, exposed.refusal(canBeExcluded: isDirectory)) }
       let isNew: Bool = reported.withLock { $0.insert(entry.path).inserted }
       guard isNew else { continue }
-      observer.warn(exposed.warning(canBeExcluded: tree != nil))
+      observer.warn(exposed.warning(canBeExcluded: isDirectory))
     }
   }
 
@@ -96,12 +97,14 @@ struct CredentialCheck: Sendable {
   }
 
   /// A push that only warns reads fewer files, so that it keeps the full benefit of its scan cache.
-  private func holdsToken(_ entry: FoundEntry, in tree: String) -> Bool {
+  private func holdsToken(_ entry: FoundEntry, in tree: TreeLocation) -> Bool {
     let size = entry.stamp.size
     let isCandidate =
       PrivateKeyFile.mayHoldToken(at: entry.path, size: size)
       || refuses && PrivateKeyFile.hasSizeOfToken(size)
-    return isCandidate && AccessToken.appears(in: Self.content(of: "\(tree)/\(PathText.string(entry.path))"))
+    return isCandidate
+      && AccessToken.appears(
+        in: Self.content(of: "\(tree.path)/\(PathText.string(tree.file?.localName ?? entry.path))"))
   }
 
   /// - Returns: nothing for a file that cannot be read, since that is not sent either.
