@@ -132,7 +132,7 @@ let package = Package(
       name: "streamdiff",
       dependencies: [
         "StreamDiffCore", "StreamDiffTransport", "StreamDiffReplica", "StreamDiffService", "StreamDiffStores",
-        "StreamDiffRepository", "CThreadPriority",
+        "StreamDiffRepository", "StreamDiffSync", "CThreadPriority",
         .product(name: "ArgumentParser", package: "swift-argument-parser"),
         .product(name: "Logging", package: "swift-log"),
         .product(name: "NIOCore", package: "swift-nio"),
@@ -172,7 +172,7 @@ let package = Package(
       name: "Fuzzing",
       dependencies: [
         "Simulator", "StreamDiffCore", "StreamDiffWire", "StreamDiffStorage", "StreamDiffTransport",
-        "StreamDiffReplica", "StreamDiffService", "StreamDiffRepository",
+        "StreamDiffReplica", "StreamDiffService", "StreamDiffRepository", "StreamDiffSync",
         .product(name: "NIOCore", package: "swift-nio"),
         .product(name: "Logging", package: "swift-log"),
       ],
@@ -237,7 +237,7 @@ let package = Package(
       dependencies: [
         "CTestWidth", "ReleasedAPI", "ReleasedAPI_0_3", "ReleasedAPI_0_4", "ReleasedAPI_0_5",
         "Simulator", "StreamDiffService", "StreamDiffTransport", "StreamDiffReplica", "StreamDiffWire",
-        "StreamDiffStorage", "StreamDiffCore",
+        "StreamDiffStorage", "StreamDiffCore", "StreamDiffSync",
         .product(name: "NIOCore", package: "swift-nio"),
         .product(name: "NIOPosix", package: "swift-nio"),
         .product(name: "NIOEmbedded", package: "swift-nio"),
