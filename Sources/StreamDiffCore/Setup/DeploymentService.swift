@@ -1,12 +1,12 @@
 /// The names under which `deploy --service` installs a follower. They depend only on DEST, so a second run finds the same unit.
 package struct DeploymentService: Hashable, Sendable {
-  /// Who runs the follower.
+  /// The user account under which the follower runs.
   package enum Account: Hashable, Sendable {
     /// The owner of DEST.
     case owner(String)
     /// The user `ownUser`, who becomes the owner of DEST.
     case dedicated
-    /// Nobody can: DEST needs another owner, who would also gain control of this entry.
+    /// No account is safe, because a new owner of DEST would also gain control of this unrelated entry.
     case blocked(by: String)
   }
 

@@ -105,14 +105,14 @@ extension StatusPage {
     let earlier = new Map(), current = new Map(), pollTime = 0;
 
     // The rise of a counter per second; null at first and after a restart of the server.
-    // A counter may rise in bursts, so the rate is measured from one rise to a later one. It holds for `patience` seconds
+    // A counter may rise in bursts, so the rate is measured from one rise to a later one. It holds for `timeout` seconds
     // without a rise.
-    function rate(key, total, patience = RATE_SECONDS) {
+    function rate(key, total, timeout = RATE_SECONDS) {
       let rises = earlier.get(key) ?? [];
       const last = rises.at(-1), sample = { total, time: pollTime };
       if (!last || total < last.total) rises = [sample];
       else if (total > last.total) rises = [...rises, sample];
-      else if (last.isIdle || pollTime - last.time >= patience) rises = [{ ...sample, isIdle: true }];
+      else if (last.isIdle || pollTime - last.time >= timeout) rises = [{ ...sample, isIdle: true }];
       while (rises.length > 2 && rises.at(-1).time - rises[1].time >= RATE_SECONDS) rises = rises.slice(1);
       current.set(key, rises);
       const from = rises[0], to = rises.at(-1);

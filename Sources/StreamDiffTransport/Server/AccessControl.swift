@@ -8,7 +8,7 @@ package enum AccessRule: Sendable {
   case needs(Permission)
   /// The role, in the keyspace that the request names.
   case inKeyspace(AccessRole, @Sendable (ByteBuffer) throws -> KeyspaceName)
-  /// Whatever the stream's opening message requires. The function returns `nil` for a heartbeat before it. `action`
+  /// The permissions that the stream's opening message requires. The function returns `nil` for a heartbeat before it. `action`
   /// describes an operator's request for the log.
   case byOpening(@Sendable (ByteBuffer) throws -> (needed: [Permission], action: String?)?)
   /// The role `operator`. The function describes the request for the log.

@@ -8,7 +8,7 @@ struct ServerInstaller {
   struct Installed {
     let token: AccessToken
     let entry: TokenIssuer.Entry
-    /// Who is to run the server; `nil` for the current user.
+    /// The user account of the server; `nil` for the current user.
     let user: SystemUser?
     /// The unit or drop-in that was written, if any.
     let unitPath: String?
@@ -74,7 +74,7 @@ struct ServerInstaller {
     try await prepareDataDirectory(for: user)
     let program = unitPath == nil ? nil : try await user?.program()
     let authority = CertificateDirectory(setup.directory)
-    // Of two commands that run at once, only one creates the CA, and the other must not remove its files.
+    // If a concurrent `init` has created the CA, this call fails before the cleanup below could remove its files.
     _ = try authority.createAuthority(lifetime: Self.lifetime)
     do {
       _ = try authority.issue(

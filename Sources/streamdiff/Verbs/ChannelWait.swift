@@ -52,7 +52,7 @@ struct ChannelWait {
 
   private var outcome: KeyspaceRollout.Outcome? { try? result?.get() }
 
-  /// Whether somebody else has moved the channel during the wait.
+  /// Whether another client has moved the channel during the wait.
   var isSuperseded: Bool { outcome?.movedTag != nil }
 
   /// `nil` if the wait has succeeded, or was not wanted.
