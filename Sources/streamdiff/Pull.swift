@@ -139,7 +139,10 @@ struct Pull: AsyncParsableCommand {
     _ = try tunables.requested()
   }
 
-  func run() async throws {
+  func run() async throws { try await run(keepingHolds: false) }
+
+  /// - Parameter keepingHolds: see `DeploymentOptions.keepsHolds`.
+  func run(keepingHolds: Bool) async throws {
     let check = flags.exclusions.makeChangeCheck()
     let patterns = try flags.exclusions.sent(selecting: flags.paths).texts
     MisplacedPatterns.warn(of: patterns, in: dest, subdirectory: deployment.atomic ? "current" : "")
@@ -154,6 +157,7 @@ struct Pull: AsyncParsableCommand {
       options.cache.readsEverything = flags.checksum
       options.deployment = deployment.options
       options.deployment?.name = reports.name
+      options.deployment?.keepsHolds = keepingHolds
       options.requestedSettings = tunables.given
       options.stopsOnMassDeletion = flags.massDeletion.stopOnMassDeletion
       if let wait = flags.wait?.duration {
@@ -194,6 +198,12 @@ struct Pull: AsyncParsableCommand {
         (error as? ClientFailure)?.cause == .destinationLocked
       {
         throw Exit.because(of: error, adding: ", or pass --wait TIME")
+      }
+      if keepingHolds, let failure = error as? ClientFailure, failure.kind == .failed,
+        failure.cause == .refusal
+      {
+        Output.complain("\(failure.detail), and so does this command with --accept-loss")
+        throw Exit.refused
       }
       let couldWait = flags.follow && deployment.atomic && !deployment.unattended
       let hint = "; with --unattended, a follower retries after any failure but wrong usage"

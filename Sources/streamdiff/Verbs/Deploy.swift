@@ -52,6 +52,8 @@ struct Deploy: AsyncParsableCommand {
   @Option(help: ArgumentHelp("The time between reports to the server. (default: 10s)", valueName: "time"))
   var interval: TimeSpan?
   @Flag(help: "Allow deletion of more than half of the files.") var deleteAnyway = false
+  @Flag(help: "With --once, deploy the version even if the server was restored or replaced.") var acceptLoss =
+    false
   @OptionGroup(title: "Connection") var server: ServerOptions
 
   func validate() throws {
@@ -59,6 +61,7 @@ struct Deploy: AsyncParsableCommand {
       throw ValidationError("DEST is a directory; `streamdiff pull` writes to streams and databases")
     }
     if once, service { throw ValidationError("--once and --service contradict each other") }
+    if acceptLoss, !once { throw ValidationError("--accept-loss needs --once") }
     if once, interval != nil { throw ValidationError("--interval has no effect with --once") }
   }
 
@@ -102,6 +105,6 @@ struct Deploy: AsyncParsableCommand {
     } catch  where !(error is ValidationError) {
       throw Exit.because(of: error)
     }
-    try await pull.run()
+    try await pull.run(keepingHolds: once && !acceptLoss)
   }
 }

@@ -11,7 +11,7 @@ import pytest
 from background_command import BackgroundCommand, held_command
 from initialized_server import command
 from local_files import write_tree
-from streamdiff_tools import wait_until
+from streamdiff_tools import Server, wait_until
 
 
 class Fleet(contextlib.ExitStack):
@@ -147,6 +147,45 @@ def test_a_kept_base_gives_a_patch(fleet, tmp_path, source):
     assert result["patched"] and result["bytes_sent"] < 50_000 and result["previous_version"] == 1
     command("deploy", "model", tmp_path / "web", "--once")
     assert (tmp_path / "web/current/weights").read_bytes() == weights
+
+
+def test_a_single_deploy_does_not_go_back_to_a_restored_backup(fleet, tmp_path):
+    def deploy(name, *flags, code=0):
+        done = command("deploy", "site", tmp_path / name, "--once", *flags, code=code)
+        assert ("--accept-loss" in done.stderr) == (code == 5)
+        return (tmp_path / name / "current/index.html").read_text()
+
+    fleet.publish("one")
+    assert deploy("holding") == "one"
+    command("snapshot", "export", tmp_path / "backup.sdx")
+    fleet.publish("two")
+    assert deploy("holding") == deploy("accepting") == "two"
+    command("snapshot", "restore", tmp_path / "backup.sdx", "--versions", "--data-dir", tmp_path / "restored")
+    with Server(tmp_path / "restored") as restored:
+        address = f"--server={restored.address}"
+        assert deploy("holding", address, code=5) == deploy("accepting", address, code=5) == "two"
+        assert deploy("accepting", address, "--accept-loss") == deploy("accepting", address) == "one"
+        fleet.publish("three", address)
+        assert deploy("holding", address) == "three"
+
+
+def test_single_deploys_share_a_destination_and_follow_a_rollback(fleet, server, tmp_path):
+    def deploy_together():
+        workers = [fleet.start("deploy", "site", tmp_path / "web", "--once") for _ in range(4)]
+        assert [worker.process.wait(90) for worker in workers] == [0] * 4, [each.stderr.read_text() for each in workers]
+        return (tmp_path / "web/current/index.html").read_text()
+
+    assert "no keyspace" in command("deploy", "site", tmp_path / "web", "--once", code=1).stderr
+    for content in ["one", "two"]:
+        fleet.publish(content)
+        assert deploy_together() == content
+    server.stop()
+    server.start()
+    command("rollback", "site")
+    assert deploy_together() == "one"
+    fleet.publish("three")
+    command("deploy", "site", tmp_path / "web", "--once", "--check=false", code=1)
+    assert deploy_together() == "three"
 
 
 def test_a_failed_version_fails_again_until_it_is_rolled_back(fleet, server, tmp_path):

@@ -17,6 +17,8 @@ public struct DeploymentOptions: Sendable {
   public var rollsBackOnFailure = false
   /// Makes `follow` keep its tree and retry after any failure. It never overrides a safeguard, even after a restart.
   public var isUnattended = false
+  /// Makes a single pull from a server hold where an unattended follower would, as after a restore, instead of releasing the hold.
+  package var keepsHolds = false
   /// Delays each switch to a newer version by a share of this time, which follows from `name`.
   public var spread = Duration.zero
   /// This machine's name; `nil` for that of the host, together with the destination.

@@ -49,7 +49,7 @@ package final class PullDriver: Sendable {
       (settings.hasTag, settings.hasCheck, settings.hasExec) = (
         source.tag != nil, deploying.check != nil, deploying.activate != nil
       )
-      settings.isUnattended = deploying.isUnattended && settings.follows
+      settings.isUnattended = settings.follows ? deploying.isUnattended : deploying.keepsHolds
       settings.rollsBack = deploying.rollsBackOnFailure && settings.hasExec
       settings.link = PathText.display(Deployment.currentPath(in: site.path))
       settings.spread(over: deploying.spread, as: deploying.name ?? PullReporter.defaultName(for: site.path))

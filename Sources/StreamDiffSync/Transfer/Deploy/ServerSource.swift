@@ -66,7 +66,12 @@ package final class ServerSource: VersionSource {
       return (reader(of: found.log, in: found.history, following), found.position)
     }
     if tag != nil { try await client.open() }
-    let position = machine.needsPosition ? try? await locate(continuing: nil).position : nil
+    var position: DeploymentMachine.SourcePosition?
+    if machine.settings.isUnattended {
+      position = try await locate(continuing: machine.followed.trail).position
+    } else if machine.needsPosition {
+      position = try? await locate(continuing: nil).position
+    }
     if let following {
       let log = tag == nil ? nil : try await readTag()
       watched.withLock { $0.lastRead = log.map { ($0, nil) } }
