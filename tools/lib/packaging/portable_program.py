@@ -31,6 +31,8 @@ def install_portable_program(prefix: Path, program: Path, libraries: dict[str, P
     private.mkdir(parents=True)
     _build_launcher(prefix / "bin/streamdiff")
     sources = [SOURCES / "isolation.c", SOURCES / "arguments.c"]
+    if "libdispatch.so" in libraries:
+        sources.append(SOURCES / "missing_proc.c")
     subprocess.run([*COMPILE, "-shared", "-fPIC", *sources, "-lcrypto", "-o", private / ISOLATION], check=True)
     (private / ISOLATION).chmod(0o644)
 

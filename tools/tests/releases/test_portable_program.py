@@ -149,6 +149,16 @@ def test_the_real_program_gets_its_arguments_without_proc(real_prefix):
     assert version == run("--version").stdout
 
 
+@needs_root
+def test_the_shared_swift_runtime_survives_a_backlog_without_proc(tmp_path):
+    dispatch = loaded_libraries(BINARY.resolve())["libdispatch.so"]
+    program = tmp_path / "backlog"
+    source = Path(__file__).parents[1] / "shims/dispatch_backlog.c"
+    subprocess.run(["cc", source, dispatch, f"-Wl,-rpath,{dispatch.parent}", "-o", program], check=True)
+    install_portable_program(tmp_path, program, loaded_libraries(program))
+    assert observe("chroot", tmp_path, "/bin/streamdiff")["tasks"] == ["done"]
+
+
 @pytest.mark.quick
 def test_a_server_upgrades_to_the_bundle_that_a_link_names(real_prefix, tmp_path):
     second, current = tmp_path / "second", tmp_path / "current"
