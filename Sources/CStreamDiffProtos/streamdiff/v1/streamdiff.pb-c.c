@@ -97,51 +97,6 @@ void   streamdiff__v1__stream_diff_response__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__stream_diff_response__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
-void   streamdiff__v1__chunk_header__init
-                     (Streamdiff__V1__ChunkHeader         *message)
-{
-  static const Streamdiff__V1__ChunkHeader init_value = STREAMDIFF__V1__CHUNK_HEADER__INIT;
-  *message = init_value;
-}
-size_t streamdiff__v1__chunk_header__get_packed_size
-                     (const Streamdiff__V1__ChunkHeader *message)
-{
-  assert(message->base.descriptor == &streamdiff__v1__chunk_header__descriptor);
-  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
-}
-size_t streamdiff__v1__chunk_header__pack
-                     (const Streamdiff__V1__ChunkHeader *message,
-                      uint8_t       *out)
-{
-  assert(message->base.descriptor == &streamdiff__v1__chunk_header__descriptor);
-  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
-}
-size_t streamdiff__v1__chunk_header__pack_to_buffer
-                     (const Streamdiff__V1__ChunkHeader *message,
-                      ProtobufCBuffer *buffer)
-{
-  assert(message->base.descriptor == &streamdiff__v1__chunk_header__descriptor);
-  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
-}
-Streamdiff__V1__ChunkHeader *
-       streamdiff__v1__chunk_header__unpack
-                     (ProtobufCAllocator  *allocator,
-                      size_t               len,
-                      const uint8_t       *data)
-{
-  return (Streamdiff__V1__ChunkHeader *)
-     protobuf_c_message_unpack (&streamdiff__v1__chunk_header__descriptor,
-                                allocator, len, data);
-}
-void   streamdiff__v1__chunk_header__free_unpacked
-                     (Streamdiff__V1__ChunkHeader *message,
-                      ProtobufCAllocator *allocator)
-{
-  if(!message)
-    return;
-  assert(message->base.descriptor == &streamdiff__v1__chunk_header__descriptor);
-  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
-}
 void   streamdiff__v1__hello__init
                      (Streamdiff__V1__Hello         *message)
 {
@@ -187,229 +142,229 @@ void   streamdiff__v1__hello__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__hello__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
-void   streamdiff__v1__patch_offer__init
-                     (Streamdiff__V1__PatchOffer         *message)
+void   streamdiff__v1__chunk_header__init
+                     (Streamdiff__V1__ChunkHeader         *message)
 {
-  static const Streamdiff__V1__PatchOffer init_value = STREAMDIFF__V1__PATCH_OFFER__INIT;
+  static const Streamdiff__V1__ChunkHeader init_value = STREAMDIFF__V1__CHUNK_HEADER__INIT;
   *message = init_value;
 }
-size_t streamdiff__v1__patch_offer__get_packed_size
-                     (const Streamdiff__V1__PatchOffer *message)
+size_t streamdiff__v1__chunk_header__get_packed_size
+                     (const Streamdiff__V1__ChunkHeader *message)
 {
-  assert(message->base.descriptor == &streamdiff__v1__patch_offer__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__chunk_header__descriptor);
   return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
 }
-size_t streamdiff__v1__patch_offer__pack
-                     (const Streamdiff__V1__PatchOffer *message,
+size_t streamdiff__v1__chunk_header__pack
+                     (const Streamdiff__V1__ChunkHeader *message,
                       uint8_t       *out)
 {
-  assert(message->base.descriptor == &streamdiff__v1__patch_offer__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__chunk_header__descriptor);
   return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
 }
-size_t streamdiff__v1__patch_offer__pack_to_buffer
-                     (const Streamdiff__V1__PatchOffer *message,
+size_t streamdiff__v1__chunk_header__pack_to_buffer
+                     (const Streamdiff__V1__ChunkHeader *message,
                       ProtobufCBuffer *buffer)
 {
-  assert(message->base.descriptor == &streamdiff__v1__patch_offer__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__chunk_header__descriptor);
   return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
 }
-Streamdiff__V1__PatchOffer *
-       streamdiff__v1__patch_offer__unpack
+Streamdiff__V1__ChunkHeader *
+       streamdiff__v1__chunk_header__unpack
                      (ProtobufCAllocator  *allocator,
                       size_t               len,
                       const uint8_t       *data)
 {
-  return (Streamdiff__V1__PatchOffer *)
-     protobuf_c_message_unpack (&streamdiff__v1__patch_offer__descriptor,
+  return (Streamdiff__V1__ChunkHeader *)
+     protobuf_c_message_unpack (&streamdiff__v1__chunk_header__descriptor,
                                 allocator, len, data);
 }
-void   streamdiff__v1__patch_offer__free_unpacked
-                     (Streamdiff__V1__PatchOffer *message,
+void   streamdiff__v1__chunk_header__free_unpacked
+                     (Streamdiff__V1__ChunkHeader *message,
                       ProtobufCAllocator *allocator)
 {
   if(!message)
     return;
-  assert(message->base.descriptor == &streamdiff__v1__patch_offer__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__chunk_header__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
-void   streamdiff__v1__deadline_summary__init
-                     (Streamdiff__V1__DeadlineSummary         *message)
+void   streamdiff__v1__ack__init
+                     (Streamdiff__V1__Ack         *message)
 {
-  static const Streamdiff__V1__DeadlineSummary init_value = STREAMDIFF__V1__DEADLINE_SUMMARY__INIT;
+  static const Streamdiff__V1__Ack init_value = STREAMDIFF__V1__ACK__INIT;
   *message = init_value;
 }
-size_t streamdiff__v1__deadline_summary__get_packed_size
-                     (const Streamdiff__V1__DeadlineSummary *message)
+size_t streamdiff__v1__ack__get_packed_size
+                     (const Streamdiff__V1__Ack *message)
 {
-  assert(message->base.descriptor == &streamdiff__v1__deadline_summary__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__ack__descriptor);
   return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
 }
-size_t streamdiff__v1__deadline_summary__pack
-                     (const Streamdiff__V1__DeadlineSummary *message,
+size_t streamdiff__v1__ack__pack
+                     (const Streamdiff__V1__Ack *message,
                       uint8_t       *out)
 {
-  assert(message->base.descriptor == &streamdiff__v1__deadline_summary__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__ack__descriptor);
   return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
 }
-size_t streamdiff__v1__deadline_summary__pack_to_buffer
-                     (const Streamdiff__V1__DeadlineSummary *message,
+size_t streamdiff__v1__ack__pack_to_buffer
+                     (const Streamdiff__V1__Ack *message,
                       ProtobufCBuffer *buffer)
 {
-  assert(message->base.descriptor == &streamdiff__v1__deadline_summary__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__ack__descriptor);
   return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
 }
-Streamdiff__V1__DeadlineSummary *
-       streamdiff__v1__deadline_summary__unpack
+Streamdiff__V1__Ack *
+       streamdiff__v1__ack__unpack
                      (ProtobufCAllocator  *allocator,
                       size_t               len,
                       const uint8_t       *data)
 {
-  return (Streamdiff__V1__DeadlineSummary *)
-     protobuf_c_message_unpack (&streamdiff__v1__deadline_summary__descriptor,
+  return (Streamdiff__V1__Ack *)
+     protobuf_c_message_unpack (&streamdiff__v1__ack__descriptor,
                                 allocator, len, data);
 }
-void   streamdiff__v1__deadline_summary__free_unpacked
-                     (Streamdiff__V1__DeadlineSummary *message,
+void   streamdiff__v1__ack__free_unpacked
+                     (Streamdiff__V1__Ack *message,
                       ProtobufCAllocator *allocator)
 {
   if(!message)
     return;
-  assert(message->base.descriptor == &streamdiff__v1__deadline_summary__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__ack__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
-void   streamdiff__v1__pull_request__init
-                     (Streamdiff__V1__PullRequest         *message)
+void   streamdiff__v1__seal_result__init
+                     (Streamdiff__V1__SealResult         *message)
 {
-  static const Streamdiff__V1__PullRequest init_value = STREAMDIFF__V1__PULL_REQUEST__INIT;
+  static const Streamdiff__V1__SealResult init_value = STREAMDIFF__V1__SEAL_RESULT__INIT;
   *message = init_value;
 }
-size_t streamdiff__v1__pull_request__get_packed_size
-                     (const Streamdiff__V1__PullRequest *message)
+size_t streamdiff__v1__seal_result__get_packed_size
+                     (const Streamdiff__V1__SealResult *message)
 {
-  assert(message->base.descriptor == &streamdiff__v1__pull_request__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__seal_result__descriptor);
   return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
 }
-size_t streamdiff__v1__pull_request__pack
-                     (const Streamdiff__V1__PullRequest *message,
+size_t streamdiff__v1__seal_result__pack
+                     (const Streamdiff__V1__SealResult *message,
                       uint8_t       *out)
 {
-  assert(message->base.descriptor == &streamdiff__v1__pull_request__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__seal_result__descriptor);
   return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
 }
-size_t streamdiff__v1__pull_request__pack_to_buffer
-                     (const Streamdiff__V1__PullRequest *message,
+size_t streamdiff__v1__seal_result__pack_to_buffer
+                     (const Streamdiff__V1__SealResult *message,
                       ProtobufCBuffer *buffer)
 {
-  assert(message->base.descriptor == &streamdiff__v1__pull_request__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__seal_result__descriptor);
   return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
 }
-Streamdiff__V1__PullRequest *
-       streamdiff__v1__pull_request__unpack
+Streamdiff__V1__SealResult *
+       streamdiff__v1__seal_result__unpack
                      (ProtobufCAllocator  *allocator,
                       size_t               len,
                       const uint8_t       *data)
 {
-  return (Streamdiff__V1__PullRequest *)
-     protobuf_c_message_unpack (&streamdiff__v1__pull_request__descriptor,
+  return (Streamdiff__V1__SealResult *)
+     protobuf_c_message_unpack (&streamdiff__v1__seal_result__descriptor,
                                 allocator, len, data);
 }
-void   streamdiff__v1__pull_request__free_unpacked
-                     (Streamdiff__V1__PullRequest *message,
+void   streamdiff__v1__seal_result__free_unpacked
+                     (Streamdiff__V1__SealResult *message,
                       ProtobufCAllocator *allocator)
 {
   if(!message)
     return;
-  assert(message->base.descriptor == &streamdiff__v1__pull_request__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__seal_result__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
-void   streamdiff__v1__patch_position__init
-                     (Streamdiff__V1__PatchPosition         *message)
+void   streamdiff__v1__adaptation_hint__init
+                     (Streamdiff__V1__AdaptationHint         *message)
 {
-  static const Streamdiff__V1__PatchPosition init_value = STREAMDIFF__V1__PATCH_POSITION__INIT;
+  static const Streamdiff__V1__AdaptationHint init_value = STREAMDIFF__V1__ADAPTATION_HINT__INIT;
   *message = init_value;
 }
-size_t streamdiff__v1__patch_position__get_packed_size
-                     (const Streamdiff__V1__PatchPosition *message)
+size_t streamdiff__v1__adaptation_hint__get_packed_size
+                     (const Streamdiff__V1__AdaptationHint *message)
 {
-  assert(message->base.descriptor == &streamdiff__v1__patch_position__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__adaptation_hint__descriptor);
   return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
 }
-size_t streamdiff__v1__patch_position__pack
-                     (const Streamdiff__V1__PatchPosition *message,
+size_t streamdiff__v1__adaptation_hint__pack
+                     (const Streamdiff__V1__AdaptationHint *message,
                       uint8_t       *out)
 {
-  assert(message->base.descriptor == &streamdiff__v1__patch_position__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__adaptation_hint__descriptor);
   return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
 }
-size_t streamdiff__v1__patch_position__pack_to_buffer
-                     (const Streamdiff__V1__PatchPosition *message,
+size_t streamdiff__v1__adaptation_hint__pack_to_buffer
+                     (const Streamdiff__V1__AdaptationHint *message,
                       ProtobufCBuffer *buffer)
 {
-  assert(message->base.descriptor == &streamdiff__v1__patch_position__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__adaptation_hint__descriptor);
   return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
 }
-Streamdiff__V1__PatchPosition *
-       streamdiff__v1__patch_position__unpack
+Streamdiff__V1__AdaptationHint *
+       streamdiff__v1__adaptation_hint__unpack
                      (ProtobufCAllocator  *allocator,
                       size_t               len,
                       const uint8_t       *data)
 {
-  return (Streamdiff__V1__PatchPosition *)
-     protobuf_c_message_unpack (&streamdiff__v1__patch_position__descriptor,
+  return (Streamdiff__V1__AdaptationHint *)
+     protobuf_c_message_unpack (&streamdiff__v1__adaptation_hint__descriptor,
                                 allocator, len, data);
 }
-void   streamdiff__v1__patch_position__free_unpacked
-                     (Streamdiff__V1__PatchPosition *message,
+void   streamdiff__v1__adaptation_hint__free_unpacked
+                     (Streamdiff__V1__AdaptationHint *message,
                       ProtobufCAllocator *allocator)
 {
   if(!message)
     return;
-  assert(message->base.descriptor == &streamdiff__v1__patch_position__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__adaptation_hint__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
-void   streamdiff__v1__pull_response__init
-                     (Streamdiff__V1__PullResponse         *message)
+void   streamdiff__v1__adaptation_report__init
+                     (Streamdiff__V1__AdaptationReport         *message)
 {
-  static const Streamdiff__V1__PullResponse init_value = STREAMDIFF__V1__PULL_RESPONSE__INIT;
+  static const Streamdiff__V1__AdaptationReport init_value = STREAMDIFF__V1__ADAPTATION_REPORT__INIT;
   *message = init_value;
 }
-size_t streamdiff__v1__pull_response__get_packed_size
-                     (const Streamdiff__V1__PullResponse *message)
+size_t streamdiff__v1__adaptation_report__get_packed_size
+                     (const Streamdiff__V1__AdaptationReport *message)
 {
-  assert(message->base.descriptor == &streamdiff__v1__pull_response__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__adaptation_report__descriptor);
   return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
 }
-size_t streamdiff__v1__pull_response__pack
-                     (const Streamdiff__V1__PullResponse *message,
+size_t streamdiff__v1__adaptation_report__pack
+                     (const Streamdiff__V1__AdaptationReport *message,
                       uint8_t       *out)
 {
-  assert(message->base.descriptor == &streamdiff__v1__pull_response__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__adaptation_report__descriptor);
   return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
 }
-size_t streamdiff__v1__pull_response__pack_to_buffer
-                     (const Streamdiff__V1__PullResponse *message,
+size_t streamdiff__v1__adaptation_report__pack_to_buffer
+                     (const Streamdiff__V1__AdaptationReport *message,
                       ProtobufCBuffer *buffer)
 {
-  assert(message->base.descriptor == &streamdiff__v1__pull_response__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__adaptation_report__descriptor);
   return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
 }
-Streamdiff__V1__PullResponse *
-       streamdiff__v1__pull_response__unpack
+Streamdiff__V1__AdaptationReport *
+       streamdiff__v1__adaptation_report__unpack
                      (ProtobufCAllocator  *allocator,
                       size_t               len,
                       const uint8_t       *data)
 {
-  return (Streamdiff__V1__PullResponse *)
-     protobuf_c_message_unpack (&streamdiff__v1__pull_response__descriptor,
+  return (Streamdiff__V1__AdaptationReport *)
+     protobuf_c_message_unpack (&streamdiff__v1__adaptation_report__descriptor,
                                 allocator, len, data);
 }
-void   streamdiff__v1__pull_response__free_unpacked
-                     (Streamdiff__V1__PullResponse *message,
+void   streamdiff__v1__adaptation_report__free_unpacked
+                     (Streamdiff__V1__AdaptationReport *message,
                       ProtobufCAllocator *allocator)
 {
   if(!message)
     return;
-  assert(message->base.descriptor == &streamdiff__v1__pull_response__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__adaptation_report__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
 void   streamdiff__v1__publish_request__init
@@ -637,184 +592,229 @@ void   streamdiff__v1__key_digest__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__key_digest__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
-void   streamdiff__v1__ack__init
-                     (Streamdiff__V1__Ack         *message)
+void   streamdiff__v1__pull_request__init
+                     (Streamdiff__V1__PullRequest         *message)
 {
-  static const Streamdiff__V1__Ack init_value = STREAMDIFF__V1__ACK__INIT;
+  static const Streamdiff__V1__PullRequest init_value = STREAMDIFF__V1__PULL_REQUEST__INIT;
   *message = init_value;
 }
-size_t streamdiff__v1__ack__get_packed_size
-                     (const Streamdiff__V1__Ack *message)
+size_t streamdiff__v1__pull_request__get_packed_size
+                     (const Streamdiff__V1__PullRequest *message)
 {
-  assert(message->base.descriptor == &streamdiff__v1__ack__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__pull_request__descriptor);
   return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
 }
-size_t streamdiff__v1__ack__pack
-                     (const Streamdiff__V1__Ack *message,
+size_t streamdiff__v1__pull_request__pack
+                     (const Streamdiff__V1__PullRequest *message,
                       uint8_t       *out)
 {
-  assert(message->base.descriptor == &streamdiff__v1__ack__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__pull_request__descriptor);
   return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
 }
-size_t streamdiff__v1__ack__pack_to_buffer
-                     (const Streamdiff__V1__Ack *message,
+size_t streamdiff__v1__pull_request__pack_to_buffer
+                     (const Streamdiff__V1__PullRequest *message,
                       ProtobufCBuffer *buffer)
 {
-  assert(message->base.descriptor == &streamdiff__v1__ack__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__pull_request__descriptor);
   return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
 }
-Streamdiff__V1__Ack *
-       streamdiff__v1__ack__unpack
+Streamdiff__V1__PullRequest *
+       streamdiff__v1__pull_request__unpack
                      (ProtobufCAllocator  *allocator,
                       size_t               len,
                       const uint8_t       *data)
 {
-  return (Streamdiff__V1__Ack *)
-     protobuf_c_message_unpack (&streamdiff__v1__ack__descriptor,
+  return (Streamdiff__V1__PullRequest *)
+     protobuf_c_message_unpack (&streamdiff__v1__pull_request__descriptor,
                                 allocator, len, data);
 }
-void   streamdiff__v1__ack__free_unpacked
-                     (Streamdiff__V1__Ack *message,
+void   streamdiff__v1__pull_request__free_unpacked
+                     (Streamdiff__V1__PullRequest *message,
                       ProtobufCAllocator *allocator)
 {
   if(!message)
     return;
-  assert(message->base.descriptor == &streamdiff__v1__ack__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__pull_request__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
-void   streamdiff__v1__seal_result__init
-                     (Streamdiff__V1__SealResult         *message)
+void   streamdiff__v1__pull_response__init
+                     (Streamdiff__V1__PullResponse         *message)
 {
-  static const Streamdiff__V1__SealResult init_value = STREAMDIFF__V1__SEAL_RESULT__INIT;
+  static const Streamdiff__V1__PullResponse init_value = STREAMDIFF__V1__PULL_RESPONSE__INIT;
   *message = init_value;
 }
-size_t streamdiff__v1__seal_result__get_packed_size
-                     (const Streamdiff__V1__SealResult *message)
+size_t streamdiff__v1__pull_response__get_packed_size
+                     (const Streamdiff__V1__PullResponse *message)
 {
-  assert(message->base.descriptor == &streamdiff__v1__seal_result__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__pull_response__descriptor);
   return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
 }
-size_t streamdiff__v1__seal_result__pack
-                     (const Streamdiff__V1__SealResult *message,
+size_t streamdiff__v1__pull_response__pack
+                     (const Streamdiff__V1__PullResponse *message,
                       uint8_t       *out)
 {
-  assert(message->base.descriptor == &streamdiff__v1__seal_result__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__pull_response__descriptor);
   return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
 }
-size_t streamdiff__v1__seal_result__pack_to_buffer
-                     (const Streamdiff__V1__SealResult *message,
+size_t streamdiff__v1__pull_response__pack_to_buffer
+                     (const Streamdiff__V1__PullResponse *message,
                       ProtobufCBuffer *buffer)
 {
-  assert(message->base.descriptor == &streamdiff__v1__seal_result__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__pull_response__descriptor);
   return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
 }
-Streamdiff__V1__SealResult *
-       streamdiff__v1__seal_result__unpack
+Streamdiff__V1__PullResponse *
+       streamdiff__v1__pull_response__unpack
                      (ProtobufCAllocator  *allocator,
                       size_t               len,
                       const uint8_t       *data)
 {
-  return (Streamdiff__V1__SealResult *)
-     protobuf_c_message_unpack (&streamdiff__v1__seal_result__descriptor,
+  return (Streamdiff__V1__PullResponse *)
+     protobuf_c_message_unpack (&streamdiff__v1__pull_response__descriptor,
                                 allocator, len, data);
 }
-void   streamdiff__v1__seal_result__free_unpacked
-                     (Streamdiff__V1__SealResult *message,
+void   streamdiff__v1__pull_response__free_unpacked
+                     (Streamdiff__V1__PullResponse *message,
                       ProtobufCAllocator *allocator)
 {
   if(!message)
     return;
-  assert(message->base.descriptor == &streamdiff__v1__seal_result__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__pull_response__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
-void   streamdiff__v1__adaptation_hint__init
-                     (Streamdiff__V1__AdaptationHint         *message)
+void   streamdiff__v1__patch_position__init
+                     (Streamdiff__V1__PatchPosition         *message)
 {
-  static const Streamdiff__V1__AdaptationHint init_value = STREAMDIFF__V1__ADAPTATION_HINT__INIT;
+  static const Streamdiff__V1__PatchPosition init_value = STREAMDIFF__V1__PATCH_POSITION__INIT;
   *message = init_value;
 }
-size_t streamdiff__v1__adaptation_hint__get_packed_size
-                     (const Streamdiff__V1__AdaptationHint *message)
+size_t streamdiff__v1__patch_position__get_packed_size
+                     (const Streamdiff__V1__PatchPosition *message)
 {
-  assert(message->base.descriptor == &streamdiff__v1__adaptation_hint__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__patch_position__descriptor);
   return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
 }
-size_t streamdiff__v1__adaptation_hint__pack
-                     (const Streamdiff__V1__AdaptationHint *message,
+size_t streamdiff__v1__patch_position__pack
+                     (const Streamdiff__V1__PatchPosition *message,
                       uint8_t       *out)
 {
-  assert(message->base.descriptor == &streamdiff__v1__adaptation_hint__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__patch_position__descriptor);
   return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
 }
-size_t streamdiff__v1__adaptation_hint__pack_to_buffer
-                     (const Streamdiff__V1__AdaptationHint *message,
+size_t streamdiff__v1__patch_position__pack_to_buffer
+                     (const Streamdiff__V1__PatchPosition *message,
                       ProtobufCBuffer *buffer)
 {
-  assert(message->base.descriptor == &streamdiff__v1__adaptation_hint__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__patch_position__descriptor);
   return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
 }
-Streamdiff__V1__AdaptationHint *
-       streamdiff__v1__adaptation_hint__unpack
+Streamdiff__V1__PatchPosition *
+       streamdiff__v1__patch_position__unpack
                      (ProtobufCAllocator  *allocator,
                       size_t               len,
                       const uint8_t       *data)
 {
-  return (Streamdiff__V1__AdaptationHint *)
-     protobuf_c_message_unpack (&streamdiff__v1__adaptation_hint__descriptor,
+  return (Streamdiff__V1__PatchPosition *)
+     protobuf_c_message_unpack (&streamdiff__v1__patch_position__descriptor,
                                 allocator, len, data);
 }
-void   streamdiff__v1__adaptation_hint__free_unpacked
-                     (Streamdiff__V1__AdaptationHint *message,
+void   streamdiff__v1__patch_position__free_unpacked
+                     (Streamdiff__V1__PatchPosition *message,
                       ProtobufCAllocator *allocator)
 {
   if(!message)
     return;
-  assert(message->base.descriptor == &streamdiff__v1__adaptation_hint__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__patch_position__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
-void   streamdiff__v1__adaptation_report__init
-                     (Streamdiff__V1__AdaptationReport         *message)
+void   streamdiff__v1__deadline_summary__init
+                     (Streamdiff__V1__DeadlineSummary         *message)
 {
-  static const Streamdiff__V1__AdaptationReport init_value = STREAMDIFF__V1__ADAPTATION_REPORT__INIT;
+  static const Streamdiff__V1__DeadlineSummary init_value = STREAMDIFF__V1__DEADLINE_SUMMARY__INIT;
   *message = init_value;
 }
-size_t streamdiff__v1__adaptation_report__get_packed_size
-                     (const Streamdiff__V1__AdaptationReport *message)
+size_t streamdiff__v1__deadline_summary__get_packed_size
+                     (const Streamdiff__V1__DeadlineSummary *message)
 {
-  assert(message->base.descriptor == &streamdiff__v1__adaptation_report__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__deadline_summary__descriptor);
   return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
 }
-size_t streamdiff__v1__adaptation_report__pack
-                     (const Streamdiff__V1__AdaptationReport *message,
+size_t streamdiff__v1__deadline_summary__pack
+                     (const Streamdiff__V1__DeadlineSummary *message,
                       uint8_t       *out)
 {
-  assert(message->base.descriptor == &streamdiff__v1__adaptation_report__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__deadline_summary__descriptor);
   return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
 }
-size_t streamdiff__v1__adaptation_report__pack_to_buffer
-                     (const Streamdiff__V1__AdaptationReport *message,
+size_t streamdiff__v1__deadline_summary__pack_to_buffer
+                     (const Streamdiff__V1__DeadlineSummary *message,
                       ProtobufCBuffer *buffer)
 {
-  assert(message->base.descriptor == &streamdiff__v1__adaptation_report__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__deadline_summary__descriptor);
   return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
 }
-Streamdiff__V1__AdaptationReport *
-       streamdiff__v1__adaptation_report__unpack
+Streamdiff__V1__DeadlineSummary *
+       streamdiff__v1__deadline_summary__unpack
                      (ProtobufCAllocator  *allocator,
                       size_t               len,
                       const uint8_t       *data)
 {
-  return (Streamdiff__V1__AdaptationReport *)
-     protobuf_c_message_unpack (&streamdiff__v1__adaptation_report__descriptor,
+  return (Streamdiff__V1__DeadlineSummary *)
+     protobuf_c_message_unpack (&streamdiff__v1__deadline_summary__descriptor,
                                 allocator, len, data);
 }
-void   streamdiff__v1__adaptation_report__free_unpacked
-                     (Streamdiff__V1__AdaptationReport *message,
+void   streamdiff__v1__deadline_summary__free_unpacked
+                     (Streamdiff__V1__DeadlineSummary *message,
                       ProtobufCAllocator *allocator)
 {
   if(!message)
     return;
-  assert(message->base.descriptor == &streamdiff__v1__adaptation_report__descriptor);
+  assert(message->base.descriptor == &streamdiff__v1__deadline_summary__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
+void   streamdiff__v1__patch_offer__init
+                     (Streamdiff__V1__PatchOffer         *message)
+{
+  static const Streamdiff__V1__PatchOffer init_value = STREAMDIFF__V1__PATCH_OFFER__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__patch_offer__get_packed_size
+                     (const Streamdiff__V1__PatchOffer *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__patch_offer__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__patch_offer__pack
+                     (const Streamdiff__V1__PatchOffer *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__patch_offer__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__patch_offer__pack_to_buffer
+                     (const Streamdiff__V1__PatchOffer *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__patch_offer__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__PatchOffer *
+       streamdiff__v1__patch_offer__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__PatchOffer *)
+     protobuf_c_message_unpack (&streamdiff__v1__patch_offer__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__patch_offer__free_unpacked
+                     (Streamdiff__V1__PatchOffer *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__patch_offer__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
 static const ProtobufCFieldDescriptor streamdiff__v1__stream_diff_request__field_descriptors[16] =
@@ -1281,122 +1281,6 @@ const ProtobufCMessageDescriptor streamdiff__v1__stream_diff_response__descripto
   streamdiff__v1__stream_diff_response__field_indices_by_name,
   1,  streamdiff__v1__stream_diff_response__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__stream_diff_response__init,
-  NULL,NULL,NULL    /* reserved[123] */
-};
-static const ProtobufCFieldDescriptor streamdiff__v1__chunk_header__field_descriptors[7] =
-{
-  {
-    "first_ordinal",
-    1,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_UINT64,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__ChunkHeader, first_ordinal),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "plain_length",
-    2,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_UINT32,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__ChunkHeader, plain_length),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "codec",
-    3,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_ENUM,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__ChunkHeader, codec),
-    &streamdiff__v1__codec__descriptor,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "new_frame",
-    4,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__ChunkHeader, new_frame),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "prefix_length",
-    5,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_UINT32,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__ChunkHeader, prefix_length),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "plain_crc32c",
-    6,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_FIXED32,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__ChunkHeader, plain_crc32c),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "wire_crc32c",
-    7,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_FIXED32,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__ChunkHeader, wire_crc32c),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-};
-static const unsigned streamdiff__v1__chunk_header__field_indices_by_name[] = {
-  2,   /* field[2] = codec */
-  0,   /* field[0] = first_ordinal */
-  3,   /* field[3] = new_frame */
-  5,   /* field[5] = plain_crc32c */
-  1,   /* field[1] = plain_length */
-  4,   /* field[4] = prefix_length */
-  6,   /* field[6] = wire_crc32c */
-};
-static const ProtobufCIntRange streamdiff__v1__chunk_header__number_ranges[1 + 1] =
-{
-  { 1, 0 },
-  { 0, 7 }
-};
-const ProtobufCMessageDescriptor streamdiff__v1__chunk_header__descriptor =
-{
-  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
-  "streamdiff.v1.ChunkHeader",
-  "ChunkHeader",
-  "Streamdiff__V1__ChunkHeader",
-  "streamdiff.v1",
-  sizeof(Streamdiff__V1__ChunkHeader),
-  7,
-  streamdiff__v1__chunk_header__field_descriptors,
-  streamdiff__v1__chunk_header__field_indices_by_name,
-  1,  streamdiff__v1__chunk_header__number_ranges,
-  (ProtobufCMessageInit) streamdiff__v1__chunk_header__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
 static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[46] =
@@ -2026,1070 +1910,120 @@ const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__hello__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__patch_offer__field_descriptors[6] =
+static const ProtobufCFieldDescriptor streamdiff__v1__chunk_header__field_descriptors[7] =
 {
   {
-    "base_root",
-    1,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BYTES,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PatchOffer, base_root),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "keeps_extra",
-    2,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PatchOffer, keeps_extra),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "spares_others",
-    3,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PatchOffer, spares_others),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "overwrites",
-    4,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PatchOffer, overwrites),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "may_be_partial",
-    5,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PatchOffer, may_be_partial),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "may_use_version",
-    6,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PatchOffer, may_use_version),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-};
-static const unsigned streamdiff__v1__patch_offer__field_indices_by_name[] = {
-  0,   /* field[0] = base_root */
-  1,   /* field[1] = keeps_extra */
-  4,   /* field[4] = may_be_partial */
-  5,   /* field[5] = may_use_version */
-  3,   /* field[3] = overwrites */
-  2,   /* field[2] = spares_others */
-};
-static const ProtobufCIntRange streamdiff__v1__patch_offer__number_ranges[1 + 1] =
-{
-  { 1, 0 },
-  { 0, 6 }
-};
-const ProtobufCMessageDescriptor streamdiff__v1__patch_offer__descriptor =
-{
-  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
-  "streamdiff.v1.PatchOffer",
-  "PatchOffer",
-  "Streamdiff__V1__PatchOffer",
-  "streamdiff.v1",
-  sizeof(Streamdiff__V1__PatchOffer),
-  6,
-  streamdiff__v1__patch_offer__field_descriptors,
-  streamdiff__v1__patch_offer__field_indices_by_name,
-  1,  streamdiff__v1__patch_offer__number_ranges,
-  (ProtobufCMessageInit) streamdiff__v1__patch_offer__init,
-  NULL,NULL,NULL    /* reserved[123] */
-};
-static const ProtobufCFieldDescriptor streamdiff__v1__deadline_summary__field_descriptors[2] =
-{
-  {
-    "root",
-    1,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BYTES,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__DeadlineSummary, root),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "count",
-    2,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_UINT64,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__DeadlineSummary, count),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-};
-static const unsigned streamdiff__v1__deadline_summary__field_indices_by_name[] = {
-  1,   /* field[1] = count */
-  0,   /* field[0] = root */
-};
-static const ProtobufCIntRange streamdiff__v1__deadline_summary__number_ranges[1 + 1] =
-{
-  { 1, 0 },
-  { 0, 2 }
-};
-const ProtobufCMessageDescriptor streamdiff__v1__deadline_summary__descriptor =
-{
-  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
-  "streamdiff.v1.DeadlineSummary",
-  "DeadlineSummary",
-  "Streamdiff__V1__DeadlineSummary",
-  "streamdiff.v1",
-  sizeof(Streamdiff__V1__DeadlineSummary),
-  2,
-  streamdiff__v1__deadline_summary__field_descriptors,
-  streamdiff__v1__deadline_summary__field_indices_by_name,
-  1,  streamdiff__v1__deadline_summary__number_ranges,
-  (ProtobufCMessageInit) streamdiff__v1__deadline_summary__init,
-  NULL,NULL,NULL    /* reserved[123] */
-};
-static const ProtobufCFieldDescriptor streamdiff__v1__pull_request__field_descriptors[15] =
-{
-  {
-    "wants_outline",
-    1,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PullRequest, wants_outline),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "takes_patches",
-    2,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PullRequest, takes_patches),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "single_round",
-    3,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PullRequest, single_round),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "takes_dense_frames",
-    4,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PullRequest, takes_dense_frames),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "takes_long_lists",
-    5,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PullRequest, takes_long_lists),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "takes_partial_patches",
-    6,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PullRequest, takes_partial_patches),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "answers_questions",
-    7,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PullRequest, answers_questions),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "last_root",
-    8,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BYTES,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PullRequest, last_root),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "intact",
-    9,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PullRequest, intact),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "received",
-    10,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_MESSAGE,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PullRequest, received),
-    &streamdiff__v1__patch_position__descriptor,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "fallback",
-    11,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_STRING,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PullRequest, fallback),
-    NULL,
-    &protobuf_c_empty_string,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "takes_word_frames",
-    12,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PullRequest, takes_word_frames),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "takes_deflate_frames",
-    13,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PullRequest, takes_deflate_frames),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "takes_held_pieces",
-    14,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PullRequest, takes_held_pieces),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "follows",
-    15,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PullRequest, follows),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-};
-static const unsigned streamdiff__v1__pull_request__field_indices_by_name[] = {
-  6,   /* field[6] = answers_questions */
-  10,   /* field[10] = fallback */
-  14,   /* field[14] = follows */
-  8,   /* field[8] = intact */
-  7,   /* field[7] = last_root */
-  9,   /* field[9] = received */
-  2,   /* field[2] = single_round */
-  12,   /* field[12] = takes_deflate_frames */
-  3,   /* field[3] = takes_dense_frames */
-  13,   /* field[13] = takes_held_pieces */
-  4,   /* field[4] = takes_long_lists */
-  5,   /* field[5] = takes_partial_patches */
-  1,   /* field[1] = takes_patches */
-  11,   /* field[11] = takes_word_frames */
-  0,   /* field[0] = wants_outline */
-};
-static const ProtobufCIntRange streamdiff__v1__pull_request__number_ranges[1 + 1] =
-{
-  { 1, 0 },
-  { 0, 15 }
-};
-const ProtobufCMessageDescriptor streamdiff__v1__pull_request__descriptor =
-{
-  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
-  "streamdiff.v1.PullRequest",
-  "PullRequest",
-  "Streamdiff__V1__PullRequest",
-  "streamdiff.v1",
-  sizeof(Streamdiff__V1__PullRequest),
-  15,
-  streamdiff__v1__pull_request__field_descriptors,
-  streamdiff__v1__pull_request__field_indices_by_name,
-  1,  streamdiff__v1__pull_request__number_ranges,
-  (ProtobufCMessageInit) streamdiff__v1__pull_request__init,
-  NULL,NULL,NULL    /* reserved[123] */
-};
-static const ProtobufCFieldDescriptor streamdiff__v1__patch_position__field_descriptors[2] =
-{
-  {
-    "patches",
-    1,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BYTES,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PatchPosition, patches),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "offset",
-    2,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_UINT64,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PatchPosition, offset),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-};
-static const unsigned streamdiff__v1__patch_position__field_indices_by_name[] = {
-  1,   /* field[1] = offset */
-  0,   /* field[0] = patches */
-};
-static const ProtobufCIntRange streamdiff__v1__patch_position__number_ranges[1 + 1] =
-{
-  { 1, 0 },
-  { 0, 2 }
-};
-const ProtobufCMessageDescriptor streamdiff__v1__patch_position__descriptor =
-{
-  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
-  "streamdiff.v1.PatchPosition",
-  "PatchPosition",
-  "Streamdiff__V1__PatchPosition",
-  "streamdiff.v1",
-  sizeof(Streamdiff__V1__PatchPosition),
-  2,
-  streamdiff__v1__patch_position__field_descriptors,
-  streamdiff__v1__patch_position__field_indices_by_name,
-  1,  streamdiff__v1__patch_position__number_ranges,
-  (ProtobufCMessageInit) streamdiff__v1__patch_position__init,
-  NULL,NULL,NULL    /* reserved[123] */
-};
-static const ProtobufCFieldDescriptor streamdiff__v1__pull_response__field_descriptors[6] =
-{
-  {
-    "archive",
-    1,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PullResponse, archive),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "patch_sizes",
-    2,
-    PROTOBUF_C_LABEL_REPEATED,
-    PROTOBUF_C_TYPE_UINT64,
-    offsetof(Streamdiff__V1__PullResponse, n_patch_sizes),
-    offsetof(Streamdiff__V1__PullResponse, patch_sizes),
-    NULL,
-    NULL,
-    0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "partial",
-    3,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PullResponse, partial),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "start",
-    4,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_MESSAGE,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PullResponse, start),
-    &streamdiff__v1__patch_position__descriptor,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "complete_root",
-    5,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BYTES,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PullResponse, complete_root),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "fallback",
-    6,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_STRING,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PullResponse, fallback),
-    NULL,
-    &protobuf_c_empty_string,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-};
-static const unsigned streamdiff__v1__pull_response__field_indices_by_name[] = {
-  0,   /* field[0] = archive */
-  4,   /* field[4] = complete_root */
-  5,   /* field[5] = fallback */
-  2,   /* field[2] = partial */
-  1,   /* field[1] = patch_sizes */
-  3,   /* field[3] = start */
-};
-static const ProtobufCIntRange streamdiff__v1__pull_response__number_ranges[1 + 1] =
-{
-  { 1, 0 },
-  { 0, 6 }
-};
-const ProtobufCMessageDescriptor streamdiff__v1__pull_response__descriptor =
-{
-  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
-  "streamdiff.v1.PullResponse",
-  "PullResponse",
-  "Streamdiff__V1__PullResponse",
-  "streamdiff.v1",
-  sizeof(Streamdiff__V1__PullResponse),
-  6,
-  streamdiff__v1__pull_response__field_descriptors,
-  streamdiff__v1__pull_response__field_indices_by_name,
-  1,  streamdiff__v1__pull_response__number_ranges,
-  (ProtobufCMessageInit) streamdiff__v1__pull_response__init,
-  NULL,NULL,NULL    /* reserved[123] */
-};
-static const ProtobufCFieldDescriptor streamdiff__v1__publish_request__field_descriptors[8] =
-{
-  {
-    "enables_versions",
-    1,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PublishRequest, enables_versions),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "expected_root",
-    2,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BYTES,
-    offsetof(Streamdiff__V1__PublishRequest, condition_case),
-    offsetof(Streamdiff__V1__PublishRequest, expected_root),
-    NULL,
-    NULL,
-    0 | PROTOBUF_C_FIELD_FLAG_ONEOF,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "tag",
-    3,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_STRING,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PublishRequest, tag),
-    NULL,
-    &protobuf_c_empty_string,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "message",
-    4,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_STRING,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PublishRequest, message),
-    NULL,
-    &protobuf_c_empty_string,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "filters",
-    5,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BYTES,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PublishRequest, filters),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "incomplete",
-    6,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PublishRequest, incomplete),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "moves_tag",
-    7,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PublishRequest, moves_tag),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "any_draft",
-    8,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PublishRequest, any_draft),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-};
-static const unsigned streamdiff__v1__publish_request__field_indices_by_name[] = {
-  7,   /* field[7] = any_draft */
-  0,   /* field[0] = enables_versions */
-  1,   /* field[1] = expected_root */
-  4,   /* field[4] = filters */
-  5,   /* field[5] = incomplete */
-  3,   /* field[3] = message */
-  6,   /* field[6] = moves_tag */
-  2,   /* field[2] = tag */
-};
-static const ProtobufCIntRange streamdiff__v1__publish_request__number_ranges[1 + 1] =
-{
-  { 1, 0 },
-  { 0, 8 }
-};
-const ProtobufCMessageDescriptor streamdiff__v1__publish_request__descriptor =
-{
-  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
-  "streamdiff.v1.PublishRequest",
-  "PublishRequest",
-  "Streamdiff__V1__PublishRequest",
-  "streamdiff.v1",
-  sizeof(Streamdiff__V1__PublishRequest),
-  8,
-  streamdiff__v1__publish_request__field_descriptors,
-  streamdiff__v1__publish_request__field_indices_by_name,
-  1,  streamdiff__v1__publish_request__number_ranges,
-  (ProtobufCMessageInit) streamdiff__v1__publish_request__init,
-  NULL,NULL,NULL    /* reserved[123] */
-};
-static const ProtobufCFieldDescriptor streamdiff__v1__published_version__field_descriptors[3] =
-{
-  {
-    "number",
+    "first_ordinal",
     1,
     PROTOBUF_C_LABEL_NONE,
     PROTOBUF_C_TYPE_UINT64,
     0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PublishedVersion, number),
+    offsetof(Streamdiff__V1__ChunkHeader, first_ordinal),
     NULL,
     NULL,
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
   {
-    "is_new",
+    "plain_length",
     2,
     PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BOOL,
+    PROTOBUF_C_TYPE_UINT32,
     0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__PublishedVersion, is_new),
+    offsetof(Streamdiff__V1__ChunkHeader, plain_length),
     NULL,
     NULL,
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
   {
-    "missed_channels",
-    3,
-    PROTOBUF_C_LABEL_REPEATED,
-    PROTOBUF_C_TYPE_STRING,
-    offsetof(Streamdiff__V1__PublishedVersion, n_missed_channels),
-    offsetof(Streamdiff__V1__PublishedVersion, missed_channels),
-    NULL,
-    &protobuf_c_empty_string,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-};
-static const unsigned streamdiff__v1__published_version__field_indices_by_name[] = {
-  1,   /* field[1] = is_new */
-  2,   /* field[2] = missed_channels */
-  0,   /* field[0] = number */
-};
-static const ProtobufCIntRange streamdiff__v1__published_version__number_ranges[1 + 1] =
-{
-  { 1, 0 },
-  { 0, 3 }
-};
-const ProtobufCMessageDescriptor streamdiff__v1__published_version__descriptor =
-{
-  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
-  "streamdiff.v1.PublishedVersion",
-  "PublishedVersion",
-  "Streamdiff__V1__PublishedVersion",
-  "streamdiff.v1",
-  sizeof(Streamdiff__V1__PublishedVersion),
-  3,
-  streamdiff__v1__published_version__field_descriptors,
-  streamdiff__v1__published_version__field_indices_by_name,
-  1,  streamdiff__v1__published_version__number_ranges,
-  (ProtobufCMessageInit) streamdiff__v1__published_version__init,
-  NULL,NULL,NULL    /* reserved[123] */
-};
-static const ProtobufCEnumValue streamdiff__v1__expand__mode__enum_values_by_number[3] =
-{
-  { "TREE", "STREAMDIFF__V1__EXPAND__MODE__TREE", 0 },
-  { "ENTRIES", "STREAMDIFF__V1__EXPAND__MODE__ENTRIES", 1 },
-  { "KEYS", "STREAMDIFF__V1__EXPAND__MODE__KEYS", 2 },
-};
-static const ProtobufCIntRange streamdiff__v1__expand__mode__value_ranges[] = {
-{0, 0},{0, 3}
-};
-static const ProtobufCEnumValueIndex streamdiff__v1__expand__mode__enum_values_by_name[3] =
-{
-  { "ENTRIES", 1 },
-  { "KEYS", 2 },
-  { "TREE", 0 },
-};
-const ProtobufCEnumDescriptor streamdiff__v1__expand__mode__descriptor =
-{
-  PROTOBUF_C__ENUM_DESCRIPTOR_MAGIC,
-  "streamdiff.v1.Expand.Mode",
-  "Mode",
-  "Streamdiff__V1__Expand__Mode",
-  "streamdiff.v1",
-  3,
-  streamdiff__v1__expand__mode__enum_values_by_number,
-  3,
-  streamdiff__v1__expand__mode__enum_values_by_name,
-  1,
-  streamdiff__v1__expand__mode__value_ranges,
-  NULL,NULL,NULL,NULL   /* reserved[1234] */
-};
-static const ProtobufCEnumValue streamdiff__v1__expand__key_format__enum_values_by_number[4] =
-{
-  { "FULL", "STREAMDIFF__V1__EXPAND__KEY_FORMAT__FULL", 0 },
-  { "PACKED", "STREAMDIFF__V1__EXPAND__KEY_FORMAT__PACKED", 1 },
-  { "SHORT", "STREAMDIFF__V1__EXPAND__KEY_FORMAT__SHORT", 2 },
-  { "RECORDS", "STREAMDIFF__V1__EXPAND__KEY_FORMAT__RECORDS", 3 },
-};
-static const ProtobufCIntRange streamdiff__v1__expand__key_format__value_ranges[] = {
-{0, 0},{0, 4}
-};
-static const ProtobufCEnumValueIndex streamdiff__v1__expand__key_format__enum_values_by_name[4] =
-{
-  { "FULL", 0 },
-  { "PACKED", 1 },
-  { "RECORDS", 3 },
-  { "SHORT", 2 },
-};
-const ProtobufCEnumDescriptor streamdiff__v1__expand__key_format__descriptor =
-{
-  PROTOBUF_C__ENUM_DESCRIPTOR_MAGIC,
-  "streamdiff.v1.Expand.KeyFormat",
-  "KeyFormat",
-  "Streamdiff__V1__Expand__KeyFormat",
-  "streamdiff.v1",
-  4,
-  streamdiff__v1__expand__key_format__enum_values_by_number,
-  4,
-  streamdiff__v1__expand__key_format__enum_values_by_name,
-  1,
-  streamdiff__v1__expand__key_format__value_ranges,
-  NULL,NULL,NULL,NULL   /* reserved[1234] */
-};
-static const ProtobufCFieldDescriptor streamdiff__v1__expand__field_descriptors[7] =
-{
-  {
-    "request",
-    1,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_UINT64,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__Expand, request),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "source",
-    2,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_UINT64,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__Expand, source),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "mode",
+    "codec",
     3,
     PROTOBUF_C_LABEL_NONE,
     PROTOBUF_C_TYPE_ENUM,
     0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__Expand, mode),
-    &streamdiff__v1__expand__mode__descriptor,
+    offsetof(Streamdiff__V1__ChunkHeader, codec),
+    &streamdiff__v1__codec__descriptor,
     NULL,
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
   {
-    "first",
+    "new_frame",
     4,
-    PROTOBUF_C_LABEL_REPEATED,
-    PROTOBUF_C_TYPE_UINT32,
-    offsetof(Streamdiff__V1__Expand, n_first),
-    offsetof(Streamdiff__V1__Expand, first),
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ChunkHeader, new_frame),
     NULL,
     NULL,
-    0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
+    0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
   {
-    "length",
+    "prefix_length",
     5,
-    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_LABEL_NONE,
     PROTOBUF_C_TYPE_UINT32,
-    offsetof(Streamdiff__V1__Expand, n_length),
-    offsetof(Streamdiff__V1__Expand, length),
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ChunkHeader, prefix_length),
     NULL,
     NULL,
-    0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
+    0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
   {
-    "release",
+    "plain_crc32c",
     6,
-    PROTOBUF_C_LABEL_REPEATED,
-    PROTOBUF_C_TYPE_UINT64,
-    offsetof(Streamdiff__V1__Expand, n_release),
-    offsetof(Streamdiff__V1__Expand, release),
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_FIXED32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ChunkHeader, plain_crc32c),
     NULL,
     NULL,
-    0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
+    0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
   {
-    "key_format",
+    "wire_crc32c",
     7,
     PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_ENUM,
+    PROTOBUF_C_TYPE_FIXED32,
     0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__Expand, key_format),
-    &streamdiff__v1__expand__key_format__descriptor,
+    offsetof(Streamdiff__V1__ChunkHeader, wire_crc32c),
+    NULL,
     NULL,
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
 };
-static const unsigned streamdiff__v1__expand__field_indices_by_name[] = {
-  3,   /* field[3] = first */
-  6,   /* field[6] = key_format */
-  4,   /* field[4] = length */
-  2,   /* field[2] = mode */
-  5,   /* field[5] = release */
-  0,   /* field[0] = request */
-  1,   /* field[1] = source */
+static const unsigned streamdiff__v1__chunk_header__field_indices_by_name[] = {
+  2,   /* field[2] = codec */
+  0,   /* field[0] = first_ordinal */
+  3,   /* field[3] = new_frame */
+  5,   /* field[5] = plain_crc32c */
+  1,   /* field[1] = plain_length */
+  4,   /* field[4] = prefix_length */
+  6,   /* field[6] = wire_crc32c */
 };
-static const ProtobufCIntRange streamdiff__v1__expand__number_ranges[1 + 1] =
+static const ProtobufCIntRange streamdiff__v1__chunk_header__number_ranges[1 + 1] =
 {
   { 1, 0 },
   { 0, 7 }
 };
-const ProtobufCMessageDescriptor streamdiff__v1__expand__descriptor =
+const ProtobufCMessageDescriptor streamdiff__v1__chunk_header__descriptor =
 {
   PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
-  "streamdiff.v1.Expand",
-  "Expand",
-  "Streamdiff__V1__Expand",
+  "streamdiff.v1.ChunkHeader",
+  "ChunkHeader",
+  "Streamdiff__V1__ChunkHeader",
   "streamdiff.v1",
-  sizeof(Streamdiff__V1__Expand),
+  sizeof(Streamdiff__V1__ChunkHeader),
   7,
-  streamdiff__v1__expand__field_descriptors,
-  streamdiff__v1__expand__field_indices_by_name,
-  1,  streamdiff__v1__expand__number_ranges,
-  (ProtobufCMessageInit) streamdiff__v1__expand__init,
-  NULL,NULL,NULL    /* reserved[123] */
-};
-static const ProtobufCFieldDescriptor streamdiff__v1__frontier__field_descriptors[7] =
-{
-  {
-    "request",
-    1,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_UINT64,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__Frontier, request),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "fingerprints",
-    2,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BYTES,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__Frontier, fingerprints),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "counts",
-    3,
-    PROTOBUF_C_LABEL_REPEATED,
-    PROTOBUF_C_TYPE_UINT32,
-    offsetof(Streamdiff__V1__Frontier, n_counts),
-    offsetof(Streamdiff__V1__Frontier, counts),
-    NULL,
-    NULL,
-    0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "sizes",
-    4,
-    PROTOBUF_C_LABEL_REPEATED,
-    PROTOBUF_C_TYPE_UINT32,
-    offsetof(Streamdiff__V1__Frontier, n_sizes),
-    offsetof(Streamdiff__V1__Frontier, sizes),
-    NULL,
-    NULL,
-    0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "keys",
-    5,
-    PROTOBUF_C_LABEL_REPEATED,
-    PROTOBUF_C_TYPE_MESSAGE,
-    offsetof(Streamdiff__V1__Frontier, n_keys),
-    offsetof(Streamdiff__V1__Frontier, keys),
-    &streamdiff__v1__key_digest__descriptor,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "packed_keys",
-    6,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BYTES,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__Frontier, packed_keys),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "due",
-    7,
-    PROTOBUF_C_LABEL_REPEATED,
-    PROTOBUF_C_TYPE_UINT32,
-    offsetof(Streamdiff__V1__Frontier, n_due),
-    offsetof(Streamdiff__V1__Frontier, due),
-    NULL,
-    NULL,
-    0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-};
-static const unsigned streamdiff__v1__frontier__field_indices_by_name[] = {
-  2,   /* field[2] = counts */
-  6,   /* field[6] = due */
-  1,   /* field[1] = fingerprints */
-  4,   /* field[4] = keys */
-  5,   /* field[5] = packed_keys */
-  0,   /* field[0] = request */
-  3,   /* field[3] = sizes */
-};
-static const ProtobufCIntRange streamdiff__v1__frontier__number_ranges[1 + 1] =
-{
-  { 1, 0 },
-  { 0, 7 }
-};
-const ProtobufCMessageDescriptor streamdiff__v1__frontier__descriptor =
-{
-  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
-  "streamdiff.v1.Frontier",
-  "Frontier",
-  "Streamdiff__V1__Frontier",
-  "streamdiff.v1",
-  sizeof(Streamdiff__V1__Frontier),
-  7,
-  streamdiff__v1__frontier__field_descriptors,
-  streamdiff__v1__frontier__field_indices_by_name,
-  1,  streamdiff__v1__frontier__number_ranges,
-  (ProtobufCMessageInit) streamdiff__v1__frontier__init,
-  NULL,NULL,NULL    /* reserved[123] */
-};
-static const ProtobufCFieldDescriptor streamdiff__v1__key_digest__field_descriptors[2] =
-{
-  {
-    "key",
-    1,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BYTES,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__KeyDigest, key),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "digest",
-    2,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_BYTES,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__KeyDigest, digest),
-    NULL,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-};
-static const unsigned streamdiff__v1__key_digest__field_indices_by_name[] = {
-  1,   /* field[1] = digest */
-  0,   /* field[0] = key */
-};
-static const ProtobufCIntRange streamdiff__v1__key_digest__number_ranges[1 + 1] =
-{
-  { 1, 0 },
-  { 0, 2 }
-};
-const ProtobufCMessageDescriptor streamdiff__v1__key_digest__descriptor =
-{
-  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
-  "streamdiff.v1.KeyDigest",
-  "KeyDigest",
-  "Streamdiff__V1__KeyDigest",
-  "streamdiff.v1",
-  sizeof(Streamdiff__V1__KeyDigest),
-  2,
-  streamdiff__v1__key_digest__field_descriptors,
-  streamdiff__v1__key_digest__field_indices_by_name,
-  1,  streamdiff__v1__key_digest__number_ranges,
-  (ProtobufCMessageInit) streamdiff__v1__key_digest__init,
+  streamdiff__v1__chunk_header__field_descriptors,
+  streamdiff__v1__chunk_header__field_indices_by_name,
+  1,  streamdiff__v1__chunk_header__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__chunk_header__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
 static const ProtobufCFieldDescriptor streamdiff__v1__ack__field_descriptors[3] =
@@ -3712,6 +2646,1102 @@ const ProtobufCMessageDescriptor streamdiff__v1__adaptation_report__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__adaptation_report__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
+static const ProtobufCFieldDescriptor streamdiff__v1__publish_request__field_descriptors[8] =
+{
+  {
+    "enables_versions",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PublishRequest, enables_versions),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "expected_root",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    offsetof(Streamdiff__V1__PublishRequest, condition_case),
+    offsetof(Streamdiff__V1__PublishRequest, expected_root),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_ONEOF,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "tag",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PublishRequest, tag),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "message",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PublishRequest, message),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "filters",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PublishRequest, filters),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "incomplete",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PublishRequest, incomplete),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "moves_tag",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PublishRequest, moves_tag),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "any_draft",
+    8,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PublishRequest, any_draft),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__publish_request__field_indices_by_name[] = {
+  7,   /* field[7] = any_draft */
+  0,   /* field[0] = enables_versions */
+  1,   /* field[1] = expected_root */
+  4,   /* field[4] = filters */
+  5,   /* field[5] = incomplete */
+  3,   /* field[3] = message */
+  6,   /* field[6] = moves_tag */
+  2,   /* field[2] = tag */
+};
+static const ProtobufCIntRange streamdiff__v1__publish_request__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 8 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__publish_request__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.PublishRequest",
+  "PublishRequest",
+  "Streamdiff__V1__PublishRequest",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__PublishRequest),
+  8,
+  streamdiff__v1__publish_request__field_descriptors,
+  streamdiff__v1__publish_request__field_indices_by_name,
+  1,  streamdiff__v1__publish_request__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__publish_request__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__published_version__field_descriptors[3] =
+{
+  {
+    "number",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PublishedVersion, number),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "is_new",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PublishedVersion, is_new),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "missed_channels",
+    3,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_STRING,
+    offsetof(Streamdiff__V1__PublishedVersion, n_missed_channels),
+    offsetof(Streamdiff__V1__PublishedVersion, missed_channels),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__published_version__field_indices_by_name[] = {
+  1,   /* field[1] = is_new */
+  2,   /* field[2] = missed_channels */
+  0,   /* field[0] = number */
+};
+static const ProtobufCIntRange streamdiff__v1__published_version__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 3 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__published_version__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.PublishedVersion",
+  "PublishedVersion",
+  "Streamdiff__V1__PublishedVersion",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__PublishedVersion),
+  3,
+  streamdiff__v1__published_version__field_descriptors,
+  streamdiff__v1__published_version__field_indices_by_name,
+  1,  streamdiff__v1__published_version__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__published_version__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCEnumValue streamdiff__v1__expand__mode__enum_values_by_number[3] =
+{
+  { "TREE", "STREAMDIFF__V1__EXPAND__MODE__TREE", 0 },
+  { "ENTRIES", "STREAMDIFF__V1__EXPAND__MODE__ENTRIES", 1 },
+  { "KEYS", "STREAMDIFF__V1__EXPAND__MODE__KEYS", 2 },
+};
+static const ProtobufCIntRange streamdiff__v1__expand__mode__value_ranges[] = {
+{0, 0},{0, 3}
+};
+static const ProtobufCEnumValueIndex streamdiff__v1__expand__mode__enum_values_by_name[3] =
+{
+  { "ENTRIES", 1 },
+  { "KEYS", 2 },
+  { "TREE", 0 },
+};
+const ProtobufCEnumDescriptor streamdiff__v1__expand__mode__descriptor =
+{
+  PROTOBUF_C__ENUM_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.Expand.Mode",
+  "Mode",
+  "Streamdiff__V1__Expand__Mode",
+  "streamdiff.v1",
+  3,
+  streamdiff__v1__expand__mode__enum_values_by_number,
+  3,
+  streamdiff__v1__expand__mode__enum_values_by_name,
+  1,
+  streamdiff__v1__expand__mode__value_ranges,
+  NULL,NULL,NULL,NULL   /* reserved[1234] */
+};
+static const ProtobufCEnumValue streamdiff__v1__expand__key_format__enum_values_by_number[4] =
+{
+  { "FULL", "STREAMDIFF__V1__EXPAND__KEY_FORMAT__FULL", 0 },
+  { "PACKED", "STREAMDIFF__V1__EXPAND__KEY_FORMAT__PACKED", 1 },
+  { "SHORT", "STREAMDIFF__V1__EXPAND__KEY_FORMAT__SHORT", 2 },
+  { "RECORDS", "STREAMDIFF__V1__EXPAND__KEY_FORMAT__RECORDS", 3 },
+};
+static const ProtobufCIntRange streamdiff__v1__expand__key_format__value_ranges[] = {
+{0, 0},{0, 4}
+};
+static const ProtobufCEnumValueIndex streamdiff__v1__expand__key_format__enum_values_by_name[4] =
+{
+  { "FULL", 0 },
+  { "PACKED", 1 },
+  { "RECORDS", 3 },
+  { "SHORT", 2 },
+};
+const ProtobufCEnumDescriptor streamdiff__v1__expand__key_format__descriptor =
+{
+  PROTOBUF_C__ENUM_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.Expand.KeyFormat",
+  "KeyFormat",
+  "Streamdiff__V1__Expand__KeyFormat",
+  "streamdiff.v1",
+  4,
+  streamdiff__v1__expand__key_format__enum_values_by_number,
+  4,
+  streamdiff__v1__expand__key_format__enum_values_by_name,
+  1,
+  streamdiff__v1__expand__key_format__value_ranges,
+  NULL,NULL,NULL,NULL   /* reserved[1234] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__expand__field_descriptors[7] =
+{
+  {
+    "request",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Expand, request),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "source",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Expand, source),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "mode",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_ENUM,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Expand, mode),
+    &streamdiff__v1__expand__mode__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "first",
+    4,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_UINT32,
+    offsetof(Streamdiff__V1__Expand, n_first),
+    offsetof(Streamdiff__V1__Expand, first),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "length",
+    5,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_UINT32,
+    offsetof(Streamdiff__V1__Expand, n_length),
+    offsetof(Streamdiff__V1__Expand, length),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "release",
+    6,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_UINT64,
+    offsetof(Streamdiff__V1__Expand, n_release),
+    offsetof(Streamdiff__V1__Expand, release),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "key_format",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_ENUM,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Expand, key_format),
+    &streamdiff__v1__expand__key_format__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__expand__field_indices_by_name[] = {
+  3,   /* field[3] = first */
+  6,   /* field[6] = key_format */
+  4,   /* field[4] = length */
+  2,   /* field[2] = mode */
+  5,   /* field[5] = release */
+  0,   /* field[0] = request */
+  1,   /* field[1] = source */
+};
+static const ProtobufCIntRange streamdiff__v1__expand__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 7 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__expand__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.Expand",
+  "Expand",
+  "Streamdiff__V1__Expand",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__Expand),
+  7,
+  streamdiff__v1__expand__field_descriptors,
+  streamdiff__v1__expand__field_indices_by_name,
+  1,  streamdiff__v1__expand__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__expand__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__frontier__field_descriptors[7] =
+{
+  {
+    "request",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Frontier, request),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "fingerprints",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Frontier, fingerprints),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "counts",
+    3,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_UINT32,
+    offsetof(Streamdiff__V1__Frontier, n_counts),
+    offsetof(Streamdiff__V1__Frontier, counts),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "sizes",
+    4,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_UINT32,
+    offsetof(Streamdiff__V1__Frontier, n_sizes),
+    offsetof(Streamdiff__V1__Frontier, sizes),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "keys",
+    5,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_MESSAGE,
+    offsetof(Streamdiff__V1__Frontier, n_keys),
+    offsetof(Streamdiff__V1__Frontier, keys),
+    &streamdiff__v1__key_digest__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "packed_keys",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Frontier, packed_keys),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "due",
+    7,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_UINT32,
+    offsetof(Streamdiff__V1__Frontier, n_due),
+    offsetof(Streamdiff__V1__Frontier, due),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__frontier__field_indices_by_name[] = {
+  2,   /* field[2] = counts */
+  6,   /* field[6] = due */
+  1,   /* field[1] = fingerprints */
+  4,   /* field[4] = keys */
+  5,   /* field[5] = packed_keys */
+  0,   /* field[0] = request */
+  3,   /* field[3] = sizes */
+};
+static const ProtobufCIntRange streamdiff__v1__frontier__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 7 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__frontier__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.Frontier",
+  "Frontier",
+  "Streamdiff__V1__Frontier",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__Frontier),
+  7,
+  streamdiff__v1__frontier__field_descriptors,
+  streamdiff__v1__frontier__field_indices_by_name,
+  1,  streamdiff__v1__frontier__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__frontier__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__key_digest__field_descriptors[2] =
+{
+  {
+    "key",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__KeyDigest, key),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "digest",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__KeyDigest, digest),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__key_digest__field_indices_by_name[] = {
+  1,   /* field[1] = digest */
+  0,   /* field[0] = key */
+};
+static const ProtobufCIntRange streamdiff__v1__key_digest__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 2 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__key_digest__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.KeyDigest",
+  "KeyDigest",
+  "Streamdiff__V1__KeyDigest",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__KeyDigest),
+  2,
+  streamdiff__v1__key_digest__field_descriptors,
+  streamdiff__v1__key_digest__field_indices_by_name,
+  1,  streamdiff__v1__key_digest__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__key_digest__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__pull_request__field_descriptors[15] =
+{
+  {
+    "wants_outline",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullRequest, wants_outline),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "takes_patches",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullRequest, takes_patches),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "single_round",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullRequest, single_round),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "takes_dense_frames",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullRequest, takes_dense_frames),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "takes_long_lists",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullRequest, takes_long_lists),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "takes_partial_patches",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullRequest, takes_partial_patches),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "answers_questions",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullRequest, answers_questions),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "last_root",
+    8,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullRequest, last_root),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "intact",
+    9,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullRequest, intact),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "received",
+    10,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullRequest, received),
+    &streamdiff__v1__patch_position__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "fallback",
+    11,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullRequest, fallback),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "takes_word_frames",
+    12,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullRequest, takes_word_frames),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "takes_deflate_frames",
+    13,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullRequest, takes_deflate_frames),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "takes_held_pieces",
+    14,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullRequest, takes_held_pieces),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "follows",
+    15,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullRequest, follows),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__pull_request__field_indices_by_name[] = {
+  6,   /* field[6] = answers_questions */
+  10,   /* field[10] = fallback */
+  14,   /* field[14] = follows */
+  8,   /* field[8] = intact */
+  7,   /* field[7] = last_root */
+  9,   /* field[9] = received */
+  2,   /* field[2] = single_round */
+  12,   /* field[12] = takes_deflate_frames */
+  3,   /* field[3] = takes_dense_frames */
+  13,   /* field[13] = takes_held_pieces */
+  4,   /* field[4] = takes_long_lists */
+  5,   /* field[5] = takes_partial_patches */
+  1,   /* field[1] = takes_patches */
+  11,   /* field[11] = takes_word_frames */
+  0,   /* field[0] = wants_outline */
+};
+static const ProtobufCIntRange streamdiff__v1__pull_request__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 15 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__pull_request__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.PullRequest",
+  "PullRequest",
+  "Streamdiff__V1__PullRequest",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__PullRequest),
+  15,
+  streamdiff__v1__pull_request__field_descriptors,
+  streamdiff__v1__pull_request__field_indices_by_name,
+  1,  streamdiff__v1__pull_request__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__pull_request__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__pull_response__field_descriptors[6] =
+{
+  {
+    "archive",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullResponse, archive),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "patch_sizes",
+    2,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_UINT64,
+    offsetof(Streamdiff__V1__PullResponse, n_patch_sizes),
+    offsetof(Streamdiff__V1__PullResponse, patch_sizes),
+    NULL,
+    NULL,
+    0 | PROTOBUF_C_FIELD_FLAG_PACKED,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "partial",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullResponse, partial),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "start",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullResponse, start),
+    &streamdiff__v1__patch_position__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "complete_root",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullResponse, complete_root),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "fallback",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullResponse, fallback),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__pull_response__field_indices_by_name[] = {
+  0,   /* field[0] = archive */
+  4,   /* field[4] = complete_root */
+  5,   /* field[5] = fallback */
+  2,   /* field[2] = partial */
+  1,   /* field[1] = patch_sizes */
+  3,   /* field[3] = start */
+};
+static const ProtobufCIntRange streamdiff__v1__pull_response__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 6 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__pull_response__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.PullResponse",
+  "PullResponse",
+  "Streamdiff__V1__PullResponse",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__PullResponse),
+  6,
+  streamdiff__v1__pull_response__field_descriptors,
+  streamdiff__v1__pull_response__field_indices_by_name,
+  1,  streamdiff__v1__pull_response__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__pull_response__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__patch_position__field_descriptors[2] =
+{
+  {
+    "patches",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PatchPosition, patches),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "offset",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PatchPosition, offset),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__patch_position__field_indices_by_name[] = {
+  1,   /* field[1] = offset */
+  0,   /* field[0] = patches */
+};
+static const ProtobufCIntRange streamdiff__v1__patch_position__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 2 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__patch_position__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.PatchPosition",
+  "PatchPosition",
+  "Streamdiff__V1__PatchPosition",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__PatchPosition),
+  2,
+  streamdiff__v1__patch_position__field_descriptors,
+  streamdiff__v1__patch_position__field_indices_by_name,
+  1,  streamdiff__v1__patch_position__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__patch_position__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__deadline_summary__field_descriptors[2] =
+{
+  {
+    "root",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__DeadlineSummary, root),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "count",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__DeadlineSummary, count),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__deadline_summary__field_indices_by_name[] = {
+  1,   /* field[1] = count */
+  0,   /* field[0] = root */
+};
+static const ProtobufCIntRange streamdiff__v1__deadline_summary__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 2 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__deadline_summary__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.DeadlineSummary",
+  "DeadlineSummary",
+  "Streamdiff__V1__DeadlineSummary",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__DeadlineSummary),
+  2,
+  streamdiff__v1__deadline_summary__field_descriptors,
+  streamdiff__v1__deadline_summary__field_indices_by_name,
+  1,  streamdiff__v1__deadline_summary__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__deadline_summary__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__patch_offer__field_descriptors[6] =
+{
+  {
+    "base_root",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PatchOffer, base_root),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "keeps_extra",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PatchOffer, keeps_extra),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "spares_others",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PatchOffer, spares_others),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "overwrites",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PatchOffer, overwrites),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "may_be_partial",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PatchOffer, may_be_partial),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "may_use_version",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PatchOffer, may_use_version),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__patch_offer__field_indices_by_name[] = {
+  0,   /* field[0] = base_root */
+  1,   /* field[1] = keeps_extra */
+  4,   /* field[4] = may_be_partial */
+  5,   /* field[5] = may_use_version */
+  3,   /* field[3] = overwrites */
+  2,   /* field[2] = spares_others */
+};
+static const ProtobufCIntRange streamdiff__v1__patch_offer__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 6 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__patch_offer__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.PatchOffer",
+  "PatchOffer",
+  "Streamdiff__V1__PatchOffer",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__PatchOffer),
+  6,
+  streamdiff__v1__patch_offer__field_descriptors,
+  streamdiff__v1__patch_offer__field_indices_by_name,
+  1,  streamdiff__v1__patch_offer__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__patch_offer__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCEnumValue streamdiff__v1__role__enum_values_by_number[3] =
+{
+  { "ROLE_UNSPECIFIED", "STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED", 0 },
+  { "SENDER", "STREAMDIFF__V1__ROLE__SENDER", 1 },
+  { "RECEIVER", "STREAMDIFF__V1__ROLE__RECEIVER", 2 },
+};
+static const ProtobufCIntRange streamdiff__v1__role__value_ranges[] = {
+{0, 0},{0, 3}
+};
+static const ProtobufCEnumValueIndex streamdiff__v1__role__enum_values_by_name[3] =
+{
+  { "RECEIVER", 2 },
+  { "ROLE_UNSPECIFIED", 0 },
+  { "SENDER", 1 },
+};
+const ProtobufCEnumDescriptor streamdiff__v1__role__descriptor =
+{
+  PROTOBUF_C__ENUM_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.Role",
+  "Role",
+  "Streamdiff__V1__Role",
+  "streamdiff.v1",
+  3,
+  streamdiff__v1__role__enum_values_by_number,
+  3,
+  streamdiff__v1__role__enum_values_by_name,
+  1,
+  streamdiff__v1__role__value_ranges,
+  NULL,NULL,NULL,NULL   /* reserved[1234] */
+};
 static const ProtobufCEnumValue streamdiff__v1__codec__enum_values_by_number[3] =
 {
   { "NONE", "STREAMDIFF__V1__CODEC__NONE", 0 },
@@ -3742,34 +3772,34 @@ const ProtobufCEnumDescriptor streamdiff__v1__codec__descriptor =
   streamdiff__v1__codec__value_ranges,
   NULL,NULL,NULL,NULL   /* reserved[1234] */
 };
-static const ProtobufCEnumValue streamdiff__v1__role__enum_values_by_number[3] =
+static const ProtobufCEnumValue streamdiff__v1__draft_start__enum_values_by_number[3] =
 {
-  { "ROLE_UNSPECIFIED", "STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED", 0 },
-  { "SENDER", "STREAMDIFF__V1__ROLE__SENDER", 1 },
-  { "RECEIVER", "STREAMDIFF__V1__ROLE__RECEIVER", 2 },
+  { "DRAFT_START_UNSPECIFIED", "STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED", 0 },
+  { "DRAFT_START_FRESH", "STREAMDIFF__V1__DRAFT_START__DRAFT_START_FRESH", 1 },
+  { "DRAFT_START_RESUMED", "STREAMDIFF__V1__DRAFT_START__DRAFT_START_RESUMED", 2 },
 };
-static const ProtobufCIntRange streamdiff__v1__role__value_ranges[] = {
+static const ProtobufCIntRange streamdiff__v1__draft_start__value_ranges[] = {
 {0, 0},{0, 3}
 };
-static const ProtobufCEnumValueIndex streamdiff__v1__role__enum_values_by_name[3] =
+static const ProtobufCEnumValueIndex streamdiff__v1__draft_start__enum_values_by_name[3] =
 {
-  { "RECEIVER", 2 },
-  { "ROLE_UNSPECIFIED", 0 },
-  { "SENDER", 1 },
+  { "DRAFT_START_FRESH", 1 },
+  { "DRAFT_START_RESUMED", 2 },
+  { "DRAFT_START_UNSPECIFIED", 0 },
 };
-const ProtobufCEnumDescriptor streamdiff__v1__role__descriptor =
+const ProtobufCEnumDescriptor streamdiff__v1__draft_start__descriptor =
 {
   PROTOBUF_C__ENUM_DESCRIPTOR_MAGIC,
-  "streamdiff.v1.Role",
-  "Role",
-  "Streamdiff__V1__Role",
+  "streamdiff.v1.DraftStart",
+  "DraftStart",
+  "Streamdiff__V1__DraftStart",
   "streamdiff.v1",
   3,
-  streamdiff__v1__role__enum_values_by_number,
+  streamdiff__v1__draft_start__enum_values_by_number,
   3,
-  streamdiff__v1__role__enum_values_by_name,
+  streamdiff__v1__draft_start__enum_values_by_name,
   1,
-  streamdiff__v1__role__value_ranges,
+  streamdiff__v1__draft_start__value_ranges,
   NULL,NULL,NULL,NULL   /* reserved[1234] */
 };
 static const ProtobufCEnumValue streamdiff__v1__push_state__enum_values_by_number[4] =
@@ -3802,36 +3832,6 @@ const ProtobufCEnumDescriptor streamdiff__v1__push_state__descriptor =
   streamdiff__v1__push_state__enum_values_by_name,
   1,
   streamdiff__v1__push_state__value_ranges,
-  NULL,NULL,NULL,NULL   /* reserved[1234] */
-};
-static const ProtobufCEnumValue streamdiff__v1__draft_start__enum_values_by_number[3] =
-{
-  { "DRAFT_START_UNSPECIFIED", "STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED", 0 },
-  { "DRAFT_START_FRESH", "STREAMDIFF__V1__DRAFT_START__DRAFT_START_FRESH", 1 },
-  { "DRAFT_START_RESUMED", "STREAMDIFF__V1__DRAFT_START__DRAFT_START_RESUMED", 2 },
-};
-static const ProtobufCIntRange streamdiff__v1__draft_start__value_ranges[] = {
-{0, 0},{0, 3}
-};
-static const ProtobufCEnumValueIndex streamdiff__v1__draft_start__enum_values_by_name[3] =
-{
-  { "DRAFT_START_FRESH", 1 },
-  { "DRAFT_START_RESUMED", 2 },
-  { "DRAFT_START_UNSPECIFIED", 0 },
-};
-const ProtobufCEnumDescriptor streamdiff__v1__draft_start__descriptor =
-{
-  PROTOBUF_C__ENUM_DESCRIPTOR_MAGIC,
-  "streamdiff.v1.DraftStart",
-  "DraftStart",
-  "Streamdiff__V1__DraftStart",
-  "streamdiff.v1",
-  3,
-  streamdiff__v1__draft_start__enum_values_by_number,
-  3,
-  streamdiff__v1__draft_start__enum_values_by_name,
-  1,
-  streamdiff__v1__draft_start__value_ranges,
   NULL,NULL,NULL,NULL   /* reserved[1234] */
 };
 static const ProtobufCMethodDescriptor streamdiff__v1__stream_diff__method_descriptors[1] =

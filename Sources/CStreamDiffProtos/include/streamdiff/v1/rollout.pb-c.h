@@ -122,7 +122,7 @@ struct  Streamdiff__V1__ReportResponse
    */
   protobuf_c_boolean name_is_shared;
   /*
-   * The number of a retry that the follower has not taken; else 0. The follower repeats it in its next report, and tries again
+   * The number of a retry that the machine has not taken; else 0. The machine repeats it in its next report, and tries again
    * only when that report is acknowledged. So no restart makes it take one retry twice.
    */
   uint64_t retry;
@@ -235,11 +235,11 @@ struct  Streamdiff__V1__MachineReport
    */
   protobuf_c_boolean changing;
   /*
-   * a follower has ended with an error, so it deploys nothing more
+   * a following pull has ended with an error, so it deploys nothing more
    */
   protobuf_c_boolean stopped;
   /*
-   * a follower has ended at a signal. `follows` stays set
+   * a following pull has ended at a signal. `follows` stays set
    */
   protobuf_c_boolean ended;
   /*
@@ -267,7 +267,7 @@ struct  Streamdiff__V1__MachineReport
    */
   uint64_t remaining_delay_ms;
   /*
-   * the pull is a follower that obeys ReportResponse.retry
+   * the pull follows, and obeys ReportResponse.retry
    */
   protobuf_c_boolean takes_retries;
   /*
@@ -360,11 +360,11 @@ struct  Streamdiff__V1__RolloutSummary
    */
   uint32_t ended;
   /*
-   * machines that stand for several running followers
+   * machines that stand for several running processes
    */
   uint32_t shared_names;
   /*
-   * followers that are not silent, and report `certificate_expiring`
+   * machines that follow, are not silent, and report `certificate_expiring`
    */
   uint32_t expiring_certificates;
   /*
@@ -430,7 +430,7 @@ struct  Streamdiff__V1__RolloutMember
    */
   char *error;
   /*
-   * it has served for less than 30 s, so followers may not have repeated their reports yet
+   * it has served for less than 30 s, so machines may not have repeated their reports yet
    */
   protobuf_c_boolean starting;
   /*
@@ -487,7 +487,7 @@ struct  Streamdiff__V1__HeldReport
    */
   uint64_t age_ms;
   /*
-   * the member has restarted since, so a follower counts as silent
+   * the member has restarted since, so a machine that follows counts as silent
    */
   protobuf_c_boolean reloaded;
   /*
@@ -499,7 +499,7 @@ struct  Streamdiff__V1__HeldReport
    */
   uint32_t span_ms;
   /*
-   * a single pull has replaced the report of a follower that had not ended cleanly
+   * a single pull has replaced the report of a following pull that had not ended cleanly
    */
   protobuf_c_boolean hides_follower;
 };
@@ -521,7 +521,7 @@ struct  Streamdiff__V1__ForgetRequest
   size_t n_names;
   char **names;
   /*
-   * followers that are silent or have ended
+   * machines whose following pull is silent or has ended
    */
   protobuf_c_boolean silent;
   /*

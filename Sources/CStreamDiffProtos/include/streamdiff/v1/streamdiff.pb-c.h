@@ -18,22 +18,22 @@ PROTOBUF_C__BEGIN_DECLS
 
 typedef struct Streamdiff__V1__StreamDiffRequest Streamdiff__V1__StreamDiffRequest;
 typedef struct Streamdiff__V1__StreamDiffResponse Streamdiff__V1__StreamDiffResponse;
-typedef struct Streamdiff__V1__ChunkHeader Streamdiff__V1__ChunkHeader;
 typedef struct Streamdiff__V1__Hello Streamdiff__V1__Hello;
-typedef struct Streamdiff__V1__PatchOffer Streamdiff__V1__PatchOffer;
-typedef struct Streamdiff__V1__DeadlineSummary Streamdiff__V1__DeadlineSummary;
-typedef struct Streamdiff__V1__PullRequest Streamdiff__V1__PullRequest;
-typedef struct Streamdiff__V1__PatchPosition Streamdiff__V1__PatchPosition;
-typedef struct Streamdiff__V1__PullResponse Streamdiff__V1__PullResponse;
+typedef struct Streamdiff__V1__ChunkHeader Streamdiff__V1__ChunkHeader;
+typedef struct Streamdiff__V1__Ack Streamdiff__V1__Ack;
+typedef struct Streamdiff__V1__SealResult Streamdiff__V1__SealResult;
+typedef struct Streamdiff__V1__AdaptationHint Streamdiff__V1__AdaptationHint;
+typedef struct Streamdiff__V1__AdaptationReport Streamdiff__V1__AdaptationReport;
 typedef struct Streamdiff__V1__PublishRequest Streamdiff__V1__PublishRequest;
 typedef struct Streamdiff__V1__PublishedVersion Streamdiff__V1__PublishedVersion;
 typedef struct Streamdiff__V1__Expand Streamdiff__V1__Expand;
 typedef struct Streamdiff__V1__Frontier Streamdiff__V1__Frontier;
 typedef struct Streamdiff__V1__KeyDigest Streamdiff__V1__KeyDigest;
-typedef struct Streamdiff__V1__Ack Streamdiff__V1__Ack;
-typedef struct Streamdiff__V1__SealResult Streamdiff__V1__SealResult;
-typedef struct Streamdiff__V1__AdaptationHint Streamdiff__V1__AdaptationHint;
-typedef struct Streamdiff__V1__AdaptationReport Streamdiff__V1__AdaptationReport;
+typedef struct Streamdiff__V1__PullRequest Streamdiff__V1__PullRequest;
+typedef struct Streamdiff__V1__PullResponse Streamdiff__V1__PullResponse;
+typedef struct Streamdiff__V1__PatchPosition Streamdiff__V1__PatchPosition;
+typedef struct Streamdiff__V1__DeadlineSummary Streamdiff__V1__DeadlineSummary;
+typedef struct Streamdiff__V1__PatchOffer Streamdiff__V1__PatchOffer;
 
 
 /* --- enums --- */
@@ -75,6 +75,15 @@ typedef enum _Streamdiff__V1__Expand__KeyFormat {
   STREAMDIFF__V1__EXPAND__KEY_FORMAT__RECORDS = 3
     PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__EXPAND__KEY_FORMAT)
 } Streamdiff__V1__Expand__KeyFormat;
+typedef enum _Streamdiff__V1__Role {
+  STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED = 0,
+  STREAMDIFF__V1__ROLE__SENDER = 1,
+  STREAMDIFF__V1__ROLE__RECEIVER = 2
+    PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__ROLE)
+} Streamdiff__V1__Role;
+/*
+ * A sender may always use NONE. With ZSTD, the window has at most 1 MiB, and a prefix at most 512 KiB.
+ */
 typedef enum _Streamdiff__V1__Codec {
   /*
    * the payload is the plain bytes
@@ -90,12 +99,21 @@ typedef enum _Streamdiff__V1__Codec {
   STREAMDIFF__V1__CODEC__SNAPPY = 2
     PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__CODEC)
 } Streamdiff__V1__Codec;
-typedef enum _Streamdiff__V1__Role {
-  STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED = 0,
-  STREAMDIFF__V1__ROLE__SENDER = 1,
-  STREAMDIFF__V1__ROLE__RECEIVER = 2
-    PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__ROLE)
-} Streamdiff__V1__Role;
+typedef enum _Streamdiff__V1__DraftStart {
+  /*
+   * the keyspace is not versioned
+   */
+  STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED = 0,
+  /*
+   * the draft equals the newest version
+   */
+  STREAMDIFF__V1__DRAFT_START__DRAFT_START_FRESH = 1,
+  /*
+   * the draft has changes from the same source
+   */
+  STREAMDIFF__V1__DRAFT_START__DRAFT_START_RESUMED = 2
+    PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__DRAFT_START)
+} Streamdiff__V1__DraftStart;
 /*
  * A directory push to a keyspace without versions marks it before its first operation. The first seal that finds the
  * sender's root, ends a patch without operations, or is from a sender without a root, removes the mark, unless
@@ -117,21 +135,6 @@ typedef enum _Streamdiff__V1__PushState {
   STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_RUNNING = 3
     PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__PUSH_STATE)
 } Streamdiff__V1__PushState;
-typedef enum _Streamdiff__V1__DraftStart {
-  /*
-   * the keyspace is not versioned
-   */
-  STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED = 0,
-  /*
-   * the draft equals the newest version
-   */
-  STREAMDIFF__V1__DRAFT_START__DRAFT_START_FRESH = 1,
-  /*
-   * the draft has changes from the same source
-   */
-  STREAMDIFF__V1__DRAFT_START__DRAFT_START_RESUMED = 2
-    PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__DRAFT_START)
-} Streamdiff__V1__DraftStart;
 
 /* --- messages --- */
 
@@ -264,40 +267,8 @@ struct  Streamdiff__V1__StreamDiffResponse
 
 
 /*
- * How `diff_patch` is encoded.
- * `wire_crc32c` is CRC-32C (Castagnoli) over these 34 bytes, little-endian, followed by the payload:
- *   sequence_id u64 | first_ordinal u64 | plain_length u32 | codec u8 | flags u8 (bit 0 new_frame,
- *   bit 1 is_last_chunk) | prefix_length u32 | plain_crc32c u32 | payload length u32
- * It is checked before anything is decoded; `plain_crc32c` is checked over the decoded bytes.
+ * The first message of each side. "sender:" and "receiver:" say which side sets a field.
  */
-struct  Streamdiff__V1__ChunkHeader
-{
-  ProtobufCMessage base;
-  /*
-   * ordinal of the first operation that begins in this chunk or after it
-   */
-  uint64_t first_ordinal;
-  /*
-   * bytes after decoding; at most 1 MiB
-   */
-  uint32_t plain_length;
-  Streamdiff__V1__Codec codec;
-  /*
-   * zstd: a new frame starts with this chunk
-   */
-  protobuf_c_boolean new_frame;
-  /*
-   * zstd, new frame: how many of the last plain bytes are its prefix
-   */
-  uint32_t prefix_length;
-  uint32_t plain_crc32c;
-  uint32_t wire_crc32c;
-};
-#define STREAMDIFF__V1__CHUNK_HEADER__INIT \
- { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__chunk_header__descriptor) \
-    , 0, 0, STREAMDIFF__V1__CODEC__NONE, 0, 0, 0, 0 }
-
-
 struct  Streamdiff__V1__Hello
 {
   ProtobufCMessage base;
@@ -338,21 +309,9 @@ struct  Streamdiff__V1__Hello
    */
   uint64_t index;
   /*
-   * receiver: salts this round's fingerprints
-   */
-  uint64_t salt;
-  /*
-   * receiver: the last ordinal of this session that is applied or a conflict
-   */
-  uint64_t last_ordinal;
-  /*
    * receiver: plain bytes it takes beyond the last acknowledged one
    */
   uint64_t credit;
-  /*
-   * sender: only finds what differs (verify, dry run); brings no operations
-   */
-  protobuf_c_boolean compare_only;
   /*
    * sender: it had a Hello of the receiver in this session before. Where the
    */
@@ -361,14 +320,9 @@ struct  Streamdiff__V1__Hello
    * session is no longer known it is then refused and not begun anew
    */
   /*
-   * client: patterns, as `--exclude` takes them, of what the server leaves out of the
+   * receiver: the last ordinal of this session that is applied or a conflict
    */
-  size_t n_exclude;
-  ProtobufCBinaryData *exclude;
-  /*
-   * content that it compares and sends. At most 1000 and 64 KiB in all; not from a
-   * sender that brings operations
-   */
+  uint64_t last_ordinal;
   /*
    * sender: who pushes, for people: at most 128 printable ASCII characters count
    */
@@ -381,31 +335,49 @@ struct  Streamdiff__V1__Hello
    * keyspace, or after a second at most with ABORTED and `busy`
    */
   /*
-   * receiver: wants the content as it was at this mark, which a member keeps for a
+   * of the content that `root` covers. A sender's unfinished content leaves the receiver's
    */
-  uint64_t mark;
+  Streamdiff__V1__PushState push_state;
   /*
-   * minute after its last use
+   * sender: it understands versioned keyspaces
+   */
+  Streamdiff__V1__PublishRequest *publish;
+  /*
+   * receiver: the session writes a draft, and `root` is the draft's
+   */
+  Streamdiff__V1__DraftStart draft;
+  /*
+   * receiver: the push is complete, and `root` is the version's
+   */
+  Streamdiff__V1__PublishedVersion *published;
+  /*
+   * server, in a pull or a comparison: the version that `root` belongs to; 0 if the keyspace
+   */
+  uint64_t served_version;
+  /*
+   * is not versioned. See versions.proto
    */
   /*
-   * receiver: how many Expands it takes before its response to the first of them, which
+   * server, if the client has left out paths: the root of all of `served_version`
    */
-  uint32_t open_requests;
+  ProtobufCBinaryData version_root;
   /*
-   * it answers in their order; 0 counts as 1
+   * receiver
    */
+  Streamdiff__V1__PullRequest *pull_request;
   /*
-   * receiver: the sender may use everything under "Deltas" above
+   * sender: it follows `pull_request`
    */
-  protobuf_c_boolean takes_deltas;
+  Streamdiff__V1__PullResponse *pull_response;
   /*
-   * receiver: the sender may use the codec SNAPPY
+   * client: patterns, as `--exclude` takes them, of what the server leaves out of the
    */
-  protobuf_c_boolean takes_snappy;
+  size_t n_exclude;
+  ProtobufCBinaryData *exclude;
   /*
-   * receiver: the sender may use everything under "Fine deltas" above
+   * content that it compares and sends. At most 1000 and 64 KiB in all; not from a
+   * sender that brings operations
    */
-  protobuf_c_boolean takes_fine_deltas;
   /*
    * client: limits that content to these paths of a directory keyspace, all below them, and
    */
@@ -420,43 +392,28 @@ struct  Streamdiff__V1__Hello
    */
   protobuf_c_boolean takes_paths;
   /*
-   * sender: it understands versioned keyspaces
+   * receiver: wants the content as it was at this mark, which a member keeps for a
    */
-  Streamdiff__V1__PublishRequest *publish;
+  uint64_t mark;
   /*
-   * receiver: the session writes a draft, and `root` is the draft's
+   * receiver: salts this round's fingerprints
    */
-  Streamdiff__V1__DraftStart draft;
+  uint64_t salt;
   /*
-   * receiver: the push is complete, and `root` is the version's
+   * sender: only finds what differs (verify, dry run); brings no operations
    */
-  Streamdiff__V1__PublishedVersion *published;
+  protobuf_c_boolean compare_only;
   /*
-   * receiver
+   * receiver: how many Expands it takes before its response to the first of them, which
    */
-  Streamdiff__V1__PullRequest *pull_request;
+  uint32_t open_requests;
   /*
-   * sender: it follows `pull_request`
-   */
-  Streamdiff__V1__PullResponse *pull_response;
-  /*
-   * server, in a pull or a comparison: the version that `root` belongs to; 0 if the keyspace
-   */
-  uint64_t served_version;
-  /*
-   * is not versioned. See versions.proto
+   * it answers in their order; 0 counts as 1
    */
   /*
-   * server, if the client has left out paths: the root of all of `served_version`
+   * sender: its first message would be Expand{request 1, source 0, TREE, the root, release 0}.
    */
-  ProtobufCBinaryData version_root;
-  /*
-   * of the content that `root` covers. A sender's unfinished content leaves the receiver's
-   */
-  Streamdiff__V1__PushState push_state;
-  /*
-   * keyspace unfinished
-   */
+  protobuf_c_boolean expands_root;
   /*
    * of the content that `root` covers; unset if no key has a deadline
    */
@@ -473,8 +430,25 @@ struct  Streamdiff__V1__Hello
    */
   uint64_t clock;
   /*
-   * `root`, in Unix milliseconds. The sender leaves out keys that are due by then
+   * receiver: the sender may use the codec SNAPPY
    */
+  protobuf_c_boolean takes_snappy;
+  /*
+   * receiver: the sender may use everything under "Deltas" below
+   */
+  protobuf_c_boolean takes_deltas;
+  /*
+   * receiver: the sender may use everything under "Fine deltas" below
+   */
+  protobuf_c_boolean takes_fine_deltas;
+  /*
+   * receiver: the last AdaptationReport.link_rate of a session with this host; 0 for none
+   */
+  uint64_t link_rate;
+  /*
+   * and that report's min_rtt_us
+   */
+  uint64_t link_rtt_us;
   /*
    * sender
    */
@@ -496,26 +470,11 @@ struct  Streamdiff__V1__Hello
    */
   protobuf_c_boolean takes_quick_patch;
   /*
-   * receiver: the last AdaptationReport.link_rate of a session with this host; 0 for none
-   */
-  uint64_t link_rate;
-  /*
-   * and that report's min_rtt_us
-   */
-  uint64_t link_rtt_us;
-  /*
-   * sender: its first message would be Expand{request 1, source 0, TREE, the root, release 0}.
-   */
-  protobuf_c_boolean expands_root;
-  /*
-   * Receiver: it takes that Expand as sent, and its Frontier follows. This saves a round trip
-   */
-  /*
    * receiver: the patch of `patch_offer` may have deflate frames
    */
   protobuf_c_boolean takes_deflate_frames;
   /*
-   * receiver: that patch may hold and repeat pieces, and so may groups; see "Held pieces" above
+   * receiver: that patch may hold and repeat pieces, and so may groups; see "Held pieces" below
    */
   protobuf_c_boolean takes_held_pieces;
   /*
@@ -525,369 +484,49 @@ struct  Streamdiff__V1__Hello
 };
 #define STREAMDIFF__V1__HELLO__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__hello__descriptor) \
-    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, 0, 0, 0,NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, 0, 0,NULL, 0, NULL, STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED, NULL, NULL, NULL, 0, {0,NULL}, STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNSPECIFIED, NULL, 0, 0, NULL, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0 }
+    , STREAMDIFF__V1__ROLE__ROLE_UNSPECIFIED, 0, (char *)protobuf_c_empty_string, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, {0,NULL}, {0,NULL}, 0, 0, 0, 0, 0, 0, (char *)protobuf_c_empty_string, 0, STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNSPECIFIED, NULL, STREAMDIFF__V1__DRAFT_START__DRAFT_START_UNSPECIFIED, NULL, 0, {0,NULL}, NULL, NULL, 0,NULL, 0,NULL, 0, 0, 0, 0, 0, 0, NULL, 0, 0, 0, 0, 0, 0, 0, NULL, 0, 0, 0, 0, 0, 0, 0 }
 
 
 /*
- * A sender that has the content at `base_root` may replace its first comparison by one patch from there to Hello.root. After
- * Hello.takes_patch it sends the patch in `root_patch` messages, as under PullResponse; the patch's last frame ends it.
- * The receiver checks the resulting root, plans and applies the operations of that round itself, acknowledges them, and
- * sends the SealResult. Further rounds compare. The sender's next chunk follows SealResult.last_sequence, and its next
- * operation the last acknowledged one.
- * A receiver that cannot use the patch changes nothing, and sends one `root_patch` message with the reason in UTF-8. The
- * sender then compares. It may also begin to compare in place of the patch's last frame.
- * With `may_be_partial`, a directory that is at another root, or is a resumed draft, accepts the offer too. The sender then
- * asks questions, as under PullRequest, up to one that is marked as the last. Its patch leaves out the paths at which the
- * receiver has something else, and the next round compares them.
- * With `may_use_version`, a receiver that has earlier versions may say Hello.retains_base. It then also agrees with a question
- * if one of those has, or lacks, the file as it is named, and decodes the patch as if its content did too. A plain keyspace
- * needs a version with `base_root`, gets one empty question, and decodes the whole patch over that version.
+ * How `diff_patch` is encoded.
+ * `wire_crc32c` is CRC-32C (Castagnoli) over these 34 bytes, little-endian, followed by the payload:
+ *   sequence_id u64 | first_ordinal u64 | plain_length u32 | codec u8 | flags u8 (bit 0 new_frame,
+ *   bit 1 is_last_chunk) | prefix_length u32 | plain_crc32c u32 | payload length u32
+ * It is checked before anything is decoded; `plain_crc32c` is checked over the decoded bytes.
  */
-struct  Streamdiff__V1__PatchOffer
+struct  Streamdiff__V1__ChunkHeader
 {
   ProtobufCMessage base;
   /*
-   * 32 bytes
+   * ordinal of the first operation that begins in this chunk or after it
    */
-  ProtobufCBinaryData base_root;
+  uint64_t first_ordinal;
   /*
-   * entries that only the receiver has stay: `--no-delete`
+   * bytes after decoding; at most 1 MiB
    */
-  protobuf_c_boolean keeps_extra;
+  uint32_t plain_length;
+  Streamdiff__V1__Codec codec;
   /*
-   * they stay unless the source needs their names: some files could not be read
+   * zstd: a new frame starts with this chunk
    */
-  protobuf_c_boolean spares_others;
+  protobuf_c_boolean new_frame;
   /*
-   * the operations expect nothing: `--force`
+   * zstd, new frame: how many of the last plain bytes are its prefix
    */
-  protobuf_c_boolean overwrites;
-  protobuf_c_boolean may_be_partial;
-  protobuf_c_boolean may_use_version;
+  uint32_t prefix_length;
+  uint32_t plain_crc32c;
+  uint32_t wire_crc32c;
 };
-#define STREAMDIFF__V1__PATCH_OFFER__INIT \
- { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__patch_offer__descriptor) \
-    , {0,NULL}, 0, 0, 0, 0, 0 }
-
-
-struct  Streamdiff__V1__DeadlineSummary
-{
-  ProtobufCMessage base;
-  /*
-   * of the keyspace NAME@deadlines; 32 bytes
-   */
-  ProtobufCBinaryData root;
-  uint64_t count;
-};
-#define STREAMDIFF__V1__DEADLINE_SUMMARY__INIT \
- { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__deadline_summary__descriptor) \
-    , {0,NULL}, 0 }
-
-
-/*
- * With `wants_outline`, the sender finishes the first comparison before it sends a chunk, and lists its changes in `outline`
- * messages. A sender that has no space to hold the operations sends chunks before the outline's last message.
- * outline, packed: 1 if it is the last message, else 0 | for each change in key order: action | key
- *   action  0 add, 1 replace, 2 delete
- * It lists the deleted keys of a plain keyspace. For a directory it lists all changed records, and the short keys of the
- * added pieces and pages.
- * A question asks which files the receiver has, and gets one answer. Both travel in `root_patch` messages.
- * question, packed: 1 if it is the last, else 0 | bytes of padding | padding | for each path: the key of its record |
- *   0 for an absent path, or 1 and a fingerprint of 8 bytes
- * answer, packed: for each path one byte, which is 1 if the receiver agrees
- * A fingerprint is the start of the SHA-256 of the record; for a file, of the record from its depth on.
- */
-struct  Streamdiff__V1__PullRequest
-{
-  ProtobufCMessage base;
-  protobuf_c_boolean wants_outline;
-  /*
-   * the sender may send patches that start at Hello.root, instead of comparing
-   */
-  protobuf_c_boolean takes_patches;
-  /*
-   * the sender ends the call behind is_last_chunk, without waiting for the SealResult. A
-   */
-  protobuf_c_boolean single_round;
-  /*
-   * receiver whose root then differs calls again
-   */
-  /*
-   * patches may have dense frames. In a pull, the sender may also send empty `root_patch`
-   */
-  protobuf_c_boolean takes_dense_frames;
-  /*
-   * messages before its Hello, while it encodes a patch
-   */
-  /*
-   * patches may have files of over 2^20 pieces
-   */
-  protobuf_c_boolean takes_long_lists;
-  /*
-   * see PullResponse.partial. The sender may also time a question that is all padding
-   */
-  protobuf_c_boolean takes_partial_patches;
-  /*
-   * the sender may ask about files before its Hello
-   */
-  protobuf_c_boolean answers_questions;
-  /*
-   * of the entire keyspace, at the receiver's last complete pull; 32 bytes or none
-   */
-  ProtobufCBinaryData last_root;
-  /*
-   * the receiver has exactly what that pull left, and excludes the same paths
-   */
-  protobuf_c_boolean intact;
-  /*
-   * the receiver has these patches up to this offset
-   */
-  Streamdiff__V1__PatchPosition *received;
-  /*
-   * why the receiver takes no patches in this call, as PullResponse.fallback
-   */
-  char *fallback;
-  /*
-   * patches may have word frames
-   */
-  protobuf_c_boolean takes_word_frames;
-  /*
-   * patches may have deflate frames
-   */
-  protobuf_c_boolean takes_deflate_frames;
-  /*
-   * patches may hold and repeat pieces
-   */
-  protobuf_c_boolean takes_held_pieces;
-  /*
-   * no person waits for this pull, so it prefers a late patch to a comparison
-   */
-  protobuf_c_boolean follows;
-};
-#define STREAMDIFF__V1__PULL_REQUEST__INIT \
- { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__pull_request__descriptor) \
-    , 0, 0, 0, 0, 0, 0, 0, {0,NULL}, 0, NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0 }
-
-
-struct  Streamdiff__V1__PatchPosition
-{
-  ProtobufCMessage base;
-  /*
-   * 32 bytes that identify the bytes of all patches of a response
-   */
-  ProtobufCBinaryData patches;
-  uint64_t offset;
-};
-#define STREAMDIFF__V1__PATCH_POSITION__INIT \
- { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__patch_position__descriptor) \
-    , {0,NULL}, 0 }
-
-
-/*
- * If `patch_sizes` is not empty, the patches follow in `root_patch` messages, and the call ends behind them. Each message
- * is: CRC-32C of the rest u32 LE | the next bytes of one patch. A receiver that cannot use them calls again without
- * `takes_patches`.
- */
-struct  Streamdiff__V1__PullResponse
-{
-  ProtobufCMessage base;
-  /*
-   * the keyspace was created by `push --archive`
-   */
-  protobuf_c_boolean archive;
-  size_t n_patch_sizes;
-  uint64_t *patch_sizes;
-  /*
-   * the receiver ignores the roots in the patches' headers. If the result is not Hello.root,
-   */
-  protobuf_c_boolean partial;
-  /*
-   * it calls again and compares
-   */
-  /*
-   * the bytes before it do not follow; at most PullRequest.received
-   */
-  Streamdiff__V1__PatchPosition *start;
-  /*
-   * of the entire keyspace, if Hello.root is that of a part
-   */
-  ProtobufCBinaryData complete_root;
-  /*
-   * why patches are missing or partial: a `reason` of the metric patch_fallbacks
-   */
-  char *fallback;
-};
-#define STREAMDIFF__V1__PULL_RESPONSE__INIT \
- { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__pull_response__descriptor) \
-    , 0, 0,NULL, 0, NULL, {0,NULL}, (char *)protobuf_c_empty_string }
-
-
-typedef enum {
-  STREAMDIFF__V1__PUBLISH_REQUEST__CONDITION__NOT_SET = 0,
-  STREAMDIFF__V1__PUBLISH_REQUEST__CONDITION_EXPECTED_ROOT = 2
-    PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__PUBLISH_REQUEST__CONDITION__CASE)
-} Streamdiff__V1__PublishRequest__ConditionCase;
-
-struct  Streamdiff__V1__PublishRequest
-{
-  ProtobufCMessage base;
-  /*
-   * makes the keyspace versioned. Otherwise fields 2 to 4 need one that is already
-   */
-  protobuf_c_boolean enables_versions;
-  char *tag;
-  char *message;
-  /*
-   * 32 bytes or none, opaque. The server resumes another session's draft only if this
-   */
-  ProtobufCBinaryData filters;
-  /*
-   * and Hello.root are the same, and discards it otherwise
-   */
-  /*
-   * the sender could not read all of its source: a versioned keyspace refuses it
-   */
-  protobuf_c_boolean incomplete;
-  /*
-   * moves `tag` as Versions.Move does, and needs its role. Older releases ignore it
-   */
-  protobuf_c_boolean moves_tag;
-  /*
-   * the push deletes whatever its source lacks. While the keyspace has no content, it may
-   */
-  protobuf_c_boolean any_draft;
-  Streamdiff__V1__PublishRequest__ConditionCase condition_case;
-  union {
-    /*
-     * of the newest version (32 bytes); empty: there is none. Else FAILED_PRECONDITION
-     */
-    ProtobufCBinaryData expected_root;
-  };
-};
-#define STREAMDIFF__V1__PUBLISH_REQUEST__INIT \
- { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__publish_request__descriptor) \
-    , 0, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, 0, STREAMDIFF__V1__PUBLISH_REQUEST__CONDITION__NOT_SET, {0} }
-
-
-struct  Streamdiff__V1__PublishedVersion
-{
-  ProtobufCMessage base;
-  uint64_t number;
-  /*
-   * false: the push changed nothing, and this is the newest version
-   */
-  protobuf_c_boolean is_new;
-  /*
-   * if the version is on no channel: up to 4 of the keyspace's channels
-   */
-  size_t n_missed_channels;
-  char **missed_channels;
-};
-#define STREAMDIFF__V1__PUBLISHED_VERSION__INIT \
- { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__published_version__descriptor) \
-    , 0, 0, 0,NULL }
-
-
-/*
- * Sender to receiver: asks for what is below these subtrees. A subtree is named by the response that contained it
- * (`source`; 0 is Hello or SealResult and contains one subtree, the root) and its index there.
- */
-struct  Streamdiff__V1__Expand
-{
-  ProtobufCMessage base;
-  /*
-   * 1, 2, 3 … within a round
-   */
-  uint64_t request;
-  uint64_t source;
-  Streamdiff__V1__Expand__Mode mode;
-  /*
-   * runs of indices: first[i] ..< first[i] + length[i]; runs rise, do not
-   */
-  size_t n_first;
-  uint32_t *first;
-  /*
-   * overlap, and none is empty
-   */
-  size_t n_length;
-  uint32_t *length;
-  /*
-   * responses that will not be named again; `source` may be among them
-   */
-  size_t n_release;
-  uint64_t *release;
-  /*
-   * FULL unless Hello.takes_deltas
-   */
-  Streamdiff__V1__Expand__KeyFormat key_format;
-};
-#define STREAMDIFF__V1__EXPAND__INIT \
- { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__expand__descriptor) \
-    , 0, 0, STREAMDIFF__V1__EXPAND__MODE__TREE, 0,NULL, 0,NULL, 0,NULL, STREAMDIFF__V1__EXPAND__KEY_FORMAT__FULL }
-
-
-/*
- * Receiver to sender: the response to the Expand of the same number. A KEYS response about an ENTRIES response
- * may take several messages, keys rising through all of them; the last has `sizes`. An entry that has
- * changed since is left out.
- */
-struct  Streamdiff__V1__Frontier
-{
-  ProtobufCMessage base;
-  uint64_t request;
-  /*
-   * 8 bytes each, little-endian: the first 8 bytes, read as a little-endian integer, of SHA-256 over
-   *   subtree: salt u64 LE | 0x01 | lower bound length u32 LE | lower bound
-   *            | 0x00, or 0x01 | upper bound length u32 LE | upper bound | subtree digest
-   *   entry:   salt u64 LE | 0x00 | entry digest
-   */
-  ProtobufCBinaryData fingerprints;
-  /*
-   * TREE: entries below each subtree; at most 64 means a leaf
-   */
-  size_t n_counts;
-  uint32_t *counts;
-  /*
-   * items for each run of the request, in its order
-   */
-  size_t n_sizes;
-  uint32_t *sizes;
-  /*
-   * KEYS
-   */
-  size_t n_keys;
-  Streamdiff__V1__KeyDigest **keys;
-  /*
-   * KEYS without digests: a packed message of keys, see "Deltas" above
-   */
-  ProtobufCBinaryData packed_keys;
-  /*
-   * KEYS: the indices in this message of keys that the receiver is about to expire
-   */
-  size_t n_due;
-  uint32_t *due;
-};
-#define STREAMDIFF__V1__FRONTIER__INIT \
- { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__frontier__descriptor) \
-    , 0, {0,NULL}, 0,NULL, 0,NULL, 0,NULL, {0,NULL}, 0,NULL }
-
-
-struct  Streamdiff__V1__KeyDigest
-{
-  ProtobufCMessage base;
-  ProtobufCBinaryData key;
-  /*
-   * 32 bytes
-   */
-  ProtobufCBinaryData digest;
-};
-#define STREAMDIFF__V1__KEY_DIGEST__INIT \
- { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__key_digest__descriptor) \
-    , {0,NULL}, {0,NULL} }
+#define STREAMDIFF__V1__CHUNK_HEADER__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__chunk_header__descriptor) \
+    , 0, 0, STREAMDIFF__V1__CODEC__NONE, 0, 0, 0, 0 }
 
 
 /*
  * Receiver to sender. Sent when operations are applied: on a majority's disks, and visible.
+ * Acknowledgements also control the flow. The sender counts the plain bytes that it has sent beyond the end of the last
+ * acknowledged operation, and waits if the next chunk would take them over the credit. The credit is Hello.credit, until an
+ * AdaptationHint replaces it. One operation and one chunk of the largest size are always allowed.
  */
 struct  Streamdiff__V1__Ack
 {
@@ -1086,6 +725,364 @@ struct  Streamdiff__V1__AdaptationReport
     , 0, STREAMDIFF__V1__CODEC__NONE, 0, 0, 0, 0, 0, 0, 0, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, 0, 0, 0 }
 
 
+typedef enum {
+  STREAMDIFF__V1__PUBLISH_REQUEST__CONDITION__NOT_SET = 0,
+  STREAMDIFF__V1__PUBLISH_REQUEST__CONDITION_EXPECTED_ROOT = 2
+    PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__PUBLISH_REQUEST__CONDITION__CASE)
+} Streamdiff__V1__PublishRequest__ConditionCase;
+
+struct  Streamdiff__V1__PublishRequest
+{
+  ProtobufCMessage base;
+  /*
+   * makes the keyspace versioned. Otherwise fields 2 to 4 need one that is already
+   */
+  protobuf_c_boolean enables_versions;
+  char *tag;
+  char *message;
+  /*
+   * 32 bytes or none, opaque. The server resumes another session's draft only if this
+   */
+  ProtobufCBinaryData filters;
+  /*
+   * and Hello.root are the same, and discards it otherwise
+   */
+  /*
+   * the sender could not read all of its source: a versioned keyspace refuses it
+   */
+  protobuf_c_boolean incomplete;
+  /*
+   * moves `tag` as Versions.Move does, and needs its role. Older releases ignore it
+   */
+  protobuf_c_boolean moves_tag;
+  /*
+   * the push deletes whatever its source lacks. While the keyspace has no content, it may
+   */
+  protobuf_c_boolean any_draft;
+  Streamdiff__V1__PublishRequest__ConditionCase condition_case;
+  union {
+    /*
+     * of the newest version (32 bytes); empty: there is none. Else FAILED_PRECONDITION
+     */
+    ProtobufCBinaryData expected_root;
+  };
+};
+#define STREAMDIFF__V1__PUBLISH_REQUEST__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__publish_request__descriptor) \
+    , 0, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, 0, STREAMDIFF__V1__PUBLISH_REQUEST__CONDITION__NOT_SET, {0} }
+
+
+struct  Streamdiff__V1__PublishedVersion
+{
+  ProtobufCMessage base;
+  uint64_t number;
+  /*
+   * false: the push changed nothing, and this is the newest version
+   */
+  protobuf_c_boolean is_new;
+  /*
+   * if the version is on no channel: up to 4 of the keyspace's channels
+   */
+  size_t n_missed_channels;
+  char **missed_channels;
+};
+#define STREAMDIFF__V1__PUBLISHED_VERSION__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__published_version__descriptor) \
+    , 0, 0, 0,NULL }
+
+
+/*
+ * Sender to receiver: asks for what is below these subtrees. A subtree is named by the response that contained it
+ * (`source`; 0 is Hello or SealResult and contains one subtree, the root) and its index there.
+ */
+struct  Streamdiff__V1__Expand
+{
+  ProtobufCMessage base;
+  /*
+   * 1, 2, 3 … within a round
+   */
+  uint64_t request;
+  uint64_t source;
+  Streamdiff__V1__Expand__Mode mode;
+  /*
+   * runs of indices: first[i] ..< first[i] + length[i]; runs rise, do not
+   */
+  size_t n_first;
+  uint32_t *first;
+  /*
+   * overlap, and none is empty
+   */
+  size_t n_length;
+  uint32_t *length;
+  /*
+   * responses that will not be named again; `source` may be among them
+   */
+  size_t n_release;
+  uint64_t *release;
+  /*
+   * FULL unless Hello.takes_deltas
+   */
+  Streamdiff__V1__Expand__KeyFormat key_format;
+};
+#define STREAMDIFF__V1__EXPAND__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__expand__descriptor) \
+    , 0, 0, STREAMDIFF__V1__EXPAND__MODE__TREE, 0,NULL, 0,NULL, 0,NULL, STREAMDIFF__V1__EXPAND__KEY_FORMAT__FULL }
+
+
+/*
+ * Receiver to sender: the response to the Expand of the same number. A KEYS response about an ENTRIES response
+ * may take several messages, keys rising through all of them; the last has `sizes`. An entry that has
+ * changed since is left out.
+ */
+struct  Streamdiff__V1__Frontier
+{
+  ProtobufCMessage base;
+  uint64_t request;
+  /*
+   * 8 bytes each, little-endian: the first 8 bytes, read as a little-endian integer, of SHA-256 over
+   *   subtree: salt u64 LE | 0x01 | lower bound length u32 LE | lower bound
+   *            | 0x00, or 0x01 | upper bound length u32 LE | upper bound | subtree digest
+   *   entry:   salt u64 LE | 0x00 | entry digest
+   */
+  ProtobufCBinaryData fingerprints;
+  /*
+   * TREE: entries below each subtree; at most 64 means a leaf
+   */
+  size_t n_counts;
+  uint32_t *counts;
+  /*
+   * items for each run of the request, in its order
+   */
+  size_t n_sizes;
+  uint32_t *sizes;
+  /*
+   * KEYS
+   */
+  size_t n_keys;
+  Streamdiff__V1__KeyDigest **keys;
+  /*
+   * KEYS without digests: a packed message of keys, see "Deltas" below
+   */
+  ProtobufCBinaryData packed_keys;
+  /*
+   * KEYS: the indices in this message of keys that the receiver is about to expire
+   */
+  size_t n_due;
+  uint32_t *due;
+};
+#define STREAMDIFF__V1__FRONTIER__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__frontier__descriptor) \
+    , 0, {0,NULL}, 0,NULL, 0,NULL, 0,NULL, {0,NULL}, 0,NULL }
+
+
+struct  Streamdiff__V1__KeyDigest
+{
+  ProtobufCMessage base;
+  ProtobufCBinaryData key;
+  /*
+   * 32 bytes
+   */
+  ProtobufCBinaryData digest;
+};
+#define STREAMDIFF__V1__KEY_DIGEST__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__key_digest__descriptor) \
+    , {0,NULL}, {0,NULL} }
+
+
+/*
+ * With `wants_outline`, the sender finishes the first comparison before it sends a chunk, and lists its changes in `outline`
+ * messages. A sender that has no space to hold the operations sends chunks before the outline's last message.
+ * outline, packed: 1 if it is the last message, else 0 | for each change in key order: action | key
+ *   action  0 add, 1 replace, 2 delete
+ * It lists the deleted keys of a plain keyspace. For a directory it lists all changed records, and the short keys of the
+ * added pieces and pages.
+ * A question asks which files the receiver has, and gets one answer. Both travel in `root_patch` messages.
+ * question, packed: 1 if it is the last, else 0 | bytes of padding | padding | for each path: the key of its record |
+ *   0 for an absent path, or 1 and a fingerprint of 8 bytes
+ * answer, packed: for each path one byte, which is 1 if the receiver agrees
+ * A fingerprint is the start of the SHA-256 of the record; for a file, of the record from its depth on.
+ */
+struct  Streamdiff__V1__PullRequest
+{
+  ProtobufCMessage base;
+  protobuf_c_boolean wants_outline;
+  /*
+   * the sender may send patches that start at Hello.root, instead of comparing
+   */
+  protobuf_c_boolean takes_patches;
+  /*
+   * the sender ends the call behind is_last_chunk, without waiting for the SealResult. A
+   */
+  protobuf_c_boolean single_round;
+  /*
+   * receiver whose root then differs calls again
+   */
+  /*
+   * patches may have dense frames. In a pull, the sender may also send empty `root_patch`
+   */
+  protobuf_c_boolean takes_dense_frames;
+  /*
+   * messages before its Hello, while it encodes a patch
+   */
+  /*
+   * patches may have files of over 2^20 pieces
+   */
+  protobuf_c_boolean takes_long_lists;
+  /*
+   * see PullResponse.partial. The sender may also time a question that is all padding
+   */
+  protobuf_c_boolean takes_partial_patches;
+  /*
+   * the sender may ask about files before its Hello
+   */
+  protobuf_c_boolean answers_questions;
+  /*
+   * of the entire keyspace, at the receiver's last complete pull; 32 bytes or none
+   */
+  ProtobufCBinaryData last_root;
+  /*
+   * the receiver has exactly what that pull left, and excludes the same paths
+   */
+  protobuf_c_boolean intact;
+  /*
+   * the receiver has these patches up to this offset
+   */
+  Streamdiff__V1__PatchPosition *received;
+  /*
+   * why the receiver takes no patches in this call, as PullResponse.fallback
+   */
+  char *fallback;
+  /*
+   * patches may have word frames
+   */
+  protobuf_c_boolean takes_word_frames;
+  /*
+   * patches may have deflate frames
+   */
+  protobuf_c_boolean takes_deflate_frames;
+  /*
+   * patches may hold and repeat pieces
+   */
+  protobuf_c_boolean takes_held_pieces;
+  /*
+   * no person waits for this pull, so it prefers a late patch to a comparison
+   */
+  protobuf_c_boolean follows;
+};
+#define STREAMDIFF__V1__PULL_REQUEST__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__pull_request__descriptor) \
+    , 0, 0, 0, 0, 0, 0, 0, {0,NULL}, 0, NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0 }
+
+
+/*
+ * If `patch_sizes` is not empty, the patches follow in `root_patch` messages, and the call ends behind them. Each message
+ * is: CRC-32C of the rest u32 LE | the next bytes of one patch. A receiver that cannot use them calls again without
+ * `takes_patches`.
+ */
+struct  Streamdiff__V1__PullResponse
+{
+  ProtobufCMessage base;
+  /*
+   * the keyspace was created by `push --archive`
+   */
+  protobuf_c_boolean archive;
+  size_t n_patch_sizes;
+  uint64_t *patch_sizes;
+  /*
+   * the receiver ignores the roots in the patches' headers. If the result is not Hello.root,
+   */
+  protobuf_c_boolean partial;
+  /*
+   * it calls again and compares
+   */
+  /*
+   * the bytes before it do not follow; at most PullRequest.received
+   */
+  Streamdiff__V1__PatchPosition *start;
+  /*
+   * of the entire keyspace, if Hello.root is that of a part
+   */
+  ProtobufCBinaryData complete_root;
+  /*
+   * why patches are missing or partial: a `reason` of the metric patch_fallbacks
+   */
+  char *fallback;
+};
+#define STREAMDIFF__V1__PULL_RESPONSE__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__pull_response__descriptor) \
+    , 0, 0,NULL, 0, NULL, {0,NULL}, (char *)protobuf_c_empty_string }
+
+
+struct  Streamdiff__V1__PatchPosition
+{
+  ProtobufCMessage base;
+  /*
+   * 32 bytes that identify the bytes of all patches of a response
+   */
+  ProtobufCBinaryData patches;
+  uint64_t offset;
+};
+#define STREAMDIFF__V1__PATCH_POSITION__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__patch_position__descriptor) \
+    , {0,NULL}, 0 }
+
+
+struct  Streamdiff__V1__DeadlineSummary
+{
+  ProtobufCMessage base;
+  /*
+   * of the keyspace NAME@deadlines; 32 bytes
+   */
+  ProtobufCBinaryData root;
+  uint64_t count;
+};
+#define STREAMDIFF__V1__DEADLINE_SUMMARY__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__deadline_summary__descriptor) \
+    , {0,NULL}, 0 }
+
+
+/*
+ * A sender that has the content at `base_root` may replace its first comparison by one patch from there to Hello.root. After
+ * Hello.takes_patch it sends the patch in `root_patch` messages, as under PullResponse; the patch's last frame ends it.
+ * The receiver checks the resulting root, plans and applies the operations of that round itself, acknowledges them, and
+ * sends the SealResult. Further rounds compare. The sender's next chunk follows SealResult.last_sequence, and its next
+ * operation the last acknowledged one.
+ * A receiver that cannot use the patch changes nothing, and sends one `root_patch` message with the reason in UTF-8. The
+ * sender then compares. It may also begin to compare in place of the patch's last frame.
+ * With `may_be_partial`, a directory that is at another root, or is a resumed draft, accepts the offer too. The sender then
+ * asks questions, as under PullRequest, up to one that is marked as the last. Its patch leaves out the paths at which the
+ * receiver has something else, and the next round compares them.
+ * With `may_use_version`, a receiver that has earlier versions may say Hello.retains_base. It then also agrees with a question
+ * if one of those has, or lacks, the file as it is named, and decodes the patch as if its content did too. A plain keyspace
+ * needs a version with `base_root`, gets one empty question, and decodes the whole patch over that version.
+ */
+struct  Streamdiff__V1__PatchOffer
+{
+  ProtobufCMessage base;
+  /*
+   * 32 bytes
+   */
+  ProtobufCBinaryData base_root;
+  /*
+   * entries that only the receiver has stay: `--no-delete`
+   */
+  protobuf_c_boolean keeps_extra;
+  /*
+   * they stay unless the source needs their names: some files could not be read
+   */
+  protobuf_c_boolean spares_others;
+  /*
+   * the operations expect nothing: `--force`
+   */
+  protobuf_c_boolean overwrites;
+  protobuf_c_boolean may_be_partial;
+  protobuf_c_boolean may_use_version;
+};
+#define STREAMDIFF__V1__PATCH_OFFER__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__patch_offer__descriptor) \
+    , {0,NULL}, 0, 0, 0, 0, 0 }
+
+
 /* Streamdiff__V1__StreamDiffRequest methods */
 void   streamdiff__v1__stream_diff_request__init
                      (Streamdiff__V1__StreamDiffRequest         *message);
@@ -1124,25 +1121,6 @@ Streamdiff__V1__StreamDiffResponse *
 void   streamdiff__v1__stream_diff_response__free_unpacked
                      (Streamdiff__V1__StreamDiffResponse *message,
                       ProtobufCAllocator *allocator);
-/* Streamdiff__V1__ChunkHeader methods */
-void   streamdiff__v1__chunk_header__init
-                     (Streamdiff__V1__ChunkHeader         *message);
-size_t streamdiff__v1__chunk_header__get_packed_size
-                     (const Streamdiff__V1__ChunkHeader   *message);
-size_t streamdiff__v1__chunk_header__pack
-                     (const Streamdiff__V1__ChunkHeader   *message,
-                      uint8_t             *out);
-size_t streamdiff__v1__chunk_header__pack_to_buffer
-                     (const Streamdiff__V1__ChunkHeader   *message,
-                      ProtobufCBuffer     *buffer);
-Streamdiff__V1__ChunkHeader *
-       streamdiff__v1__chunk_header__unpack
-                     (ProtobufCAllocator  *allocator,
-                      size_t               len,
-                      const uint8_t       *data);
-void   streamdiff__v1__chunk_header__free_unpacked
-                     (Streamdiff__V1__ChunkHeader *message,
-                      ProtobufCAllocator *allocator);
 /* Streamdiff__V1__Hello methods */
 void   streamdiff__v1__hello__init
                      (Streamdiff__V1__Hello         *message);
@@ -1162,100 +1140,100 @@ Streamdiff__V1__Hello *
 void   streamdiff__v1__hello__free_unpacked
                      (Streamdiff__V1__Hello *message,
                       ProtobufCAllocator *allocator);
-/* Streamdiff__V1__PatchOffer methods */
-void   streamdiff__v1__patch_offer__init
-                     (Streamdiff__V1__PatchOffer         *message);
-size_t streamdiff__v1__patch_offer__get_packed_size
-                     (const Streamdiff__V1__PatchOffer   *message);
-size_t streamdiff__v1__patch_offer__pack
-                     (const Streamdiff__V1__PatchOffer   *message,
+/* Streamdiff__V1__ChunkHeader methods */
+void   streamdiff__v1__chunk_header__init
+                     (Streamdiff__V1__ChunkHeader         *message);
+size_t streamdiff__v1__chunk_header__get_packed_size
+                     (const Streamdiff__V1__ChunkHeader   *message);
+size_t streamdiff__v1__chunk_header__pack
+                     (const Streamdiff__V1__ChunkHeader   *message,
                       uint8_t             *out);
-size_t streamdiff__v1__patch_offer__pack_to_buffer
-                     (const Streamdiff__V1__PatchOffer   *message,
+size_t streamdiff__v1__chunk_header__pack_to_buffer
+                     (const Streamdiff__V1__ChunkHeader   *message,
                       ProtobufCBuffer     *buffer);
-Streamdiff__V1__PatchOffer *
-       streamdiff__v1__patch_offer__unpack
+Streamdiff__V1__ChunkHeader *
+       streamdiff__v1__chunk_header__unpack
                      (ProtobufCAllocator  *allocator,
                       size_t               len,
                       const uint8_t       *data);
-void   streamdiff__v1__patch_offer__free_unpacked
-                     (Streamdiff__V1__PatchOffer *message,
+void   streamdiff__v1__chunk_header__free_unpacked
+                     (Streamdiff__V1__ChunkHeader *message,
                       ProtobufCAllocator *allocator);
-/* Streamdiff__V1__DeadlineSummary methods */
-void   streamdiff__v1__deadline_summary__init
-                     (Streamdiff__V1__DeadlineSummary         *message);
-size_t streamdiff__v1__deadline_summary__get_packed_size
-                     (const Streamdiff__V1__DeadlineSummary   *message);
-size_t streamdiff__v1__deadline_summary__pack
-                     (const Streamdiff__V1__DeadlineSummary   *message,
+/* Streamdiff__V1__Ack methods */
+void   streamdiff__v1__ack__init
+                     (Streamdiff__V1__Ack         *message);
+size_t streamdiff__v1__ack__get_packed_size
+                     (const Streamdiff__V1__Ack   *message);
+size_t streamdiff__v1__ack__pack
+                     (const Streamdiff__V1__Ack   *message,
                       uint8_t             *out);
-size_t streamdiff__v1__deadline_summary__pack_to_buffer
-                     (const Streamdiff__V1__DeadlineSummary   *message,
+size_t streamdiff__v1__ack__pack_to_buffer
+                     (const Streamdiff__V1__Ack   *message,
                       ProtobufCBuffer     *buffer);
-Streamdiff__V1__DeadlineSummary *
-       streamdiff__v1__deadline_summary__unpack
+Streamdiff__V1__Ack *
+       streamdiff__v1__ack__unpack
                      (ProtobufCAllocator  *allocator,
                       size_t               len,
                       const uint8_t       *data);
-void   streamdiff__v1__deadline_summary__free_unpacked
-                     (Streamdiff__V1__DeadlineSummary *message,
+void   streamdiff__v1__ack__free_unpacked
+                     (Streamdiff__V1__Ack *message,
                       ProtobufCAllocator *allocator);
-/* Streamdiff__V1__PullRequest methods */
-void   streamdiff__v1__pull_request__init
-                     (Streamdiff__V1__PullRequest         *message);
-size_t streamdiff__v1__pull_request__get_packed_size
-                     (const Streamdiff__V1__PullRequest   *message);
-size_t streamdiff__v1__pull_request__pack
-                     (const Streamdiff__V1__PullRequest   *message,
+/* Streamdiff__V1__SealResult methods */
+void   streamdiff__v1__seal_result__init
+                     (Streamdiff__V1__SealResult         *message);
+size_t streamdiff__v1__seal_result__get_packed_size
+                     (const Streamdiff__V1__SealResult   *message);
+size_t streamdiff__v1__seal_result__pack
+                     (const Streamdiff__V1__SealResult   *message,
                       uint8_t             *out);
-size_t streamdiff__v1__pull_request__pack_to_buffer
-                     (const Streamdiff__V1__PullRequest   *message,
+size_t streamdiff__v1__seal_result__pack_to_buffer
+                     (const Streamdiff__V1__SealResult   *message,
                       ProtobufCBuffer     *buffer);
-Streamdiff__V1__PullRequest *
-       streamdiff__v1__pull_request__unpack
+Streamdiff__V1__SealResult *
+       streamdiff__v1__seal_result__unpack
                      (ProtobufCAllocator  *allocator,
                       size_t               len,
                       const uint8_t       *data);
-void   streamdiff__v1__pull_request__free_unpacked
-                     (Streamdiff__V1__PullRequest *message,
+void   streamdiff__v1__seal_result__free_unpacked
+                     (Streamdiff__V1__SealResult *message,
                       ProtobufCAllocator *allocator);
-/* Streamdiff__V1__PatchPosition methods */
-void   streamdiff__v1__patch_position__init
-                     (Streamdiff__V1__PatchPosition         *message);
-size_t streamdiff__v1__patch_position__get_packed_size
-                     (const Streamdiff__V1__PatchPosition   *message);
-size_t streamdiff__v1__patch_position__pack
-                     (const Streamdiff__V1__PatchPosition   *message,
+/* Streamdiff__V1__AdaptationHint methods */
+void   streamdiff__v1__adaptation_hint__init
+                     (Streamdiff__V1__AdaptationHint         *message);
+size_t streamdiff__v1__adaptation_hint__get_packed_size
+                     (const Streamdiff__V1__AdaptationHint   *message);
+size_t streamdiff__v1__adaptation_hint__pack
+                     (const Streamdiff__V1__AdaptationHint   *message,
                       uint8_t             *out);
-size_t streamdiff__v1__patch_position__pack_to_buffer
-                     (const Streamdiff__V1__PatchPosition   *message,
+size_t streamdiff__v1__adaptation_hint__pack_to_buffer
+                     (const Streamdiff__V1__AdaptationHint   *message,
                       ProtobufCBuffer     *buffer);
-Streamdiff__V1__PatchPosition *
-       streamdiff__v1__patch_position__unpack
+Streamdiff__V1__AdaptationHint *
+       streamdiff__v1__adaptation_hint__unpack
                      (ProtobufCAllocator  *allocator,
                       size_t               len,
                       const uint8_t       *data);
-void   streamdiff__v1__patch_position__free_unpacked
-                     (Streamdiff__V1__PatchPosition *message,
+void   streamdiff__v1__adaptation_hint__free_unpacked
+                     (Streamdiff__V1__AdaptationHint *message,
                       ProtobufCAllocator *allocator);
-/* Streamdiff__V1__PullResponse methods */
-void   streamdiff__v1__pull_response__init
-                     (Streamdiff__V1__PullResponse         *message);
-size_t streamdiff__v1__pull_response__get_packed_size
-                     (const Streamdiff__V1__PullResponse   *message);
-size_t streamdiff__v1__pull_response__pack
-                     (const Streamdiff__V1__PullResponse   *message,
+/* Streamdiff__V1__AdaptationReport methods */
+void   streamdiff__v1__adaptation_report__init
+                     (Streamdiff__V1__AdaptationReport         *message);
+size_t streamdiff__v1__adaptation_report__get_packed_size
+                     (const Streamdiff__V1__AdaptationReport   *message);
+size_t streamdiff__v1__adaptation_report__pack
+                     (const Streamdiff__V1__AdaptationReport   *message,
                       uint8_t             *out);
-size_t streamdiff__v1__pull_response__pack_to_buffer
-                     (const Streamdiff__V1__PullResponse   *message,
+size_t streamdiff__v1__adaptation_report__pack_to_buffer
+                     (const Streamdiff__V1__AdaptationReport   *message,
                       ProtobufCBuffer     *buffer);
-Streamdiff__V1__PullResponse *
-       streamdiff__v1__pull_response__unpack
+Streamdiff__V1__AdaptationReport *
+       streamdiff__v1__adaptation_report__unpack
                      (ProtobufCAllocator  *allocator,
                       size_t               len,
                       const uint8_t       *data);
-void   streamdiff__v1__pull_response__free_unpacked
-                     (Streamdiff__V1__PullResponse *message,
+void   streamdiff__v1__adaptation_report__free_unpacked
+                     (Streamdiff__V1__AdaptationReport *message,
                       ProtobufCAllocator *allocator);
 /* Streamdiff__V1__PublishRequest methods */
 void   streamdiff__v1__publish_request__init
@@ -1352,81 +1330,100 @@ Streamdiff__V1__KeyDigest *
 void   streamdiff__v1__key_digest__free_unpacked
                      (Streamdiff__V1__KeyDigest *message,
                       ProtobufCAllocator *allocator);
-/* Streamdiff__V1__Ack methods */
-void   streamdiff__v1__ack__init
-                     (Streamdiff__V1__Ack         *message);
-size_t streamdiff__v1__ack__get_packed_size
-                     (const Streamdiff__V1__Ack   *message);
-size_t streamdiff__v1__ack__pack
-                     (const Streamdiff__V1__Ack   *message,
+/* Streamdiff__V1__PullRequest methods */
+void   streamdiff__v1__pull_request__init
+                     (Streamdiff__V1__PullRequest         *message);
+size_t streamdiff__v1__pull_request__get_packed_size
+                     (const Streamdiff__V1__PullRequest   *message);
+size_t streamdiff__v1__pull_request__pack
+                     (const Streamdiff__V1__PullRequest   *message,
                       uint8_t             *out);
-size_t streamdiff__v1__ack__pack_to_buffer
-                     (const Streamdiff__V1__Ack   *message,
+size_t streamdiff__v1__pull_request__pack_to_buffer
+                     (const Streamdiff__V1__PullRequest   *message,
                       ProtobufCBuffer     *buffer);
-Streamdiff__V1__Ack *
-       streamdiff__v1__ack__unpack
+Streamdiff__V1__PullRequest *
+       streamdiff__v1__pull_request__unpack
                      (ProtobufCAllocator  *allocator,
                       size_t               len,
                       const uint8_t       *data);
-void   streamdiff__v1__ack__free_unpacked
-                     (Streamdiff__V1__Ack *message,
+void   streamdiff__v1__pull_request__free_unpacked
+                     (Streamdiff__V1__PullRequest *message,
                       ProtobufCAllocator *allocator);
-/* Streamdiff__V1__SealResult methods */
-void   streamdiff__v1__seal_result__init
-                     (Streamdiff__V1__SealResult         *message);
-size_t streamdiff__v1__seal_result__get_packed_size
-                     (const Streamdiff__V1__SealResult   *message);
-size_t streamdiff__v1__seal_result__pack
-                     (const Streamdiff__V1__SealResult   *message,
+/* Streamdiff__V1__PullResponse methods */
+void   streamdiff__v1__pull_response__init
+                     (Streamdiff__V1__PullResponse         *message);
+size_t streamdiff__v1__pull_response__get_packed_size
+                     (const Streamdiff__V1__PullResponse   *message);
+size_t streamdiff__v1__pull_response__pack
+                     (const Streamdiff__V1__PullResponse   *message,
                       uint8_t             *out);
-size_t streamdiff__v1__seal_result__pack_to_buffer
-                     (const Streamdiff__V1__SealResult   *message,
+size_t streamdiff__v1__pull_response__pack_to_buffer
+                     (const Streamdiff__V1__PullResponse   *message,
                       ProtobufCBuffer     *buffer);
-Streamdiff__V1__SealResult *
-       streamdiff__v1__seal_result__unpack
+Streamdiff__V1__PullResponse *
+       streamdiff__v1__pull_response__unpack
                      (ProtobufCAllocator  *allocator,
                       size_t               len,
                       const uint8_t       *data);
-void   streamdiff__v1__seal_result__free_unpacked
-                     (Streamdiff__V1__SealResult *message,
+void   streamdiff__v1__pull_response__free_unpacked
+                     (Streamdiff__V1__PullResponse *message,
                       ProtobufCAllocator *allocator);
-/* Streamdiff__V1__AdaptationHint methods */
-void   streamdiff__v1__adaptation_hint__init
-                     (Streamdiff__V1__AdaptationHint         *message);
-size_t streamdiff__v1__adaptation_hint__get_packed_size
-                     (const Streamdiff__V1__AdaptationHint   *message);
-size_t streamdiff__v1__adaptation_hint__pack
-                     (const Streamdiff__V1__AdaptationHint   *message,
+/* Streamdiff__V1__PatchPosition methods */
+void   streamdiff__v1__patch_position__init
+                     (Streamdiff__V1__PatchPosition         *message);
+size_t streamdiff__v1__patch_position__get_packed_size
+                     (const Streamdiff__V1__PatchPosition   *message);
+size_t streamdiff__v1__patch_position__pack
+                     (const Streamdiff__V1__PatchPosition   *message,
                       uint8_t             *out);
-size_t streamdiff__v1__adaptation_hint__pack_to_buffer
-                     (const Streamdiff__V1__AdaptationHint   *message,
+size_t streamdiff__v1__patch_position__pack_to_buffer
+                     (const Streamdiff__V1__PatchPosition   *message,
                       ProtobufCBuffer     *buffer);
-Streamdiff__V1__AdaptationHint *
-       streamdiff__v1__adaptation_hint__unpack
+Streamdiff__V1__PatchPosition *
+       streamdiff__v1__patch_position__unpack
                      (ProtobufCAllocator  *allocator,
                       size_t               len,
                       const uint8_t       *data);
-void   streamdiff__v1__adaptation_hint__free_unpacked
-                     (Streamdiff__V1__AdaptationHint *message,
+void   streamdiff__v1__patch_position__free_unpacked
+                     (Streamdiff__V1__PatchPosition *message,
                       ProtobufCAllocator *allocator);
-/* Streamdiff__V1__AdaptationReport methods */
-void   streamdiff__v1__adaptation_report__init
-                     (Streamdiff__V1__AdaptationReport         *message);
-size_t streamdiff__v1__adaptation_report__get_packed_size
-                     (const Streamdiff__V1__AdaptationReport   *message);
-size_t streamdiff__v1__adaptation_report__pack
-                     (const Streamdiff__V1__AdaptationReport   *message,
+/* Streamdiff__V1__DeadlineSummary methods */
+void   streamdiff__v1__deadline_summary__init
+                     (Streamdiff__V1__DeadlineSummary         *message);
+size_t streamdiff__v1__deadline_summary__get_packed_size
+                     (const Streamdiff__V1__DeadlineSummary   *message);
+size_t streamdiff__v1__deadline_summary__pack
+                     (const Streamdiff__V1__DeadlineSummary   *message,
                       uint8_t             *out);
-size_t streamdiff__v1__adaptation_report__pack_to_buffer
-                     (const Streamdiff__V1__AdaptationReport   *message,
+size_t streamdiff__v1__deadline_summary__pack_to_buffer
+                     (const Streamdiff__V1__DeadlineSummary   *message,
                       ProtobufCBuffer     *buffer);
-Streamdiff__V1__AdaptationReport *
-       streamdiff__v1__adaptation_report__unpack
+Streamdiff__V1__DeadlineSummary *
+       streamdiff__v1__deadline_summary__unpack
                      (ProtobufCAllocator  *allocator,
                       size_t               len,
                       const uint8_t       *data);
-void   streamdiff__v1__adaptation_report__free_unpacked
-                     (Streamdiff__V1__AdaptationReport *message,
+void   streamdiff__v1__deadline_summary__free_unpacked
+                     (Streamdiff__V1__DeadlineSummary *message,
+                      ProtobufCAllocator *allocator);
+/* Streamdiff__V1__PatchOffer methods */
+void   streamdiff__v1__patch_offer__init
+                     (Streamdiff__V1__PatchOffer         *message);
+size_t streamdiff__v1__patch_offer__get_packed_size
+                     (const Streamdiff__V1__PatchOffer   *message);
+size_t streamdiff__v1__patch_offer__pack
+                     (const Streamdiff__V1__PatchOffer   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__patch_offer__pack_to_buffer
+                     (const Streamdiff__V1__PatchOffer   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__PatchOffer *
+       streamdiff__v1__patch_offer__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__patch_offer__free_unpacked
+                     (Streamdiff__V1__PatchOffer *message,
                       ProtobufCAllocator *allocator);
 /* --- per-message closures --- */
 
@@ -1436,26 +1433,23 @@ typedef void (*Streamdiff__V1__StreamDiffRequest_Closure)
 typedef void (*Streamdiff__V1__StreamDiffResponse_Closure)
                  (const Streamdiff__V1__StreamDiffResponse *message,
                   void *closure_data);
-typedef void (*Streamdiff__V1__ChunkHeader_Closure)
-                 (const Streamdiff__V1__ChunkHeader *message,
-                  void *closure_data);
 typedef void (*Streamdiff__V1__Hello_Closure)
                  (const Streamdiff__V1__Hello *message,
                   void *closure_data);
-typedef void (*Streamdiff__V1__PatchOffer_Closure)
-                 (const Streamdiff__V1__PatchOffer *message,
+typedef void (*Streamdiff__V1__ChunkHeader_Closure)
+                 (const Streamdiff__V1__ChunkHeader *message,
                   void *closure_data);
-typedef void (*Streamdiff__V1__DeadlineSummary_Closure)
-                 (const Streamdiff__V1__DeadlineSummary *message,
+typedef void (*Streamdiff__V1__Ack_Closure)
+                 (const Streamdiff__V1__Ack *message,
                   void *closure_data);
-typedef void (*Streamdiff__V1__PullRequest_Closure)
-                 (const Streamdiff__V1__PullRequest *message,
+typedef void (*Streamdiff__V1__SealResult_Closure)
+                 (const Streamdiff__V1__SealResult *message,
                   void *closure_data);
-typedef void (*Streamdiff__V1__PatchPosition_Closure)
-                 (const Streamdiff__V1__PatchPosition *message,
+typedef void (*Streamdiff__V1__AdaptationHint_Closure)
+                 (const Streamdiff__V1__AdaptationHint *message,
                   void *closure_data);
-typedef void (*Streamdiff__V1__PullResponse_Closure)
-                 (const Streamdiff__V1__PullResponse *message,
+typedef void (*Streamdiff__V1__AdaptationReport_Closure)
+                 (const Streamdiff__V1__AdaptationReport *message,
                   void *closure_data);
 typedef void (*Streamdiff__V1__PublishRequest_Closure)
                  (const Streamdiff__V1__PublishRequest *message,
@@ -1472,17 +1466,20 @@ typedef void (*Streamdiff__V1__Frontier_Closure)
 typedef void (*Streamdiff__V1__KeyDigest_Closure)
                  (const Streamdiff__V1__KeyDigest *message,
                   void *closure_data);
-typedef void (*Streamdiff__V1__Ack_Closure)
-                 (const Streamdiff__V1__Ack *message,
+typedef void (*Streamdiff__V1__PullRequest_Closure)
+                 (const Streamdiff__V1__PullRequest *message,
                   void *closure_data);
-typedef void (*Streamdiff__V1__SealResult_Closure)
-                 (const Streamdiff__V1__SealResult *message,
+typedef void (*Streamdiff__V1__PullResponse_Closure)
+                 (const Streamdiff__V1__PullResponse *message,
                   void *closure_data);
-typedef void (*Streamdiff__V1__AdaptationHint_Closure)
-                 (const Streamdiff__V1__AdaptationHint *message,
+typedef void (*Streamdiff__V1__PatchPosition_Closure)
+                 (const Streamdiff__V1__PatchPosition *message,
                   void *closure_data);
-typedef void (*Streamdiff__V1__AdaptationReport_Closure)
-                 (const Streamdiff__V1__AdaptationReport *message,
+typedef void (*Streamdiff__V1__DeadlineSummary_Closure)
+                 (const Streamdiff__V1__DeadlineSummary *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__PatchOffer_Closure)
+                 (const Streamdiff__V1__PatchOffer *message,
                   void *closure_data);
 
 /* --- services --- */
@@ -1511,19 +1508,18 @@ void streamdiff__v1__stream_diff__sync(ProtobufCService *service,
 
 /* --- descriptors --- */
 
-extern const ProtobufCEnumDescriptor    streamdiff__v1__codec__descriptor;
 extern const ProtobufCEnumDescriptor    streamdiff__v1__role__descriptor;
-extern const ProtobufCEnumDescriptor    streamdiff__v1__push_state__descriptor;
+extern const ProtobufCEnumDescriptor    streamdiff__v1__codec__descriptor;
 extern const ProtobufCEnumDescriptor    streamdiff__v1__draft_start__descriptor;
+extern const ProtobufCEnumDescriptor    streamdiff__v1__push_state__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__stream_diff_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__stream_diff_response__descriptor;
-extern const ProtobufCMessageDescriptor streamdiff__v1__chunk_header__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor;
-extern const ProtobufCMessageDescriptor streamdiff__v1__patch_offer__descriptor;
-extern const ProtobufCMessageDescriptor streamdiff__v1__deadline_summary__descriptor;
-extern const ProtobufCMessageDescriptor streamdiff__v1__pull_request__descriptor;
-extern const ProtobufCMessageDescriptor streamdiff__v1__patch_position__descriptor;
-extern const ProtobufCMessageDescriptor streamdiff__v1__pull_response__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__chunk_header__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__ack__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__seal_result__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__adaptation_hint__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__adaptation_report__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__publish_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__published_version__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__expand__descriptor;
@@ -1531,10 +1527,11 @@ extern const ProtobufCEnumDescriptor    streamdiff__v1__expand__mode__descriptor
 extern const ProtobufCEnumDescriptor    streamdiff__v1__expand__key_format__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__frontier__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__key_digest__descriptor;
-extern const ProtobufCMessageDescriptor streamdiff__v1__ack__descriptor;
-extern const ProtobufCMessageDescriptor streamdiff__v1__seal_result__descriptor;
-extern const ProtobufCMessageDescriptor streamdiff__v1__adaptation_hint__descriptor;
-extern const ProtobufCMessageDescriptor streamdiff__v1__adaptation_report__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__pull_request__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__pull_response__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__patch_position__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__deadline_summary__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__patch_offer__descriptor;
 extern const ProtobufCServiceDescriptor streamdiff__v1__stream_diff__descriptor;
 
 PROTOBUF_C__END_DECLS
