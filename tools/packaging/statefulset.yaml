@@ -1,4 +1,4 @@
-# A group of three. Kubernetes.md in the manual explains the secret, how to replace a volume and how to add members.
+# A group of three. "Run on Kubernetes" in the manual explains the secret, and how to replace a volume or add members.
 apiVersion: v1
 kind: Service
 metadata:

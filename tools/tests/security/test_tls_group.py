@@ -11,12 +11,14 @@ import subprocess
 from altered_state import Alteration
 from certificates import Authority, replace_file
 from load import Load
+from manual_pages import MANUAL, section
 from replica_group import Group
-from streamdiff_tools import BINARY, ROOT, Server, free_port, run, wait_until
+from streamdiff_tools import BINARY, Server, free_port, run, wait_until
 
 
 def test_the_manual_starts_a_group_that_survives_its_leader(tmp_path):
-    page = (ROOT / "Sources/streamdiff/CommandLine.docc/Security.md").read_text()
+    page = (MANUAL / "Security.md").read_text()
+    page = section(page, "Start a group with TLS") + section(page, "Connect with other clients")
     ports = {f":740{number}": f":{free_port()}" for number in (1, 2, 3)}
     page = re.sub(r":740[123]", lambda match: ports[match[0]], page)
     certificates, servers, client, curl = re.findall(r"```sh\n(.*?)```", page, re.DOTALL)
@@ -38,7 +40,7 @@ def test_the_manual_starts_a_group_that_survives_its_leader(tmp_path):
     with shell:
         try:
             enter(certificates + servers)
-            wait_until(lambda: output.read_text().count("ready listen=") == 3, 60, "three servers", pause=0.02)
+            wait_until(lambda: enter("cat ?.log || true").count("ready listen=") == 3, 60, "three servers", pause=0.02)
             assert "hello" in enter(client)
             wait_until(lambda: "grpc-status: 0" in enter(curl), 30, "curl's health check", pause=0.1)
             leader = wait_until(lambda: json.loads(enter("streamdiff status --json"))["leader"], 60, "a leader")
