@@ -1,74 +1,28 @@
-"""Runs the tutorial, the guides and the README's example, and compares the output that they show.
+"""Runs the commands of the manual and the README, and compares the output that they show.
 
 One Bash runs a page's `sh` blocks unchanged and in order, in network and PID namespaces of its own. Every command must
-succeed, so a page shows a failure as `COMMAND || echo "exit code $?"`. A `text` block is all that the `sh` block before
-it prints; without one, the output is not compared. These parts of a `text` block may differ from the real output:
-
-- `…` on a line of its own stands for any lines, and elsewhere for any text within its line;
-- a date, a duration, a rate or a hexadecimal id stands for any other;
-- a size is an upper bound, with a margin for headers and retries: a slow machine compresses more, and so sends less;
-- spaces stand for any number of spaces, because tables adjust their columns;
-- what `INCIDENTAL` matches, such as a progress message, may be present or not.
+succeed, so a page shows a failure as `COMMAND || echo "exit code $?"`. `page_examples` describes the wildcards in
+a page's output, and the comments that direct this test.
 """
 
 import os
 import re
 import subprocess
 import sys
-from dataclasses import dataclass
 
 import pytest
 
 from generated_weights import fine_tuned, numbers
 from local_files import write_tree
 from manual_pages import MANUAL, section
+from page_examples import Step, matches, steps_of
 from streamdiff_tools import BINARY, ROOT
 
-GUIDES = re.findall(r"\]\((\w+\.md)\)", section((MANUAL / "CommandLine.md").read_text(), "Guides"))
-EXAMPLES = {name: (MANUAL / name).read_text() for name in ["Tutorial.md", *GUIDES]}
-EXAMPLES["README.md"] = section((ROOT / "README.md").read_text(), "Example")
-# `tools/package-check PACKAGE systemd` runs this section, which needs root and systemd.
-PRODUCTION = section(EXAMPLES["ShipToFleet.md"], "On real machines")
-EXAMPLES["ShipToFleet.md"] = EXAMPLES["ShipToFleet.md"].replace(PRODUCTION, "")
+PAGES = {path.name: path.read_text() for path in [ROOT / "README.md", *sorted(MANUAL.glob("*.md"))]}
+GUIDES = [name for name, page in PAGES.items() if re.search(r"(?<!-->)\n *```sh\n", page)]
 
 # When the shell ends, the kernel ends every other process in its PID namespace.
 ISOLATED = ["unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child"]
-
-INCIDENTAL = [
-    r"^(streamdiff: )?waiting: .*\n",
-    r"^streamdiff: .*; trying again\n",
-    r"^warning: the list may be incomplete: the server started .*\n",
-    r"^bash: line \d+: +\d+ (Killed|Terminated) .*\n",
-    r"^[\d.]+ \w?B as [\d.]+ \w?B, .*\)\n",
-    r", reused [\d.]+ \w?B",
-]
-UNITS = {"B": 1, "kB": 1e3, "MB": 1e6, "GB": 1e9}
-SIZE = re.compile(rf"\b([\d.]+) ({'|'.join(UNITS)})\b")
-VARYING = {
-    "DATE": r"\d{4}-\d\d-\d\dT[\d:.]+Z",
-    "RATE": rf"{SIZE.pattern}/s",
-    "DURATION": r"\b[\d.]+ (ms|s|min)\b",
-    "ID": r"\b[0-9a-f]{8,}\b",
-    " ": r" +",
-}
-
-
-@dataclass
-class Step:
-    commands: str
-    shown: str | None = None
-
-
-def steps_of(page):
-    steps = []
-    for language, content in re.findall(r"^```(\w*)\n(.*?)^```$", page, flags=re.DOTALL | re.MULTILINE):
-        assert language in ("sh", "text", "nginx"), f"this block would not be tested:\n{content}"
-        if language == "sh":
-            steps.append(Step(content))
-        elif language == "text":
-            assert steps and steps[-1].shown is None, f"this output has no commands:\n{content}"
-            steps[-1].shown = content
-    return steps
 
 
 def fill_model_cache(work):
@@ -88,7 +42,9 @@ def run_steps(steps, work):
     """Returns what each step has printed."""
     (work / "bin").mkdir()
     (work / "bin/streamdiff").symlink_to(BINARY.resolve())
-    (work / "bin/python3").symlink_to(sys.executable)
+    # A link would leave the virtual environment, which has grpcio.
+    (work / "bin/python3").write_text(f'#!/bin/sh\nexec "{sys.executable}" -B "$@"\n')
+    (work / "bin/python3").chmod(0o755)
     if any("hf download" in step.commands for step in steps):
         fill_model_cache(work)
     logs = [work / f"step-{number}.log" for number in range(len(steps))]
@@ -96,10 +52,10 @@ def run_steps(steps, work):
     script += "".join(f"exec > '{log}' 2>&1\n{step.commands}" for step, log in zip(steps, logs, strict=True))
     script += 'test -z "$(jobs -r)" || { echo "The page leaves these running:"; jobs -r; exit 1; }\n'
     environment = {"PATH": f"{work}/bin:{os.environ['PATH']}", "HOME": work, "TMPDIR": work, "LC_ALL": "C.UTF-8"}
-    environment["STREAMDIFF_LOG_PREFILL"] = "off"
+    environment |= {"STREAMDIFF_LOG_PREFILL": "off", "STREAMDIFF_SOURCE": ROOT}
     command = [*ISOLATED, "bash", "-c", script]
     try:
-        code = subprocess.run(command, cwd=work, env=environment, stdin=subprocess.DEVNULL, timeout=180).returncode
+        code = subprocess.run(command, cwd=work, env=environment, stdin=subprocess.DEVNULL, timeout=300).returncode
     except subprocess.TimeoutExpired:
         code = "a timeout"
     printed = [log.read_text() for log in logs if log.exists()]
@@ -108,33 +64,11 @@ def run_steps(steps, work):
     return printed
 
 
-def normalized(output):
-    output = re.sub("|".join(INCIDENTAL), "", output, flags=re.MULTILINE)
-    for name, pattern in VARYING.items():
-        output = re.sub(pattern, name, output)
-    return [line.strip() for line in output.splitlines()]
-
-
-def matches(shown, printed):
-    def pattern_of(line):
-        if line == "…":
-            return r"(?:.*\n)*?"
-        return SIZE.pattern.join(re.escape(part).replace("…", ".*?") for part in SIZE.split(line)[::3]) + r"\n"
-
-    lines = normalized(shown)
-    found = re.fullmatch("".join(map(pattern_of, lines)), "".join(f"{line}\n" for line in normalized(printed)))
-    if not found:
-        return False
-    expected = [float(number) * UNITS[unit] for number, unit in SIZE.findall("\n".join(lines))]
-    real = [float(number) * UNITS[unit] for number, unit in zip(found.groups()[::2], found.groups()[1::2], strict=True)]
-    return all(other <= 2 * size + 5000 for size, other in zip(expected, real, strict=True))
-
-
 @pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=[pytest.mark.quick] if name == "Tutorial.md" else []) for name in EXAMPLES]
+    "name", [pytest.param(name, marks=[pytest.mark.quick] if name == "ShipToFleet.md" else []) for name in GUIDES]
 )
 def test_the_commands_work_and_print_what_the_page_shows(name, tmp_path):
-    steps = steps_of(EXAMPLES[name])
+    steps = [step for step in steps_of(PAGES[name]) if step.runs_with_page]
     assert any(step.shown for step in steps), "the page has no commands with output"
     if subprocess.run([*ISOLATED, "true"]).returncode:
         pytest.skip("needs the right to create namespaces")
@@ -148,11 +82,30 @@ def test_the_commands_work_and_print_what_the_page_shows(name, tmp_path):
 
 def test_the_systemd_check_names_every_production_step() -> None:
     check = (ROOT / "tools/packaging/check-systemd").read_text()
-    assert set(re.findall(r'\bstep "([A-Z].*?)"', check)) == set(re.findall(r"\n### (.*)", PRODUCTION))
+    production = section(PAGES["ShipToFleet.md"], "On real machines")
+    assert set(re.findall(r'\bstep "([A-Z].*?)"', check)) == set(re.findall(r"\n### (.*)", production))
 
 
-def test_the_index_lists_guides():
-    assert GUIDES
+@pytest.mark.parametrize("name", PAGES)
+def test_each_block_has_a_test_that_reads_its_page(name):
+    for step in steps_of(PAGES[name]):
+        if step.runner:
+            assert name in (ROOT / step.runner).read_text(), f"{step.runner} does not read the page"
+        elif step.runs_with_page:
+            assert name in GUIDES
+
+
+def test_comments_direct_the_test():
+    page = (
+        "```sh\na\n```\n<!-- test: b -->\n```text\nA\n```\n<!-- run by t -->\n```sh\nc\n```\n1.\n  ```sh\n  d\n  ```\n"
+    )
+    assert steps_of(page) == [Step("a\n", "A\n"), Step("b\n"), Step("c\n", runner="t"), Step("d\n")]
+
+
+@pytest.mark.parametrize("language", ["", "bash", "console", "text"])
+def test_no_block_escapes_unnoticed(language):
+    with pytest.raises(ValueError, match="streamdiff status"):
+        steps_of(f"```{language}\nstreamdiff status\n```\n")
 
 
 @pytest.mark.parametrize(
