@@ -5,6 +5,7 @@ import ctypes
 import pathlib
 import socket
 import subprocess
+import threading
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Self, TypeVar
@@ -36,6 +37,14 @@ class IsolatedNetwork:
     def ip(self, *commands: str) -> None:
         for command in commands:
             self(subprocess.run, ["ip", *command.split()], check=True)
+
+    def bridge(self, subnet: str, others: Sequence["IsolatedNetwork"]) -> None:
+        """Takes address 1 of a subnet such as "10.0.0", and connects the others with the addresses from 2."""
+        self.ip("link add name hub up type bridge", f"address add {subnet}.1/24 dev hub")
+        for number, other in enumerate(others, 2):
+            thread = other(threading.get_native_id)
+            self.ip(f"link add name port{number} up master hub type veth peer name eth0 netns {thread}")
+            other.ip(f"address add {subnet}.{number}/24 dev eth0", "link set eth0 up")
 
     def listen(self, port: int = 0, host: str = "127.0.0.1") -> socket.socket:
         return self(socket.create_server, (host, port))

@@ -6,7 +6,6 @@ import os
 import re
 import shlex
 import subprocess
-import threading
 
 import pytest
 
@@ -74,12 +73,7 @@ class Fleet:
         self.typed = []
         names = ("server", "laptop", "web-1", "web-2", "web-3")
         self.server, self.laptop, *self.machines = (Host(self, name) for name in names)
-        hub = self.server.network
-        hub.ip("link add name hub up type bridge", f"address add {SERVER}/24 dev hub")
-        for number, host in enumerate([self.laptop, *self.machines], 2):
-            thread = host.network(threading.get_native_id)
-            hub.ip(f"link add name {host.name} up master hub type veth peer name eth0 netns {thread}")
-            host.network.ip(f"address add {SUBNET}.{number}/24 dev eth0", "link set eth0 up")
+        self.server.network.bridge(SUBNET, [host.network for host in (self.laptop, *self.machines)])
 
     def publish(self, page, flags="", code=0):
         write_tree(self.laptop.home / "public", {"index.html": page.encode(), "style.css": b"p {}", "js/app.js": b";"})

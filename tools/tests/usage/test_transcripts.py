@@ -1,0 +1,66 @@
+"""Types the `console` blocks of the README and of the first guide, each line on the host that its prompt names.
+
+The lines after a command are its output, with the wildcards of `page_examples`; without them, it is not compared.
+A command that asks for a token gets the one that was printed last.
+"""
+
+import contextlib
+import re
+
+import pytest
+
+from manual_pages import MANUAL
+from page_examples import matches, steps_of
+from private_host import private_host
+from streamdiff_tools import ROOT
+
+PROMPT = re.compile(r"^([\w-]+)\$ +(.*)\n", flags=re.MULTILINE)
+# These addresses exist only in the test's namespaces.
+SUBNET = "10.129.0"
+
+
+@pytest.fixture
+def hosts():
+    with contextlib.ExitStack() as stack:
+        try:
+            started = {
+                name: stack.enter_context(private_host(name, f"{SUBNET}.1 deploy.example.com"))
+                for name in ("server", "laptop", "web-1")
+            }
+        except PermissionError as error:
+            pytest.skip(str(error))
+        hub, *others = (host.network for host in started.values())
+        hub.bridge(SUBNET, others)
+        yield started
+
+
+def transcript_of(page):
+    """The host, the command and the shown output of each line."""
+    blocks = [step.commands for step in steps_of(page) if step.runner and __file__.endswith(step.runner)]
+    before, *parts = PROMPT.split("".join(blocks))
+    assert not before
+    return zip(parts[::3], parts[1::3], parts[2::3], strict=True)
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize("page", [ROOT / "README.md", MANUAL / "FirstRollout.md"], ids=lambda page: page.name)
+def test_the_transcript_leads_to_a_rollback_on_another_host(page, hosts):
+    token = ""
+    deployed = []
+    for host, command, shown in transcript_of(page.read_text()):
+        asks_for_token = re.search(r"streamdiff (login|deploy)", command)
+        done = hosts[host].run(command, paste=token if asks_for_token else "")
+        assert done.returncode == 0, f"{command}\n{done.stdout}"
+        assert not shown or matches(shown, done.stdout), f"{command}\n{shown}--- but it prints:\n{done.stdout}"
+        if printed := re.search(r"sdtoken1\S+\n", done.stdout):
+            token = printed[0]
+        if "--service" in command:
+            # The service has made its first pull before a person can type the next line.
+            waited = hosts["laptop"].run(
+                "streamdiff rollout wait stable --count 1 --login --keyspace site --timeout 2m"
+            )
+            assert waited.returncode == 0, hosts[host].run("cat /var/log/*.service").stdout
+        content = hosts["web-1"].run("cat /srv/site/current/index.html")
+        if content.returncode == 0 and deployed[-1:] != [content.stdout]:
+            deployed.append(content.stdout)
+    assert deployed == ["Spring prices\n", "Summer prices\n", "Spring prices\n"]
