@@ -99,8 +99,8 @@ def test_a_repeated_refresh_keeps_its_answer_through_a_restart(server, modules):
 
 
 def test_the_recipe_of_the_manual_excludes_others_and_gives_rising_tokens(server, tmp_path):
-    page = (ROOT / "Sources/streamdiff/CommandLine.docc/Expiry.md").read_text()
-    (recipe,) = re.findall(r"## A lock\n.*?```sh\n(.*?)```", page, re.DOTALL)
+    page = (ROOT / "Sources/streamdiff/CommandLine.docc/Keys.md").read_text()
+    (recipe,) = re.findall(r"## Hold a lock\n.*?```sh\n(.*?)```", page, re.DOTALL)
     step = '#!/bin/sh\nmkdir inside || echo overlap >> steps\necho "$@" >> steps\nrmdir inside\n'
     for name in ("first-step", "second-step"):
         (tmp_path / name).write_text(step)
