@@ -9,6 +9,8 @@ import subprocess
 import pytest
 
 from background_command import BackgroundCommand
+from manual_pages import MANUAL
+from page_examples import steps_of
 from streamdiff_tools import ROOT, freeze, run, run_json, wait_until
 
 GAP = "has a gap"
@@ -409,3 +411,12 @@ def test_a_link_to_the_database_is_resolved_once(writer, server, tmp_path):
         link.symlink_to(tmp_path / "older")
         writer("put 0001 second", "write", "flush")
         await_equal(push, writer, server)
+
+
+def test_the_example_of_the_manual_copies_a_running_database(writer, server):
+    writer.start()
+    writer.fill(10)
+    (example,) = [step for step in steps_of((MANUAL / "MoveFromEtcd.md").read_text()) if "rocksdb:" in step.commands]
+    for command in example.commands.replace("rocksdb:/var/lib/app/db", writer.source).splitlines():
+        run(*command.split()[1:], server=server)
+    assert scan(server, "--keyspace", "app") == writer.content
