@@ -9,7 +9,19 @@ from pathlib import Path
 from typing import NamedTuple
 
 from lab import Lab, served
-from real_artifacts import debian_root, fat_jar, geoip_database, oci_image, output_of, web_build, wheels
+from real_artifacts import (
+    debian_root,
+    fat_jar,
+    geoip_database,
+    go_program,
+    oci_image,
+    output_of,
+    precompressed_web_build,
+    stripped_go_program,
+    virtualenv,
+    web_build,
+    wheels,
+)
 from rsync import Rsync
 from streamdiff_tools import BINARY, processor_seconds, require_data, scratch
 from transfer_cost import Cost, measure
@@ -37,8 +49,12 @@ ARTIFACTS = {
     "root": Artifact("Debian 12 root, security updates, --archive", debian_root, ("--archive",), push_over_rsync=1.1),
     "oci": Artifact("that root as an OCI layout with a gzip layer", oci_image, patch_megabytes=12),
     "geoip": Artifact("GeoIP database of countries, a month later", geoip_database, push_over_rsync=1.1),
-    "web": Artifact("web build with .gz and .br, Streamlit 1.49.0 to 1.49.1", web_build, patch_megabytes=6),
+    "web-plain": Artifact("web build, Streamlit 1.49.0 to 1.49.1", web_build),
+    "web": Artifact("that web build with .gz and .br", precompressed_web_build, patch_megabytes=6),
     "wheels": Artifact("wheels, Django 5.2.6 to 5.2.7 and NumPy 2.2.5 to 2.2.6", wheels),
+    "venv": Artifact("virtualenv built afresh, Django 5.2.6 to 5.2.7", virtualenv),
+    "go": Artifact("Go program, rclone 1.73.1 to 1.73.3", go_program),
+    "go-stripped": Artifact("that program without debug sections", stripped_go_program),
 }
 
 
