@@ -18,7 +18,8 @@ struct Check: AsyncParsableCommand {
       names a file and an offset, or a key. What a killed process leaves behind is a note, not damage.
 
       --trace runs the controller again on the inputs in a trace. Each decision must be exactly the one that was \
-      written; the first line that is not is named (exit code 3; with --json as `line` and `reason`).
+      written; otherwise the command names the first line that differs, and exits with 3. --json reports it as `line` \
+      and `reason`.
 
       Exit codes: 0 sound, 1 cannot be read, 3 damaged, or a decision differs, 5 refused (in use, or of a newer format), 64 wrong usage.
       """)

@@ -14,7 +14,7 @@ struct Delete: AsyncParsableCommand {
       Without --if-value, removing an absent key succeeds.
 
       \(Exit.table)
-      A condition that does not hold is 5.
+      The exit code is 5 if a condition does not hold.
       """)
 
   @OptionGroup var server: ServerOptions

@@ -15,7 +15,8 @@ struct Expire: AsyncParsableCommand {
       The value stays as it is. The group deletes the key at its deadline, which `get --deadline` prints.
 
       \(Exit.table)
-      An absent key is 1. With --if-value, an absent key or another value is 5.
+      The exit code is 1 if the key does not exist. With --if-value, it is 5 if the key is absent or holds another \
+      value.
       """)
 
   @OptionGroup var server: ServerOptions

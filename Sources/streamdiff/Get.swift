@@ -16,7 +16,7 @@ struct Get: AsyncParsableCommand {
       printed. `ls` lists the paths. Other gRPC clients read files with the Files service, not with KeyValue.Get.
 
       \(Exit.table)
-      An absent key is 1.
+      The exit code is 1 if the key does not exist.
       """)
 
   @OptionGroup var server: ServerOptions

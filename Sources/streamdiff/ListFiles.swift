@@ -16,7 +16,7 @@ struct ListFiles: AsyncParsableCommand {
       modification times. Directories end in "/", and bytes that are not printable appear as \\xNN.
 
       \(Exit.table)
-      An absent path is 1.
+      The exit code is 1 if the path does not exist.
       """)
 
   @OptionGroup var server: ServerOptions

@@ -40,7 +40,7 @@ struct Member: AsyncParsableCommand {
   struct Add: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
       commandName: "add",
-      abstract: "Take in replicas that were started with --join.",
+      abstract: "Add replicas that were started with --join.",
       discussion: """
         They receive the group's data, and do not vote before they are promoted. A member that has moved gets its new address.
         """)
@@ -48,7 +48,7 @@ struct Member: AsyncParsableCommand {
     @OptionGroup var server: ServerOptions
     @Argument(
       help: ArgumentHelp(
-        "Number and address of each: where clients and the other members reach it.", valueName: "n=host:port")
+        "Each member's number, and its address for clients and other members.", valueName: "n=host:port")
     )
     var members: [String]
     @Flag(help: "Promote them as soon as they keep up.")
@@ -81,7 +81,7 @@ struct Member: AsyncParsableCommand {
       commandName: "promote",
       abstract: "Let members vote, as soon as they keep up.",
       discussion:
-        "Several become voters in one step, so that a group of one grows to three without being two.")
+        "Several members become voters in one step, so a group can grow from one voter straight to three.")
 
     @OptionGroup var server: ServerOptions
     @OptionGroup var nodes: Nodes
@@ -102,10 +102,10 @@ struct Member: AsyncParsableCommand {
   struct Remove: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
       commandName: "remove",
-      abstract: "Remove members for good.",
+      abstract: "Remove members permanently.",
       discussion: """
-        A quorum of the remaining voters has to answer. A removed directory is never taken in again: start with an empty one to \
-        bring the machine back.
+        A quorum of the remaining voters has to answer. A removed member's data directory can never rejoin. To bring \
+        the server back, start it with an empty one.
         """)
 
     @OptionGroup var server: ServerOptions

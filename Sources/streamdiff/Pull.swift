@@ -23,7 +23,7 @@ struct Pull: AsyncParsableCommand {
       created: a directory, or a file of NDJSON in key order. If DEST is a link to a file, that file is written; "-" \
       prints the lines.
 
-      A pull that would delete more than half of the files (lines) in DEST, or anything because the keyspace is \
+      A pull that would delete more than half of the files or lines in DEST, or anything because the keyspace is \
       empty, changes nothing and exits with 5. Entries that DEST cannot hold, or that are incomplete in the \
       keyspace, are skipped and listed; all others are pulled, and the exit code is 2.
 
@@ -33,8 +33,8 @@ struct Pull: AsyncParsableCommand {
       --exclude keeps matching paths as they are in DEST, and does not fetch them. Patterns are those of \
       `push --exclude`, relative to DEST.
 
-      The server sends, so the tunables are requests to it. Its own limits apply too, and settings of its operator \
-      take precedence; what it does not do is printed.
+      In a pull the server sends, so the controller's settings are requests to it. The server's own limits and \
+      settings take precedence, and the pull prints the requests that it declines.
 
       --repo reads a repository instead of a server: a directory, s3://BUCKET/PREFIX, or an http(s):// URL, which \
       needs --trust or --root. If the repository has only one keyspace, --keyspace is not needed.

@@ -25,9 +25,9 @@ struct Push: AsyncParsableCommand {
       keyspace has one writer at a time: another push waits, then reads SOURCE again.
 
       Deletions come last, after SOURCE has been read. A push that would delete more than half of the files \
-      (entries) in the keyspace, more than half of its records and pieces, or anything because SOURCE is empty, \
+      or entries in the keyspace, more than half of its records and pieces, or anything because SOURCE is empty, \
       changes nothing and exits with 5; renamed files do not count. Files of SOURCE that cannot be read, or that keep \
-      changing, are listed, and all others are sent; then what SOURCE lacks is kept, and the exit code is 1.
+      changing, are listed, and all others are sent; the push then deletes nothing, and exits with 1.
 
       --atomic makes the keyspace versioned, permanently: readers see the previous version until the push publishes \
       the next one, later pushes are atomic too, and put and delete are refused. A push that fails, or cannot read a \

@@ -16,10 +16,10 @@ struct Put: AsyncParsableCommand {
         streamdiff put session/42 alice --ttl 30m
 
       Returns when the value is on disk and visible. If the connection breaks, the write is sent again and \
-      applied once. Without a response for 30 seconds its outcome is unknown (4).
+      applied once. Without a response for 30 seconds its outcome is unknown, and the exit code is 4.
 
       \(Exit.table)
-      A condition that does not hold is 5.
+      The exit code is 5 if a condition does not hold.
       """)
 
   @OptionGroup var server: ServerOptions

@@ -62,16 +62,16 @@ struct Serve: AsyncParsableCommand {
     @Option(
       help: ArgumentHelp(
         """
-        The replicas that form a group, this one included: the same list for each. They have to start with empty \
-        directories. Later the group itself knows its members.
+        The replicas that form a new group, including this one. Give each the same list and an empty directory. Once \
+        the group has formed, it stores its own list of members.
         """, valueName: "1=host:port,2=host:port,…"))
     var peers: String?
 
     @Flag(
       help: """
-        With an empty directory: wait until a group takes this replica in (`streamdiff member add`). Needs --node-id, a number \
-        that the group does not have. With --peers: form the group if it does not exist yet and --peers lists this replica, \
-        otherwise wait. Later it has no effect.
+        Start with an empty directory, and wait for `streamdiff member add`. Needs a --node-id that the group does not \
+        use. If --peers lists this replica and the group does not exist yet, form it instead. Has no effect once the \
+        replica is a member.
         """)
     var join = false
 
@@ -107,7 +107,7 @@ struct Serve: AsyncParsableCommand {
     @Option(
       parsing: .unconditional,
       help: ArgumentHelp(
-        "Time without a leader after which a replica may stand for election; at random up to twice this.",
+        "Election timeout. A replica without a leader waits between this time and twice this time.",
         valueName: "500ms"))
     var election = TimeSpan(RaftTimers().election)
 
@@ -127,7 +127,8 @@ struct Serve: AsyncParsableCommand {
 
     @Option(
       parsing: .unconditional,
-      help: ArgumentHelp("Log that is kept for members that lack entries (1GiB).", valueName: "bytes"))
+      help: ArgumentHelp(
+        "How much log to keep for members that fall behind. (default: 1GiB)", valueName: "bytes"))
     var logKeep: ByteSize?
 
     @Option(
@@ -138,21 +139,23 @@ struct Serve: AsyncParsableCommand {
     @Option(
       parsing: .unconditional,
       help: ArgumentHelp(
-        "Log that is kept for watchers that resume or fall behind (64MiB).", valueName: "bytes"))
+        "How much log to keep for watchers that resume or fall behind. (default: 64MiB)", valueName: "bytes"))
     var watchHistory: ByteSize?
 
     @Option(
       parsing: .unconditional,
       help: ArgumentHelp(
-        "Memory for patches that update pulls and mirrors from recent roots (64MiB); 0 turns them off.",
+        "Memory for patches that update pulls and mirrors from recent roots; 0 turns them off. (default: 64MiB)",
         valueName: "bytes"))
     var patchCache: ByteSize?
 
     @Option(
       parsing: .unconditional,
       help: ArgumentHelp(
-        "Disk space for large patches, and for those of forgotten versions (4GiB). They take at most half of the free space above the disk floor.",
-        valueName: "bytes"))
+        """
+        Disk space for large patches, and for those of forgotten versions. They take at most half of the \
+        free space above the disk floor. (default: 4GiB)
+        """, valueName: "bytes"))
     var patchDisk: ByteSize?
 
     @Option(
@@ -166,8 +169,8 @@ struct Serve: AsyncParsableCommand {
       parsing: .unconditional,
       help: ArgumentHelp(
         """
-        Free disk space below which new data is refused; reads and deletions continue. At least what accepted writes \
-        and one compaction need. Default: that plus 256 MiB, or 5 % of a smaller disk.
+        Free disk space below which new data is refused; reads and deletions continue. The floor is never less than \
+        what accepted writes and one compaction need. The default adds 256 MiB to that, or 5 % of a smaller disk.
         """, valueName: "bytes"))
     var diskFloor: ByteSize?
 

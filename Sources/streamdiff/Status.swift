@@ -27,7 +27,7 @@ struct Status: AsyncParsableCommand {
   var sessions = false
   @Flag(
     help:
-      "Repeat every second, until interrupted or the server is unreachable (4). With --json, one object per line."
+      "Repeat every second, and exit with 4 if the server is unreachable. With --json, one object per line."
   )
   var watch = false
   @Option(

@@ -14,11 +14,11 @@ struct Tune: AsyncParsableCommand {
         streamdiff tune rate-max= --peer 10.0.0.7
         streamdiff tune server-rate-max=400Mbit --all --persist
 
-      Without arguments it prints all tunables. NAME=VALUE sets one. NAME= or --reset NAME removes the setting, so \
-      that the next of these applies again: DATA_DIR/tunables.conf, the flags of `serve`, the default; with \
-      --persist it is removed from the file too. --reset all removes all settings, without --peer also those for \
-      single peers. A command applies completely or not at all. Open sessions follow at once: the server changes \
-      what it sends, and asks the clients that send to it. A pull cannot override what is set here.
+      Without arguments it prints all tunables. NAME=VALUE sets one. NAME= or --reset NAME removes the setting, and \
+      with --persist removes it from the file too. The value then comes from DATA_DIR/tunables.conf, the flags of \
+      `serve` or the default, in that order. --reset all removes all settings; without --peer, that includes those for \
+      single peers. A command applies completely or not at all. Open sessions follow at once: the server changes what \
+      it sends, and asks the clients that send to it. A pull cannot override what is set here.
 
       Settings for one peer take precedence over those for all, and `tune` over the file. --persist writes the \
       change to DATA_DIR/tunables.conf, or without other arguments all settings made so far; SIGHUP makes the \

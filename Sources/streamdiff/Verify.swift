@@ -18,15 +18,15 @@ struct Verify: AsyncParsableCommand {
 
       Reads every byte of PATH and writes nothing on either side. Each line names one difference: `differs`, \
       `missing` (only the keyspace has it) or `extra` (only PATH has it). Pieces that an interrupted push left in the keyspace \
-      are no difference. After `push --copy-links`, give that flag here too.
+      do not count as differences. After `push --copy-links`, give that flag here too.
 
-      --group has each replica find the root of its whole state at the same entry of the log, and shows all of them: \
-      `equal`, `differs` from what a majority has, or `unknown`. A replica that differs stops serving and repairs itself \
-      from the others.
+      With --group, each replica computes the root of its whole state at the same log entry. The command lists each \
+      root as `equal` to the majority's, `differs` or `unknown`. A replica that differs stops serving and repairs \
+      itself from the others.
 
-      --deep has each replica that --server names read everything that it holds, as `serve` does by itself every \
-      --scrub-period: one line says how much that was and how fast, and one each names what is damaged. A member of a \
-      group then repairs itself from the others.
+      With --deep, each replica in --server reads everything that it holds, as `serve` does by itself every \
+      --scrub-period. The command prints the amount and the speed, and lists what is damaged. A member of a group then \
+      repairs itself from the others.
 
       \(Exit.table)
       """)

@@ -111,7 +111,7 @@ extension StatusPage {
       };
       return [
         state !== "silent" ? delay() : machine.ended ? `Ended cleanly ${age(machine.age_seconds)} ago` : `No report for ${age(machine.age_seconds)}`,
-        failure && failed(failure), machine.stopped && "The follower has stopped",
+        failure && failed(failure), machine.stopped && "The machine has stopped deploying",
         machine.name_shared && "Several followers share this name",
         machine.certificate_expiring && `Certificate ${machine.certificate_expiry < now ? "expired" : "expires"} ${dateTime(machine.certificate_expiry)}`,
       ].filter(Boolean).map(each => clipped("p.message", each));

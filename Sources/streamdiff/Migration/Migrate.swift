@@ -184,7 +184,7 @@ struct Migrate: AsyncParsableCommand {
     @OptionGroup var target: MigrationTarget
     @Option(help: "If the store owns, refuse when a client called the group within this time.")
     var window = TimeSpan(CutoverLimits().window)
-    @Flag(help: "Finish in spite of recent calls, strays or an unreachable store.") var force = false
+    @Flag(help: "Finish despite recent calls, stray writes or an unreachable store.") var force = false
 
     func run() async throws {
       try await target.run { migration in

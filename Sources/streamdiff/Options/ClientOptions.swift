@@ -31,7 +31,7 @@ struct ServerOptions: ParsableArguments {
 
   @Option(
     help: ArgumentHelp(
-      "The zone whose healthy members reads and pulls prefer (also STREAMDIFF_ZONE), or the zone to drain or undrain.",
+      "Prefer this zone for reads and pulls (also STREAMDIFF_ZONE). For `member`, the zone to drain or undrain.",
       valueName: "name"), transform: ZoneName.parse)
   var zone: ZoneName?
 
@@ -166,8 +166,7 @@ enum Consistency: String, ExpressibleByArgument, CaseIterable {
 struct ConsistencyOptions: ParsableArguments {
   @Option(
     help: """
-      linearizable: the read sees all that was acknowledged. local: the replica that is asked reads, and may \
-      be behind.
+      `linearizable` sees every acknowledged write. `local` reads from the replica that you ask, which may be behind.
       """)
   var consistency = Consistency.linearizable
 }

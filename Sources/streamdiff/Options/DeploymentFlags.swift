@@ -31,7 +31,8 @@ struct DeploymentFlags: ParsableArguments {
   var execTimeout: TimeSpan?
   @Option(
     help: ArgumentHelp(
-      "With --follow, end them this long after a newer version arrives. (default: 20s)", valueName: "time"))
+      "With --follow, end --check or --exec this long after a newer version arrives. (default: 20s)",
+      valueName: "time"))
   var execGrace: TimeSpan?
   @Flag(help: "If --exec fails, go back to the last tree for which it succeeded.") var rollbackOnFailure =
     false
@@ -39,7 +40,7 @@ struct DeploymentFlags: ParsableArguments {
   var unattended = false
   @Option(
     help: ArgumentHelp(
-      "Delay each switch by a share of this time that follows from --name.", valueName: "time"))
+      "Delay each switch by up to this time. --name determines the delay.", valueName: "time"))
   var spread: TimeSpan?
 
   func validate() throws {

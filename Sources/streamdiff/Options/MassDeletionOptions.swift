@@ -6,7 +6,7 @@ struct MassDeletionOptions: ParsableArguments {
   @Flag(
     help: """
       With --follow, exit with 5 before the deletions of the last hour exceed half of the copy. \
-      The default is a warning. It also makes `pull --atomic` guard reverts.
+      The default is a warning. With this flag, `pull --atomic` applies the deletion guard to reverts too.
       """)
   var stopOnMassDeletion = false
 

@@ -24,7 +24,7 @@ struct PacksOption: ParsableArguments {
       """
       The format of the data directory. 9 is that of release 0.4.0. 10 also keeps old versions in packs, which makes \
       atomic pushes and reverts faster; release 0.4.0 cannot open it. By default a new directory gets 10, and an existing \
-      one keeps its format. The format never falls.
+      one keeps its format. A directory cannot return to an earlier format.
       """, valueName: "n"))
   var dataFormat: DataFormat?
 

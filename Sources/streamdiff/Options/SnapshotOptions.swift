@@ -8,7 +8,7 @@ struct SnapshotPolicyOptions: ParsableArguments {
     parsing: .unconditional,
     help: TunableOptions.help(
       .snapshotProfile, "name",
-      "Take one every 10000 entries (default), 4000 (throughput), 1000 (edge) or 9000 (strict)"))
+      "Take a snapshot every 10000 entries (default), 4000 (throughput), 1000 (edge) or 9000 (strict)"))
   var snapshotProfile: String?
 
   @Option(
@@ -35,7 +35,8 @@ struct SnapshotPolicyOptions: ParsableArguments {
   @Option(
     parsing: .unconditional,
     help: TunableOptions.help(
-      .snapshotKeep, "count", "Automatic snapshots to keep; if it is set, also those of deleted data"))
+      .snapshotKeep, "count",
+      "Automatic snapshots to keep. Setting this also keeps those that hold mostly deleted data"))
   var snapshotKeep: String?
 
   @Option(

@@ -24,7 +24,7 @@ struct StoreOptions: ParsableArguments {
   var storeCredentials: String?
 
   @Option(
-    help: ArgumentHelp("The column family to read from rocksdb:DIR. Default: default.", valueName: "name"))
+    help: ArgumentHelp("The column family to read from rocksdb:DIR. Default: `default`.", valueName: "name"))
   var columnFamily: String?
 
   func validate(for location: LocationArgument?, hasFormat: Bool = false) throws {

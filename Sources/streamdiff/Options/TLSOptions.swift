@@ -18,8 +18,8 @@ struct TLSOptions: ParsableArguments {
   @Option(
     help: ArgumentHelp(
       """
-      required: the default when files are given. optional: also use cleartext with those who have no TLS, while a \
-      group moves to TLS. off: ignore the files. Also STREAMDIFF_TLS.
+      `required` is the default when TLS files are given. `optional` also allows cleartext, while a group moves to \
+      TLS. `off` ignores the files. Also STREAMDIFF_TLS.
       """, valueName: "mode"))
   var tls: String?
 

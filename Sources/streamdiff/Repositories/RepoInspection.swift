@@ -114,8 +114,9 @@ extension Repo {
       "Check that every version can be restored.",
       """
       Reads every object of every version from the storage, checks each value against its hash, and computes each \
-      keyspace's root. It changes nothing. Each line names a damage and the versions that it affects; the exit code is then 3. \
-      An object that the storage withholds, as in an archive, is unavailable and not damaged; the exit code is then 5.
+      keyspace's root. It changes nothing. Each line names what is damaged and the versions that it affects; the exit \
+      code is then 3. An object that the storage withholds, as in an archive, is unavailable and not damaged; the exit \
+      code is then 5.
       """,
       examples: "verify ./backups", "verify s3://backups/prod --trust sign.key.pub --quick")
 

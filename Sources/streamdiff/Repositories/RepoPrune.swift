@@ -10,9 +10,10 @@ extension Repo {
       "prune",
       "Remove old versions, and delete the objects that none needs.",
       """
-      A version stays if any --keep option keeps it; without one, all stay and only leftovers are deleted. The newest version \
-      always stays, and so do each tag's version and its previous one, the last one with each keyspace, the last with entries in it, and for 7 days a backup after \
-      which a keyspace lost more than half of its entries. Days, weeks, months and years are those of UTC.
+      A version stays if any --keep option keeps it; without one, all stay and only leftovers are deleted. The newest \
+      version always stays, as do each tag's current and previous versions. For each keyspace, the last version that \
+      has it stays, and so does the last one in which it has entries. If a keyspace loses more than half of its \
+      entries, the backup before that loss stays for 7 days. Days, weeks, months and years are those of UTC.
 
       The objects of a removed version are deleted by the first prune after --grace. Prune is safe beside readers and writers, \
       but removing a version makes a running upload start again: give the --keep options to `repo backup --follow` instead.
@@ -29,7 +30,7 @@ extension Repo {
         "Remove this version at once, even if it is damaged or the last with a keyspace. Repeatable.",
         valueName: "v7|v7-v90"), transform: Self.numbers)
     var forget: [ClosedRange<UInt64>] = []
-    @Flag(help: "Leave no content that no listed version has. It uploads again, and ends all grace periods.")
+    @Flag(help: "Erase the content of removed versions. This uploads data again, and ends all grace periods.")
     var repack = false
     @Flag(help: "Only report what would be removed and deleted.") var dryRun = false
     @OptionGroup var output: JSONOption
@@ -84,11 +85,15 @@ struct RetentionOptions: ParsableArguments {
   @Option(help: Self.help("weeks")) var keepWeekly: Int?
   @Option(help: Self.help("months")) var keepMonthly: Int?
   @Option(help: Self.help("years")) var keepYearly: Int?
-  @Option(help: ArgumentHelp("Keep every state from this long before the newest.", valueName: "36h|7d"))
+  @Option(
+    help: ArgumentHelp(
+      "Keep every version that was current within this time before the newest.", valueName: "36h|7d"))
   var keepWithin: TimeSpan?
   @Option(help: ArgumentHelp("How long readers can still finish a removed version.", valueName: "time"))
   var grace = TimeSpan(.seconds(RetentionPolicy().grace))
-  @Option(help: ArgumentHelp("Let the last version with this keyspace go. Repeatable.", valueName: "name"))
+  @Option(
+    help: ArgumentHelp(
+      "Allow removal of the last version that has this keyspace. Repeatable.", valueName: "name"))
   var forgetKeyspace: [String] = []
 
   private static func help(_ periods: String) -> ArgumentHelp {

@@ -43,7 +43,7 @@ extension Repo {
   struct Untag: RepoSubcommand {
     static let configuration = Repo.command(
       "untag", "Remove a tag.",
-      "Its versions stay until a prune removes them. Its followers keep their trees, and wait.",
+      "Its versions stay until a prune removes them. Machines that deploy the tag keep their trees, and wait.",
       examples: "untag s3://www/site canary --sign-key sign.key")
 
     @OptionGroup var repository: RepositoryOptions

@@ -11,7 +11,7 @@ struct RepositoryReadKeys: ParsableArguments {
   var encryptKey: String?
   @Option(
     help: ArgumentHelp(
-      "Accept the disk with this repository, which takes turns with others at one path.", valueName: "id"),
+      "Accept the repository with this id, when you rotate backup disks at one path.", valueName: "id"),
     transform: { text in
       guard let id = RepositoryID(text) else { throw ValidationError("an id has 32 hexadecimal digits") }
       return id

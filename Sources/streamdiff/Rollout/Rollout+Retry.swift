@@ -8,11 +8,11 @@ extension Rollout {
       commandName: "retry",
       abstract: "Ask machines that have failed to try their version again.",
       discussion: """
-        Each follower tries once, and one that is offline does so when it returns. Until then, `rollout wait` waits for it. \
-        The command needs the role operator in the keyspace, and an answer from a majority of the members.
+        Each machine tries once, and one that is offline does so when it returns. Until then, `rollout wait` waits for \
+        it. The command needs the role operator in the keyspace, and an answer from a majority of the members.
 
-        Single pulls and followers of releases up to 0.5.0 cannot retry. The exit code is 1 if such a machine is selected, or \
-        if a name matches no failed machine. The other machines are still asked.
+        Single pulls and machines with StreamDiff 0.5.0 or earlier cannot retry. The exit code is 1 if such a machine \
+        is selected, or if a name matches no failed machine. The other machines are still asked.
 
         Examples:
           streamdiff rollout retry --keyspace site

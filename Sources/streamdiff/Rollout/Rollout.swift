@@ -13,7 +13,7 @@ struct Rollout: AsyncParsableCommand {
         streamdiff rollout retry --keyspace site
         streamdiff rollout forget web-7 --keyspace site
 
-      Each `pull --follow` and `pull --atomic` reports to its server. Readers of a repository do not report.
+      Each `deploy`, `pull --follow` and `pull --atomic` reports to its server. Readers of a repository do not report.
 
       \(Exit.table)
       """,
@@ -102,8 +102,10 @@ struct Rollout: AsyncParsableCommand {
     var target: VersionSelector
     @Option(help: ArgumentHelp("How many machines must run it.", valueName: "number")) var count: Int?
     @Flag(
-      help:
-        "Wait for every known follower, and at least one. Silent followers and an incomplete list block it.")
+      help: """
+        Wait for every machine that deploys continuously, and for at least one. A silent machine or an \
+        incomplete list prevents success.
+        """)
     var all: Bool = false
     @Option(help: ArgumentHelp("How long to wait. (default: 5m)", valueName: "time")) var timeout: TimeSpan?
 
@@ -138,8 +140,8 @@ struct Rollout: AsyncParsableCommand {
       commandName: "forget",
       abstract: "Remove retired machines from the status.",
       discussion: """
-        It needs the role operator in the keyspace, and an answer from a majority of the members. A follower that still runs \
-        returns with its next report. The exit code is 1 if a name matches no machine.
+        It needs the role operator in the keyspace, and an answer from a majority of the members. A machine that still \
+        deploys returns with its next report. The exit code is 1 if a name matches no machine.
 
         Examples:
           streamdiff rollout forget web-7 web-8:/srv/site --keyspace site
@@ -153,7 +155,7 @@ struct Rollout: AsyncParsableCommand {
     @Argument(
       help: "Machines as `rollout status` names them. A host's name alone stands for all its destinations.")
     var machines: [String] = []
-    @Flag(help: "Forget only followers that are silent or have ended; without names, all of those.")
+    @Flag(help: "Forget only machines that are silent or have ended; without names, all of those.")
     var silent: Bool = false
 
     func validate() throws {

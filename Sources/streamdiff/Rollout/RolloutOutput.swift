@@ -251,7 +251,7 @@ extension RetrySelection.Outcome {
     }
     if oldFollowers.count > 0 {
       lines.append(
-        "a follower of a release up to 0.5.0 cannot retry, so upgrade and restart it on \(oldFollowers.text)")
+        "StreamDiff 0.5.0 or earlier cannot retry, so upgrade and restart it on \(oldFollowers.text)")
     }
     return lines
   }

@@ -33,7 +33,8 @@ struct InitCommand: AsyncParsableCommand {
   var listen: String?
   @Option(
     help: ArgumentHelp(
-      "Default: /var/lib/streamdiff for root, otherwise data in the setup directory.", valueName: "dir"),
+      "The data directory. Default: /var/lib/streamdiff for root, otherwise `data` in the setup directory.",
+      valueName: "dir"),
     completion: .directory)
   var dataDir: String?
   @OptionGroup var location: SetupOption

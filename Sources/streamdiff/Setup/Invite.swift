@@ -36,7 +36,8 @@ struct Invite: AsyncParsableCommand {
   var name: String?
   @Option(
     help: ArgumentHelp(
-      "Default: 365d with --publish or --operator, otherwise as long as the CA.", valueName: "90d"))
+      "The token's lifetime. Default: 365d with --publish or --operator, otherwise that of the CA.",
+      valueName: "90d"))
   var validFor: TimeSpan?
   @Flag(help: "List the tokens with their rights and expiry.") var list = false
   @Option(help: ArgumentHelp("Revoke the token with this name or label.", valueName: "label")) var revoke:

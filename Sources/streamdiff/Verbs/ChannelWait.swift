@@ -109,7 +109,7 @@ struct ChannelWait {
     list(gate.failures, under: "\(version) has failed on \(machineCount(gate.failed))")
     if gate.failures.contains(where: { $0.held.report.failure?.stage == .held }) {
       Output.complain(
-        "to release a hold, run `deploy --once --accept-loss` on that machine, with the user and the flags of its follower"
+        "to release a hold, run `deploy --once --accept-loss` on that machine, with its service's user and flags"
       )
     } else if gate.failed > 0 {
       Output.complain(

@@ -13,8 +13,8 @@ struct Versions: AsyncParsableCommand {
         streamdiff version revert v11 --keyspace site
         streamdiff version tag v12 stable --move --keyspace site
 
-      Each `push --atomic` publishes a version. Name one by its number, as in v12, or by a tag; `pull`, `get`, `scan` \
-      and `verify` read it with --at. Without a subcommand, this prints the version of the program.
+      Each `publish` or `push --atomic` creates a version. Name one by its number, as in v12, or by a tag; `pull`, \
+      `get`, `scan` and `verify` read it with --at. Without a subcommand, this prints the version of the program.
 
       \(Exit.table)
       """,
@@ -118,7 +118,7 @@ struct Versions: AsyncParsableCommand {
       "tag",
       "Name a version, or move a tag to it.",
       "A tagged version is retained until its tags are removed. With --move, the version that loses the tag is retained "
-        + "until the next move, and `pull --at TAG --follow` deploys the new one. Moving needs the role operator.",
+        + "until the next move, and the machines on that channel deploy the new one. Moving needs the role operator.",
       example: "tag v12 stable --move --if-version v11")
 
     @OptionGroup var server: ServerOptions
