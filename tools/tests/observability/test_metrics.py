@@ -12,6 +12,7 @@ from math import inf
 import pytest
 
 from certificates import Authority
+from manual_pages import MANUAL
 from migration_workload import migrate
 from mirrors import mirror_command
 from monitoring import HTTP_FLAGS, fetch, http_address, metrics, page_status
@@ -45,6 +46,15 @@ def assert_lint_free(text):
     assert re.findall(r"# TYPE (\w+) untyped", text) == []
 
 
+def assert_documented(text):
+    """The manual has each exported metric, with its type and labels."""
+    rows = re.findall(r"(?m)^\| `(\w+)` \| (\w+) \| (.*?) \|", (MANUAL / "Metrics.md").read_text())
+    documented = {name: (kind, set(re.findall(r"\w+", labels))) for name, kind, labels in rows}
+    for name, kind, sample in re.findall(r"# TYPE (\w+) (\w+)\n(.*)", text):
+        family = re.sub(r"requests_ok_\w+_total", "requests_ok_METHOD_total", name)
+        assert documented.get(family) == (kind, set(re.findall(r'(\w+)="', sample)) - {"le"}), name
+
+
 def test_rule_tests_fire_every_alert():
     promtool("check", "config", "prometheus.yml")
     promtool("test", "rules", "rules_test.yml")
@@ -66,6 +76,7 @@ def test_metrics_count_what_clients_did(tmp_path):
         wait_until(lambda: metrics(server).get('keyspace_entries{keyspace="default"}') == 500, 60, "the keyspaces")
         found = metrics(server)
         assert_lint_free(fetch(server, "/metrics").text)
+        assert_documented(fetch(server, "/metrics").text)
     assert [name for name in counters if name not in found and f"{name}_total" not in found] == []
     assert found["operations_applied_total"] == counters["operations_applied"] == 620
     assert found['rpc_duration_seconds_count{method="streamdiff.v1.KeyValue/Put"}'] == 120
@@ -180,6 +191,7 @@ def test_every_dashboard_query_returns_data(group, featured, tmp_path):
             wait_until(is_answered, 60, query, pause=0.5)
     for server in servers:
         assert_lint_free(fetch(server, "/metrics").text)
+        assert_documented(fetch(server, "/metrics").text)
 
 
 def test_rules_name_only_declared_metrics():

@@ -1,0 +1,33 @@
+"""Writes and checks the generated pages of the manual."""
+
+from pathlib import Path
+
+from command_tree import BINARY, ROOT
+from commands_page import commands_page
+from metrics_page import metrics_page
+
+MANUAL = ROOT / "Sources/streamdiff/CommandLine.docc"
+
+
+def is_build_current(binary: Path = BINARY, sources: Path = ROOT / "Sources") -> bool:
+    return binary.exists() and binary.stat().st_mtime >= max(path.stat().st_mtime for path in sources.rglob("*.swift"))
+
+
+def write(manual: Path = MANUAL) -> None:
+    for name, text in _pages().items():
+        (manual / name).write_text(text, "utf-8")
+
+
+def check(manual: Path = MANUAL) -> list[str]:
+    """Returns a fault for each page that `write` would change."""
+    return [
+        f"{manual / name} is out of date; run `tools/build && tools/reference`"
+        for name, text in _pages().items()
+        if not (manual / name).exists() or (manual / name).read_text("utf-8") != text
+    ]
+
+
+def _pages() -> dict[str, str]:
+    if not BINARY.exists():
+        raise RuntimeError(f"{BINARY} does not exist; run tools/build")
+    return {"Commands.md": commands_page(), "Metrics.md": metrics_page()}
