@@ -1,4 +1,4 @@
-"""The manual's pipeline, through HAProxy, from a network that reaches no member, with rights in one keyspace."""
+"""The documented pipeline, through HAProxy, from a network that reaches no member, with rights in one keyspace."""
 
 import contextlib
 import os
@@ -11,11 +11,11 @@ import pytest
 from background_command import BackgroundCommand
 from certificates import Authority
 from local_files import write_tree
-from manual_pages import MANUAL
 from replica_group import Group
-from streamdiff_tools import BINARY, Server, free_port, run, run_json, wait_until
+from streamdiff_tools import BINARY, ROOT, Server, free_port, run, run_json, wait_until
 
-RECIPE = re.search(r"# in the pipeline\n(.*?)```", (MANUAL / "Rollout.md").read_text(), re.DOTALL)[1]
+PAGE = ROOT / "Sources/StreamDiffCore/Core.docc/RolloutDesign.md"
+RECIPE = re.search(r"# in the pipeline\n(.*?)```", PAGE.read_text(), re.DOTALL)[1]
 
 
 @pytest.fixture
