@@ -7,6 +7,10 @@ from pathlib import Path
 TOOLS = Path(__file__).resolve().parents[2]
 SETTINGS = TOOLS / "pyproject.toml"
 PYTHON = TOOLS.parent / ".venv-tools/bin/python"
+PROTOS = TOOLS.parent / "Protos"
+EXAMPLES = PROTOS / "examples"
+# pyproject.toml has this folder in `mypy_path`.
+STUBS = TOOLS.parent / ".build/python-stubs"
 
 
 def is_python(path: Path) -> bool:
@@ -33,7 +37,8 @@ def faults(tool: str, *arguments: str | Path) -> list[str]:
 
 
 def ruff() -> list[str]:
-    return faults("ruff", "check", "--quiet", "--output-format=concise", *checked_files())
+    files = [*checked_files(), EXAMPLES]
+    return faults("ruff", "check", "--quiet", "--output-format=concise", "--config", SETTINGS, *files)
 
 
 def mypy() -> list[str]:
@@ -42,4 +47,12 @@ def mypy() -> list[str]:
     for path in checked_files():
         if path.parts[0] != "tests":
             folders.setdefault(path.parent.parts[:1], []).append(path)
-    return [fault for paths in folders.values() for fault in faults("mypy", "--no-error-summary", *paths)]
+    groups = [*folders.values(), sorted(EXAMPLES.glob("*.py"))]
+    return generate_stubs() or [fault for paths in groups for fault in faults("mypy", "--no-error-summary", *paths)]
+
+
+def generate_stubs() -> list[str]:
+    """Gives mypy the types of the messages that the examples use."""
+    STUBS.mkdir(parents=True, exist_ok=True)
+    outputs = [f"--pyi_out={STUBS}", f"--grpc_python_out={STUBS}"]
+    return faults("grpc_tools.protoc", f"-I{PROTOS}", *outputs, *PROTOS.glob("streamdiff/v1/*.proto"))
