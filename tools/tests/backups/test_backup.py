@@ -46,7 +46,7 @@ def recorded(tmp_path):
 
 
 def test_the_backup_page(group, tmp_path, monkeypatch):
-    page = (ROOT / "Sources/streamdiff/CommandLine.docc/Backup.md").read_text()
+    page = (ROOT / "Sources/streamdiff/CommandLine.docc/BackUpAndRestore.md").read_text()
     for port in ("7401", "7402", "7403"):
         page = page.replace(f":{port}", f":{free_port()}")
     servers = []
@@ -69,7 +69,7 @@ def test_the_backup_page(group, tmp_path, monkeypatch):
     before = {keyspace["name"]: keyspace["root"] for keyspace in group.agreed()}
     with writing(group):
         eventually("get", "load/1", server=group)
-        follow("Back up")
+        follow("Export to one file")
     exported = roots(run_json("snapshot", "verify", "backup.sdx"))
     assert before.items() < exported.items()
     for member in group.replicas:
