@@ -308,11 +308,11 @@ def test_an_archive_has_owners_times_hard_links_and_pipes(server, tmp_path):
 
 
 def test_the_example_of_the_manual_lists_reads_and_watches(server, tmp_path):
-    page = (ROOT / "Sources/streamdiff/CommandLine.docc/Files.md").read_text()
-    (generate,) = re.findall(r"^python( -m grpc_tools.*)", page, re.MULTILINE)
+    page = (ROOT / "Sources/streamdiff/CommandLine.docc/Library.md").read_text()
+    (generate,) = re.findall(r"^python3( -m grpc_tools.*)", page, re.MULTILINE)
     (program,) = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
-    (tmp_path / "Protos").symlink_to(ROOT / "Protos")
-    subprocess.run(["sh", "-c", '"$0"' + generate, sys.executable], cwd=tmp_path, check=True)
+    script = f'protos=$1; "$0"{generate}'
+    subprocess.run(["sh", "-c", script, sys.executable, ROOT / "Protos"], cwd=tmp_path, check=True)
     tree = write(tmp_path / "tree", {b"index.html": b"hello", b"css/site.css": b"p{}"})
     run("push", tree, "--keyspace=site", server=server)
     output = tmp_path / "output"
