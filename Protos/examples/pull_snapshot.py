@@ -8,18 +8,8 @@ import io
 import json
 from pathlib import Path
 
-from streamdiff.v1.common_pb2 import PLAIN, Setting
-from streamdiff.v1.streamdiff_pb2 import (
-    NONE,
-    RECEIVER,
-    Ack,
-    AdaptationHint,
-    Frontier,
-    Hello,
-    PullRequest,
-    StreamDiffRequest,
-    StreamDiffResponse,
-)
+from streamdiff.v1.common_pb2 import PLAIN
+from streamdiff.v1.streamdiff_pb2 import NONE, RECEIVER, Ack, Hello, PullRequest, StreamDiffRequest, StreamDiffResponse
 
 from checksums import crc32c, root_of, wire_crc32c
 from connection import Failure, add_connection_arguments, connect, run
@@ -32,7 +22,7 @@ def checked_payload(response: StreamDiffResponse) -> bytes:
     if wire_crc32c(response) != response.chunk.wire_crc32c:
         raise Failure(f"chunk {response.sequence_id} is damaged: wire_crc32c does not match")
     if response.chunk.codec != NONE:
-        raise Failure("the server's operator has set a codec, and this example cannot decompress")
+        raise Failure("this example cannot decompress; it needs a server of release 0.6.0 or later")
     if crc32c(response.diff_patch) != response.chunk.plain_crc32c:
         raise Failure(f"chunk {response.sequence_id} is damaged: plain_crc32c does not match")
     return response.diff_patch
@@ -74,21 +64,15 @@ def pull(call: SyncCall, keyspace: str) -> tuple[Hello, dict[bytes, bytes]]:
     """Returns the server's Hello and the entries, whose root the caller must check."""
     hello = Hello(role=RECEIVER, version=1, keyspace=keyspace, kind=PLAIN, root=root_of({}), credit=CREDIT_BYTES)
     hello.pull_request.CopyFrom(PullRequest(single_round=True))
-    # Python has no zstd before 3.14, so a hint asks for uncompressed chunks. The server would start to send to an empty
-    # receiver before that hint arrives. Announcing one entry makes it ask about that entry first.
-    hello.entries = 1
+    hello.declines_compression = True  # Python has no zstd before 3.14.
     server = call.greet(hello)
-    call.send(StreamDiffRequest(hint=AdaptationHint(settings=[Setting(name="codec", value="none")])))
 
     entries: dict[bytes, bytes] = {}
     rest = b""
     is_complete = server.root == hello.root
     while not is_complete:
         response = call.receive()
-        if response.HasField("expand"):
-            nothing = Frontier(request=response.expand.request, sizes=[0] * len(response.expand.first))
-            call.send(StreamDiffRequest(frontier=nothing))
-        elif response.HasField("chunk"):
+        if response.HasField("chunk"):
             rest = apply_puts(rest + checked_payload(response), entries)
             # Each operation has added one key. The acknowledgement gives the server room for more.
             call.send(StreamDiffRequest(ack=Ack(ordinal=len(entries))))

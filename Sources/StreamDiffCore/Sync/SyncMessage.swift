@@ -101,6 +101,8 @@ public struct Hello: Hashable, Sendable {
   package var takesFineDeltas = false
   /// Receiver: it decodes `Codec.snappy`.
   public var takesSnappy = false
+  /// Receiver: it decodes only `Codec.none`, whatever the sender's settings are.
+  package var declinesCompression = false
   /// Whether the content that `root` covers is the result of a completed push.
   package var pushState = PushState.unknown
   /// Server, in a pull or a comparison: the version that `root` belongs to; `nil` if the keyspace is not versioned.

@@ -27,6 +27,7 @@ final class SenderAdaptation: Sendable {
     var probe: [Int32]?
     /// Until the receiver has said so, not even a report may name Snappy.
     var peerTakesSnappy = false
+    var peerDeclinesCompression = false
     /// Number of the last round trip that an observation has included.
     var roundTrip: UInt64 = 0
     var advice: Set<LinkAdvice> = []
@@ -161,10 +162,11 @@ final class SenderAdaptation: Sendable {
 
   /// Applies the receiver's codecs, and a chunk limit that the session has kept from an earlier connection.
   /// - Parameter link: what the receiver remembers of it.
-  func begin(peerTakesSnappy: Bool, over link: KnownLink? = nil) {
+  func begin(peerTakesSnappy: Bool, peerDeclinesCompression: Bool = false, over link: KnownLink? = nil) {
     assume(link)
     state.withLock { state in
       state.peerTakesSnappy = peerTakesSnappy
+      state.peerDeclinesCompression = peerDeclinesCompression
       negotiate(&state)
     }
   }
@@ -176,6 +178,7 @@ final class SenderAdaptation: Sendable {
     var settings = result.settings.limited(toChunks: resumeState.chunkLimit)
     state.rejected = result.rejected
     if settings.codec == .snappy, !state.peerTakesSnappy { settings.codec = .zstd }
+    if state.peerDeclinesCompression { settings.codec = .none }
     guard settings != state.controller.settings else { return }
     if settings.congestion != state.controller.settings.congestion { state.refusal = nil }
     state.controller.change(to: settings)

@@ -168,7 +168,9 @@ final class SenderSession: Sendable {
           options.resumeState.begin()
           options.resumeState.acknowledged(through: hello.lastOrdinal)
           options.resumeState.connectionBegan()
-          adaptation.begin(peerTakesSnappy: hello.takesSnappy, over: hello.knownLink)
+          adaptation.begin(
+            peerTakesSnappy: hello.takesSnappy, peerDeclinesCompression: hello.declinesCompression,
+            over: hello.knownLink)
           options.base?.step(.greeted(hello))
         }
       case .hint(let hint):

@@ -34,6 +34,7 @@ extension Hello {
     takesDeltas = message.takes_deltas != 0
     takesFineDeltas = message.takes_fine_deltas != 0
     takesSnappy = message.takes_snappy != 0
+    declinesCompression = message.declines_compression != 0
     pushState = UInt8(exactly: message.push_state.rawValue).flatMap(PushState.init) ?? .unknown
     servedVersion = message.served_version == 0 ? nil : message.served_version
     versionRoot = try ProtoCoding.digest(message.version_root, "version_root")
@@ -92,6 +93,7 @@ extension Hello {
     message.takes_deltas = takesDeltas ? 1 : 0
     message.takes_fine_deltas = takesFineDeltas ? 1 : 0
     message.takes_snappy = takesSnappy ? 1 : 0
+    message.declines_compression = declinesCompression ? 1 : 0
     message.push_state = .init(rawValue: UInt32(pushState.rawValue))
     message.served_version = servedVersion ?? 0
     message.version_root = arena.bytes(versionRoot?.bytes ?? [])

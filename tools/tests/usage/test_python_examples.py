@@ -223,11 +223,11 @@ def test_a_pull_refuses_altered_data(server, examples, repairs_checksums, compla
         assert complaint in examples.refused_pull(address)
 
 
-def test_a_pull_turns_compression_off_unless_the_operator_insists(server, examples):
+def test_a_pull_turns_compression_off_whatever_the_server_is_set_to(server, examples):
     content = {str(number): "text " * 1000 for number in range(50)}
     examples.stream(server.address, {}, content)
     run("tune", "codec=zstd", server=server)
-    assert "cannot decompress" in examples.refused_pull(server.address)
+    assert examples.pull(server.address) == content
     # This policy compresses even within one machine.
     run("tune", "codec=", "policy=fixed", server=server)
     assert examples.pull(server.address) == content

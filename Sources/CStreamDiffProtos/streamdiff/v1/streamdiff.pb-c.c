@@ -1283,7 +1283,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__stream_diff_response__descripto
   (ProtobufCMessageInit) streamdiff__v1__stream_diff_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[46] =
+static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[47] =
 {
   {
     "role",
@@ -1837,6 +1837,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[4
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "declines_compression",
+    71,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Hello, declines_compression),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   16,   /* field[16] = awaits_turn */
@@ -1846,6 +1858,7 @@ static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   12,   /* field[12] = compare_only */
   11,   /* field[11] = credit */
   29,   /* field[29] = deadlines */
+  46,   /* field[46] = declines_compression */
   22,   /* field[22] = draft */
   6,   /* field[6] = entries */
   14,   /* field[14] = exclude */
@@ -1893,7 +1906,7 @@ static const ProtobufCIntRange streamdiff__v1__hello__number_ranges[5 + 1] =
   { 40, 32 },
   { 50, 34 },
   { 60, 35 },
-  { 0, 46 }
+  { 0, 47 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
 {
@@ -1903,7 +1916,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
   "Streamdiff__V1__Hello",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__Hello),
-  46,
+  47,
   streamdiff__v1__hello__field_descriptors,
   streamdiff__v1__hello__field_indices_by_name,
   5,  streamdiff__v1__hello__number_ranges,
