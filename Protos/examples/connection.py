@@ -16,7 +16,7 @@ Metadata = tuple[tuple[str, str], ...]
 
 # With this metadata, any member of a group passes a call on to the leader if it cannot serve it.
 RELAY: Metadata = (("streamdiff-relay", "yes"),)
-DEFAULT_SERVER = "127.0.0.1:7400"
+DEFAULT_SERVER = os.environ.get("STREAMDIFF_SERVER", "127.0.0.1:7400").split(",")[0]
 TOKEN_PREFIX = b"sdtoken1"
 
 

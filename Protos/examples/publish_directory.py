@@ -5,8 +5,11 @@ publishes all of it or nothing, so it is safe to run the program again after any
 """
 
 import argparse
+import os
+import re
 import secrets
 import socket
+import stat
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from itertools import chain
@@ -23,15 +26,18 @@ from streamdiff.v1.versions_pb2 import Version, VersionRequest
 from streamdiff.v1.versions_pb2_grpc import VersionsStub
 
 from checksums import root_of, sha256
-from connection import RELAY, Failure, Metadata, add_connection_arguments, connect, run
+from connection import RELAY, TOKEN_PREFIX, Failure, Metadata, add_connection_arguments, connect, run
 from directory_encoding import RECORD, EncodedDirectory
 from sender import Sender, delete, put
 from sync_call import SyncCall
 
 READ_TIMEOUT_SECONDS = 300
+TOKEN = re.compile(TOKEN_PREFIX + rb"[A-Za-z0-9+/]{100}")
+# Larger files are not searched for tokens.
+MAX_SEARCHED_BYTES = 16_384
 ADVICE_BY_TRAILER = {
     ("streamdiff-session", "busy"): "another publisher is running, or was interrupted just now; try again shortly",
-    ("streamdiff-publish", "root-mismatch"): "somebody else has published meanwhile; run again to replace that version",
+    ("streamdiff-publish", "root-mismatch"): "another client has published meanwhile; run again to replace its version",
 }
 
 
@@ -79,6 +85,10 @@ def read_source(directory: str, credentials: Iterable[Path | None]) -> EncodedDi
     source = EncodedDirectory(directory)
     if not files_and_links(source.paths):
         raise Failure(f"{directory} has no files; refusing to publish an empty version")
+    for path, status in source.paths.items():
+        file = Path(directory, os.fsdecode(path))
+        if stat.S_ISREG(status.mode) and status.size <= MAX_SEARCHED_BYTES and TOKEN.search(file.read_bytes()):
+            raise Failure(f"every machine would receive the token in {file}; move it out of {directory}")
     return source
 
 
@@ -118,7 +128,7 @@ def publish(
         writer=socket.gethostname(),
         publish=PublishRequest(
             enables_versions=True,
-            expected_root=base.root if base else b"",  # Fails if somebody else has published since the base.
+            expected_root=base.root if base else b"",  # Fails if another client has published since the base.
             filters=secrets.token_bytes(32),  # Discards what an interrupted publisher has left.
             tag=channel,
             moves_tag=True,
@@ -177,7 +187,8 @@ def main() -> None:
         if deployed and not options.delete_anyway:
             refuse_mass_deletion(keyspace.paths(deployed), source.paths)
         published, sent_bytes = publish(source, keyspace, base, options.channel, options.message)
-    state = "new" if published.is_new else "unchanged"
+    has_moved = not (base and options.channel in base.tags)
+    state = "new" if published.is_new else "moved to an existing version" if has_moved else "unchanged"
     print(f"{options.keyspace}:{options.channel} is v{published.number} ({state}), bytes sent: {sent_bytes}")
     print(f"root {source.root.hex()}")
 

@@ -230,7 +230,7 @@ def test_it_alternates_with_publish_and_rollback(source, server):
     (source / "withdrawn").write_text("only in v2")
     run("publish", source, "site", "--no-wait", server=server)
     run("rollback", "site", "--no-wait", server=server)
-    assert "v2 (unchanged)" in publish(source, server)
+    assert "v2 (moved to an existing version)" in publish(source, server)
     assert channels(server) == {1: [], 2: ["stable"]}
     run("rollback", "site", "--no-wait", server=server)
     (source / "withdrawn").unlink()
@@ -259,6 +259,9 @@ def test_refusals_change_nothing(source, server, tmp_path):
     assert "must not be empty" in refusal(source, server, "--channel", "")
     assert "INVALID_ARGUMENT" in refusal(source, server, "--channel", "v12")
     assert "every machine would receive" in refusal(source, server, "--token-file", source / "a")
+    (source / ".env").write_text("STREAMDIFF_TOKEN=" + run("init", "localhost", "--setup", tmp_path / "setup").stdout)
+    assert "the token in" in refusal(source, server)
+    (source / ".env").unlink()
     for unreadable in (source / "b", source / "sub"):
         unreadable.chmod(0)
         assert f"Permission denied: '{unreadable}" in refusal(source, server)
@@ -316,7 +319,7 @@ def test_it_does_not_replace_a_version_that_it_has_not_seen(source, server, exam
         base = next(iter(keyspace.versions()), None)
         (source / "other").write_text(text)
         run("publish", source, "site", server=server)
-        with pytest.raises(example.Failure, match="somebody else has published"):
+        with pytest.raises(example.Failure, match="another client has published"):
             example.publish(encoded, keyspace, base, "stable", "")
     assert_deploys(source, server)
 
