@@ -79,6 +79,9 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
   /// Whether the server could not read its own data.
   package var isStoredDamage: Bool { statusReason == .storedDamage }
 
+  /// Whether the server has refused a change because of the caller's role.
+  package var isChangeDenied: Bool { statusReason == .needsWriter || statusReason == .needsOperator }
+
   /// Appends a hint to `detail`, unless a nested call has done so.
   func adding(hint: String) -> Self {
     var failure = self

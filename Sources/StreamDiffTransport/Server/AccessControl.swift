@@ -124,6 +124,7 @@ package final class AccessControl: Sendable {
     var status = denial(
       "\(caller) needs \(permission) for \(printable(action.utf8.prefix(200)))\(scope)", at: host)
     if permission.role == .operator { status.reason = .needsOperator }
+    if permission.role == .writer { status.reason = .needsWriter }
     throw status
   }
 

@@ -7,6 +7,7 @@ package enum StatusReason: Hashable, Sendable {
   /// The damage is on the server's disk, and did not happen on the way.
   case storedDamage
   case needsOperator
+  case needsWriter
   /// The call has followed a redirect, and another group answers at that address.
   case otherGroup
   /// Release 0.3.0 has ignored a request to move a tag.
@@ -23,6 +24,7 @@ package enum StatusReason: Hashable, Sendable {
     case .notVersioned: "not-versioned"
     case .storedDamage: "stored-damage"
     case .needsOperator: "needs-operator"
+    case .needsWriter: "needs-writer"
     case .otherGroup: "other-group"
     case .cannotMoveTags, .cannotReadExceptions: nil
     }
@@ -31,7 +33,8 @@ package enum StatusReason: Hashable, Sendable {
   /// - Returns: `nil` for a reason of a later release.
   init?(_ text: String) {
     let known: [StatusReason?] = [
-      .notVersioned, .storedDamage, .needsOperator, .otherGroup, Self.missingKeyspace(ending: text),
+      .notVersioned, .storedDamage, .needsOperator, .needsWriter, .otherGroup,
+      Self.missingKeyspace(ending: text),
     ]
     guard let reason = known.compactMap(\.self).first(where: { $0.text == text }) else { return nil }
     self = reason

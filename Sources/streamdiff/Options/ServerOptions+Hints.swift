@@ -29,9 +29,13 @@ extension ServerOptions {
   /// Reports the failure of `publish` or `rollback`. A server's advice lacks the flags that its commands need here.
   func exit(after error: any Error, in keyspace: KeyspaceName) -> ExitCode {
     let failure = ClientFailure(error)
-    let completed = failure.detail
+    var completed = failure.detail
       .replacing("`streamdiff version log`", with: "`\(hint(["version", "log"], in: keyspace))`")
       .replacing("`streamdiff version tag ", with: "`\(hint(["version", "tag"], in: keyspace)) ")
+    if failure.isChangeDenied {
+      completed +=
+        "; to publish or roll back, use the role operator, or a token from `streamdiff invite \(keyspace) --publish`"
+    }
     return Exit.because(
       of: completed == failure.detail ? error : ClientFailure(failure.kind, completed), json: json)
   }

@@ -110,6 +110,13 @@ def test_each_kind_of_token_has_only_its_rights(host, site, tmp_path):
         assert "permission denied" in command(*words, code=5, STREAMDIFF_TOKEN=token["token"]).stderr
 
 
+def test_a_machine_that_tries_to_publish_learns_which_token_it_needs(host, site):
+    host.operate("publish", site, "blog")
+    token = host.invite("blog")["token"]
+    for words in (["publish", site, "blog"], ["rollback", "blog"]):
+        assert "`streamdiff invite blog --publish`" in command(*words, code=5, STREAMDIFF_TOKEN=token).stderr
+
+
 def test_only_the_roles_file_grants_rights(tmp_path):
     server = InitializedServer(tmp_path)
     roles = server.setup / "roles.conf"
