@@ -15,6 +15,8 @@ struct MirrorCommand: AsyncParsableCommand {
       Only what differs is sent, deletions and deadlines included. The target stores its position, so the same command resumes from \
       any machine. The target keyspace refuses other writers and `drop`, and expires no key by itself, until --detach.
 
+      Name the keyspace with --keyspace: a mirror does not take it from a remote or from STREAMDIFF_KEYSPACE.
+
       With --atomic, the target becomes versioned and publishes each round as one version. It keeps its own history.
 
       The mirror stops with exit code 5 if it would erase writes that the source never received: those of a detached \

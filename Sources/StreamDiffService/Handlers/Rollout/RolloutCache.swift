@@ -57,10 +57,10 @@ final class RolloutCache: Sendable {
       }
     }
     report.add(
-      .gauge("rollout_ended", "Silent machines whose followers have ended cleanly."), status.ended,
+      .gauge("rollout_ended", "Silent machines that have stopped deploying cleanly."), status.ended,
       ["keyspace": keyspace.description])
     report.add(
-      .gauge("rollout_certificates_expiring", "Followers whose certificates expire soon."),
+      .gauge("rollout_certificates_expiring", "Machines whose certificates expire soon."),
       status.expiringCertificates,
       ["keyspace": keyspace.description])
     report.add(
