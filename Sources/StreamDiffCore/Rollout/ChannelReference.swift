@@ -32,13 +32,26 @@ package struct ChannelPosition: Sendable {
   package let version: UInt64?
   /// The version of the channel if the keyspace has a newer one, as after a rollback.
   package let olderVersion: UInt64?
+  private let versions: [VersionLog.Version]
+  private let keep: Int
   private let moves: [VersionLog.Move]
 
   /// - Parameter log: the history with the moves of `channel`; `nil` if the keyspace has none.
   package init(of channel: VersionTag, in log: VersionLog?) {
     version = log?.versions.first { $0.tags.contains(channel.description) }?.number
     olderVersion = version == log?.head?.number ? nil : version
+    versions = log?.versions ?? []
+    keep = log?.keep ?? 0
     moves = log?.moves ?? []
+  }
+
+  /// The numbers of the versions that the server retains.
+  package var retained: Set<UInt64> { Set(versions.map(\.number)) }
+
+  /// Whether a version has no tag, and has used up half of the publications for which the server retains it.
+  package func forgetsSoon(_ number: UInt64) -> Bool {
+    guard let newer = versions.firstIndex(where: { $0.number == number }) else { return false }
+    return versions[newer].tags.isEmpty && 2 * newer >= keep
   }
 
   /// Also true if the channel has moved away and back.
@@ -61,12 +74,14 @@ extension RolloutStatus {
   }
 
   /// The version on which most machines of a channel have stayed because the channel's own version has failed.
+  /// - Parameter retained: the server's versions. After a restore, machines may run one that it has lost.
   /// - Returns: `nil` if no machine has stayed behind for that reason, or if more machines run the channel's version.
-  package func fallbackVersion(on channel: VersionTag) -> UInt64? {
+  package func fallbackVersion(on channel: VersionTag, among retained: Set<UInt64>) -> UInt64? {
     let own = groups.filter { $0.position.channel == channel.description && !$0.position.isOtherContent }
     let current = own.reduce(0) { $0 + $1.counts[.current] }
     let stayed = own.filter {
-      ![0, $0.position.target].contains($0.position.version) && $0.counts[.failed] > current
+      retained.contains($0.position.version) && $0.position.version != $0.position.target
+        && $0.counts[.failed] > current
     }
     return stayed.max { $0.counts[.failed] < $1.counts[.failed] }?.position.version
   }

@@ -114,7 +114,11 @@ package struct RolloutGate: Sendable {
     // After an outage of the server, every report is overdue until its machine has had the time to reconnect.
     let mayReconnect =
       held.isReloaded && report.follows && !report.hasEnded && status.members.contains(where: \.isStarting)
+    // A single pull, as for releasing a hold, replaces the report of a running service until that reports again.
+    let mayReportAgain = held.hidesFollower && held.age < report.silence
     if mayReconnect, isGone {
+      pending.append(machine)
+    } else if mayReportAgain, !hasFailed {
       pending.append(machine)
     } else if !expected.contains(follower) {
       if report.hasEnded { ended.append(machine) } else { silent.append(machine) }

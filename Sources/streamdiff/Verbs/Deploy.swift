@@ -1,6 +1,7 @@
 import ArgumentParser
 import StreamDiffCore
 import StreamDiffService
+import StreamDiffTransport
 
 /// `pull --atomic --at CHANNEL --follow --unattended --rollback-on-failure`, in this process or as a service.
 struct Deploy: AsyncParsableCommand {
@@ -102,6 +103,7 @@ struct Deploy: AsyncParsableCommand {
         return try await installer.install(with: forwarded, runsCommands: (check ?? exec) != nil)
       }
       try await DefaultToken.select(for: server)
+      if !PathText.exists(dest) { try CredentialFile.createParents(of: dest) }
     } catch  where !(error is ValidationError) {
       throw Exit.because(of: error)
     }

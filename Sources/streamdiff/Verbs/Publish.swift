@@ -92,7 +92,9 @@ struct Publish: AsyncParsableCommand {
       try await DefaultToken.select(for: server)
       var options = try push.options(excluding: patterns)
       options.refusesSecrets = true
+      options.refusesUnfinishedFiles = true
       options.deletesExcluded = true
+      options.isMoveOptional = false
       try await SignalHandler.ending { [options] in
         try await server.client().closing { try await publish(push, options, with: $0) }
       }.get()
@@ -145,7 +147,11 @@ struct Publish: AsyncParsableCommand {
     let wait = await ChannelWait(
       for: version.number, on: target, .connected, waiting, client: client, server: server)
     let canUndo = hasMoved && start.version != nil && !wait.isSuperseded
-    wait.print(headline, closing: canUndo ? "Undo: \(undoCommand(for: machines))" : nil)
+    let fallback = canUndo ? await fallback(of: machines, since: start, client) : nil
+    let undo = server.hint(
+      verb: ["rollback", "\(target)"] + (fallback.map { ["--to", "v\($0.version)"] } ?? []))
+    wait.print(headline, closing: canUndo ? "Undo: \(undo)" : nil)
+    if let fallback, fallback.isExpiring, wait.exitCode != nil { warnOfExpiry(of: fallback.version) }
     if start.version == nil, let machines { warnOfOtherChannels(of: machines) }
     if result.summary.entriesTotal == 0 { Output.complain("warning: v\(version.number) has no files") }
     members.append(("rollout", wait.json))
@@ -165,10 +171,22 @@ struct Publish: AsyncParsableCommand {
     Output.complain("\(target.channel) is a new channel; the machines of \(target.keyspace) follow \(others)")
   }
 
-  /// The command that leads back to what the machines ran before. A plain rollback may lead to a version that has failed.
-  private func undoCommand(for machines: RolloutStatus?) -> String {
-    let fallback = machines?.fallbackVersion(on: target.channel)
-    return server.hint(verb: ["rollback", "\(target)"] + (fallback.map { ["--to", "v\($0)"] } ?? []))
+  /// The retained version that the machines ran before, if a plain rollback would lead to one that has failed.
+  private func fallback(of machines: RolloutStatus?, since start: ChannelPosition, _ client: StreamDiffClient)
+    async -> (version: UInt64, isExpiring: Bool)?
+  {
+    guard let version = machines?.fallbackVersion(on: target.channel, among: start.retained) else {
+      return nil
+    }
+    // The new version may have made the server forget it.
+    let now = (try? await client.versions(of: target.keyspace).position(of: target.channel)) ?? start
+    return now.retained.contains(version) ? (version, now.forgetsSoon(version)) : nil
+  }
+
+  private func warnOfExpiry(of version: UInt64) {
+    let command = server.hint(["version", "tag", "v\(version)", "last-good", "--move"], in: target.keyspace)
+    Output.complain(
+      "warning: machines still run v\(version), which the server will soon forget: `\(command)` keeps it")
   }
 
   /// Refuses before the upload if the version could not be promoted after it.

@@ -72,6 +72,20 @@ private func gate(
     #expect(gate(.connected, saved).verdict == .done)
   }
 
+  @Test func aMachineIsAwaitedJustAfterASinglePullUnderItsName() {
+    func hidden(age: Int) -> [HeldReport] {
+      let single = machine(runs: false, age: age) { held in
+        held.report.follows = false
+        held.hidesFollower = true
+      }
+      return [single]
+    }
+    #expect(gate(.connected, hidden(age: 1)).verdict == .timeout)
+    #expect(gate(.canaries, hidden(age: 1), [machine()]).verdict == .done)
+    let gone = gate(.connected, hidden(age: 1), hidden(age: 30))
+    #expect(gone.verdict == .done && gone.silent.count == 1)
+  }
+
   @Test func stoppingAFailedMachineDoesNotHideItsFailure() {
     func stopped(age: Int) -> [HeldReport] {
       let failed = machine(runs: false, age: age) { held in
@@ -110,10 +124,11 @@ private func gate(
         status.groups.append(
           .init(.init(channel: "stable", target: 3, version: row.version, isOtherContent: false), counts))
       }
-      return status.fallbackVersion(on: channel)
+      return status.fallbackVersion(on: channel, among: [1, 2, 3])
     }
     #expect(fallback((3, .current, 1), (2, .failed, 3), (1, .failed, 2)) == 2)
     #expect(fallback((3, .current, 2), (2, .failed, 2)) == nil)
+    #expect(fallback((9, .failed, 3)) == nil, "a restore has lost v9")
     #expect(fallback((2, .behind, 3), (0, .failed, 3), (3, .failed, 1)) == nil)
   }
 

@@ -169,6 +169,49 @@ def test_a_single_deploy_does_not_go_back_to_a_restored_backup(fleet, tmp_path):
         assert deploy("holding", address) == "three"
 
 
+def test_deploy_creates_the_parents_of_its_destination(fleet, tmp_path):
+    fleet.publish("one")
+    command("deploy", "site", tmp_path / "srv/www/site", "--once")
+    assert (tmp_path / "srv/www/site/current/index.html").read_text() == "one"
+    assert "cannot create" in command("deploy", "site", fleet.site / "index.html/a/b", code=5).stderr
+
+
+def test_publish_waits_for_a_machine_on_which_a_single_deploy_has_just_run(fleet, tmp_path):
+    fleet.publish("one")
+    fleet.deploy("web")
+    command("deploy", "site", tmp_path / "web", "--name=web", "--once", "--accept-loss")
+    assert "failed on 1 machine" in fleet.publish("bad", code=1).stderr
+
+
+@pytest.mark.parametrize("source", ["site", "site/model.bin"])
+def test_publish_refuses_a_file_that_is_still_being_written(fleet, tmp_path, source):
+    for published in (0, 1):
+        with open(fleet.site / "model.bin", "wb", buffering=0) as download:
+            download.write(random.Random(published).randbytes(100_000))
+            assert "still writing model.bin" in command("publish", tmp_path / source, "site", code=1).stderr
+            download.write(b"the rest")
+        assert f"published site v{published + 1} " in command("publish", tmp_path / source, "site").stdout
+
+
+def test_publish_warns_before_failed_versions_displace_the_running_one(fleet):
+    fleet.publish("one")
+    fleet.deploy("web")
+    ask("version", "keep", "4")
+
+    def publish_bad(number):
+        done = fleet.publish(f"bad {number}", code=1)
+        wait_until(lambda: ask("rollout", "status")["machines"][0]["version"] == 1, 60, "the return to v1")
+        return "--to v1" in done.stdout, "will soon forget" in done.stderr
+
+    assert [publish_bad(number) for number in range(2, 6)] == [
+        (False, False),
+        (True, True),
+        (True, True),
+        (False, False),
+    ]
+    assert [each["version"] for each in ask("version", "log")["versions"]] == [5, 4, 3, 2]
+
+
 def test_single_deploys_share_a_destination_and_follow_a_rollback(fleet, server, tmp_path):
     def deploy_together():
         workers = [fleet.start("deploy", "site", tmp_path / "web", "--once") for _ in range(4)]

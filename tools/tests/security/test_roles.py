@@ -246,6 +246,8 @@ def test_commands_exit_with_5_without_their_role(secured, authority, tmp_path):
         assert f"needs the role {role}" in done.stdout + done.stderr
     moving = ("push", source, "--keyspace=docs", "--atomic", "--tag=stable", "--move")
     assert "because --move moves a tag" in command("writer", *moving, code=5).stderr
+    refusal = command("writer", "publish", source, "docs", code=5).stderr
+    assert "use the role operator" in refusal and "--move" not in refusal
     assert [each["root"] for each in secured.agreed()] == [each["root"] for each in before]
     status = run_json("status", "--server", secured.address, *authority["scoped"].flags)
     assert {each["name"] for each in status["keyspaces"]} == {"docs", "photos"}

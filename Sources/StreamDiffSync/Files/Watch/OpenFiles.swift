@@ -1,7 +1,7 @@
 import Glibc
 import StreamDiffCore
 
-/// A file of a followed source whose writer has not finished it.
+/// A file of a source whose writer has not finished it.
 struct UnfinishedFile: Error, Sendable {
   /// A file that stays open counts as finished once it has not changed for this long.
   static let idleTime = Duration.seconds(60)
@@ -81,6 +81,21 @@ struct UnfinishedFile: Error, Sendable {
     let doubt = trace.doubt(isEmpty: status.st_size == 0 && status.st_nlink == 1)
     guard doubt > .zero, unwritten < doubt.seconds else { return .finished }
     return isForeign ? .unknown(owner: status.st_uid, doubt) : trace == .created ? .open : .finished
+  }
+}
+
+extension UnfinishedFile {
+  /// How long a new file must stay unchanged, to reveal a writer that opens it again for each write.
+  private static let quietTime = Duration.milliseconds(250)
+
+  /// Finds a file that a program is still writing, in a source that inotify does not watch.
+  /// - Parameter start: when the scan began, in Unix nanoseconds.
+  static func find(in source: DirectorySource, scannedFrom start: UInt64) async throws -> UnfinishedFile? {
+    let newest = source.content.entries.lazy.compactMap(\.stamp?.changed).max() ?? 0
+    let age = Duration.seconds(max(0, Double(now) - Double(newest)) / 1e9)
+    if age < quietTime { try await Task.sleep(for: quietTime - age) }
+    let since = start - min(start, UInt64(idleTime.seconds * 1e9))
+    return await FileThreads.run { source.unfinishedFile(changedSince: since) { _ in .finished } }
   }
 }
 

@@ -22,8 +22,12 @@ public struct PushOptions: Sendable {
   package var secrets: [PullInput] = []
   /// Fails before anything is sent if the source holds a credential, instead of warning.
   package var refusesSecrets = false
+  /// Fails if a file of the source is open for writing, or keeps changing.
+  package var refusesUnfinishedFiles = false
   /// Applies `exclude` only to the source, so that the keyspace loses the matching paths that an earlier push has sent.
   package var deletesExcluded = false
+  /// Whether a refusal to move the tag may advise the user to omit `--move`.
+  package var isMoveOptional = true
   /// What the deletion guard judges against, in place of the newest version.
   package var replacedVersion: ReplacedVersion?
   public var cache = ScanCache.standard

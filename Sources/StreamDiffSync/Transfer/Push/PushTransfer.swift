@@ -52,6 +52,7 @@ struct PushTransfer {
         format = .archive
         continue
       }
+      if options.refusesUnfinishedFiles { try await requireFinished(attempt.local, scannedFrom: scanStart) }
       let onlyCompares = attempt.options.isCompareOnly && !options.isDryRun
       if !onlyCompares, try await waitsForWriter(of: attempt.local, scannedFrom: scanStart, previous, client)
       {
@@ -91,6 +92,7 @@ struct PushTransfer {
         throw ClientFailure(
           .refused, "the server runs a release without moving tags: upgrade all members of its group")
       } catch let failure as ClientFailure where options.movesTag && failure.statusReason == .needsOperator {
+        guard options.isMoveOptional else { throw failure }
         throw ClientFailure(
           .refused, "\(failure.detail), because --move moves a tag: omit it, or grant that role")
       } catch let failure as ClientFailure where failure.kind == .refused && failure.reason == nil {
@@ -135,6 +137,16 @@ struct PushTransfer {
     if format == .automatic, local.omitsAttributes, try await client.isArchive(keyspace) { return nil }
     local.warnOfOmissions(observer)
     return PushAttempt(local, options: session, observer: observer, onChange: options.onChange, early: early)
+  }
+
+  private func requireFinished(_ local: LocalSource, scannedFrom start: UInt64) async throws {
+    guard case .directory(let directory) = local,
+      let file = try await UnfinishedFile.find(in: directory, scannedFrom: start)
+    else { return }
+    throw ClientFailure(
+      .failed,
+      "nothing was published, because a program is still writing \(printable(file.path)): wait until it has "
+        + "finished, or --exclude the file if it is a log or a database")
   }
 
   /// Keeps an atomic round of a continuous push from publishing a part of a file.
