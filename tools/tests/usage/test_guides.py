@@ -82,7 +82,7 @@ def test_the_commands_work_and_print_what_the_page_shows(name, tmp_path):
 
 def test_the_systemd_check_names_every_production_step() -> None:
     check = (ROOT / "tools/packaging/check-systemd").read_text()
-    production = section(PAGES["ShipToFleet.md"], "On real machines")
+    production = section(PAGES["ShipToFleet.md"], "With a group and a load balancer")
     assert set(re.findall(r'\bstep "([A-Z].*?)"', check)) == set(re.findall(r"\n### (.*)", production))
 
 

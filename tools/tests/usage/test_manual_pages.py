@@ -6,9 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from manual_pages import MANUAL, manual_pages
+from manual_pages import CATALOGS, MANUAL, manual_pages
 from streamdiff_tools import ROOT
 
+DESIGN = ROOT / "Sources" / CATALOGS["design"]
 # Where help texts, errors, comments and packaged files may name a page or quote a heading.
 QUOTING = ["Sources/**/*.swift", "Protos/**/*.proto", "tools/packaging/**/*", "tools/monitoring/*", "tools/package"]
 QUOTING += ["tools/lib/packaging/*.py"]
@@ -65,20 +66,22 @@ def test_every_link_leads_to_an_installed_file_and_a_heading(installed):
     assert not broken, "\n".join(broken)
 
 
-@pytest.mark.parametrize("name", ["README.md", "CHANGELOG.md", "tools/README.md"])
-def test_every_link_outside_the_manual_leads_to_a_file_and_a_heading(name):
+def test_every_link_in_the_checkout_leads_to_a_file_and_a_heading():
+    patterns = ["*.md", "tools/*.md", "Protos/**/*.md", "Sources/*/*.docc/*.md"]
     broken = [
-        f"{target}#{anchor}"
-        for target, anchor in sorted(links(ROOT / name, (ROOT / name).read_bytes()))
+        f"{page.name}: {target}#{anchor}"
+        for pattern in patterns
+        for page in ROOT.glob(pattern)
+        for target, anchor in sorted(links(page, page.read_bytes()))
         if not target.exists() or (anchor and anchor not in anchors(target.read_bytes()))
     ]
     assert not broken, "\n".join(broken)
 
 
-def test_the_index_links_every_page():
-    index = MANUAL / "CommandLine.md"
+@pytest.mark.parametrize("index", [MANUAL / "CommandLine.md", DESIGN / "Architecture.md"], ids=lambda path: path.name)
+def test_the_index_links_every_page(index):
     linked = {target for target, _ in links(index, index.read_bytes())}
-    assert sorted(page.name for page in set(MANUAL.glob("*.md")) - linked - {index}) == []
+    assert sorted(page.name for page in set(index.parent.glob("*.md")) - linked - {index}) == []
 
 
 def test_every_page_that_a_message_or_a_package_names_exists(installed, quoting):
