@@ -1,4 +1,4 @@
-"""tools/bench chart: draws the README's chart from the results that `tools/bench ship` has saved."""
+"""tools/bench chart: draws a chart of the README from the results that `ship` or `sync_links` has saved."""
 
 import argparse
 import json
@@ -8,11 +8,12 @@ from pathlib import Path
 from typing import Any
 
 sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
+import link_shares
+import links_picture
+from manual_pages import MANUAL
 from ship import MAIN_LINK, MAIN_ROWS, MODES, RESULTS, ROWS
-from streamdiff_tools import ROOT, main, require
+from streamdiff_tools import main, require
 from updates_picture import Update, save
-
-PICTURE = ROOT / "Sources/streamdiff/CommandLine.docc/updates.png"
 
 
 def medians(name: str, runs: list[Any]) -> Update:
@@ -26,20 +27,48 @@ def medians(name: str, runs: list[Any]) -> Update:
     return Update(ROWS[name].title, seconds, megabytes)
 
 
-def bench() -> str:
-    parser = argparse.ArgumentParser(prog="tools/bench chart", description=__doc__)
-    parser.add_argument("results", nargs="?", type=Path, default=RESULTS, metavar="JSON", help="(.build/ship.json)")
-    parser.add_argument("-o", "--output", type=Path, default=PICTURE, metavar="PNG")
-    options = parser.parse_args()
-    require(options.results.is_file(), f"{options.results} does not exist; run `tools/bench ship`")
-    results = json.loads(options.results.read_text())
+def draw_updates(results: dict[str, Any], png: Path) -> None:
     require(results["scale"] == 1, "the results are of a trial with --scale; run `tools/bench ship` without it")
     caption = (
-        f"Client and follower are behind {MAIN_LINK} Mbit/s and 20 ms, "
+        f"Publisher and machine are behind {MAIN_LINK} Mbit/s and 20 ms, "
         f"and share {results['cores']} {results['processor']} cores with the server."
     )
-    save([medians(name, results["runs"]) for name in MAIN_ROWS], caption, options.output)
-    return str(options.output)
+    save([medians(name, results["runs"]) for name in MAIN_ROWS], caption, png)
+
+
+def draw_links(results: dict[str, Any], png: Path) -> None:
+    def shares(link: str, direction: str) -> list[float]:
+        names = [link_shares.Cell.measured_for(link, direction, tool, "package").name for tool in link_shares.TOOLS]
+        for name in names:
+            require(name in results["shares"], f"the results lack {name}; run `tools/bench sync_links`")
+        return [results["shares"][name] for name in names]
+
+    rows = [
+        links_picture.Shares(link.title, pull=shares(name, "pull"), push=shares(name, "push"))
+        for name, link in link_shares.LINKS.items()
+    ]
+    caption = (
+        f"A first copy of random bytes, over {results['seconds']:g} s after the first {results['skip']:g}, "
+        f"on {results['cores']} {results['processor']} cores."
+    )
+    links_picture.save(rows, caption, png)
+
+
+CHARTS = {"updates": (RESULTS, draw_updates), "links": (link_shares.RESULTS, draw_links)}
+
+
+def bench() -> str:
+    parser = argparse.ArgumentParser(prog="tools/bench chart", description=__doc__)
+    parser.add_argument("chart", choices=CHARTS)
+    parser.add_argument("results", nargs="?", type=Path, metavar="JSON", help="(the bench's file in .build)")
+    parser.add_argument("-o", "--output", type=Path, metavar="PNG", help="(the picture in the manual)")
+    options = parser.parse_args()
+    saved, draw = CHARTS[options.chart]
+    results = options.results or saved
+    output = options.output or MANUAL / f"{options.chart}.png"
+    require(results.is_file(), f"{results} does not exist; run `tools/bench {saved.stem}`")
+    draw(json.loads(results.read_text()), output)
+    return str(output)
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
 """tools/bench command_trips [--rtt MS] [--repeats N]: the round trips of a small update with TLS, connection included.
 
 Each command runs over a link without delay and over one with it. The difference of the two times is its round trips.
-A follower's time runs from the move of its tag to its switch.
+A machine's time runs from the move of its tag to its switch.
 """
 
 import argparse
@@ -20,7 +20,7 @@ from lab import Lab, why_not
 from small_update import write_release
 from streamdiff_tools import BINARY, main, require, scratch, wait_until
 
-TARGETS = {"`push --atomic`": 7, "with `--base`": 4, "`pull --atomic --at TAG`": 6, "a follower's switch": 3}
+TARGETS = {"`push --atomic`": 7, "with `--base`": 4, "`pull --atomic --at TAG`": 6, "a machine's switch": 3}
 # The two runs also differ by the noise of their processor time.
 TOLERANCE = 0.3
 
@@ -46,7 +46,7 @@ def first_line(process: subprocess.Popen[str]) -> str:
 
 def measure(work: Path, rtt: int) -> dict[str, float]:
     """The seconds of each row."""
-    releases = [write_release(work, number) for number in range(4)]
+    releases = [write_release(work, number) for number in range(5)]
     # A push would otherwise find the former release by itself.
     os.environ["STREAMDIFF_CACHE_DIR"] = ""
     with Lab("--rtt", f"{rtt}ms", "--rate", "100mbit") as lab, contextlib.ExitStack() as stack:
@@ -71,7 +71,8 @@ def measure(work: Path, rtt: int) -> dict[str, float]:
         link = work / "machine/current"
         before = link.readlink()
         near.run(BINARY, "version", "tag", "v4", "stable", "--move", *server)
-        seconds["a follower's switch"] = timed(wait_until, lambda: link.readlink() != before, 60, "the switch", 0.002)
+        seconds["a machine's switch"] = timed(wait_until, lambda: link.readlink() != before, 60, "the switch", 0.002)
+        seconds["`publish --no-wait`"] = timed(far.run, BINARY, "publish", releases[4], "default", "--no-wait", *server)
     return seconds
 
 
@@ -92,8 +93,8 @@ def bench() -> None:
     missed = []
     for row, seconds in far.items():
         trips = (seconds - near[row]) * 1000 / options.rtt
-        print(f"| {row} | {trips:.1f} | {TARGETS[row]} | {seconds:.2f} |")
-        missed += [row] * (trips > TARGETS[row] + TOLERANCE)
+        print(f"| {row} | {trips:.1f} | {TARGETS.get(row, '')} | {seconds:.2f} |")
+        missed += [row] * (row in TARGETS and trips > TARGETS[row] + TOLERANCE)
     require(not missed, f"over the target: {', '.join(missed)}")
 
 

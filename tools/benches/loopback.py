@@ -8,7 +8,6 @@ import argparse
 import contextlib
 import os
 import random
-import re
 import shutil
 import statistics
 import subprocess
@@ -18,6 +17,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
+from hardware import processor
 from memory import MIB
 from rsync import Rsync
 from streamdiff_tools import Server, main, require, run, scratch, trees
@@ -33,15 +33,6 @@ Steps = Callable[[], list[Cost]]
 # With SHA instructions, and without them.
 Targets = tuple[float | None, float | None]
 NO_TARGETS: Targets = (None, None)
-
-
-def processor() -> tuple[str, list[str]]:
-    """Its name, and those of its features that decide how fast it hashes."""
-    text = Path("/proc/cpuinfo").read_text()
-    fields = dict(re.findall(r"^(model name|flags|Features)\s*: (.*)$", text, re.MULTILINE))
-    flags = (fields.get("flags") or fields.get("Features", "")).split()
-    features = [each for each in ("sha_ni", "sha2", "avx2", "avx512f") if each in flags]
-    return fields.get("model name", os.uname().machine), features
 
 
 def write_random_files(root: Path, count: int, size: int) -> Path:

@@ -20,9 +20,9 @@ from typing import NamedTuple
 
 sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
 from etcd_group import Etcd, etcd_version
+from hardware import processor
 from hosted_group import SplitGroup
 from lab import Lab, why_not
-from loopback import processor
 from memory import MIB
 from peers import c_peer
 from replica_group import Group

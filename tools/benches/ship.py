@@ -29,9 +29,9 @@ from typing import NamedTuple
 
 sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
 from delta import megabytes, over_target
+from hardware import processor
 from lab import Lab
 from large_updates import edited_file, image, weights
-from loopback import processor
 from process_usage import Usage
 from real_models import rounded_fine_tune, sparse_step
 from shipping import ROLES, Pipeline, Profile, Shipment, ship_with_rsync, workspace

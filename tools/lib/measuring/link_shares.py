@@ -2,6 +2,8 @@
 
 import argparse
 import contextlib
+import json
+import os
 import subprocess
 import sys
 import threading
@@ -10,10 +12,11 @@ from pathlib import Path
 from typing import NamedTuple
 
 from arrivals import Arrival, Window, check_lab, measure_arrival, share_of_link
+from hardware import processor
 from host_models import HOSTS
 from lab import Lab
 from link_transfers import direct, random_files, relayed, with_rsync
-from streamdiff_tools import Failure, cache_directory, require, scratch
+from streamdiff_tools import ROOT, Failure, cache_directory, require, scratch
 from tables import header, row
 
 
@@ -46,6 +49,7 @@ DIRECTIONS = ("pull", "push", "relay")
 TOOLS = {"streamdiff": "StreamDiff", "rsync": "rsync", "rsync-bbr": "rsync with BBR"}
 # The sum of `Cell.load` that may run at once on two cores.
 LOAD_LIMIT = 190
+RESULTS = ROOT / ".build/sync_links.json"
 
 
 class Cell(NamedTuple):
@@ -135,6 +139,14 @@ def measure_all(cells: list[Cell], window: Window, options: argparse.Namespace) 
     return arrivals
 
 
+def save(arrivals: dict[Cell, Arrival], window: Window) -> None:
+    """Writes the results for `tools/bench chart`."""
+    settings = {"processor": processor()[0], "cores": len(os.sched_getaffinity(0))}
+    times = {"skip": window.skip, "seconds": window.seconds}
+    shares = {cell.name: share(cell, arrival) for cell, arrival in arrivals.items()}
+    RESULTS.write_text(json.dumps(settings | times | {"shares": shares}, indent=1) + "\n")
+
+
 def bench(options: argparse.Namespace) -> str:
     window = Window(options.skip, options.seconds)
     rows = {
@@ -145,6 +157,7 @@ def bench(options: argparse.Namespace) -> str:
     }
     cells = list(dict.fromkeys(cell for by_tool in rows.values() for cell in by_tool.values()))
     arrivals = measure_all(cells, window, options)
+    save(arrivals, window)
     faults = [f"{cell.name} failed" for cell in cells if cell not in arrivals]
     print(f"Shares of the link over {window.seconds:g} s after the first {window.skip:g}")
     header("link", "hosts", "transfer", *(TOOLS[tool] for tool in dict.fromkeys(options.tools)), "target")
