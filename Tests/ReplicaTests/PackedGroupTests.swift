@@ -7,7 +7,7 @@ struct PackedGroupTests {
     "with slow readers and damaged packs, writes resume, space is bounded and nothing is lost",
     arguments: 0..<2)
   func faults(part: Int) throws {
-    let seeds = Seed.chosen(count: 12).filter { $0.number % 2 == UInt64(part) }
+    let seeds = Seed.chosen(count: 24).filter { $0.number % 2 == UInt64(part) }
     var counts: [PackEvent: Int] = [:]
     for seed in seeds {
       do {
