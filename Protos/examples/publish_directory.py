@@ -17,7 +17,7 @@ from pathlib import Path
 
 import grpc
 from streamdiff.v1.common_pb2 import DIRECTORY
-from streamdiff.v1.files_pb2 import ListRequest
+from streamdiff.v1.files_pb2 import FileInfo, ListRequest
 from streamdiff.v1.files_pb2_grpc import FilesStub
 from streamdiff.v1.keyvalue_pb2 import ScanRequest
 from streamdiff.v1.keyvalue_pb2_grpc import KeyValueStub
@@ -35,6 +35,8 @@ READ_TIMEOUT_SECONDS = 300
 TOKEN = re.compile(TOKEN_PREFIX + rb"[A-Za-z0-9+/]{100}")
 # Larger files are not searched for tokens.
 MAX_SEARCHED_BYTES = 16_384
+# An ordinary edit can halve a smaller directory.
+MIN_GUARDED_BYTES = 65_536
 ADVICE_BY_TRAILER = {
     ("streamdiff-session", "busy"): "another publisher is running, or was interrupted just now; try again shortly",
     ("streamdiff-publish", "root-mismatch"): "another client has published meanwhile; run again to replace its version",
@@ -63,11 +65,11 @@ class Keyspace:
         pages = KeyValueStub(self.connection).Scan(request, READ_TIMEOUT_SECONDS, self._at(version))
         return {entry.key for page in pages for entry in page.entries}
 
-    def paths(self, version: Version) -> dict[bytes, bytes]:
-        """Maps each path to the SHA-256 of its record."""
+    def paths(self, version: Version) -> dict[bytes, FileInfo]:
+        """The `digest` of each path is the SHA-256 of its record."""
         request = ListRequest(keyspace=self.name, recursive=True)
         pages = FilesStub(self.connection).List(request, READ_TIMEOUT_SECONDS, self._at(version))
-        return {file.path: file.digest for page in pages for file in page.files}
+        return {file.path: file for page in pages for file in page.files}
 
     @staticmethod
     def _at(version: Version) -> Metadata:
@@ -92,19 +94,24 @@ def read_source(directory: str, credentials: Iterable[Path | None]) -> EncodedDi
     return source
 
 
-def refuse_mass_deletion(old_paths: Iterable[bytes], new_paths: Iterable[bytes]) -> None:
-    """This is simpler than the guard of `streamdiff publish`: a renamed file counts as deleted."""
+def refuse_mass_deletion(old_paths: dict[bytes, FileInfo], source: EncodedDirectory) -> None:
+    """This is simpler than the guard of `streamdiff publish`: it does not recognize renamed files."""
     old = files_and_links(old_paths)
-    deleted = old.difference(new_paths)
+    deleted = old.difference(source.paths)
     if 2 * len(deleted) > len(old):
         raise Failure(f"this would delete {len(deleted)} of the {len(old)} files; --delete-anyway allows it")
+    old_bytes = sum(file.size for file in old_paths.values())
+    new_bytes = sum(status.size for status in source.paths.values() if stat.S_ISREG(status.mode))
+    if old_bytes >= MIN_GUARDED_BYTES and 2 * new_bytes < old_bytes:
+        raise Failure(f"this would leave {new_bytes} of the {old_bytes} bytes; --delete-anyway allows it")
 
 
 def plan(source: EncodedDirectory, keyspace: Keyspace, base: Version | None) -> Iterator[bytes]:
     """The operations that turn the base into the source. Each piece is read only when the iterator reaches it."""
     old_keys, old_paths = (keyspace.keys(base), keyspace.paths(base)) if base else (set(), {})
+    digests = {path: file.digest for path, file in old_paths.items()}
     # The key of a piece or a page determines its value, so only records can differ under the same key.
-    changed = {path + RECORD for path in source.paths if old_paths.get(path) != sha256(source.value(path + RECORD))}
+    changed = {path + RECORD for path in source.paths if digests.get(path) != sha256(source.value(path + RECORD))}
     to_put = changed | (source.digests.keys() - old_keys)
     to_delete = old_keys - source.digests.keys()
     if base and base.root != source.root and not (to_put or to_delete):
@@ -173,7 +180,7 @@ def main() -> None:
     parser.add_argument("keyspace", type=not_empty, metavar="KEYSPACE")
     parser.add_argument("--channel", type=not_empty, default="stable", help="default: stable")
     parser.add_argument("--message", default="", help="describe the version")
-    parser.add_argument("--delete-anyway", action="store_true", help="allow deletion of more than half of the files")
+    parser.add_argument("--delete-anyway", action="store_true", help="allow the loss of most files or bytes")
     add_connection_arguments(parser)
     options = parser.parse_args()
 
@@ -185,7 +192,7 @@ def main() -> None:
         base = versions[0] if versions else None
         deployed = next((version for version in versions if options.channel in version.tags), base)
         if deployed and not options.delete_anyway:
-            refuse_mass_deletion(keyspace.paths(deployed), source.paths)
+            refuse_mass_deletion(keyspace.paths(deployed), source)
         published, sent_bytes = publish(source, keyspace, base, options.channel, options.message)
     has_moved = not (base and options.channel in base.tags)
     state = "new" if published.is_new else "moved to an existing version" if has_moved else "unchanged"

@@ -225,6 +225,18 @@ def test_updates_delete_paths_and_change_types(source, server):
     assert_deploys(source, server)
 
 
+def test_it_refuses_a_build_whose_large_file_is_truncated_or_missing(source, server):
+    model = source / "model.bin"
+    model.write_bytes(random.Random(1).randbytes(300_000))
+    publish(source, server)
+    model.write_bytes(b"")
+    assert "bytes; --delete-anyway" in refusal(source, server)
+    model.unlink()
+    assert "bytes; --delete-anyway" in refusal(source, server)
+    assert channels(server) == {1: ["stable"]}
+    assert "v2 (new)" in publish(source, server, "--delete-anyway")
+
+
 def test_it_alternates_with_publish_and_rollback(source, server):
     publish(source, server)
     (source / "withdrawn").write_text("only in v2")
