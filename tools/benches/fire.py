@@ -66,7 +66,7 @@ LAWS = {
     "flipped_wire": program("flipped_wire"),
     "damaged_member": program("damaged_member"),
     "catch_up": program("catch_up"),
-    "chaos": program("chaos"),
+    "chaos": program("chaos", "--rounds", "200", "--clients", "16", "--share", "0.95"),
     "simulated_groups": program("simulated_groups"),
     "replayed_seeds": program("replayed_seeds"),
     "export_flips": module("backup", STREAMDIFF_EXPORT_FLIPS=200),

@@ -36,8 +36,3 @@ class SteadyWriter(threading.Thread):
 
 def percentile(values, share):
     return sorted(values)[int(len(values) * share)]
-
-
-def report(name, values):
-    figures = ", ".join(f"p{share * 100:g} {percentile(values, share):.2f}" for share in (0.5, 0.9, 0.99, 0.999))
-    print(f"{name}: {len(values)} puts, {figures} ms, longest {max(values):.1f} ms", flush=True)

@@ -255,11 +255,12 @@ def disturb(work, options, history):
     return kinds, pushed
 
 
-def law(description, rounds, clients, share):
-    """`share`: of the calls, which have to have a known result."""
+def law(description):
     parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--rounds", type=int, default=rounds)
-    parser.add_argument("--clients", type=int, default=clients)
+    parser.add_argument("--rounds", type=int, default=10)
+    parser.add_argument("--clients", type=int, default=8)
+    # On a busy machine calls are few, and each fault still leaves some of every client without a result.
+    parser.add_argument("--share", type=float, default=0.5, help="of the calls, which must have a known result")
     parser.add_argument("--replicas", type=int, default=3)
     parser.add_argument("--pause", type=float, default=0, help="seconds between a client's calls; pushes wait ten times as long")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 30))
@@ -270,7 +271,7 @@ def law(description, rounds, clients, share):
         with scratch() as work:
             kinds, pushed = disturb(work, options, history)
         checked = history.check()
-        require(history.share >= share, f"only {history.share:.1%} of {history.known + history.unknown} calls have a known result")
+        require(history.share >= options.share, f"only {history.share:.1%} of {history.known + history.unknown} calls have a known result")
     except Failure as failure:
         kept = pathlib.Path(tempfile.gettempdir()) / f"streamdiff-history-{options.seed}.txt"
         kept.write_text("\n".join(history.lines) + "\n")

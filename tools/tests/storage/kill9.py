@@ -1,7 +1,7 @@
 """kill -9 of the server at random moments of a push and of puts: every acknowledged put is there afterwards,
 a torn tail is cut, a push again sends only what is missing, and the final root is right.
 
-usage: kill9.py [--kills N] [--entries N] [--tree] [--no-packs] [--seed S]   (tools/bench kill9: 30)
+usage: kill9.py [--kills N] [--entries N] [--tree] [--no-packs] [--seed S]   (tools/bench fire kill9: 100)
 """
 
 import argparse

@@ -1,0 +1,26 @@
+"""Every bench that the documentation names exists."""
+
+import re
+
+from streamdiff_tools import ROOT
+
+PERFORMANCE = ROOT / "Sources/streamdiff/CommandLine.docc/Performance.md"
+
+
+def unknown(names):
+    # tools/bench has this one alias.
+    files = {"version_history" if name == "versions" else name for name in names}
+    return files - {path.stem for path in ROOT.glob("tools/benches/*.py")}
+
+
+def test_commands_name_a_bench():
+    pages = [ROOT / "README.md", ROOT / "tools/README.md", *ROOT.glob("Sources/*/*.docc/*.md")]
+    names = [name for page in pages for name in re.findall(r"tools/bench\s+([a-z]\w*)", page.read_text())]
+    assert names and not unknown(names)
+
+
+def test_the_performance_page_names_benches_in_parentheses_and_in_its_last_table():
+    figures, table = PERFORMANCE.read_text().split("| question | bench |")
+    cited = re.findall(r"\(`([a-z]\w*)", figures)
+    listed = re.findall(r"`([a-z]\w*)", table)
+    assert cited and listed and not unknown(cited + listed)
