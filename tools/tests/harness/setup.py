@@ -2,10 +2,13 @@
 """`tools/setup` installs into the tree that it belongs to, wherever that was copied from, and remembers only what can
 be imported from there. Reaches no network: what it is told to install is a wheel made here.
 
-  --once   makes only the first environment
+  --once   makes only the first environment, which borrows this interpreter's pip
 """
 
+import importlib.util
+import os
 import pathlib
+import shlex
 import shutil
 import subprocess
 import sys
@@ -35,8 +38,22 @@ def checkout(folder, package, imports=NAME):
     return folder
 
 
+def lend_pip(folder):
+    """Puts a `python3` on the PATH whose `-m venv DIR` links to our pip. Installing pip takes most of a setup's CPU time."""
+    pip = pathlib.Path(importlib.util.find_spec("pip").origin).parent
+    folder.mkdir()
+    (folder / "python3").write_text(
+        "#!/bin/sh -e\n"
+        f'{shlex.quote(sys.executable)} "$@" --without-pip\n'
+        f'ln -s {shlex.quote(str(pip))} "$3"/lib/*/site-packages\n'
+    )
+    (folder / "python3").chmod(0o755)
+    os.environ["PATH"] = f"{folder}:{os.environ['PATH']}"
+
+
 def setup(folder):
-    return subprocess.run([folder / "tools/setup", "plot"], capture_output=True, text=True, timeout=120)
+    # It only computes, so its time depends on the machine's load. test_programs.py ends a run that hangs.
+    return subprocess.run([folder / "tools/setup", "plot"], capture_output=True, text=True)
 
 
 def has(folder):
@@ -60,6 +77,8 @@ def well(folder, version):
 def law():
     with scratch() as work:
         work = pathlib.Path(work).resolve()
+        if "--once" in sys.argv:
+            lend_pip(work / "bin")
         first, second = wheel(work, 1), wheel(work, 2)
         one = checkout(work / "one", first)
         require("pip install" in well(one, "1").stdout, "the first setup installs")
