@@ -42,6 +42,7 @@ def _keys(outputs: Outputs, server: Server, work: Path) -> None:
     outputs.run("delete", "binary", server=server)
     outputs.run("tune", "level-max=6", "--peer", "127.0.0.1", server=server)
     outputs.run("tune", server=server)
+    outputs.run("tune --all", server=server)
 
 
 def _deadlines(outputs: Outputs, server: Server) -> None:

@@ -8,7 +8,8 @@ from pathlib import Path
 from local_files import write_tree
 from monitoring import HTTP_FLAGS
 from public_interface import Outputs
-from streamdiff_tools import Server, run
+from rotten_bits import rot
+from streamdiff_tools import Server, run, run_json
 
 
 def collect(outputs: Outputs, work: Path) -> None:
@@ -20,6 +21,7 @@ def collect(outputs: Outputs, work: Path) -> None:
         _files(outputs, server)
         _backups(outputs, server, work)
     _bases(outputs, work)
+    _gaps(outputs, work)
     _published_repository(outputs, site, work)
 
 
@@ -90,6 +92,23 @@ def _backups(outputs: Outputs, server: Server, work: Path) -> None:
     outputs.run("snapshot verify", work / "backup.sdx")
     outputs.run("snapshot restore", work / "backup.sdx", "--data-dir", work / "from-export")
     outputs.run("snapshot restore", work / "backup.sdx", "--versions", "--data-dir", work / "with-versions")
+
+
+def _gaps(outputs: Outputs, work: Path) -> None:
+    """Backups that lack a tagged version. Release 0.6.0 verifies and restores them with exit code 0."""
+    repo, export = work / "gaps", work / "gaps.sdx"
+    rotten = random.Random(1).randbytes(100_000)
+    run("repo", "init", repo)
+    with Server(work / "rotten") as server:
+        for tag, content in (("old", rotten), ("new", b"whole")):
+            run("push", write_tree(work / "model", {"weights": content}), "--atomic", "--tag", tag, server=server)
+        rot(server, rotten)
+        outputs.run("repo backup", repo, "--all", server=server, code=3)
+        outputs.run("snapshot export", export, server=server, code=3)
+    for kind, backup in (("repo", repo), ("snapshot", export)):
+        outputs.add(f"{kind} verify", run_json(kind, "verify", backup, codes=(0, 3)))
+        restore = (kind, "restore", backup, "--versions", "--data-dir", work / f"gaps-{kind}")
+        outputs.add(f"{kind} restore", run_json(*restore, codes=(0, 2)))
 
 
 def _scrape(outputs: Outputs, server: Server) -> None:

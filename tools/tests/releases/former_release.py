@@ -1,24 +1,18 @@
 """What an earlier release left behind still works: its data directory is opened, read and written, and a push as its
 client sent it, message by message, is taken.
-
-  --record DIR   makes such a fixture with the program in STREAMDIFF_BIN; each release adds one under Tests/Fixtures
 """
 
-import argparse
 import json
-import os
 import pathlib
 import stat
-import sys
 import tarfile
 
 import hpack
 
-sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from file_trees import read_entries
 from proxy_faults import Rewrite
 from raw_http2 import DATA, END_STREAM, HEADERS, PREFACE, SYNC, Peer
-from streamdiff_tools import ROOT, Server, keyspace, main, require, require_data, run, scratch
+from streamdiff_tools import ROOT, Server, keyspace, require, require_data, run, scratch
 from tcp_proxy import Proxy
 
 FIXTURES = ROOT / "Tests/Fixtures"
@@ -162,24 +156,3 @@ def old_client(folder, expected, work):
         require(answer.get("grpc-status") == "0", f"a push of the old client: {answer}")
         require(keyspace(server, "pushed")["root"] == expected["pushed"], "its keyspace has another root")
         require(pulled(server, "pushed", work / "pushed.ndjson") == dict(entries(400, "pushed")), "its entries changed")
-
-
-def law():
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--record", type=pathlib.Path)
-    options = parser.parse_args()
-    if options.record:
-        record(options.record)
-        return f"recorded {options.record}"
-    folders = sorted(path.parent for path in FIXTURES.glob(f"*/{PUSH}"))
-    require(folders, f"no fixture in {FIXTURES}")
-    for folder in folders:
-        expected = json.loads((folder / EXPECTED).read_text())
-        with scratch() as work:
-            old_directory(folder, expected, pathlib.Path(work))
-            old_client(folder, expected, pathlib.Path(work))
-    return ", ".join(folder.name for folder in folders)
-
-
-if __name__ == "__main__":
-    main(law)

@@ -1,18 +1,15 @@
 """A release's old versions in packs, its saved reports, and its DEST with a record, seals and a spare tree."""
 
-import subprocess
-
 from atomic_pushes import data_format
-from broken_disk_shim import SOURCE, shim
 from deployed_machine import Machine
 from file_trees import read_tree
 from recorded_channel import files, pulled
+from recordings import century_ahead, pack
 from streamdiff_tools import Server, run, run_json, status, wait_until
 
 ARCHIVE = "fleet.tar.xz"
 FLAGS = ["--unattended", "--rollback-on-failure", "--name=web"]
 NO_PREFILL = {"STREAMDIFF_LOG_PREFILL": "off"}
-CENTURY = 100 * 365 * 86_400
 
 
 def release(number):
@@ -49,11 +46,8 @@ def record_machine(work):
 
 
 def record_reports(work):
-    """The server's clock is a century ahead, so that its reports do not expire in the fixture."""
-    (work / "shift").write_bytes(CENTURY.to_bytes(8, "little"))
-    clock = {"LD_PRELOAD": shim(work, SOURCE.with_name("shifted_clock.c")), "SHIFTED_CLOCK": work / "shift"}
     (work / "reporter").mkdir()
-    with Server(work / "reports", environment=NO_PREFILL | clock) as server:
+    with Server(work / "reports", environment=NO_PREFILL | century_ahead(work)) as server:
         with Machine(work / "reporter", server) as machine:
             machine.flags += FLAGS
             machine.deploy(1)
@@ -67,8 +61,7 @@ def record_reports(work):
 def record(folder, work):
     record_machine(work)
     record_reports(work)
-    exact = ("--format=posix", "--sparse", "--hole-detection=raw", "--exclude=LOG*")
-    subprocess.run(["tar", *exact, "-cJf", folder / ARCHIVE, "-C", work, "data", "dest", "reports"], check=True)
+    pack(folder / ARCHIVE, work, "data", "dest", "reports")
 
 
 def history_in_packs(work):

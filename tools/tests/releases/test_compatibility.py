@@ -1,11 +1,10 @@
 """Each release's commands, JSON fields, metrics and protos still exist, and its groups' data directories still work.
 
-To record a release, run this file in its checkout, or set STREAMDIFF_BIN to its binary while Protos is unchanged:
+To record a release, run this file as root in its checkout, or with its STREAMDIFF_BIN while Protos is unchanged:
   tools/python tools/tests/releases/test_compatibility.py Tests/Fixtures/VERSION
 """
 
 import contextlib
-import fcntl
 import functools
 import json
 import subprocess
@@ -20,18 +19,23 @@ import output_scenarios
 import public_interface
 import recorded_channel
 import recorded_fleet
+import recorded_host
+import recorded_patches
+import recorded_reports
 import snapshots
+import verb_scenarios
 import version_scenarios
 from altered_state import Alteration
 from former_release import FIXTURES, entries, same_tree, tree, write_lines
 from migration_load import keyspace_entries
 from migration_workload import CUTOVER, migrate, status_when
 from mirrors import mirror_command
+from recordings import ETCD_PORT, PORTS, recorded_ports, unpack
 from replica_group import Group
 from retries import eventually
 from stores import Etcd
-from streamdiff_tools import Server, cache_directory, run, run_json, scratch, status
-from versions import RELEASES, repair
+from streamdiff_tools import Server, run, run_json, scratch, status
+from versions import RELEASES, V0_4, repair
 
 
 @functools.cache
@@ -39,13 +43,26 @@ def outputs():
     with scratch() as work:
         collected = output_scenarios.collect(Path(work))
         version_scenarios.collect(collected, Path(work) / "versions")
+        verb_scenarios.collect(collected, Path(work) / "verbs")
         return collected
 
 
 def releases_with(name):
     found = sorted(path.parent.name for path in FIXTURES.glob(f"*/{name}"))
-    assert found, f"no release has recorded {name}"
+    is_recording = __name__ == "__main__"
+    assert found or is_recording, f"no release has recorded {name}"
     return found
+
+
+def parts_of(*recordings):
+    """A row for each release and part. Only `--all` runs the earlier releases, so a release adds no time to a run."""
+    for recording in recordings:
+        for release in releases_with(recording.ARCHIVE):
+            for part in recording.PARTS:
+                is_main = release == NEWEST or (release, part) in FORMER_FORMATS
+                marks = [] if is_main else [pytest.mark.exhaustive]
+                archive = FIXTURES / release / recording.ARCHIVE
+                yield pytest.param(archive, part, id=f"{part.__name__}-{release}", marks=marks)
 
 
 INTERFACES = {
@@ -54,20 +71,12 @@ INTERFACES = {
     "metrics.txt": lambda _: outputs().metrics,
     "protos.txt": public_interface.protos,
 }
-# A group stores the addresses of its members and of a migration's store, so these are fixed. The ports are below the
-# kernel's ephemeral range.
-PORTS = [27401, 27402, 27403]
-ETCD_PORT = 27404
+# Each has an ARCHIVE, a function `record`, and PARTS that test the unpacked archive.
+RECORDINGS = [recorded_channel, recorded_fleet, recorded_patches, recorded_reports]
 NEWEST = RELEASES[max(RELEASES)]
+# Rows with a format that the newest release no longer writes, and that no other test opens.
+FORMER_FORMATS = [(RELEASES[V0_4], recorded_channel.shared_paths)]  # a DEST without a record or seals
 MIGRATED = {b"app/%d" % number: b"value %d" % number for number in range(100)}
-
-
-@contextlib.contextmanager
-def recorded_ports():
-    """Makes concurrent test runs take turns."""
-    with open(cache_directory() / "recorded-group.lock", "w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        yield
 
 
 @contextlib.contextmanager
@@ -108,6 +117,14 @@ def test_commands_and_protos_only_grow(tmp_path):
 
 def test_json_fields_and_metrics_only_grow(tmp_path):
     check_only_grows(tmp_path, "json-fields.txt", "metrics.txt")
+
+
+@pytest.mark.main_rows("0.1.0", NEWEST)
+@pytest.mark.parametrize("release", releases_with(former_release.PUSH))
+def test_released_server_opens_and_released_push_is_accepted(release, tmp_path):
+    expected = json.loads((FIXTURES / release / former_release.EXPECTED).read_text())
+    former_release.old_directory(FIXTURES / release, expected, tmp_path)
+    former_release.old_client(FIXTURES / release, expected, tmp_path)
 
 
 @pytest.mark.main_rows(RELEASES[min(RELEASES)], NEWEST)
@@ -162,20 +179,16 @@ def test_released_snapshots_mirror_drain_and_migration_continue(release, tmp_pat
         assert repairs == [0, 0, 0], "a repair hid an unreadable state"
 
 
-@pytest.mark.parametrize("release", releases_with(recorded_channel.ARCHIVE))
-@pytest.mark.parametrize("part", recorded_channel.PARTS)
-def test_released_channel_continues(release, part, tmp_path):
-    archive = FIXTURES / release / recorded_channel.ARCHIVE
-    subprocess.run(["tar", "--no-same-owner", "-xpf", archive, "-C", tmp_path], check=True)
+@pytest.mark.parametrize(("archive", "part"), list(parts_of(*RECORDINGS)))
+def test_released_files_continue(archive, part, tmp_path):
+    unpack(archive, tmp_path)
     part(tmp_path)
 
 
-@pytest.mark.parametrize("release", releases_with(recorded_fleet.ARCHIVE))
-@pytest.mark.parametrize("part", recorded_fleet.PARTS)
-def test_released_fleet_continues(release, part, tmp_path):
-    archive = FIXTURES / release / recorded_fleet.ARCHIVE
-    subprocess.run(["tar", "--no-same-owner", "-xpf", archive, "-C", tmp_path], check=True)
-    part(tmp_path)
+@pytest.mark.parametrize(("archive", "part"), list(parts_of(recorded_host)))
+def test_released_host_continues(archive, part, tmp_path):
+    with recorded_host.restored(archive, tmp_path) as host:
+        part(host)
 
 
 def versions_and_deadline(member):
@@ -327,7 +340,7 @@ def record_group(folder, work):
 
 def record(folder):
     former_release.record(folder)
-    for record_data in (record_group, record_deployment, recorded_channel.record, recorded_fleet.record):
+    for record_data in (record_group, record_deployment, recorded_host.record, *(each.record for each in RECORDINGS)):
         with scratch() as work:
             record_data(folder, Path(work))
     record_interfaces(folder)

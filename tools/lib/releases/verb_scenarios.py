@@ -1,0 +1,54 @@
+"""Like `output_scenarios`, for setups, tokens, `publish`, `deploy` and `rollback`."""
+
+import json
+from pathlib import Path
+
+from background_command import BackgroundCommand
+from initialized_server import command
+from local_files import write_tree
+from public_interface import Outputs
+from streamdiff_tools import Server, free_port, run
+
+
+def collect(outputs: Outputs, work: Path) -> None:
+    work.mkdir()
+    _tokens(outputs, work)
+    verbs = Outputs()
+    with Server(work / "data") as server:
+        _verbs(verbs, server, work)
+    # The server warns only in its first 30 s, which a slow machine may exceed.
+    outputs.json.update(line for line in verbs.json if ".warnings[]" not in line)
+
+
+def _tokens(outputs: Outputs, work: Path) -> None:
+    setup = f"--setup={work}/setup"
+    server = Server(work / "setup/data", setup)
+    server.port = free_port()
+    outputs.run("init", f"127.0.0.1:{server.port}", setup)
+    outputs.run("init --renew", setup)
+    with server:
+        token = outputs.run("invite", "site", setup)["token"]
+        login = command("login", "--json", STREAMDIFF_TOKEN=token, XDG_CONFIG_HOME=work / "config")
+        outputs.add("login", json.loads(login.stdout))
+        outputs.run("invite --check", "site", setup)
+    outputs.run("invite --revoke", "site", setup, code=4)
+    outputs.run("invite --list", setup)
+
+
+def _verbs(outputs: Outputs, server: Server, work: Path) -> None:
+    site = write_tree(work / "site", {"page": b"first"})
+    outputs.run("publish", site, "site", server=server)
+    outputs.run("deploy", "site", work / "once", "--once", "--name=once", server=server)
+    run("version", "tag", "v1", "canary", "--keyspace=site", server=server)
+    flags = ("--json", "--name=canary", '--check=test ! -e "$STREAMDIFF_TREE/broken"')
+    with BackgroundCommand(work, "deploy", "site:canary", work / "canary", *flags, server=server) as canary:
+        run("rollout", "wait", "v1", "--channel=canary", "--count=1", "--keyspace=site", server=server)
+        canary.wait_until(canary.lines, "the first round")
+        outputs.add("deploy", canary.lines()[0])
+        write_tree(site, {"page": b"second"})
+        outputs.run("publish --dry-run", site, "site", server=server)
+        outputs.run("publish", site, "site", "--via=canary", server=server)
+        write_tree(site, {"broken": b""})
+        outputs.run("publish", site, "site", "--via=canary", server=server, code=1)
+        outputs.run("rollout retry", "--keyspace=site", server=server)
+        outputs.run("rollback", "site:canary", server=server)
