@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Self
 
+from idle_processes import thread_activity
 from streamdiff_tools import BINARY, Server, require
 
 
@@ -31,21 +32,6 @@ class _Connection:
     server: socket.socket
     up: bytearray = field(default_factory=bytearray)
     down: bytearray = field(default_factory=bytearray)
-
-
-def _activity(pids: list[int]) -> list[str] | None:
-    """The context switches of all threads, or None if one of them runs or waits for a disk."""
-    switches = []
-    for pid in pids:
-        for task in Path(f"/proc/{pid}/task").iterdir():
-            try:
-                lines = (task / "status").read_text().splitlines()
-            except OSError:
-                return None
-            if not any(line.startswith(("State:\tS", "State:\tZ")) for line in lines):
-                return None
-            switches += [line for line in lines if "ctxt_switches" in line]
-    return switches
 
 
 def _drain(source: socket.socket, held: bytearray) -> bool:
@@ -79,10 +65,10 @@ class _Relay:
         pids = [command.pid, self.server.pid]
         while command.poll() is None:
             require(time.monotonic() < deadline, "the command did not end")
-            before = _activity(pids)
+            before = thread_activity(pids)
             # Sampling competes with the threads that it waits for.
             time.sleep(0.002 if before else 0.02)
-            if not self._collect() and before is not None and before == _activity(pids):
+            if not self._collect() and before is not None and before == thread_activity(pids):
                 return
 
 

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from idle_processes import is_idle
 from streamdiff_tools import processor_seconds, require, wait_until
 
 IDLE_SECONDS = 0.3
@@ -35,15 +36,6 @@ def usage(pid: int) -> Usage:
     return Usage(processor_seconds(pid), *(int(fields[name]) for name in ("rchar", "wchar", "syscw")))
 
 
-def waits_for_disk(pid: int) -> bool:
-    """Whether one of the process's threads is in an uninterruptible sleep, which takes no CPU time."""
-    for thread in Path(f"/proc/{pid}/task").iterdir():
-        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-            if (thread / "stat").read_text().rsplit(")", 1)[1].split()[0] == "D":
-                return True
-    return False
-
-
 def settle(pids: Sequence[int]) -> None:
     """Waits until the disk has all writes, and the processes are idle."""
 
@@ -53,7 +45,7 @@ def settle(pids: Sequence[int]) -> None:
         time.sleep(IDLE_SECONDS)
         used = [usage(pid).since(start) for pid, start in zip(pids, before, strict=True)]
         are_quiet = all(each.cpu < IDLE_CPU and each.read + each.written < IDLE_BYTES for each in used)
-        return are_quiet and not any(map(waits_for_disk, pids))
+        return are_quiet and all(map(is_idle, pids))
 
     wait_until(are_idle, 300, f"the processes {pids} to become idle", pause=0)
 

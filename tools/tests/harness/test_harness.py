@@ -1,12 +1,15 @@
 """Test selection, port reservation and polling."""
 
+import signal
 import socket
+import subprocess
 
 import pytest
 
+from idle_processes import is_idle, wait_until_idle
 from selection import TOOLS, products, sources
 from status_connection import StatusConnection
-from streamdiff_tools import Server, run, status
+from streamdiff_tools import Server, freeze, run, status
 from tcp_proxy import Proxy
 
 
@@ -39,6 +42,21 @@ def test_polls_share_a_connection_and_agree_with_the_command(server):
         assert connection.poll() is None
         server.start()
         assert connection.poll()
+
+
+def test_only_a_process_that_waits_for_input_is_idle():
+    script = "read line; echo; while :; do :; done"
+    with subprocess.Popen(["sh", "-c", script], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        try:
+            wait_until_idle(process.pid)
+            freeze(process.pid)
+            process.stdin.close()
+            assert not is_idle(process.pid)
+            process.send_signal(signal.SIGCONT)
+            process.stdout.readline()
+            assert not is_idle(process.pid)
+        finally:
+            process.kill()
 
 
 def test_a_stopped_server_keeps_its_port(server):

@@ -13,6 +13,7 @@ beside them others get and put. A server that takes a push and stops reading; on
 
 import argparse
 import concurrent.futures
+import fcntl
 import json
 import os
 import pathlib
@@ -22,10 +23,13 @@ import socket
 import statistics
 import subprocess
 import sys
+import termios
 import threading
 import time
 
 sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
+from idle_processes import wait_until_idle
+from memory import Sampler
 from proxy_faults import Hold
 from streamdiff_tools import BINARY, Server, freeze, main, require, rss_anon, run, scratch, status, wait_until
 from raw_http2 import EMPTY_ROOT, GET, PUT, SYNC, Peer, StillServer, field, hello, message
@@ -50,40 +54,36 @@ def start_pull(server, reads_socket):
     else:
         peer = Peer(server, window=64 << 20, receive_buffer=64 << 10)
         peer.h2.increment_flow_control_window(64 << 20)
-    peer.open(SYNC, message(hello(2, root=EMPTY_ROOT, credit=64 << 20)), end=False)
+    stream = peer.open(SYNC, message(hello(2, root=EMPTY_ROOT, credit=64 << 20)), end=False)
     if reads_socket:
-        peer.link.settimeout(0.1)
-        try:
-            while peer.read():
-                pass
-        except TimeoutError:
-            pass
+        while peer.h2.remote_flow_control_window(stream):
+            require(peer.read(), "the server closed the connection of a pull")
     return peer
 
 
-def settled(sample, quiet=0.5, most=10):
-    """The value of `sample` when it has not risen for a while."""
-    end = time.monotonic() + most
-    highest, since = sample(), time.monotonic()
-    while time.monotonic() - since < quiet and time.monotonic() < end:
-        time.sleep(0.05)
-        now = sample()
-        if now > highest + (64 << 10):
-            highest, since = now, time.monotonic()
-    return max(highest, sample())
+def peak_until_idle(pid):
+    """The highest memory of a process until it has done all that it can."""
+    with Sampler(pid) as memory:
+        wait_until_idle(pid)
+    return max(memory.peak, rss_anon(pid))
 
 
-def at_rest(sample, quiet=5, most=20):
-    """The value of `sample` when it has neither risen nor fallen for a while. A process looks every 2 s for what has been
-    idle since its last look, and gives that back: 4 s at most."""
-    end = time.monotonic() + most
-    value, since = sample(), time.monotonic()
-    while time.monotonic() - since < quiet and time.monotonic() < end:
-        time.sleep(0.05)
-        now = sample()
-        if abs(now - value) > 64 << 10:
-            value, since = now, time.monotonic()
-    return sample()
+def at_rest(pid):
+    """The memory of a process that has given back what it does not use. Its timers do that within 5 s, and nothing reports
+    it. Each sample waits until the process is idle, so a process that is starved does not pass for one at rest."""
+    samples, since = [rss_anon(pid)], time.monotonic()
+
+    def is_level():
+        nonlocal samples, since
+        wait_until_idle(pid)
+        samples.append(rss_anon(pid))
+        if abs(samples[-1] - samples[0]) > 64 << 10:
+            samples, since = samples[-1:], time.monotonic()
+        # Three timers follow one another.
+        return len(samples) > 3 and time.monotonic() - since >= 5
+
+    wait_until(is_level, 120, f"the memory of process {pid} to stop changing", pause=0.25)
+    return samples[-1]
 
 
 def latencies(server, count):
@@ -113,9 +113,10 @@ def end(peers, server):
 
 def cost(server, clients, reads_socket, peers):
     """Bytes that each of so many stalled clients adds to a server at rest; they are left in `peers`."""
-    base = at_rest(lambda: rss_anon(server.pid))
+    base = at_rest(server.pid)
     peers += [start_pull(server, reads_socket) for _ in range(clients)]
-    return (at_rest(lambda: rss_anon(server.pid)) - base) / clients
+    wait_until(lambda: len(status(server)["sessions"]) == clients, 60, "the sessions to begin")
+    return (at_rest(server.pid) - base) / clients
 
 
 def stalled_pulls(server, reads_socket, clients, looks, probes):
@@ -146,11 +147,11 @@ def compared(server, peers, reads_socket, probes):
     """p99 with stalled clients over p99 without, in turn; the median of the ratios."""
     ratios = []
     for _ in range(7):
-        settled(lambda: rss_anon(server.pid))  # a pull that still fills its queues is at work, not stalled
+        wait_until_idle(server.pid)  # a pull that still fills its queues is at work, not stalled
         beside = p99(latencies(server, probes))
         count = len(peers)
         end(peers, server)
-        settled(lambda: rss_anon(server.pid))
+        wait_until_idle(server.pid)
         alone = p99(latencies(server, probes))
         peers += [start_pull(server, reads_socket) for _ in range(count)]
         ratios.append(beside / alone)
@@ -165,6 +166,24 @@ def read_so_far(pid):
     return int(lines["rchar"])
 
 
+def read_while_blocked(pid, link):
+    """Bytes that a sender reads in a second after its queues have filled. A second in which the kernel finds space for more in
+    the receiver's socket does not count."""
+
+    def queued():
+        return fcntl.ioctl(link, termios.FIONREAD, bytes(4))
+
+    while True:
+        before = queued()
+        wait_until_idle(pid)
+        start = read_so_far(pid)
+        time.sleep(1)
+        wait_until_idle(pid)
+        read = read_so_far(pid) - start
+        if queued() == before:
+            return read
+
+
 def push(source, address, keyspace, *more):
     return subprocess.Popen(
         [str(BINARY), "push", str(source), "--keyspace", keyspace, "--json", "--server", address, *more],
@@ -174,11 +193,13 @@ def push(source, address, keyspace, *more):
 def unread_push(source):
     """A server that takes some MiB of a push and reads no more: the client holds, and so does its reader."""
     with StillServer() as still:
+        # The kernel could otherwise grow this buffer until it holds the whole push.
+        still.listener.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 64 << 10)
         # As much as the credit allows on the way, whatever is acknowledged.
         client = push(source, still.address, "default", "--policy", "fixed")
         try:
             still.await_hello()  # the source is scanned, nothing is sent
-            base = settled(lambda: rss_anon(client.pid))
+            base = peak_until_idle(client.pid)
             still.say_hello()
             try:
                 still.take(8 << 20)
@@ -186,12 +207,17 @@ def unread_push(source):
                 require(False, f"{error}: {client.communicate()}")
             wait_until(still.has_data, 10, "more of the push")
             before = rss_anon(client.pid)
-            whole = settled(lambda: rss_anon(client.pid)) - base
+            whole = peak_until_idle(client.pid) - base
             grown = whole + base - before
+            require(read_while_blocked(client.pid, still.link) < 64 << 10, "the client reads on while nothing is taken")
+            if client.poll() is not None:
+                require(False, f"the client gave up at once: {client.communicate()}")
+            # A client that has read everything is idle too.
             read = read_so_far(client.pid)
-            time.sleep(1)
-            require(read_so_far(client.pid) - read < 64 << 10, "the client reads on while nothing is taken")
-            require(client.poll() is None, f"the client gave up at once: {client.communicate()}")
+            still.link.settimeout(60)
+            still.take(MOST)
+            wait_until_idle(client.pid)
+            require(read_so_far(client.pid) - read > 1 << 20, "the client had read ahead instead of waiting")
         finally:
             client.kill()
             client.communicate()
@@ -211,8 +237,9 @@ def stopped_server(server, source, gives_up):
         before = rss_anon(client.pid)
         # Levels that are being tried have contexts of their own, which go when they are idle: the highest moment
         # may have as much again.
-        highest = settled(lambda: rss_anon(client.pid), quiet=2) - before
-        grown = at_rest(lambda: rss_anon(client.pid)) - before
+        with Sampler(client.pid) as memory:
+            grown = at_rest(client.pid) - before
+        highest = memory.peak - before
     finally:
         os.kill(server.pid, signal.SIGCONT)
     out, err = client.communicate(timeout=60)
