@@ -94,7 +94,9 @@ class StoreLink(Fault):
                 answered.clear()
             stream.send(data)
             if answered:
-                answered.wait(2)
+                # Until the store has replied, it may still apply the request.
+                while not stream.connection.is_cut and not answered.wait(0.1):
+                    pass
         finally:
             self._trapped.discard(stream.connection)
             trap.delivered.set()

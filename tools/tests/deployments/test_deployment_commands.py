@@ -12,6 +12,7 @@ import pytest
 
 from background_command import BackgroundCommand
 from channels import publish
+from idle_processes import wait_until_idle
 from shared_server import own_keyspace
 from streamdiff_tools import BINARY, run, wait_until
 
@@ -130,8 +131,11 @@ def test_sighup_ends_the_command_and_is_no_failure(server, tmp_path, session, fl
 
 
 def test_a_pull_under_nohup_ignores_sighup(server, tmp_path):
-    command = "kill -HUP $PPID; sleep 0.5; touch done"
+    command = "kill -HUP $PPID; touch sent; until [ -e proceed ]; do sleep 0.02; done; touch done"
     with BackgroundCommand(tmp_path, *PULL, "--exec", command, server=server, prefix=["nohup"]) as pull:
+        pull.wait_until(Path("sent").exists, "the signal")
+        wait_until_idle(pull.process.pid)
+        Path("proceed").touch()
         assert pull.process.wait(90) == 0
     assert Path("done").exists()
 

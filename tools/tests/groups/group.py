@@ -107,14 +107,16 @@ def outdated(group, work):
     replica.stop()
     shutil.copytree(replica.data_dir, work / "copy")
     replica.start()
-    for number in range(20):
-        run("put", f"late{number}", "1", server=group)
+    witness, absent = group.replicas[:2]
     group.agreed()
-    time.sleep(2)  # each replica tells the others once a second what it has
+    eventually("transfer-leader", witness.number, server=group)
+    # Without the third member, a commit proves that the leader has heard the replica's promise.
+    absent.stop()
+    eventually("put", "promised", "1", server=witness)
     replica.stop()
-    for other in group.replicas[:2]:
-        other.stop()
-        group.rejoin(other)
+    group.rejoin(absent)
+    witness.stop()
+    group.rejoin(witness)
     shutil.move(replica.data_dir, work / "newest")
     shutil.move(work / "copy", replica.data_dir)
     refused(replica, "older copy")

@@ -268,11 +268,16 @@ class PythonClient(unittest.TestCase):
         self.assertFalse(self.get(b"conditional").found)
 
     def test_a_deadline_ends_a_call(self):
-        watch = self.health.Watch(health_pb2.HealthCheckRequest(service=""), timeout=0.5)
-        self.assertEqual(next(watch).status, health_pb2.HealthCheckResponse.SERVING)
-        with self.assertRaises(grpc.RpcError) as caught:
-            next(watch)
-        self.assertEqual(caught.exception.code(), grpc.StatusCode.DEADLINE_EXCEEDED)
+        answers = []
+        # On a busy machine, a short deadline can pass before the first answer.
+        for seconds in (0.5, 4, 30):
+            with self.assertRaises(grpc.RpcError) as caught:
+                for answer in self.health.Watch(health_pb2.HealthCheckRequest(service=""), timeout=seconds):
+                    answers.append(answer.status)
+            self.assertEqual(caught.exception.code(), grpc.StatusCode.DEADLINE_EXCEEDED)
+            if answers:
+                break
+        self.assertEqual(answers, [health_pb2.HealthCheckResponse.SERVING])
 
     def test_a_cancelled_call_leaves_the_server_serving(self):
         watch = self.health.Watch(health_pb2.HealthCheckRequest(service=""))

@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import grpc
 import pytest
 
+from idle_processes import wait_until_idle
 from migration_load import entries, keyspace_entries
 from migration_workload import CUTOVER, ROLLBACK, Counters, await_first_copy, migrate, status_when
 from stores import KINDS, Redis
@@ -139,8 +140,12 @@ def test_a_put_is_not_applied_without_its_receipt(store, server, modules):
     start(server, store)
     store.everywhere("ACL", "SETUSER", "default", "-hset")
     put = messages.PutRequest(key=b"app/key", session=bytes(16), ordinal=1)
-    with grpc.insecure_channel(server.address) as channel, pytest.raises(grpc.RpcError):
-        service.KeyValueStub(channel).Put(put, timeout=1)
+    store.everywhere("CONFIG", "RESETSTAT")
+    with grpc.insecure_channel(server.address) as channel:
+        call = service.KeyValueStub(channel).Put.future(put, timeout=120)
+        wait_until(lambda: "errorstat_NOPERM" in store.clients[0].info("errorstats"), 60, "the store's refusal")
+        wait_until_idle(server.pid)
+        assert call.cancel() or call.code() != grpc.StatusCode.OK
     assert store.dump() == ENTRIES
 
 

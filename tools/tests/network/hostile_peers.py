@@ -12,6 +12,7 @@ import threading
 import time
 
 sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
+from idle_processes import wait_until_idle
 from streamdiff_tools import Server, main, require, require_data, rss_anon, run, scratch, status, wait_until
 from raw_http2 import (
     CONTINUATION, DATA, EMPTY_ROOT, END_HEADERS, END_STREAM, ENHANCE_YOUR_CALM, GET, HEADERS, PING, PREFACE, PRIORITY,
@@ -96,8 +97,8 @@ def unread_answers(server, scale):
         block = message(field(2, b"large"))
         for _ in range(999):
             peer.open(GET, block)
-        for _ in range(20):
-            peer.settle()
+        peer.settle()
+        wait_until_idle(server.pid)
         grown = rss_anon(server.pid) - before
         require(grown < 48 << 20, f"answers that nobody reads took {grown >> 20} MiB")
         answer = Peer(server).until_ended_of(GET, block)
@@ -111,8 +112,8 @@ def unread_scans(server, scale):
         peer.settle()
         for _ in range(40):
             peer.open(SCAN, message(b""))
-        for _ in range(20):
-            peer.settle()
+        peer.settle()
+        wait_until_idle(server.pid)
         grown = rss_anon(server.pid) - before
         require(grown < 64 << 20, f"40 scans that nobody reads took {grown >> 20} MiB")
 
@@ -159,6 +160,7 @@ def crowd_of_scans(server, whole):
             for _ in range(5):
                 peer.open(SCAN, LONG)
             peer.settle()
+        wait_until_idle(server.pid)
         grown = (rss_anon(server.pid) - before) >> 20
         require(grown < 300, f"scans on 160 connections took {grown} MiB")
         require(run("get", "kept", server=server, timeout=10).stdout == "safe", "a get beside scans on 160 connections")
@@ -190,6 +192,8 @@ def stall_scans(server, whole, peers, streams, most, window=65535):
                 peer.settle()
                 peer.bodies.clear()
             height = max(height, rss_anon(server.pid))
+        wait_until_idle(server.pid)
+        height = max(height, rss_anon(server.pid))
         where = f"{peers} x {streams} scans that nobody reads to the end"
         require(run("get", "kept", server=server, timeout=10).stdout == "safe", f"a get beside {where}")
         require(run("scan", "--keyspace", "long", server=server, timeout=20).stdout == whole, f"a scan beside {where}")

@@ -11,10 +11,10 @@ import pathlib
 import shutil
 import subprocess
 import sys
-import time
 
 sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from broken_disk_shim import use_small_disks
+from idle_processes import wait_until_idle
 from lagging_member import trimming_logs
 from replica_group import Group
 from retries import eventually
@@ -26,6 +26,14 @@ MIB = 1 << 20
 def mount(*arguments):
     done = subprocess.run(["mount", *map(str, arguments)], capture_output=True, text=True)
     return done.returncode == 0, done.stderr
+
+
+def current_status(server, disk):
+    """The status after the server's flushes; None until it has sampled the space that they left."""
+    wait_until_idle(server.pid)
+    found = status(server)
+    wait_until_idle(server.pid)
+    return found if found["counters"]["disk_free_bytes"] == shutil.disk_usage(disk).free else None
 
 
 def values(path, count, size):
@@ -54,8 +62,7 @@ def floor(work, disk):
             space = os.statvfs(disk)
             left = space.f_bavail / space.f_blocks
             require(left > 0.02, f"what was accepted left {left:.1%} of the disk")
-            time.sleep(1.5)  # the server looks at the disk once a second
-            told = status(server)["read_only"]
+            told = wait_until(lambda: current_status(server, disk), 60, "a sample of the free space")["read_only"]
             if told:
                 break
         require(told and told.startswith("read-only: only"), f"status says {told!r}")
