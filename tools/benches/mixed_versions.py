@@ -26,6 +26,7 @@ import mixed_patches
 import mixed_reports
 import mixed_repositories
 import mixed_tagged_backups
+import mixed_verbs
 import snapshots
 from altered_state import Alteration
 from load import Load
@@ -39,7 +40,7 @@ from replica_group import Group
 from retries import eventually
 from streamdiff_tools import BINARY, Server, main, ndjson, require, run, scratch, wait_until
 from upgrades import Writer, signal_upgrade
-from versions import RELEASES, V0_1, V0_2, V0_3, V0_4, V0_5, Release, binary_of, mixed_group, release_of, repair
+from versions import RELEASES, V0_1, V0_2, V0_3, V0_4, V0_5, V0_6, Release, binary_of, mixed_group, release_of, repair
 
 
 class Workload:
@@ -271,6 +272,17 @@ CHECKS = [
         ("restored numbers: downgrade", mixed_repositories.check_downgrade, (OLD, NEW)),
         ("patches between old and new members", mixed_member_patches.check_both_directions, (OLD, NEW)),
     ),
+    *for_releases(
+        V0_6,
+        None,
+        ("verbs: old server", mixed_verbs.check_verbs, (OLD, NEW)),
+        ("verbs: new server", mixed_verbs.check_verbs, (NEW, OLD)),
+        ("verbs and shared reports: old leader", mixed_verbs.check_group, (NEW, OLD)),
+        ("verbs and shared reports: new leader", mixed_verbs.check_group, (OLD, NEW)),
+        ("tokens: old setup", mixed_verbs.check_tokens, (OLD, NEW)),
+        ("tokens: new setup", mixed_verbs.check_tokens, (NEW, OLD)),
+        ("saved patches in either release", mixed_patches.check_continued_steps, (OLD, NEW)),
+    ),
     # These need a release that lacks what 0.4.0 added.
     *for_releases(
         V0_3,
@@ -286,9 +298,9 @@ CHECKS = [
     *for_releases(V0_2, V0_3, ("downgrade from packs by an export", check_packs, (OLD,))),
     *for_releases(V0_3, V0_3, ("reports of pulls: an old member", mixed_reports.check_old_member, (OLD, NEW))),
     *for_releases(V0_4, V0_4, ("intervals, gates and scoped roles", mixed_reports.check_fleet_features, (OLD, NEW))),
-    *for_releases(V0_5, V0_5, ("the way back in either release", mixed_deployments.check_way_back, (OLD, NEW))),
+    *for_releases(V0_5, None, ("the way back in either release", mixed_deployments.check_way_back, (OLD, NEW))),
     *for_releases(V0_5, V0_5, ("shared reports and retries", mixed_reports.check_shared_reports, (OLD, NEW))),
-    *for_releases(V0_5, V0_5, ("deflate frames and held pieces", mixed_patches.check_deflate, (OLD, NEW))),
+    *for_releases(V0_5, None, ("deflate frames and held pieces", mixed_patches.check_deflate, (OLD, NEW))),
     *for_releases(V0_5, V0_5, ("saved patches: a downgrade", mixed_patches.check_saved_steps, (OLD, NEW, False))),
     *for_releases(V0_5, V0_5, ("saved patches: also a kill", mixed_patches.check_saved_steps, (OLD, NEW, True))),
     *for_releases(V0_4, V0_4, ("data formats 9 and 10", check_history_in_packs, (OLD,))),

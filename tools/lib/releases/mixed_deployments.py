@@ -1,4 +1,4 @@
-"""A DEST that passes between release 0.5.0 and a later one."""
+"""A DEST that passes between this build and a release since 0.5.0."""
 
 import json
 from pathlib import Path

@@ -13,7 +13,7 @@ from mirrors import mirror_command
 from mishaps import weights
 from retries import eventually
 from streamdiff_tools import Server, keyspace, require, run, status, wait_until
-from versions import V0_3, mixed_group, release_of
+from versions import V0_3, V0_6, mixed_group, release_of
 
 
 def check_mirror(work: Path, old: Path, new: Path) -> None:
@@ -113,7 +113,8 @@ def _pull_build(work: Path, start: int, end: int, client: Path, *source: object)
 
 
 def check_deflate(work: Path, old: Path, new: Path) -> None:
-    """Release 0.5.0 gets a patch from every member and from a repository, which it also maintains."""
+    """The older release gets a patch from every member and from a repository, which it also maintains."""
+    deflating = {binary for binary in (old, new) if release_of(binary) >= V0_6}
     sources = [write_tree(work / f"v{number}", _web_build(number)) for number in range(4)]
     with mixed_group(work, [old, new, new]) as group:
         for name, *flags in (("versioned", "--atomic"), ("ordinary",)):
@@ -126,7 +127,7 @@ def check_deflate(work: Path, old: Path, new: Path) -> None:
                     place = ("--server", member.address, "--keyspace", name)
                     for client in (old, new):
                         found = _pull_build(work, number - 1, number, client, *place)
-                        is_small = client == member.binary == new and leader == 1
+                        is_small = {client, member.binary, group.replicas[leader].binary} <= deflating
                         require(found == (1, is_small), f"{name} v{number} from member {member.number}: {found}")
     repo = work / "repo"
     run("repo", "init", repo)
@@ -134,11 +135,32 @@ def check_deflate(work: Path, old: Path, new: Path) -> None:
         run("push", source, "--repo", repo)
     run("repo", "prune", repo, "--keep-last=3", binary=old)
     for client in (old, new):
-        require(_pull_build(work, 0, 2, client, "--repo", repo) == (2, client == new), f"{client} has another chain")
+        found = _pull_build(work, 0, 2, client, "--repo", repo)
+        require(found == (2, client in deflating), f"{client} has another chain")
     run("push", sources[3], "--repo", repo, binary=old)
     for client in (old, new):
         run("repo", "verify", repo, binary=client)
         require(_pull_build(work, 1, 3, client, "--repo", repo)[0] == 2, f"{client} has lost the chain")
+
+
+def check_continued_steps(work: Path, old: Path, new: Path) -> None:
+    """Each release serves the patches that the other has saved, and adds to them."""
+    with Server(work / "data", binary=old) as server:
+        run("push", write_tree(work / "source", _web_build(0)), "--atomic", server=server)
+        run("version", "keep", 1, server=server)
+        for number, successor in enumerate((new, old, new), 1):
+            run("push", write_tree(work / "source", _web_build(number)), "--atomic", server=server)
+            _await_steps(work, number)
+            server.stop()
+            server.binary = successor
+            server.start()
+            for client in (old, new):
+                found = _pull_build(work, 0, number, client, "--server", server.address)[0]
+                require(found == number, f"{client} got {found} of {number} patches from {successor}")
+
+
+def _await_steps(work: Path, count: int) -> None:
+    wait_until(lambda: len(list(work.glob("data/patches/*.sdrp"))) == count, 60, f"{count} saved patches")
 
 
 def check_saved_steps(work: Path, old: Path, new: Path, is_killed: bool) -> None:
@@ -148,7 +170,7 @@ def check_saved_steps(work: Path, old: Path, new: Path, is_killed: bool) -> None
             run("push", write_tree(work / "source", _web_build(number)), "--atomic", server=server)
             if number == 0:
                 run("version", "keep", 2, server=server)
-        wait_until(lambda: len(list(work.glob("data/patches/*.sdrp"))) == 3, 60, "the saved patches")
+        _await_steps(work, 3)
         for client, patches in ((new, 3), (old, 0)):
             found = _pull_build(work, 0, 3, client, "--server", server.address)[0]
             require(found == patches, f"{client} got {found} patches")
