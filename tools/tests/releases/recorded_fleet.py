@@ -96,6 +96,7 @@ def record_seals_and_spare_tree(work):
         machine.mark("fail-exec-4")
         assert machine.deploy(release(4))["rolled_back"]
         assert machine.ran("exec") == [4, 2] and read_tree(machine.current) == release(2)
+        assert "has changed" not in machine.pull.stderr.read_text(), "the seal was not read"
         machine.deploy(release(5))
         assert read_tree(machine.current) == release(5)
 

@@ -146,10 +146,13 @@ def unit_and_dest(host):
 
 
 def sealed_tree(host):
-    """The broken version comes before the unit starts, so no pull has sealed the good tree again."""
+    """The server forgets version 2 before the unit starts, so the machine can neither fetch nor seal it again."""
     # Only the seal tells this file from an edit.
     (host.current / "stray").touch()
-    host.publish(files(3) | {"broken": b""}, "--no-wait")
+    for number in (3, 4):
+        host.publish(files(number) | {"broken": b""}, "--no-wait")
+    host.run("version keep 1 --keyspace=site --login")
+    assert [each["version"] for each in host.run_json("version log --keyspace=site --login")["versions"]] == [4, 3]
     host.start(UNIT)
     host.await_log("went back to v2")
     assert read_tree(host.current) == files(2)
