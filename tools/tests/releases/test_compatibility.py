@@ -55,11 +55,11 @@ def releases_with(name):
 
 
 def parts_of(*recordings):
-    """A row for each release and part. Only `--all` runs the earlier releases, so a release adds no time to a run."""
+    """A row for each release and part. At most one release runs without `--all`, so a new one adds no time."""
     for recording in recordings:
         for release in releases_with(recording.ARCHIVE):
             for part in recording.PARTS:
-                is_main = release == NEWEST or (release, part) in FORMER_FORMATS
+                is_main = release == MAIN_RELEASE.get(part, NEWEST)
                 marks = [] if is_main else [pytest.mark.exhaustive]
                 archive = FIXTURES / release / recording.ARCHIVE
                 yield pytest.param(archive, part, id=f"{part.__name__}-{release}", marks=marks)
@@ -74,8 +74,15 @@ INTERFACES = {
 # Each has an ARCHIVE, a function `record`, and PARTS that test the unpacked archive.
 RECORDINGS = [recorded_channel, recorded_fleet, recorded_patches, recorded_reports]
 NEWEST = RELEASES[max(RELEASES)]
-# Rows with a format that the newest release no longer writes, and that no other test opens.
-FORMER_FORMATS = [(RELEASES[V0_4], recorded_channel.shared_paths)]  # a DEST without a record or seals
+# Without `--all`, a part runs for the newest release, or for the one named here. `None` marks a part whose formats
+# another test opens, from the fixture in the comment.
+MAIN_RELEASE = {
+    recorded_channel.shared_paths: RELEASES[V0_4],  # the only DEST without a record or seals
+    recorded_channel.packs_and_moved_tag: None,  # format-8, format-9
+    recorded_channel.repository_tags: None,  # repository-tags
+    recorded_fleet.history_in_packs: None,  # format-10
+    recorded_fleet.saved_reports: None,  # reports-1
+}
 MIGRATED = {b"app/%d" % number: b"value %d" % number for number in range(100)}
 
 
@@ -127,7 +134,7 @@ def test_released_server_opens_and_released_push_is_accepted(release, tmp_path):
     former_release.old_client(FIXTURES / release, expected, tmp_path)
 
 
-@pytest.mark.main_rows(RELEASES[min(RELEASES)], NEWEST)
+@pytest.mark.main_rows(RELEASES[min(RELEASES)])  # the next test opens a group of the newest release
 @pytest.mark.parametrize("release", releases_with("group.tar.xz"))
 def test_released_group_opens_and_accepts_writes(release, tmp_path):
     with tarfile.open(FIXTURES / release / "group.tar.xz") as archive:

@@ -193,6 +193,7 @@ def test_the_wheel_describes_its_content(wheel):
     assert not record
 
 
+@pytest.mark.exhaustive
 def test_pip_installs_and_removes_the_wheel(wheel, tmp_path):
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", tmp_path], check=True)
     pip = [*PIP, "--python", tmp_path]

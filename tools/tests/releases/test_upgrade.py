@@ -62,15 +62,19 @@ def descriptors(server):
     return len(os.listdir(f"/proc/{server.pid}/fd"))
 
 
-def test_ten_upgrades_of_a_single_server_fail_no_call(tmp_path):
+@pytest.mark.main_rows("2")
+@pytest.mark.parametrize("under_load", [2, 10])
+def test_ten_upgrades_of_a_single_server_fail_no_call(tmp_path, under_load):
     port = free_port()
     with Server(tmp_path / "data", "--http", f"127.0.0.1:{port}") as server:
         writer = Writer(server)
         with Load(writer, pause=0.1) as load, Load(lambda: connect(server.port), lambda: check_live(port)) as probes:
-            for _ in range(10):
+            for _ in range(under_load):
                 load.advance(1)
                 probes.advance()
                 signal_upgrade(server)
+        for _ in range(10 - under_load):
+            signal_upgrade(server)
         writer.check()
         upgraded = descriptors(server)
         assert server.stop() == 0
@@ -79,16 +83,18 @@ def test_ten_upgrades_of_a_single_server_fail_no_call(tmp_path):
         assert upgraded < descriptors(server) + 10, "each upgrade leaks a descriptor"
 
 
-def test_upgrades_in_a_group_with_tls_fail_no_call(tmp_path):
+@pytest.mark.main_rows("leader")
+@pytest.mark.parametrize("upgrades", [1, GROUP_UPGRADES], ids=["leader", "each"])
+def test_upgrades_in_a_group_with_tls_fail_no_call(tmp_path, upgrades):
     authority = Authority(tmp_path / "ca")
     with Group(tmp_path, arguments=authority.node().flags) as group:
         group.client_flags = group.replicas[0].client_flags = authority.client("operator").flags
         group.leader()
         writers = [Writer(group), Writer(group.replicas[0], "one-address")]
-        targets = [lambda: group.replicas[0], group.leader, lambda: group.followers()[-1]]
+        targets = [group.leader, lambda: group.replicas[0], lambda: group.followers()[-1]]
         probes = Load(lambda: [connect(member.port) for member in group.replicas], pause=0.03)
         with Load(*writers, pause=0.2) as load, probes:
-            for number in range(GROUP_UPGRADES):
+            for number in range(upgrades):
                 load.advance()
                 member = targets[number % 3]()
                 signal_upgrade(member)
