@@ -52,6 +52,7 @@ def asked(*_):
 signal.signal(signal.SIGTERM, asked)
 print("here", flush=True)
 other = sys.stdin.readline()
+os.write(1, b"ready\\n")  # the handler must not interrupt a print
 while True:
     time.sleep(1000)
 """
@@ -65,6 +66,7 @@ def deaf_pair(lab):
         require(process.stdout.readline() == "here\n", "no process in a host")
     for process, other in (pair, reversed(pair)):
         print(other.pid, file=process.stdin, flush=True)
+    require(all(each.stdout.readline() == "ready\n" for each in pair), "a process did not learn of the other")
     return pair
 
 
