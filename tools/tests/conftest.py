@@ -7,7 +7,9 @@ from pathlib import Path
 
 import pytest
 
+import compiled_c  # noqa: F401 (creates its cache before the workers start, so that they share it)
 from faulty_proxy import FaultyProxy
+from file_scheduling import LONG_FILES, FileScheduling
 from isolated_network import IsolatedNetwork
 from object_stores import Nginx, s3_server
 from replica_group import Group
@@ -122,5 +124,8 @@ def nginx(tmp_path):
 
 
 def pytest_collection_modifyitems(items):
-    """The programs take longest, so they start first."""
-    items.sort(key=lambda item: item.path.name != "test_programs.py")
+    items.sort(key=lambda item: item.path.name not in LONG_FILES)
+
+
+def pytest_xdist_make_scheduler(config, log):
+    return FileScheduling(config, log) if config.getvalue("dist") == "load" else None

@@ -4,6 +4,7 @@ import pathlib
 import struct
 import subprocess
 
+from compiled_c import compile_c
 from streamdiff_tools import ROOT
 
 SOURCE = ROOT / "tools/tests/shims/alter_state.c"
@@ -20,7 +21,7 @@ class Alteration:
 
     def __init__(self, work):
         self.program = pathlib.Path(work) / "alter_state"
-        subprocess.run(["cc", "-O1", "-Wall", "-Werror", "-o", self.program, SOURCE, "-lrocksdb"], check=True)
+        compile_c(SOURCE, self.program, "-lrocksdb")
 
     def read(self, replica, key):
         """The value of a record."""

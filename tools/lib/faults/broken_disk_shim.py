@@ -1,8 +1,8 @@
 """Builds tools/tests/shims/broken_disk.c (calls of a process on files of a kind fail, or take their time), or another like it."""
 
 import pathlib
-import subprocess
 
+from compiled_c import compile_c
 from streamdiff_tools import Server
 
 SOURCE = pathlib.Path(__file__).resolve().parents[2] / "tests/shims/broken_disk.c"
@@ -21,7 +21,7 @@ int statvfs(const char *path, struct statvfs *disk) {
 def shim(work, source=SOURCE):
     """The library for LD_PRELOAD, in `work`. What it does is said in the environment: see `source`."""
     library = work / source.with_suffix(".so").name
-    subprocess.run(["cc", "-O1", "-shared", "-fPIC", "-Wall", "-Werror", "-o", library, source, "-ldl"], check=True)
+    compile_c(source, library, "-shared", "-fPIC", "-ldl")
     return library
 
 
