@@ -48,7 +48,7 @@ class BackgroundCommand:
         """The complete lines of NDJSON so far."""
         return [json.loads(line) for line in self.stdout.read_bytes().split(b"\n")[:-1]]
 
-    def wait_until(self, condition: Callable[[], object], what: str, pause: float = 0.05) -> None:
+    def wait_until(self, condition: Callable[[], object], what: str, pause: float | None = None) -> None:
         """Fails at once if the command ends first."""
         wait_until(lambda: self.process.poll() is not None or condition(), 90, what, pause)
         require(self.process.poll() is None, f"exit {self.process.returncode} before {what}: {self.stderr.read_text()}")
