@@ -94,6 +94,7 @@ def test_variant(name, number, capfd):
 
 
 @pytest.mark.alone
+@pytest.mark.main_rows("drain", "hostile_peers", "proxies")
 @pytest.mark.parametrize("name", TIMED)
 def test_timed_part(name, capfd):
     run_program(name, TIMED[name], capfd)

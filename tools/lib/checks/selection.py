@@ -24,6 +24,7 @@ FEWER_ROUNDS = {
     "bulk_memory": "--only files",
     "careful_push": "--every 5",
     "check_damage": "--flips 1",
+    "damaged_state": "--births 2",
     "replayed_seeds": "--histories 5 --groups 1",
     "setup": "--once",
     "simulated_groups": "--seeds 2",
