@@ -67,6 +67,7 @@ def test_a_snapshot_holds_exactly_the_writes_up_to_its_index(server, modules):
     run("check", "--data-dir", server.data_dir)
 
 
+@pytest.mark.exhaustive
 def test_concurrent_readers_get_their_own_roots_while_writes_continue(server, tmp_path):
     def read(version):
         snapshot, copy = snapshots[version], tmp_path / f"copy-{version}"
@@ -112,6 +113,7 @@ def test_members_hold_the_same_snapshot_across_restarts_and_repairs(group):
     assert run("get", "k", "--at", index, server=group).stdout == "old"
 
 
+@pytest.mark.main_rows("revoked", "restarted")
 @pytest.mark.parametrize("loss", ["revoked", "deleted", "restarted"])
 def test_a_lost_lease_ends_a_pull_and_leaves_its_destination(loss, server, tmp_path):
     source = random.Random(1)
