@@ -134,6 +134,7 @@ def test_a_rollback_needs_no_source_and_survives_a_kill(machine, server):
     assert machine.ran("exec") == [1, 2, 1, 1] and read_tree(machine.current) == release(1)
 
 
+@pytest.mark.main_rows("True-True-single", "False-True-single", "False-False-single")
 @only("single")
 @pytest.mark.parametrize("has_seal", [True, False])
 @pytest.mark.parametrize("is_edited", [True, False])
@@ -212,6 +213,7 @@ def test_going_back_to_a_kept_tree_costs_no_download(machine, pushing):
     assert ((machine.current / "number").stat().st_mtime_ns < served) == bool(pushing)
 
 
+@pytest.mark.main_rows("True-single")
 @only("single")
 @pytest.mark.parametrize("hides_time", [True, False])
 def test_a_kept_tree_passes_neither_an_edit_nor_the_guard(machine, hides_time):

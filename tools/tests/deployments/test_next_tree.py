@@ -34,6 +34,7 @@ EDITS = {
 }
 
 
+@pytest.mark.main_rows("single-write", "single-setuid")
 @pytest.mark.parametrize("edit", EDITS)
 def test_an_edit_through_a_hard_link_does_not_go_live(machine, edit):
     machine.deploy(1)
@@ -123,7 +124,7 @@ def test_a_failed_check_keeps_its_download_and_gets_the_present_excluded_files(m
     assert read_tree(machine.current) == release(2, 300_000) | local
 
 
-@pytest.mark.main_rows("follower-True", "single-False", "repository-False")
+@pytest.mark.main_rows("single-False", "follower-True")
 @pytest.mark.parametrize("has_tag", [True, False])
 @only("single", "follower", "repository")
 def test_a_version_that_is_undone_before_its_delay_ends_never_goes_live(machine, has_tag):

@@ -41,6 +41,7 @@ def deploy(server, tmp_path):
     return deploy
 
 
+@pytest.mark.main_rows("new.json-", "new/deep/weights-half")
 @pytest.mark.parametrize(("name", "start"), [("new.json", b""), ("new/deep/weights", b"half"), ("new/empty", b"")])
 def test_an_open_file_that_inotify_has_seen_no_write_to_is_not_published(server, tmp_path, name, start):
     source = write_tree(tmp_path / "source", {"page": b"1"})

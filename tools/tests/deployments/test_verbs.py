@@ -137,6 +137,7 @@ def test_the_next_checkpoint_passes_the_guard_after_a_rollback(fleet, tmp_path):
     assert stable() == 3
 
 
+@pytest.mark.main_rows("model")
 @pytest.mark.parametrize("source", ["model", "model/weights"])
 def test_a_kept_base_gives_a_patch(fleet, tmp_path, source):
     weights = bytearray(random.Random(1).randbytes(2 << 20))
@@ -285,6 +286,7 @@ def test_via_needs_a_canary(fleet):
     assert len(ask("version", "log")["versions"]) == 1
 
 
+@pytest.mark.main_rows("newer version", "moved back", "interrupt")
 @pytest.mark.parametrize("meanwhile", ["newer version", "moved", "moved back", "interrupt"])
 def test_via_promotes_only_its_own_version_to_an_unmoved_channel(fleet, meanwhile):
     fleet.publish("one")

@@ -78,7 +78,7 @@ def contents(root):
     return {path.read_bytes() for path in root.rglob("*") if path.is_file()}
 
 
-@pytest.mark.main_rows("follower-blocks", "single-inodes", "repository-blocks")
+@pytest.mark.main_rows("single-inodes", "follower-blocks")
 @pytest.mark.parametrize("resource", ["blocks", "inodes"])
 @kinds("single", "follower", "repository")
 def test_a_full_disk_blocks_no_rollback_and_loses_no_excluded_file(machine, ext4, resource):
@@ -211,7 +211,7 @@ HARMS = {
 }
 
 
-@pytest.mark.main_rows("follower-append", "single-chmod", "single-remove the tree", "repository-overwrite")
+@pytest.mark.main_rows("single-remove the tree", "follower-append", "repository-overwrite")
 @pytest.mark.parametrize("harm", HARMS)
 @kinds("single", "follower", "repository")
 def test_an_edited_good_tree_is_pulled_again(machine, harm):
