@@ -65,6 +65,7 @@ def test_followers_rebuild_a_patch_that_was_split(tmp_path, group):
     run("verify", new, "--keyspace", "patched", server=group)
 
 
+@pytest.mark.main_rows("SIGINT")
 @pytest.mark.parametrize("ending", [signal.SIGINT, signal.SIGKILL], ids=lambda each: each.name)
 def test_an_interrupted_push_is_not_published_later(tmp_path, group, ending):
     old, new = noise(tmp_path / "old", 100), noise(tmp_path / "new", 3_000_000)
