@@ -57,7 +57,7 @@ def refusal(server, *arguments, code=5):
     return run(*arguments, server=server, codes=(code,)).stderr
 
 
-@pytest.mark.main_rows("redis", "cluster")
+@pytest.mark.main_rows("redis")
 @pytest.mark.parametrize("store", ["etcd", pytest.param("redis", marks=pytest.mark.quick), "cluster"], indirect=True)
 def test_moving_in_with_a_rollback_fails_no_call(store, server, modules):
     unusual = {b"app/empty": b"", b"app/large": b"x" * (1 << 20), b"app/\0\r\n": b"\0"}

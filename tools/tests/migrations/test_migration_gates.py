@@ -121,6 +121,7 @@ FAULTS = [
 ]
 
 
+@pytest.mark.main_rows("unreachable_store", "held_push", "failed_read", "slow_store", "growing_memory")
 @pytest.mark.parametrize(("fault", "gates", "limits"), FAULTS, ids=[fault.__name__ for fault, *_ in FAULTS])
 def test_a_fault_closes_its_gates(server, store, tmp_path, fault, gates, limits):
     def are_closed_by_measurement(status):

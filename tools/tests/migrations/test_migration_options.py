@@ -250,6 +250,7 @@ def test_a_repeated_call_keeps_its_first_deadline_across_switches(server, store,
         assert [client.pexpiretime(key) for key in keys] == [*deadlines[:2], -1]
 
 
+@pytest.mark.exhaustive
 def test_refreshes_through_the_group_are_no_direct_writes_and_survive_switches(server, store, stub, modules):
     def refresh(key):
         while True:
