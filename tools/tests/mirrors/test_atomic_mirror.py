@@ -90,6 +90,7 @@ def test_a_refused_first_copy_leaves_the_target_ordinary(server, target, tmp_pat
     run("put", "d", "1", server=target)
 
 
+@pytest.mark.exhaustive
 def test_rounds_are_published_whole_while_mirrors_and_leaders_are_killed(server, group, tmp_path):
     contents = [entries(name, COUNT) for name in "abc"]
     with BackgroundCommand(tmp_path, "watch", "--progress", server=group) as watch:

@@ -297,6 +297,7 @@ def test_a_rollback_restores_deadlines_and_revives_no_due_key(put, server):
     assert content(server) == wanted
 
 
+@pytest.mark.exhaustive
 def test_a_rollback_completes_while_keys_expire(put, server):
     numbers = itertools.count()
     generator = random.Random(3)

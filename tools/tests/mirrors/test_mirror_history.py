@@ -119,6 +119,7 @@ def test_failback_keeps_writes_that_the_mirror_never_sent(tmp_path, server, targ
     assert mirror(server, target)["mode"] == "equal"
 
 
+@pytest.mark.exhaustive
 def test_planned_rotation_over_three_groups_needs_no_flag(tmp_path, server, target):
     write(server, OLD)
     with Server(tmp_path / "third") as third:
