@@ -53,6 +53,7 @@ def busiest(sender, receiver, port):
     return max(sockets(sender, receiver, port).values(), key=lambda each: counter(each, "bytes_acked"), default="")
 
 
+@pytest.mark.main_rows("get")
 @pytest.mark.parametrize("command", [("get", "noise"), ("snapshot", "export", "backup.sdx")], ids=["get", "export"])
 def test_a_connection_without_a_session_chooses_bbr(tmp_path, monkeypatch, source, command):
     monkeypatch.chdir(tmp_path)

@@ -89,6 +89,7 @@ def test_a_lost_write_is_found():
     )
 
 
+@pytest.mark.exhaustive
 @pytest.mark.alone
 def test_ten_thousand_connections_are_served_or_refused_clearly(tmp_path):
     if not connection_storm.allows(10_000):

@@ -15,6 +15,7 @@ def counter(server, name):
     return status(server)["counters"][name]
 
 
+@pytest.mark.main_rows("patch")
 @pytest.mark.parametrize("has_base", [False, True], ids=["chunk", "patch"])
 def test_a_throttled_pull_keeps_its_slot(tmp_path, has_base):
     content = random.Random(1).randbytes(50_000)
