@@ -180,6 +180,7 @@ def test_a_temporary_refusal_is_retried_after_the_collectors_delay(tmp_path, col
     assert len({span.id for span in collector.spans}) == len(collector.spans)
 
 
+@pytest.mark.main_rows("refusal0-2-grpc", "refusal0-2-http/protobuf", "refusal1-1-http/protobuf", "refusal2-1-grpc")
 @both_protocols
 @pytest.mark.parametrize(
     ("refusal", "attempts"),
