@@ -48,6 +48,7 @@ def write_releases(work, make):
     return write_tree(work / "old", old), write_tree(work / "new", new), limit
 
 
+@pytest.mark.main_rows("wheel", "blobs", "beside")
 @pytest.mark.parametrize("make", [bundles, wheel, blobs, layer, beside, disk])
 def test_a_push_and_a_pull_cost_a_small_part_of_the_archives(server, tmp_path, make):
     old, new, limit = write_releases(tmp_path, make)
@@ -68,6 +69,7 @@ def test_the_source_of_the_last_push_is_the_base_if_its_tokens_are_related(serve
         assert pushed.get("patched", False) == (pushed["bytes_sent"] < 300_000) == is_related
 
 
+@pytest.mark.exhaustive
 def test_a_mirror_and_a_pull_with_exclusions_get_deflate_frames(server, tmp_path):
     old, new, limit = write_releases(tmp_path, bundles)
     pull = ("pull", tmp_path / "dest", "--exclude=chunk0*")

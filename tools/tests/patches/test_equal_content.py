@@ -21,6 +21,7 @@ def toolbox(path, seed, names=20):
     return path
 
 
+@pytest.mark.main_rows("flags1")
 @pytest.mark.parametrize("flags", [(), ("--atomic",), ("--archive",)])
 def test_a_first_copy_a_comparison_and_a_patch_send_it_once(server, tmp_path, flags):
     for seed, base in ((1, ()), (2, ()), (3, ("--base", tmp_path / "2"))):

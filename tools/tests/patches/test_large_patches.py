@@ -68,6 +68,7 @@ def test_dense_edits_cost_a_hundredth_in_pulls_and_mirrors(server, tmp_path, fla
     assert counter(server, "patch_sent_bytes") < counter(server, "patch_hits") * 5 * MB / 100
 
 
+@pytest.mark.exhaustive
 def test_dense_edits_cost_a_hundredth_in_a_repository(tmp_path):
     repository = tmp_path / "repo"
     run("repo", "init", repository)

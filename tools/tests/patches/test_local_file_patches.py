@@ -91,6 +91,7 @@ def test_local_files_keep_patches_on(origin, dest, flags):
     assert flags or read_tree(dest) == release(3)
 
 
+@pytest.mark.main_rows("server")
 def test_local_files_may_be_in_the_way_or_have_new_content(origin, dest):
     write_tree(dest, {"only-2": b"a file in place of a directory", "new/below": b"the reverse", "spare": b"copy"})
     origin.push(release(2) | {"new": b"copy"})
@@ -119,7 +120,7 @@ def test_no_patch_writes_an_excluded_path(origin, dest):
         assert read_tree(dest) == release(number) | LOCAL
 
 
-@pytest.mark.main_rows("server-edited", "server-cut list", "repository-removed", "repository-damaged list")
+@pytest.mark.main_rows("server-edited", "repository-damaged list")
 @pytest.mark.parametrize("fault", ["edited", "removed", "damaged list", "cut list"])
 def test_another_state_than_the_last_pull_left_is_patched_and_compared(origin, dest, tmp_path, fault):
     write_tree(dest, LOCAL | ({"d0/0": b"edited"} if fault == "edited" else {}))
@@ -135,6 +136,7 @@ def test_another_state_than_the_last_pull_left_is_patched_and_compared(origin, d
     origin.pull(dest, patches=1)
 
 
+@pytest.mark.main_rows("repository")
 def test_a_file_that_was_pushed_from_dest_is_not_fetched(origin, dest):
     own = {"a-own": random.Random(1).randbytes(500_000)}
     origin.push_from(write_tree(dest, own))
@@ -145,6 +147,7 @@ def test_a_file_that_was_pushed_from_dest_is_not_fetched(origin, dest):
     assert read_tree(dest) == release(2) | own and (dest / "a-own").stat().st_ino == inode
 
 
+@pytest.mark.main_rows("server")
 def test_an_input_in_dest_keeps_patches_on(origin, dest):
     write_tree(dest, {"conf/excludes": b"*.log\n"})
     origin.push(release(2))
@@ -152,6 +155,7 @@ def test_an_input_in_dest_keeps_patches_on(origin, dest):
     assert read_tree(dest) == release(2) | {"conf/excludes": b"*.log\n"}
 
 
+@pytest.mark.main_rows("server")
 def test_an_archive_gets_the_times_of_its_directories_back(origin, tmp_path):
     source, dest, flags = write_tree(tmp_path / "source", release(1)), tmp_path / "dest", ["--archive"]
     os.utime(source / "d0", (1000, 1000))
@@ -183,6 +187,7 @@ def test_a_deployment_with_data_of_its_application_takes_patches(origin, tmp_pat
     assert current.resolve() == tree and not (dest / "trees/.next").exists() and not (tree / "build.log").exists()
 
 
+@pytest.mark.main_rows("repository")
 def test_a_trusted_mass_deletion_is_deployed_beside_an_excluded_path(origin, tmp_path):
     command = ("pull", tmp_path / "dest", "--atomic", "--exclude", "*.log", *origin.reading)
     origin.push(release(1) | {"build.log": b"excluded"})
@@ -193,6 +198,7 @@ def test_a_trusted_mass_deletion_is_deployed_beside_an_excluded_path(origin, tmp
     assert read_tree((tmp_path / "dest/current").resolve()) == rest
 
 
+@pytest.mark.main_rows("server")
 def test_each_round_of_a_follower_takes_a_patch(origin, dest, tmp_path):
     write_tree(dest, LOCAL | {"stray": b"stray"})
     flags = ["--follow", "--json", "--no-delete", "--exclude", "*.log", *origin.reading]

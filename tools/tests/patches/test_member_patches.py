@@ -49,7 +49,7 @@ def assert_stored(group, source, keyspace):
     assert read_tree(copy) == read_tree(source)
 
 
-@pytest.mark.main_rows("atomic", "no-deltas")
+@pytest.mark.main_rows("atomic")
 @pytest.mark.parametrize("flags", [(), ("--delta", "never"), ("--atomic",)], ids=["default", "no-deltas", "atomic"])
 def test_changed_files_travel_as_patches(forced, tmp_path, flags):
     tree = ChangingTree(tmp_path / "tree")
@@ -145,6 +145,7 @@ def test_a_follower_without_the_base_gets_entries_again(forced, tmp_path):
     assert_stored(forced, tree.path, "lagging")
 
 
+@pytest.mark.exhaustive
 def test_followers_that_keep_missing_get_no_patches_for_a_while(tmp_path):
     tree, network = ChangingTree(tmp_path / "tree", files=1), DamagingNetwork()
     with Group(tmp_path, arguments=FORCED, network=network) as group:

@@ -102,7 +102,7 @@ def test_the_client_each_member_and_a_pull_get_a_small_patch(metered, tmp_path, 
     assert pulled["patches"] == 1 and pulled["carried"] < most
 
 
-@pytest.mark.main_rows("beside")
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("name", ["beside", "tuned bf16"])
 def test_the_server_encodes_such_patches_for_mirrors(server, tmp_path, name):
     old, new, most = UPDATES[name]

@@ -90,6 +90,7 @@ def test_a_plain_push_is_compressed_against_the_old_values(server, tmp_path):
     assert counter(server, "patch_sent_bytes") < 1000
 
 
+@pytest.mark.exhaustive
 def test_every_member_encodes_a_push(group, tmp_path):
     push(group, tmp_path, version(1))
     push(group, tmp_path, version(2))

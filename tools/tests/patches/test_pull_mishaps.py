@@ -326,7 +326,7 @@ def test_a_group_encodes_once_and_starts_when_the_tag_moves(group, tmp_path):
     assert sum(totals("patches_encoded")) == 1
 
 
-@pytest.mark.main_rows("0", "1")
+@pytest.mark.main_rows("1")
 @pytest.mark.parametrize("seed", range(int(os.environ.get("STREAMDIFF_SEEDS", 8))))
 def test_any_mix_of_mishaps_costs_the_patch_and_the_disturbed_files(keyspace, seed):
     chance = random.Random(seed)

@@ -114,6 +114,7 @@ def test_one_file_may_have_another_name_than_its_base(shared, tmp_path, scope):
     run("verify", folder / "model", "--file", *scope, server=shared)
 
 
+@pytest.mark.main_rows("--atomic")
 @pytest.mark.parametrize("flags", [(), ("--atomic",)], ids=" ".join)
 def test_the_verified_patch_serves_pulls(server, tmp_path, trees, flags):
     old, new = trees
@@ -259,6 +260,7 @@ def test_a_cut_patch_starts_again_once(shared, trees, scope, count):
     run("verify", new, *scope, server=shared)
 
 
+@pytest.mark.exhaustive
 def test_followers_get_about_what_the_client_sent(tmp_path):
     """The links are as fast as loopback, where a push without a base is not patched for followers."""
     numbers = random.Random(1)

@@ -29,7 +29,7 @@ def shared(tmp_path_factory):
         yield running
 
 
-@pytest.mark.main_rows("0", "1")
+@pytest.mark.main_rows("1")
 @pytest.mark.parametrize("seed", range(6))
 def test_a_disturbed_base_costs_the_files_that_differ(shared, tmp_path, seed):
     chance = random.Random(seed)
@@ -102,6 +102,7 @@ def test_a_push_that_was_killed_halfway_continues_with_a_patch(shared, tmp_path,
     assert not keyspace(shared, flags[1]).get("unfinished_push")
 
 
+@pytest.mark.exhaustive
 def test_a_patch_is_sent_again_after_an_election(group, tmp_path):
     base, source = (write_tree(tmp_path / f"v{step}", checkpoint(step)) for step in (0, 1))
     leader, followers = group.leader(), group.followers()

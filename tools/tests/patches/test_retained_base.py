@@ -39,6 +39,7 @@ def push_cheaply(server, *arguments):
     return pushed
 
 
+@pytest.mark.main_rows("next step")
 @pytest.mark.parametrize(
     "new", [model(3), model(2), model(2) | {"fix": b"1"}], ids=["next step", "the same again", "another file"]
 )
@@ -58,6 +59,7 @@ def test_an_old_base_does_not_send_again_what_has_arrived_since(server, tmp_path
     run("verify", tmp_path / "new", server=server)
 
 
+@pytest.mark.main_rows("edited file", "other modes")
 @pytest.mark.parametrize("flaw", ["stray file", "edited file", "other modes", "half-written file"])
 def test_an_old_base_that_differs_from_its_version_costs_only_those_files(server, tmp_path, flaw):
     first, second, third, new = (model(step) | {"small": weights(2, 40_000, step)} for step in range(4))

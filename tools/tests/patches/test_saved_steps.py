@@ -46,6 +46,7 @@ class Model:
         return pulled["patches"]
 
 
+@pytest.mark.main_rows("10-3")
 @pytest.mark.parametrize(("keep", "patches"), [(1, 11), (10, 3)])
 def test_a_machine_that_has_missed_eleven_releases_gets_a_chain(server, tmp_path, keep, patches):
     model = Model(server, tmp_path, keep)
@@ -76,6 +77,7 @@ WITHDRAWALS = {
 }
 
 
+@pytest.mark.main_rows("tag rollback", "drop", "snapshot rollback", "repair")
 @pytest.mark.parametrize("way", [*WITHDRAWALS, "snapshot rollback", "repair"])
 def test_a_withdrawal_clears_the_steps_for_good(server, tmp_path, way):
     model = Model(server, tmp_path)
