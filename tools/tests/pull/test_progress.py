@@ -57,6 +57,7 @@ def held(work, target, *arguments, after, replies=False):
     assert not re.search(" %(?! loss)", command.stdout.read_text())
 
 
+@pytest.mark.main_rows("flags0")
 @pytest.mark.parametrize("flags", [[], ["--atomic", "--follow", "--verbose"]])
 def test_a_stalled_first_pull_keeps_writing_lines(server, source, tmp_path, often, flags):
     command = ("pull", tmp_path / "dest", *flags)

@@ -213,6 +213,7 @@ def test_a_wrong_copy_never_gets_the_name(copy, race, flags):
     assert file.read_bytes() == NEW
 
 
+@pytest.mark.main_rows("short-calls0", "refuse-late-calls2")
 @pytest.mark.parametrize(("race", "calls"), [("short", range(100, 1000)), ("refuse", [1]), ("refuse-late", [2])])
 def test_the_copy_does_not_depend_on_the_kernel(copy, race, calls):
     copy.push(OLD)

@@ -187,6 +187,7 @@ def test_a_replaced_file_keeps_its_permissions(server, tmp_path, flags):
         assert permissions(dest) == before
 
 
+@pytest.mark.main_rows("flags0-5", "flags2-2")
 @as_root
 @pytest.mark.parametrize(("flags", "code"), [([], 5), (["--values"], 5), (["--file"], 2)])
 def test_a_file_whose_owner_cannot_be_kept_stays(server, tmp_path, flags, code):
