@@ -204,6 +204,7 @@ def test_the_recorded_export_restores_an_archive(source, server, tmp_path):
     assert differences(source, tmp_path / "dest") == []
 
 
+@pytest.mark.exhaustive
 def test_an_archive_survives_a_repair(group, tmp_path):
     source = system_tree(tmp_path / "source")
     flags = ["--keyspace", "system"]

@@ -40,6 +40,7 @@ def is_compiled_again(tree):
     return "bytecode is stale" in python("-v", "-B", "-c", "import main", cwd=tree).stderr
 
 
+@pytest.mark.main_rows("flags0")
 @pytest.mark.parametrize("flags", [(), ("--atomic",), ("--dry-run",), ("--json",)])
 def test_a_push_warns_once_and_also_when_the_scan_cache_knows_the_files(server, app, flags):
     for _ in range(2):

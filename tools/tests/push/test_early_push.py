@@ -183,6 +183,7 @@ def test_a_file_that_changes_while_it_is_read_is_read_again(held, source, server
     assert_complete(source, server)
 
 
+@pytest.mark.main_rows("large-2")
 @pytest.mark.parametrize("name", ["large-0", "large-2"])
 def test_a_file_that_changes_before_it_is_sent_is_read_again(late, source, server, name):
     with late(source, name) as (push, hold):
@@ -349,6 +350,7 @@ def test_a_piece_that_changes_behind_its_checksum_is_refused(late, source, serve
     assert not described(server).get("entries") or is_marked(server)
 
 
+@pytest.mark.exhaustive
 def test_a_push_through_a_follower_begins_early_and_survives_its_leader(held, source, group):
     leader = group.leader()
     follower = next(replica for replica in group.replicas if replica is not leader)

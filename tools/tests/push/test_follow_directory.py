@@ -170,6 +170,7 @@ def test_a_vanished_or_replaced_source_deletes_nothing(tmp_path, server, source)
         await_equal(push, server, source)
 
 
+@pytest.mark.main_rows("versioned")
 @pytest.mark.parametrize("flags", [["--atomic"], []], ids=["atomic", "versioned"])
 def test_a_replaced_source_publishes_only_whole_trees(tmp_path, server, source, flags):
     run("push", source, "--atomic", server=server)
@@ -262,6 +263,7 @@ def test_mass_deletions_stop_the_push(tmp_path, server, source):
     assert "lost 21 of 40" in push.stderr.read_text()
 
 
+@pytest.mark.main_rows("excluding")
 @pytest.mark.parametrize("flags", [[], ["--exclude", "*.log"]], ids=["all", "excluding"])
 def test_a_revert_lasts_until_the_source_changes(tmp_path, server, source, flags):
     with following(tmp_path, server, "push", source, "--atomic", *flags) as push:
@@ -327,6 +329,7 @@ def test_an_atomic_push_waits_for_an_unreadable_file_and_a_lost_server(tmp_path,
         await_equal(push, server, source)
 
 
+@pytest.mark.exhaustive
 def test_atomic_followers_outlast_a_leader(tmp_path, group, source):
     flags = ["--follow", "--json", "--atomic", "--wait-for-keyspace"]
     with BackgroundCommand(tmp_path, "pull", tmp_path / "copy", *flags, server=group) as pull:
