@@ -120,7 +120,7 @@ def test_a_version_shows_all_keyspaces_at_its_index(server, s3, s3_proxy, tmp_pa
     assert pulled(s3.url) == {"k": "in the view"}
 
 
-@pytest.mark.main_rows("lose reply")
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("fault", ["kill", "lose reply"])
 def test_a_fault_at_each_request_leaves_every_version_restorable(fault, server, s3, s3_proxy):
     """A kill before a request equals one after the request before it. The Swift tests have both."""

@@ -56,6 +56,7 @@ def test_neither_patches_nor_merges_download_content(repo, tmp_path):
     assert read_tree(tmp_path / "fresh") == release(4)
 
 
+@pytest.mark.main_rows("wrong-has root")
 @pytest.mark.parametrize(("base", "reason"), [("wrong", "has root"), ("missing", "missing")])
 def test_a_useless_base_is_reported_and_replaced_by_a_download(repo, tmp_path, base, reason):
     repo.push(release(1))

@@ -190,6 +190,7 @@ def test_an_unreadable_manifest_stops_a_prune_until_its_version_is_given_up(site
     assert site.restorable() == [1, 3]
 
 
+@pytest.mark.main_rows("removed")
 @pytest.mark.parametrize("signature", ["wrong", "removed"])
 def test_a_head_without_the_right_signature_prunes_nothing(tmp_path, site, machine, signature):
     run("repo", "keygen", tmp_path / "other.key")
@@ -213,7 +214,7 @@ def test_rebuild_replaces_only_a_lost_or_damaged_head(site):
     assert site.restorable() == [1, 2, 3, 4]
 
 
-@pytest.mark.main_rows("kill", "writer")
+@pytest.mark.main_rows("kill")
 @pytest.mark.parametrize("fault", PRUNE_FAULTS)
 def test_a_fault_at_each_request_of_a_prune_leaves_every_version_intact(tmp_path, s3, s3_proxy, machine, fault):
     """A kill before a request equals one after the request before it. The Swift tests have both."""
