@@ -41,6 +41,7 @@ def writers(server):
     return [each["writer"] for each in run_json("version", "log", server=server)["versions"]]
 
 
+@pytest.mark.main_rows("leader", "relay")
 @pytest.mark.parametrize("route", ["leader", "follower", "relay"])
 def test_every_change_records_the_name_of_its_certificate(request, secured, authority, site, route):
     member = secured.leader() if route == "leader" else secured.followers()[0]
@@ -83,6 +84,7 @@ def test_a_client_cannot_claim_a_verified_name(secured, authority, site):
             assert writers(secured)[0] == f"{prefix}?alice?????".ljust(128, "x")
 
 
+@pytest.mark.main_rows("flags1")
 @pytest.mark.parametrize("flags", [[], ["--atomic"]])
 def test_a_waiting_push_learns_who_writes(tmp_path, secured, authority, site, flags):
     (site / "large").write_bytes(random.Random(1).randbytes(2 << 20))
