@@ -50,6 +50,7 @@ def test_check_names_the_file_of_any_flipped_bit(server, tmp_path):
     run("check", "--data-dir", server.data_dir)
 
 
+@pytest.mark.main_rows("cut")
 @pytest.mark.parametrize("fault", ["cut", "missing"])
 def test_an_incomplete_state_is_refused_until_the_file_is_back(fault, server, tmp_path):
     run("push", tree(tmp_path / "source"), server=server)

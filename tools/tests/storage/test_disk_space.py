@@ -59,6 +59,7 @@ def group_on(small_disk, tmp_path, mebibytes, flags=()):
     return group
 
 
+@pytest.mark.exhaustive
 @pytest.mark.alone
 def test_a_large_deletion_shrinks_the_state_within_20_seconds(server, tmp_path):
     source = tree(tmp_path / "source", DELETED_MIB * 21 // 20)

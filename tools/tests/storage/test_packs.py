@@ -181,6 +181,7 @@ def test_deleted_pieces_free_their_space_and_a_snapshot_keeps_its_own(server, tm
     source = tree(tmp_path / "source", 16)
     push(source, server=server)
     before, snapshot = read_tree(source), create(server)
+    run("verify", "--group", server=server)  # keeps a view of the state for repairs
     for path in sorted(source.iterdir())[2:]:
         path.unlink()
     push(source, "--delete-anyway", server=server)
@@ -210,6 +211,7 @@ def test_a_drop_frees_a_full_disk(small_disk, tmp_path):
         assert pulled(server, tmp_path / "copy", "--keyspace", "kept") == read_tree(kept)
 
 
+@pytest.mark.main_rows("value", "cut")
 @pytest.mark.parametrize("fault", ["value", "cut", "missing"])
 def test_check_and_a_pull_name_a_damaged_pack(fault, server, tmp_path):
     push(tree(tmp_path / "source", 2), server=server)
@@ -243,7 +245,7 @@ def test_a_single_server_names_the_files_of_a_damaged_pack_and_a_push_heals_them
     assert pulled(server, tmp_path / "copy") == read_tree(source)
 
 
-@pytest.mark.main_rows("value")
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("fault", ["value", "missing"])
 def test_a_member_with_packs_is_repaired_by_members_without(fault, tmp_path):
     source = tree(tmp_path / "source", 3)
@@ -261,7 +263,7 @@ def test_a_member_with_packs_is_repaired_by_members_without(fault, tmp_path):
         run("check", "--data-dir", member.data_dir)
 
 
-@pytest.mark.main_rows("flags0-Export", "flags1-Repository")
+@pytest.mark.main_rows("flags1-Repository")
 @pytest.mark.parametrize("kind", [Export, Repository])
 @pytest.mark.parametrize("flags", [(), ("--no-packs",)])
 def test_a_restore_chooses_the_layout(kind, flags, server, tmp_path):
