@@ -147,6 +147,7 @@ def test_the_deletion_guard_counts_within_the_prefix(store, server, command):
     assert destination_after("--delete-anyway", "--exclude", "p/9") == few | {b"p/9": b"v"}
 
 
+@pytest.mark.main_rows("etcd", "cluster")
 def test_a_pull_keeps_what_another_client_writes_meanwhile(store, server):
     keys = [b"{slot}changed", b"{slot}created", b"{slot}expiring", b"{slot}untouched"]
     fill(server, dict.fromkeys(keys, b"pulled value"))
