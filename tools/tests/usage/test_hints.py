@@ -97,6 +97,7 @@ def test_a_version_on_no_channel_is_pointed_out(server, site):
     assert push("5", "--tag=canary", "--move") == ""
 
 
+@pytest.mark.main_rows("flags1")
 @pytest.mark.parametrize("flags", [["--atomic"], []])
 def test_a_pull_warns_once_when_dest_leaves_its_channel(tmp_path, server, site, flags):
     def pull(*more):

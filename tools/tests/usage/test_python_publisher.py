@@ -171,6 +171,7 @@ def test_directory_vectors(case, encoding, tmp_path, monkeypatch):
         assert encoded.value(bytes.fromhex(entry["key"])).hex() == entry["value"]
 
 
+@pytest.mark.main_rows("0")
 @pytest.mark.parametrize("seed", range(4))
 def test_random_trees_have_the_root_of_the_command_and_deploy(seed, source, server):
     fill_randomly(source / "sub", random.Random(seed))
