@@ -189,6 +189,7 @@ def test_diff_of_a_plain_keyspace_has_pages_and_resumes(server, tmp_path, call):
     assert {each["key"]: each["value"] for each in run_json("scan", "--at", "v1", server=server)["entries"]} == old
 
 
+@pytest.mark.main_rows("flags0-1", "flags2-3")
 @pytest.mark.parametrize(("flags", "number"), [(["--at", "first"], 1), (["--at", "v2"], 2), ([], 3)])
 def test_every_read_shows_the_chosen_version(site, tmp_path, flags, number):
     release, root = RELEASES[number - 1], site.roots[number - 1]
