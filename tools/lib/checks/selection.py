@@ -25,6 +25,7 @@ FEWER_ROUNDS = {
     "careful_push": "--every 5",
     "check_damage": "--flips 1",
     "damaged_state": "--births 2",
+    "flipped_state": "--places 6",
     "replayed_seeds": "--histories 5 --groups 1",
     "setup": "--once",
     "simulated_groups": "--seeds 2",

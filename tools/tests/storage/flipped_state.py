@@ -155,7 +155,7 @@ def positions(data, count, numbers):
     for number in range(count):
         table = numbers.choice(tables)
         size = table.stat().st_size
-        region = ("data", "data", "end", "footer")[number // 2 % 4]
+        region = ("data", "end", "footer", "data")[number // 2 % 4]
         offset = {
             "data": numbers.randrange(size), "end": size - 1 - numbers.randrange(min(size, END)),
             # The first two hit the magic number, without which a table cannot be opened.
