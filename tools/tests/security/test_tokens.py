@@ -16,6 +16,7 @@ import pytest
 from background_command import BackgroundCommand
 from initialized_server import InitializedServer, command
 from local_files import write_tree
+from recordings import certificate_date
 from streamdiff_tools import BINARY, ROOT, Server, scratch, wait_until
 
 
@@ -254,7 +255,9 @@ def test_invite_names_the_members_that_lack_a_change(tmp_path):
             assert revoked["lacking"] == [{"member": member, "reason": "still accepts the token"}]
 
 
-def test_a_stored_token_and_setup_of_format_1_still_work(tmp_path):
+def test_a_stored_token_and_setup_of_format_1_still_work(tmp_path, monkeypatch):
+    for name, value in certificate_date(tmp_path, 2030).items():
+        monkeypatch.setenv(name, value)
     with tarfile.open(ROOT / "Tests/Fixtures/token-1/setup.tar.xz") as archive:
         archive.extractall(tmp_path)
     listed = json.loads(command("invite", "--list", "--json", "--setup", tmp_path / "setup").stdout)["tokens"]
