@@ -215,7 +215,8 @@ let package = Package(
       name: "StorageTests", dependencies: ["Simulator", "StreamDiffStorage", "StreamDiffCore"],
       swiftSettings: strict),
     .testTarget(
-      name: "RepositoryTests", dependencies: ["StreamDiffRepository", "StreamDiffSync", "StreamDiffCore"],
+      name: "RepositoryTests",
+      dependencies: ["StreamDiffRepository", "StreamDiffSync", "StreamDiffWire", "StreamDiffCore"],
       swiftSettings: strict),
     // Uses the released API as another package would. If it compiles, nothing was removed or changed.
     .target(
@@ -249,7 +250,9 @@ let package = Package(
 // Optimizing the tests takes longer than running them unoptimized, except for the full sweeps of CoreTests.
 let sweepsFully = Context.environment["STREAMDIFF_SWEEPS"] == "full"
 for target in package.targets where target.isTest && !(sweepsFully && target.name == "CoreTests") {
-  target.swiftSettings?.append(.unsafeFlags(["-Onone"], .when(configuration: .release)))
+  // A separate job for the module would expand the macros of the tests a second time.
+  let flags = ["-Onone", "-no-emit-module-separately-wmo"]
+  target.swiftSettings?.append(.unsafeFlags(flags, .when(configuration: .release)))
 }
 
 // SwiftPM builds every test target, whatever the filter. STREAMDIFF_TESTS=CoreTests,WireTests leaves out the others.

@@ -24,6 +24,17 @@ struct BackupGapsTests {
     #expect(try Self.manifest("incomplete: nightly", BackupGaps()).gaps.isEmpty)
   }
 
+  @Test(
+    "only missing tagged versions leave a restore of the newest content complete",
+    arguments: [
+      ("site:1,4", ""), ("site:+9 site:4", "site:+9"), ("logs site@7", "logs site@7"), ("a:1 +2", "+2"),
+    ])
+  func restores(stored: String, affecting: String) {
+    let gaps = BackupGaps(decoding: stored)
+    #expect(gaps.affectingRestore(withVersions: false).encoded() == affecting)
+    #expect(gaps.affectingRestore(withVersions: true).encoded() == stored)
+  }
+
   @Test("gaps that do not fit a message are counted")
   func limit() throws {
     var gaps = BackupGaps()

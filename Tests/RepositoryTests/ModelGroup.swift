@@ -66,6 +66,14 @@ final class ModelGroup: BackupSource {
     }
   }
 
+  static func view(of keyspaces: [SnapshotManifest.Keyspace], at index: UInt64) -> LeasedView {
+    LeasedView(
+      lease: "",
+      manifest: SnapshotManifest(index: LogIndex(index), kind: .export, created: 0, keyspaces: keyspaces),
+      origin: ExportOrigin(group: GroupID(high: 1, low: 1), term: Term(1), epochs: EpochHistory([:])),
+      keptVersions: [:], isComplete: true)
+  }
+
   func withView<Value>(_ body: (LeasedView, Pull) async throws -> Value) async throws -> Value {
     let (index, state) = current.withLock { $0 }
     let contents = state.mapValues(ModelKeyspace.init)
@@ -75,11 +83,7 @@ final class ModelGroup: BackupSource {
         name: KeyspaceName(name)!, kind: .plain,
         position: KeyspacePosition(root: tree.root, entries: tree.count, bytes: tree.bytes))
     }
-    let view = LeasedView(
-      lease: "",
-      manifest: SnapshotManifest(index: LogIndex(index), kind: .export, created: 0, keyspaces: keyspaces),
-      origin: ExportOrigin(group: GroupID(high: 1, low: 1), term: Term(1), epochs: EpochHistory([:])),
-      keptVersions: [:], isComplete: true)
+    let view = Self.view(of: keyspaces, at: index)
     return try await body(view) { [servesWrongContent] sink, options, _ in
       var options = options
       options.deletions = .allowed

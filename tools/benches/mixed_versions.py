@@ -14,6 +14,7 @@ from typing import NamedTuple
 sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
 import mixed_atomic
 import mixed_channels
+import mixed_damage
 import mixed_deadlines
 import mixed_deployments
 import mixed_features
@@ -282,6 +283,7 @@ CHECKS = [
         ("tokens: old setup", mixed_verbs.check_tokens, (OLD, NEW)),
         ("tokens: new setup", mixed_verbs.check_tokens, (NEW, OLD)),
         ("saved patches in either release", mixed_patches.check_continued_steps, (OLD, NEW)),
+        ("backups with gaps: old client", mixed_damage.check_gaps, (OLD,)),
     ),
     # These need a release that lacks what 0.4.0 added.
     *for_releases(

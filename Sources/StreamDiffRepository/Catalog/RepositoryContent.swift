@@ -129,11 +129,12 @@ package struct RepositoryContent: SyncSource, DeltaBase {
 
   /// Visits every entry once, in batches of a few MiB: layer by layer, in the order in which the values were written. The next
   /// batches are fetched and checked meanwhile.
+  /// - Parameter keys: `nil` for all entries.
   package func forEachEntry(
-    isolation: isolated (any Actor)? = #isolation,
+    among keys: Set<[UInt8]>? = nil, isolation: isolated (any Actor)? = #isolation,
     _ visit: ([Entry]) async throws -> Void
   ) async throws {
-    let order = try await CodecThreads.pool.run { try StorageOrder(merged) }
+    let order = try await CodecThreads.pool.run { try StorageOrder(merged, keys: keys) }
     try await CodecThreads.pipeline(order.batches, { try await order.read($0) }, consume: visit)
   }
 }

@@ -19,10 +19,12 @@ struct StorageOrder: Sendable {
   private let spill: SpillFile
 
   /// Blocks.
-  init(_ index: MergedIndex) throws {
+  /// - Parameter keys: `nil` for all entries.
+  init(_ index: MergedIndex, keys: Set<[UInt8]>? = nil) throws {
     var spool = SortedSpool()
     var sequence: UInt64 = 0
     try index.scan(from: [], to: nil) { key, place in
+      if let keys, !keys.contains(Array(key)) { return true }
       // Big-endian numbers sort as bytes. The sequence number keeps entries apart that share a place.
       sequence += 1
       var order = [UInt8(place.layer)]

@@ -6,6 +6,11 @@ extension RepositoryError {
     }
     self = error
   }
+
+  /// - Returns: `nil` unless `error` says that an object is damaged or withheld.
+  static func symptom(ofUnreadableObjectIn error: any Error) -> String? {
+    RepositoryError(damageIn: error)?.symptom ?? ObjectStoreError(unavailabilityIn: error)?.detail
+  }
 }
 
 extension ObjectStoreError {

@@ -28,9 +28,7 @@ package struct RepositoryRestoreSource: RestoreSource {
     let versioned: [RepositoryManifest.Keyspace] = version.keyspaces.filter { $0.history != nil }
     let read = try await CodecThreads.map(versioned) { [catalog] keyspace -> (HistoryTable?, String?) in
       do { return (try await catalog.historyTable(of: keyspace), nil) } catch {
-        guard !needsVersions,
-          let symptom = RepositoryError(damageIn: error)?.symptom
-            ?? ObjectStoreError(unavailabilityIn: error)?.detail
+        guard !needsVersions, let symptom = RepositoryError.symptom(ofUnreadableObjectIn: error)
         else { throw error }
         return (nil, symptom)
       }

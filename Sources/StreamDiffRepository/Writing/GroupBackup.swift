@@ -66,33 +66,13 @@ package final class GroupBackup: Sendable {
     var withOmittedTags: Set<KeyspaceName> = []
     /// The last point at which the server still had the content of a version.
     var confirmed: (version: UInt64, point: Succession.Point)?
-    var damaged = DamagedKeyspaces()
-  }
-
-  /// What the keyspaces of one new version share.
-  private struct Round {
-    let view: LeasedView
-    let latest: VersionWriter.Latest
-    let lost: LostObjects?
-    let options: BackupOptions
-    let meter: SyncMeter
-    let uploader: ObjectUploader
-
-    /// The entry on which the new one builds.
-    func base(of name: KeyspaceName) -> RepositoryManifest.Keyspace? {
-      options.isFull || lost?.keyspaces.contains(name) == true ? nil : latest.manifest?[name]
-    }
-
-    /// The latest version, unless the storage has lost objects of this keyspace.
-    func intactCopy(of name: KeyspaceName) -> RepositoryManifest? {
-      [name, name.deadlines].contains { lost?.keyspaces.contains($0) == true } ? nil : latest.manifest
-    }
   }
 
   let writer: VersionWriter
   private let source: any BackupSource
   private let observer: any TransferObserver
   private let state: Mutex<State>
+  private let unreadable: UnreadableVersions = UnreadableVersions()
 
   package init(
     of source: any BackupSource, to repository: Repository, options: BackupOptions,
@@ -195,8 +175,8 @@ package final class GroupBackup: Sendable {
       }
       let (keyspaces, gaps) = try await write(selected, of: view, pull, after: latest, lost: lost, options)
       let message = RepositoryManifest.message(options.message, with: gaps)
-      if !gaps.isEmpty, gap == nil, let previous, previous.storedKeyspaces == keyspaces,
-        previous.message == message
+      if !gaps.isEmpty, gap == nil, let previous, previous.message == message,
+        previous.storedKeyspaces.elementsEqual(keyspaces, by: { $0.equalsApartFromTime($1) })
       {
         return BackupResult(manifest: previous, isNew: false, index: point.index, readAt: readAt, gaps: gaps)
       }
@@ -268,7 +248,7 @@ package final class GroupBackup: Sendable {
     }
   }
 
-  /// Uploads what the keyspaces need beyond the latest version. Damage on the server stops only its own keyspace.
+  /// Uploads what the keyspaces need beyond the latest version. Damage on the server costs only the versions that have it.
   /// - Returns: the entries of the new version, sorted by name, and what they lack.
   private func write(
     _ selected: [SnapshotManifest.Keyspace], of view: LeasedView, _ pull: BackupSource.Pull,
@@ -280,103 +260,24 @@ package final class GroupBackup: Sendable {
     let total = options.isFull || latest.manifest == nil ? UInt64(bytes) : 0
     return try await observer.show(.uploading(meter, of: total)) {
       try await withUploads(to: writer.repository.store) { uploader in
-        let round = Round(
-          view: view, latest: latest, lost: lost, options: options, meter: meter, uploader: uploader)
+        let round = KeyspaceBackup.Round(
+          view: view, latest: latest, lost: lost, options: options, cache: writer.cache, uploader: uploader)
         var (entries, gaps): ([RepositoryManifest.Keyspace], BackupGaps) = ([], BackupGaps())
         for keyspace in selected {
+          let reader = BackupReader(
+            keyspace: keyspace.name, newest: view.histories[keyspace.name]?.head.number,
+            catalog: latest.catalog, unreadable: unreadable, meter: meter, observer: observer)
+          let backup = KeyspaceBackup(keyspace: keyspace, round: round, reader: reader)
           do {
-            entries += try await write(keyspace, in: round, pull, &gaps)
+            entries += try await backup.run(pull, noting: &gaps)
           } catch let failure as ClientFailure where failure.isStoredDamage {
-            for name in [keyspace.name, keyspace.name.deadlines] { writer.cache.forget(name) }
-            entries += DamagedKeyspaces.keep(
-              keyspace.name, from: round.intactCopy(of: keyspace.name), noting: &gaps)
+            entries += backup.keepLastCopy(noting: &gaps)
             if entries.isEmpty, keyspace == selected.last { throw failure }
           }
         }
         return (entries.sorted { $0.name < $1.name }, gaps)
       }
     }
-  }
-
-  /// Uploads a keyspace with its deadlines and its tagged versions.
-  /// - Throws: the server's damage, unless only tagged versions have it and the repository has no whole copy to keep.
-  private func write(
-    _ keyspace: SnapshotManifest.Keyspace, in round: Round, _ pull: BackupSource.Pull,
-    _ gaps: inout BackupGaps
-  ) async throws -> [RepositoryManifest.Keyspace] {
-    let name = keyspace.name
-    let recent = state.withLock { $0.damaged.recentAttempt(at: name) }
-    let hasWholeCopy = DamagedKeyspaces.isWhole(name, in: round.intactCopy(of: name))
-    if let recent, hasWholeCopy || !recent.isOnlyInHistory { throw recent.failure }
-    var entries: [RepositoryManifest.Keyspace] = []
-    defer { if !round.options.isContinuous { for entry in entries { writer.cache.forget(entry.name) } } }
-    func write(_ history: TaggedHistory?) async throws -> StoredHistory? {
-      guard let history else { return nil }
-      let update = HistoryUpdate(
-        history: history, keyspace: entries[0], catalog: round.latest.catalog, cache: writer.cache,
-        uploader: round.uploader, meter: round.meter)
-      return try await update.run(after: round.base(of: name), pull) { observer.warn($0) }
-    }
-    let history = round.view.histories[name]
-    do {
-      for stored in [keyspace, keyspace.deadlineKeyspace].compactMap(\.self) {
-        entries.append(try await entry(for: stored, in: round, pull))
-      }
-      if let recent { throw recent.failure }
-      let stored = try await write(history)
-      entries[0].history = stored
-      state.withLock { $0.damaged.forget(name) }
-    } catch let failure as ClientFailure where failure.isStoredDamage {
-      let attempt = DamagedKeyspaces.Attempt(
-        failure: failure, isOnlyInHistory: history != nil && !entries.isEmpty)
-      if failure != recent?.failure, state.withLock({ $0.damaged.note(attempt, at: name) }) {
-        observer.warn(failure.detail)
-      }
-      guard let history, attempt.isOnlyInHistory, !hasWholeCopy else { throw failure }
-      let stored = try await write(TaggedHistory(of: [history.head], keep: history.keep))
-      entries[0].history = stored
-      if !history.older.isEmpty { gaps.add(.versions(history.older.map(\.number)), of: name) }
-    }
-    return entries
-  }
-
-  private func entry(for keyspace: SnapshotManifest.Keyspace, in round: Round, _ pull: BackupSource.Pull)
-    async throws -> RepositoryManifest.Keyspace
-  {
-    let old = round.base(of: keyspace.name)
-    if let old, old.kind == keyspace.kind, old.position == keyspace.position {
-      return old.describing(keyspace, in: round.view)
-    }
-    let update = KeyspaceUpdate(
-      of: keyspace.name, keyspace.kind, after: old, in: round.latest.catalog, cache: writer.cache)
-    let content = try await copy(keyspace, pull, with: update, round.meter, round.uploader)
-    let patches = round.options.writesPatches && !keyspace.name.isHidden
-    let entry = try await update.entry(for: content, patches: patches, uploader: round.uploader)
-    if keyspace.hasUnfinishedPush { observer.warn(Self.warning(ofUnfinishedPushIn: keyspace.name)) }
-    return entry.describing(keyspace, in: round.view)
-  }
-
-  /// Pulls a keyspace over the layers that it keeps. One pull thus writes the changes, and replaces the other layers.
-  private func copy(
-    _ keyspace: SnapshotManifest.Keyspace, _ pull: BackupSource.Pull, with update: KeyspaceUpdate,
-    _ meter: SyncMeter, _ uploader: ObjectUploader
-  ) async throws -> RepositoryContent {
-    var session = SyncOptions(keyspace: keyspace.name, kind: keyspace.kind, session: .random())
-    session.meter = meter
-    let base = try await update.content(layers: update.keptLayers(liveBytes: keyspace.bytes))
-    let content = try await update.write(over: base, uploader: uploader) { try await pull($0, session, nil) }
-      .content
-    guard content.position == keyspace.position else {
-      throw ClientFailure(
-        .verification,
-        "keyspace \(keyspace.name) arrived with root \(content.position.root) instead of \(keyspace.root), "
-          + "so no version was written: check the server with `streamdiff verify --deep`")
-    }
-    return content
-  }
-
-  private static func warning(ofUnfinishedPushIn keyspace: KeyspaceName) -> String {
-    "keyspace \(keyspace) has an unfinished push, so its files may be from two versions; the backup records that"
   }
 }
 
@@ -391,7 +292,7 @@ extension Succession.Point {
 
 extension RepositoryManifest.Keyspace {
   /// This entry's layers and patches, with everything else as the server reports it. It has no history.
-  fileprivate func describing(_ keyspace: SnapshotManifest.Keyspace, in view: LeasedView) -> Self {
+  func describing(_ keyspace: SnapshotManifest.Keyspace, in view: LeasedView) -> Self {
     var entry = Self(name: keyspace.name, kind: keyspace.kind, position: keyspace.position)
     entry.isArchive = isArchive
     entry.keptVersions = view.keptVersions[keyspace.name]
@@ -405,9 +306,14 @@ extension RepositoryManifest.Keyspace {
   /// Whether a new version would record nothing but a later time.
   fileprivate func describes(_ keyspace: SnapshotManifest.Keyspace, in view: LeasedView) -> Bool {
     var current: Self = describing(keyspace, in: view)
-    if current.lastVersion?.number == lastVersion?.number { current.lastVersion = lastVersion }
     current.history = history
-    return current == self
+    return equalsApartFromTime(current)
       && history?.digest == view.histories[keyspace.name].map { SHA256.digest($0.encode()) }
+  }
+
+  fileprivate func equalsApartFromTime(_ other: Self) -> Bool {
+    var other = other
+    if other.lastVersion?.number == lastVersion?.number { other.lastVersion = lastVersion }
+    return other == self
   }
 }

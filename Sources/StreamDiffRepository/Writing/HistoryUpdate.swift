@@ -11,74 +11,99 @@ struct HistoryUpdate {
   let catalog: Catalog
   let cache: ContentCache
   let uploader: ObjectUploader
-  let meter: SyncMeter
+  let reader: BackupReader
 
   /// - Parameter previous: the keyspace in the latest backup.
-  func run(after previous: RepositoryManifest.Keyspace?, _ pull: BackupSource.Pull, warn: (String) -> Void)
-    async throws -> StoredHistory
-  {
-    let digest: Digest = SHA256.digest(history.encode())
-    if let stored = previous?.history, stored.digest == digest { return stored }
-    var segments: [[HistoryTable.Segment]]
+  /// - Returns: what the manifest records, and the versions in it. Those that could not be read are missing.
+  func run(after previous: RepositoryManifest.Keyspace?, _ pull: BackupSource.Pull) async throws -> (
+    stored: StoredHistory, saved: TaggedHistory
+  ) {
+    if let stored = previous?.history, stored.digest == SHA256.digest(history.encode()) {
+      return (stored, history)
+    }
+    var table: HistoryTable
     do {
       var earlier: HistoryTable?
       if let previous, !history.older.isEmpty { earlier = try await catalog.historyTable(of: previous) }
-      segments = try await write(reusing: earlier, pull)
+      table = try await write(reusing: earlier, pull)
+      if table == earlier, let stored = previous?.history { return (stored, table.history) }
     } catch {
-      guard previous?.history != nil,
-        let symptom = RepositoryError(damageIn: error)?.symptom
-          ?? ObjectStoreError(unavailabilityIn: error)?.detail
-      else { throw error }
-      warn("this backup uploads the tagged versions of keyspace \(keyspace.name) again, because \(symptom)")
-      segments = try await write(reusing: nil, pull)
+      guard previous?.history != nil, let symptom = RepositoryError.symptom(ofUnreadableObjectIn: error)
+      else {
+        throw error
+      }
+      reader.observer.warn(
+        "this backup uploads the tagged versions of keyspace \(keyspace.name) again, because \(symptom)")
+      table = try await write(reusing: nil, pull)
     }
-    let table = HistoryTable(history, segments: segments)
-    let stored: ObjectReference = try await catalog.store(part: table.encode(of: keyspace.kind), uploader)
-    return StoredHistory(digest: digest, table: stored, parts: table.parts)
+    let object: ObjectReference = try await catalog.store(part: table.encode(of: keyspace.kind), uploader)
+    let digest: Digest = SHA256.digest(table.history.encode())
+    return (StoredHistory(digest: digest, table: object, parts: table.parts), table.history)
   }
 
-  private func write(reusing earlier: HistoryTable?, _ pull: BackupSource.Pull) async throws -> [[HistoryTable
-    .Segment]]
-  {
-    var segments: [[HistoryTable.Segment]] = []
-    // Whether the earlier segments of each version were written over the same content.
-    var isComplete: [Bool] = []
-    for (version, next) in zip(history.versions, history.versions.dropFirst()) {
-      let offset: Int? = earlier?.history.older.firstIndex {
-        $0.number == version.number && $0.root == version.root
-      }
-      segments.append(offset.flatMap { earlier?.segments[$0] } ?? [])
-      isComplete.append(offset.map { earlier?.history.versions[$0 + 1].root == next.root } ?? false)
-    }
-    guard let oldest = isComplete.firstIndex(of: false) else { return segments }
+  /// Each version is stored as its difference from the next one that is saved, so the newest comes first.
+  private func write(reusing earlier: HistoryTable?, _ pull: BackupSource.Pull) async throws -> HistoryTable {
+    let older = history.older
+    let reusable = older.map { earlier?.difference(of: $0) }
+    var segments = reusable.map { $0?.segments ?? [] }
+    guard let oldest = older.indices.first(where: { reusable[$0]?.base != history.versions[$0 + 1].root })
+    else { return HistoryTable(history, segments: segments) }
     var content = ChangedContent(
       try await cache.content(of: keyspace, layers: keyspace.layers.count, in: catalog))
-    for offset in segments.indices[oldest...].reversed() {
-      let version: VersionRecord = history.versions[offset]
-      if !isComplete[offset] {
+    var lost: [VersionNumber] = []
+    for (offset, version) in older.enumerated().reversed() {
+      let isComplete = reusable[offset]?.base == content.position.root
+      if isComplete, offset < oldest { break }
+      if !isComplete {
         let kept: Int = MergePolicy.keptLayers(
           of: segments[offset].map(\.plainBytes), liveBytes: version.position.bytes + content.position.bytes)
         segments[offset].removeSubrange((content.position == version.position ? 0 : kept)...)
       }
-      var changes: [DigestChange] = []
-      for segment in segments[offset] { changes += try await catalog.digests(of: segment) }
-      content = try await FileThreads.run { [content, changes] () throws in try content.applying(changes) }
-      if content.position != version.position {
-        let sink = SegmentSink(over: content, in: catalog, uploader: uploader)
-        var session = SyncOptions(keyspace: keyspace.name, kind: keyspace.kind, session: .random())
-        session.meter = meter
-        do { try await pull(sink, session, version.number) } catch { throw sink.failure ?? error }
-        segments[offset].append(try await sink.finish())
-        content = sink.sealed
+      let result = try await reader.attempt(at: version.number) {
+        try await complete(&segments[offset], of: version, over: content, pull)
       }
-      guard content.position == version.position else {
-        throw ClientFailure(
-          .verification,
-          "\(version.number) of keyspace \(keyspace.name) arrived with root \(content.position.root) instead of "
-            + "\(version.root), so no version was written: check the server with `streamdiff verify --deep`")
+      switch result {
+      case .success(let completed): content = completed
+      case .failure:
+        lost.append(version.number)
+        segments.remove(at: offset)
       }
     }
-    return segments
+    return HistoryTable(history.without(lost), segments: segments)
+  }
+
+  /// Adds a segment unless the present ones turn `next` into the version.
+  /// - Returns: the version's content.
+  private func complete(
+    _ segments: inout [HistoryTable.Segment], of version: VersionRecord, over next: ChangedContent,
+    _ pull: BackupSource.Pull
+  ) async throws -> ChangedContent {
+    var changes: [DigestChange] = []
+    for segment in segments { changes += try await catalog.digests(of: segment) }
+    let content = try await FileThreads.run { [changes] () throws in try next.applying(changes) }
+    guard content.position != version.position else { return content }
+    let sink = SegmentSink(over: content, in: catalog, uploader: uploader)
+    let wanted = SnapshotManifest.Keyspace(
+      name: keyspace.name, kind: keyspace.kind, position: version.position)
+    do { try await reader.read(wanted, at: version.number, into: sink, pull) } catch {
+      throw sink.failure ?? error
+    }
+    segments.append(try await sink.finish())
+    guard sink.sealed.position == version.position else {
+      throw ClientFailure(
+        .verification,
+        "\(version.number) of keyspace \(keyspace.name) arrived with root \(sink.sealed.position.root) instead of "
+          + "\(version.root), so no version was written: check the server with `streamdiff verify --deep`")
+    }
+    return sink.sealed
+  }
+}
+
+extension HistoryTable {
+  /// The segments of an older version, and the root of the content that they turn into it.
+  fileprivate func difference(of version: VersionRecord) -> (segments: [Segment], base: Digest)? {
+    let offset = history.older.firstIndex { $0.number == version.number && $0.root == version.root }
+    return offset.map { (segments[$0], history.versions[$0 + 1].root) }
   }
 }
 

@@ -46,6 +46,7 @@ public enum DirectoryRestore {
     let result = try await run(
       reader, into: directory, withVersions: withVersions, layout: layout, meter: meter)
     (summary.dueKeys, summary.restoredVersions) = (result.dueKeys, result.versions)
+    summary.omissions = reader.gaps.affectingRestore(withVersions: withVersions).warnings(about: "the export")
     return summary
   }
 

@@ -21,15 +21,14 @@ struct ExportWriter {
   /// Under a rate limit, the client hears nothing while a message waits for its turn.
   private static let messageBytes: Int = 128 << 10
 
-  let view: StateView
-  /// The keyspaces to export, as they are in `view`.
-  let manifest: SnapshotManifest
+  let content: ExportContent
   let group: GroupID?
   let filter: ExportFilter?
   let includesVersions: Bool
-  /// `manifest` already lacks the keyspaces among them.
-  let gaps: BackupGaps
   let pool: ReadPool
+
+  private var view: StateView { content.view }
+  private var manifest: SnapshotManifest { content.manifest }
 
   func write(to send: (ExportResponse) async throws -> Void) async throws {
     var written = manifest
@@ -43,9 +42,7 @@ struct ExportWriter {
       data: ExportFormat.header(format), bytesRead: 0, bytesTotal: UInt64(manifest.storedBytes))
     try await send(message)
     for keyspace in manifest.keyspaces {
-      var history =
-        includesVersions
-        ? try await pool.run { try view.taggedHistory(of: keyspace.name)?.without(gaps[keyspace.name]) } : nil
+      var history = includesVersions ? try await pool.run { try content.history(of: keyspace.name) } : nil
       let decisions = filter.map {
         FilterDecisions($0, of: keyspace, in: view, remembers: history?.older.isEmpty == false)
       }
@@ -66,10 +63,10 @@ struct ExportWriter {
     }
     let origin = ExportOrigin(group: group, term: view.term, epochs: view.epochs)
     let restored = try await pool.run { try view.lastVersions(of: manifest) }.filter {
-      versions[$0.key] == nil
+      versions[$0.key]?.rawValue != $0.value.number
     }
     let encoded = index.encode(
-      with: written, origin: origin, versions: versions, restored: restored, gaps: gaps)
+      with: written, origin: origin, versions: versions, restored: restored, gaps: content.gaps)
     guard !histories.isEmpty else {
       return try await write(ExportFormat.tail(index: encoded, at: index.end), &message, to: send)
     }

@@ -17,6 +17,15 @@ extension StateView {
     return TaggedHistory(of: retained, keep: state.keep)
   }
 
+  /// Returns a view in which the keyspace shows a retained version, and checks that version's root. Blocks.
+  func verified(at version: VersionNumber, of name: KeyspaceName) throws(StorageError) -> StateView {
+    guard let view = try pinned(to: version, of: name), let keyspace = stored.keyspace(named: name) else {
+      throw StorageError(.damaged, "keyspace \(name) lacks \(version)")
+    }
+    _ = try view.tree(of: keyspace)
+    return view
+  }
+
   /// For the keyspaces that are versioned, and those that were so before a restore. Blocks.
   func lastVersions(of manifest: SnapshotManifest) throws(StorageError) -> [KeyspaceName: LastVersion] {
     let restored = RestoredVersions(in: controls)

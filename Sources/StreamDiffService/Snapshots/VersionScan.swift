@@ -52,11 +52,7 @@ final class VersionScan: @unchecked Sendable {  // one call at a time
     }
     switch phase {
     case .checking:
-      guard let pinned = try view.pinned(to: version, of: name) else {
-        throw StorageError(.damaged, "keyspace \(name) lacks \(version)")
-      }
-      view = pinned
-      _ = try view.tree(of: keyspace)
+      view = try view.verified(at: version, of: name)
       phase = .changes(after: nil)
     case .changes(let last): try readChanges(after: last)
     case .filtering(let lower): try readRecords(from: lower)

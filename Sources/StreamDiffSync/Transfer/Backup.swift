@@ -23,6 +23,8 @@ public struct ExportSummary: Sendable {
   public fileprivate(set) var kept: KeptExport?
   /// After a restore, the number of keys whose deadlines had passed. They expire as soon as the new group has a leader.
   public package(set) var dueKeys: Int?
+  /// After a restore, one sentence for each thing that it was asked for and that the export lacks.
+  public package(set) var omissions: [String] = []
 
   /// The number of keys that have a deadline.
   public var deadlines: Int { manifest.deadlineCount }
@@ -37,9 +39,16 @@ public struct ExportSummary: Sendable {
   }
 
   /// Reads a whole export file, and checks its checksums and roots. It needs no server.
-  /// - Throws: `.verification` if the file is damaged or truncated.
+  /// - Throws: `.verification` if the file is damaged or truncated, or lacks data that its server could not read.
   public init(verifying path: String, meter: ScanMeter = ScanMeter()) async throws(ClientFailure) {
     try await self.init(meter: meter) { try ExportReader(path: path) }
+    try requireComplete(at: path)
+  }
+
+  fileprivate func requireComplete(at path: String) throws(ClientFailure) {
+    guard !gaps.isEmpty else { return }
+    let lines = gaps.warnings(about: printable(path.utf8)) + [ClientFailure.incompleteBackup.detail]
+    throw ClientFailure(.verification, lines.joined(separator: "; "))
   }
 
   /// - Parameter open: may block.
@@ -64,6 +73,12 @@ extension ClientFailure {
     .verification,
     "the backup is incomplete: list the damage with `streamdiff verify --deep`, and heal it with `streamdiff push --repair`"
   )
+
+  /// How the check of such a backup ends.
+  package static let verifiedIncomplete: ClientFailure = ClientFailure(
+    .verification,
+    "the backup is incomplete, but the rest can be restored: heal its server with `streamdiff push --repair`, and back up again"
+  )
 }
 
 extension StreamDiffClient {
@@ -73,11 +88,7 @@ extension StreamDiffClient {
   @discardableResult
   public func export(to path: String) async throws(ClientFailure) -> ExportSummary {
     let summary = try await export(to: path, observer: WarningObserver { _ in })
-    guard summary.gaps.isEmpty else {
-      let name = printable((summary.divertedPath ?? path).utf8)
-      let lines = summary.gaps.warnings(about: name) + [ClientFailure.incompleteBackup.detail]
-      throw ClientFailure(.verification, lines.joined(separator: "; "))
-    }
+    try summary.requireComplete(at: summary.divertedPath ?? path)
     return summary
   }
 

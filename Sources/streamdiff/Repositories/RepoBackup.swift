@@ -15,7 +15,8 @@ extension Repo {
       A backup that does not continue the latest version is refused with exit code 5: one from another group, or from \
       this group after a restore or a rollback. --after-restore accepts it.
 
-      A keyspace that the server cannot read keeps its last whole copy. The others are saved, and the exit code is 3.
+      If the server cannot read a version, the backup uses the repository's own copy. Without one, it saves everything \
+      else, and the exit code is 3.
 
       --follow starts a round at every --interval, and outlasts outages of the group and the storage. With a --keep \
       flag, the command also prunes. `streamdiff status` shows the age of the backup.

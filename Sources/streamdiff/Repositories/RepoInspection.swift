@@ -115,8 +115,8 @@ extension Repo {
       """
       Reads every object of every version from the storage, checks each value against its hash, and computes each \
       keyspace's root. It changes nothing. Each line names what is damaged and the versions that it affects; the exit \
-      code is then 3. An object that the storage withholds, as in an archive, is unavailable and not damaged; the exit \
-      code is then 5.
+      code is then 3. It is also 3 if the latest version lacks data that its server could not read. An object that the \
+      storage withholds, as in an archive, is unavailable and not damaged; the exit code is then 5.
       """,
       examples: "verify ./backups", "verify s3://backups/prod --trust sign.key.pub --quick")
 
@@ -133,6 +133,7 @@ extension Repo {
       Output.print(output.json ? json(result).text : text(result).joined(separator: "\n"))
       result.gaps.warn(about: "the latest version")
       if !result.damages.isEmpty { throw Exit.verification }
+      if !result.gaps.isEmpty { throw ClientFailure.verifiedIncomplete }
       guard let denial = result.unavailable.first?.denial else { return }
       throw ClientFailure(
         denial.clientFailure.kind,
@@ -188,7 +189,7 @@ extension Repo {
           ("damaged_versions", .array(result.damagedVersions.map { .number($0) })),
           ("unavailable", .array(result.unavailable.map(json))),
           ("unavailable_versions", .array(result.unavailableVersions.map { .number($0) })),
-        ])
+        ] + result.gaps.json)
     }
   }
 }

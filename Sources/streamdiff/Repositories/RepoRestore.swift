@@ -9,8 +9,8 @@ extension Repo {
       "restore",
       "Make a new data directory from a version.",
       "`serve` starts it as a new group of one, which `member add` can grow. Every root is checked, and no server accepts "
-        + "the directory of a restore that failed or was killed. To restore one keyspace into a running group, use "
-        + "`pull --repo` and `push`.",
+        + "the directory of a restore that failed or was killed. If the version lacks something that you asked for, the "
+        + "rest is restored, and the exit code is 2. To restore one keyspace into a running group, use `pull --repo` and `push`.",
       examples: "restore s3://b/prod --data-dir ./restored --trust key.pub",
       "restore /mnt/repo --data-dir ./restored --at 2026-03-01T06:00")
 
@@ -45,6 +45,9 @@ extension Repo {
           meter: meter)
       }
       report(source, from: opened, result)
+      let gaps = source.version.gaps.affectingRestore(withVersions: history.versions)
+      let lacksTags = history.versions && source.versionedKeyspaces.contains { result.versions[$0] == nil }
+      if !gaps.isEmpty || lacksTags { throw Exit.partial }
     }
 
     private func report(

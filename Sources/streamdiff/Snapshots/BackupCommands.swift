@@ -92,7 +92,7 @@ extension Snapshot {
     static let configuration = Snapshot.command(
       "verify",
       "Check an export file, without a server.",
-      "Checks every checksum and recomputes every root. Exits with 3 on damage.",
+      "Checks every checksum and recomputes every root. Exits with 3 if the file is damaged, or lacks data that its server could not read.",
       example: "verify backup.sdx")
 
     @OptionGroup var export: ExportArgument
@@ -104,6 +104,7 @@ extension Snapshot {
         try await ExportSummary(meter: meter) { [file = export.file] in try ExportReader(argument: file) }
       }
       summary.print("verified \(export.name)", isJSON: json)
+      if !summary.gaps.isEmpty { throw ClientFailure.verifiedIncomplete }
     }
   }
 
@@ -112,6 +113,7 @@ extension Snapshot {
       "restore",
       "Make a new data directory from an export file.",
       "`serve` starts it as a new group of one, which `member add` can grow. Its log continues at a far later index. "
+        + "If the export lacks something that you asked for, the rest is restored, and the exit code is 2. "
         + "To restore one keyspace into a running group, use `push FILE --keyspace K`.",
       example: "restore backup.sdx --data-dir ./restored")
 
@@ -137,6 +139,7 @@ extension Snapshot {
       summary.versionsOutput.warnAfterRestore(
         of: summary.versions.keys.sorted(), withVersions: history.versions)
       summary.print("restored \(dataDir) from \(export.name)", isJSON: json)
+      if !summary.omissions.isEmpty { throw Exit.partial }
     }
   }
 

@@ -63,6 +63,11 @@ extension BackupGaps {
         case .keyspace: [("missing", .string("keyspace"))]
         case .versions(let numbers):
           [("missing", .string("versions")), ("versions", .array(numbers.map { .number($0.rawValue) }))]
+        case .newest(let number):
+          [
+            ("missing", .string("versions")), ("versions", .array([.number(number.rawValue)])),
+            ("newest", .bool(true)),
+          ]
         case .changes(let version): [("missing", .string("changes")), ("since_version", .number(version))]
         }
       return .object([("keyspace", .string(gap.keyspace.description))] + loss)

@@ -16,7 +16,7 @@ from rotten_bits import flip_in, rot
 from snapshots import WHOLE_CHUNKS, create
 from streamdiff_tools import ROOT, Server, run, run_json, scratch, status
 from test_healing import content, heal, publish, pulled, release
-from test_tagged_backups import Export, Repository
+from test_tagged_backups import Repository
 
 FIXTURE = ROOT / "Tests/Fixtures/backup-gaps/backups.tar.xz"
 
@@ -79,24 +79,12 @@ def test_an_export_that_needs_a_damaged_piece_saves_the_rest_and_replaces_no_fil
     export = run_json("snapshot", "export", file, server=server, codes=(3,))
     assert export["incomplete"] == [{"keyspace": "default", "missing": "keyspace"}] and file.read_bytes() == earlier
     piped = run("snapshot", "export", "-", server=server, codes=(3,), text=False).stdout
-    assert b"lacks keyspace default" in run("snapshot", "verify", "-", stdin=piped, text=False).stderr
+    assert b"lacks keyspace default" in run("snapshot", "verify", "-", stdin=piped, text=False, codes=(3,)).stderr
     assert "lacks keyspace default" in run("push", export["path"], server=server, codes=(1,)).stderr
-    restore = run("snapshot", "restore", export["path"], "--data-dir", tmp_path / "restored")
+    restore = run("snapshot", "restore", export["path"], "--data-dir", tmp_path / "restored", codes=(2,))
     assert "lacks keyspace default" in restore.stderr
     with Server(tmp_path / "restored") as restored:
         assert other_value(restored) == "second"
-
-
-@pytest.mark.parametrize("kind", [Export, Repository])
-def test_a_damaged_tagged_version_costs_a_first_backup_only_that_version(kind, server, tmp_path):
-    backup, (_, new) = kind(tmp_path), two_versions(server, tmp_path, "--tag", "stable")
-    rot(server, content("b"))
-    gaps = [{"keyspace": "default", "missing": "versions", "versions": [1]}]
-    assert run_json(*backup.backup, server=server, codes=(3,))["incomplete"] == gaps
-    assert "lacks the tagged v1" in run(*backup.verify).stderr
-    assert run_json(*backup.restore, "--data-dir", tmp_path / "restored", "--versions")["incomplete"] == gaps
-    with Server(tmp_path / "restored") as restored:
-        assert pulled(restored, tmp_path / "copy") == read_tree(new)
 
 
 def test_a_repository_keeps_the_last_whole_copy_of_a_damaged_keyspace(server, tmp_path):
@@ -114,11 +102,14 @@ def test_a_repository_keeps_the_last_whole_copy_of_a_damaged_keyspace(server, tm
     assert any("old copy" in alarm["problem"] for alarm in status(server)["alarms"])
     pull = ("pull", tmp_path / "pulled", *backup.repo.reading, "--keyspace", "default", "--delete-anyway")
     assert "from v1" in run(*pull).stderr
-    assert "old copy of keyspace default, from v1" in run(*backup.restore, "--data-dir", tmp_path / "restored").stderr
+    restore = run(*backup.restore, "--data-dir", tmp_path / "restored", codes=(2,))
+    assert "old copy of keyspace default, from v1" in restore.stderr
+    run(*backup.verify, "--quick", codes=(3,))
     with Server(tmp_path / "restored") as restored:
         assert other_value(restored) == "second" and pulled(restored, tmp_path / "copy") == read_tree(old)
     assert heal(new, server)["healed"] == 1
     assert "incomplete" not in run_json(*backup.backup, server=server)
+    run(*backup.verify)
     assert run(*pull).stderr == ""
     assert read_tree(tmp_path / "pulled") == read_tree(new)
 
@@ -162,10 +153,10 @@ def test_an_export_continues_on_another_member_if_only_the_leader_is_damaged(gro
 def test_recorded_gaps_are_read(tmp_path):
     with tarfile.open(FIXTURE) as archive:
         archive.extractall(tmp_path, filter="data")
-    export = run_json("snapshot", "verify", tmp_path / "gaps.sdx")
+    export = run_json("snapshot", "verify", tmp_path / "gaps.sdx", codes=(3,))
     assert export["incomplete"] == [{"keyspace": "default", "missing": "keyspace"}] and not export["partial"]
     repository = (tmp_path / "repository", "--trust", tmp_path / "sign.key.pub")
-    restored = run_json("repo", "restore", *repository, "--data-dir", tmp_path / "restored")
+    restored = run_json("repo", "restore", *repository, "--data-dir", tmp_path / "restored", codes=(2,))
     assert restored["incomplete"] == [{"keyspace": "default", "missing": "changes", "since_version": 1}]
 
 

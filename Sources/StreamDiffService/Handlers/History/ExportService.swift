@@ -116,23 +116,22 @@ struct ExportService: Sendable {
       try await stream.send(response.encode())
       timeout.touch()
     }
-    let gaps = try await gaps(in: manifest, of: view, isLive: isLive, request) {
+    let content = try await readableContent(in: manifest, of: view, isLive: isLive, request) {
       try await send(ExportResponse(data: [], bytesRead: 0, bytesTotal: 0))
     }
-    manifest.keyspaces.removeAll { gaps[$0.name].contains(.keyspace) }
     let writer = ExportWriter(
-      view: view, manifest: manifest, group: await replica.groupID(pool: pool), filter: chosen,
-      includesVersions: request.readsVersions && request.rollback.isEmpty, gaps: gaps, pool: background)
+      content: content, group: await replica.groupID(pool: pool), filter: chosen,
+      includesVersions: request.readsVersions && request.rollback.isEmpty, pool: background)
     try await withTaskExecutorPreference(background) { try await writer.write(to: send) }
-    if request.rollback.isEmpty, gaps.isEmpty { await backups.exportSent(manifest) }
+    if request.rollback.isEmpty, content.gaps.isEmpty { await backups.exportSent(manifest) }
   }
 
   /// Finds what the export has to leave out. It reads nothing unless damage is known.
   /// - Throws: the damage if another member can export everything, or if nothing is left.
-  private func gaps(
+  private func readableContent(
     in manifest: SnapshotManifest, of view: StateView, isLive: Bool, _ request: ExportRequest,
     progress: @escaping () async throws -> Void
-  ) async throws -> BackupGaps {
+  ) async throws -> ExportContent {
     let refusals = manifest.keyspaces.map { isLive ? replica.refusal(of: $0.name) : nil }
     let maySkip = request.skipsDamaged && request.rollback.isEmpty && (!isLive || replica.isLastCopy)
     if let refusal = refusals.compactMap(\.self).first(where: { !maySkip || $0.code != .damaged }) {
@@ -140,14 +139,15 @@ struct ExportService: Sendable {
     }
     let isDamaged =
       hasMetDamage.withLock { $0 } || !replica.store.knownDamage.isEmpty || refusals.contains { $0 != nil }
-    guard maySkip, request.checksFirst || isDamaged else { return BackupGaps() }
+    let everything = ExportContent(manifest, in: view)
+    guard maySkip, request.checksFirst || isDamaged else { return everything }
     var check = ExportCheck(
-      view: view, includesVersions: request.readsVersions, pool: background, progress: progress)
+      content: everything, includesVersions: request.readsVersions, pool: background, progress: progress)
     for (keyspace, refusal) in zip(manifest.keyspaces, refusals) {
-      if refusal == nil { try await check.check(keyspace) } else { check.leaveOut(keyspace.name) }
+      if refusal == nil { try await check.check(keyspace) } else { check.content.leaveOut(keyspace.name) }
     }
     hasMetDamage.withLock { $0 = !check.errors.isEmpty }
-    if manifest.keyspaces.allSatisfy({ check.gaps[$0.name].contains(.keyspace) }) {
+    if check.content.manifest.keyspaces.isEmpty {
       if let error = check.errors.first { throw error }
       if let refusal = refusals.compactMap(\.self).first { throw refusal }
     }
@@ -156,7 +156,7 @@ struct ExportService: Sendable {
     } else if let error = check.errors.first {
       keeper.catalog.setDamage("\(error.withoutRemedy)", of: manifest.index)
     }
-    return check.gaps
+    return check.content
   }
 
   private func prove(_ call: UnaryCall) async throws -> ProveResponse {

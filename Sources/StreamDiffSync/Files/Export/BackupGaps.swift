@@ -6,12 +6,14 @@ package import StreamDiffCore
 ///
 ///     NAME         the keyspace is missing
 ///     NAME:1,4     these tagged versions are missing
+///     NAME:+9      the newest version is missing, so the keyspace has an older one. Release 0.6.0 reads this as NAME:9
 ///     NAME@7       the keyspace is as it was in v7 of the repository
 ///     +3           three more words did not fit
 package struct BackupGaps: Hashable, Sendable {
   package enum Loss: Hashable, Sendable {
     case keyspace
     case versions([VersionNumber])
+    case newest(VersionNumber)
     case changes(since: UInt64)
   }
 
@@ -31,6 +33,28 @@ package struct BackupGaps: Hashable, Sendable {
     listed.append(Gap(keyspace: keyspace, loss: loss))
   }
 
+  /// Records the versions of a server's history that a backup could not save.
+  package mutating func add(
+    versionsOf history: TaggedHistory, missingFrom saved: TaggedHistory, in keyspace: KeyspaceName
+  ) {
+    let numbers = Set(saved.versions.map(\.number))
+    if !numbers.contains(history.head.number) { add(.newest(history.head.number), of: keyspace) }
+    let tagged = history.older.map(\.number).filter { !numbers.contains($0) }
+    if !tagged.isEmpty { add(.versions(tagged), of: keyspace) }
+  }
+
+  package func lacksNewestVersion(of keyspace: KeyspaceName) -> Bool {
+    self[keyspace].contains { if case .newest = $0 { true } else { false } }
+  }
+
+  /// The gaps in what a restore was asked for. An unlisted gap may be of any kind, so it always counts.
+  package func affectingRestore(withVersions: Bool) -> BackupGaps {
+    guard !withVersions else { return self }
+    var gaps = self
+    gaps.listed.removeAll { if case .versions = $0.loss { true } else { false } }
+    return gaps
+  }
+
   package subscript(keyspace: KeyspaceName) -> [Loss] {
     listed.filter { $0.keyspace == keyspace }.map(\.loss)
   }
@@ -45,6 +69,8 @@ package struct BackupGaps: Hashable, Sendable {
       case .keyspace: "\(backup) lacks keyspace \(gap.keyspace)"
       case .versions(let numbers):
         "\(backup) lacks the tagged \(numbers.map(\.description).joined(separator: ", ")) of keyspace \(gap.keyspace)"
+      case .newest(let number):
+        "\(backup) lacks \(number), the newest version of keyspace \(gap.keyspace), and has an older one in its place"
       case .changes(let version): "\(backup) has an old copy of keyspace \(gap.keyspace), from v\(version)"
       }
     }
@@ -65,6 +91,7 @@ extension BackupGaps {
         case .keyspace: "\(gap.keyspace)"
         case .versions(let numbers):
           "\(gap.keyspace):" + numbers.map { "\($0.rawValue)" }.joined(separator: ",")
+        case .newest(let number): "\(gap.keyspace):+\(number.rawValue)"
         case .changes(let version): "\(gap.keyspace)@\(version)"
         }
       bytes += word.utf8.count + 1
@@ -98,6 +125,8 @@ extension BackupGaps.Gap {
     switch word.dropFirst(name.count).first {
     case nil: self.init(keyspace: keyspace, loss: .keyspace)
     case _ where numbers.count < parts.count: return nil
+    case ":" where parts.count == 1 && parts[0].first == "+":
+      self.init(keyspace: keyspace, loss: .newest(VersionNumber(numbers[0])))
     case ":": self.init(keyspace: keyspace, loss: .versions(numbers.map { VersionNumber($0) }))
     default: self.init(keyspace: keyspace, loss: .changes(since: numbers[0]))
     }

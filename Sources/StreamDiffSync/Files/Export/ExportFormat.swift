@@ -9,7 +9,8 @@ package import StreamDiffCore
 ///              | for each keyspace: number of blocks u32 | for each block: its length u32 | key length u16 | its first key
 ///              | [`ExportOrigin.encode` | `SnapshotManifest.encodePushMarks` | versions | restored | gaps] | zeros | CRC32C u32
 ///     versions number of versioned keyspaces u32 | for each: its position in the manifest u32 | its version u64
-///     restored number of keyspaces that were versioned before a restore u32 | for each: its position u32 | `LastVersion`:
+///     restored number of keyspaces that were versioned before a restore, or whose newest version is missing, u32
+///              | for each: its position u32 | `LastVersion`:
 ///              number u64 | time u64
 ///     gaps     length u32 | `BackupGaps.encoded` | the kind of the manifest u8. The manifest itself says `partialExport`, so
 ///              that releases up to 0.5.0, which skip this part, warn

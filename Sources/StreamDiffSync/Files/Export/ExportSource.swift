@@ -11,6 +11,8 @@ final class ExportSource: SyncSource {
   let countedEntries: Int
   let pushState: PushState
   let deadlines: (any SyncSource)?
+  /// Warns if the export has an older version in place of the newest.
+  let warnings: [String]
   private let reader: ExportReader
   private let blocks: [ExportReader.Block]
   private let exclusions: Exclusions
@@ -55,6 +57,8 @@ final class ExportSource: SyncSource {
     blocks = reader.blocks[keyspace.name] ?? []
     let expiring = try keyspace.deadlineKeyspace.map { try ExportSource(reader, $0, exclusions, meter) }
     deadlines = expiring?.tree.count == 0 ? nil : expiring
+    warnings = reader.gaps.affectingRestore(withVersions: false).warnings(
+      about: "the export", in: keyspace.name)
     self.reader = reader
     self.exclusions = exclusions
   }

@@ -1,7 +1,7 @@
 import StreamDiffCore
 
 /// Local content to push or verify: a directory, a file of NDJSON, a keyspace of an export file, or another database.
-enum LocalSource {
+indirect enum LocalSource {
   case directory(DirectorySource)
   case entries(NDJSONSource)
   case export(ExportSource)
@@ -99,6 +99,7 @@ enum LocalSource {
   }
 
   func warnOfOmissions(_ observer: any TransferObserver) {
+    if case .export(let source) = self { source.warnings.forEach(observer.warn) }
     if case .export(let source) = self, source.pushState.isUnfinished {
       observer.warn("the source was saved during an unfinished push, so its files may be from two versions")
     }
