@@ -2,7 +2,8 @@
 /// `StreamDiffRequest` and `StreamDiffResponse` in Protos/streamdiff/v1/streamdiff.proto, whose
 /// comments apply here too.
 public enum SyncMessage: Hashable, Sendable {
-  case hello(Hello)
+  /// A call has one in each direction. Inline, its fields would multiply the code that copies any message.
+  indirect case hello(Hello)
   case expand(Expand)
   case frontier(Frontier)
   case ack(Ack)

@@ -35,7 +35,7 @@ package struct PushRoute: Sendable {
     /// A connection begins, for the first time or after a broken one. The source may have been read again since.
     case scanned(KeyspacePosition, hasDeadlines: Bool)
     /// The hello of a receiver whose content differs from the source.
-    case greeted(Hello)
+    indirect case greeted(Hello)
     /// - Parameter isWorthwhile: whether the receiver has enough of the base to repay an encoding.
     case answered(isWorthwhile: Bool)
     /// - Parameters:

@@ -4,8 +4,8 @@ package import StreamDiffCore
 
 /// A message of the Mirror service. mirror.proto describes the fields.
 package enum MirrorMessage: WireMessage {
-  case start(Start)
-  case origin(MirrorOrigin)
+  indirect case start(Start)
+  indirect case origin(MirrorOrigin)
   case progress(Progress)
   case sync(ByteBuffer)
 

@@ -26,7 +26,7 @@ final class StagedChanges {
   }
 
   /// A change that was not made.
-  enum Setback {
+  indirect enum Setback {
     case skipped(File, reason: String)
     /// The file's local source proved unusable, so the peer must send its content.
     case needsContent(File)
