@@ -76,7 +76,7 @@ package struct RepositoryPull: Sendable {
     return Choice(
       catalog: catalog, version: manifest.version, keyspace: listed,
       deadlines: manifest[listed.name.deadlines], isPushed: manifest.origin == .push,
-      warnings: manifest.gaps.warnings(about: "v\(manifest.version)", in: listed.name))
+      warnings: manifest.gaps.warnings(about: "backup v\(manifest.version)", in: listed.name))
   }
 
   /// Searches the manifests, from the latest one back. An unreadable one matters only if no other has the root.

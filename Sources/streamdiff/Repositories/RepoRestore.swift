@@ -63,7 +63,7 @@ extension Repo {
         Output.complain("--versions cannot restore the tags of keyspace \(name), because \(symptom)")
       }
       source.manifest.warnOfUnfinishedPushes(in: "v\(version.version)")
-      version.gaps.warn(about: "v\(version.version)")
+      version.gaps.warn(about: "backup v\(version.version)")
       guard !output.json else {
         let own: [(String, JSON)] =
           [
