@@ -14,6 +14,10 @@ package struct PublishRequest: Hashable, Sendable {
   /// The push deletes whatever its source lacks. Before the first version it may therefore resume the draft of another source,
   /// and begin its own before it knows its root.
   package var takesAnyDraft: Bool = false
+  /// The server ends the call at once if it knows of damage that the keyspace may have, so that the sender can heal it.
+  package var healsFirst: Bool = false
+  /// The server does not publish a draft that has known damage.
+  package var needsIntact: Bool = false
 
   package init() {}
 

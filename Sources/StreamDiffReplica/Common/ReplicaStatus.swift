@@ -46,6 +46,8 @@ package final class ReplicaStatus: Sendable {
   private let found: Promise
   private let links: (any PeerLinks)?
   private let damagedFiles: DamagedFiles
+  /// Takes `true` when a read finds damage in the state, and `false` when a scrub has found none.
+  let markDamage: SharedClosure<@Sendable (Bool) -> Void> = SharedClosure()
   private let logger: Logger
   /// `nil` while tracing is off.
   package let traces: EntryTraces?
@@ -350,6 +352,8 @@ package final class ReplicaStatus: Sendable {
     }
     if isInState, let damage = error as? StorageError {
       if let file = damage.file { damagedFiles.add(file) }
+      if isNew, !damage.isTrackedDamage { damagedFiles.addUnlisted(in: nil) }
+      markDamage.current?(true)
       onDamage?(damage)
     }
     guard isNew else { return }

@@ -13,6 +13,7 @@ public import StreamDiffStorage
 ///     incomplete   only there if entries are missing that the directory has promised to keep: why
 ///     withdrawn    only there while a member waits for a repair: "state NUMBER CAUSE\n" (`WithdrawalCause`). The log says
 ///                  only that it does; earlier releases ignore the file. It becomes `withdrawn.last` afterwards
+///     damage-found empty; see `DamageMark`. Earlier releases ignore it. It becomes `damage-found.last` afterwards
 ///
 /// Directories of earlier releases have none.
 extension DataDirectory {

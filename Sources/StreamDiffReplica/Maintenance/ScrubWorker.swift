@@ -163,10 +163,14 @@ final class ScrubWorker {
     status.counters.scrubs.add(1)
     status.lastScrub = now
     isSuspect = false
+    if pass.findings.damageCount > Findings.kept { store.damagedFiles.addUnlisted(in: nil) }
     guard pass.findings.damageCount == 0 else { return }
     (damage, damagedSince) = (nil, nil)
     status.alarm(ofDamage: nil)
     store.forgetDamagedTables()
+    guard store.knownDamage.isEmpty else { return }
+    store.damagedFiles.removeUnlisted(in: nil)
+    status.markDamage.current?(false)
   }
 
   // MARK: Damage

@@ -38,6 +38,18 @@ extension Replica {
     return named
   }
 
+  /// Advances a search on a thread of `pool`.
+  func readPart(of search: inout DamageSearch, on pool: ReadPool) async throws -> [DamagedValue] {
+    try Task.checkCancellation()
+    let found: [DamagedValue]
+    (search, found) = try await pool.run { [search] in
+      var next = search
+      let found = try next.read(self.view())
+      return (next, found)
+    }
+    return found
+  }
+
   /// - Returns: `nil` if a copy of another member's state has to take the place of this one's.
   func untilReopeningIsNeeded() async throws(CancellationError) -> Reopening? {
     let status = parts.status

@@ -71,6 +71,7 @@ public final class Replica: Sendable {
       now: start.duration(to: .now),
       links: links
     ) { part in bells[part.rawValue].ring() }
+    parts.rememberDamage(configuration, logger: logger)
     let takings = AsyncCondition<UInt64>(0)
     (self.configuration, self.parts, self.start, self.takings) = (configuration, parts, start, takings)
     let watchdog = AsyncCondition(NodeWatchdog(timers: configuration.timers))

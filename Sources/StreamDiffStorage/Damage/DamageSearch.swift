@@ -14,6 +14,7 @@ package struct DamagedValue: Sendable {
 package struct DamageSearch: Sendable {
   private enum Position: Sendable {
     case entries(from: [UInt8])
+    case keys(ArraySlice<[UInt8]>)
     /// The newest layer comes first, because forgetting a version moves records to an older one.
     case layer(atMost: VersionNumber?, from: [UInt8])
     case end
@@ -24,8 +25,23 @@ package struct DamageSearch: Sendable {
 
   private let name: KeyspaceName
   private var position: Position = .entries(from: [])
+  private var readsOldVersions: Bool = true
+  /// Whether the search reads all stored entries, which takes as long as a pull.
+  package private(set) var readsAllEntries: Bool = true
 
   package init(in keyspace: KeyspaceName) { name = keyspace }
+
+  /// Reads only the stored entries in which the state has met damage, or all of them if it has no complete list.
+  /// - Returns: `nil` if there are none.
+  package init?(forKnownDamageIn keyspace: KeyspaceName, of store: StateStore) {
+    name = keyspace
+    readsOldVersions = false
+    if store.damagedFiles.mayHaveUnlisted(in: keyspace) { return }
+    let keys = store.damagedFiles.keys(in: keyspace)
+    guard !keys.isEmpty else { return nil }
+    position = .keys(keys[...])
+    readsAllEntries = false
+  }
 
   package var isComplete: Bool { if case .end = position { true } else { false } }
 
@@ -38,6 +54,11 @@ package struct DamageSearch: Sendable {
     }
     switch position {
     case .entries(let lower): return try readEntries(of: keyspace, from: lower, in: view.stored)
+    case .keys(let keys):
+      let ranges = keys.prefix(Self.partValues).map { (lower: $0, upper: Optional($0 + [0])) }
+      position = keys.count > ranges.count ? .keys(keys.dropFirst(ranges.count)) : .end
+      let records = try view.stored.digests(in: keyspace, ranges: ranges)
+      return try Self.damaged(among: records, of: keyspace, in: view.stored)
     case .layer(let newest, let lower):
       return try readLayer(of: keyspace, atMost: newest, from: lower, in: view.stored)
     case .end: return []
@@ -48,7 +69,14 @@ package struct DamageSearch: Sendable {
     throws(StorageError) -> [DamagedValue]
   {
     let records = try view.digests(in: keyspace, ranges: [(lower, nil)], limit: Self.partValues)
-    position = records.last.map { .entries(from: $0.key + [0]) } ?? .layer(atMost: nil, from: [])
+    let afterEntries: Position = readsOldVersions ? .layer(atMost: nil, from: []) : .end
+    position = records.last.map { .entries(from: $0.key + [0]) } ?? afterEntries
+    return try Self.damaged(among: records, of: keyspace, in: view)
+  }
+
+  private static func damaged(among records: [DigestRecord], of keyspace: KeyspaceRecord, in view: StoredView)
+    throws(StorageError) -> [DamagedValue]
+  {
     var intact = 0
     try? view.visitValues(of: records.map(\.key), in: keyspace) { if $1 != nil { intact += 1 } }
     guard intact < records.count else { return [] }

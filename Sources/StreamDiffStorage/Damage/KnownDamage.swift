@@ -34,7 +34,7 @@ extension StateStore {
   package func checkKnownDamage(in version: VersionNumber, of name: KeyspaceName) throws(StorageError) {
     // A start knows a missing pack, but not yet its files.
     if !knownDamage.packs.isEmpty { try recheckDamage() }
-    let keys = damagedFiles.all.filter { $0.name.keyspace == name }.flatMap(\.keys)
+    let keys = damagedFiles.keys(in: name)
     guard !keys.isEmpty, let view = try view().pinned(to: version, of: name),
       let keyspace = view.keyspace(named: name)
     else { return }

@@ -6,6 +6,8 @@ package enum StatusReason: Hashable, Sendable {
   case notVersioned
   /// The damage is on the server's disk, and did not happen on the way.
   case storedDamage
+  /// A push would keep values that the server has lost, and its sender may have them.
+  case knownDamage
   case needsOperator
   case needsWriter
   /// The call has followed a redirect, and another group answers at that address.
@@ -23,6 +25,7 @@ package enum StatusReason: Hashable, Sendable {
     case .missingKeyspace(let name): "missing-keyspace \(name)"
     case .notVersioned: "not-versioned"
     case .storedDamage: "stored-damage"
+    case .knownDamage: "known-damage"
     case .needsOperator: "needs-operator"
     case .needsWriter: "needs-writer"
     case .otherGroup: "other-group"
@@ -33,7 +36,7 @@ package enum StatusReason: Hashable, Sendable {
   /// - Returns: `nil` for a reason of a later release.
   init?(_ text: String) {
     let known: [StatusReason?] = [
-      .notVersioned, .storedDamage, .needsOperator, .needsWriter, .otherGroup,
+      .notVersioned, .storedDamage, .knownDamage, .needsOperator, .needsWriter, .otherGroup,
       Self.missingKeyspace(ending: text),
     ]
     guard let reason = known.compactMap(\.self).first(where: { $0.text == text }) else { return nil }

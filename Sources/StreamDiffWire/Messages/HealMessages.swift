@@ -14,6 +14,7 @@ package struct HealRequest: WireMessage {
 
   package var keyspace: String
   package var values: [Value]
+  package var isKnownOnly: Bool = false
 
   package init(keyspace: String = "", values: [Value] = []) {
     (self.keyspace, self.values) = (keyspace, values)
@@ -22,6 +23,7 @@ package struct HealRequest: WireMessage {
   package init(decoding bytes: ByteBuffer) throws(WireError) {
     self = try ProtoCoding.decode(bytes, streamdiff__v1__heal_request__unpack) { message throws(WireError) in
       var request = Self(keyspace: try ProtoCoding.string(message.keyspace, "keyspace"))
+      request.isKnownOnly = message.known_only != 0
       for index in 0..<message.n_values {
         guard let value = message.values[index]?.pointee else { continue }
         request.values.append(Value(position: value.position, bytes: [UInt8](value.value)))
@@ -34,6 +36,7 @@ package struct HealRequest: WireMessage {
     ProtoCoding.encode(into: &buffer, Streamdiff__V1__HealRequest(), streamdiff__v1__heal_request__init) {
       message, arena in
       message.keyspace = arena.string(keyspace)
+      message.known_only = isKnownOnly ? 1 : 0
       message.n_values = values.count
       message.values = arena.messages(values, streamdiff__v1__heal_value__init) { message, value, arena in
         message.position = value.position

@@ -14,6 +14,8 @@ extension PublishRequest {
     filters = try ProtoCoding.digest(message.filters, "filters")
     takesAnyDraft = message.any_draft != 0
     isIncomplete = message.incomplete != 0
+    healsFirst = message.heals_first != 0
+    needsIntact = message.needs_intact != 0
   }
 
   func fill(_ message: inout Streamdiff__V1__PublishRequest, _ arena: inout MessageArena) {
@@ -26,6 +28,8 @@ extension PublishRequest {
     message.filters = arena.bytes(filters?.bytes ?? [])
     message.any_draft = takesAnyDraft ? 1 : 0
     message.incomplete = isIncomplete ? 1 : 0
+    message.heals_first = healsFirst ? 1 : 0
+    message.needs_intact = needsIntact ? 1 : 0
   }
 }
 

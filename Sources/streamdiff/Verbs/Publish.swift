@@ -93,6 +93,7 @@ struct Publish: AsyncParsableCommand {
       var options = try push.options(excluding: patterns)
       options.refusesSecrets = true
       options.refusesUnfinishedFiles = true
+      options.refusesDamage = true
       options.deletesExcluded = true
       options.isMoveOptional = false
       try await SignalHandler.ending { [options] in

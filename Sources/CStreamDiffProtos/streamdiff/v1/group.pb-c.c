@@ -1767,7 +1767,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__directory_space__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__directory_space__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__heal_request__field_descriptors[2] =
+static const ProtobufCFieldDescriptor streamdiff__v1__heal_request__field_descriptors[3] =
 {
   {
     "keyspace",
@@ -1793,15 +1793,28 @@ static const ProtobufCFieldDescriptor streamdiff__v1__heal_request__field_descri
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "known_only",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__HealRequest, known_only),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__heal_request__field_indices_by_name[] = {
   0,   /* field[0] = keyspace */
+  2,   /* field[2] = known_only */
   1,   /* field[1] = values */
 };
 static const ProtobufCIntRange streamdiff__v1__heal_request__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 2 }
+  { 0, 3 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__heal_request__descriptor =
 {
@@ -1811,7 +1824,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__heal_request__descriptor =
   "Streamdiff__V1__HealRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__HealRequest),
-  2,
+  3,
   streamdiff__v1__heal_request__field_descriptors,
   streamdiff__v1__heal_request__field_indices_by_name,
   1,  streamdiff__v1__heal_request__number_ranges,

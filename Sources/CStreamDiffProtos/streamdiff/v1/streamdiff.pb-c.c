@@ -2659,7 +2659,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__adaptation_report__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__adaptation_report__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__publish_request__field_descriptors[8] =
+static const ProtobufCFieldDescriptor streamdiff__v1__publish_request__field_descriptors[10] =
 {
   {
     "enables_versions",
@@ -2757,21 +2757,47 @@ static const ProtobufCFieldDescriptor streamdiff__v1__publish_request__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "heals_first",
+    9,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PublishRequest, heals_first),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "needs_intact",
+    10,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PublishRequest, needs_intact),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__publish_request__field_indices_by_name[] = {
   7,   /* field[7] = any_draft */
   0,   /* field[0] = enables_versions */
   1,   /* field[1] = expected_root */
   4,   /* field[4] = filters */
+  8,   /* field[8] = heals_first */
   5,   /* field[5] = incomplete */
   3,   /* field[3] = message */
   6,   /* field[6] = moves_tag */
+  9,   /* field[9] = needs_intact */
   2,   /* field[2] = tag */
 };
 static const ProtobufCIntRange streamdiff__v1__publish_request__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 8 }
+  { 0, 10 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__publish_request__descriptor =
 {
@@ -2781,7 +2807,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__publish_request__descriptor =
   "Streamdiff__V1__PublishRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__PublishRequest),
-  8,
+  10,
   streamdiff__v1__publish_request__field_descriptors,
   streamdiff__v1__publish_request__field_indices_by_name,
   1,  streamdiff__v1__publish_request__number_ranges,

@@ -19,16 +19,19 @@ struct HealService: Sendable {
 
   @Sendable private func heal(_ stream: ServerStream) async throws {
     do {
-      let name = try KeyValueService.keyspace(await Self.request(on: stream).keyspace)
+      let request = try await Self.request(on: stream)
+      let name = try KeyValueService.keyspace(request.keyspace)
+      // The push that asks for this has reached the leader, perhaps through a relay.
+      if request.isKnownOnly { try await replica.waitForLeader() }
       if let reason = replica.health.readRefusal, !replica.canBeHealed { throw reason }
       guard let keyspace = replica.store.keyspace(named: name) else {
         throw GRPCStatus(missing: name)
       }
       // The replica must stay open until the result has left.
       try await replica.healing {
-        var result = try await search(keyspace, stream)
-        try await pool.run { try replica.didHeal() }
-        replica.patches.clearSteps(of: keyspace)
+        var result = try await search(keyspace, knownOnly: request.isKnownOnly, stream)
+        if !request.isKnownOnly || result.healed > 0 { try await pool.run { try replica.didHeal() } }
+        if !request.isKnownOnly { replica.patches.clearSteps(of: keyspace) }
         await replica.untilHaltIsRetried()
         result.isComplete = true
         try await stream.send(result.encode())
@@ -38,21 +41,23 @@ struct HealService: Sendable {
     }
   }
 
-  private func search(_ keyspace: KeyspaceRecord, _ stream: ServerStream) async throws -> HealResponse {
+  private func search(_ keyspace: KeyspaceRecord, knownOnly: Bool, _ stream: ServerStream) async throws
+    -> HealResponse
+  {
     var progress = HealResponse()
     progress.nodeID = replica.raft.id
     progress.isArchive = try await pool.run { try isArchive(keyspace) }
     var names: [[UInt8]] = []
     var search = DamageSearch(in: keyspace.name)
+    if knownOnly {
+      guard let known = DamageSearch(forKnownDamageIn: keyspace.name, of: replica.store) else {
+        return progress
+      }
+      search = known
+    }
     var reported = ContinuousClock.now
     while !search.isComplete {
-      try Task.checkCancellation()
-      var found: [DamagedValue]
-      (search, found) = try await pool.run { [search] in
-        var next = search
-        let found = try next.read(replica.view())
-        return (next, found)
-      }
+      var found = try await replica.readPart(of: &search, on: pool)
       while !found.isEmpty {
         let asked = Self.takeRequest(from: &found)
         var response = progress
@@ -71,6 +76,9 @@ struct HealService: Sendable {
         try await stream.send(progress.encode())
         reported = .now
       }
+    }
+    if search.readsAllEntries, progress.remaining == 0 {
+      replica.store.damagedFiles.removeUnlisted(in: keyspace.name)
     }
     progress.remainingNames = names
     return progress

@@ -254,6 +254,9 @@ final class AtomicPush: Sendable {
   }
 
   private func publish(_ draft: ReplicaContent) async throws {
+    if request.needsIntact {
+      try await DamageGate(replica: replica, keyspace: keyspace, pool: pool).checkBeforePublishing()
+    }
     let note = VersionNote(
       session: opening.session, time: UnixTime.milliseconds, writer: hello.writer, message: request.message)
     let result = try await writer.publish(

@@ -13,6 +13,9 @@ extension SyncService {
   ) async throws {
     if hello.isCompareOnly { return try await ordinary() }
     try replica.checkCreation(of: hello.keyspace)
+    if hello.publish?.healsFirst == true {
+      try await DamageGate(replica: replica, keyspace: hello.keyspace, pool: pool).checkBeforePush()
+    }
     if hello.publish?.needsVersions == true || replica.store.isVersioned(hello.keyspace) {
       guard !hello.carriesDeadlines else { throw SyncProtocolError(.version(hello.keyspace, .deadlines)) }
       return try await receiveAtomically(hello, transport, meter, tuning)

@@ -1,17 +1,6 @@
 package import StreamDiffCore
-import StreamDiffTransport
 import StreamDiffWire
 import Synchronization
-
-/// What one replica has healed.
-package struct HealResult: Sendable {
-  package let nodeID: UInt64
-  /// Damaged values that were replaced, and those that the source does not have.
-  package let healed: Int
-  package let remaining: Int
-  /// The first files or keys that are still damaged.
-  package let remainingNames: [[UInt8]]
-}
 
 /// Supplies intact values to replicas that ask for them. The source is read once, and only if a replica has damage.
 package final class Healing: Sendable {
@@ -34,63 +23,20 @@ package final class Healing: Sendable {
 
   /// Heals the replica that `client` is connected to.
   package func run(_ client: StreamDiffClient) async throws(ClientFailure) -> HealResult {
-    do {
-      return try await client.connection.run { rpc in
-        try await self.exchange(on: rpc.open(StreamDiffClient.path("Group/Heal")))
-      }
-    } catch {
-      throw StreamDiffClient.failure(error, of: "push --repair")
-    }
-  }
-
-  private func exchange(on stream: ClientStream) async throws -> HealResult {
-    defer { stream.cancel() }
-    let (asked, answered) = (Count(), Count())
-    return try await IdleTimeout.run(
-      on: stream, progress: { asked.value }, isBusy: { asked.value > answered.value }
-    ) {
-      try await stream.send(HealRequest(keyspace: keyspace.description).encode())
-      var last = HealResponse()
-      while let bytes = try await stream.next() {
-        asked.add(1)
-        last = try HealResponse(decoding: bytes)
-        let answer = last.damaged.isEmpty ? nil : HealRequest(values: try await values(for: last))
-        answered.add(1)
-        if let answer { try await stream.send(answer.encode()) }
-      }
-      guard last.isComplete else {
-        throw ClientFailure(.failed, "the server ended the call without a result")
-      }
-      return HealResult(
-        nodeID: last.nodeID.rawValue, healed: last.healed, remaining: last.remaining,
-        remainingNames: last.remainingNames)
-    }
+    try await client.heal(HealRequest(keyspace: keyspace.description)) { try await self.values(for: $0) }
   }
 
   private func values(for response: HealResponse) async throws -> [HealRequest.Value] {
     let source = try await source(for: response)
     return try await FileThreads.run { () throws in
-      var values: [HealRequest.Value] = []
-      var missing: [(position: Int, digest: Digest)] = []
-      for (position, entry) in response.damaged.enumerated() {
-        var records: [DigestRecord] = []
-        try source.readRecords(from: entry.key, to: entry.key + [0], limit: 1, into: &records)
-        guard records.first?.digest == entry.digest else {
-          missing.append((position, entry.digest))
-          continue
+      let found = try source.intactValues(for: response)
+      let supplied = Set(found.map { Int($0.position) })
+      let missing = response.damaged.enumerated().filter { !supplied.contains($0.offset) }
+      let older = try self.olderValues(of: missing.map(\.element.digest))
+      return found
+        + missing.compactMap { position, entry in
+          older[entry.digest].map { HealRequest.Value(position: UInt32(position), bytes: $0) }
         }
-        try source.readValues(of: [entry.key]) { _, value in
-          values.append(
-            HealRequest.Value(position: UInt32(position), bytes: value.withUnsafeBytes { [UInt8]($0) }))
-        }
-      }
-      let older = try self.olderValues(of: missing.map(\.digest))
-      for (position, digest) in missing {
-        if let bytes = older[digest] {
-          values.append(HealRequest.Value(position: UInt32(position), bytes: bytes))
-        }
-      }
-      return values
     }
   }
 

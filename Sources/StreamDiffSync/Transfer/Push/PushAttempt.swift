@@ -94,7 +94,8 @@ struct PushAttempt {
     session.sparesOthers = isIncomplete
     session.publish?.isIncomplete = isIncomplete
     if session.publish?.needsVersions == true, isIncomplete { throw ClientFailure(unpublished: local.unread) }
-    do { return try await local.push(to: client, options: session) } catch {
+    let push = HealingPush(local: local, client: client, options: session, observer: observer)
+    do { return try await push.run() } catch {
       throw session.resumeState.writesDraft && isIncomplete ? ClientFailure(unpublished: local.unread) : error
     }
   }

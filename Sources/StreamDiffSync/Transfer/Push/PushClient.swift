@@ -26,6 +26,9 @@ package protocol PushClient: TransferClient, ComparedReceiver {
   func checkAccess() async throws(ClientFailure)
   /// Makes the keyspace equal to `source`, or only compares.
   func push(_ source: some SyncSource, options: SyncOptions) async throws(ClientFailure) -> SyncReport
+  /// Supplies the values whose damage has made the server refuse a push.
+  func healKnownDamage(in keyspace: KeyspaceName, from source: any SyncSource) async throws(ClientFailure)
+    -> HealResult
   /// The history of a versioned keyspace; `nil` for any other, and for a repository.
   func versionLog(of keyspace: KeyspaceName) async -> VersionLog?
   /// The sizes of files in the content that a push is about to replace.
@@ -103,6 +106,13 @@ extension StreamDiffClient: PushClient {
 
 extension PushClient {
   package func checkAccess() async throws(ClientFailure) { try await open() }
+
+  package func healKnownDamage(in keyspace: KeyspaceName, from source: any SyncSource)
+    async throws(ClientFailure)
+    -> HealResult
+  {
+    throw ClientFailure(.refused, "\(destination) is not a server, so it cannot be healed")
+  }
 
   package func compare(with source: some SyncSource, options: SyncOptions) async throws -> SyncReport {
     try await push(source, options: options)

@@ -24,6 +24,8 @@ public struct PushOptions: Sendable {
   package var refusesSecrets = false
   /// Fails if a file of the source is open for writing, or keeps changing.
   package var refusesUnfinishedFiles = false
+  /// Fails if the version would have damage that the server knows of and that cannot be healed, instead of warning.
+  package var refusesDamage: Bool = false
   /// Applies `exclude` only to the source, so that the keyspace loses the matching paths that an earlier push has sent.
   package var deletesExcluded = false
   /// Whether a refusal to move the tag may advise the user to omit `--move`.

@@ -8,6 +8,7 @@ extension PushOptions {
     request.condition = ifRoot
     request.tag = tag
     request.movesTag = movesTag
+    request.needsIntact = refusesDamage
     request.message = message ?? ""
     request.takesAnyDraft = isAtomic && deletions != .none && local.map(EarlyPush.mayHaveSent) ?? true
     var filters = (exclude.contains(where: Exclusions.isException) ? exclude : exclude.sorted()).map {

@@ -176,10 +176,14 @@ struct  Streamdiff__V1__HealRequest
    */
   size_t n_values;
   Streamdiff__V1__HealValue **values;
+  /*
+   * only in the first request: the leader reads only the values of the newest content, or of
+   */
+  protobuf_c_boolean known_only;
 };
 #define STREAMDIFF__V1__HEAL_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__heal_request__descriptor) \
-    , (char *)protobuf_c_empty_string, 0,NULL }
+    , (char *)protobuf_c_empty_string, 0,NULL, 0 }
 
 
 struct  Streamdiff__V1__HealValue

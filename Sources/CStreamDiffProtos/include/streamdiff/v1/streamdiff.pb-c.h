@@ -763,6 +763,18 @@ struct  Streamdiff__V1__PublishRequest
    * the push deletes whatever its source lacks. While the keyspace has no content, it may
    */
   protobuf_c_boolean any_draft;
+  /*
+   * If the server is the last copy and knows of damage, these end the call with FAILED_PRECONDITION and the reason
+   * `known-damage`. The sender calls Group.Heal with `known_only`, and continues its session. Releases up to 0.6.0 ignore them.
+   */
+  /*
+   * before the comparison, if the keyspace may have a damaged value; also without versions
+   */
+  protobuf_c_boolean heals_first;
+  /*
+   * in place of publishing a draft that has a damaged value
+   */
+  protobuf_c_boolean needs_intact;
   Streamdiff__V1__PublishRequest__ConditionCase condition_case;
   union {
     /*
@@ -773,7 +785,7 @@ struct  Streamdiff__V1__PublishRequest
 };
 #define STREAMDIFF__V1__PUBLISH_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__publish_request__descriptor) \
-    , 0, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, 0, STREAMDIFF__V1__PUBLISH_REQUEST__CONDITION__NOT_SET, {0} }
+    , 0, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, 0, 0, 0, STREAMDIFF__V1__PUBLISH_REQUEST__CONDITION__NOT_SET, {0} }
 
 
 struct  Streamdiff__V1__PublishedVersion
