@@ -181,7 +181,9 @@ import Testing
     return node
   }
 
-  @Test("late commits lower the rate until they are no longer late, and it stays there", arguments: 0..<6)
+  @Test(
+    "late commits lower the rate until they are no longer late, and it stays there",
+    arguments: 0..<testSize(6, sample: 3))
   func converges(seed: Int) throws {
     let capacity = [20e6, 60e6, 150e6][seed % 3]
     var node = Self.busy(seed: seed, capacity: capacity, sessions: 1 + seed % 5)

@@ -65,7 +65,9 @@ private let one = ChunkEncoding(codec: .zstd, level: 1)
     #expect(output == plain + plain + plain)
   }
 
-  @Test("decompression restores all bytes, through any changes of codec and level", arguments: 0..<12)
+  @Test(
+    "decompression restores all bytes, through any changes of codec and level",
+    arguments: 0..<testSize(12, sample: 4))
   func roundTrip(seed: Int) throws {
     var random = SplitMix64(seed: seed)
     let encodings =

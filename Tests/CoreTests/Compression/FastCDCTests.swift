@@ -103,7 +103,7 @@ import Testing
     #expect(pieces(bytes, lookAhead: FastCDC.maximum) == pieces(bytes))
   }
 
-  @Test("an insertion moves only the cuts nearby", arguments: 0..<10)
+  @Test("an insertion moves only the cuts nearby", arguments: 0..<testSize(10, sample: 3))
   func insertion(seed: Int) {
     let bytes = noise(4 << 20, seed: seed)
     var random = SplitMix64(seed: seed)

@@ -48,7 +48,8 @@ import Testing
     #expect(try roundTrip(numbers.tuned(Array(old[..<20_000]), bits: 5), old).needs != .wordFrames)
   }
 
-  @Test("any mixture of changes round-trips", arguments: 0..<20) func mixtures(seed: UInt64) throws {
+  @Test("any mixture of changes round-trips", arguments: 0..<UInt64(testSize(20, sample: 6)))
+  func mixtures(seed: UInt64) throws {
     var numbers = GeneratedNumbers(seed: seed)
     var random = SplitMix64(seed: seed + 100)
     var (old, parts) = ([UInt8](), [[UInt8]]())

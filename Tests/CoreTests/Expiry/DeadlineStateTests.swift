@@ -31,7 +31,9 @@ struct DeadlineStateTests {
     func entries(_ keyspace: KeyspaceName) -> [[UInt8]: [UInt8]] { base.store.values(of: keyspace) }
   }
 
-  @Test("random batches leave the values and both indexes as a model does", arguments: 0..<8 as Range<UInt64>)
+  @Test(
+    "random batches leave the values and both indexes as a model does",
+    arguments: 0..<UInt64(testSize(8, sample: 2)))
   func model(seed: UInt64) throws {
     var random = SplitMix64(seed: seed)
     func below(_ bound: Int) -> Int { .random(in: 0..<bound, using: &random) }

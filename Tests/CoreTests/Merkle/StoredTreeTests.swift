@@ -65,7 +65,9 @@ struct StoredTreeTests {
     }
   }
 
-  @Test("the leaves in storage give the right root after every part and every change", arguments: 0..<40)
+  @Test(
+    "the leaves in storage give the right root after every part and every change",
+    arguments: 0..<testSize(40, sample: 12))
   func parts(seed: Int) throws {
     var model = Model(seed: seed)
     model.change(model.space / 2)

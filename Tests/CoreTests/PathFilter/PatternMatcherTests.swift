@@ -15,7 +15,9 @@ import Testing
     }
   }
 
-  @Test("the compiled matcher agrees with the plain one, in any order of paths", arguments: 0..<8)
+  @Test(
+    "the compiled matcher agrees with the plain one, in any order of paths",
+    arguments: 0..<testSize(8, sample: 3))
   func agreement(seed: Int) throws {
     var random = SplitMix64(seed: seed)
     func pick<Part>(_ counts: ClosedRange<Int>, of parts: [Part]) -> [Part] {

@@ -105,7 +105,7 @@ struct SyncTests {
 
   @Test(
     "another writer's changes are never overwritten unseen, and the outcome says so",
-    arguments: 0..<40)
+    arguments: 0..<testSize(40, sample: 16))
   func otherWriters(seed: Int) throws {
     var random = SplitMix64(seed: seed)
     let shape = ["few changed", "many changed", "interleaved", "to empty"][seed % 4]

@@ -91,7 +91,9 @@ struct TagMoveTests {
     #expect(try move(try #require(VersionTag("t2")), to: plain).existingVersion == plain)
   }
 
-  @Test("each tag keeps its version and its previous one, with their content", arguments: 0..<20)
+  @Test(
+    "each tag keeps its version and its previous one, with their content",
+    arguments: 0..<UInt64(testSize(20, sample: 6)))
   func model(seed: UInt64) throws {
     var random = SplitMix64(seed: seed)
     let tags = ["a", "b"].compactMap { VersionTag($0) }
