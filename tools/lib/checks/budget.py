@@ -2,7 +2,7 @@
 
 As a pytest plugin, `--costs FILE` appends each test's CPU time to FILE. As a program it prints the report.
 
-usage: budget.py [--build SECONDS --total SECONDS] FILE
+usage: budget.py [--total SECONDS] FILE
 """
 
 import argparse
@@ -14,10 +14,12 @@ from pathlib import Path
 
 import pytest
 
+from hardware import processor
 from selection import programs
 
-# A run from a clean checkout may take this many times as long as the build of the program, which it includes.
-BUDGET = 3
+# How long a run from a clean clone may take on two cores. Processors without SHA instructions also compile more slowly.
+MINUTES_WITH_SHA = 36
+MINUTES_WITHOUT_SHA = 60
 LISTED_FILES = 10
 
 
@@ -68,20 +70,26 @@ def ranking(costs: str) -> list[str]:
     return [title, *(f"{seconds[source]:7.1f} s  {source}" for source in listed)]
 
 
-def verdict(total: int, build: int) -> list[str]:
-    lines = [f"the run took {total / build:.2f} times the clean build of {build} s; the budget is {BUDGET}"]
-    if total > BUDGET * build:
-        lines.append(f'warning: {total - BUDGET * build} s over the budget; see "The budget" in tools/README.md')
+def verdict(seconds: int) -> list[str]:
+    name, features = processor()
+    has_sha = "sha_ni" in features or "sha2" in features
+    minutes = MINUTES_WITH_SHA if has_sha else MINUTES_WITHOUT_SHA
+    kind = "with" if has_sha else "without"
+    lines = [
+        f"the run took {seconds / 60:.1f} minutes on {len(os.sched_getaffinity(0))} cores of {name}",
+        f"the budget is {minutes} minutes on two cores {kind} SHA instructions",
+    ]
+    if seconds > 60 * minutes:
+        lines.append(f'warning: {seconds - 60 * minutes} s over the budget; see "The budget" in tools/README.md')
     return lines
 
 
 def main() -> None:
     parser = argparse.ArgumentParser()
-    parser.add_argument("--build", type=int, default=0, help="the duration of a clean build, if the run made one")
-    parser.add_argument("--total", type=int, default=0)
+    parser.add_argument("--total", type=int, default=0, help="the duration of the run, if it began without a build")
     parser.add_argument("file", type=Path)
     options = parser.parse_args()
-    for line in ranking(options.file.read_text()) + (verdict(options.total, options.build) if options.build else []):
+    for line in ranking(options.file.read_text()) + (verdict(options.total) if options.total else []):
         print(line)
 
 

@@ -35,11 +35,18 @@ def test_the_ten_files_with_the_highest_sums_are_listed():
 
 
 @pytest.mark.parametrize(
-    ("build", "total", "expected"),
-    [(0, 900, []), (100, 300, ["3.00 times"]), (100, 310, ["3.10 times", "warning: 10 s over"])],
+    ("features", "total", "expected"),
+    [
+        ([], 0, []),
+        (["avx2"], 3600, ["60.0 minutes", "is 60 minutes"]),
+        (["avx2"], 3610, ["60.2 minutes", "is 60 minutes", "warning: 10 s over"]),
+        (["sha_ni"], 2170, ["36.2 minutes", "is 36 minutes", "warning: 10 s over"]),
+        (["sha2"], 2160, ["36.0 minutes", "is 36 minutes"]),
+    ],
 )
-def test_a_run_over_the_budget_warns_and_succeeds(build, total, expected, monkeypatch, capsys):
-    monkeypatch.setattr(sys, "argv", ["budget.py", f"--build={build}", f"--total={total}", "/dev/null"])
+def test_a_run_over_the_budget_warns_and_succeeds(features, total, expected, monkeypatch, capsys):
+    monkeypatch.setattr(budget, "processor", lambda: ("a processor", features))
+    monkeypatch.setattr(sys, "argv", ["budget.py", f"--total={total}", "/dev/null"])
     budget.main()
     for text, line in zip(expected, capsys.readouterr().out.splitlines(), strict=True):
         assert text in line
