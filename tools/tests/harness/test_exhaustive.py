@@ -18,7 +18,7 @@ def test(fault, store): pass
 def collect(tmp_path, rows, *arguments):
     (tmp_path / "test_matrix.py").write_text(MATRIX.format(rows=rows))
     settings = ["-c", TOOLS / "pyproject.toml", "--rootdir", tmp_path, "--confcutdir", tmp_path]
-    command = [sys.executable, "-m", "pytest", *settings, "--collect-only", "-q", *arguments]
+    command = [sys.executable, "-m", "pytest", *settings, "--collect-only", "--verbosity=-1", *arguments]
     return subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
 
 
