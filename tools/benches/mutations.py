@@ -592,6 +592,14 @@ DEPLOYMENT_RULES = [
     ("an undone version goes live", "Deployment/DeploymentMachine", "round.isEarly && round.isOvertaken", "false"),
     ("a newer version waits anew", "Deployment/DeploymentMachine", "      deadline?.content = nil", "      deadline = nil"),
     ("releases starve a spread machine", "Deployment/DeploymentMachine", " && round.resolveTime < time", ""),
+    ("service: a failed target leaves it stopped", "Deployment/DeploymentMachine+LiveTree", "where isExecDue(now):", "where isExecDue(now) && round.target == nil:"),
+    ("service: it waits for --spread", "Deployment/DeploymentMachine+LiveTree", ".delay where isExecUnfinished:", ".delay where !owesExec:"),
+    ("service: an ended command rests like a failed one", "Deployment/DeploymentMachine+LiveTree", ", liveExec.failure != nil else", " else"),
+    ("service: it waits for a slow version", "Deployment/DeploymentMachine+LiveTree", ".check: return Self.stepTimeLimit", ".check: return nil"),
+    ("service: a hanging command holds a slow fix back", "Deployment/DeploymentMachine+LiveTree", "guard liveExec != nil, canGoBack,", "guard !needsExec,"),
+    ("answers: silence is consent", "Deployment/DeploymentMachine", ".unanswered): waitForAnswer()", ".unanswered): .switchTree"),
+    ("answers: the connection is not replaced", "Deployment/DeploymentMachine", "needsAnswer ? .confirmAgain", "needsAnswer ? waitForAnswer()"),
+    ("answers: a stopped service waits for one", "Deployment/DeploymentMachine", "site.current != nil && !needsExec }", "site.current != nil }"),
     ("a move forward withdraws", "Deployment/TagState", "named.version >= content.version", "named.version == content.version"),
 ]  # fmt: skip
 

@@ -18,6 +18,9 @@ extension DeploymentMachine {
 
     package init() {}
 
+    /// Whether the pull must bring a service back by itself, because nobody waits for its exit code.
+    var recovers: Bool { follows || rollsBack || isUnattended }
+
     /// Gives each name its own share of the time, evenly distributed and the same for every version.
     package mutating func spread(over time: Duration, as name: String) {
       switchDelay = time * (Double(SHA256.digest(Array(name.utf8)).shortened >> 11) / Double(1 << 53))
@@ -85,6 +88,10 @@ extension DeploymentMachine {
     case commandFailed(String)
     /// The driver has ended a command, because another version waits.
     case commandInterrupted(String)
+    /// The driver has stopped a build or a check after `timeLimit`.
+    case overdue
+    /// The source has not said whether the target still stands.
+    case unanswered
     case switched(to: String)
     /// The tree to switch to, or to link from, no longer matches its seal.
     case treeEdited(TreeEdits)
@@ -117,6 +124,8 @@ extension DeploymentMachine {
     case delay(Duration)
     /// Read the tag, and pass any answer to `observed`. Without a tag, call `overtake` if the source has newer content.
     case confirm
+    /// The same on a new connection, because a firewall may have dropped the idle one.
+    case confirmAgain
     /// Remove the next tree, whose version is withdrawn.
     case discard
     /// Leave the next tree as the base for a newer version.

@@ -1,7 +1,5 @@
 /// The results of `--check` and `--exec`, and the way back from a version that fails.
 extension DeploymentMachine {
-  /// Limits how often an outage repeats a failing command, since its rounds follow each other closely.
-  private static let offlineExecInterval: Duration = .seconds(30)
   /// How long a follower does not start a command that has taken it down. Meanwhile it reports, and can take a fix.
   private static let suspensionTime: Duration = .seconds(600)
 
@@ -21,6 +19,11 @@ extension DeploymentMachine {
       || current.offer.content.root == nil && version > 0 && version == rejection.content.version
   }
 
+  var canGoBack: Bool {
+    guard settings.rollsBack, let good = site.activated else { return false }
+    return !isRunning(good.offer.content)
+  }
+
   // MARK: Starts
 
   /// Records the start of a command, or fails it if it has too often had no result.
@@ -28,7 +31,10 @@ extension DeploymentMachine {
     guard let command = next.command,
       let content = command == .check ? round.target?.content : site.current?.offer.content
     else { return next }
-    if command == .exec { site.record.attempts.displacedTree = site.activated?.name }
+    if command == .exec {
+      site.record.attempts.displacedTree = site.activated?.name
+      round.hasRunExec = true
+    }
     if suspension?.content != content || now >= suspension?.end ?? now {
       if site.record.attempts.start(command, for: content) { return next }
       suspension = (content, now + Self.suspensionTime)
@@ -53,6 +59,7 @@ extension DeploymentMachine {
 
   mutating func executed() -> Action {
     site.activated = site.current
+    lastExec = nil
     site.record.attempts.displacedTree = nil
     if failure?.stage == .exec { failure = nil }
     if let rejection {
@@ -75,7 +82,7 @@ extension DeploymentMachine {
   mutating func execFailed(_ reason: String, mayGoBack: Bool, _ now: Duration) -> Action {
     guard let current = site.current else { preconditionFailure("a command has run without a tree") }
     execFailure = execFailure ?? (reason, hasGoneBack: false)
-    offlineExecTime = now + Self.offlineExecInterval
+    lastExec = UnsuccessfulExec(tree: current.name, failure: mayGoBack ? reason : nil, time: now)
     if let rejection {
       if mayGoBack, site.record.attempts.secondChance?.content != rejection.content {
         site.record.attempts.secondChance = .init(content: rejection.content, isUsed: false)
@@ -87,9 +94,7 @@ extension DeploymentMachine {
       return .prune(previous: round.previous)
     }
     failure = .init(.exec, at: current.offer.content, fitting: "--exec failed (\(reason))")
-    guard settings.rollsBack, mayGoBack, let good = site.activated, !isRunning(good.offer.content) else {
-      return .prune(previous: round.previous)
-    }
+    guard mayGoBack, canGoBack else { return .prune(previous: round.previous) }
     site.record.rejection = .init(content: current.offer.content, tree: current.name, reason: reason)
     return .goBack(.link)
   }

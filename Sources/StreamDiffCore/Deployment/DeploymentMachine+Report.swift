@@ -8,10 +8,21 @@ extension DeploymentMachine {
     report.isChecked = running != nil && checked == running?.content
     report.isExecuted = running != nil && settings.hasExec && !needsExec
     report.failure =
-      obstacle ?? failure ?? rejection.map { .init(.exec, at: $0.content, fitting: message(for: $0)) }
+      obstacle ?? round.targetFailure ?? failure ?? rejection.map {
+        .init(.exec, at: $0.content, fitting: message(for: $0))
+      }
       ?? drift
+    report.failure = report.failure.map(addingExecFailure)
     let hasExecFailed = report.failure?.stage == .exec && report.failure?.content == running?.content
     report.isChanging = isWriting || needsExec && (action == .exec || !hasExecFailed)
+  }
+
+  /// A report has one failure, and that of a newer version must not hide that the service is down.
+  private func addingExecFailure(to failure: MachineReport.Failure) -> MachineReport.Failure {
+    guard failure.stage != .exec, let reason = liveExec?.failure, let running = site.current?.offer.content
+    else { return failure }
+    let text = "--exec fails for the live \(running.name) (\(reason)); \(failure.message)"
+    return .init(failure.stage, at: failure.content, fitting: text)
   }
 
   /// What DEST holds by the latest audit.

@@ -29,6 +29,10 @@ package struct DeploymentMachine: Sendable {
     var goodEdits: TreeEdits?
     /// Set from the start of a requested retry to its first step, before which the driver may begin the round again.
     var isRetry: Bool = false
+    /// Whether `--exec` has started since the round asked its source.
+    var hasRunExec: Bool = false
+    /// Why the target does not switch, while the round attends to the live tree.
+    var targetFailure: MachineReport.Failure?
   }
 
   /// The end of the delay before a switch.
@@ -53,8 +57,8 @@ package struct DeploymentMachine: Sendable {
   var failure: MachineReport.Failure?
   private(set) var checked: Content?
   private(set) var isWriting: Bool = false
-  /// `nil` until a command of this process has failed.
-  var offlineExecTime: Duration?
+  /// How `--exec` last ended without success in this process.
+  var lastExec: UnsuccessfulExec?
   /// The content whose commands have too often had no result, and until when they do not run.
   var suspension: (content: Content, end: Duration)?
   /// The edits for which the latest rollback had to pull its version again.
@@ -120,7 +124,7 @@ package struct DeploymentMachine: Sendable {
     // Another pull has run the command with success after all.
     if mustGoBack, site.current != nil, !needsExec { site.record.rejection = nil }
     // An interrupted rollback needs no server.
-    let continuesRollback = rejection != nil && needsExec && offlineExecTime == nil
+    let continuesRollback = rejection != nil && needsExec && lastExec == nil
     action = starting(mustGoBack ? .goBack(.link) : continuesRollback ? .exec : .resolve, now)
   }
 
@@ -159,8 +163,11 @@ package struct DeploymentMachine: Sendable {
   package mutating func step(_ event: Event, now: Duration) {
     if let command = action.command { site.record.attempts.end(command) }
     round.isRetry = false
-    action = starting(next(after: event, now), now)
+    if action == .resolve { round.hasRunExec = false }
+    let planned = starting(next(after: event, now), now)
+    action = planned.command == nil ? starting(resumingExec(before: planned, now), now) : planned
     guard case .finish(let outcome) = action else { return }
+    if let targetFailure = round.targetFailure { failure = targetFailure }
     if outcome == .withdrawn {
       deadline?.content = nil
     } else if deadline?.content == nil, outcome != .failed || round.target != nil {
@@ -174,9 +181,11 @@ package struct DeploymentMachine: Sendable {
   private mutating func next(after event: Event, _ now: Duration) -> Action {
     switch (action, event) {
     case (.build, _) where isWithdrawn, (.check, _) where isWithdrawn, (.delay, _) where isWithdrawn,
-      (.confirm, _) where isWithdrawn:
+      (.confirm, _) where isWithdrawn, (.confirmAgain, _) where isWithdrawn:
       .discard
-    case (.delay, _) where mustGiveWay, (.confirm, _) where mustGiveWay: .giveWay
+    case (.delay, _) where mustGiveWay, (.confirm, _) where mustGiveWay, (.confirmAgain, _) where mustGiveWay:
+      .giveWay
+    case (.build, .overdue), (.check, .overdue): postponeTarget(now)
     case (.prepare, .done): round.next
     case (.prepare, _): cannotPrepare()
     case (.goBack(let way), _): tried(way, event)
@@ -193,7 +202,9 @@ package struct DeploymentMachine: Sendable {
     case (.check, .done): delay(now)
     case (.check, .commandFailed(let reason)), (.check, .commandInterrupted(let reason)): checkFailed(reason)
     case (.delay, .done): confirmation
-    case (.confirm, .done): .switchTree
+    case (.confirm, .done), (.confirmAgain, .done): .switchTree
+    case (.confirm, .unanswered): needsAnswer ? .confirmAgain : .switchTree
+    case (.confirmAgain, .unanswered): waitForAnswer()
     case (.discard, .done), (.giveWay, .done): .finish(.withdrawn)
     case (.switchTree, .switched(let tree)): accept(tree: tree)
     case (.switchTree, .treeEdited(let edits)): round.repair.take() ?? keepsBeingEdited(edits)
@@ -216,14 +227,14 @@ package struct DeploymentMachine: Sendable {
     if settings.isUnattended, let reason = reasonToHold(content) ?? adopt(position, offering: content) {
       let message = "\(reason); one pull without --unattended releases the hold"
       obstacle = .init(.held, at: content, fitting: message)
-      return finishOffline(.refused(.refusal, message), now)
+      return .finish(.refused(.refusal, message))
     }
     if let rejection {
       guard rejection.content != content else { return keepRejecting(rejection) }
       site.record.rejection = nil
       site.record.attempts.secondChance = nil
     }
-    guard hasTarget else { return finishOffline(.noTarget(isComplete: !needsOfflineExec), now) }
+    guard hasTarget else { return .finish(.noTarget(isComplete: !owesExec)) }
     if let shortage, shortage.content == content, !shortage.isOver(free: free, now: now) {
       return finish(.refused(.diskFull, shortage.message), at: .pull, shortage.message)
     }
@@ -276,17 +287,6 @@ package struct DeploymentMachine: Sendable {
     }
   }
 
-  /// Ends a round that has nothing to build. A tree that was switched to before a reboot still gets its command.
-  private mutating func finishOffline(_ outcome: Outcome, _ now: Duration) -> Action {
-    round.next = .finish(outcome)
-    return needsOfflineExec && now >= offlineExecTime ?? now ? .exec : round.next
-  }
-
-  private var needsOfflineExec: Bool {
-    needsExec && !mustGoBack && (settings.rollsBack || settings.isUnattended)
-      && site.current?.offer.content.root != nil
-  }
-
   // MARK: Up to the switch
 
   private mutating func delay(_ now: Duration) -> Action {
@@ -304,6 +304,16 @@ package struct DeploymentMachine: Sendable {
   private var mustGiveWay: Bool { round.isEarly && round.isOvertaken }
 
   private var confirmation: Action { settings.hasTag || round.isEarly ? .confirm : .switchTree }
+
+  /// A machine that serves a good version loses nothing by waiting, and its target may have been withdrawn.
+  private var needsAnswer: Bool { settings.follows && site.current != nil && !needsExec }
+
+  /// The next round reuses the tree and the deadline. An outage is no failure of this machine, so the report stays as it is.
+  private func waitForAnswer() -> Action {
+    let version = round.target?.content.name ?? "the version"
+    let message = "\(settings.link) stays as it is until the source confirms \(version)"
+    return .finish(.refused(.switchHeld, message))
+  }
 
   private mutating func keepsBeingEdited(_ edits: TreeEdits) -> Action {
     let message =
@@ -373,7 +383,7 @@ package struct DeploymentMachine: Sendable {
       let noted = MachineReport.Failure(isHeld ? .held : .pull, at: round.target?.content, fitting: detail)
       if action == .resolve { obstacle = noted } else { failure = noted }
     }
-    return action == .resolve ? finishOffline(.failed, now) : .finish(.failed)
+    return .finish(.failed)
   }
 
   private func isReported(_ cause: FailureCause) -> Bool {

@@ -91,6 +91,9 @@ package final class RepositorySource: VersionSource {
       moves: [.init(from: named.previous, to: named.version)])
   }
 
+  /// libcurl has already closed the connection of a request that has failed or was cancelled.
+  package func dropConnection() {}
+
   package func newestContent() async throws -> MachineReport.Content? {
     try await choose(in: readHead()).map { .init(version: $0.version, root: $0.keyspace.position.root) }
   }

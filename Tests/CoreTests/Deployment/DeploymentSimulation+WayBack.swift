@@ -46,6 +46,7 @@ extension DeploymentSimulation {
       commands.open = (running, open + 1)
     } else if machine.execFailure?.reason.contains("no result") == true, !hasSeenVerdict {
       hasSeenVerdict = true
+      service.note(.commandFailed("no result"))
       try require(
         open == 3 || commands.condemned.contains(running) || hasCheckDied,
         "a command fails although it has had results or clean stops")
@@ -73,9 +74,10 @@ extension DeploymentSimulation {
       return nil
     }
     if hasFaults, commands.crashing.contains(current.offer.content) { return nil }
+    if let end = hang() { return end }
     if hasFaults && commands.isProbeDown || chance(20) {
       if chance(20) { trees.isFull = true }
-      return chance(20) ? .commandInterrupted("ended") : .commandFailed("exit code 1")
+      return .commandFailed("exit code 1")
     }
     if disk.activated?.name == current.name {
       onSave.append { $0.commands.isExecOwed = false }
@@ -89,6 +91,7 @@ extension DeploymentSimulation {
   mutating func judgeExec(_ event: Machine.Event) throws {
     let running = disk.current?.offer.content
     onSave.append { $0.commands.open = nil }
+    service.note(event)
     switch event {
     case .commandFailed where rejected != nil: onSave.append { $0.commands.hasGoodTreeFailed = true }
     case .commandFailed where hasOtherGoodTree:
@@ -110,7 +113,7 @@ extension DeploymentSimulation {
     }
   }
 
-  private var hasOtherGoodTree: Bool {
+  var hasOtherGoodTree: Bool {
     disk.activated.map { $0.offer.content.root != disk.current?.offer.content.root } ?? false
   }
 

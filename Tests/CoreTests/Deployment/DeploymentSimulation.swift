@@ -13,11 +13,12 @@ struct DeploymentSimulation {
     case restoreFollowed, deletionHold, release, shortage, delay
     case rollbackInPlace, repair, lastResort, noWayBack, resetRollback, cleanStop, secondChance, retry
     case keptTreeReused, editBeforeSwitch, gaveWay, revertDuringDelay
+    case execResumed, slowTarget, askedAgain, unconfirmedSwitch
   }
 
   var seen: Set<Sighting> = []
   var random: SplitMix64
-  private(set) var time = 0
+  var time = 0
   private(set) var hasFaults = true
   /// Some rules show only if a version stays the target for several rounds.
   private let isCalm: Bool
@@ -31,6 +32,9 @@ struct DeploymentSimulation {
   var disk = Machine.Site()
   var trees = SimulatedTrees()
   var commands = Commands()
+  var service = Service()
+  /// Whether the last question before a switch has got an answer.
+  var isConfirmed = false
   /// Whether the round's failure for lack of a result has been judged.
   var hasSeenVerdict = false
   /// Whether kills have ever interrupted `--check`, which may suspend the version's commands.
@@ -79,6 +83,7 @@ struct DeploymentSimulation {
     for _ in 0..<rounds {
       if chance(isCalm ? 15 : 40) { changeServer() }
       if chance(30) { changeMachine() }
+      if chance(3) { rollBackOnFullDisk() }
       try chance(4) ? pullByHand() : runRound()
     }
     hasFaults = false
@@ -119,6 +124,16 @@ struct DeploymentSimulation {
 
   // MARK: The operator
 
+  private mutating func rollBackOnFullDisk() {
+    let older = trees.kept.values.map(\.offer.content.version).min()
+    guard let version = server.versions.first(where: { $0.number.rawValue == older }) else { return }
+    time += 1
+    trees.isFull = true
+    server.move(to: version.number, at: time)
+  }
+
+  mutating func publish() { server.publish(at: time) }
+
   private mutating func changeServer() {
     time += 1
     switch random.next() % 20 {
@@ -158,8 +173,10 @@ struct DeploymentSimulation {
   private mutating func pullByHand() throws {
     let follower = exchange(&machine, with: Machine(Self.settings(isUnattended: false)))
     deadline = nil
+    service = Service()
     defer {
       machine = follower
+      service = Service()
       deadline = nil
     }
     try runRound()
@@ -173,11 +190,13 @@ struct DeploymentSimulation {
     hasSeenVerdict = false
     commands.hasFetched = false
     wait = (false, false)
+    service.hasRunInRound = false
     if rejected != nil, chance(10) { requestRetry() }
     machine.begin(at: disk, now: now)
     while !isKilled() {
       save()
       try judgeStart()
+      try judgeService()
       try require(report.running == disk.current?.offer.content, "the report names other content")
       let isActivated = disk.current != nil && !commands.isExecOwed
       try require(report.isExecuted == isActivated, "the report is wrong about --exec")
@@ -191,6 +210,7 @@ struct DeploymentSimulation {
       while chance(isCalm ? 1 : 12) { changeServer() }
       if chance(8) { changeMachine() }
       let action = machine.action
+      if action == .resolve { service.hasRunInRound = false }
       let fault = try fault(in: action)
       guard let event = try fault ?? perform(action) else { return restart() }
       if isKilled() { return }
@@ -226,11 +246,12 @@ struct DeploymentSimulation {
 
   private mutating func restart() {
     machine = Machine(machine.settings)
+    service = Service(isStopped: commands.isExecOwed)
     deadline = nil
   }
 
   private mutating func fault(in action: Machine.Action) throws -> Machine.Event? {
-    guard action != .confirm, action != .reuseKeptTree, chance(8),
+    guard action != .confirm, action != .confirmAgain, action != .reuseKeptTree, chance(8),
       let cause = FailureCause.allCases.randomElement(using: &random), cause != .massDeletion
     else { return nil }
     try require(policy.failed(cause, now: now, using: &random) != .exit, "\(cause) ends the follower")
@@ -248,19 +269,21 @@ struct DeploymentSimulation {
       return .resolved(
         hasTarget: server.target != nil, .server(server.position, continues: continues),
         freeBytes: hasFaults ? 0 : 1000)
-    case .build(let forbidsLoss): return try build(forbidsLoss)
+    case .build(let forbidsLoss): return try takeLong() ?? build(forbidsLoss)
     case .reuseKeptTree:
       guard let content = round?.content, let name = trees.intactTree(of: content), name != disk.current?.name
       else { return .treeUnusable }
       trees.next = (.init(offer: .init(content)), name, false)
       return .built(isNew: true)
     case .check:
-      if chance(10) { return .commandFailed("exit code 1") }
+      if let overdue = try takeLong() { return overdue }
+      if chance(service.isStopped ? 40 : 10) { return .commandFailed("exit code 1") }
       trees.next?.isChecked = true
     case .delay(let rest): try delay(rest)
-    case .confirm:
+    case .confirm, .confirmAgain:
       round?.hasAsked = true
-      if !chance(10) { readTag() }
+      guard isAnswered(action) else { return .unanswered }
+      readTag()
     case .discard:
       try require(round?.isWithdrawn == true || hasServerChanged, "a move forward starves the machine")
       seen.insert(.withdrawal)
@@ -299,6 +322,7 @@ struct DeploymentSimulation {
       throw Violation(description: "no tree to switch to")
     }
     try require(next.tree.offer.content == round.content && next.isChecked, "the tree is not verified")
+    try judgeConsent()
     try require(round.hasAsked && !round.isKnown, "a withdrawn version goes live")
     try require(
       !wait.hasWaited || !wait.isOvertaken, "a version goes live that was replaced during its delay")
@@ -353,6 +377,8 @@ struct DeploymentSimulation {
     }
     switch (action, event) {
     case (.exec, _): try judgeExec(event)
+    case (_, .overdue): try judgeOverdue()
+    case (.confirm, .unanswered): try judgeSilence()
     case (.goBack(let way), _): try judgeWayBack(way, event, isFault: isFault)
     case (_, .resolved): try judgeSource()
     case (_, .failed(.massDeletion, _, _)): onSave.append { $0.held = content }

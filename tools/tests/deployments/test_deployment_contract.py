@@ -53,13 +53,12 @@ def test_a_withdrawn_version_does_not_go_live_but_an_overtaken_one_does(machine)
     assert machine.ran("exec") == [1, 3, 5, 6, 7]
 
 
-@pytest.mark.main_rows("repository")
-def test_a_source_that_does_not_answer_does_not_hold_the_switch(machine, server):
+@only("single")
+def test_a_source_that_does_not_answer_does_not_hold_the_switch_of_a_single_pull(machine, server):
     with Proxy(server.address) as proxy:
-        machine.route = machine.server and proxy
+        machine.route = proxy
         machine.deploy(1)
         gate = hold_check(machine, 2)
-    shutil.rmtree(machine.work / "repo", ignore_errors=True)
     gate.unlink()
     assert machine.result(2)["switched"]
 

@@ -5,19 +5,31 @@ import StreamDiffTransport
 extension PullRound {
   /// How often a single pull reads its tag while it works.
   private static let tagInterval: Duration = .seconds(2)
-  /// A source that takes longer does not hold the switch back.
+  /// A source that takes longer has not answered.
   private static let tagTimeout: Duration = .seconds(10)
+  /// Allows for a new connection on a slow link.
+  private static let reconnectTimeout: Duration = .seconds(30)
+
+  /// The action has exceeded `DeploymentMachine.timeLimit`.
+  struct Overdue: Error {}
 
   /// Runs `body`, and meanwhile tells the machine of each move of the tag.
   /// - Parameter stops: whether a withdrawal cancels `body`. The result is then `nil`.
+  /// - Throws: also `Overdue`.
   @discardableResult
   func watchingTag<Value: Sendable>(
     stops: Bool, _ body: @escaping @Sendable (PullRound) async throws -> Value
   ) async throws -> Value? {
-    guard driver.source.tag != nil else { return try await body(self) }
-    return try await withThrowingTaskGroup(of: Value?.self) { group in
+    try await withThrowingTaskGroup(of: Value?.self) { group in
       defer { group.cancelAll() }
       group.addTask { try await body(self) }
+      if let limit = machine.timeLimit {
+        group.addTask {
+          try await Task.sleep(for: limit)
+          throw Overdue()
+        }
+      }
+      guard driver.source.tag != nil else { return try await group.next() ?? nil }
       group.addTask {
         var seen = changes
         while !(stops && machine.isObsolete) {
@@ -35,24 +47,46 @@ extension PullRound {
     }
   }
 
-  func confirm() async {
-    guard let tag = driver.source.tag, let content = reader?.content else { return }
+  /// Asks the source whether the round's target still stands.
+  func confirmTarget(reconnecting: Bool) async throws -> Event {
+    if reconnecting { driver.source.dropConnection() }
+    let timeout = reconnecting ? Self.reconnectTimeout : Self.tagTimeout
+    let isAnswered =
+      if driver.source.tag == nil {
+        await confirmNewest(within: timeout)
+      } else {
+        await confirm(within: timeout)
+      }
+    try Task.checkCancellation()
+    return isAnswered ? .done : .unanswered
+  }
+
+  /// - Returns: `false` if the source has not answered.
+  @discardableResult
+  func confirm(within timeout: Duration = Self.tagTimeout) async -> Bool {
+    guard let tag = driver.source.tag, let content = reader?.content else { return true }
     // What the watch has seen counts even if the source no longer answers.
     if let target = movedTarget { driver.update { $0.observed(TagState(naming: target.content)) } }
-    guard !machine.isWithdrawn,
-      let state = try? await withDeadline(
-        .now + Self.tagTimeout, { try await driver.source.state(of: tag, deploying: content) })
-    else { return }
+    if machine.isWithdrawn { return true }
+    let state = try? await withDeadline(.now + timeout) {
+      try await driver.source.state(of: tag, deploying: content)
+    }
+    guard let state else { return false }
     driver.update { $0.observed(state) }
+    return true
   }
 
   /// Asks a source without a tag whether it still offers the round's target.
-  func confirmNewest() async {
-    let isOvertaken = try? await withDeadline(.now + Self.tagTimeout) {
-      guard let content = reader?.content else { return try await newestRoot().map { $0 != seal?.root } }
-      return try await driver.source.newestContent().map { !$0.hasSameRoot(as: content) }
+  /// - Returns: `false` if the source has not answered.
+  private func confirmNewest(within timeout: Duration) async -> Bool {
+    let isOvertaken = try? await withDeadline(.now + timeout) {
+      guard let content = reader?.content else {
+        return try await newestRoot().map { $0 != seal?.root } ?? false
+      }
+      return try await driver.source.newestContent().map { !$0.hasSameRoot(as: content) } ?? false
     }
     if isOvertaken == true { driver.update { $0.overtake() } }
+    return isOvertaken != nil
   }
 
   /// - Returns: `nil` during a push.
@@ -86,11 +120,13 @@ extension PullRound {
         return target.content?.root.map(roots.contains) == true ? nil : ()
       }
     }
+    var known = pulled?.deployedRoot ?? root
     while true {
       try await Task.sleep(for: .seconds(1))
-      if let newest = try? await newestRoot(), newest != pulled?.deployedRoot ?? root, newest != seal?.root {
-        return
-      }
+      guard let newest = try? await newestRoot() else { continue }
+      // The round may have failed before it learned a root.
+      known = known ?? newest
+      if newest != known, newest != seal?.root { return }
     }
   }
 }

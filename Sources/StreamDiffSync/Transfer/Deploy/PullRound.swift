@@ -68,9 +68,15 @@ struct PullRound: Sendable {
       if action == .resolve { return try await resolve() }
       guard let (site, trees) = atomic, !options.isDryRun else { return try await pullDirectly() }
       return try await deploy(action, trees, in: site.locked())
+    } catch is Overdue {
+      driver.observer.warn(
+        "\(machine.target?.content.name ?? "") is not ready, and waits until --exec has brought the service up"
+      )
+      return .overdue
     } catch  where !(error is DeploymentSite.Changed) {
       try Task.checkCancellation()
-      self.error = error
+      // The target's error stays the result if the way back fails too.
+      if !action.goesBack || self.error == nil { self.error = error }
       let failure = ClientFailure(error)
       // A version that the tag has left may be forgotten at once.
       if !action.goesBack, [.missing, .other].contains(failure.cause) { await confirm() }
@@ -83,6 +89,8 @@ struct PullRound: Sendable {
   private mutating func resolve() async throws -> Event {
     let news = driver.source.following?.news
     changes = news?.withLock(\.changes) ?? 0
+    // A target that cannot be resolved must not end `--exec` again.
+    followed = news?.withLock(\.followed.target)
     try await driver.beforeRound()
     let resolved = try await driver.source.resolve(for: machine)
     (reader, followed) = (resolved.reader, news?.withLock(\.followed.target))
@@ -177,7 +185,8 @@ struct PullRound: Sendable {
         "\(seal.offer.content.name) is ready; --spread delays the switch by \(readable(seconds: time.seconds))"
       )
       try await watchingTag(stops: true) { _ in try await Task.sleep(for: time) }
-    case (.confirm, _): await driver.source.tag == nil ? confirmNewest() : confirm()
+    case (.confirm, _): return try await confirmTarget(reconnecting: false)
+    case (.confirmAgain, _): return try await confirmTarget(reconnecting: true)
     case (.giveWay, _):
       driver.observer.warn(
         "\(machine.target?.content.name ?? "") is not deployed, because a newer version takes its place")
@@ -292,6 +301,8 @@ struct PullRound: Sendable {
 
   private mutating func activate(_ trees: TreeSwitcher, in deployment: Deployment) async throws -> Event {
     let name = await FileThreads.run { deployment.current }
+    // The round may have built a tree that has not switched.
+    if !hasSwitched, seal?.offer.content != machine.site.current?.offer.content { seal = nil }
     if seal == nil, let name { seal = await FileThreads.run { TreeSeal(of: name, at: deployment.path) } }
     if currentTree == nil, let name, let offer = machine.site.current?.offer {
       // The last resort may be a tree without a seal, whose root only its files can tell.
@@ -304,7 +315,8 @@ struct PullRound: Sendable {
     guard case .commandFailed(let reason) = end else { return end }
     if machine.settings.rollsBack { try await Task.sleep(for: Self.shutdownNotice) }
     // The result tells only of the command for the pulled tree.
-    if pulled == nil || machine.execFailure != nil {
+    let isTarget = machine.target?.content == machine.site.current?.offer.content
+    if pulled == nil || machine.execFailure != nil || !isTarget {
       driver.observer.warn("--exec failed for \(tree.path) (\(reason))")
     }
     return end

@@ -136,6 +136,8 @@ package final class ServerSource: VersionSource {
       hasAllMoves: moves.count < VersionLimits.movesPerTag)
   }
 
+  package func dropConnection() { client.reads.connection.current?.abort() }
+
   package func newestContent() -> MachineReport.Content? { nil }
 
   package func reader(of content: MachineReport.Content) async throws -> VersionReader? {

@@ -22,6 +22,9 @@ package protocol VersionSource: Sendable {
   /// Reads the tag again, while a round deploys `content`.
   func state(of tag: VersionTag, deploying content: MachineReport.Content) async throws -> TagState
 
+  /// Makes the next question use a new connection.
+  func dropConnection()
+
   /// What a round would resolve now without a tag; `nil` if only a session can tell.
   func newestContent() async throws -> MachineReport.Content?
 
