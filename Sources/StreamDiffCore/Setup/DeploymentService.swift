@@ -12,6 +12,8 @@ package struct DeploymentService: Hashable, Sendable {
 
   /// The user who owns a server's data. A deployed application must not have that user's rights.
   package static let serverUser = "streamdiff"
+  package static let unitPrefix = "streamdiff-deploy@"
+  package static let tokenDirectory = "/etc/streamdiff/deploy"
 
   private static let userPrefix = "streamdiff-"
   /// useradd refuses a name of more than 32 characters.
@@ -36,9 +38,11 @@ package struct DeploymentService: Hashable, Sendable {
     }
   }
 
-  package var unit: String { "streamdiff-deploy@\(instance).service" }
+  package var unit: String { "\(Self.unitPrefix)\(instance).service" }
   package var ownUser: String { Self.userPrefix + instance }
-  package var tokenPath: String { "/etc/streamdiff/deploy/\(instance).token" }
+  package var tokenPath: String { "\(Self.tokenDirectory)/\(instance).token" }
+  /// Exists while the running service may be older than its files. A reboot restarts the service, and clears /run.
+  package var restartMarker: String { "/run/\(Self.unitPrefix)\(instance).restart" }
   /// The follower's directory in /var/cache and in /var/lib.
   package var directoryName: String { "streamdiff-deploy/\(instance)" }
 

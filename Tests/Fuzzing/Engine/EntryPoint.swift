@@ -83,7 +83,7 @@ public enum EntryPoints {
     + objectStores
     + [
       rocksDBRecord, rocksDBBatch, rocksDBFile, storeCredentials, keyPattern, remotes, clusterNodes,
-      peerChunks,
+      peerChunks, serviceUnit,
     ]
 
   public static func named(_ name: String) -> EntryPoint? { (all + live).first { $0.name == name } }
