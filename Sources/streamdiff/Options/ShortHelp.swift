@@ -94,7 +94,8 @@ extension Publish: ShortHelpCommand {
 extension Deploy: ShortHelpCommand {
   static let namesOtherOptions = false
   static let commonOptions = [
-    "--service", "--once", "--check", "--exec", "--shared", "--disposable", "--keep", "--name", "--spread",
+    "--service", "--remove", "--once", "--check", "--exec", "--shared", "--disposable", "--keep", "--name",
+    "--spread",
     "--token-file", "--server", "--remote", "--json",
   ]
 }

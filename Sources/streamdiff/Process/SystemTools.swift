@@ -104,6 +104,17 @@ enum SystemTools {
     try await run(["systemctl", restarting ? "restart" : "start", unit])
   }
 
+  /// Disables a unit, and waits until it has stopped.
+  static func deactivate(_ unit: String) async throws {
+    try await run(["systemctl", "--quiet", "disable", unit])
+    do { try await run(["systemctl", "stop", unit]) } catch {
+      // systemd refuses to stop an inactive unit whose file is invalid.
+      if await succeeds(["systemctl", "is-active", unit]) { throw error }
+    }
+    // A failed unit would stay listed without its file.
+    _ = await succeeds(["systemctl", "reset-failed", unit])
+  }
+
   /// Gives new files the modes that their creator asks for. A service could not read its files after a strict umask.
   static func useStandardUmask() { umask(0o022) }
 }

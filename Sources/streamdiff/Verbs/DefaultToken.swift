@@ -68,13 +68,15 @@ enum DefaultToken {
 extension LoadedToken {
   /// Asks the servers whether they accept the token. It only warns if none can be reached, as while an image is being built.
   /// - Parameter keyspace: a keyspace that the token must be allowed to read.
-  func confirm(at servers: [ServerAddress], for keyspace: KeyspaceName? = nil) async throws {
+  /// - Returns: whether a server has answered.
+  @discardableResult
+  func confirm(at servers: [ServerAddress], for keyspace: KeyspaceName? = nil) async throws -> Bool {
     _ = try validCertificate()
     let probe = try AccessProbe(files)
     var failures: [ClientFailure] = []
     for server in servers {
       switch await probe.ask(server, about: keyspace) {
-      case .allowed: return
+      case .allowed: return true
       case .denied(let failure), .failed(let failure): failures.append(failure)
       }
     }
@@ -84,5 +86,6 @@ extension LoadedToken {
     Output.complain(
       "warning: \(failures.map(\.detail).joined(separator: "; ")); check that the server runs, and that its firewall admits the port"
     )
+    return false
   }
 }

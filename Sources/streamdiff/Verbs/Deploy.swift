@@ -18,7 +18,8 @@ struct Deploy: AsyncParsableCommand {
       after every failure, and goes back to the last good version if --exec fails.
 
       A service runs as the owner of DEST. If that is root or streamdiff, or DEST does not exist, it gets a system user of \
-      its own. Run the command again to change the service's token or flags.
+      its own. Run the command again to change the service's token. The service keeps its flags if you give none but those \
+      for the connection; any other flag replaces them all.
 
       \(Exit.table)
       """)
@@ -26,6 +27,8 @@ struct Deploy: AsyncParsableCommand {
   @Argument(help: ChannelReference.help, transform: ChannelReference.parse) var target: ChannelReference
   @Argument(help: "A directory; created if missing.", completion: .directory) var dest: String
   @Flag(help: "Write, enable and start a systemd unit.") var service = false
+  @Flag(help: "With --service, drop the service's saved flags.") var reset = false
+  @Flag(help: "Stop the service, and delete its unit and token. DEST stays.") var remove = false
   @Flag(help: "Deploy the current version, and exit.") var once = false
   @Option(
     help: ArgumentHelp(
@@ -62,6 +65,10 @@ struct Deploy: AsyncParsableCommand {
       throw ValidationError("DEST is a directory; `streamdiff pull` writes to streams and databases")
     }
     if once, service { throw ValidationError("--once and --service contradict each other") }
+    if remove, once || reset || !forwarded.isEmpty {
+      throw ValidationError("--remove removes the whole service: give it only NAME and DEST")
+    }
+    if reset, !service { throw ValidationError("--reset needs --service") }
     if acceptLoss, !once { throw ValidationError("--accept-loss needs --once") }
     if once, interval != nil { throw ValidationError("--interval has no effect with --once") }
   }
@@ -94,13 +101,27 @@ struct Deploy: AsyncParsableCommand {
     return try list.parsed(as: Pull.self, path: dest)
   }
 
+  /// Why a service could not run with these flags.
+  private func fault(ofSaved options: [String]) -> String? {
+    do {
+      let saved = try Self.parse(options + server.arguments() + ["--", "\(target)", dest])
+      if saved.once || saved.service || saved.remove { return "its ExecStart does not follow the channel" }
+      _ = try saved.preset().flags.exclusions.sent(selecting: [])
+      return nil
+    } catch {
+      return Self.message(for: error)
+    }
+  }
+
   func run() async throws {
     let pull = try preset()
     do {
+      if remove { return try await FollowerRemover(of: target.keyspace, at: dest).remove(json: server.json) }
       if service {
         _ = try pull.flags.exclusions.sent(selecting: [])
-        let installer = try FollowerInstaller(of: target, at: dest, server: server)
-        return try await installer.install(with: forwarded, runsCommands: (check ?? exec) != nil)
+        let installer = try FollowerInstaller(of: target, at: dest, server: server, resets: reset)
+        let options = try installer.options(given: forwarded, fault: fault(ofSaved:))
+        return try await installer.install(with: options)
       }
       try await DefaultToken.select(for: server)
       if !PathText.exists(dest) { try CredentialFile.createParents(of: dest) }

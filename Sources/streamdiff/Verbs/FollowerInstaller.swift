@@ -1,4 +1,3 @@
-import Glibc
 import StreamDiffCore
 import StreamDiffService
 import StreamDiffTransport
@@ -7,37 +6,49 @@ import StreamDiffTransport
 struct FollowerInstaller {
   private let target: ChannelReference
   private let server: ServerOptions
-  private let service: DeploymentService
+  private let installed: InstalledService
+  private let resets: Bool
 
+  private var service: DeploymentService { installed.service }
   private var destination: String { service.destination }
-  private var unitPath: String { "\(SystemTools.unitDirectory)/\(service.unit)" }
 
-  init(of target: ChannelReference, at dest: String, server: ServerOptions) throws(ClientFailure) {
+  init(of target: ChannelReference, at dest: String, server: ServerOptions, resets: Bool) throws {
     guard SystemTools.hasSystemd else {
       throw ClientFailure(
         .refused,
         "--service needs systemd, which does not run here: leave it out, and let your supervisor run the command"
       )
     }
-    guard geteuid() == 0 else {
-      throw ClientFailure(.refused, "--service needs root: run the command with sudo")
-    }
     self.target = target
     self.server = server
-    service = DeploymentService(destination: PathIdentity.canonical(dest))
-    guard printable(PathText.bytes(destination)) == destination else {
-      throw ClientFailure(.refused, "--service needs a DEST whose path is printable UTF-8")
+    self.resets = resets
+    installed = try InstalledService(at: dest, for: "--service")
+  }
+
+  /// The flags that the service gets: the given ones, or else the saved ones. Neither has those for the connection.
+  /// - Parameter fault: says why `deploy` would refuse saved flags, which an administrator or a newer release may have written.
+  func options(given: [String], fault: ([String]) -> String?) throws(ClientFailure) -> [String] {
+    func refusal(_ reason: String) -> ClientFailure {
+      ClientFailure(
+        .refused,
+        "cannot keep the flags in \(installed.unitPath): \(printable(reason.utf8)); nothing was changed. "
+          + "Give all flags that the service needs, or --reset for none")
     }
+    let kept: [ServiceCommand.Flag]
+    do {
+      kept = try ServiceCommand.keptFlags(of: installed.unit, for: target, given: given, resets: resets)
+    } catch {
+      throw refusal("its ExecStart \(error.rawValue)")
+    }
+    guard !kept.isEmpty else { return given }
+    let words = kept.flatMap(\.words)
+    if let reason = fault(words) { throw refusal(reason) }
+    return words
   }
 
   /// - Parameter options: the flags of the follower, without those of its connection.
-  func install(with options: [String], runsCommands: Bool) async throws {
+  func install(with options: [String]) async throws {
     SystemTools.useStandardUmask()
-    let formerUnit = try CredentialFile.readIfPresent(unitPath)
-    guard formerUnit?.starts(with: SystemdUnit.deploymentHeader.utf8) != false else {
-      throw ClientFailure(
-        .refused, "\(unitPath) was not written by this command, and is never overwritten: remove it first")
-    }
     let owner = try owner()
     let entries = owner == nil ? [] : try CredentialFile.names(in: destination)
     let account = DeploymentService.account(owner: owner?.name, entries: entries)
@@ -49,8 +60,9 @@ struct FollowerInstaller {
     }
     try await DefaultToken.select(for: server, servicePath: service.tokenPath)
     let token = Remotes.selected?.token
+    var isReachable = true
     if let token {
-      try await token.confirm(at: server.addresses(), for: target.keyspace)
+      isReachable = try await token.confirm(at: server.addresses(), for: target.keyspace)
     } else {
       _ = try await server.withClient {
         try await $0.versions(of: target.keyspace).position(of: target.channel)
@@ -68,14 +80,33 @@ struct FollowerInstaller {
     let unit = SystemdUnit.deployment(
       service, user: user.name, program: try await user.program(), arguments: arguments)
     try await prepareDestination(for: user, from: owner)
+    let report = try await save(Array(unit.utf8), token, for: user)
+    let start = ContinuousClock.now
+    try await SystemTools.activate(service.unit, restarting: report.restarts)
+    try InstalledService.delete(service.restartMarker)
+    await show(report, restart: report.restarts ? start : nil, isReachable: isReachable)
+  }
+
+  private func save(_ unit: [UInt8], _ token: LoadedToken?, for user: SystemUser) async throws
+    -> InstallationReport
+  {
+    let formerToken = try? LoadedToken(file: service.tokenPath)
+    let changesUnit = installed.unitBytes != unit
     // A running follower takes a new token from the file, but keeps its addresses.
-    let keepsAddresses = (try? LoadedToken(file: service.tokenPath))?.value.servers == token?.value.servers
+    let changesAddresses = token != nil && formerToken?.value.servers != token?.value.servers
+    let wasInterrupted = PathText.exists(service.restartMarker)
+    let report = InstallationReport(
+      installed: installed, change: try ServiceChange(from: installed.unit, to: UnitFile(unit)),
+      user: user.name,
+      tokenName: try token?.validCertificate().name,
+      changesToken: token != nil && formerToken?.value.text != token?.value.text, changesUnit: changesUnit,
+      restarts: changesUnit || changesAddresses || wasInterrupted, overrides: try installed.overrides())
+    if report.restarts { try CredentialFile.replace(service.restartMarker, [], access: .init(mode: 0o644)) }
     try token?.save(to: service.tokenPath, owner: user)
     if token != nil { try await require(user, toRead: service.tokenPath) }
-    try CredentialFile.replace(unitPath, Array(unit.utf8), access: .init(mode: 0o644))
-    try await SystemTools.activate(
-      service.unit, restarting: formerUnit != Array(unit.utf8) || !keepsAddresses)
-    report(unit, user: user, tokenName: try token?.validCertificate().name, runsCommands: runsCommands)
+    if !resets { report.warnOfLosses() }
+    try CredentialFile.replace(installed.unitPath, unit, access: .init(mode: 0o644))
+    return report
   }
 
   /// - Returns: `nil` if DEST does not exist.
@@ -131,29 +162,34 @@ struct FollowerInstaller {
     }
   }
 
-  private func report(_ unit: String, user: SystemUser, tokenName: String?, runsCommands: Bool) {
+  private func show(_ report: InstallationReport, restart: ContinuousClock.Instant?, isReachable: Bool) async
+  {
+    if !server.json { Output.print(report.summary) }
     if let token = Remotes.selected?.token, token.place == TokenInput.loginPath {
       Output.complain(
         "warning: the service has all rights of your saved token; `streamdiff invite \(target.keyspace)` makes one that only reads"
       )
     }
-    guard !server.json else {
-      let result = JSON.object([
-        ("unit", .string(service.unit)), ("unit_file", .string(unitPath)), ("user", .string(user.name)),
-        ("destination", .string(destination)),
-        ("token_file", tokenName == nil ? .null : .string(service.tokenPath)),
-      ])
-      return Output.print(result.text)
+    for path in report.overrides {
+      Output.complain(
+        "warning: \(printable(path.utf8)) sets ExecStart, so the channel and the flags in the unit have no effect"
+      )
     }
-    var lines = ["wrote \(unitPath):"] + unit.split(separator: "\n").dropFirst().map { "  \($0)" }
-    if let tokenName { lines.append("saved \(tokenName) in \(service.tokenPath)") }
-    lines.append(
-      "\(destination)/current now follows \(target), also after a reboot, as the user \(user.name)")
-    if runsCommands {
-      lines.append(
-        "--check and --exec run as that user too, so reloading a service needs a rule for sudo or polkit")
+    let round: FirstRound
+    if !report.overrides.isEmpty {
+      round = .unknown(reason: "a drop-in replaces its command")
+    } else if isReachable {
+      let wait = FirstRoundWait(for: report.change.command, token: report.tokenName, restart: restart)
+      round = await wait.result(from: server)
+    } else {
+      round = .unknown(reason: "no server answers")
     }
-    lines.append("Its log: journalctl -fu \(service.unit)")
-    Output.print(lines.joined(separator: "\n"))
+    if server.json {
+      Output.print(report.json(with: round).text)
+    } else if case .failed = round {
+      Output.complain("warning: \(round.message)")
+    } else {
+      Output.print(round.message)
+    }
   }
 }

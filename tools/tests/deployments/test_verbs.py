@@ -77,6 +77,8 @@ def test_the_help_has_at_most_15_flags(verb):
         ("publish - site", "a directory or a file"),
         ("deploy site web --once --service", "contradict"),
         ("deploy site web --keep 0", "at least 1"),
+        ("deploy site web --reset", "needs --service"),
+        ("deploy site web --remove --exclude .env", "the whole service"),
     ],
 )
 def test_wrong_usage_gets_advice(words, advice):

@@ -141,6 +141,8 @@ def unit_and_dest(host):
     installed = json.loads((host.home / "installed.json").read_text())
     token = host.root / installed["token_file"].lstrip("/")
     recorded_token = token.read_text()
+    kept = host.run_json("deploy site /srv/site --service")["kept_flags"]
+    assert kept[:4] == ["--exec", "test ! -e /srv/site/current/broken", "--name", "web"]
     assert host.run_json(INSTALL).items() >= installed.items()
     assert token.read_text() == recorded_token
 
