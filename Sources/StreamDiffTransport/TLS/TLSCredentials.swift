@@ -7,7 +7,7 @@ import Synchronization
 /// The current certificate, CAs and roles of a client or a server. The object follows its files as long as it lives.
 package final class TLSCredentials: Sendable {
   /// Files are compared by content, which also notices swapped links and preserved modification times.
-  private static let pollInterval = Duration.milliseconds(500)
+  private static let pollInterval = ReloadSchedule.settlingTime
 
   private struct State {
     var contexts: TLSContexts
@@ -15,6 +15,8 @@ package final class TLSCredentials: Sendable {
     var reloadProblems: [String] = []
     var finding: RenewalCheck.Finding?
     var reloads: UInt64 = 0
+    /// Whether `watchFiles` has taken over from the poll.
+    var isWatched: Bool = false
     var observers: [ObjectIdentifier: @Sendable () -> Void] = [:]
   }
 
@@ -23,6 +25,7 @@ package final class TLSCredentials: Sendable {
     var certificates: WatchedSource<TLSContexts.Source>
     var roles: WatchedSource<[UInt8]>
     var renewal: RenewalCheck
+    var schedule: ReloadSchedule = ReloadSchedule()
     var certifiedHosts: @Sendable () -> [String]? = { nil }
   }
 
@@ -44,7 +47,12 @@ package final class TLSCredentials: Sendable {
     let credentials = try first ?? TLSCredentials(files, purpose: purpose, logger: logger)
     Task.detached { [weak credentials] in
       while (try? await Task.sleep(for: pollInterval)) != nil, let credentials {
-        await credentials.reload(onlyIfSettled: true)
+        guard !credentials.state.withLock({ $0.isWatched }) else { return }
+        if isServer {
+          await credentials.reload(onlyIfSettled: true)
+        } else {
+          _ = try? await NIOThreadPool.singleton.runIfActive { credentials.reloadIfDue() }
+        }
       }
     }
     return credentials
@@ -85,6 +93,34 @@ package final class TLSCredentials: Sendable {
   package func reload(onlyIfSettled: Bool = false) async {
     try? await NIOThreadPool.singleton.runIfActive {
       self.sources.withLock { self.reload(&$0, onlyIfSettled: onlyIfSettled) }
+    }
+  }
+
+  /// Follows a client's files by events until the task is cancelled, and ends the poll for good. That takes a thread and an
+  /// inotify instance, so it suits a process with one client that runs for long.
+  /// - Parameter onSettled: is called at first, and whenever the files have been accepted or rejected. It may block.
+  package func watchFiles(onSettled: @escaping @Sendable () -> Void) async throws {
+    precondition(purpose == .client, "a server also checks its roles and its peers at each poll")
+    state.withLock { $0.isWatched = true }
+    sources.withLock { $0.schedule = ReloadSchedule() }
+    try await PathWatcher.watch(files.clientPaths.map { Array($0.utf8) }) { [self] in
+      if reloadIfDue() { onSettled() }
+      guard let due = sources.withLock({ $0.schedule.due }) else { return PathWatcher.longestPause }
+      return due - .uptime
+    }
+  }
+
+  /// Reads a client's files, and parses them only if the result may be new. Blocks.
+  /// - Returns: whether it has parsed them.
+  private func reloadIfDue() -> Bool {
+    sources.withLock { sources in
+      // The reload reports why a file cannot be read.
+      let contents = files.clientPaths.map { try? CredentialFile.read($0) }
+      guard sources.schedule.needsReload(finding: contents, now: .uptime) else { return false }
+      reload(&sources, onlyIfSettled: false)
+      let validity = Self.firstToExpire(contexts.chain).map { Duration.seconds($0.secondsLeft) }
+      sources.schedule.reloaded(isRejected: !reloadProblems.isEmpty, validity: validity, now: .uptime)
+      return true
     }
   }
 

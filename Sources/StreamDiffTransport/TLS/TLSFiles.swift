@@ -33,5 +33,11 @@ public struct TLSFiles: Hashable, Sendable {
   /// `nil` for a token, which has no CA file.
   package var caPath: String? { token == nil ? ca : nil }
 
+  /// The files that a client reads.
+  var clientPaths: [String] {
+    guard let token else { return [certificate, key, ca].compactMap(\.self) }
+    return token.isFile ? [token.place] : []
+  }
+
   var rolesPath: String { roles ?? (ca.lastIndex(of: "/").map { String(ca[...$0]) } ?? "") + Self.rolesName }
 }

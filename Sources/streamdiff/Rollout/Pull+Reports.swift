@@ -34,12 +34,14 @@ extension Pull {
     }
   }
 
-  /// Says once why a follower cannot use all of the new content of its token's file.
-  private static func warnOfUnusableToken(in credentials: TLSCredentials?) async throws {
-    guard let credentials, let token = credentials.files.token, token.isFile else { return }
-    var reported: [String] = []
-    while true {
-      try await Task.sleep(for: .seconds(1))
+  /// Watches the TLS files, and says once why a follower cannot use all of the new content of its token's file.
+  private static func watch(_ credentials: TLSCredentials?) async throws {
+    guard let credentials else { return }
+    // A short pull needs no watcher.
+    try await Task.sleep(for: .seconds(1))
+    let reported = AsyncCondition<[String]>([])
+    try await credentials.watchFiles {
+      guard let token = credentials.files.token, token.isFile else { return }
       var problems = credentials.reloadProblems
       if problems.isEmpty, let current = try? LoadedToken(file: token.place),
         current.value.servers != token.value.servers
@@ -47,8 +49,8 @@ extension Pull {
         problems.append(
           "\(token.place) now holds \(current.value): restart this command to use those addresses")
       }
-      let earlier = exchange(&reported, with: problems)
-      for problem in reported where !earlier.contains(problem) { Output.complain(problem) }
+      let earlier = reported.withLock { exchange(&$0, with: problems) }
+      for problem in problems where !earlier.contains(problem) { Output.complain(problem) }
     }
   }
 
@@ -62,7 +64,7 @@ extension Pull {
       let reporter = PullReporter(
         name: reports.name, of: flags.keyspace.name, channel: flags.tag, to: location, follows: flags.follow
       ) { Output.complain($0) }
-      let watcher = Task { try await Self.warnOfUnusableToken(in: client.tls) }
+      let watcher = Task { try await Self.watch(client.tls) }
       defer { watcher.cancel() }
       return try await reporter.reporting(to: client) { try await body(client, reporter) }
     }

@@ -1,7 +1,7 @@
-import CLinux
 import Dispatch
 import Glibc
 import StreamDiffCore
+import StreamDiffTransport
 
 /// Collects the inotify events of a directory tree in a `ChangeBacklog`.
 ///
@@ -43,19 +43,6 @@ final class DirectoryWatcher: Sendable {
   /// Ends a read of the queue while writers keep filling it. It exceeds the default of `max_queued_events` several times.
   private static let maximumReads = 256
 
-  /// File systems that can change without a call on this machine, by their magic in statfs(2).
-  private static let shared: Set<UInt32> = [
-    0x6969,  // NFS
-    0xff53_4d42, 0xfe53_4d42,  // CIFS, SMB2
-    0x6573_5546,  // FUSE and virtiofs
-    0x0102_1997,  // 9P
-    0x00c3_6400,  // Ceph
-    0x0bd0_0bd0,  // Lustre
-    0x4750_4653,  // GPFS
-    0x0116_1970, 0x7461_636f,  // GFS2, OCFS2
-    0x5346_414f, 0x6b41_4653,  // AFS
-  ]
-
   private let queue: Result<OpenFile, FileError>
   /// Only `deinit` uses it.
   private nonisolated(unsafe) var source: (any DispatchSourceRead)?
@@ -85,7 +72,7 @@ final class DirectoryWatcher: Sendable {
   }
 
   static func isShared(_ file: OpenFile) -> Bool {
-    shared.contains(streamdiff_file_system_type(file.descriptor))
+    PathWatcher.isOnSharedFileSystem(file.descriptor)
   }
 
   private var now: Duration { start.duration(to: .now) }
