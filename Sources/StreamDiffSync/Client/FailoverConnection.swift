@@ -33,6 +33,8 @@ final class FailoverConnection: Sendable {
   private struct State {
     /// `nil` before the first connection, and after one that broke.
     var rpc: RPCClient?
+    /// How many connections have been made.
+    var connections: Int = 0
     /// The server in use, or the last that was.
     var server: ServerAddress
     /// The latest redirect that was followed.
@@ -115,6 +117,11 @@ final class FailoverConnection: Sendable {
 
   /// The connection in use, which may have broken since the last call.
   var current: RPCClient? { state.withLock { $0.rpc } }
+
+  /// Waits until more than `count` connections have been made, and returns their number.
+  func waitForConnection(after count: Int) async throws -> Int {
+    try await state.waitUnlessCancelled { $0.connections > count ? $0.connections : nil }
+  }
 
   /// Adds the socket bytes of a sibling that has finished its work.
   func addTraffic(of sibling: FailoverConnection) {
@@ -293,12 +300,13 @@ final class FailoverConnection: Sendable {
     let lessor = state.withLock { $0.pin == nil ? nil : $0.server }
     let winner = try await race.run(
       lessor ?? server, or: lessor == nil ? servers.filter { $0 != server } : [])
-    return state.withLock { state in
+    return state.update { state in
       // Another call may have connected meanwhile.
       if let open = state.open(to: server, after: failed) { return open }
       state.leave()
       winner.rpc.attach(metadata(for: winner.server, state))
       state.rpc = winner.rpc
+      state.connections += 1
       state.server = winner.server
       return Attempt(winner.rpc, winner.server)
     }

@@ -4,6 +4,9 @@ import StreamDiffTransport
 import StreamDiffWire
 
 extension StreamDiffClient {
+  /// A machine sends a PING only after it has missed three heartbeats. An earlier timer would wake it between any two of them.
+  private static let fleetSilence: Duration = .milliseconds(3250)
+
   /// Passes the changes of keys with `prefix` to `visit`, in index order, until the task is cancelled or `visit` throws.
   ///
   /// The first update has no events and gives the starting index. From then on the watch reconnects for as long as it takes,
@@ -45,7 +48,8 @@ extension StreamDiffClient {
   }
 
   /// - Parameter spread: the watch reconnects at a random moment within this time after it has lost its server.
-  ///   It then belongs to a fleet, and also adapts its keepalive to the server's pace.
+  ///   It then belongs to a fleet, and also adapts its keepalive to the server's pace. `visit` then runs on an event
+  ///   loop, and must not block.
   nonisolated(nonsending) func watch(
     _ start: WatchRequest, spread: Duration = .zero, warn: (String) -> Void = { _ in },
     _ visit: nonisolated(nonsending) (WatchUpdate) async throws -> Void
@@ -70,17 +74,22 @@ extension StreamDiffClient {
         var silence: Duration?
         defer { if silence != nil { stream.link.expectSilence(nil) } }
         var learned: Duration?
-        while true {
-          let expected = update.interval.map { max(WatchPace.silence(at: $0), learned ?? .zero) } ?? learned
-          if exchange(&silence, with: expected) != expected { stream.link.expectSilence(expected) }
-          isVisiting = true
-          try Task.checkCancellation()
-          try await visit(update)
-          isVisiting = false
-          request.advance(past: update)
-          update = try await Self.nextUpdate(of: stream)
-          // Only a fleet makes a server slow. Other watchers would count the time that `visit` takes.
-          if spread > .zero { learned = pace.updated(now: opened.duration(to: .now)) }
+        // On the connection's loop, a heartbeat wakes one thread instead of three.
+        try await withTaskExecutorPreference(spread > .zero ? stream.link.executor : nil) {
+          while true {
+            let expected = update.interval.map { max(WatchPace.silence(at: $0), learned ?? .zero) } ?? learned
+            if exchange(&silence, with: expected) != expected { stream.link.expectSilence(expected) }
+            isVisiting = true
+            try Task.checkCancellation()
+            try await visit(update)
+            isVisiting = false
+            request.advance(past: update)
+            update = try await Self.nextUpdate(of: stream)
+            // Only a fleet makes a server slow. Other watchers would count the time that `visit` takes.
+            if spread > .zero {
+              learned = max(pace.updated(now: opened.duration(to: .now)) ?? .zero, Self.fleetSilence)
+            }
+          }
         }
       } catch {
         if isVisiting { throw ClientFailure(error) }

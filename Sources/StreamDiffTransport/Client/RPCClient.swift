@@ -195,6 +195,8 @@ public final class RPCClient: Sendable {
   /// Runs tasks on the connection's loop: one that prefers it (`withTaskExecutorPreference`) sends and takes messages
   /// without a change of thread. It must not block there.
   public var executor: any TaskExecutor { queue }
+  /// The loop of `executor`.
+  package var loop: any EventLoop { queue.loop }
 
   /// Socket bytes since the connection was opened.
   public var bytesSent: UInt64 { bytes.sent.load(ordering: .relaxed) }

@@ -14,6 +14,9 @@ public final class ConnectionLink: Sendable {
     (self.queue, self.connection) = (queue, connection)
   }
 
+  /// See `RPCClient.executor`.
+  package var executor: any TaskExecutor { queue }
+
   public struct Sample: Sendable {
     /// `nil` where the kernel has no figures, or the connection is over.
     public var kernel: LinkSample?

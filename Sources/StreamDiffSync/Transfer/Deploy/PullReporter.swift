@@ -6,7 +6,7 @@ import Synchronization
 
 /// Tells the server what a pull has deployed, on the connection that the pull already has. No failure here fails the pull.
 package final class PullReporter: Sendable {
-  /// How often a follower looks whether its connection has been replaced.
+  /// How often a follower looks at the progress of a transfer.
   private static let pollInterval: Duration = .seconds(1)
   /// How often a follower reports a download, once that has more bytes than the heartbeats of a queued pull.
   private static let downloadInterval: Duration = .seconds(3)
@@ -24,6 +24,8 @@ package final class PullReporter: Sendable {
   private let warn: @Sendable (String) -> Void
   private let state: AsyncCondition<State>
   private let sequence: Count = Count()
+  /// Counts the reasons to look whether a report is due, other than changes of `state`.
+  private let wakeups: Count = Count()
   private let warnings: Mutex<[String]> = Mutex([])
   /// Whether the latest round has something to report, or an earlier one had.
   private let hasOutcome: Atomic<Bool> = Atomic(false)
@@ -49,6 +51,18 @@ package final class PullReporter: Sendable {
 
   /// What became of one report.
   private enum Delivery { case acknowledged, unacknowledged, refused, unsupported }
+
+  /// What a follower has reported, and when it reports again.
+  private struct Repetition {
+    var listener: RetryListener
+    var sent: State?
+    /// A strong reference would keep a replaced connection open.
+    weak var used: RPCClient?
+    var due: ContinuousClock.Instant = .now
+    var downloadDue: ContinuousClock.Instant = .now
+    var isSupported: Bool = true
+    var resending: Backoff = PullReporter.resending
+  }
 
   /// The transfer that is running.
   private struct Build {
@@ -129,6 +143,7 @@ package final class PullReporter: Sendable {
       building = building ?? Build(receivedBefore: receivedBytes)
       building?.offer = machine.target
     }
+    wakeups.add(1)
     let hasFinishedRound = if case .finish = machine.action { true } else { false }
     state.update { state in
       machine.describe(in: &state.described)
@@ -164,52 +179,80 @@ package final class PullReporter: Sendable {
   }
 
   private func repeatReports(to client: StreamDiffClient) async throws {
-    var sent: State?
-    // A strong reference would keep a replaced connection open.
-    weak var used: RPCClient?
-    var due: ContinuousClock.Instant = .now
-    var downloadDue: ContinuousClock.Instant = .now
-    var isSupported: Bool = true
-    var resending: Backoff = Self.resending
-    var listener = RetryListener(keyspace: keyspace) { [state] in state.update { $0.prompts += 1 } }
-    defer { listener.stop() }
+    let connection = client.connection
+    async let _ = wakeAtEachConnection(of: connection)
+    var repetition = Repetition(
+      listener: RetryListener(keyspace: keyspace) { [state] in state.update { $0.prompts += 1 } })
+    defer { repetition.listener.stop() }
     while true {
-      let noted: State = state.withLock { $0 }
-      var next = noted
-      next.described.download = download.map { .now < downloadDue ? sent?.described.download ?? $0 : $0 }
-      let rpc: RPCClient? = client.connection.current
-      let isNewConnection: Bool = rpc != nil && rpc !== used
-      // The pull makes the first connection. Later its watch may stay on another one, so a report has to replace a broken one.
-      if isNewConnection || sent != nil && (isSupported && next != sent || .now >= due) {
-        var report = next.report
-        report.remainingDelay = next.switchTime.map { max(ContinuousClock.now.duration(to: $0), .zero) }
-        let delivery = await send(report, on: client.connection)
-        if report.download != sent?.described.download { downloadDue = .now + Self.downloadInterval }
-        sent = next
-        // After a failure, the report has already tried the connections that it has made.
-        used = delivery == .unacknowledged ? client.connection.current : rpc
-        let interval = report.interval ?? RolloutLimits.repetition
-        if delivery != .unacknowledged { resending.reset() }
-        let pause =
-          switch delivery {
-          case .acknowledged: interval
-          case .unacknowledged: min(resending.next(), interval)
-          case .refused: RolloutLimits.repetition
-          case .unsupported: Self.unsupportedInterval
-          }
-        due = .now + pause * Double.random(in: 0.8...0.9)
-        isSupported = delivery != .unsupported
-        if delivery == .acknowledged {
-          listener.update(after: report, on: client.connection.current)
-        } else {
-          listener.stop()
-        }
+      // On the connection's loop and with its timer, a report wakes no other thread.
+      let home = connection.current.map { (executor: $0.executor, loop: $0.loop) }
+      try await withTaskExecutorPreference(home?.executor) {
+        repeat {
+          let seen = wakeups.value
+          let noted: State = state.withLock { $0 }
+          await reportIfDue(noted, on: connection, &repetition)
+          let loop = home?.loop ?? connection.dialer.loops.next()
+          let timer = loop.scheduleTask(in: TimeAmount(pause(in: repetition))) { self.wake() }
+          defer { timer.cancel() }
+          try await state.waitUnlessCancelled { $0 != noted || self.wakeups.value != seen ? () : nil }
+          try Task.checkCancellation()
+        } while connection.current?.executor === home?.executor
       }
-      let poll: ContinuousClock.Instant = .now + Self.pollInterval
-      try await withDeadline(sent == nil ? poll : min(poll, due)) { [state] in
-        try await state.waitUnlessCancelled { $0 != noted ? true : nil }
+    }
+  }
+
+  private func wake() { state.update { _ in wakeups.add(1) } }
+
+  private func wakeAtEachConnection(of connection: FailoverConnection) async throws {
+    var count = 0
+    while true {
+      count = try await connection.waitForConnection(after: count)
+      wake()
+    }
+  }
+
+  private func pause(in repetition: Repetition) -> Duration {
+    guard repetition.sent != nil else { return RolloutLimits.repetition }
+    let rest = max(ContinuousClock.now.duration(to: repetition.due), .zero)
+    return building.withLock { $0 == nil } ? rest : min(rest, Self.pollInterval)
+  }
+
+  private func reportIfDue(_ noted: State, on connection: FailoverConnection, _ repetition: inout Repetition)
+    async
+  {
+    let sent = repetition.sent
+    var next = noted
+    next.described.download = download.map {
+      .now < repetition.downloadDue ? sent?.described.download ?? $0 : $0
+    }
+    let rpc: RPCClient? = connection.current
+    let isNewConnection: Bool = rpc != nil && rpc !== repetition.used
+    let hasNews: Bool = repetition.isSupported && next != sent
+    // The pull makes the first connection. Later its watch may stay on another one, so a report has to replace a broken one.
+    guard isNewConnection || sent != nil && (hasNews || .now >= repetition.due) else { return }
+    var report = next.report
+    report.remainingDelay = next.switchTime.map { max(ContinuousClock.now.duration(to: $0), .zero) }
+    let delivery = await send(report, on: connection)
+    if report.download != sent?.described.download { repetition.downloadDue = .now + Self.downloadInterval }
+    repetition.sent = next
+    // After a failure, the report has already tried the connections that it has made.
+    repetition.used = delivery == .unacknowledged ? connection.current : rpc
+    let interval = report.interval ?? RolloutLimits.repetition
+    if delivery != .unacknowledged { repetition.resending.reset() }
+    let pause =
+      switch delivery {
+      case .acknowledged: interval
+      case .unacknowledged: min(repetition.resending.next(), interval)
+      case .refused: RolloutLimits.repetition
+      case .unsupported: Self.unsupportedInterval
       }
-      try Task.checkCancellation()
+    repetition.due = .now + pause * Double.random(in: 0.8...0.9)
+    repetition.isSupported = delivery != .unsupported
+    if delivery == .acknowledged {
+      repetition.listener.update(after: report, on: connection.current)
+    } else {
+      repetition.listener.stop()
     }
   }
 
