@@ -131,7 +131,7 @@ final class HeadMemory: Sendable {
   }
 
   private func stored(_ name: Digest) throws(RepositoryError) -> SeenHead? {
-    guard let line = directory?.read(name, limit: 1 << 10) else { return nil }
+    guard let line = directory?.peek(name, limit: 1 << 10) else { return nil }
     guard let seen = SeenHead(line: line) else {
       throw RepositoryError(
         .refused, "\(shownPath(name) ?? "") is damaged: delete it to accept the present head of \(address)")

@@ -15,7 +15,12 @@ package struct PrivateDirectory: Sendable {
   /// - Returns: `nil` if it is missing, unreadable, too large, or another user's.
   package func read(_ name: Digest, limit: Int) -> [UInt8]? { Self.read(path(of: name), limit: limit) }
 
-  package static func read(_ path: String, limit: Int) -> [UInt8]? {
+  /// As `read`, but writes nothing. It suits files that `prune` does not remove by age.
+  package func peek(_ name: Digest, limit: Int) -> [UInt8]? {
+    Self.read(path(of: name), limit: limit, marksUse: false)
+  }
+
+  package static func read(_ path: String, limit: Int, marksUse: Bool = true) -> [UInt8]? {
     let descriptor = open(PathText.cString(path), O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC)
     guard descriptor >= 0 else { return nil }
     let file = OpenFile(owning: descriptor)
@@ -23,7 +28,7 @@ package struct PrivateDirectory: Sendable {
     guard let status = try? file.status(path: path), status.st_mode & S_IFMT == S_IFREG,
       status.st_uid == geteuid(), status.st_size <= limit
     else { return nil }
-    futimens(descriptor, nil)  // `prune` goes by the time of the last use
+    if marksUse { futimens(descriptor, nil) }  // `prune` goes by the time of the last use
     return [UInt8](unsafeUninitializedCapacity: Int(status.st_size)) { buffer, count in
       count = (try? file.read(into: UnsafeMutableRawBufferPointer(buffer), at: 0, path: path)) ?? 0
     }

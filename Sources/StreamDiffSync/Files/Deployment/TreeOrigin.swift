@@ -67,7 +67,7 @@ struct TreeOrigin {
 
   private static func read(_ name: String, of tree: TreeName, in files: PrivateDirectory) -> [UInt8]? {
     let header: [UInt8] = Array("\(tree)\n".utf8)
-    guard let bytes = files.read(SHA256.digest(Array(name.utf8)), limit: 1 << 30), bytes.starts(with: header),
+    guard let bytes = files.peek(SHA256.digest(Array(name.utf8)), limit: 1 << 30), bytes.starts(with: header),
       bytes.count > header.count
     else { return nil }
     return Array(bytes.dropFirst(header.count))

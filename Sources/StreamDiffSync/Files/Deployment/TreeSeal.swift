@@ -46,6 +46,9 @@ struct TreeSeal: Sendable {
     }
   }
 
+  /// The paths of its entries; `nil` for the first format, which has only their hashes.
+  var paths: [[UInt8]]? { hasFirstFormat ? nil : decoded.map(\.path) }
+
   /// This seal with other entries.
   func listing(_ entries: [SealedEntry]) -> TreeSeal {
     var seal = TreeSeal(offer, root: root, isArchive: isArchive, publisher: publisher)
@@ -94,7 +97,7 @@ struct TreeSeal: Sendable {
   /// Blocks, and takes no lock.
   /// - Returns: `nil` for a tree of release 0.4.0 or earlier, and for a damaged seal.
   init?(of tree: TreeName, at path: String) {
-    guard let bytes = Self.directory(at: path).read(Self.name(of: tree), limit: 1 << 30),
+    guard let bytes = Self.directory(at: path).peek(Self.name(of: tree), limit: 1 << 30),
       bytes.starts(with: Self.magic) || bytes.starts(with: Self.firstMagic),
       bytes.suffix(4).elementsEqual([UInt8](littleEndian: CRC32C(Array(bytes.dropLast(4))).rawValue))
     else { return nil }
@@ -130,6 +133,10 @@ struct TreeSeal: Sendable {
     for file in (try? seals.names(in: [])) ?? [] where !kept.contains(file) {
       _ = withCString(file) { unlinkat(seals.root.descriptor, $0, 0) }
     }
+  }
+
+  static func file(of tree: TreeName, at path: String) -> String {
+    directory(at: path).path(of: name(of: tree))
   }
 
   private static func place(at path: String) -> String { "\(Deployment.statePath(in: path))/seals" }

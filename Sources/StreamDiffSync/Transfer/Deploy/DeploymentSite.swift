@@ -1,4 +1,5 @@
 import StreamDiffCore
+import StreamDiffTransport
 import Synchronization
 
 /// The DEST of an atomic pull as a `DeploymentMachine` sees it. A round takes the lock only when it has something to change,
@@ -59,6 +60,14 @@ final class DeploymentSite: Sendable {
   /// Whether another pull has changed DEST since this one looked.
   func hasChanged() async -> Bool {
     await FileThreads.run { Marks(at: self.path) } != state.withLock(\.marks)
+  }
+
+  /// Returns when another pull has changed DEST since this one looked.
+  func waitForChange() async throws {
+    let paths = [Deployment.currentPath(in: path), "\(Deployment.statePath(in: path))/"]
+    try await PathWatcher.watch(paths.map { PathText.bytes($0) }) { [self] in
+      Marks(at: path) == state.withLock(\.marks) ? PathWatcher.longestPause : nil
+    }
   }
 
   func freeBytes() async -> UInt64 { await FileThreads.run { Deployment.freeBytes(at: self.path) } }

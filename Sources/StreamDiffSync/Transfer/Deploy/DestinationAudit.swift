@@ -1,12 +1,23 @@
 import StreamDiffCore
+import StreamDiffTransport
 import Synchronization
 
 /// Checks between the rounds of a follower that DEST still holds what its report says.
 final class DestinationAudit: Sendable {
-  private static let linkInterval: Duration = .seconds(1)
+  /// The pause after a round or a finding, and between two looks at a DEST that is written in place.
+  private static let shortestPause: Duration = .seconds(1)
   /// The pause between two walks of the tree grows with its files, within these bounds.
   private static let walkPauses: ClosedRange<Duration> = .seconds(10) ... .seconds(240)
   private static let pausePerFile: Duration = .milliseconds(20)
+
+  /// What the latest finding was based on.
+  private struct Baseline {
+    /// `nil` if the link or its tree is gone.
+    var tree: String?
+    /// `nil` if only an inspection can tell whether the tree has changed.
+    var fingerprint: TreeFingerprint?
+    var walkPause: Duration = DestinationAudit.walkPauses.lowerBound
+  }
 
   private let path: String
   /// `nil` for a pull that writes in place, which undoes edits by itself.
@@ -19,33 +30,53 @@ final class DestinationAudit: Sendable {
   /// Runs until it is cancelled.
   func run(expecting expected: DeploymentMachine.Tree, _ note: (DeploymentMachine.Audit) -> Void) async throws
   {
-    var walked: String? = expected.name
-    var nextWalk = ContinuousClock.now + Self.walkPauses.lowerBound
+    var baseline = Baseline(tree: expected.name)
     while true {
-      try await Task.sleep(for: Self.linkInterval)
+      let nextWalk = ContinuousClock.now + baseline.walkPause
+      try await Task.sleep(for: Self.shortestPause)
       guard let local else {
         note(await FileThreads.run { PathText.exists(self.path) } ? .intact(other: nil) : .gone)
         continue
       }
+      try await waitForChange(from: baseline, walkingAt: nextWalk)
       guard let tree = await FileThreads.run({ Deployment.liveTrees(at: self.path).current }) else {
-        walked = nil
+        baseline = Baseline(tree: nil)
         note(.gone)
         continue
       }
-      guard exchange(&walked, with: tree.description) != tree.description || .now >= nextWalk else {
-        continue
-      }
       let seal = await FileThreads.run { TreeSeal(of: tree, at: self.path) }
+      // The fingerprint comes first, so that an edit during the inspection causes another.
+      baseline = await FileThreads.run { self.baseline(of: tree, seal) }
       let other =
         tree.description == expected.name
         ? nil : seal?.offer ?? .init(.init(version: tree.version ?? 0, root: nil))
       let edits = try await edits(in: tree, seal, local)
       note(edits.map { .edited($0, other: other) } ?? .intact(other: other))
-      nextWalk =
-        .now
-        + min(
-          max(Self.pausePerFile * (seal?.fileCount ?? 0), Self.walkPauses.lowerBound),
-          Self.walkPauses.upperBound)
+    }
+  }
+
+  /// Blocks.
+  private func baseline(of tree: TreeName, _ seal: TreeSeal?) -> Baseline {
+    guard let seal else { return Baseline(tree: tree.description) }
+    let pause = max(Self.pausePerFile * seal.fileCount, Self.walkPauses.lowerBound)
+    return Baseline(
+      tree: tree.description, fingerprint: TreeFingerprint(of: tree, at: path, seal),
+      walkPause: min(pause, Self.walkPauses.upperBound))
+  }
+
+  /// Watches the link, but walks the tree: a watch of its directories would miss an edit through a hard link in another tree.
+  private func waitForChange(from baseline: Baseline, walkingAt firstWalk: ContinuousClock.Instant)
+    async throws
+  {
+    let nextWalk = Mutex(firstWalk)
+    try await PathWatcher.watch([PathText.bytes(Deployment.currentPath(in: path))]) { [path] in
+      guard Deployment.liveTrees(at: path).current?.description == baseline.tree else { return nil }
+      guard baseline.tree != nil else { return PathWatcher.longestPause }
+      let rest = ContinuousClock.now.duration(to: nextWalk.withLock { $0 })
+      guard rest <= .zero else { return rest }
+      guard baseline.fingerprint?.isCurrent() == true else { return nil }
+      nextWalk.withLock { $0 = .now + baseline.walkPause }
+      return baseline.walkPause
     }
   }
 

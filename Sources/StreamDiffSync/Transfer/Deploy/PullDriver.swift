@@ -8,7 +8,7 @@ package final class PullDriver: Sendable {
   /// A round waits for this long a pause in the changes, so that it copies them together.
   private static let quietTime: Duration = .milliseconds(50)
   private static let longestDelay: Duration = .milliseconds(500)
-  /// How often a follower that has failed looks for more disk space, and for the work of another pull.
+  /// How often a follower looks for the disk space that it lacks, and how soon after a failure for the work of another pull.
   private static let siteInterval: Duration = .seconds(1)
 
   let source: any VersionSource
@@ -205,7 +205,7 @@ package final class PullDriver: Sendable {
     var lastRoot: Digest?
     var pushes: PushWaiter?
     var audit: DestinationAudit?
-    if reporter != nil, case .path(let path) = destination {
+    if reporter != nil || machine.settings.isAtomic, case .path(let path) = destination {
       audit = DestinationAudit(of: path, deploying: try await PullRound(self, options).localPaths)
     }
     try await loop.run(waitingFirst: true) {
@@ -266,6 +266,18 @@ package final class PullDriver: Sendable {
     return seen
   }
 
+  /// Returns when another pull has changed DEST, or a full disk has gained space. No event reports the latter.
+  private func waitForChange(of site: DeploymentSite) async throws {
+    while true {
+      try await Task.sleep(for: Self.siteInterval)
+      guard case .finish(.refused(.diskFull, _)) = machine.action else {
+        return try await site.waitForChange()
+      }
+      let free = await site.freeBytes()
+      if await site.hasChanged() || machine.hasGainedSpace(freeBytes: free, now: now) { return }
+    }
+  }
+
   /// - Returns: whether the reason is an edit of the destination.
   private func waitForReason(
     _ following: Following, after count: Int, atMost limit: Duration?, _ edits: WatchedDestination,
@@ -275,9 +287,11 @@ package final class PullDriver: Sendable {
     try await withThrowingTaskGroup(of: Bool.self) { group in
       defer { group.cancelAll() }
       group.addTask { try await following.news.waitUnlessCancelled { $0.changes > count ? false : nil } }
-      group.addTask {
-        try await edits.waitForEdit()
-        return true
+      if site == nil {
+        group.addTask {
+          try await edits.waitForEdit()
+          return true
+        }
       }
       if let limit {
         group.addTask {
@@ -286,12 +300,9 @@ package final class PullDriver: Sendable {
         }
       }
       if let site, limit != nil || machine.site.record.rejection != nil {
-        group.addTask { [self] in
-          while true {
-            try await Task.sleep(for: Self.siteInterval)
-            let free = await site.freeBytes()
-            if await site.hasChanged() || machine.hasGainedSpace(freeBytes: free, now: now) { return false }
-          }
+        group.addTask {
+          try await self.waitForChange(of: site)
+          return false
         }
       }
       if let audit, let current = machine.site.current {
