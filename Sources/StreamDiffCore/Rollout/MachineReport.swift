@@ -3,7 +3,7 @@ package enum RolloutLimits {
   package static let nameBytes: Int = 128
   package static let destinationBytes: Int = 256
   package static let messageBytes: Int = 512
-  /// Reports that one member holds. Each takes about 400 bytes, and at most 1.5 KiB.
+  /// Reports that one member holds. Each takes about 400 bytes, and at most 3 KiB.
   package static let reports: Int = 50_000
   /// Reports of one certificate identity on one member. A whole fleet may share a certificate.
   package static let reportsPerIdentity: Int = 20_000
@@ -15,7 +15,7 @@ package enum RolloutLimits {
   package static let forgottenNames: Int = 1000
   /// Machines that each list in the answer to a retry names, so that the answer fits one message.
   package static let listedNames: Int = 500
-  /// Reports in one message between members, which then has at most 384 KiB of them.
+  /// Reports in one message between members, which then has at most 768 KiB of them.
   package static let batchReports: Int = 256
   /// Orders in one message between members. Each has at most 750 bytes.
   package static let batchOrders: Int = 1000
@@ -118,6 +118,8 @@ package struct MachineReport: Hashable, Sendable {
   package var retry: UInt64 = 0
   /// Whether a retry has no result yet. `failure` is then from before it.
   package var isRetrying: Bool = false
+  /// At most one of each kind.
+  package var warnings: [MachineWarning] = []
 
   package init(name: String) { self.name = name }
 

@@ -112,6 +112,7 @@ package struct RolloutStatus: Hashable, Sendable {
   package var ended: Int = 0
   package var sharedNames: Int = 0
   package var expiringCertificates: Int = 0
+  package var fleetWarnings: [FleetWarning] = []
   /// The newest version, if `ChannelHints.lacksChannel` holds for it.
   package var versionWithoutChannel: UInt64?
 
@@ -128,6 +129,7 @@ package struct RolloutStatus: Hashable, Sendable {
     let history: History = History(versions)
     var counted: [Position: Counts] = [:]
     var listed: [State: [Machine]] = [:]
+    var warned: [MachineReport] = []
     for var held in HeldReport.withoutReplacedTokens(HeldReport.newest(of: reports))
     where query.channel == nil || query.channel == held.report.channel {
       if awaitsRetry(held) { held.report.isRetrying = true }
@@ -138,11 +140,13 @@ package struct RolloutStatus: Hashable, Sendable {
       if held.report.hasEnded, held.isSilent { ended += 1 }
       if held.isNameShared { sharedNames += 1 }
       if isExpiring { expiringCertificates += 1 }
+      if !held.report.warnings.isEmpty { warned.append(held.report) }
       var isListed: Bool =
         query.listsAll || ![.current, .unversioned].contains(machine.state) || held.isNameShared || isExpiring
       if let awaited = query.awaited { isListed = count(held, awaiting: awaited) }
       if isListed, query.limit > 0 { listed[machine.state, default: []].append(machine) }
     }
+    fleetWarnings = MachineWarning.Kind.allCases.compactMap { FleetWarning($0, in: warned) }
     groups = counted.map(Group.init).sorted { $0.counts.total > $1.counts.total }
       .prefix(RolloutLimits.groups).sorted { $0.order < $1.order }
     for state in State.allCases where machines.count < query.limit {
@@ -169,7 +173,7 @@ package struct RolloutStatus: Hashable, Sendable {
       certificates == 1
       ? "the certificate of 1 machine expires" : "the certificates of \(certificates) machines expire"
     return (names > 0 ? ["\(shared): give each its own --name"] : [])
-      + (certificates > 0 ? ["\(expiring) soon"] : [])
+      + (certificates > 0 ? ["\(expiring) soon"] : []) + fleetWarnings.map(\.text)
   }
 
   /// - Returns: whether the machine has failed at `awaited`.

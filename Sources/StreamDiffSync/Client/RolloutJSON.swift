@@ -53,7 +53,7 @@ extension RolloutStatus.Machine {
       ("certificate_expiry", report.certificate.map { .number($0.time) } ?? .null),
       ("certificate_expiring", .bool(report.certificate?.isNear == true)),
       ("remaining_delay_seconds", held.remainingDelay.map { .decimal($0.seconds) } ?? .null),
-      ("retrying", .bool(report.isRetrying)),
+      ("retrying", .bool(report.isRetrying)), ("warnings", .array(report.warnings.map(\.json))),
     ]
     return .object(names + position.members + details + remarks)
   }
@@ -68,6 +68,15 @@ extension MachineReport.Failure {
     .object([
       ("stage", .string(stage.rawValue)), ("version", .version(content?.version ?? 0)),
       ("root", .nonEmpty(content?.root?.description)), ("message", .string(message)),
+    ])
+  }
+}
+
+extension MachineWarning {
+  fileprivate var json: JSON {
+    .object([
+      ("kind", .string(kind.rawValue)), ("paths", .array(paths.map { .string($0) })),
+      ("more", .bool(hasMore)),
     ])
   }
 }

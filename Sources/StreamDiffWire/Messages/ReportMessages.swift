@@ -120,6 +120,10 @@ extension MachineReport {
       certificate = CertificateExpiry(
         time: message.certificate_expiry, isNear: message.certificate_expiring != 0)
     }
+    for pointer in Array(message.warnings, count: message.n_warnings) {
+      guard let warning = try MachineWarning(pointer) else { continue }
+      if !warnings.contains(where: { $0.kind == warning.kind }) { warnings.append(warning) }
+    }
     if let failed = message.failure?.pointee {
       // A stage of a later release is still a failure.
       let stage: Failure.Stage = Failure.Stage.allCases.dropFirst(Int(failed.stage.rawValue)).first ?? .pull
@@ -151,6 +155,10 @@ extension MachineReport {
     message.interval_ms = ProtoCoding.milliseconds(interval)
     message.certificate_expiry = certificate?.time ?? 0
     message.certificate_expiring = certificate?.isNear == true ? 1 : 0
+    message.n_warnings = warnings.count
+    message.warnings = arena.messages(warnings, streamdiff__v1__machine_report__warning__init) {
+      $1.fill(&$0, &$2)
+    }
     if let download {
       message.download = arena.message(streamdiff__v1__machine_report__download__init) { message, _ in
         message.version = download.version

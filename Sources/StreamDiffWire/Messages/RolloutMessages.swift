@@ -94,6 +94,9 @@ extension RolloutStatus {
       member.reports = Int(listed.pointee.reports)
       members.append(member)
     }
+    for pointer in Array(message.warnings, count: message.n_warnings) {
+      if let warning = try FleetWarning(pointer) { fleetWarnings.append(warning) }
+    }
     counts = Counts(message.counts)
     awaitedRunning = Int(message.awaited_running)
     awaitedFailed = Int(message.awaited_failed)
@@ -125,6 +128,10 @@ extension RolloutStatus {
       message.reports = UInt32(clamping: member.reports)
     }
     message.counts = counts.encoded(in: &arena)
+    message.n_warnings = fleetWarnings.count
+    message.warnings = arena.messages(fleetWarnings, streamdiff__v1__fleet_warning__init) {
+      $1.fill(&$0, &$2)
+    }
     message.awaited_running = UInt32(clamping: awaitedRunning)
     message.awaited_failed = UInt32(clamping: awaitedFailed)
     message.stale_versions = hasStaleVersions ? 1 : 0

@@ -76,6 +76,7 @@ enum MessageSamples {
     report.remainingDelay = .seconds(20)
     report.takesRetries = true
     report.retry = 2
+    report.warnings = [MachineWarning(.leftBehind, paths: ["db", "uploads/"], hasMore: true)]
     let selection = ReportSelection(names: ["a", "b:/srv"], isSilent: true)
     var page: CollectResponse = CollectResponse()
     page.reports = [HeldReport(report, from: ReporterIdentity(name: "fleet", key: digest), age: .seconds(3))]

@@ -97,6 +97,12 @@ void   streamdiff__v1__report_response__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__report_response__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__machine_report__warning__init
+                     (Streamdiff__V1__MachineReport__Warning         *message)
+{
+  static const Streamdiff__V1__MachineReport__Warning init_value = STREAMDIFF__V1__MACHINE_REPORT__WARNING__INIT;
+  *message = init_value;
+}
 void   streamdiff__v1__machine_report__download__init
                      (Streamdiff__V1__MachineReport__Download         *message)
 {
@@ -293,6 +299,51 @@ void   streamdiff__v1__rollout_summary__free_unpacked
   if(!message)
     return;
   assert(message->base.descriptor == &streamdiff__v1__rollout_summary__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
+void   streamdiff__v1__fleet_warning__init
+                     (Streamdiff__V1__FleetWarning         *message)
+{
+  static const Streamdiff__V1__FleetWarning init_value = STREAMDIFF__V1__FLEET_WARNING__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__fleet_warning__get_packed_size
+                     (const Streamdiff__V1__FleetWarning *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__fleet_warning__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__fleet_warning__pack
+                     (const Streamdiff__V1__FleetWarning *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__fleet_warning__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__fleet_warning__pack_to_buffer
+                     (const Streamdiff__V1__FleetWarning *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__fleet_warning__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__FleetWarning *
+       streamdiff__v1__fleet_warning__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__FleetWarning *)
+     protobuf_c_message_unpack (&streamdiff__v1__fleet_warning__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__fleet_warning__free_unpacked
+                     (Streamdiff__V1__FleetWarning *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__fleet_warning__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
 void   streamdiff__v1__rollout_group__init
@@ -1051,6 +1102,104 @@ const ProtobufCMessageDescriptor streamdiff__v1__report_response__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__report_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
+static const ProtobufCEnumValue streamdiff__v1__machine_report__warning__kind__enum_values_by_number[5] =
+{
+  { "LEFT_BEHIND", "STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__LEFT_BEHIND", 0 },
+  { "PENDING_DELETION", "STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__PENDING_DELETION", 1 },
+  { "DELETED", "STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__DELETED", 2 },
+  { "EXCLUDED_DATABASE", "STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__EXCLUDED_DATABASE", 3 },
+  { "EDITED_TREE", "STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__EDITED_TREE", 4 },
+};
+static const ProtobufCIntRange streamdiff__v1__machine_report__warning__kind__value_ranges[] = {
+{0, 0},{0, 5}
+};
+static const ProtobufCEnumValueIndex streamdiff__v1__machine_report__warning__kind__enum_values_by_name[5] =
+{
+  { "DELETED", 2 },
+  { "EDITED_TREE", 4 },
+  { "EXCLUDED_DATABASE", 3 },
+  { "LEFT_BEHIND", 0 },
+  { "PENDING_DELETION", 1 },
+};
+const ProtobufCEnumDescriptor streamdiff__v1__machine_report__warning__kind__descriptor =
+{
+  PROTOBUF_C__ENUM_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.MachineReport.Warning.Kind",
+  "Kind",
+  "Streamdiff__V1__MachineReport__Warning__Kind",
+  "streamdiff.v1",
+  5,
+  streamdiff__v1__machine_report__warning__kind__enum_values_by_number,
+  5,
+  streamdiff__v1__machine_report__warning__kind__enum_values_by_name,
+  1,
+  streamdiff__v1__machine_report__warning__kind__value_ranges,
+  NULL,NULL,NULL,NULL   /* reserved[1234] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__warning__field_descriptors[3] =
+{
+  {
+    "kind",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_ENUM,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport__Warning, kind),
+    &streamdiff__v1__machine_report__warning__kind__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "paths",
+    2,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_STRING,
+    offsetof(Streamdiff__V1__MachineReport__Warning, n_paths),
+    offsetof(Streamdiff__V1__MachineReport__Warning, paths),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "more",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport__Warning, more),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__machine_report__warning__field_indices_by_name[] = {
+  0,   /* field[0] = kind */
+  2,   /* field[2] = more */
+  1,   /* field[1] = paths */
+};
+static const ProtobufCIntRange streamdiff__v1__machine_report__warning__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 3 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__machine_report__warning__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.MachineReport.Warning",
+  "Warning",
+  "Streamdiff__V1__MachineReport__Warning",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__MachineReport__Warning),
+  3,
+  streamdiff__v1__machine_report__warning__field_descriptors,
+  streamdiff__v1__machine_report__warning__field_indices_by_name,
+  1,  streamdiff__v1__machine_report__warning__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__machine_report__warning__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
 static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__download__field_descriptors[3] =
 {
   {
@@ -1262,7 +1411,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__machine_report__failure__descri
   (ProtobufCMessageInit) streamdiff__v1__machine_report__failure__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__field_descriptors[23] =
+static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__field_descriptors[24] =
 {
   {
     "name",
@@ -1540,6 +1689,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__field_desc
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "warnings",
+    24,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_MESSAGE,
+    offsetof(Streamdiff__V1__MachineReport, n_warnings),
+    offsetof(Streamdiff__V1__MachineReport, warnings),
+    &streamdiff__v1__machine_report__warning__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__machine_report__field_indices_by_name[] = {
   18,   /* field[18] = certificate_expiring */
@@ -1565,11 +1726,12 @@ static const unsigned streamdiff__v1__machine_report__field_indices_by_name[] = 
   14,   /* field[14] = starting */
   12,   /* field[12] = stopped */
   20,   /* field[20] = takes_retries */
+  23,   /* field[23] = warnings */
 };
 static const ProtobufCIntRange streamdiff__v1__machine_report__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 23 }
+  { 0, 24 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__machine_report__descriptor =
 {
@@ -1579,7 +1741,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__machine_report__descriptor =
   "Streamdiff__V1__MachineReport",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MachineReport),
-  23,
+  24,
   streamdiff__v1__machine_report__field_descriptors,
   streamdiff__v1__machine_report__field_indices_by_name,
   1,  streamdiff__v1__machine_report__number_ranges,
@@ -1740,7 +1902,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__rollout_response__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__rollout_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__rollout_summary__field_descriptors[10] =
+static const ProtobufCFieldDescriptor streamdiff__v1__rollout_summary__field_descriptors[11] =
 {
   {
     "groups",
@@ -1862,6 +2024,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__rollout_summary__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "warnings",
+    11,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_MESSAGE,
+    offsetof(Streamdiff__V1__RolloutSummary, n_warnings),
+    offsetof(Streamdiff__V1__RolloutSummary, warnings),
+    &streamdiff__v1__fleet_warning__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__rollout_summary__field_indices_by_name[] = {
   4,   /* field[4] = awaited_failed */
@@ -1874,11 +2048,12 @@ static const unsigned streamdiff__v1__rollout_summary__field_indices_by_name[] =
   7,   /* field[7] = shared_names */
   5,   /* field[5] = stale_versions */
   9,   /* field[9] = version_without_channel */
+  10,   /* field[10] = warnings */
 };
 static const ProtobufCIntRange streamdiff__v1__rollout_summary__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 10 }
+  { 0, 11 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__rollout_summary__descriptor =
 {
@@ -1888,11 +2063,75 @@ const ProtobufCMessageDescriptor streamdiff__v1__rollout_summary__descriptor =
   "Streamdiff__V1__RolloutSummary",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__RolloutSummary),
-  10,
+  11,
   streamdiff__v1__rollout_summary__field_descriptors,
   streamdiff__v1__rollout_summary__field_indices_by_name,
   1,  streamdiff__v1__rollout_summary__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__rollout_summary__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__fleet_warning__field_descriptors[3] =
+{
+  {
+    "warning",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__FleetWarning, warning),
+    &streamdiff__v1__machine_report__warning__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "machines",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__FleetWarning, machines),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "names",
+    3,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_STRING,
+    offsetof(Streamdiff__V1__FleetWarning, n_names),
+    offsetof(Streamdiff__V1__FleetWarning, names),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__fleet_warning__field_indices_by_name[] = {
+  1,   /* field[1] = machines */
+  2,   /* field[2] = names */
+  0,   /* field[0] = warning */
+};
+static const ProtobufCIntRange streamdiff__v1__fleet_warning__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 3 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__fleet_warning__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.FleetWarning",
+  "FleetWarning",
+  "Streamdiff__V1__FleetWarning",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__FleetWarning),
+  3,
+  streamdiff__v1__fleet_warning__field_descriptors,
+  streamdiff__v1__fleet_warning__field_indices_by_name,
+  1,  streamdiff__v1__fleet_warning__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__fleet_warning__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
 static const ProtobufCFieldDescriptor streamdiff__v1__rollout_group__field_descriptors[5] =

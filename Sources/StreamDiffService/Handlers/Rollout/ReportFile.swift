@@ -80,8 +80,8 @@ final class ReportFile: Sendable {
 extension ReportFile.Part {
   fileprivate var maximumBytes: Int {
     switch self {
-    case .reports: RolloutLimits.reports * 2048
-    case .copies: RolloutLimits.reports * 2048 * GroupMembers.maximumCount
+    case .reports: RolloutLimits.reports * 4096
+    case .copies: RolloutLimits.reports * 4096 * GroupMembers.maximumCount
     case .orders: RolloutLimits.orders * 2048
     }
   }

@@ -18,12 +18,14 @@ PROTOBUF_C__BEGIN_DECLS
 typedef struct Streamdiff__V1__ReportRequest Streamdiff__V1__ReportRequest;
 typedef struct Streamdiff__V1__ReportResponse Streamdiff__V1__ReportResponse;
 typedef struct Streamdiff__V1__MachineReport Streamdiff__V1__MachineReport;
+typedef struct Streamdiff__V1__MachineReport__Warning Streamdiff__V1__MachineReport__Warning;
 typedef struct Streamdiff__V1__MachineReport__Download Streamdiff__V1__MachineReport__Download;
 typedef struct Streamdiff__V1__MachineReport__Content Streamdiff__V1__MachineReport__Content;
 typedef struct Streamdiff__V1__MachineReport__Failure Streamdiff__V1__MachineReport__Failure;
 typedef struct Streamdiff__V1__RolloutRequest Streamdiff__V1__RolloutRequest;
 typedef struct Streamdiff__V1__RolloutResponse Streamdiff__V1__RolloutResponse;
 typedef struct Streamdiff__V1__RolloutSummary Streamdiff__V1__RolloutSummary;
+typedef struct Streamdiff__V1__FleetWarning Streamdiff__V1__FleetWarning;
 typedef struct Streamdiff__V1__RolloutGroup Streamdiff__V1__RolloutGroup;
 typedef struct Streamdiff__V1__RolloutCounts Streamdiff__V1__RolloutCounts;
 typedef struct Streamdiff__V1__RolloutMember Streamdiff__V1__RolloutMember;
@@ -46,6 +48,29 @@ typedef struct Streamdiff__V1__ShareResponse Streamdiff__V1__ShareResponse;
 
 /* --- enums --- */
 
+typedef enum _Streamdiff__V1__MachineReport__Warning__Kind {
+  /*
+   * a former tree has files that no version has, and `deploy` keeps them
+   */
+  STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__LEFT_BEHIND = 0,
+  /*
+   * the same for `pull --atomic`, which deletes them with their tree
+   */
+  STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__PENDING_DELETION = 1,
+  /*
+   * such files have been deleted since the switch before the last
+   */
+  STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__DELETED = 2,
+  /*
+   * --exclude matches a SQLite database
+   */
+  STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__EXCLUDED_DATABASE = 3,
+  /*
+   * a rollback has switched to a tree whose edits it could not repair
+   */
+  STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__EDITED_TREE = 4
+    PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND)
+} Streamdiff__V1__MachineReport__Warning__Kind;
 typedef enum _Streamdiff__V1__MachineReport__Failure__Stage {
   /*
    * the transfer failed, or skipped files
@@ -130,6 +155,25 @@ struct  Streamdiff__V1__ReportResponse
 #define STREAMDIFF__V1__REPORT_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__report_response__descriptor) \
     , 0, 0 }
+
+
+struct  Streamdiff__V1__MachineReport__Warning
+{
+  ProtobufCMessage base;
+  Streamdiff__V1__MachineReport__Warning__Kind kind;
+  /*
+   * a member keeps at most 5, with 256 bytes in all
+   */
+  size_t n_paths;
+  char **paths;
+  /*
+   * `paths` leaves some out
+   */
+  protobuf_c_boolean more;
+};
+#define STREAMDIFF__V1__MACHINE_REPORT__WARNING__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__machine_report__warning__descriptor) \
+    , STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__LEFT_BEHIND, 0,NULL, 0 }
 
 
 struct  Streamdiff__V1__MachineReport__Download
@@ -278,10 +322,15 @@ struct  Streamdiff__V1__MachineReport
    * a retry has no result yet, so `failure` does not count. A status sets it before delivery too
    */
   protobuf_c_boolean retrying;
+  /*
+   * one of each kind; they change no state. A member ignores the kinds that it does not know
+   */
+  size_t n_warnings;
+  Streamdiff__V1__MachineReport__Warning **warnings;
 };
 #define STREAMDIFF__V1__MACHINE_REPORT__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__machine_report__descriptor) \
-    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, 0, 0, NULL, 0, 0, 0, NULL, 0, 0, 0, 0, 0, NULL, 0, 0, 0, 0, 0, 0 }
+    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, 0, 0, NULL, 0, 0, 0, NULL, 0, 0, 0, 0, 0, NULL, 0, 0, 0, 0, 0, 0, 0,NULL }
 
 
 struct  Streamdiff__V1__RolloutRequest
@@ -371,10 +420,37 @@ struct  Streamdiff__V1__RolloutSummary
    * the newest version, if it is on no channel; 0 also after a rollback from it, and if
    */
   uint64_t version_without_channel;
+  /*
+   * all machines pull the newest version
+   */
+  /*
+   * one for each kind that any machine reports
+   */
+  size_t n_warnings;
+  Streamdiff__V1__FleetWarning **warnings;
 };
 #define STREAMDIFF__V1__ROLLOUT_SUMMARY__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__rollout_summary__descriptor) \
-    , 0,NULL, 0,NULL, NULL, 0, 0, 0, 0, 0, 0, 0 }
+    , 0,NULL, 0,NULL, NULL, 0, 0, 0, 0, 0, 0, 0, 0,NULL }
+
+
+struct  Streamdiff__V1__FleetWarning
+{
+  ProtobufCMessage base;
+  /*
+   * with the most common paths
+   */
+  Streamdiff__V1__MachineReport__Warning *warning;
+  uint32_t machines;
+  /*
+   * the first three
+   */
+  size_t n_names;
+  char **names;
+};
+#define STREAMDIFF__V1__FLEET_WARNING__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__fleet_warning__descriptor) \
+    , NULL, 0, 0,NULL }
 
 
 /*
@@ -861,6 +937,9 @@ Streamdiff__V1__ReportResponse *
 void   streamdiff__v1__report_response__free_unpacked
                      (Streamdiff__V1__ReportResponse *message,
                       ProtobufCAllocator *allocator);
+/* Streamdiff__V1__MachineReport__Warning methods */
+void   streamdiff__v1__machine_report__warning__init
+                     (Streamdiff__V1__MachineReport__Warning         *message);
 /* Streamdiff__V1__MachineReport__Download methods */
 void   streamdiff__v1__machine_report__download__init
                      (Streamdiff__V1__MachineReport__Download         *message);
@@ -945,6 +1024,25 @@ Streamdiff__V1__RolloutSummary *
                       const uint8_t       *data);
 void   streamdiff__v1__rollout_summary__free_unpacked
                      (Streamdiff__V1__RolloutSummary *message,
+                      ProtobufCAllocator *allocator);
+/* Streamdiff__V1__FleetWarning methods */
+void   streamdiff__v1__fleet_warning__init
+                     (Streamdiff__V1__FleetWarning         *message);
+size_t streamdiff__v1__fleet_warning__get_packed_size
+                     (const Streamdiff__V1__FleetWarning   *message);
+size_t streamdiff__v1__fleet_warning__pack
+                     (const Streamdiff__V1__FleetWarning   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__fleet_warning__pack_to_buffer
+                     (const Streamdiff__V1__FleetWarning   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__FleetWarning *
+       streamdiff__v1__fleet_warning__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__fleet_warning__free_unpacked
+                     (Streamdiff__V1__FleetWarning *message,
                       ProtobufCAllocator *allocator);
 /* Streamdiff__V1__RolloutGroup methods */
 void   streamdiff__v1__rollout_group__init
@@ -1232,6 +1330,9 @@ typedef void (*Streamdiff__V1__ReportRequest_Closure)
 typedef void (*Streamdiff__V1__ReportResponse_Closure)
                  (const Streamdiff__V1__ReportResponse *message,
                   void *closure_data);
+typedef void (*Streamdiff__V1__MachineReport__Warning_Closure)
+                 (const Streamdiff__V1__MachineReport__Warning *message,
+                  void *closure_data);
 typedef void (*Streamdiff__V1__MachineReport__Download_Closure)
                  (const Streamdiff__V1__MachineReport__Download *message,
                   void *closure_data);
@@ -1252,6 +1353,9 @@ typedef void (*Streamdiff__V1__RolloutResponse_Closure)
                   void *closure_data);
 typedef void (*Streamdiff__V1__RolloutSummary_Closure)
                  (const Streamdiff__V1__RolloutSummary *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__FleetWarning_Closure)
+                 (const Streamdiff__V1__FleetWarning *message,
                   void *closure_data);
 typedef void (*Streamdiff__V1__RolloutGroup_Closure)
                  (const Streamdiff__V1__RolloutGroup *message,
@@ -1391,6 +1495,8 @@ void streamdiff__v1__rollout__share(ProtobufCService *service,
 extern const ProtobufCMessageDescriptor streamdiff__v1__report_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__report_response__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__machine_report__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__machine_report__warning__descriptor;
+extern const ProtobufCEnumDescriptor    streamdiff__v1__machine_report__warning__kind__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__machine_report__download__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__machine_report__content__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__machine_report__failure__descriptor;
@@ -1398,6 +1504,7 @@ extern const ProtobufCEnumDescriptor    streamdiff__v1__machine_report__failure_
 extern const ProtobufCMessageDescriptor streamdiff__v1__rollout_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__rollout_response__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__rollout_summary__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__fleet_warning__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__rollout_group__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__rollout_counts__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__rollout_member__descriptor;
