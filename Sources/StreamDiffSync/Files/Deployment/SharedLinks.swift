@@ -50,10 +50,14 @@ struct SharedLinks {
       if let status = try? tree.status(of: entry.path),
         status.st_mode & S_IFMT != S_IFDIR || (try? tree.names(in: entry.path))?.isEmpty != true
       {
+        let remedy =
+          hasData(at: entry, in: path)
+          ? "and merge it or move it elsewhere. Do not overwrite the data that \(place) already has"
+          : "move it there with any journal or WAL, and pull again"
         throw FileError(
           .refused, path: tree.display(entry.path),
           "is not a link to \(place), and a pull moves no data that may be in use: "
-            + "stop the application, move it there with any journal or WAL, and pull again")
+            + "stop the application, \(remedy)")
       }
       for suffix in FilesInUse.journals {
         guard let status = try? tree.status(of: entry.path + suffix.utf8), status.st_mode & S_IFMT == S_IFREG,
@@ -65,6 +69,14 @@ struct SharedLinks {
         )
       }
     }
+  }
+
+  private static func hasData(at entry: LocalPaths.Shared, in path: String) -> Bool {
+    let place = TreeLocation(directory: "\(path)/\(Deployment.shared)")
+    guard let shared = try? RootedDirectory(opening: place), let status = try? shared.status(of: entry.path)
+    else { return false }
+    guard status.st_mode & S_IFMT == S_IFDIR else { return status.st_size > 0 }
+    return (try? shared.names(in: entry.path))?.isEmpty != true
   }
 
   /// Creates the directories of `DEST/shared` into which the operator may have to move data.
