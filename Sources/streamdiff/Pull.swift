@@ -139,10 +139,10 @@ struct Pull: AsyncParsableCommand {
     _ = try tunables.requested()
   }
 
-  func run() async throws { try await run(keepingHolds: false) }
+  func run() async throws { try await run(keepingHolds: false, settingAside: false) }
 
-  /// - Parameter keepingHolds: see `DeploymentOptions.keepsHolds`.
-  func run(keepingHolds: Bool) async throws {
+  /// See `DeploymentOptions.keepsHolds` and `setsAside`.
+  func run(keepingHolds: Bool, settingAside: Bool) async throws {
     let check = flags.exclusions.makeChangeCheck()
     let patterns = try flags.exclusions.sent(selecting: flags.paths).texts
     MisplacedPatterns.warn(of: patterns, in: dest, subdirectory: deployment.atomic ? "current" : "")
@@ -158,6 +158,7 @@ struct Pull: AsyncParsableCommand {
       options.deployment = deployment.options
       options.deployment?.name = reports.name
       options.deployment?.keepsHolds = keepingHolds
+      options.deployment?.setsAside = settingAside
       options.requestedSettings = tunables.given
       options.stopsOnMassDeletion = flags.massDeletion.stopOnMassDeletion
       if let wait = flags.wait?.duration {

@@ -284,6 +284,7 @@ CHECKS = [
         ("tokens: new setup", mixed_verbs.check_tokens, (NEW, OLD)),
         ("saved patches in either release", mixed_patches.check_continued_steps, (OLD, NEW)),
         ("backups with gaps: old client", mixed_damage.check_gaps, (OLD,)),
+        ("files set aside in either release", mixed_deployments.check_files_set_aside, (OLD, NEW)),
     ),
     # These need a release that lacks what 0.4.0 added.
     *for_releases(

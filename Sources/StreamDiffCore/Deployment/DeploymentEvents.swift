@@ -12,6 +12,8 @@ extension DeploymentMachine {
     package var hasExec: Bool = false
     package var isUnattended: Bool = false
     package var rollsBack: Bool = false
+    /// Whether the pull keeps the files of old trees that no version has.
+    package var setsAside: Bool = false
     package var switchDelay: Duration = .zero
     /// What messages call the link to the current tree.
     package var link: String = "current"
@@ -97,6 +99,7 @@ extension DeploymentMachine {
     case treeEdited(TreeEdits)
     /// There is no such kept tree, or the current one gets no spare copy.
     case treeUnusable
+    case nothingFreed
     case done
     case failed(FailureCause, String, freeBytes: UInt64)
   }
@@ -120,6 +123,10 @@ extension DeploymentMachine {
     case build(forbidsLoss: Bool)
     /// Take a kept tree that is equal to the target in place of a new one, for which the disk has no space.
     case reuseKeptTree
+    /// The same despite the tree's edits, as the last resort of a rollback.
+    case reuseEditedTree
+    /// Delete what `SetAsideBudget` allows for the target. Answer `done` if that is anything, and else `nothingFreed`.
+    case freeSpace
     case check
     case delay(Duration)
     /// Read the tag, and pass any answer to `observed`. Without a tag, call `overtake` if the source has newer content.

@@ -133,6 +133,8 @@ extension DeploymentMachine {
     site.current = site.activated.map { Tree(tree, $0.offer) }
     audit = .intact(other: nil)
     if way == .editedTree, let edits = round.goodEdits { audit = .edited(edits, other: nil) }
+    warnings.noteSwitch()
+    if way == .editedTree { warnings.editedTree = round.goodEdits?.warning }
     repairedEdits = way == .fetch ? round.goodEdits : nil
     execFailure?.hasGoneBack = true
     failure = nil

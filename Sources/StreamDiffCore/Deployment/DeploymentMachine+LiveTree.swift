@@ -23,6 +23,9 @@ extension DeploymentMachine {
     }
   }
 
+  /// Why the round runs `--exec` on the live tree in place of a switch.
+  package var postponedFailure: String? { round.targetFailure?.message }
+
   var owesExec: Bool {
     guard settings.recovers, needsExec, !mustGoBack else { return false }
     return site.current?.offer.content.root != nil

@@ -4,6 +4,7 @@ extension DeploymentMachine {
   package func describe(in report: inout MachineReport) {
     let (running, drift) = audited
     report.running = running?.content
+    report.warnings = warnings.all
     report.isPartial = running?.isPartial ?? false
     report.isChecked = running != nil && checked == running?.content
     report.isExecuted = running != nil && settings.hasExec && !needsExec

@@ -23,8 +23,14 @@ package struct DeploymentMachine: Sendable {
     var wasWriting: Bool = false
     /// Repairs a tree that was edited before its switch. A round does that once.
     var repair: Action?
-    /// The failure of a build that has found no disk space.
-    var fullDisk: (detail: String, freeBytes: UInt64)?
+    /// The failure of a build for which a kept tree may stand in.
+    var buildFailure: (cause: FailureCause, detail: String, freeBytes: UInt64)?
+    /// Builds again after `freeSpace`. A round does that once.
+    var rebuild: Action?
+    /// The version of a kept tree that has the target's content.
+    var keptVersion: UInt64?
+    /// What was edited in the kept tree that stands in for the target.
+    var keptEdits: TreeEdits?
     /// What was edited in the activated tree.
     var goodEdits: TreeEdits?
     /// Set from the start of a requested retry to its first step, before which the driver may begin the round again.
@@ -49,6 +55,7 @@ package struct DeploymentMachine: Sendable {
   package private(set) var action: Action = .finish(.noTarget(isComplete: true))
   /// Why `--exec` first failed in this round, and whether the round has gone back from that tree.
   package internal(set) var execFailure: (reason: String, hasGoneBack: Bool)?
+  package var warnings: DestinationWarnings = DestinationWarnings()
 
   var round: Round = Round()
   /// Why the source cannot be followed at present.
@@ -64,7 +71,7 @@ package struct DeploymentMachine: Sendable {
   /// The edits for which the latest rollback had to pull its version again.
   var repairedEdits: TreeEdits?
   var audit: Audit = .intact(other: nil)
-  private var shortage: SpaceShortage?
+  var shortage: SpaceShortage?
   /// What the deletion guard has refused. It decides only after a patch has arrived, so each attempt may cost a download.
   private var guarded: (content: Content?, message: String, since: Duration, retry: Duration)?
   /// A round that is repeated does not wait again.
@@ -95,12 +102,6 @@ package struct DeploymentMachine: Sendable {
   /// Whether `resolved` must carry the source's position.
   package var needsPosition: Bool {
     settings.isUnattended || site.record.trail != nil || site.record.head != nil
-  }
-
-  /// Whether a round that has failed for lack of disk space is worth repeating.
-  package func hasGainedSpace(freeBytes: UInt64, now: Duration) -> Bool {
-    guard case .finish(.refused(.diskFull, _)) = action else { return false }
-    return shortage?.isOver(free: freeBytes, now: now) ?? false
   }
 
   // MARK: Inputs
@@ -189,10 +190,9 @@ package struct DeploymentMachine: Sendable {
     case (.prepare, .done): round.next
     case (.prepare, _): cannotPrepare()
     case (.goBack(let way), _): tried(way, event)
-    case (.build, .failed(.diskFull, let detail, let free)) where settings.isAtomic:
-      lackSpace(detail, free: free)
-    case (.reuseKeptTree, .built): settings.hasCheck ? .check : delay(now)
-    case (.reuseKeptTree, _): waitForSpace(now)
+    case (.build, .failed(let cause, let detail, let free)) where triesKeptTree(after: cause):
+      tryKeptTree(after: cause, detail, freeBytes: free)
+    case (.reuseKeptTree, _), (.reuseEditedTree, _), (.freeSpace, _): triedWithoutBuild(event, now)
     case (_, .failed(let cause, let message, _)): failed(cause, message, now)
     case (.resolve, .resolved(let hasTarget, let position, let free)):
       resolved(hasTarget, position, free: free, now)
@@ -244,6 +244,7 @@ package struct DeploymentMachine: Sendable {
     let build = Action.build(
       forbidsLoss: settings.isUnattended && site.record.hold != nil && !isRunning(content))
     round.repair = build
+    if settings.setsAside { round.rebuild = build }
     if needsExec { site.record.attempts.displacedTree = site.activated?.name }
     return build
   }
@@ -289,7 +290,7 @@ package struct DeploymentMachine: Sendable {
 
   // MARK: Up to the switch
 
-  private mutating func delay(_ now: Duration) -> Action {
+  mutating func delay(_ now: Duration) -> Action {
     guard let running = site.current?.offer.content, let content = round.target?.content,
       content.version >= running.version, !isRunning(content)
     else { return confirmation }
@@ -326,6 +327,8 @@ package struct DeploymentMachine: Sendable {
     let content = round.target?.content
     if action == .switchTree {
       round.previous = site.current?.name
+      warnings.noteSwitch()
+      warnings.editedTree = round.keptEdits?.warning
       checked = settings.hasCheck ? content : nil
       if settings.hasExec { site.record.attempts.displacedTree = site.activated?.name }
     }
@@ -352,20 +355,7 @@ package struct DeploymentMachine: Sendable {
 
   // MARK: Failures
 
-  private mutating func lackSpace(_ detail: String, free: UInt64) -> Action {
-    round.fullDisk = (detail, free)
-    return .reuseKeptTree
-  }
-
-  private mutating func waitForSpace(_ now: Duration) -> Action {
-    guard let (detail, free) = round.fullDisk else { preconditionFailure("the disk was not full") }
-    guard settings.follows, let target = round.target else { return failed(.diskFull, detail, now) }
-    let text = "\(detail); \(target.content.name) waits for more disk space"
-    shortage = SpaceShortage(of: target, message: text, free: free, now: now, after: shortage)
-    return finish(.refused(.diskFull, text), at: .pull, text)
-  }
-
-  private mutating func failed(_ cause: FailureCause, _ detail: String, _ now: Duration) -> Action {
+  mutating func failed(_ cause: FailureCause, _ detail: String, _ now: Duration) -> Action {
     if settings.isUnattended, cause == .massDeletion {
       // The deletions of the last hour are forgotten with time, and at a restart.
       site.record.hold = .init(content: round.target?.content, message: site.record.hold?.message ?? detail)

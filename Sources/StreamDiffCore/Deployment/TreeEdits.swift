@@ -22,6 +22,10 @@ package struct TreeEdits: Hashable, Sendable, CustomStringConvertible {
     return "edited: \(examples.joined(separator: ", "))\(more)"
   }
 
+  var warning: MachineWarning {
+    MachineWarning(.editedTree, paths: examples, hasMore: count > examples.count)
+  }
+
   /// The description, with the remedy.
   package var advice: String { "\(self); --shared or --exclude allows edits of a path" }
 }

@@ -20,7 +20,7 @@ enum DeploymentOutput {
     guard let failure = tree?.activationFailure else { return }
     let next =
       tree?.isRolledBack == true
-      ? "rolled back to the last good tree, but not its shared data" : "it runs again with the next pull"
+      ? "rolled back to the last good tree, but not its shared data" : "the next round or pull runs it again"
     Output.complain("--exec failed (\(failure)); \(next)")
   }
 

@@ -110,6 +110,7 @@ struct ChannelWait {
     if gate.failures.contains(where: { $0.held.report.failure?.stage == .held }) {
       Output.complain(
         "to release a hold, run `deploy --once --accept-loss` on that machine, with its service's user and flags"
+          + "; the deletion guard also needs --delete-anyway"
       )
     } else if gate.failed > 0 {
       Output.complain(

@@ -128,6 +128,6 @@ struct Deploy: AsyncParsableCommand {
     } catch  where !(error is ValidationError) {
       throw Exit.because(of: error)
     }
-    try await pull.run(keepingHolds: once && !acceptLoss)
+    try await pull.run(keepingHolds: once && !acceptLoss, settingAside: true)
   }
 }

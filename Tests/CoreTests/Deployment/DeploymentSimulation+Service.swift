@@ -28,7 +28,7 @@ extension DeploymentSimulation {
       return .commandFailed("killed after 10m")
     }
     time += 20
-    publish()
+    server.publish(at: time)
     return .commandInterrupted("ended")
   }
 

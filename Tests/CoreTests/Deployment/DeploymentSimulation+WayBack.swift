@@ -163,6 +163,46 @@ extension DeploymentSimulation {
     onSave.append { $0.rejected = nil }
   }
 
+  // MARK: An operator's rollback
+
+  mutating func rollBackOnFullDisk() {
+    let older = trees.kept.values.map(\.offer.content.version).min()
+    guard let version = server.versions.first(where: { $0.number.rawValue == older }) else { return }
+    time += 1
+    trees.isFull = true
+    server.move(to: version.number, at: time)
+  }
+
+  /// The former trees that have the target's content.
+  var keptTargets: [(key: String, value: SimulatedTrees.Tree)] {
+    let root = machine.target?.content.root
+    return trees.kept.filter { $0.key != disk.current?.name && $0.value.offer.content.root == root }.sorted {
+      $0.key < $1.key
+    }
+  }
+
+  mutating func reuseTree(allowsEdits: Bool) throws -> Machine.Event {
+    guard let target = machine.target?.content, !keptTargets.isEmpty else { return .treeUnusable }
+    guard let (name, tree) = keptTargets.first(where: { allowsEdits || !$0.value.isEdited }) else {
+      return .treeEdited(SimulatedTrees.edits)
+    }
+    if allowsEdits { seen.insert(.editedTreeReused) }
+    trees.next = (.init(offer: .init(target), isEdited: tree.isEdited), name, false)
+    trees.allowsEdits = allowsEdits
+    return .built(isNew: true)
+  }
+
+  func judgeEditedTarget() throws {
+    guard let current = disk.current, files.isSpaceWanted else { return }
+    let isOlder = keptTargets.contains { $0.value.offer.content.version < current.offer.content.version }
+    let followsLoss = disk.record.hold != nil || disk.record.preserved.contains(current.name)
+    if isOlder, !followsLoss {
+      try require(machine.action == .reuseEditedTree, "a rollback waits for disk space")
+    } else {
+      try require(machine.action != .reuseEditedTree, "an edited tree goes live without need")
+    }
+  }
+
   private func isAtSource(_ tree: Machine.Tree) -> Bool {
     server.versions.contains { $0.root == tree.offer.content.root }
   }

@@ -14,6 +14,7 @@ struct DeploymentSimulation {
     case rollbackInPlace, repair, lastResort, noWayBack, resetRollback, cleanStop, secondChance, retry
     case keptTreeReused, editBeforeSwitch, gaveWay, revertDuringDelay
     case execResumed, slowTarget, askedAgain, unconfirmedSwitch
+    case editedTreeReused, fileSetAside, deletionForShare, deletionForSpace
   }
 
   var seen: Set<Sighting> = []
@@ -24,7 +25,7 @@ struct DeploymentSimulation {
   private let isCalm: Bool
   var machine: Machine
   private var policy = FollowPolicy(.pull)
-  private(set) var server: SimulatedChannel
+  var server: SimulatedChannel
   private var backup: SimulatedChannel
   /// The real server, while another group has its address.
   private var displaced: SimulatedChannel?
@@ -33,6 +34,7 @@ struct DeploymentSimulation {
   var trees = SimulatedTrees()
   var commands = Commands()
   var service = Service()
+  var files = ApplicationFiles()
   /// Whether the last question before a switch has got an answer.
   var isConfirmed = false
   /// Whether the round's failure for lack of a result has been judged.
@@ -76,6 +78,7 @@ struct DeploymentSimulation {
     (settings.follows, settings.isUnattended, settings.switchDelay) = (
       isUnattended, isUnattended, .seconds(30)
     )
+    settings.setsAside = true
     return settings
   }
 
@@ -84,6 +87,7 @@ struct DeploymentSimulation {
       if chance(isCalm ? 15 : 40) { changeServer() }
       if chance(30) { changeMachine() }
       if chance(3) { rollBackOnFullDisk() }
+      if chance(30) { writeFile() }
       try chance(4) ? pullByHand() : runRound()
     }
     hasFaults = false
@@ -123,16 +127,6 @@ struct DeploymentSimulation {
   mutating func chance(_ percent: UInt64) -> Bool { hasFaults && random.next() % 100 < percent }
 
   // MARK: The operator
-
-  private mutating func rollBackOnFullDisk() {
-    let older = trees.kept.values.map(\.offer.content.version).min()
-    guard let version = server.versions.first(where: { $0.number.rawValue == older }) else { return }
-    time += 1
-    trees.isFull = true
-    server.move(to: version.number, at: time)
-  }
-
-  mutating func publish() { server.publish(at: time) }
 
   private mutating func changeServer() {
     time += 1
@@ -191,6 +185,8 @@ struct DeploymentSimulation {
     commands.hasFetched = false
     wait = (false, false)
     service.hasRunInRound = false
+    files.isSpaceWanted = false
+    files.hasTriedForSpace = false
     if rejected != nil, chance(10) { requestRetry() }
     machine.begin(at: disk, now: now)
     while !isKilled() {
@@ -251,7 +247,10 @@ struct DeploymentSimulation {
   }
 
   private mutating func fault(in action: Machine.Action) throws -> Machine.Event? {
-    guard action != .confirm, action != .confirmAgain, action != .reuseKeptTree, chance(8),
+    let infallible: [Machine.Action] = [
+      .confirm, .confirmAgain, .reuseKeptTree, .reuseEditedTree, .freeSpace,
+    ]
+    guard !infallible.contains(action), chance(8),
       let cause = FailureCause.allCases.randomElement(using: &random), cause != .massDeletion
     else { return nil }
     try require(policy.failed(cause, now: now, using: &random) != .exit, "\(cause) ends the follower")
@@ -270,11 +269,9 @@ struct DeploymentSimulation {
         hasTarget: server.target != nil, .server(server.position, continues: continues),
         freeBytes: hasFaults ? 0 : 1000)
     case .build(let forbidsLoss): return try takeLong() ?? build(forbidsLoss)
-    case .reuseKeptTree:
-      guard let content = round?.content, let name = trees.intactTree(of: content), name != disk.current?.name
-      else { return .treeUnusable }
-      trees.next = (.init(offer: .init(content)), name, false)
-      return .built(isNew: true)
+    case .reuseKeptTree: return try reuseTree(allowsEdits: false)
+    case .reuseEditedTree: return try reuseTree(allowsEdits: true)
+    case .freeSpace: return try freeSpace()
     case .check:
       if let overdue = try takeLong() { return overdue }
       if chance(service.isStopped ? 40 : 10) { return .commandFailed("exit code 1") }
@@ -294,7 +291,7 @@ struct DeploymentSimulation {
     case .switchTree: return try switchTree()
     case .exec: return try exec()
     case .goBack(let way): return try goBack(way)
-    case .prune(let previous): trees.prune(keeping: [disk.current?.name, disk.activated?.name, previous])
+    case .prune(let previous): try prune(keeping: [disk.current?.name, disk.activated?.name, previous])
     case .prepare, .finish: break
     }
     return .done
@@ -326,7 +323,7 @@ struct DeploymentSimulation {
     try require(round.hasAsked && !round.isKnown, "a withdrawn version goes live")
     try require(
       !wait.hasWaited || !wait.isOvertaken, "a version goes live that was replaced during its delay")
-    guard !next.tree.isEdited else {
+    guard !next.tree.isEdited || trees.allowsEdits else {
       seen.insert(.editBeforeSwitch)
       return .treeEdited(SimulatedTrees.edits)
     }
@@ -350,8 +347,13 @@ struct DeploymentSimulation {
     }
     if chance(50) { readTag() }
     if machine.isWithdrawn { return .done }
+    trees.allowsEdits = false
+    if let kept = keptTargets.map(\.value.offer.content.version).min() {
+      machine.foundKeptTree(ofVersion: kept)
+    }
     if chance(3) { return .skipped("skipped 1") }
-    if trees.isFull, !isRunning { return .failed(.diskFull, "full", freeBytes: 0) }
+    files.isSpaceWanted = trees.isFull && !isRunning
+    if files.isSpaceWanted { return .failed(.diskFull, "full", freeBytes: 0) }
     trees.next = isRunning ? nil : (.init(offer: .init(content)), nil, false)
     if isRunning { disk.current?.offer.content = content }
     if disk.current?.name == disk.activated?.name { disk.activated = disk.current }
@@ -378,6 +380,8 @@ struct DeploymentSimulation {
     switch (action, event) {
     case (.exec, _): try judgeExec(event)
     case (_, .overdue): try judgeOverdue()
+    case (.reuseKeptTree, .treeEdited): try judgeEditedTarget()
+    case (.reuseKeptTree, .treeUnusable): try judgeFullDisk()
     case (.confirm, .unanswered): try judgeSilence()
     case (.goBack(let way), _): try judgeWayBack(way, event, isFault: isFault)
     case (_, .resolved): try judgeSource()

@@ -13,6 +13,8 @@ struct SimulatedTrees {
   var kept: [String: Tree] = [:]
   /// The tree to switch to. It has a name if it is a kept one.
   var next: (tree: Tree, name: String?, isChecked: Bool)?
+  /// Whether `next` is an edited tree that the machine has asked for.
+  var allowsEdits = false
   var isFull = false
 
   /// Edits a file of one tree. Others may have the same file as a hard link.

@@ -4,7 +4,7 @@ import json
 from pathlib import Path
 from typing import Any
 
-from deployed_machine import Machine, release
+from deployed_machine import DeployingMachine, Machine, release
 from file_trees import read_tree
 from streamdiff_tools import Server, require, run
 
@@ -34,3 +34,18 @@ def check_way_back(work: Path, old: Path, new: Path) -> None:
             require(read_tree(machine.current) == files, f"the tree is not v{good}")
             require(f"went back to v{good}" in pull(first, 1)["refused"], "the failed version was forgotten")
         require(machine.ran("exec") == [1, 2, 1, 3, 4, 3, 5, 6, 5], f"the commands were {machine.ran('exec')}")
+
+
+def check_files_set_aside(work: Path, old: Path, new: Path) -> None:
+    """This build keeps what was added to the former release's tree. That release continues, and leaves it alone."""
+    with Server(work / "data") as server, DeployingMachine(work, server, follows=False) as machine:
+        machine.flags += ["--keep=1", "--delete-anyway"]
+        for number, binary in enumerate((old, new, old, new), start=1):
+            machine.publish(release(1, SIZE) | {"number": b"%d" % number})
+            result = json.loads(run(*machine.arguments(), server=server, binary=binary).stdout)
+            if number == 1:
+                (machine.current / "upload").write_bytes(b"only copy")
+                continue
+            require(result["bytes_received"] < SIZE // 10, f"v{number} was downloaded whole")
+            kept = list(read_tree(machine.dest / "set-aside").values())
+            require(kept == [b"only copy"], f"after v{number}, these files are set aside: {kept}")

@@ -128,6 +128,25 @@ def test_a_tag_goes_back_on_a_full_disk(machine, ext4):
     assert machine.ran("check") == machine.ran("exec") == [1, 2, 1]
 
 
+@pytest.mark.main_rows("follower")
+@kinds("single", "follower", "repository")
+def test_a_tag_goes_back_when_a_shipped_log_has_filled_the_disk(machine, ext4):
+    machine.dest = ext4 / "dest"
+    machine.deploy(release(1) | {"app.log": b"start\n"})
+    first = machine.current.resolve()
+    machine.deploy(release(2) | {"app.log": b"start\n"})
+    (ext4 / "log").hardlink_to(machine.current / "app.log")
+    fill(ext4)
+    machine.move(1)
+    machine.sync()
+    assert machine.result(1)["switched"] and machine.current.resolve() == first
+    assert machine.ran("exec") == [1, 2, 1]
+    machine.says("takes the kept tree of v1 with its edits")
+    if machine.server:
+        warning = {"kind": "edited_tree", "paths": ["app.log"], "more": False}
+        machine.wait(lambda: warning in machine.warnings(), "the warning")
+
+
 def test_a_kept_tree_gets_a_newer_shared_link_on_a_full_disk(machine, ext4):
     machine.dest = ext4 / "dest"
     machine.deploy(1)
@@ -139,7 +158,8 @@ def test_a_kept_tree_gets_a_newer_shared_link_on_a_full_disk(machine, ext4):
     assert machine.result(2)["rolled_back"] and (machine.current / "data/app.db").read_bytes() == b"rows"
 
 
-def test_what_the_failed_version_leaves_in_its_tree_holds_no_rollback_back(machine):
+@pytest.mark.parametrize("is_automatic", [True, False])
+def test_what_the_failed_version_leaves_in_its_tree_holds_no_rollback_back(machine, is_automatic):
     machine.flags += ["--exclude=*.db*", "--shared=logs"]
     machine.deploy(1)
     gate = start_failing(machine)
@@ -152,8 +172,15 @@ def test_what_the_failed_version_leaves_in_its_tree_holds_no_rollback_back(machi
     )
     subprocess.run([sys.executable, "-c", crash], cwd=failed, check=True)
     assert (failed / "a.db-wal").stat().st_size > 0
+    if not is_automatic:
+        (machine.work / "fail-exec-2").unlink()
     gate.unlink()
-    assert machine.result(2)["rolled_back"] and machine.ran("exec") == [1, 2, 1]
+    assert machine.result(2).get("rolled_back", False) == is_automatic
+    if not is_automatic:
+        machine.move(1)
+        machine.sync()
+        machine.result(1)
+    assert machine.ran("exec") == [1, 2, 1]
     assert (machine.current / "logs").is_symlink() and (failed / "logs/own").exists()
     assert not list(failed.glob("a.db*"))
     with contextlib.closing(sqlite3.connect(machine.current / "a.db")) as database:

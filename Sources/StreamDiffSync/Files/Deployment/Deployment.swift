@@ -10,6 +10,7 @@ import Synchronization
 ///     trees/.next/             the tree that a pull is writing
 ///     trees/.linking/          a tree that is being linked, and becomes .next when that is done
 ///     trees/.removing-N/       a tree that is being removed, or that holds something which cannot be removed
+///     trees/.sorting-NAME/     a tree on its way to set-aside/unversioned/NAME; see `UnversionedFiles`
 ///     shared/                  the application's data, to which each tree links; see `SharedLinks`
 ///     set-aside/NAME/          the excluded files that only a removed tree had
 ///     .streamdiff-atomic/      the scan cache, `AppliedPaths`, the `TreeOrigin`, shared/: the paths that `SharedLinks`
@@ -25,7 +26,7 @@ final class Deployment: Sendable {
   static let state = ".streamdiff-atomic"
   private static let currentLink = "current"
   private static let activatedLink = "\(state)/activated"
-  private static let trees = "trees/"
+  static let trees = "trees/"
   private static let next = "\(trees).next"
   private static let removing = ".removing-"
   private static let spares = "\(state)/spare"
@@ -248,64 +249,11 @@ final class Deployment: Sendable {
   /// Leaves the spare tree to the next `prune`, also to that of an earlier release.
   func retireSpare() { if has(Self.spares) { try? retire(Self.spares) } }
 
-  private static func sparePlace(of tree: TreeName) -> String { "\(spares)/\(tree)" }
+  static func sparePlace(of tree: TreeName) -> String { "\(spares)/\(tree)" }
 
   // MARK: Deployed trees
 
   func noteActivation(of tree: TreeName) throws(FileError) { try point(Self.activatedLink, to: tree) }
-
-  /// Removes all but `count` trees, the `preserved` ones, and the activated one, which programs may still use.
-  ///
-  /// The current tree and `previous` come before the newest ones: a pull that was killed just before its switch leaves a newer
-  /// tree, which no program has used.
-  /// - Parameter local: their excluded files are set aside if no remaining tree has them; `nil` to delete them.
-  /// - Returns: whether it has removed a tree.
-  @discardableResult
-  func prune(keeping count: Int, previous: TreeName?, preserved: [String], saving local: LocalPaths?)
-    throws(FileError) -> Bool
-  {
-    let (current, activated) = (base, activated)
-    let trees = try deployedTrees()
-    let used = trees.filter { $0 == current } + trees.filter { $0 == previous && $0 != current }
-    let old = (used + trees.filter { !used.contains($0) }).dropFirst(count).filter {
-      $0 != activated && !preserved.contains($0.description)
-    }
-    var failure: FileError?
-    for tree in old {
-      do throws(FileError) {
-        if let local, local.hasKept || !local.shared.isEmpty {
-          try setAside(from: tree, remaining: trees.filter { !old.contains($0) }, local)
-        }
-        try retire(Self.place(of: tree))
-      } catch {
-        failure = error
-        guard let local else { continue }
-        // Only the application's files have to stay.
-        try? keepingCache { () throws(FileError) in
-          try root.removeTree(Array("\(Self.place(of: tree))/".utf8)) {
-            local.isKept($0) || local.isShared($0)
-          }
-        }
-      }
-    }
-    if current.map({ has(Self.sparePlace(of: $0)) }) != true { retireSpare() }
-    // Its seal names the version of an activated tree that is gone.
-    TreeSeal.keep(of: try deployedTrees() + [activated].compactMap { $0 }, at: path)
-    try removeRetired()
-    if let failure { throw failure }
-    return !old.isEmpty
-  }
-
-  private func setAside(from tree: TreeName, remaining: [TreeName], _ local: LocalPaths) throws(FileError) {
-    func open(_ tree: TreeName) throws(FileError) -> RootedDirectory {
-      try RootedDirectory(opening: TreeLocation(directory: path(of: tree)))
-    }
-    guard try SetAside(root: root).save(from: open(tree), named: tree, remaining: remaining.map(open), local)
-    else {
-      return
-    }
-    try sync()
-  }
 
   func sync() throws(FileError) {
     guard streamdiff_syncfs(lock.root.descriptor) == 0 else { throw .system("sync", path: path) }
@@ -314,12 +262,12 @@ final class Deployment: Sendable {
   /// Newest first.
   func deployedTrees() throws(FileError) -> [TreeName] { try Self.deployedTrees(in: root) }
 
-  private static func deployedTrees(in root: RootedDirectory) throws(FileError) -> [TreeName] {
+  static func deployedTrees(in root: RootedDirectory) throws(FileError) -> [TreeName] {
     try root.names(in: Array(Self.trees.utf8)).compactMap { TreeName($0) }.sorted { $0.serial > $1.serial }
   }
 
   /// Linking and unlinking change the stamps of the current tree's files, which would void the scan cache.
-  private func keepingCache<Value>(_ body: () throws(FileError) -> Value) throws(FileError) -> Value {
+  func keepingCache<Value>(_ body: () throws(FileError) -> Value) throws(FileError) -> Value {
     nextScan.save()
     guard let current = base,
       let tree = try? RootedDirectory(opening: TreeLocation(directory: path(of: current))),
@@ -335,9 +283,9 @@ final class Deployment: Sendable {
 
   var root: RootedDirectory { RootedDirectory(root: lock.root, at: TreeLocation(directory: path)) }
 
-  private static func place(of tree: TreeName) -> String { trees + tree.description }
+  static func place(of tree: TreeName) -> String { trees + tree.description }
 
-  private func has(_ name: String) -> Bool { (try? root.status(of: Array(name.utf8))) != nil }
+  func has(_ name: String) -> Bool { (try? root.status(of: Array(name.utf8))) != nil }
 
   private func target(of link: String) -> TreeName? { Self.target(of: link, in: root) }
 
@@ -372,12 +320,12 @@ final class Deployment: Sendable {
     guard symlinkat(text, lock.root.descriptor, name) == 0 else { throw failure }
   }
 
-  private func retire(_ name: String) throws(FileError) {
+  func retire(_ name: String) throws(FileError) {
     try rename(name, to: "\(Self.trees)\(Self.removing)\(UInt64.random(in: 0 ... .max))")
   }
 
   /// A tree with a mount, or with another user's directory, does not keep the others from being removed.
-  private func removeRetired() throws(FileError) {
+  func removeRetired() throws(FileError) {
     let trees = Array(Self.trees.utf8)
     let retired = try root.names(in: trees).filter { $0.starts(with: Self.removing.utf8) }
     guard !retired.isEmpty else { return }
@@ -392,7 +340,7 @@ final class Deployment: Sendable {
     }
   }
 
-  private func rename(_ old: String, to new: String) throws(FileError) {
+  func rename(_ old: String, to new: String) throws(FileError) {
     guard renameat(lock.root.descriptor, old, lock.root.descriptor, new) == 0 else {
       throw .system("rename to \(new)", path: "\(path)/\(old)")
     }

@@ -31,9 +31,7 @@ struct FilesInUse {
         }
       }
       let lock: Lock? = locks[status.st_ino].flatMap { $0.mayBe(on: status.st_dev) ? $0 : nil }
-      guard
-        lock != nil || Self.extensions.contains(where: { path.reversed().starts(with: $0.utf8.reversed()) })
-      else { return }
+      guard lock != nil || Self.mayBeDatabase(path, size: status.st_size) else { return }
       if !Self.isDatabase(path, in: tree, locks) {
         if lock != nil { lockedFile = path }
       } else if lock != nil
@@ -113,6 +111,20 @@ struct FilesInUse {
       locks[inode] = Lock(major: major, minor: minor, process: pid_t(words[position - 1]))
     }
     return locks
+  }
+
+  /// Saves opening most files. A database of any name consists of whole pages, of at least 512 bytes.
+  private static func mayBeDatabase(_ path: [UInt8], size: off_t) -> Bool {
+    if size > 0, size.isMultiple(of: 512) { return true }
+    return extensions.contains { path.reversed().starts(with: $0.utf8.reversed()) }
+  }
+
+  /// Reads the header of a file that this process does not use. In doubt, it is a database.
+  static func isDatabase(_ path: [UInt8], in tree: RootedDirectory) -> Bool {
+    // An encrypted database has no header.
+    let isNamedSo = [".sqlite", ".sqlite3"].contains { path.reversed().starts(with: $0.utf8.reversed()) }
+    let hasJournal = journals.contains { (try? tree.status(of: path + $0.utf8)) != nil }
+    return isNamedSo || hasJournal || isDatabase(path, in: tree, [:])
   }
 
   private static func isDatabase(_ path: [UInt8], in tree: RootedDirectory, _ locks: [ino_t: Lock]) -> Bool {

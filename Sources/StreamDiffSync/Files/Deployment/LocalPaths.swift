@@ -29,8 +29,11 @@ struct LocalPaths: Sendable {
     var parents: [[UInt8]] { DirectoryKey.parents(of: path) }
 
     /// What its link holds.
-    var target: [UInt8] {
-      Array(String(repeating: "../", count: parents.count + 2).utf8) + "shared/".utf8 + path
+    var target: [UInt8] { Self.target(of: path) }
+
+    static func target(of path: [UInt8]) -> [UInt8] {
+      let depth = DirectoryKey.parents(of: path).count + 2
+      return Array(String(repeating: "../", count: depth).utf8) + "shared/".utf8 + path
     }
   }
 

@@ -60,6 +60,9 @@ struct SealedEntry: Sendable {
     return isDirectory || found == stamp ? .intact : found >> 32 == stamp >> 32 ? .touched : .edited
   }
 
+  /// Whether a file has this entry's size and modification time, whatever its mode.
+  func hasContent(of status: stat) -> Bool { stamp == Self.stamp(of: FileStamp(status)) }
+
   /// This entry for a file that is known to have its content.
   func restamped(_ status: stat) -> SealedEntry { SealedEntry(path, status, digest: digest) }
 

@@ -48,7 +48,7 @@ struct TreeOrigin {
   func plan(deleting deleted: Set<[UInt8]>, of tree: TreeName, _ local: LocalPaths, except list: [UInt8] = [])
     throws -> ChangePlan
   {
-    let written = Set(stride(from: 0, to: list.count - 7, by: 8).map { list[$0..<$0 + 8] })
+    let counted = Self.paths(deleted, except: list)
     var plan = ChangePlan(isDirectory: true)
     let location = TreeLocation(directory: Deployment.path(of: tree.description, in: path))
     try RootedDirectory(opening: location).forEachFile(skipping: local.contains) { path, status in
@@ -58,11 +58,17 @@ struct TreeOrigin {
       let pieces: Int = 1 + Int(status.st_size) >> 13
       plan.heldFiles = (plan.heldFiles ?? 0) + 1
       plan.heldRecords += 1 + pieces
-      guard deleted.contains(path), !written.contains(SHA256.digest(path).bytes.prefix(8)) else { return }
+      guard counted.contains(path) else { return }
       plan.remove(path[...])
       plan.remove(parts: pieces, of: path[...])
     }
     return plan
+  }
+
+  /// - Parameter list: a `TreeSeal.pathList`.
+  static func paths(_ paths: Set<[UInt8]>, except list: [UInt8]) -> Set<[UInt8]> {
+    let listed = Set(stride(from: 0, to: list.count - 7, by: 8).map { list[$0..<$0 + 8] })
+    return paths.filter { !listed.contains(SHA256.digest($0).bytes.prefix(8)) }
   }
 
   private static func read(_ name: String, of tree: TreeName, in files: PrivateDirectory) -> [UInt8]? {

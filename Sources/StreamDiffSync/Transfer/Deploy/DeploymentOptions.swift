@@ -19,6 +19,8 @@ public struct DeploymentOptions: Sendable {
   public var isUnattended = false
   /// Makes a single pull from a server hold where an unattended follower would, as after a restore, instead of releasing the hold.
   package var keepsHolds = false
+  /// Keeps the files that programs have added to an old tree, or edited there. Otherwise the pull only names them.
+  package var setsAside = false
   /// Delays each switch to a newer version by a share of this time, which follows from `name`.
   public var spread = Duration.zero
   /// This machine's name; `nil` for that of the host, together with the destination.

@@ -22,11 +22,13 @@ struct PullRound: Sendable {
   /// Describes the next tree, and after the switch the current one.
   private(set) var seal: TreeSeal?
   /// The kept tree that stands in for the next one on a full disk.
-  private var reused: TreeName?
+  private var reused: (tree: TreeName, allowsEdits: Bool)?
   /// What the next tree got before `--check`.
   private var excludedFiles: ExcludedFiles?
   private var hasResumedSwitch: Bool = false
   private var hasSwitched: Bool = false
+  /// The tree that was live before the round's latest switch.
+  private(set) var formerTree: TreeName?
   private(set) var pulled: PullResult?
   /// The error of the last action that failed.
   private(set) var error: (any Error)?
@@ -41,7 +43,8 @@ struct PullRound: Sendable {
       deploying.shared += await FileThreads.run { SharedLinks.remembered(at: site.path) }
     }
     self.options.deployment = deploying
-    let trees = try TreeSwitcher(driver.destination, options, deploying, driver.observer)
+    var trees = try TreeSwitcher(driver.destination, options, deploying, driver.observer)
+    trees.onDeletion = { files in driver.update { $0.warnings.noteDeletion(of: files) } }
     atomic = driver.site.map { ($0, trees) }
   }
 
@@ -87,6 +90,7 @@ struct PullRound: Sendable {
   // MARK: Reading the source
 
   private mutating func resolve() async throws -> Event {
+    await surveyAtStart()
     let news = driver.source.following?.news
     changes = news?.withLock(\.changes) ?? 0
     // A target that cannot be resolved must not end `--exec` again.
@@ -164,17 +168,24 @@ struct PullRound: Sendable {
     if !exchange(&hasResumedSwitch, with: true) {
       await trees.resumeSwitch(in: deployment)
     }
+    if case .build = action, let root, let version = await trees.keptVersion(of: root, in: deployment) {
+      driver.update { $0.foundKeptTree(ofVersion: version) }
+    }
+    var trees = trees
+    trees.goesBack = machine.isReturning
     switch (action, seal) {
     case (.build(let forbidsLoss), _):
       if forbidsLoss {
         options.deletionTally = DeletionTally(stops: true, forbidsLoss: true, warn: driver.observer.warn)
       }
       return try await build(trees, in: deployment)
-    case (.reuseKeptTree, _): return await reuseKeptTree(trees, in: deployment)
+    case (.reuseKeptTree, _): return await reuseKeptTree(trees, allowsEdits: false, in: deployment)
+    case (.reuseEditedTree, _): return await reuseKeptTree(trees, allowsEdits: true, in: deployment)
+    case (.freeSpace, _): return try await freeSpace(trees, in: deployment)
     case (.check, let seal?):
       if reused == nil { excludedFiles = try await trees.linkExcludedFiles(since: nil, in: deployment) }
       // A tree that fails stays as the next one, so that a later pull need not fetch it again.
-      let place = reused.map(deployment.path) ?? deployment.nextPath
+      let place = reused.map { deployment.path(of: $0.tree) } ?? deployment.nextPath
       let tree = DeployedTree(
         path: PathText.resolved(place) ?? place, version: seal.version, root: seal.root, isNew: true)
       return try await watchingTag(stops: false) {
@@ -203,13 +214,14 @@ struct PullRound: Sendable {
         .take(way)
       if case .switched = back.event {
         seal = back.seal
-        hasSwitched = true
+        noteSwitch()
       }
       return back.event
     case (.prune(let previous), _):
-      await trees.prune(
+      try await trees.prune(
         in: deployment, previous: previous.flatMap { TreeName($0.utf8) },
         preserving: machine.site.record.preserved)
+      note(await trees.survey.run())
     case (.prepare, _): return await prepareSpare(trees, in: deployment)
     default: preconditionFailure("the round is not ready for \(action)")
     }
@@ -245,34 +257,60 @@ struct PullRound: Sendable {
   }
 
   /// It leaves `error` as it is, since the full disk is the result if no kept tree serves.
-  private mutating func reuseKeptTree(_ trees: TreeSwitcher, in deployment: Deployment) async -> Event {
-    guard let root, let offer = machine.target,
-      var kept = try? await building(trees, { try await $0.reuse(root, in: deployment) })
-    else { return .treeUnusable }
-    driver.observer.warn("\(trees.path) is full, so the pull takes the kept tree of \(offer.content.name)")
-    let verified = TreeSeal(offer, root: root, isArchive: kept.seal.isArchive, publisher: kept.seal.publisher)
-    kept.result.version = verified.version
+  private mutating func reuseKeptTree(_ trees: TreeSwitcher, allowsEdits: Bool, in deployment: Deployment)
+    async -> Event
+  {
+    guard let root, let offer = machine.target, let failure = error.map({ ClientFailure($0) }) else {
+      return .treeUnusable
+    }
+    let found = try? await building(trees) {
+      try await $0.reuse(root, allowsEdits: allowsEdits, in: deployment)
+    }
+    if case .edited(let edits) = found { return .treeEdited(edits) }
+    guard case .tree(let tree, var result, let kept) = found else { return .treeUnusable }
+    let reason = failure.cause == .diskFull ? "\(trees.path) is full" : failure.detail
+    let state = allowsEdits ? " with its edits" : ""
+    driver.observer.warn("\(reason), so the pull takes the kept tree of \(offer.content.name)\(state)")
+    let verified = TreeSeal(offer, root: root, isArchive: kept.isArchive, publisher: kept.publisher)
+    result.version = verified.version
     seal = verified
-    reused = kept.tree
-    pulled = kept.result
+    reused = (tree, allowsEdits)
+    pulled = result
     return .built(isNew: true)
+  }
+
+  private func freeSpace(_ trees: TreeSwitcher, in deployment: Deployment) async throws -> Event {
+    guard await FileThreads.run({ !UnversionedFiles(root: deployment.root).folders.isEmpty }) else {
+      return .nothingFreed
+    }
+    // Without an estimate, only the share of the disk decides.
+    let needed = try? await building(trees) { try await $0.neededSpace(in: deployment) }
+    try Task.checkCancellation()
+    return await trees.trimLeftovers(in: deployment, needing: needed ?? .zero) ? .done : .nothingFreed
   }
 
   private mutating func switchTo(_ next: TreeSeal, _ trees: TreeSwitcher, in deployment: Deployment)
     async throws -> Event
   {
-    let event =
-      if let reused {
-        try await trees.switchToKept(reused, as: next, in: deployment)
-      } else {
-        try await trees.switchToNext(next, excludedFiles: excludedFiles, in: deployment)
+    let event = try await trees.handingOverDatabases(in: deployment) {
+      guard let (tree, allowsEdits) = reused else {
+        return try await trees.switchToNext(next, excludedFiles: excludedFiles, in: deployment)
       }
+      return try await trees.switchToKept(tree, as: next, allowsEdits: allowsEdits, in: deployment)
+    }
     if case .treeEdited(let edits) = event {
       driver.observer.warn("\(next.offer.content.name) has changed since its verification (\(edits))")
     } else {
-      hasSwitched = true
+      noteSwitch()
+      // With a command, the survey runs beside it.
+      if !machine.settings.hasExec { await surveyAfterSwitch() }
     }
     return event
+  }
+
+  private mutating func noteSwitch() {
+    hasSwitched = true
+    formerTree = machine.site.current.flatMap { TreeName($0.name.utf8) }
   }
 
   private mutating func prepareSpare(_ trees: TreeSwitcher, in deployment: Deployment) async -> Event {
@@ -310,8 +348,14 @@ struct PullRound: Sendable {
       seal = TreeSeal(offer, root: found, isArchive: false, publisher: nil)
     }
     guard let name, let tree = currentTree else { return .commandInterrupted("the current tree is unknown") }
+    if !hasSwitched, let failure = machine.postponedFailure {
+      driver.observer.warn("\(failure); running --exec for the live tree again")
+    }
+    let round = self
+    async let survey: Void = round.surveyAfterSwitch()
     let end = try await run(options.deployment?.activate, named: "--exec", on: tree)
     if case .done = end { try await FileThreads.run { try deployment.noteActivation(of: name) } }
+    await survey
     guard case .commandFailed(let reason) = end else { return end }
     if machine.settings.rollsBack { try await Task.sleep(for: Self.shutdownNotice) }
     // The result tells only of the command for the pulled tree.

@@ -23,18 +23,13 @@ struct Rollback {
   }
 
   func take(_ way: DeploymentMachine.WayBack) async throws -> Outcome {
-    let (failed, files) = await FileThreads.run { [deployment, trees] in
-      let failed = deployment.current
-      return (failed, failed.flatMap { try? FilesInUse(in: deployment.path(of: $0), trees.local) })
+    var seal: TreeSeal?
+    let event = try await trees.handingOverDatabases(in: deployment) {
+      let outcome = try await attempt(way)
+      seal = outcome.seal
+      return outcome.event
     }
-    let outcome = try await attempt(way)
-    if case .switched(let tree) = outcome.event, let failed, tree != failed.description {
-      try? await FileThreads.run { [deployment] in
-        try files?.removeSecondNames(
-          from: deployment.path(of: failed), beside: Deployment.currentPath(in: deployment.path))
-      }
-    }
-    return outcome
+    return (event, seal)
   }
 
   private func attempt(_ way: DeploymentMachine.WayBack) async throws -> Outcome {

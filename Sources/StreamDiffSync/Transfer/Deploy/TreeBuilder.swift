@@ -1,3 +1,4 @@
+import Glibc
 import StreamDiffCore
 
 /// Builds the next tree of an atomic pull: it pulls into a hard-linked copy of the current tree, or of a kept one.
@@ -8,6 +9,12 @@ struct TreeBuilder {
     var isNew: Bool = true
     /// The files of such a tree that Python has added or rewritten.
     var bytecode: Set<[UInt8]> = []
+  }
+
+  enum Reuse {
+    case tree(TreeName, PullResult, TreeSeal)
+    case edited(TreeEdits)
+    case unusable
   }
 
   private let trees: TreeSwitcher
@@ -68,7 +75,7 @@ struct TreeBuilder {
     let current = await FileThreads.run { deployment.current }
     try await FileThreads.run {
       try SharedLinks(deployment: deployment, shared: local.shared).prepare()
-      try SharedLinks.check(local.shared, in: path)
+      try trees.checkSharedLinks()
     }
     // Linking costs a system call for each file, so a tree that may be up to date is only compared.
     if let current, current.matches(root), let build = try await confirm(current, in: deployment) {
@@ -129,20 +136,22 @@ struct TreeBuilder {
     return try await builder.pullNext(in: deployment)
   }
 
-  /// Finds an intact kept tree with the target's content, for a disk on which no new tree fits.
-  func reuse(_ root: Digest, in deployment: Deployment) async throws -> (
-    tree: TreeName, result: PullResult, seal: TreeSeal
-  )? {
+  /// Finds a kept tree with the target's content, for a disk on which no new tree fits.
+  func reuse(_ root: Digest, allowsEdits: Bool, in deployment: Deployment) async throws -> Reuse {
+    var outcome = Reuse.unusable
     let (current, names) = try await FileThreads.run { (deployment.current, try deployment.deployedTrees()) }
     for name in names where name != current && name.matches(root) {
       guard let (inspection, seal) = await trees.inspect(name, in: deployment), let seal, seal.root == root,
         let kept = await FileThreads.run({ trees.keptTree(inspection) })
       else { continue }
-      if let edits = inspection.edits {
-        observer.warn("the kept tree \(name) needs disk space for a repair (\(edits.advice))")
+      // Pruning may have left only the application's files under the tree's name.
+      guard inspection.edits == nil || 2 * kept.files.count > seal.fileCount else { continue }
+      if let edits = inspection.edits, !allowsEdits {
+        observer.warn("the kept tree \(name) cannot be repaired now (\(edits.advice))")
+        outcome = .edited(edits)
         continue
       }
-      guard try await passesGuard(kept, in: deployment) else { return nil }
+      guard try await passesGuard(kept, in: deployment) else { return .unusable }
       let summary = TransferSummary(
         mode: .merkle, entriesTotal: kept.files.count, entriesChanged: 0, conflicts: 0, bytesLogical: 0,
         root: root,
@@ -150,9 +159,28 @@ struct TreeBuilder {
       var result = PullResult(summary: summary, deleted: 0)
       result.pushState = .finished
       result.isArchive = seal.isArchive
-      return (name, adding(kept, to: result), seal)
+      return .tree(name, adding(kept, to: result), seal)
     }
-    return nil
+    return outcome
+  }
+
+  /// Estimates from a comparison how much disk space the next tree takes, and errs on the high side.
+  /// - Returns: `nil` if the pull would be refused even with that space.
+  func neededSpace(in deployment: Deployment) async throws -> DiskAmount? {
+    guard let base = await FileThreads.run({ deployment.base }) else { return nil }
+    let plan = try await pull(to: deployment.path(of: base), isDryRun: true, replacing: content(of: base))
+    guard plan.refusal == nil else { return nil }
+    return try await FileThreads.run {
+      var estimate = TreeSpaceEstimate(
+        contentBytes: plan.summary.bytesLogical, changes: plan.changes.count { !$0.isDeletion })
+      let changed = Set(plan.changes.map(\.path))
+      let tree = try RootedDirectory(opening: TreeLocation(directory: deployment.path(of: base)))
+      tree.forEachFile(skipping: local.isDisposable) { file, status in
+        let isReused = !changed.contains(file) && !local.contains(file)
+        estimate.addLink(in: DirectoryKey.parents(of: file), reusing: isReused ? Int(status.st_size) : 0)
+      }
+      return estimate.space
+    }
   }
 
   func preview() async throws -> PullResult {
@@ -189,6 +217,10 @@ struct TreeBuilder {
   private func content(of current: TreeName) -> DeployedContent {
     var content = DeployedContent(path: path, tree: current, local: local, keyspace: keyspace, client: client)
     content.trustsPublisher = !options.stopsOnMassDeletion && options.deletionTally?.stops != true
+    // What a bad version has written must not block its rollback, if those files are kept.
+    if trees.setsAside, let version, let running = current.version {
+      content.guardsForeignFiles = version >= running
+    }
     return content
   }
 
@@ -202,7 +234,12 @@ struct TreeBuilder {
       return nil
     }
     let copies = try await !client.isArchive(keyspace)
-    guard (try? await trees.linkNext(in: deployment, base: (kept, copies))) != nil else { return nil }
+    do { try await trees.linkNext(in: deployment, base: (kept, copies)) } catch {
+      let failure = ClientFailure(error)
+      guard trees.goesBack, failure.cause != .diskFull else { return nil }
+      // An excluded file that cannot be linked can still move to the kept tree itself.
+      throw failure.caused(by: .other)
+    }
     do { return adding(kept, to: try await pullNext(in: deployment)) } catch
       where ClientFailure(error).reason == .tooManyDeletions
     { return nil }
@@ -223,6 +260,8 @@ struct TreeBuilder {
 
   /// Counts against the current tree, without a comparison over the network. In doubt, the ordinary pull decides.
   private func passesGuard(_ kept: KeptTree, in deployment: Deployment) async throws -> Bool {
+    // The machine has run this content before, and keeps what the live version has added.
+    if trees.goesBack, trees.setsAside, !kept.files.isEmpty { return true }
     guard options.deletions == .guarded, !kept.deleted.isEmpty,
       let current = await FileThreads.run({ deployment.base }).map(content)
     else { return true }

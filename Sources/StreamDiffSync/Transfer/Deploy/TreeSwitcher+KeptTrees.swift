@@ -50,16 +50,55 @@ extension TreeSwitcher {
     }
   }
 
-  /// Switches to a kept tree if it is still intact.
+  /// The version of a kept tree with this root, to which a rollback can return whatever the live version has done.
+  func keptVersion(of root: Digest, in deployment: Deployment) async -> UInt64? {
+    await FileThreads.run {
+      let current = deployment.current
+      let kept = (try? deployment.deployedTrees())?.filter { $0 != current && $0.matches(root) }
+      guard let version = kept?.compactMap(\.version).min() else { return nil }
+      // Data at a path that has never been shared is the operator's to move.
+      let linked = SharedLinks.remembered(at: path).compactMap { try? LocalPaths.Shared($0).path }
+      let unlinked = local.shared.filter { !linked.contains($0.path) }
+      guard (try? SharedLinks.check(unlinked, in: path)) != nil else { return nil }
+      return version
+    }
+  }
+
+  /// Runs a switch. After a rollback, a database that the failed version has left with a journal keeps only its new name.
+  func handingOverDatabases(
+    in deployment: Deployment, _ body: () async throws -> DeploymentMachine.Event
+  ) async throws -> DeploymentMachine.Event {
+    guard goesBack, let failed = await FileThreads.run({ deployment.current }) else {
+      return try await body()
+    }
+    let files = await FileThreads.run { try? FilesInUse(in: deployment.path(of: failed), local) }
+    let event = try await body()
+    if case .switched(let tree) = event, tree != failed.description {
+      try? await FileThreads.run {
+        try files?.removeSecondNames(
+          from: deployment.path(of: failed), beside: Deployment.currentPath(in: path))
+      }
+    }
+    return event
+  }
+
+  /// Switches to a kept tree if it is still intact, or `allowsEdits`.
   /// - Parameter target: names the version, whose number may be new.
-  func switchToKept(
-    _ tree: TreeName, as target: TreeSeal, in deployment: Deployment
-  )
+  func switchToKept(_ tree: TreeName, as target: TreeSeal, allowsEdits: Bool, in deployment: Deployment)
     async throws -> DeploymentMachine.Event
   {
-    guard let (inspection, _) = await inspect(tree, in: deployment) else { throw held("\(tree) is gone") }
-    if let edits = inspection.edits { return .treeEdited(edits) }
-    let seal = target.listing(inspection.intact)
+    guard let (inspection, stored) = await inspect(tree, in: deployment) else {
+      throw held("\(tree) is gone")
+    }
+    var entries = inspection.intact
+    if let edits = inspection.edits {
+      guard allowsEdits, let stored else { return .treeEdited(edits) }
+      // The new seal must still show the edits.
+      entries = try await FileThreads.run {
+        stored.entries(in: try RootedDirectory(opening: TreeLocation(directory: inspection.path))).entries
+      }
+    }
+    let seal = target.listing(entries)
     try await switchInPlace(to: tree, seal, in: deployment)
     await FileThreads.run { seal.save(for: tree, at: path) }
     return .switched(to: tree.description)

@@ -9,7 +9,11 @@ struct TreeSwitcher: Sendable {
   let keptTrees: Int
   /// Set for a rollback, which what the failed version has left in its tree must not hold back.
   var goesBack: Bool = false
-  private let isGuarded: Bool
+  let isGuarded: Bool
+  /// See `DeploymentOptions.setsAside`.
+  let setsAside: Bool
+  /// Takes the paths of leftovers that the pull has deleted.
+  var onDeletion: @Sendable ([[UInt8]]) -> Void = { _ in }
   let observer: any TransferObserver
 
   /// Blocks.
@@ -35,6 +39,7 @@ struct TreeSwitcher: Sendable {
     } catch {
       throw ClientFailure(.refused, "\(error)")
     }
+    setsAside = deploying.setsAside
     (self.path, keptTrees, isGuarded, self.observer) = (
       path, deploying.keptTrees, options.deletions == .guarded, observer
     )
@@ -248,40 +253,5 @@ struct TreeSwitcher: Sendable {
     }
     deployment.spare.withLock { [spare] in $0 = spare }
     return true
-  }
-
-  // MARK: Old trees
-
-  /// Removes the old trees that the next switch would remove.
-  /// - Returns: whether there were any.
-  func freeSpace(in deployment: Deployment, preserving preserved: [String]) async -> Bool {
-    await FileThreads.run {
-      try? deployment.prune(
-        keeping: max(1, keptTrees - 1), previous: nil, preserved: preserved, saving: isGuarded ? local : nil)
-    } ?? false
-  }
-
-  func prune(in deployment: Deployment, previous: TreeName?, preserving preserved: [String]) async {
-    do {
-      try await run(showing: .removingTrees) {
-        try deployment.prune(
-          keeping: keptTrees, previous: previous, preserved: preserved, saving: isGuarded ? local : nil)
-        if !isGuarded { try SetAside(root: deployment.root).clear() }
-      }
-    } catch {
-      observer.warn("part of an old tree stays: \(error)")
-    }
-    if let previous, preserved.contains(previous.description),
-      await FileThreads.run({ deployment.current }) != previous
-    {
-      observer.warn(
-        "\(deployment.path(of: previous)) may hold a version that the restored server has lost, so it stays until you delete it"
-      )
-    }
-    if let file = await FileThreads.run({ SetAside(root: deployment.root).example() }) {
-      observer.warn(
-        "removed trees had the only copy of excluded files, such as \(path)/\(printable(file)): move or delete them, "
-          + "or give --delete-anyway once. --disposable is for caches, and --shared for data")
-    }
   }
 }

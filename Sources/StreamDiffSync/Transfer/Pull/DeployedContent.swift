@@ -10,6 +10,8 @@ struct DeployedContent: Sendable {
   let client: any PullClient
   /// Whether a version from the tree's own publisher passes the guard.
   var trustsPublisher: Bool = true
+  /// Whether the files that no pull wrote can hold such a version back.
+  var guardsForeignFiles: Bool = true
   /// Set if the pull continues an unfinished tree. That pull may have had other flags or another keyspace, so its tree cannot
   /// stand in for the current one.
   var currentTree: String?
@@ -34,9 +36,15 @@ struct DeployedContent: Sendable {
   /// - Throws: `.tooManyDeletions` if it does, and the files that no pull wrote exceed the guard's limit by themselves.
   func trust(_ plan: ChangePlan, deleting deleted: Set<[UInt8]>) async throws -> Clearance? {
     guard trustsPublisher, let pulled = try await filesFromPublisher() else { return nil }
-    let foreign = try await self.plan(deleting: deleted, except: pulled)
+    let foreign = try await self.plan(deleting: guardsForeignFiles ? deleted : [], except: pulled)
     do { return try Clearance(trusting: plan, except: foreign) } catch {
-      throw SyncLocalError(error, state: "no pull wrote them, and nothing has been changed")
+      let added = TreeOrigin.paths(deleted, except: pulled).filter { !DirectoryKey.isDirectory($0) }
+      let example = added.min { KeyOrder.precedes($0, $1) }.map { ", such as \(printable($0))" } ?? ""
+      throw SyncLocalError(
+        error,
+        state:
+          "no pull wrote them, and nothing has been changed. Give --shared for an application's files\(example)"
+      )
     }
   }
 

@@ -1,0 +1,86 @@
+import StreamDiffCore
+
+/// Removes old trees. All functions block.
+extension Deployment {
+  /// All but `count` trees, the `preserved` ones, and the activated one, which programs may still use.
+  ///
+  /// The current tree and `previous` come before the newest ones: a pull that was killed just before its switch leaves a newer
+  /// tree, which no program has used.
+  func oldTrees(keeping count: Int, previous: TreeName?, preserved: [String]) throws(FileError) -> [TreeName]
+  {
+    let (current, activated) = (base, activated)
+    let trees = try deployedTrees()
+    let used = trees.filter { $0 == current } + trees.filter { $0 == previous && $0 != current }
+    return (used + trees.filter { !used.contains($0) }).dropFirst(count).filter {
+      $0 != activated && !preserved.contains($0.description)
+    }
+  }
+
+  /// Takes a tree out of use. `finishPruning` removes it, or `sort` if it keeps its leftovers.
+  /// - Parameter savesExcluded: whether excluded files are set aside if no `remaining` tree has them.
+  func retire(
+    _ tree: TreeName, remaining: [TreeName], _ local: LocalPaths, savesExcluded: Bool, keepsLeftovers: Bool
+  ) throws(FileError) {
+    do {
+      if savesExcluded, local.hasKept || !local.shared.isEmpty {
+        try setAside(from: tree, remaining: remaining, local)
+      }
+      if keepsLeftovers {
+        try rename(Self.place(of: tree), to: UnversionedFiles.sortingPlace(of: tree))
+      } else {
+        try retire(Self.place(of: tree))
+      }
+    } catch {
+      guard savesExcluded else { throw error }
+      // Only the application's files have to stay.
+      let isLeftover = Leftovers(in: path(of: tree), TreeSeal(of: tree, at: path), local, beside: [])
+        .makeTest()
+      removeFiles(in: Self.place(of: tree)) { file in
+        if local.isKept(file) || local.isShared(file) { return true }
+        return keepsLeftovers && isLeftover(file)
+      }
+      throw error
+    }
+  }
+
+  /// Removes all but the leftovers of a retired tree, and sets those aside.
+  /// - Returns: their place in DEST; `nil` if there are none.
+  func sort(_ tree: TreeName, keeping leftovers: Leftovers) throws(FileError) -> String? {
+    removeFiles(in: UnversionedFiles.sortingPlace(of: tree), sparing: leftovers.makeTest())
+    return try UnversionedFiles(root: root).adopt(tree)
+  }
+
+  /// The directories in which a file of this retired tree may have another name.
+  func places(besides tree: TreeName) throws(FileError) -> [String] {
+    let unsorted = UnversionedFiles(root: root).unsortedTrees.filter { $0 != tree }
+    let trees = try deployedTrees().map(Self.place) + unsorted.map(UnversionedFiles.sortingPlace)
+    return (trees + [Self.shared, "\(SetAside.directory)\(tree)"]).map { "\(path)/\($0)" }
+  }
+
+  /// Removes the retired trees, a spare one that is out of date, and their seals.
+  func finishPruning() throws(FileError) {
+    if base.map({ has(Self.sparePlace(of: $0)) }) != true { retireSpare() }
+    let present = try deployedTrees() + UnversionedFiles(root: root).unsortedTrees
+    // Its seal names the version of an activated tree that is gone.
+    TreeSeal.keep(of: present + [activated].compactMap { $0 }, at: path)
+    try removeRetired()
+  }
+
+  private func removeFiles(in directory: String, sparing isSpared: ([UInt8]) -> Bool) {
+    // This fails whenever a file stays, which the callers report.
+    try? keepingCache { () throws(FileError) in
+      try root.removeTree(Array("\(directory)/".utf8), sparing: isSpared)
+    }
+  }
+
+  private func setAside(from tree: TreeName, remaining: [TreeName], _ local: LocalPaths) throws(FileError) {
+    func open(_ tree: TreeName) throws(FileError) -> RootedDirectory {
+      try RootedDirectory(opening: TreeLocation(directory: path(of: tree)))
+    }
+    guard try SetAside(root: root).save(from: open(tree), named: tree, remaining: remaining.map(open), local)
+    else {
+      return
+    }
+    try sync()
+  }
+}

@@ -1,0 +1,98 @@
+import StreamDiffCore
+
+/// Finds the files in DEST for which the operator should give a flag. It takes no lock, and changes nothing.
+struct WarningSurvey: Sendable {
+  let path: String
+  let local: LocalPaths
+  let setsAside: Bool
+
+  /// - Parameter only: the one former tree to look at, if the others are known to have no leftovers.
+  func run(only: TreeName? = nil) async -> [MachineWarning] {
+    let (live, trees) = await listTrees()
+    guard let live else { return [] }
+    let former = only.map { [$0] } ?? trees
+    return await warnings(about: former.filter { $0 != live }, live: live)
+  }
+
+  private func listTrees() async -> (live: TreeName?, all: [TreeName]) {
+    await FileThreads.run {
+      let all = try? Deployment.deployedTrees(in: RootedDirectory(opening: TreeLocation(directory: path)))
+      return (Deployment.baseTree(at: path), all ?? [])
+    }
+  }
+
+  /// - Returns: `nil` for a tree without a seal, in which nothing tells an added file from a shipped one.
+  func leftovers(of tree: TreeName, beside others: [TreeName]) async -> Leftovers? {
+    guard let seal = await FileThreads.run({ TreeSeal(of: tree, at: path) }) else { return nil }
+    return try? await Leftovers.reading(place(of: tree), named: tree, seal, local, beside: others.map(place))
+  }
+
+  private func warnings(about trees: [TreeName], live: TreeName) async
+    -> [MachineWarning]
+  {
+    var top = setsAside ? await FileThreads.run { setAsidePaths(beside: live) } : TopMostPaths()
+    for tree in trees {
+      guard let found = await leftovers(of: tree, beside: [live]) else { continue }
+      for file in found.files where !isDeclared(file) { top.add(file, beside: found.directories) }
+    }
+    let databases = await FileThreads.run { excludedDatabases(in: live) }
+    let warnings = [
+      MachineWarning(setsAside ? .leftBehind : .pendingDeletion, files: top.paths),
+      MachineWarning(.excludedDatabase, files: databases),
+    ]
+    return warnings.compactMap(\.self)
+  }
+
+  /// Blocks.
+  private func setAsidePaths(beside live: TreeName) -> TopMostPaths {
+    var top = TopMostPaths()
+    guard let root = try? RootedDirectory(opening: TreeLocation(directory: path)) else { return top }
+    let folders = UnversionedFiles(root: root).folders
+    guard !folders.isEmpty, let tree = try? RootedDirectory(opening: TreeLocation(directory: place(of: live)))
+    else { return top }
+    let entries = TreeSeal(of: live, at: path)?.entries(in: tree).entries ?? []
+    let directories = Set(entries.filter(\.isDirectory).map(\.path))
+    for folder in folders {
+      let remains = try? RootedDirectory(
+        opening: TreeLocation(directory: "\(path)/\(PathText.string(folder))"))
+      remains?.forEachTopMostFile(beside: directories, skipping: isDeclared) {
+        top.add($0, beside: directories)
+      }
+    }
+    return top
+  }
+
+  /// Blocks.
+  private func excludedDatabases(in tree: TreeName) -> [[UInt8]] {
+    guard let files = try? FilesInUse(in: place(of: tree), local) else { return [] }
+    let all = Set(files.activeDatabases + [files.idleDatabase].compactMap(\.self))
+    return all.sorted { KeyOrder.precedes($0, $1) }
+  }
+
+  /// Whether a flag covers the path, or the database whose journal it is.
+  private func isDeclared(_ file: [UInt8]) -> Bool {
+    local.contains(file) || FileNaming.database(ofJournal: file).map(local.isShared) == true
+  }
+
+  private func place(of tree: TreeName) -> String { Deployment.path(of: tree.description, in: path) }
+}
+
+extension RootedDirectory {
+  /// Visits the files in `directories`, and only one file below any other directory, which may hold millions.
+  fileprivate func forEachTopMostFile(
+    beside directories: Set<[UInt8]>, skipping isSkipped: ([UInt8]) -> Bool, _ visit: ([UInt8]) -> Void
+  ) {
+    var waiting: [[UInt8]] = [[]]
+    while let path = waiting.popLast() {
+      if DirectoryKey.isDirectory(path), let entries = try? entries(in: path) {
+        waiting += entries.map(\.path).filter { !isSkipped($0) }
+        continue
+      }
+      visit(path)
+      guard let top = DirectoryKey.parents(of: path).first(where: { !directories.contains($0) }) else {
+        continue
+      }
+      while waiting.last?.starts(with: top) == true { waiting.removeLast() }
+    }
+  }
+}

@@ -1,0 +1,113 @@
+import StreamDiffCore
+
+/// Removes old trees, and sets aside or names the files in them that no version has.
+extension TreeSwitcher {
+  /// Removes the old trees that the next switch would remove.
+  /// - Returns: whether there were any.
+  func freeSpace(in deployment: Deployment, preserving preserved: [String]) async -> Bool {
+    await removeTrees(keeping: max(1, keptTrees - 1), previous: nil, preserved: preserved, in: deployment)
+  }
+
+  func prune(in deployment: Deployment, previous: TreeName?, preserving preserved: [String]) async throws {
+    try await observer.show(.unmeasured(.removingTrees)) {
+      await removeTrees(keeping: keptTrees, previous: previous, preserved: preserved, in: deployment)
+      if !isGuarded { await attempt { try SetAside(root: deployment.root).clear() } }
+      try Task.checkCancellation()
+      if setsAside { await trimLeftovers(in: deployment, needing: .zero) }
+    }
+    if let previous, preserved.contains(previous.description),
+      await FileThreads.run({ deployment.current }) != previous
+    {
+      observer.warn(
+        "\(deployment.path(of: previous)) may hold a version that the restored server has lost, so it stays until you delete it"
+      )
+    }
+    if let file = await FileThreads.run({ SetAside(root: deployment.root).example() }) {
+      observer.warn(
+        "removed trees had the only copy of excluded files, such as \(path)/\(printable(file)): move or delete them, "
+          + "or give --delete-anyway once. --disposable is for caches, and --shared for data")
+    }
+  }
+
+  /// Deletes leftovers as far as `SetAsideBudget` requires.
+  /// - Returns: whether it has deleted any.
+  @discardableResult
+  func trimLeftovers(in deployment: Deployment, needing needed: DiskAmount) async -> Bool {
+    let reason =
+      needed == .zero ? "such files may take \(SetAsideBudget.percent) % of the disk" : "the disk is full"
+    let deleted = await FileThreads.run {
+      var paths: [[UInt8]] = []
+      do {
+        try UnversionedFiles(root: deployment.root).trim(needing: needed) { file, place in
+          let size = readable(bytes: file.space.bytes)
+          observer.warn("deleted \(deployment.root.display(place)) (\(size)), because \(reason)")
+          paths.append(file.path)
+        }
+      } catch {
+        observer.warn("\(reason), but a file that is set aside stays: \(error)")
+      }
+      return paths
+    }
+    // Logs are deleted first, and matter least.
+    onDeletion(deleted.reversed())
+    return !deleted.isEmpty
+  }
+
+  /// - Returns: whether there were any.
+  @discardableResult
+  private func removeTrees(
+    keeping count: Int, previous: TreeName?, preserved: [String], in deployment: Deployment
+  ) async -> Bool {
+    let listed = await attempt {
+      let old = try deployment.oldTrees(keeping: count, previous: previous, preserved: preserved)
+      return (old, try deployment.deployedTrees().filter { !old.contains($0) })
+    }
+    guard let (old, remaining) = listed else { return false }
+    for tree in old {
+      if !setsAside { await nameLeftovers(of: tree, beside: remaining) }
+      await attempt {
+        try deployment.retire(
+          tree, remaining: remaining, local, savesExcluded: isGuarded, keepsLeftovers: setsAside)
+      }
+    }
+    // A `deploy` that was killed may have left some, too.
+    for tree in await FileThreads.run({ UnversionedFiles(root: deployment.root).unsortedTrees }) {
+      await setAsideLeftovers(of: tree, in: deployment)
+    }
+    await attempt { try deployment.finishPruning() }
+    return !old.isEmpty
+  }
+
+  private func nameLeftovers(of tree: TreeName, beside remaining: [TreeName]) async {
+    let files =
+      await survey.leftovers(of: tree, beside: remaining)?.files.filter { !local.contains($0) } ?? []
+    let place = PathText.display(Deployment.path(of: tree.description, in: path))
+    for file in files { observer.warn("deleting \(place)/\(printable(file)), which no version has") }
+    onDeletion(files)
+  }
+
+  private func setAsideLeftovers(of tree: TreeName, in deployment: Deployment) async {
+    guard let others = await attempt({ try deployment.places(besides: tree) }) else { return }
+    let seal = await FileThreads.run { TreeSeal(of: tree, at: path) }
+    let unsorted = "\(path)/\(UnversionedFiles.sortingPlace(of: tree))"
+    // After a cancellation, the next pull continues.
+    guard let leftovers = try? await Leftovers.reading(unsorted, named: tree, seal, local, beside: others),
+      case let place?? = await attempt({ try deployment.sort(tree, keeping: leftovers) })
+    else { return }
+    let example = leftovers.files.first.map { ", such as \(printable($0))," } ?? ""
+    observer.warn("moved files that no version has\(example) to \(PathText.display(path))/\(place)")
+  }
+
+  /// An old tree that stays fails no deployment.
+  @discardableResult
+  private func attempt<Value: Sendable>(_ body: @escaping @Sendable () throws -> Value) async -> Value? {
+    do {
+      return try await FileThreads.run(body)
+    } catch {
+      observer.warn("part of an old tree stays: \(error)")
+      return nil
+    }
+  }
+
+  var survey: WarningSurvey { WarningSurvey(path: path, local: local, setsAside: setsAside) }
+}

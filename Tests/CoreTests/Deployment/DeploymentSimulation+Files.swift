@@ -1,0 +1,107 @@
+import StreamDiffCore
+
+/// The rule: what an application has written stays on the machine, unless the disk needs its space. A database always stays.
+extension DeploymentSimulation {
+  struct ApplicationFiles {
+    enum Kind: String, CaseIterable {
+      case upload = "uploads/photo.jpg"
+      case editedPage = "index.html"
+      case log = "app.log.1"
+      case database = "orders"
+      case journal = "seed.db-wal"
+      /// The version ships it, and its changes are still in its journal.
+      case shippedDatabase = "seed.db"
+      case cache = "cache/page"
+      case carriedSettings = ".env"
+      case shippedPage = "about.html"
+
+      var isData: Bool { ![.cache, .carriedSettings, .shippedPage].contains(self) }
+      var isIrreplaceable: Bool { [.database, .journal, .shippedDatabase].contains(self) }
+    }
+
+    struct File {
+      let kind: Kind
+      let bytes: Int
+      let time: Int
+    }
+
+    static let diskBytes = 3000
+
+    var inTrees: [String: [File]] = [:]
+    var setAside: [File] = []
+    /// Whether the latest build of the round has found the disk full.
+    var isSpaceWanted = false
+    var hasTriedForSpace = false
+
+    var deletableBytes: Int { setAside.filter { !$0.kind.isIrreplaceable }.reduce(0) { $0 + $1.bytes } }
+  }
+
+  mutating func writeFile() {
+    guard let tree = disk.current?.name else { return }
+    for kind in ApplicationFiles.Kind.allCases where chance(30) {
+      files.inTrees[tree, default: []].append(
+        .init(kind: kind, bytes: .random(in: 1...150, using: &random), time: time))
+    }
+  }
+
+  mutating func prune(keeping names: [String?]) throws {
+    trees.prune(keeping: names)
+    for tree in files.inTrees.keys.sorted() where !names.contains(tree) {
+      for file in files.inTrees.removeValue(forKey: tree) ?? [] {
+        var old = OldFile()
+        old.isShipped = [.shippedPage, .shippedDatabase].contains(file.kind)
+        old.isReproducible = file.kind == .cache
+        old.hasOtherName = file.kind == .carriedSettings
+        old.hasLeftoverJournal = file.kind == .shippedDatabase
+        try require(old.isLeftover == file.kind.isData, "the pruning mistakes the \(file.kind)")
+        guard old.isLeftover else { continue }
+        seen.insert(.fileSetAside)
+        files.setAside.append(file)
+      }
+    }
+    if try trim(needing: 0) > 0 { seen.insert(.deletionForShare) }
+  }
+
+  mutating func freeSpace() throws -> Machine.Event {
+    try require(!files.hasTriedForSpace, "a round deletes files again although that has not helped")
+    files.hasTriedForSpace = true
+    let needed = Int.random(in: 1...400, using: &random)
+    let freed = try trim(needing: needed)
+    if freed >= needed {
+      seen.insert(.deletionForSpace)
+      // Another program may take the space first.
+      trees.isFull = chance(20)
+    }
+    return freed > 0 ? .done : .nothingFreed
+  }
+
+  func judgeFullDisk() throws {
+    guard files.isSpaceWanted, !files.hasTriedForSpace else { return }
+    try require(machine.action == .freeSpace, "files that are set aside keep a release out")
+  }
+
+  /// - Returns: the bytes that it has freed.
+  private mutating func trim(needing needed: Int) throws -> Int {
+    let budget = SetAsideBudget(
+      disk: .init(bytes: ApplicationFiles.diskBytes, inodes: 10_000), free: .init(bytes: 0, inodes: 10_000),
+      needed: .init(bytes: needed, inodes: 1))
+    let listed = files.setAside.map { file in
+      var entry = SetAsideBudget.File(Array(file.kind.rawValue.utf8), bytes: file.bytes, modified: file.time)
+      entry.isDatabase = [.database, .shippedDatabase].contains(file.kind)
+      return entry
+    }
+    let before = files.deletableBytes
+    let deleted = budget.deletions(among: listed).sorted(by: >).map { files.setAside.remove(at: $0) }
+    try require(!deleted.contains { $0.kind.isIrreplaceable }, "a database loses a file")
+
+    let freed = before - files.deletableBytes
+    let required = max(before - ApplicationFiles.diskBytes / 10, before >= needed ? needed : 0)
+    try require(freed >= required, "files that are set aside fill the disk")
+    let data = deleted.filter { $0.kind != .log }
+    try require(data.isEmpty || !files.setAside.contains { $0.kind == .log }, "data is deleted before a log")
+    for file in data.isEmpty ? deleted : data {
+      try require(freed - file.bytes < required, "a file is deleted without need")
+    }
+    return freed
+  }
+}
