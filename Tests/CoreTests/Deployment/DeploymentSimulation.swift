@@ -173,7 +173,7 @@ struct DeploymentSimulation {
       service = Service()
       deadline = nil
     }
-    try runRound()
+    repeat { try runRound() } while machine.action == .finish(.withdrawn)
   }
 
   // MARK: The driver
