@@ -604,7 +604,7 @@ DEPLOYMENT_RULES = [
     ("files: added ones are deleted", "Deployment/OldFile", "return !isShipped && !hasOtherName", "return false"),
     ("files: caches are set aside", "Deployment/OldFile", "if isReproducible { return false }", ""),
     ("files: a journal loses its database", "Deployment/OldFile", "if hasLeftoverJournal { return true }", ""),
-    ("files: they fill the disk", "Deployment/SetAsideBudget", "var goal = total - allowed", "var goal = DiskSpace.zero"),
+    ("files: they fill the disk", "Deployment/SetAsideBudget", "var goal = total - allowed", "var goal = DiskAmount.zero"),
     ("files: they keep a release out", "Deployment/DeploymentMachine", "if settings.setsAside { round.rebuild = build }", ""),
     ("files: they go for a release that does not fit", "Deployment/SetAsideBudget", "if total.covers(missing) {", "do {"),
     ("files: data goes before logs", "Deployment/SetAsideBudget", "[logs, others]", "[others, logs]"),
