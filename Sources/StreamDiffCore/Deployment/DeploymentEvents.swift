@@ -20,7 +20,7 @@ extension DeploymentMachine {
 
     package init() {}
 
-    /// Whether the pull must bring a service back by itself, because nobody waits for its exit code.
+    /// Whether the pull recovers from failures without an operator.
     var recovers: Bool { follows || rollsBack || isUnattended }
 
     /// Gives each name its own share of the time, evenly distributed and the same for every version.
@@ -123,7 +123,7 @@ extension DeploymentMachine {
     case build(forbidsLoss: Bool)
     /// Take a kept tree that is equal to the target in place of a new one, for which the disk has no space.
     case reuseKeptTree
-    /// The same despite the tree's edits, as the last resort of a rollback.
+    /// Take a kept tree of the target although it was edited. This is the last resort of a rollback.
     case reuseEditedTree
     /// Delete what `SetAsideBudget` allows for the target. Answer `done` if that is anything, and else `nothingFreed`.
     case freeSpace
@@ -131,7 +131,7 @@ extension DeploymentMachine {
     case delay(Duration)
     /// Read the tag, and pass any answer to `observed`. Without a tag, call `overtake` if the source has newer content.
     case confirm
-    /// The same on a new connection, because a firewall may have dropped the idle one.
+    /// Repeat `confirm` on a new connection, because a firewall may have dropped the idle one.
     case confirmAgain
     /// Remove the next tree, whose version is withdrawn.
     case discard

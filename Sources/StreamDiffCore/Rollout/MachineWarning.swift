@@ -4,7 +4,7 @@ package struct MachineWarning: Hashable, Sendable {
   package enum Kind: String, CaseIterable, Sendable {
     /// A former tree has files that no version has, and `deploy` keeps them.
     case leftBehind = "left_behind"
-    /// The same for `pull --atomic`, which deletes them with their tree.
+    /// A former tree has files that no version has, and `pull --atomic` will delete them with that tree.
     case pendingDeletion = "pending_deletion"
     case deleted
     case excludedDatabase = "excluded_database"

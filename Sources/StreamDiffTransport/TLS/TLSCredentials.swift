@@ -96,8 +96,8 @@ package final class TLSCredentials: Sendable {
     }
   }
 
-  /// Follows a client's files by events until the task is cancelled, and ends the poll for good. That takes a thread and an
-  /// inotify instance, so it suits a process with one client that runs for long.
+  /// Watches a client's files until the task is cancelled. Polling stops, and does not resume. The watch uses a thread and
+  /// an inotify instance, so it suits a long-running process with one client.
   /// - Parameter onSettled: is called at first, and whenever the files have been accepted or rejected. It may block.
   package func watchFiles(onSettled: @escaping @Sendable () -> Void) async throws {
     precondition(purpose == .client, "a server also checks its roles and its peers at each poll")
