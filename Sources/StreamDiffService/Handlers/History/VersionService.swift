@@ -9,7 +9,7 @@ import StreamDiffWire
 /// `streamdiff.v1.Versions`: reads and changes the history of a versioned keyspace.
 struct VersionService: Sendable {
   /// The version that a change concerns, and whether it had anything to do.
-  private typealias Outcome = (version: VersionNumber?, hasChanged: Bool)
+  typealias Outcome = (version: VersionNumber?, hasChanged: Bool)
   private typealias Change = @Sendable (VersionRequest, VersionHistory) async throws -> Outcome
 
   private static let name = "streamdiff.v1.Versions"
@@ -194,7 +194,7 @@ struct VersionService: Sendable {
   }
 
   /// - Throws: `.damaged` if this is the last copy, and it is known to lack some of the version.
-  private func checkWhole(_ version: VersionNumber, in name: KeyspaceName) async throws {
+  func checkWhole(_ version: VersionNumber, in name: KeyspaceName) async throws {
     guard replica.isLastCopy else { return }
     try await pool.run {
       try replica.store.checkKnownDamage(in: version, of: name)
@@ -210,80 +210,6 @@ struct VersionService: Sendable {
       if (error as? StorageError)?.code == .damaged { return "\(replica.noting(error))" }
     }
     return ""
-  }
-
-  @Sendable private func tag(_ request: VersionRequest, _ history: VersionHistory) async throws -> Outcome {
-    let tag = try Self.tag(request.tag)
-    let attempt = attempt(request, history)
-    let selector = try VersionSelector(requested: request.version)
-    if let earlier = try await attempt.earlier({ $0.adds(tag, to: selector) }) {
-      var target = selector
-      if case .tag(let logged, _, _) = earlier.action { target = logged }
-      guard let version = history.records.version(target), version.tags.contains(tag) else {
-        throw attempt.overtaken("tag")
-      }
-      return (version.number, true)
-    }
-    let version = try history.version(named: request.version)
-    guard !version.tags.contains(tag) else { return (version.number, false) }
-    try await attempt.run {
-      try await replica.changeVersions(
-        of: history.keyspace.name, .tag(.number(version.number), tag, moves: false))
-    }
-    return (version.number, true)
-  }
-
-  /// - Parameter target: `nil` for a rollback.
-  private func move(_ request: VersionRequest, _ history: VersionHistory, to target: VersionSelector?)
-    async throws -> Outcome
-  {
-    guard let condition = request.ifVersion.isEmpty ? .any : TagChange.Condition(request.ifVersion) else {
-      throw GRPCStatus(.invalidArgument, "if_version is a version such as v12, or none")
-    }
-    let name: KeyspaceName = history.keyspace.name
-    let change = TagChange(
-      try Self.tag(request.tag), to: target, if: condition, note: try Self.note(of: request))
-    func ownMove(in history: VersionHistory) -> TagMove? {
-      history.moves.last { $0.note.session == change.note.session }
-    }
-    if let own = ownMove(in: history) { return (own.to, true) }
-    let attempt: VersionAttempt = attempt(request, history)
-    let earlier = try await attempt.earlier {
-      if case .move(let logged) = $0 { logged.note.session == change.note.session } else { false }
-    }
-    // An earlier attempt has had no effect if the recorded moves reach back to before it.
-    if let earlier, !history.moves.contains(where: { $0.index <= earlier.start }) {
-      if let own = ownMove(in: try await self.history(of: name, tag: change.tag)) { return (own.to, true) }
-      throw attempt.overtaken("move")
-    }
-    // A request that is refused, or has nothing to do, must not raise the feature level.
-    let planned: VersionRecord
-    do { planned = try change.destination(among: history.records, after: history.moves) } catch {
-      throw VersionFailure(refusal: .version(name, error))
-    }
-    guard !planned.tags.contains(change.tag) else { return (planned.number, false) }
-    if target != nil { try await checkWhole(planned.number, in: name) }
-    try await replica.require(.channels)
-    let named: VersionNumber? = try await attempt.run { try await replica.move(change, in: name) }
-    if let own = ownMove(in: try await self.history(of: name, tag: change.tag)) { return (own.to, true) }
-    return (named ?? planned.number, false)
-  }
-
-  @Sendable private func untag(_ request: VersionRequest, _ history: VersionHistory) async throws -> Outcome {
-    let tag = try Self.tag(request.tag)
-    let attempt = attempt(request, history)
-    let version = history.records.version(.tag(tag))
-    if try await attempt.earlier({ $0 == .untag(tag) }) != nil {
-      guard version == nil else { throw attempt.overtaken("untag") }
-    } else if version == nil {
-      // The trailer tells a client that no earlier attempt has removed the tag.
-      let missing = GRPCStatus(.unknownVersion(.tag(tag)), of: history.keyspace.name)
-      throw RPCError.status(missing, trailers: request.session == nil ? Metadata() : RPCError.notApplied)
-    } else {
-      try await attempt.run { try await replica.changeVersions(of: history.keyspace.name, .untag(tag)) }
-    }
-    try await untilForgotten(in: history.keyspace.name)
-    return (version?.number, true)
   }
 
   @Sendable private func discard(_ request: VersionRequest, _ history: VersionHistory) async throws -> Outcome
@@ -314,12 +240,12 @@ struct VersionService: Sendable {
     return (nil, isRepeated || history.state.keep != request.keep)
   }
 
-  private func attempt(_ request: VersionRequest, _ history: VersionHistory) -> VersionAttempt {
+  func attempt(_ request: VersionRequest, _ history: VersionHistory) -> VersionAttempt {
     VersionAttempt(replica: replica, pool: pool, keyspace: history.keyspace.name, session: request.session)
   }
 
   /// Waits until the leader has removed the layers of the versions that are forgotten now.
-  private func untilForgotten(in keyspace: KeyspaceName) async throws {
+  func untilForgotten(in keyspace: KeyspaceName) async throws {
     var pending = Set(try await history(of: keyspace).state.forgotten)
     while !pending.isEmpty {
       try await Task.sleep(for: Self.forgetPollInterval)
@@ -381,7 +307,7 @@ struct VersionService: Sendable {
     }
   }
 
-  private func history(of name: KeyspaceName, tag: VersionTag? = nil) async throws -> VersionHistory {
+  func history(of name: KeyspaceName, tag: VersionTag? = nil) async throws -> VersionHistory {
     try await pool.run { try VersionHistory(of: name, in: replica.view(), tag: tag) }
   }
 
@@ -404,7 +330,7 @@ struct VersionService: Sendable {
     return bytes
   }
 
-  private static func note(of request: VersionRequest) throws(GRPCStatus) -> VersionNote {
+  static func note(of request: VersionRequest) throws(GRPCStatus) -> VersionNote {
     guard request.message.utf8.count <= VersionLimits.messageBytes else {
       throw GRPCStatus(.invalidArgument, "a message has at most \(VersionLimits.messageBytes) bytes")
     }
@@ -413,23 +339,10 @@ struct VersionService: Sendable {
       message: request.message)
   }
 
-  private static func tag(_ text: String) throws(GRPCStatus) -> VersionTag {
-    guard let tag = VersionTag(text) else { throw GRPCStatus(.invalidArgument, VersionTag.fault(of: text)) }
-    return tag
-  }
-
   private static func error(for refusal: StateMachine.Refusal) -> RPCError {
     guard case .version(let name, let reason) = refusal, reason != .jobRunning else {
       return RPCError(mapping: SyncProtocolError(refusal))
     }
     return RPCError(mapping: GRPCStatus(reason, of: name))
-  }
-}
-
-extension VersionCommand.Action {
-  /// The log names a version by its number, so a request that names it by a tag matches any.
-  fileprivate func adds(_ tag: VersionTag, to requested: VersionSelector) -> Bool {
-    guard case .tag(let logged, tag, _) = self else { return false }
-    return if case .number = requested { logged == requested } else { true }
   }
 }

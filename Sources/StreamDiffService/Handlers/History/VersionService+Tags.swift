@@ -1,0 +1,96 @@
+import StreamDiffCore
+import StreamDiffReplica
+import StreamDiffStorage
+import StreamDiffSync
+import StreamDiffTransport
+import StreamDiffWire
+
+/// The calls that create, move and remove tags.
+extension VersionService {
+  @Sendable func tag(_ request: VersionRequest, _ history: VersionHistory) async throws -> Outcome {
+    let tag = try Self.tag(request.tag)
+    let attempt = attempt(request, history)
+    let selector = try VersionSelector(requested: request.version)
+    if let earlier = try await attempt.earlier({ $0.adds(tag, to: selector) }) {
+      var target = selector
+      if case .tag(let logged, _, _) = earlier.action { target = logged }
+      guard let version = history.records.version(target), version.tags.contains(tag) else {
+        throw attempt.overtaken("tag")
+      }
+      return (version.number, true)
+    }
+    let version = try history.version(named: request.version)
+    guard !version.tags.contains(tag) else { return (version.number, false) }
+    try await attempt.run {
+      try await replica.changeVersions(
+        of: history.keyspace.name, .tag(.number(version.number), tag, moves: false))
+    }
+    return (version.number, true)
+  }
+
+  /// - Parameter target: `nil` for a rollback.
+  func move(_ request: VersionRequest, _ history: VersionHistory, to target: VersionSelector?)
+    async throws -> Outcome
+  {
+    guard let condition = request.ifVersion.isEmpty ? .any : TagChange.Condition(request.ifVersion) else {
+      throw GRPCStatus(.invalidArgument, "if_version is a version such as v12, or none")
+    }
+    let name: KeyspaceName = history.keyspace.name
+    let change = TagChange(
+      try Self.tag(request.tag), to: target, if: condition, note: try Self.note(of: request))
+    func ownMove(in history: VersionHistory) -> TagMove? {
+      history.moves.last { $0.note.session == change.note.session }
+    }
+    if let own = ownMove(in: history) { return (own.to, true) }
+    let attempt: VersionAttempt = attempt(request, history)
+    let earlier = try await attempt.earlier {
+      if case .move(let logged) = $0 { logged.note.session == change.note.session } else { false }
+    }
+    // An earlier attempt has had no effect if the recorded moves reach back to before it.
+    if let earlier, !history.moves.contains(where: { $0.index <= earlier.start }) {
+      if let own = ownMove(in: try await self.history(of: name, tag: change.tag)) { return (own.to, true) }
+      throw attempt.overtaken("move")
+    }
+    // A request that is refused, or has nothing to do, must not raise the feature level.
+    let planned: VersionRecord
+    do { planned = try change.destination(among: history.records, after: history.moves) } catch {
+      throw VersionFailure(refusal: .version(name, error))
+    }
+    guard !planned.tags.contains(change.tag) else { return (planned.number, false) }
+    if target != nil { try await checkWhole(planned.number, in: name) }
+    try await replica.require(.channels)
+    let named: VersionNumber? = try await attempt.run { try await replica.move(change, in: name) }
+    if let own = ownMove(in: try await self.history(of: name, tag: change.tag)) { return (own.to, true) }
+    return (named ?? planned.number, false)
+  }
+
+  @Sendable func untag(_ request: VersionRequest, _ history: VersionHistory) async throws -> Outcome {
+    let tag = try Self.tag(request.tag)
+    let attempt = attempt(request, history)
+    let version = history.records.version(.tag(tag))
+    if try await attempt.earlier({ $0 == .untag(tag) }) != nil {
+      guard version == nil else { throw attempt.overtaken("untag") }
+    } else if version == nil {
+      // The trailer tells a client that no earlier attempt has removed the tag.
+      let missing = GRPCStatus(.unknownVersion(.tag(tag)), of: history.keyspace.name)
+      throw RPCError.status(missing, trailers: request.session == nil ? Metadata() : RPCError.notApplied)
+    } else {
+      try await attempt.run { try await replica.changeVersions(of: history.keyspace.name, .untag(tag)) }
+    }
+    try await untilForgotten(in: history.keyspace.name)
+    return (version?.number, true)
+  }
+
+  private static func tag(_ text: String) throws(GRPCStatus) -> VersionTag {
+    guard let tag = VersionTag(text) else { throw GRPCStatus(.invalidArgument, VersionTag.fault(of: text)) }
+    return tag
+  }
+}
+
+extension VersionCommand.Action {
+  /// The log names a version by its number, so a request that names it by a tag matches any.
+  fileprivate func adds(_ tag: VersionTag, to requested: VersionSelector) -> Bool {
+    guard case .tag(let logged, tag, _) = self else { return false }
+    return if case .number = requested { logged == requested } else { true }
+  }
+}
