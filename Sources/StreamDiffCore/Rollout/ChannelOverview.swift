@@ -1,0 +1,158 @@
+/// What the channels of a keyspace name, which machines need attention, and how the channels have moved.
+package struct ChannelOverview: Sendable {
+  package struct Channel: Sendable {
+    /// Empty for the machines that pull the newest version.
+    package let name: String
+    /// `nil` if machines follow a channel that does not exist.
+    package let version: VersionLog.Version?
+    /// The newest first.
+    package let moves: [VersionLog.Move]
+    package let groups: [RolloutStatus.Group]
+
+    /// When the channel got its version, in seconds since 1970.
+    package var since: UInt64? { moves.first?.time ?? version?.created }
+  }
+
+  package struct Move: Sendable {
+    package let channel: String
+    package let move: VersionLog.Move
+    /// Whether a machine of the channel still reports a failure of the version to which the move has led.
+    package let hasFailures: Bool
+    /// The move's message, or else that of the version that it has released.
+    package let message: String
+
+    package var isRollback: Bool { ChannelOverview.goesBack(move) }
+  }
+
+  /// What an operator can do next.
+  package enum Step: Hashable, Sendable {
+    case rollBack(channel: String)
+    case retry
+    case releaseHold
+    case forgetSilent
+    case publish(channel: String)
+  }
+
+  package static let listedMoves: Int = 5
+  package static let listedMachines: Int = 10
+  /// The most tags whose moves a client reads, because each takes a call.
+  package static let inspectedTags: Int = 128
+  /// The most reports that a client reads. The server sends those of failed machines first.
+  private static let inspectedReports: Int = 1000
+
+  package let channels: [Channel]
+  private let log: VersionLog
+  private let reports: RolloutStatus
+
+  /// Asks for current machines too, whose reports may still show the failure of a withdrawn version.
+  package static func query(for channel: VersionTag?) -> RolloutQuery {
+    var query = RolloutQuery()
+    query.channel = channel?.description
+    query.listsAll = true
+    query.limit = inspectedReports
+    return query
+  }
+
+  /// The tags that may be channels, the certain ones first. Only its moves tell whether one of the others is.
+  package static func candidates(in log: VersionLog, _ reports: RolloutStatus) -> [String] {
+    let known = knownChannels(in: log, reports)
+    let tags = log.versions.flatMap(\.tags).filter { !ChannelHints.isAuxiliary($0) }
+    return tags.filter(known.contains) + tags.filter { !known.contains($0) }
+  }
+
+  /// - Parameters:
+  ///   - moves: those of each tag, the newest first.
+  ///   - selected: the only tag to show, for which `reports` were asked.
+  package init(
+    _ log: VersionLog, moves: [String: [VersionLog.Move]], _ reports: RolloutStatus,
+    only selected: VersionTag?
+  ) {
+    let known = Self.knownChannels(in: log, reports)
+    let tags = Self.candidates(in: log, reports).filter { tag in
+      if let selected { return tag == selected.description }
+      return known.contains(tag) || moves[tag]?.isEmpty == false
+    }
+    let groups = Dictionary(grouping: reports.groups, by: \.position.channel)
+    func rank(_ name: String) -> (Int, Int, String) {
+      (name == ChannelHints.usualChannel ? 0 : 1, groups[name] == nil ? 1 : 0, name)
+    }
+    channels = Set(tags).union(groups.keys).sorted { rank($0) < rank($1) }.map { name in
+      let version = log.versions.first { name.isEmpty || $0.tags.contains(name) }
+      return Channel(name: name, version: version, moves: moves[name] ?? [], groups: groups[name] ?? [])
+    }
+    self.log = log
+    self.reports = reports
+  }
+
+  /// The counts of all machines, and the first ones that need attention.
+  package var status: RolloutStatus {
+    var status = reports
+    let notable = reports.machines.filter { machine in
+      let hasWarning = machine.held.isNameShared || machine.held.report.certificate?.isNear == true
+      return hasWarning || [.failed, .behind, .silent].contains(machine.state)
+    }
+    status.machines = Array(notable.prefix(Self.listedMachines))
+    return status
+  }
+
+  /// The newest first. Each channel's moves keep their order, even if a clock has gone back.
+  package var latestMoves: [Move] {
+    var queues = channels.map { $0.moves[...] }
+    var latest: [Move] = []
+    while latest.count < Self.listedMoves {
+      let heads = queues.indices.compactMap { index in queues[index].first.map { (index: index, move: $0) } }
+      let newest = heads.max { ($0.move.time, $0.move.to) < ($1.move.time, $1.move.to) }
+      guard let (index, move) = newest else { break }
+      queues[index].removeFirst()
+      var message = move.message
+      if message.isEmpty, !Self.goesBack(move) { message = version(move.to)?.message ?? "" }
+      let name = channels[index].name
+      latest.append(
+        Move(channel: name, move: move, hasFailures: hasFailures(move.to, on: name), message: message))
+    }
+    return latest
+  }
+
+  package var steps: [Step] {
+    var steps: [Step] = channels.filter(suggestsRollback).prefix(ChannelHints.listed).map {
+      .rollBack(channel: $0.name)
+    }
+    let failed = reports.machines.filter { $0.state == .failed }
+    let canRetry = failed.contains { machine in
+      machine.held.isLiveFollower && machine.position.target > 0
+        && machine.held.report.failure?.stage != .held
+    }
+    if canRetry { steps.append(.retry) }
+    if failed.contains(where: { $0.held.report.failure?.stage == .held }) { steps.append(.releaseHold) }
+    if reports.counts[.silent] > 0 { steps.append(.forgetSilent) }
+    let missing = channels.filter { $0.version == nil && VersionTag($0.name) != nil }
+    return steps + missing.prefix(ChannelHints.listed).map { .publish(channel: $0.name) }
+  }
+
+  private func suggestsRollback(_ channel: Channel) -> Bool {
+    guard let last = channel.moves.first, last.from != nil, !Self.goesBack(last) else { return false }
+    return hasFailures(last.to, on: channel.name)
+  }
+
+  private func hasFailures(_ number: UInt64, on channel: String) -> Bool {
+    let root = version(number)?.root
+    return reports.machines.contains { machine in
+      guard machine.position.channel == channel, let failure = machine.held.report.failure,
+        failure.stage != .held, let content = failure.content, content.version == number
+      else { return false }
+      // After a restore, a report's number may name other content.
+      return root == nil || content.root == nil || content.root == root
+    }
+  }
+
+  private func version(_ number: UInt64) -> VersionLog.Version? { log.versions.first { $0.number == number } }
+
+  private static func goesBack(_ move: VersionLog.Move) -> Bool {
+    move.isRollback || move.to < move.from ?? 0
+  }
+
+  private static func knownChannels(in log: VersionLog, _ reports: RolloutStatus) -> Set<String> {
+    let followed = reports.groups.map(\.position.channel)
+    return Set([ChannelHints.usualChannel] + followed + log.versions.flatMap(\.formerTags))
+  }
+}
