@@ -2,7 +2,7 @@ import ArgumentParser
 import StreamDiffCore
 import StreamDiffService
 
-struct Compact: AsyncParsableCommand {
+struct Compact: ClientCommand {
   static let configuration = CommandConfiguration(
     commandName: "compact",
     abstract: "Reclaim the disk space of deleted and overwritten entries now.",
@@ -19,12 +19,12 @@ struct Compact: AsyncParsableCommand {
 
   @OptionGroup var server: ServerOptions
 
-  func run() async throws {
+  func run(on connection: Connection) async throws {
     var results: [JSON] = []
     var exit: ExitCode?
-    for (address, options) in try server.forEachServer() {
+    for (address, connection) in connection.forEachServer() {
       do {
-        let report = try await options.withClient { client in
+        let report = try await connection.withClient { client in
           try await client.checkResponds()
           return try await client.compact()
         }

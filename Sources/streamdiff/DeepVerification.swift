@@ -20,14 +20,14 @@ struct DeepVerification {
   }
 
   /// One for each replica.
-  let servers: [(address: String, options: ServerOptions)]
+  let servers: [(address: String, connection: Connection)]
   let isJSON: Bool
 
   /// - Throws: the exit code: damage counts more than a replica that cannot be asked.
   func run() async throws {
     var findings: [Finding] = []
-    for (address, options) in servers {
-      let finding = Finding(address: address, result: await read(options))
+    for (address, connection) in servers {
+      let finding = Finding(address: address, result: await read(connection))
       findings.append(finding)
       if !isJSON { Output.print(Self.lines(finding).joined(separator: "\n")) }
     }
@@ -41,10 +41,10 @@ struct DeepVerification {
     if let failure = failures.first(where: { $0 == Exit.verification }) ?? failures.first { throw failure }
   }
 
-  private func read(_ options: ServerOptions) async -> Result<StateReading, ClientFailure> {
+  private func read(_ connection: Connection) async -> Result<StateReading, ClientFailure> {
     let meter = ReadingMeter()
     do {
-      let reading = try await options.withClient { client in
+      let reading = try await connection.withClient { client in
         try await client.checkResponds()
         return try await ProgressBar.show({ meter.reading }, isOn: !isJSON) {
           try await client.readState { meter.update($0) }

@@ -2,7 +2,7 @@ import ArgumentParser
 import StreamDiffCore
 import StreamDiffService
 
-struct Delete: AsyncParsableCommand {
+struct Delete: KeyspaceCommand {
   static let configuration = CommandConfiguration(
     commandName: "delete",
     abstract: "Remove a key.",
@@ -23,10 +23,10 @@ struct Delete: AsyncParsableCommand {
   @Option(help: ArgumentHelp("Remove the key only if it holds this value.", valueName: "value")) var ifValue:
     String?
 
-  func run() async throws {
+  func run(on connection: Connection) async throws {
     do {
       let key = try keyBytes(key)
-      let client = try await server.connect()
+      let client = try await connection.connect()
       let (index, lacksKeyspace) = try await server.requiringValue(of: key, in: keyspace.name) {
         guard let ifValue else { return try await client.deletion(of: key, in: keyspace.name) }
         return (
@@ -38,7 +38,7 @@ struct Delete: AsyncParsableCommand {
       if lacksKeyspace { Output.complain("warning: there is no keyspace \(keyspace.name)") }
       if server.json { Output.print(JSON.applied(at: index).text) }
     } catch {
-      throw Exit.because(of: error, json: server.json)
+      throw Exit.because(of: error, on: connection, json: server.json)
     }
   }
 }

@@ -3,7 +3,7 @@ import Glibc
 import StreamDiffCore
 import StreamDiffService
 
-struct Drop: AsyncParsableCommand {
+struct Drop: ClientCommand {
   static let configuration = CommandConfiguration(
     commandName: "drop",
     abstract: "Remove a keyspace with all its entries and versions.",
@@ -24,9 +24,9 @@ struct Drop: AsyncParsableCommand {
   @Flag(name: .shortAndLong, help: "Do not ask. Required if standard input is not a terminal.") var yes =
     false
 
-  func run() async throws {
+  func run(on connection: Connection) async throws {
     do {
-      try await server.withClient { client in
+      try await connection.withClient { client in
         let plan = try await client.planDrop(of: keyspace)
         // Fails for a keyspace without versions, and for a damaged one, which can be dropped too.
         let log = try? await client.versions(of: keyspace).log()
@@ -44,7 +44,7 @@ struct Drop: AsyncParsableCommand {
           ]).text)
       }
     } catch {
-      throw Exit.because(of: error, json: server.json)
+      throw Exit.because(of: error, on: connection, json: server.json)
     }
   }
 

@@ -2,7 +2,7 @@ import ArgumentParser
 import StreamDiffCore
 import StreamDiffService
 
-struct Expire: AsyncParsableCommand {
+struct Expire: KeyspaceCommand {
   static let configuration = CommandConfiguration(
     commandName: "expire",
     abstract: "Set or remove the deadline of a key.",
@@ -32,10 +32,10 @@ struct Expire: AsyncParsableCommand {
     ttl == "never" ? nil : try TimeToLive(argument: ttl, otherwise: "`never` removes the deadline").duration
   }
 
-  func run() async throws {
+  func run(on connection: Connection) async throws {
     do {
       let key = try keyBytes(key)
-      let client = try await server.connect()
+      let client = try await connection.connect()
       let ttl = try duration()
       let (change, lacksKeyspace) = try await server.requiringValue(of: key, in: keyspace.name) {
         guard let ifValue else { return try await client.expiry(of: key, after: ttl, in: keyspace.name) }
@@ -53,7 +53,7 @@ struct Expire: AsyncParsableCommand {
       }
       if server.json { Output.print(JSON.applied(at: change.index, deadline: change.deadline).text) }
     } catch {
-      throw Exit.because(of: error, json: server.json)
+      throw Exit.because(of: error, on: connection, json: server.json)
     }
   }
 }

@@ -2,7 +2,7 @@ import ArgumentParser
 import StreamDiffCore
 import StreamDiffService
 
-struct Get: AsyncParsableCommand {
+struct Get: KeyspaceCommand {
   static let configuration = CommandConfiguration(
     commandName: "get",
     abstract: "Print the value of a key and nothing else.",
@@ -42,10 +42,10 @@ struct Get: AsyncParsableCommand {
     }
   }
 
-  func run() async throws {
+  func run(on connection: Connection) async throws {
     do {
       let key = try keyBytes(key)
-      try await snapshot.withClient(server, of: keyspace.name, reading.consistency) { client in
+      try await snapshot.withClient(connection, of: keyspace.name, reading.consistency) { client in
         let entry = try await client.get(key, in: keyspace.name)
         // A file or a proof takes further calls, and a push must not change the version between them.
         guard snapshot.at == nil, entry.version != nil, entry.kind == .directory || proof || root != nil
@@ -57,7 +57,7 @@ struct Get: AsyncParsableCommand {
         }
       }
     } catch {
-      throw Exit.because(of: error)
+      throw Exit.because(of: error, on: connection)
     }
   }
 

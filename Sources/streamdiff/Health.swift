@@ -2,7 +2,7 @@ import ArgumentParser
 import StreamDiffCore
 import StreamDiffService
 
-struct Health: AsyncParsableCommand {
+struct Health: ClientCommand {
   static let configuration = CommandConfiguration(
     commandName: "health",
     abstract: "Check every member of a group, and exit with 0 only if all are healthy.",
@@ -28,12 +28,12 @@ struct Health: AsyncParsableCommand {
     guard timeout.duration > .zero else { throw ValidationError("--timeout must be more than 0") }
   }
 
-  func run() async throws {
+  func run(on connection: Connection) async throws {
     let health: GroupHealth
     do {
-      health = try await server.client().closing { try await $0.groupHealth(timeout: timeout.duration) }
+      health = try await connection.client().closing { try await $0.groupHealth(timeout: timeout.duration) }
     } catch {
-      throw Exit.because(of: error)
+      throw Exit.because(of: error, on: connection)
     }
     Output.print(server.json ? health.json.text : health.lines.joined(separator: "\n"))
     guard health.level == .ok else { throw Exit.failed }

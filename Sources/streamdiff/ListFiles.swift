@@ -2,7 +2,7 @@ import ArgumentParser
 import StreamDiffCore
 import StreamDiffService
 
-struct ListFiles: AsyncParsableCommand {
+struct ListFiles: KeyspaceCommand {
   static let configuration = CommandConfiguration(
     commandName: "ls",
     abstract: "List files with their modes and sizes, or the keyspaces.",
@@ -33,16 +33,16 @@ struct ListFiles: AsyncParsableCommand {
     throw ValidationError("--keyspaces lists the present keyspaces: omit the path, --recursive and --at")
   }
 
-  func run() async throws {
+  func run(on connection: Connection) async throws {
     do {
-      try await snapshot.withClient(server, of: keyspace.name, reading.consistency) { client in
+      try await snapshot.withClient(connection, of: keyspace.name, reading.consistency) { client in
         if keyspaces { return try await listKeyspaces(client) }
         do { try await listFiles(client) } catch let failure as ClientFailure {
           throw await hinted(failure, client)
         }
       }
     } catch {
-      throw Exit.because(of: error)
+      throw Exit.because(of: error, on: connection)
     }
   }
 

@@ -21,23 +21,23 @@ struct Member: AsyncParsableCommand {
     subcommands: [List.self, Add.self, Promote.self, Remove.self, Drain.self, Undrain.self],
     defaultSubcommand: List.self)
 
-  struct List: AsyncParsableCommand {
+  struct List: ClientCommand {
     static let configuration = CommandConfiguration(
       commandName: "list",
       abstract: "Show the members, as their leader sees them.")
 
     @OptionGroup var server: ServerOptions
 
-    func run() async throws {
+    func run(on connection: Connection) async throws {
       do {
-        try await server.withClient { client in try await Member.show(client, json: server.json) }
+        try await connection.withClient { client in try await Member.show(client, json: server.json) }
       } catch {
-        throw Exit.because(of: error)
+        throw Exit.because(of: error, on: connection)
       }
     }
   }
 
-  struct Add: AsyncParsableCommand {
+  struct Add: ClientCommand {
     static let configuration = CommandConfiguration(
       commandName: "add",
       abstract: "Add replicas that were started with --join.",
@@ -62,21 +62,21 @@ struct Member: AsyncParsableCommand {
       }
     }
 
-    func run() async throws {
+    func run(on connection: Connection) async throws {
       do {
         let new = try PeerAddress.list(members, option: "member add")
-        try await server.withClient { client in
+        try await connection.withClient { client in
           try await client.add(new)
           if promote { try await patience.run(server) { try await client.promote(new.map(\.node)) } }
           try await Member.show(client, json: server.json)
         }
       } catch {
-        throw Exit.because(of: error, json: server.json)
+        throw Exit.because(of: error, on: connection, json: server.json)
       }
     }
   }
 
-  struct Promote: AsyncParsableCommand {
+  struct Promote: ClientCommand {
     static let configuration = CommandConfiguration(
       commandName: "promote",
       abstract: "Let members vote, as soon as they keep up.",
@@ -87,19 +87,19 @@ struct Member: AsyncParsableCommand {
     @OptionGroup var nodes: Nodes
     @OptionGroup var patience: Patience
 
-    func run() async throws {
+    func run(on connection: Connection) async throws {
       do {
-        try await server.withClient { client in
+        try await connection.withClient { client in
           try await patience.run(server) { try await client.promote(nodes.ids) }
           try await Member.show(client, json: server.json)
         }
       } catch {
-        throw Exit.because(of: error, json: server.json)
+        throw Exit.because(of: error, on: connection, json: server.json)
       }
     }
   }
 
-  struct Remove: AsyncParsableCommand {
+  struct Remove: ClientCommand {
     static let configuration = CommandConfiguration(
       commandName: "remove",
       abstract: "Remove members permanently.",
@@ -111,9 +111,9 @@ struct Member: AsyncParsableCommand {
     @OptionGroup var server: ServerOptions
     @OptionGroup var nodes: Nodes
 
-    func run() async throws {
+    func run(on connection: Connection) async throws {
       do {
-        try await server.withClient { client in
+        try await connection.withClient { client in
           let known = try await client.members().map(\.nodeID)
           if let unknown = nodes.nodes.first(where: { !known.contains($0) }) {
             throw ClientFailure(.refused, "node \(unknown) is no member of this group")
@@ -122,7 +122,7 @@ struct Member: AsyncParsableCommand {
           try await Member.show(client, json: server.json)
         }
       } catch {
-        throw Exit.because(of: error, json: server.json)
+        throw Exit.because(of: error, on: connection, json: server.json)
       }
     }
   }

@@ -3,7 +3,7 @@ import StreamDiffCore
 import StreamDiffService
 
 extension Member {
-  struct Drain: AsyncParsableCommand {
+  struct Drain: ClientCommand {
     static let configuration = CommandConfiguration(
       commandName: "drain",
       abstract: "Move leadership and reads out of the zone that --zone names.",
@@ -19,9 +19,9 @@ extension Member {
 
     func validate() throws { _ = try server.requiredZone() }
 
-    func run() async throws {
+    func run(on connection: Connection) async throws {
       do {
-        try await server.withClient { client in
+        try await connection.withClient { client in
           try await client.drain(server.requiredZone())
           let voters = try await client.members().filter { $0.role != "learner" }
           let rest = voters.count { !$0.weight.isDrained && !$0.weight.isUnreachable }
@@ -33,12 +33,12 @@ extension Member {
           try await Member.show(client, json: server.json)
         }
       } catch {
-        throw Exit.because(of: error, json: server.json)
+        throw Exit.because(of: error, on: connection, json: server.json)
       }
     }
   }
 
-  struct Undrain: AsyncParsableCommand {
+  struct Undrain: ClientCommand {
     static let configuration = CommandConfiguration(
       commandName: "undrain",
       abstract: "Let the zone that --zone names serve reads and lead again.",
@@ -48,14 +48,14 @@ extension Member {
 
     func validate() throws { _ = try server.requiredZone() }
 
-    func run() async throws {
+    func run(on connection: Connection) async throws {
       do {
-        try await server.withClient { client in
+        try await connection.withClient { client in
           try await client.undrain(server.requiredZone())
           try await Member.show(client, json: server.json)
         }
       } catch {
-        throw Exit.because(of: error, json: server.json)
+        throw Exit.because(of: error, on: connection, json: server.json)
       }
     }
   }

@@ -5,7 +5,7 @@ import StreamDiffService
 import StreamDiffStores
 import StreamDiffTransport
 
-struct Pull: AsyncParsableCommand {
+struct Pull: KeyspaceCommand {
   static let configuration = CommandConfiguration(
     commandName: "pull",
     abstract: "Deploy a version, or make a directory, a file, etcd or Redis equal to a keyspace.",
@@ -107,6 +107,11 @@ struct Pull: AsyncParsableCommand {
     }
   }
 
+  var keyspace: KeyspaceOptions {
+    get { flags.keyspace }
+    set { flags.keyspace = newValue }
+  }
+
   func validate() throws {
     try store.validate(for: dest, hasFormat: flags.output.format != .automatic)
     guard dest.rocksDBDirectory == nil else { throw ValidationError("rocksdb:DIR can only be read") }
@@ -139,55 +144,25 @@ struct Pull: AsyncParsableCommand {
     _ = try tunables.requested()
   }
 
-  func run() async throws { try await run(keepingHolds: false, settingAside: false) }
-
-  /// See `DeploymentOptions.keepsHolds` and `setsAside`.
-  func run(keepingHolds: Bool, settingAside: Bool) async throws {
+  func run(on connection: Connection) async throws {
     let check = flags.exclusions.makeChangeCheck()
     let patterns = try flags.exclusions.sent(selecting: flags.paths).texts
     MisplacedPatterns.warn(of: patterns, in: dest, subdirectory: deployment.atomic ? "current" : "")
     tunables.warnWithoutEffect(isRequest: true)
     do {
-      var options = PullOptions(exclude: patterns, isDryRun: flags.dryRun)
-      options.paths = flags.paths
-      if flags.verbose { options.onChange = { print($0.line(isJSON: server.json)) } }
-      options.deletions = flags.noDelete ? .none : flags.deleteAnyway ? .allowed : .guarded
-      options.format = flags.output.format
-      options.keyField = flags.output.key
-      options.cache.readsEverything = flags.checksum
-      options.deployment = deployment.options
-      options.deployment?.name = reports.name
-      options.deployment?.keepsHolds = keepingHolds
-      options.deployment?.setsAside = settingAside
-      options.requestedSettings = tunables.given
-      options.stopsOnMassDeletion = flags.massDeletion.stopOnMassDeletion
-      if let wait = flags.wait?.duration {
-        if flags.follow { options.wait = wait } else { options.lockWait = wait }
-      }
-      options.inputs = inputs
-      let location = try store.location(dest, server, for: .pull(allowsEviction: flags.allowEviction))
-      // A signal cancels these pulls, which also ends the command of --exec.
-      let isCancelled = flags.follow || deployment.atomic
-      let signals = SignalHandler.signalsWithHangUp
-      let observer = TerminalObserver(
-        showsProgress: !server.json, listsChanges: flags.verbose, handlesSignals: !isCancelled,
-        signals: signals)
-      if flags.follow {
-        return try await SignalHandler.ending(on: signals) { [options] in
-          try await follow(to: location, options, observer, beforeRound: check)
-        }.get()
-      }
-      let once = { @Sendable [options] in try await pull(to: location, options, observer) }
-      let result = isCancelled ? try await SignalHandler.ending(on: signals, once).get() : try await once()
-      if let refusal = result.refusal { throw refusal }
-      if result.skippedCount > 0 { throw Exit.partial }
-      if result.deployed?.activationFailure != nil { throw Exit.failed }
+      var runner = PullRunner(
+        connection: connection, keyspace: keyspace.name, tag: flags.tag, dest: dest,
+        options: options(excluding: patterns), observer: server.observer, follows: flags.follow,
+        name: reports.name, interval: reading.interval?.duration)
+      runner.observer.listsChanges = flags.verbose
+      runner.pinned = flags.snapshot.at
+      runner.waitsForKeyspace = flags.waitForKeyspace
+      runner.followsDeadlines = store.ttl
+      runner.beforeRound = check
+      runner.repositoryURL = repository.repo
+      runner.openRepository = { try repositoryPull() }
+      try await runner.run(to: store.location(dest, server, for: .pull(allowsEviction: flags.allowEviction)))
     } catch {
-      if server.json, let refusal = error as? ClientFailure,
-        [.unfinishedPush, .switchHeld, .versionRejected].contains(refusal.cause)
-      {
-        print(DeploymentOutput.json(refusal: refusal).text)
-      }
       if flags.follow, !flags.waitForKeyspace, let failure = error as? ClientFailure,
         failure.cause == .missing, repository.repo == nil
       {
@@ -198,18 +173,29 @@ struct Pull: AsyncParsableCommand {
       if !flags.follow, flags.wait?.duration ?? .zero == .zero,
         (error as? ClientFailure)?.cause == .destinationLocked
       {
-        throw Exit.because(of: error, adding: ", or pass --wait TIME")
-      }
-      if keepingHolds, let failure = error as? ClientFailure, failure.kind == .failed,
-        failure.cause == .refusal
-      {
-        Output.complain("\(failure.detail), and so does this command with --accept-loss")
-        throw Exit.refused
+        throw Exit.because(of: error, on: connection, adding: ", or pass --wait TIME")
       }
       let couldWait = flags.follow && deployment.atomic && !deployment.unattended
       let hint = "; with --unattended, a follower retries after any failure but wrong usage"
-      throw Exit.because(of: error, adding: couldWait ? hint : "")
+      throw Exit.because(of: error, on: connection, adding: couldWait ? hint : "")
     }
+  }
+
+  private func options(excluding patterns: [String]) -> PullOptions {
+    var options = PullOptions(exclude: patterns, isDryRun: flags.dryRun)
+    options.paths = flags.paths
+    options.deletions = flags.noDelete ? .none : flags.deleteAnyway ? .allowed : .guarded
+    options.format = flags.output.format
+    options.keyField = flags.output.key
+    options.cache.readsEverything = flags.checksum
+    options.deployment = deployment.options
+    options.requestedSettings = tunables.given
+    options.stopsOnMassDeletion = flags.massDeletion.stopOnMassDeletion
+    if let wait = flags.wait?.duration {
+      if flags.follow { options.wait = wait } else { options.lockWait = wait }
+    }
+    options.inputs = inputs
+    return options
   }
 
   /// The files that flags name. The client adds its TLS files.
@@ -217,116 +203,8 @@ struct Pull: AsyncParsableCommand {
     let files = [
       PullInput("--trust", repository.keys.trust), PullInput("--encrypt-key", repository.keys.encryptKey),
       PullInput("--header-file", repository.web.headerFile),
-      PullInput("the remotes file", Remotes.selected == nil ? nil : Remotes.path),
     ]
     return (files + flags.exclusions.excludeFrom.map { PullInput("--exclude-from", $0) }).compactMap(\.self)
   }
 
-  /// - Parameter requests: those to a repository; `nil` for a pull from a server.
-  func report(_ result: PullResult, of keyspace: KeyspaceName, requests: Int? = nil, time: UInt64? = nil) {
-    let deploys = deployment.atomic && !flags.dryRun
-    defer { DeploymentOutput.complain(about: result.deployed) }
-    if server.json {
-      var members = deploys ? DeploymentOutput.members(result.deployed) : []
-      if let requests { members += [("keyspace", .string("\(keyspace)")), ("requests", .number(requests))] }
-      if let time { members.append(("version_time", .string(readable(timestamp: time)))) }
-      return print(result.json(adding: members).text)
-    }
-    for change in result.changes { print(change.plannedText) }
-    let what = flags.dryRun ? "would pull" : "pulled"
-    let part =
-      flags.paths.map { printable(PathText.bytes($0)) }.joined(separator: ", ")
-      + (flags.paths.isEmpty ? "" : " of ")
-    print(result.summary.text("\(what) \(part)\(keyspace) to \(PathText.display(dest.text))"))
-    if let requests {
-      let date = time.map { "; that version is from \(readable(timestamp: $0))" } ?? ""
-      print("read \(result.version.map { "v\($0) of " } ?? "")the repository in \(requests) requests\(date)")
-    }
-    if result.patches > 0 {
-      print("applied \(result.patches == 1 ? "a patch" : "\(result.patches) patches")")
-    }
-    if let reason = result.patchFailure, requests == nil {
-      print("compared, because the server's patch did not apply: \(reason)")
-    } else if let reason = result.patchFallback {
-      print("compared\(result.patches > 0 ? " the other files" : ""), because \(reason)")
-    }
-    if result.deleted > 0 { print("\(flags.dryRun ? "would delete" : "deleted") \(result.deleted)") }
-    if deploys { print(DeploymentOutput.text(result.deployed)) }
-    guard result.skippedCount > 0 else { return }
-    Output.complain("skipped \(result.skippedCount)\(deploys ? "" : ", and pulled all others"):")
-    for entry in result.skipped { Output.note("  \(printable(entry.path)): \(entry.reason)\n") }
-    let more = result.skippedCount - result.skipped.count
-    if more > 0 { Output.note("  and \(more) more\n") }
-  }
-
-  private func pull(to location: TransferLocation, _ options: PullOptions, _ observer: TerminalObserver)
-    async throws -> PullResult
-  {
-    if let stored = try repositoryPull() {
-      let result = try await stored.run(to: location, options: options, observer: observer.counting(stored))
-      report(result)
-      return result.pulled
-    }
-    let keyspace = flags.keyspace.name
-    let result = try await reporting(over: server.client(), about: location) { client, reporter in
-      try await flags.snapshot.read(keyspace, with: client) {
-        try await PullDriver(
-          ServerSource($0, keyspace, at: flags.tag), to: location, options, observer, reporter: reporter
-        ).pull()
-      }
-    }
-    report(result, of: keyspace)
-    return result
-  }
-
-  private func follow(
-    to location: TransferLocation, _ options: PullOptions, _ observer: TerminalObserver,
-    beforeRound: @escaping @Sendable () async throws -> Void
-  ) async throws {
-    var following = Following(options) { Output.complain($0) }
-    (following.waitsForKeyspace, following.followsDeadlines, following.reports) = (
-      flags.waitForKeyspace, store.ttl, true
-    )
-    if let stored = try await waitingForCredentials(repositoryPull) {
-      let source = RepositorySource(stored, following: following, interval: reading.interval?.duration)
-      return try await PullDriver(
-        source, to: location, options, observer.counting(stored), beforeRound: beforeRound
-      ).follow {
-        report(source.complete($0, warn: observer.warn))
-      }
-    }
-    try await reporting(over: waitingForCredentials { try server.client() }, about: location) {
-      client, reporter in
-      following.heartbeats = reading.interval.map { ($0.duration, reporter) }
-      let source = ServerSource(client, flags.keyspace.name, at: flags.tag, following: following)
-      try await PullDriver(
-        source, to: location, options, observer, reporter: reporter, beforeRound: beforeRound
-      ).follow {
-        report($0, of: flags.keyspace.name)
-      }
-    }
-  }
-
-  /// An unattended follower waits for a key that is still missing, and for a certificate that is not valid by its clock.
-  private func waitingForCredentials<Value>(_ open: () throws -> Value) async throws -> Value {
-    guard deployment.unattended else { return try open() }
-    // Waiting cannot correct an address, or a connection that would not be encrypted.
-    if let url = repository.repo {
-      _ = try RepositoryAddress(url)
-    } else if try server.security.files(remote: Remotes.selected) == nil {
-      return try open()
-    }
-    var backoff = Backoff(from: .seconds(1), to: .seconds(60))
-    var reported: String?
-    while true {
-      do { return try open() } catch  where !(error is ValidationError) {
-        let detail = ClientFailure(error).detail
-        if exchange(&reported, with: detail) != detail { Output.complain("\(detail); trying again") }
-      }
-      try await backoff.wait()
-    }
-  }
-
-  /// If the entries go to standard output, all else goes to standard error.
-  private func print(_ text: String) { dest.isStream ? Output.note(text + "\n") : Output.print(text) }
 }

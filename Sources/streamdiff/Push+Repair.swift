@@ -24,10 +24,12 @@ extension Push {
   }
 
   /// Heals each server in `--server`, one after another.
-  func repair(excluding patterns: [String], observer: any TransferObserver) async throws {
+  func repair(excluding patterns: [String], observer: any TransferObserver, on connection: Connection)
+    async throws
+  {
     var options = PushOptions(exclude: patterns)
     options.format = flags.input.format
-    (options.copiesLinks, options.secrets) = (flags.input.copyLinks, secrets)
+    (options.copiesLinks, options.secrets) = (flags.input.copyLinks, secrets(of: connection))
     options.exportedKeyspace = flags.fromKeyspace.flatMap { KeyspaceName($0) }
     let healing = try await Healing(
       from: store.location(source, server, for: .push(allowsStale: flags.allowStale)),
@@ -35,9 +37,9 @@ extension Push {
       options: options, observer: observer)
     var replicas: [JSON] = []
     var exit: ExitCode?
-    for (address, connection) in try server.forEachServer() {
+    for (address, replicaConnection) in connection.forEachServer() {
       do {
-        let result = try await connection.withClient { client in
+        let result = try await replicaConnection.withClient { client in
           try await client.checkResponds()
           return try await healing.run(client)
         }

@@ -5,7 +5,7 @@ import StreamDiffService
 import StreamDiffStores
 import StreamDiffTransport
 
-struct Push: AsyncParsableCommand {
+struct Push: KeyspaceCommand {
   static let configuration = CommandConfiguration(
     commandName: "push",
     abstract: "Publish a version, or make a keyspace equal to a directory, a file, etcd or Redis.",
@@ -131,6 +131,11 @@ struct Push: AsyncParsableCommand {
     var trace: String?
   }
 
+  var keyspace: KeyspaceOptions {
+    get { flags.keyspace }
+    set { flags.keyspace = newValue }
+  }
+
   func validate() throws {
     try validateRepair()
     try store.validate(for: source, hasFormat: flags.input.format != .automatic)
@@ -180,36 +185,30 @@ struct Push: AsyncParsableCommand {
 
   /// The credentials and CA files that flags, variables and the remote name, whether or not this push needs them. A repository
   /// adds its own.
-  var secrets: [PullInput] {
-    let tls: TLSFiles? = try? server.security.files(remote: Remotes.selected)
-    let tracing = try? TracingSettings(environment: { getenv($0).map { String(cString: $0) } })
-    let files: [(String, String?)] = [
-      ("--sign-key", repository.keys.signKey), ("--encrypt-key", repository.keys.reading.encryptKey),
-      ("the TLS key", tls?.key), ("the TLS key for tracing", tracing?.keyFile),
+  func secrets(of connection: Connection) -> [PullInput] {
+    let keys: [PullInput?] = [
+      PullInput("--sign-key", repository.keys.signKey, isSecret: true),
+      PullInput("--encrypt-key", repository.keys.reading.encryptKey, isSecret: true),
     ]
-    let authorities: [String?] =
-      [tls?.caPath, tracing?.caFile]
-      + SetupOption.defaultDirectories.map { $0 + "/ca.crt" }.filter(PathText.exists)
-    let keys: [PullInput] = files.compactMap { PullInput($0, $1, isSecret: true) }
-    return keys + authorities.compactMap { PullInput("the TLS CA", $0, isAuthority: true) }
+    return keys.compactMap(\.self) + connection.secrets
   }
 
   private var observer: TerminalObserver {
     TerminalObserver(showsProgress: !server.json, listsChanges: flags.verbose)
   }
 
-  func run() async throws {
+  func run(on connection: Connection) async throws {
     let check = flags.follow ? flags.exclusions.makeChangeCheck() : nil
     let patterns = try patterns()
     MisplacedPatterns.warn(of: patterns, in: source)
     tunables.warnWithoutEffect()
     do {
-      if flags.repair { return try await repair(excluding: patterns, observer: observer) }
+      if flags.repair { return try await repair(excluding: patterns, observer: observer, on: connection) }
       let file = try flags.trace.map { path throws(ClientFailure) in
         try TraceFile(path) { Output.complain($0) }
       }
       let outcome = await SignalHandler.ending {
-        try await push(excluding: patterns, afterScan: check, file?.trace)
+        try await push(excluding: patterns, afterScan: check, file?.trace, on: connection)
       }
       await file?.close()
       let result = try outcome.get()
@@ -218,16 +217,16 @@ struct Push: AsyncParsableCommand {
       if !result.isComplete { throw Exit.failed }
       if result.unsupported.count > 0 { throw Exit.partial }
     } catch {
-      throw Exit.because(of: error)
+      throw Exit.because(of: error, on: connection)
     }
   }
 
-  func options(excluding patterns: [String]) throws -> PushOptions {
+  func options(excluding patterns: [String], on connection: Connection) throws -> PushOptions {
     var options = PushOptions(exclude: patterns, isDryRun: flags.dryRun)
     if flags.verbose { options.onChange = { Output.print($0.line(isJSON: server.json)) } }
     options.deletions = flags.noDelete ? .none : flags.deleteAnyway ? .allowed : .guarded
     options.format = flags.input.format
-    (options.copiesLinks, options.secrets) = (flags.input.copyLinks, secrets)
+    (options.copiesLinks, options.secrets) = (flags.input.copyLinks, secrets(of: connection))
     options.cache.readsEverything = flags.checksum
     options.overwrites = flags.force
     options.base = flags.base
@@ -243,16 +242,17 @@ struct Push: AsyncParsableCommand {
   }
 
   private func push(
-    excluding patterns: [String], afterScan: (@Sendable () async throws -> Void)?, _ trace: AdaptationTrace?
+    excluding patterns: [String], afterScan: (@Sendable () async throws -> Void)?, _ trace: AdaptationTrace?,
+    on connection: Connection
   ) async throws -> PushResult {
-    var options = try options(excluding: patterns)
+    var options = try options(excluding: patterns, on: connection)
     options.trace = trace
     options.afterScan = afterScan
     let followed = try (flags.follow ? source.rocksDBDirectory : nil).map(store.rocksDB)
     let location =
       try followed.map { TransferLocation.external($0) }
       ?? store.location(source, server, for: .push(allowsStale: flags.allowStale))
-    return try await withDestination { client in
+    return try await withDestination(on: connection) { client in
       func round(_ options: PushOptions, _ observer: any TransferObserver) async throws -> PushResult {
         try await client.push(location, to: flags.keyspace.name, options: options, observer: observer)
       }

@@ -3,7 +3,7 @@ import Glibc
 import StreamDiffCore
 import StreamDiffService
 
-struct Put: AsyncParsableCommand {
+struct Put: KeyspaceCommand {
   static let configuration = CommandConfiguration(
     commandName: "put",
     abstract: "Write the value of a key.",
@@ -40,19 +40,19 @@ struct Put: AsyncParsableCommand {
     if ifAbsent, ifValue != nil { throw ValidationError("give --if-absent or --if-value, not both") }
   }
 
-  func run() async throws {
+  func run(on connection: Connection) async throws {
     do {
       let key = try keyBytes(key)
       let bytes = value == "-" ? try Self.standardInput() : Array(value.utf8)
       guard bytes.count <= Limits.valueBytes else {
         throw ClientFailure(.refused, "the value is larger than \(Limits.valueBytes) bytes")
       }
-      let client = try await server.connect()
+      let client = try await connection.connect()
       let result = try await write(key, bytes, with: client)
       await client.close()
       if server.json { Output.print(result.text) }
     } catch {
-      throw Exit.because(of: error, json: server.json)
+      throw Exit.because(of: error, on: connection, json: server.json)
     }
   }
 

@@ -2,7 +2,7 @@ import ArgumentParser
 import StreamDiffCore
 import StreamDiffService
 
-struct Scan: AsyncParsableCommand {
+struct Scan: KeyspaceCommand {
   static let configuration = CommandConfiguration(
     commandName: "scan",
     abstract: "List entries in key order, from one consistent view.",
@@ -33,10 +33,10 @@ struct Scan: AsyncParsableCommand {
     if let limit, limit < 1 { throw ValidationError("--limit must be at least 1") }
   }
 
-  func run() async throws {
+  func run(on connection: Connection) async throws {
     do {
       let prefix = try keyBytes(prefix)
-      try await snapshot.withClient(server, of: keyspace.name, reading.consistency) { client in
+      try await snapshot.withClient(connection, of: keyspace.name, reading.consistency) { client in
         let kind = try await client.get(prefix.isEmpty ? [0] : prefix, in: keyspace.name).kind
         let isDirectory = kind == .directory
         var lines = Lines(
@@ -56,7 +56,7 @@ struct Scan: AsyncParsableCommand {
         if !exists { Output.complain("warning: there is no keyspace \(keyspace.name)") }
       }
     } catch {
-      throw Exit.because(of: error)
+      throw Exit.because(of: error, on: connection)
     }
   }
 

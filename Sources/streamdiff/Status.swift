@@ -3,7 +3,7 @@ import StreamDiffCore
 import StreamDiffService
 import StreamDiffTransport
 
-struct Status: AsyncParsableCommand {
+struct Status: ClientCommand {
   static let configuration = CommandConfiguration(
     commandName: "status",
     abstract: "Show the state, the keyspaces and the sessions of a server.",
@@ -47,9 +47,9 @@ struct Status: AsyncParsableCommand {
     guard timeout?.duration != .zero else { throw ValidationError("--timeout must be more than 0") }
   }
 
-  func run() async throws {
+  func run(on connection: Connection) async throws {
     do {
-      let client = try server.client()
+      let client = try connection.client()
       if wait { try await client.waitForLeader(timeout: timeout?.duration ?? .seconds(60)) }
       try await client.open()
       for warning in client.tls?.warnings ?? [] { Output.complain(warning) }
@@ -67,7 +67,7 @@ struct Status: AsyncParsableCommand {
         try await Task.sleep(until: next)
       }
     } catch {
-      throw Exit.because(of: error)
+      throw Exit.because(of: error, on: connection)
     }
   }
 

@@ -2,7 +2,7 @@ import ArgumentParser
 import StreamDiffCore
 import StreamDiffService
 
-struct TransferLeader: AsyncParsableCommand {
+struct TransferLeader: ClientCommand {
   static let configuration = CommandConfiguration(
     commandName: "transfer-leader",
     abstract: "Make another replica the leader of its group.",
@@ -23,9 +23,9 @@ struct TransferLeader: AsyncParsableCommand {
     if node == 0 { throw ValidationError("node 0: numbers begin at 1") }
   }
 
-  func run() async throws {
+  func run(on connection: Connection) async throws {
     do {
-      let client = try await server.connect()
+      let client = try await connection.connect()
       let times = try await client.timeTransfer(to: NodeID(node))
       await client.close()
       if server.json {
@@ -34,7 +34,7 @@ struct TransferLeader: AsyncParsableCommand {
         Output.print("transferred to node \(node): \(times)")
       }
     } catch {
-      throw Exit.because(of: error, json: server.json)
+      throw Exit.because(of: error, on: connection, json: server.json)
     }
   }
 }

@@ -2,7 +2,7 @@ import ArgumentParser
 import StreamDiffCore
 import StreamDiffService
 
-struct Tune: AsyncParsableCommand {
+struct Tune: ClientCommand {
   static let configuration = CommandConfiguration(
     commandName: "tune",
     abstract: "Show or change how the sessions of a running server adapt.",
@@ -78,34 +78,34 @@ struct Tune: AsyncParsableCommand {
     return (settings, reset)
   }
 
-  func run() async throws {
-    if all { return try await runOnAllMembers() }
+  func run(on connection: Connection) async throws {
+    if all { return try await runOnAllMembers(on: connection) }
     do {
-      let output = try await server.withClient(execute)
+      let output = try await connection.withClient(execute)
       Output.print(server.json ? output.json.text : output.table)
     } catch {
-      throw Exit.because(of: error)
+      throw Exit.because(of: error, on: connection)
     }
   }
 
   /// Goes on after a member that fails, and exits with the code of the first failure.
-  private func runOnAllMembers() async throws {
+  private func runOnAllMembers(on connection: Connection) async throws {
     let (status, address): (ServerStatus, String)
     do {
-      (status, address) = try await server.withClient {
+      (status, address) = try await connection.withClient {
         (try await $0.status(roots: false), $0.address.description)
       }
     } catch {
-      throw Exit.because(of: error)
+      throw Exit.because(of: error, on: connection)
     }
     var entries: [JSON] = []
     var failure: ExitCode?
     for member in status.members {
-      var options = server
       // A single server may know itself only by the address on which it listens.
-      options.server = status.members.count == 1 ? address : member.address
+      let memberAddress = status.members.count == 1 ? address : member.address
       do {
-        let output = try await options.withClient(execute)
+        let addresses = try ServerOptions.addresses(in: memberAddress)
+        let output = try await connection.redirected(to: addresses).withClient(execute)
         if server.json { entries.append(output.json) } else { Output.print(output.brief) }
       } catch {
         let reason = ClientFailure(error)

@@ -3,7 +3,7 @@ import Glibc
 import StreamDiffCore
 import StreamDiffService
 
-struct Verify: AsyncParsableCommand {
+struct Verify: KeyspaceCommand {
   static let configuration = CommandConfiguration(
     commandName: "verify",
     abstract:
@@ -60,29 +60,29 @@ struct Verify: AsyncParsableCommand {
     }
   }
 
-  func run() async throws {
+  func run(on connection: Connection) async throws {
     if let path {
-      try await compare(path)
+      try await compare(path, on: connection)
     } else if deep {
-      try await DeepVerification(servers: server.forEachServer(), isJSON: server.json).run()
+      try await DeepVerification(servers: connection.forEachServer(), isJSON: server.json).run()
     } else {
-      try await compareGroup()
+      try await compareGroup(on: connection)
     }
   }
 
-  private func compareGroup() async throws {
+  private func compareGroup(on connection: Connection) async throws {
     do {
-      let client = try await server.connect()
+      let client = try await connection.connect()
       let roots = GroupRoots(found: try await client.verifyGroup())
       await client.close()
       Output.print(server.json ? roots.json.text : roots.lines.joined(separator: "\n"))
       if let failure = roots.failure { throw failure }
     } catch {
-      throw Exit.because(of: error)
+      throw Exit.because(of: error, on: connection)
     }
   }
 
-  private func compare(_ path: LocationArgument) async throws {
+  private func compare(_ path: LocationArgument, on connection: Connection) async throws {
     let exclusions = try exclusions.sent(selecting: paths)
     MisplacedPatterns.warn(of: exclusions.texts, in: path)
     do {
@@ -92,7 +92,7 @@ struct Verify: AsyncParsableCommand {
           Output.write(found.flatMap { "\($0.kind.rawValue)  \(PathText.listed($0.key))\n".utf8 })
         }
       }
-      let result = try await snapshot.withClient(server, of: keyspace.name) { client in
+      let result = try await snapshot.withClient(connection, of: keyspace.name) { client in
         try await client.verify(
           location, against: keyspace.name, format: input.format, excluding: exclusions,
           copyingLinks: input.copyLinks, observer: server.observer, onFound: list)
@@ -125,7 +125,7 @@ struct Verify: AsyncParsableCommand {
       if !result.isEqual { throw Exit.verification }
       if result.unsupported.count > 0 { throw Exit.partial }
     } catch {
-      throw Exit.because(of: error)
+      throw Exit.because(of: error, on: connection)
     }
   }
 

@@ -2,7 +2,7 @@ import ArgumentParser
 import StreamDiffCore
 import StreamDiffService
 
-struct Watch: AsyncParsableCommand {
+struct Watch: KeyspaceCommand {
   static let configuration = CommandConfiguration(
     commandName: "watch",
     abstract: "Print changes as they happen, as NDJSON.",
@@ -51,10 +51,10 @@ struct Watch: AsyncParsableCommand {
     guard history == nil || after != nil else { throw ValidationError("--history needs --after") }
   }
 
-  func run() async throws {
+  func run(on connection: Connection) async throws {
     do {
       let prefix = try keyBytes(prefix)
-      try await server.connect(.local).closing { client in
+      try await connection.connect(.local).closing { client in
         var kind = try await client.get([0], in: keyspace.name).kind
         try await client.watch(
           prefix: prefix, in: keyspace.name, after: after.map { LogIndex($0) }, history: history,
@@ -65,7 +65,7 @@ struct Watch: AsyncParsableCommand {
         }
       }
     } catch {
-      throw Exit.because(of: error)
+      throw Exit.because(of: error, on: connection)
     }
   }
 

@@ -17,6 +17,9 @@ extension DeploymentMachine {
     package var switchDelay: Duration = .zero
     /// What messages call the link to the current tree.
     package var link: String = "current"
+    /// How messages tell an operator to release a hold after a restore, and a hold of the deletion guard.
+    package var lossAdvice: String = Remedy.acceptLoss.description
+    package var deletionAdvice: String = Remedy.acceptDeletions.description
 
     package init() {}
 

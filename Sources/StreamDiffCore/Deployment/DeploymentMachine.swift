@@ -225,7 +225,7 @@ package struct DeploymentMachine: Sendable {
     (obstacle, round.position) = (nil, position)
     round.resolveTime = now
     if settings.isUnattended, let reason = reasonToHold(content) ?? adopt(position, offering: content) {
-      let message = "\(reason); one pull without --unattended releases the hold"
+      let message = "\(reason); \(settings.lossAdvice)"
       obstacle = .init(.held, at: content, fitting: message)
       return .finish(.refused(.refusal, message))
     }
@@ -361,7 +361,7 @@ package struct DeploymentMachine: Sendable {
       site.record.hold = .init(content: round.target?.content, message: site.record.hold?.message ?? detail)
     }
     if settings.isUnattended, cause == .massDeletion || cause == .deletionGuard {
-      let text = "\(detail); one such pull without --unattended releases the hold"
+      let text = "\(detail); \(settings.deletionAdvice)"
       let since = guarded.flatMap { $0.content == round.target?.content ? $0.since : nil } ?? now
       guarded = (round.target?.content, text, since, now + min((now - since) / 2, Self.longestGuardPause))
       return finish(.refused(cause, text), at: .held, text)

@@ -34,6 +34,17 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
     case keyspaceDropped
   }
 
+  /// Boxes the rarely used fields, because the optimizer of Swift 6.3 crashes on a larger `ClientFailure`.
+  private final class Context: Sendable {
+    let statusReason: StatusReason?
+    let advice: (problem: String, remedy: Remedy)?
+
+    init(_ statusReason: StatusReason?, advice: (problem: String, remedy: Remedy)? = nil) {
+      self.statusReason = statusReason
+      self.advice = advice
+    }
+  }
+
   public let kind: Kind
   public private(set) var detail: String
   /// Whether another attempt may succeed.
@@ -43,7 +54,7 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
   package private(set) var cause: FailureCause
   /// Whether the call was answered with UNAVAILABLE, which a failed connection is not.
   private(set) var isDeclined = false
-  private(set) var statusReason: StatusReason?
+  private var context: Context?
   /// The client's only server, if it could not reach it. `detail` then names it.
   package internal(set) var unreachedServer: ServerAddress?
 
@@ -71,6 +82,31 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
     self.init(status: GRPCStatus(missing: keyspace))
     cause = .missing
   }
+
+  var statusReason: StatusReason? { context?.statusReason }
+
+  /// What the user can do. A command that words it in its own flags prints it after `problem`, in place of `detail`.
+  package var remedy: Remedy? { context?.advice?.remedy ?? (isChangeDenied ? .usePublishingRole : nil) }
+
+  /// The text of `detail` without the general wording of `remedy`.
+  package var problem: String { context?.advice?.problem ?? detail }
+
+  /// Sets the remedy, and ends `detail` with its general wording.
+  package func with(_ remedy: Remedy) -> Self {
+    var failure = with(remedy, after: problem)
+    failure.detail = "\(problem); \(remedy)"
+    return failure
+  }
+
+  /// Sets the remedy of a failure whose `detail` has that advice already.
+  package func with(_ remedy: Remedy, after problem: String) -> Self {
+    var failure = self
+    failure.context = Context(statusReason, advice: (problem, remedy))
+    return failure
+  }
+
+  /// Whether the call needs versions, and the keyspace has none.
+  package var isNotVersioned: Bool { statusReason == .notVersioned }
 
   package var missingKeyspace: KeyspaceName? {
     if case .missingKeyspace(let name) = statusReason { name } else { nil }
@@ -175,7 +211,7 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
       self.init(.refused, detail)
     default: self.init(.failed, detail)
     }
-    statusReason = status.reason
+    context = Context(status.reason)
   }
 
   private init(sync error: SyncLocalError) {

@@ -187,7 +187,7 @@ public struct KeyspaceVersions: Sendable {
     return version
   }
 
-  func log(of version: String, countsFiles: Bool = false, movesOf tag: String = "")
+  package func log(of version: String, countsFiles: Bool = false, movesOf tag: String = "")
     async throws(ClientFailure) -> VersionLog
   {
     var request = VersionRequest(keyspace: keyspace.description)
@@ -260,10 +260,10 @@ public struct KeyspaceVersions: Sendable {
         if method == "Discard" { return VersionChangeResponse(VersionLog(), hasChanged: true) }
       }
       guard ServerFailure(error) != nil else { throw Self.failure(error, in: method) }
-      throw ClientFailure(
-        .unknown,
-        "the outcome of the \(method.lowercased()) is unknown; `streamdiff version log` shows it: "
-          + ClientFailure(error).detail)
+      let problem = "the outcome of the \(method.lowercased()) is unknown"
+      let cause = ClientFailure(error).detail
+      throw ClientFailure(.unknown, "\(problem); `streamdiff version log` shows it: \(cause)")
+        .with(.listVersions, after: "\(problem): \(cause)")
     } catch {
       throw Self.failure(error, in: method)
     }

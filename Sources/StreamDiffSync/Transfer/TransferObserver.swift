@@ -31,6 +31,8 @@ package enum TransferPhase: Sendable {
 /// Connects a transfer to the program that runs it. An observer makes no decision about data.
 package protocol TransferObserver: Sendable {
   func warn(_ message: String)
+  /// Words a remedy for the running command, for a message that does not end it: a warning, a report or a retried failure.
+  func advice(_ remedy: Remedy) -> String
   /// Takes the lines of a pull to `StandardStream.name`.
   func output(_ bytes: [UInt8])
   func show<Value>(_ phase: TransferPhase, during body: () async throws -> Value) async throws -> Value
@@ -43,6 +45,8 @@ package protocol TransferObserver: Sendable {
 }
 
 extension TransferObserver {
+  package func advice(_ remedy: Remedy) -> String { remedy.description }
+
   package func timing<Value>(_ body: () async throws -> Value) async throws -> Value { try await body() }
 
   func warn(ofRights names: [String]) {

@@ -21,7 +21,7 @@ struct Migrate: AsyncParsableCommand {
       """,
     subcommands: [Start.self, Status.self, Cutover.self, Rollback.self, Finish.self])
 
-  struct Start: AsyncParsableCommand {
+  struct Start: MigrationCommand {
     static let configuration = CommandConfiguration(
       commandName: "start",
       abstract: "Begin to copy, resume a suspended migration, or change its store's address.",
@@ -60,8 +60,8 @@ struct Migrate: AsyncParsableCommand {
 
     func validate() throws { _ = try plan() }
 
-    func run() async throws {
-      try await target.run { migration in
+    func run(on connection: Connection) async throws {
+      try await target.run(on: connection) { migration in
         let status = try await migration.start(plan(), dryRun: dryRun, acceptingLoss: acceptLoss)
         target.print(status, lines: (dryRun ? [] : [status.headline]) + status.remarks)
       }
@@ -82,7 +82,7 @@ struct Migrate: AsyncParsableCommand {
     }
   }
 
-  struct Status: AsyncParsableCommand {
+  struct Status: MigrationCommand {
     static let configuration = CommandConfiguration(
       commandName: "status",
       abstract: "Show the phase, the progress, both roots and each gate.",
@@ -91,8 +91,8 @@ struct Migrate: AsyncParsableCommand {
     @OptionGroup var target: MigrationTarget
     @Flag(help: "Repeat every second until interrupted. With --json, one object per line.") var watch = false
 
-    func run() async throws {
-      try await target.run { migration in
+    func run(on connection: Connection) async throws {
+      try await target.run(on: connection) { migration in
         while true {
           let status = try await migration.status()
           if watch, !target.server.json {
@@ -107,7 +107,7 @@ struct Migrate: AsyncParsableCommand {
     }
   }
 
-  struct Cutover: AsyncParsableCommand {
+  struct Cutover: MigrationCommand {
     static let configuration = CommandConfiguration(
       commandName: "cutover",
       abstract: "Wait for the gates, then make the destination the owner.",
@@ -141,12 +141,14 @@ struct Migrate: AsyncParsableCommand {
 
     func validate() throws { if let fault = limits.fault { throw ValidationError(fault) } }
 
-    func run() async throws {
-      try await target.changeOwner { try await $0.cutover(limits, wait: timing.wait.duration, onWait: $1) }
+    func run(on connection: Connection) async throws {
+      try await target.changeOwner(on: connection) {
+        try await $0.cutover(limits, wait: timing.wait.duration, onWait: $1)
+      }
     }
   }
 
-  struct Rollback: AsyncParsableCommand {
+  struct Rollback: MigrationCommand {
     static let configuration = CommandConfiguration(
       commandName: "rollback",
       abstract: "Make the origin the owner again.",
@@ -163,15 +165,15 @@ struct Migrate: AsyncParsableCommand {
       help: "If the owning store is gone or was wiped, make the group the owner with the copy that it has.")
     var acceptLoss = false
 
-    func run() async throws {
-      try await target.changeOwner {
+    func run(on connection: Connection) async throws {
+      try await target.changeOwner(on: connection) {
         try await $0.rollback(
           timing.limits, wait: timing.wait.duration, acceptingLoss: acceptLoss, onWait: $1)
       }
     }
   }
 
-  struct Finish: AsyncParsableCommand {
+  struct Finish: MigrationCommand {
     static let configuration = CommandConfiguration(
       commandName: "finish",
       abstract: "Stop copying and keep the present owner.",
@@ -186,8 +188,8 @@ struct Migrate: AsyncParsableCommand {
     var window = TimeSpan(CutoverLimits().window)
     @Flag(help: "Finish despite recent calls, stray writes or an unreachable store.") var force = false
 
-    func run() async throws {
-      try await target.run { migration in
+    func run(on connection: Connection) async throws {
+      try await target.run(on: connection) { migration in
         let status = try await migration.finish(window: window.duration, force: force)
         target.print(status, lines: [status.headline] + status.remarks)
       }
@@ -217,16 +219,28 @@ struct SwitchOptions: ParsableArguments {
   func validate() throws { if let fault = limits.fault { throw ValidationError(fault) } }
 }
 
+/// A subcommand of `migrate`.
+protocol MigrationCommand: KeyspaceCommand {
+  var target: MigrationTarget { get set }
+}
+
+extension MigrationCommand {
+  var server: ServerOptions { target.server }
+  var keyspace: KeyspaceOptions {
+    get { target.keyspace }
+    set { target.keyspace = newValue }
+  }
+}
+
 /// The options that name a migration.
 struct MigrationTarget: ParsableArguments {
   @OptionGroup var server: ServerOptions
   @OptionGroup var keyspace: KeyspaceOptions
 
-  func validate() throws { try keyspace.requireFlagIfConfigured(for: "migrate") }
-
-  func run(_ body: (Migration) async throws -> Void) async throws {
-    do { try await server.withClient { try await body($0.migration(of: keyspace.name)) } } catch {
-      throw Exit.because(of: error)
+  func run(on connection: Connection, _ body: (Migration) async throws -> Void) async throws {
+    try keyspace.requireFlagIfConfigured(for: "migrate")
+    do { try await connection.withClient { try await body($0.migration(of: keyspace.name)) } } catch {
+      throw Exit.because(of: error, on: connection)
     }
   }
 
@@ -235,10 +249,13 @@ struct MigrationTarget: ParsableArguments {
   }
 
   /// Says every few seconds what `change` is waiting for, and prints the last status also if it fails.
-  func changeOwner(_ change: (Migration, (MigrationStatus) -> Void) async throws -> MigrationStatus)
+  func changeOwner(
+    on connection: Connection,
+    _ change: (Migration, (MigrationStatus) -> Void) async throws -> MigrationStatus
+  )
     async throws
   {
-    try await run { migration in
+    try await run(on: connection) { migration in
       var last: MigrationStatus?
       var nextNote = ContinuousClock.now + .seconds(1)
       do {

@@ -2,8 +2,6 @@ import ArgumentParser
 import Glibc
 import StreamDiffCore
 import StreamDiffService
-import StreamDiffTransport
-import Synchronization
 
 /// Options of every client command: which servers, and how results are printed.
 struct ServerOptions: ParsableArguments {
@@ -61,86 +59,16 @@ struct ServerOptions: ParsableArguments {
       throw ValidationError(
         "this command may read its data from standard input: put the token in a file or in STREAMDIFF_TOKEN")
     }
-    try Remotes.select(for: self)
-    _ = try security.files(remote: Remotes.selected)
-    _ = try addresses()
-    _ = try ownZone()
+    _ = try profile()
+    _ = try server.map(Self.addresses)
   }
 
-  func ownZone() throws(ValidationError) -> ZoneName? {
-    let zone = zone ?? Remotes.selected?.zone
-    guard zone == nil, let text = getenv("STREAMDIFF_ZONE").map({ String(cString: $0) }), !text.isEmpty else {
-      return zone
-    }
-    guard let named = ZoneName(text) else {
-      throw ValidationError("STREAMDIFF_ZONE: a zone's name is \(ZoneName.rule)")
-    }
-    return named
-  }
-
-  /// Connects to the first server that can be reached. A person at a terminal is told why a command waits.
-  /// - Throws: `.refused` for an address beyond this machine without TLS or `--insecure`.
-  func connect(_ consistency: Consistency = .linearizable) async throws(ClientFailure) -> StreamDiffClient {
-    try await client(consistency).opened()
+  /// The flag or variable that supplies the servers and the credentials.
+  func profile() throws(ValidationError) -> ConnectionSettings.Profile? {
+    do { return try settings.profile() } catch { throw ValidationError(error.description) }
   }
 
   var observer: TerminalObserver { TerminalObserver(showsProgress: !json) }
-
-  /// Makes a client that has not connected yet.
-  func client(_ consistency: Consistency = .linearizable) throws(ClientFailure) -> StreamDiffClient {
-    let addresses: [ServerAddress]
-    let files: TLSFiles?
-    let zone: ZoneName?
-    do {
-      addresses = try self.addresses()
-      files = try security.files(remote: Remotes.selected)
-      zone = try ownZone()
-    } catch {
-      throw ClientFailure(.failed, "\(error)")
-    }
-    let insecure = insecure || Remotes.selected?.allowsCleartext(to: addresses) == true
-    let isTold = !json && Output.isTerminal
-    let last = Mutex("")
-    return try StreamDiffClient(
-      addresses, dialer: Dialer(allowsCleartext: insecure, files: files), readsLocally: consistency == .local,
-      zone: zone
-    ) { notice in
-      switch notice {
-      case .retrying(let failure):
-        let isNews = last.withLock { last in
-          defer { last = failure.detail }
-          return last != failure.detail
-        }
-        if isTold, isNews { Output.complain("\(failure.detail); trying again") }
-      case .cut(let size):
-        Output.complain(
-          """
-          the connection breaks every time after \(readable(bytes: size)): a proxy may limit the size of requests; \
-          remove that limit (nginx: client_max_body_size 0)
-          """)
-      }
-    }
-  }
-
-  /// Splits the options: each result names one server.
-  func forEachServer() throws(ValidationError) -> [(address: String, options: Self)] {
-    try addresses().map { address in
-      var options = self
-      options.server = address.description
-      return (address.description, options)
-    }
-  }
-
-  /// Runs `body` with a client, and closes it.
-  func withClient<Value>(_ body: (StreamDiffClient) async throws -> Value) async throws -> Value {
-    try await connect().closing { try await body($0) }
-  }
-
-  func addresses() throws(ValidationError) -> [ServerAddress] {
-    if server == nil, let remote = Remotes.selected { return remote.servers }
-    let text = server ?? getenv("STREAMDIFF_SERVER").map { String(cString: $0) } ?? "127.0.0.1"
-    return try Self.addresses(in: text)
-  }
 
   static func addresses(in text: String) throws(ValidationError) -> [ServerAddress] {
     var addresses: [ServerAddress] = []
@@ -178,6 +106,8 @@ struct KeyspaceOptions: ParsableArguments {
     help: ArgumentHelp(
       "The keyspace. Default: that of --remote, or STREAMDIFF_KEYSPACE, or `default`.", valueName: "name"))
   var given: String?
+  /// The default keyspace of the remote, which `KeyspaceCommand` sets before the command runs.
+  var remoteDefault: String?
 
   func validate() throws {
     guard let text = given ?? Self.variable, text.isEmpty || KeyspaceName(text) == nil else { return }
@@ -187,10 +117,7 @@ struct KeyspaceOptions: ParsableArguments {
   }
 
   var name: KeyspaceName {
-    given.flatMap { KeyspaceName($0) } ?? Remotes.selected?.keyspace ?? Self.variable.flatMap {
-      KeyspaceName($0)
-    }
-      ?? .default
+    (given ?? remoteDefault ?? Self.variable).flatMap { KeyspaceName($0) } ?? .default
   }
 
   var keyspace: String { name.description }

@@ -50,13 +50,17 @@ struct DeploymentFlags: ParsableArguments {
       ("--disposable", !disposable.isEmpty), ("--unattended", unattended), ("--spread", spread != nil),
     ]
     if !atomic, let flag = given.first(where: \.1)?.0 { throw ValidationError("\(flag) needs --atomic") }
-    if let keep, keep < 1 { throw ValidationError("--keep \(keep): choose at least 1, for the current tree") }
     guard exec != nil || check != nil || execTimeout == nil && execGrace == nil else {
       throw ValidationError("--exec-timeout and --exec-grace need --exec or --check")
     }
     guard exec != nil || !rollbackOnFailure else {
       throw ValidationError("--rollback-on-failure needs --exec")
     }
+    try Self.checkRanges(keep: keep, execTimeout: execTimeout)
+  }
+
+  static func checkRanges(keep: Int?, execTimeout: TimeSpan?) throws {
+    if let keep, keep < 1 { throw ValidationError("--keep \(keep): choose at least 1, for the current tree") }
     guard execTimeout?.duration != .zero else { throw ValidationError("--exec-timeout must be above zero") }
   }
 
@@ -67,11 +71,18 @@ struct DeploymentFlags: ParsableArguments {
     (options.shared, options.disposable) = (shared, disposable)
     (options.rollsBackOnFailure, options.isUnattended) = (rollbackOnFailure, unattended)
     options.spread = spread?.duration ?? .zero
-    options.grace = execGrace?.duration ?? .seconds(20)
-    let timeout = execTimeout?.duration ?? .seconds(600)
-    if let check { options.check = { try await Self.run(check, for: $0, timeout: timeout, isCheck: true) } }
-    if let exec { options.activate = { try await Self.run(exec, for: $0, timeout: timeout) } }
+    options.setCommands(check: check, exec: exec, timeout: execTimeout, grace: execGrace)
     return options
+  }
+}
+
+extension DeploymentOptions {
+  /// Makes the pull run the shell commands of `--check` and `--exec`.
+  mutating func setCommands(check: String?, exec: String?, timeout: TimeSpan?, grace: TimeSpan? = nil) {
+    self.grace = grace?.duration ?? .seconds(20)
+    let timeout = timeout?.duration ?? .seconds(600)
+    if let check { self.check = { try await Self.run(check, for: $0, timeout: timeout, isCheck: true) } }
+    if let exec { activate = { try await Self.run(exec, for: $0, timeout: timeout) } }
   }
 
   private static func run(_ command: String, for tree: DeployedTree, timeout: Duration, isCheck: Bool = false)

@@ -20,31 +20,33 @@ enum Exit {
     """
 
   /// Reports a write that failed. With `--json`, an unknown outcome is printed as a result too.
-  static func because(of error: any Error, json: Bool) -> ExitCode {
+  static func because(of error: any Error, on connection: Connection? = nil, json: Bool) -> ExitCode {
     if json, let failure = error as? ClientFailure, failure.kind == .unknown {
       Output.print(JSON.object([("outcome", "unknown"), ("reason", .string(failure.detail))]).text)
     }
-    return because(of: error)
+    return because(of: error, on: connection)
   }
 
   /// Prints the reason on standard error.
   /// - Returns: the exit code for it.
-  static func because(of error: any Error, adding hint: String = "") -> ExitCode {
+  static func because(of error: any Error, on connection: Connection? = nil, adding hint: String = "")
+    -> ExitCode
+  {
     if let code = error as? ExitCode { return code }
     let failure = ClientFailure(error)
-    Output.complain(failure.detail + advice(for: failure) + hint)
+    Output.complain(failure.detail + advice(for: failure, on: connection) + hint)
     return code(of: failure)
   }
 
   /// Explains a failure that a default causes. Servers and the library do not know the flags that override it.
-  private static func advice(for failure: ClientFailure) -> String {
-    if failure.missingKeyspace == .default {
+  private static func advice(for failure: ClientFailure, on connection: Connection?) -> String {
+    let isVerb = connection?.isForVerb == true
+    if failure.missingKeyspace == .default, !isVerb {
       return "; pass --keyspace with a name that `streamdiff ls --keyspaces` lists"
     }
     if failure.isTransient, failure.unreachedServer == ServerAddress("127.0.0.1"),
-      Remotes.selected?.token == nil
+      connection?.token == nil
     {
-      let isVerb = ["publish", "deploy", "rollback"].contains(CommandLine.arguments[1])
       if isVerb {
         return
           "; give a token from `streamdiff init` or `invite` to `streamdiff login`, or start `streamdiff serve`"

@@ -3,43 +3,29 @@ import Glibc
 import StreamDiffCore
 import StreamDiffService
 import StreamDiffTransport
-import Synchronization
 
 /// Finds the remote or the token of a command. Only a command that names a remote reads the user's configuration file.
 enum Remotes {
-  private static let selection = Mutex<Remote?>(nil)
-
-  /// The remote that a flag, a variable or a token has chosen. Like the environment, it supplies defaults to all option groups
-  /// of the process, and does not change once the command has connected.
-  static var selected: Remote? { selection.withLock { $0 } }
-
   static var variable: String? { getenv("STREAMDIFF_REMOTE").map { String(cString: $0) } }
 
-  /// A command line may be parsed several times, but a token on standard input can be read only once.
-  static func select(for options: ServerOptions) throws {
-    guard selected == nil else { return }
-    do {
-      switch try options.settings.profile() {
-      case nil: break
-      case .remoteFlag, .remoteVariable:
-        guard let name = options.remote ?? variable, options.remote != nil || !name.isEmpty else {
-          throw ValidationError("STREAMDIFF_REMOTE is empty: name a remote, or unset it")
-        }
-        let remote = try named(name)
-        selection.withLock { $0 = remote }
-      case .tokenFile: try adopt(TokenInput.fromFile(options.tokenFile ?? ""), overridesServerVariable: true)
-      case .login: try adopt(TokenInput.fromLogin(), overridesServerVariable: true)
-      case .tokenVariable: try adopt(TokenInput.fromVariable())
+  /// Reads the remote or the token that a flag or a variable names.
+  static func chosen(by options: ServerOptions) throws -> Remote? {
+    switch try options.profile() {
+    case nil: return nil
+    case .remoteFlag, .remoteVariable:
+      guard let name = options.remote ?? variable, options.remote != nil || !name.isEmpty else {
+        throw ValidationError("STREAMDIFF_REMOTE is empty: name a remote, or unset it")
       }
-    } catch let conflict as ConnectionSettings.Conflict {
-      throw ValidationError(conflict.description)
-    } catch let error as TLSError {
-      throw Exit.because(of: error)
+      return try named(name)
+    case .tokenFile:
+      return try remote(of: TokenInput.fromFile(options.tokenFile ?? ""), overridesServerVariable: true)
+    case .login: return try remote(of: TokenInput.fromLogin(), overridesServerVariable: true)
+    case .tokenVariable: return try remote(of: TokenInput.fromVariable())
     }
   }
 
   /// - Parameter overridesServerVariable: whether a flag has named the token, whose addresses then replace STREAMDIFF_SERVER.
-  static func adopt(_ token: LoadedToken, overridesServerVariable: Bool = false) throws {
+  static func remote(of token: LoadedToken, overridesServerVariable: Bool = false) throws -> Remote {
     // An unattended follower waits for a new token in a file. Any other place would never get one.
     if !token.isFile { _ = try token.validCertificate() }
     var remote = Remote(name: token.place)
@@ -47,7 +33,7 @@ enum Remotes {
       remote.servers = try ServerOptions.addresses(in: String(cString: text))
     }
     try remote.use(token)
-    selection.withLock { [remote] in $0 = remote }
+    return remote
   }
 
   private static var home: String? { absolutePath(in: "HOME") }

@@ -74,12 +74,12 @@ struct SnapshotReadOptions: ParsableArguments {
 
   /// Runs `body` with a client that reads the chosen version or snapshot, and closes it.
   func withClient<Value>(
-    _ server: ServerOptions, of keyspace: KeyspaceName, _ consistency: Consistency = .linearizable,
+    _ connection: Connection, of keyspace: KeyspaceName, _ consistency: Consistency = .linearizable,
     _ body: (StreamDiffClient) async throws -> Value
   ) async throws -> Value {
     // A snapshot is read over a connection of its own.
     let isSnapshot = at.flatMap { UInt64($0) } != nil
-    let client = isSnapshot ? try server.client() : try await server.connect(consistency)
+    let client = isSnapshot ? try connection.client() : try await connection.connect(consistency)
     return try await client.closing { try await read(keyspace, with: $0) { try await body($0) } }
   }
 

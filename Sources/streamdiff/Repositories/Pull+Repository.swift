@@ -28,10 +28,7 @@ extension Pull {
     try refuse(reading.interval != nil && !flags.follow, "--interval needs --follow")
     guard let url = repository.repo else {
       try refuse(reading.root != nil, "--root needs --repo")
-      let range = RolloutLimits.intervals
-      try refuse(
-        reading.interval.map { !range.contains($0.duration) } ?? false,
-        "--interval: with a server, choose \(TimeSpan(range.lowerBound)) to \(TimeSpan(range.upperBound))")
+      try ReportFlags.check(interval: reading.interval)
       return try flags.snapshot.validate()
     }
     try refuse(
@@ -73,7 +70,4 @@ extension Pull {
     return pull
   }
 
-  func report(_ result: RepositoryPull.Result) {
-    report(result.pulled, of: result.keyspace, requests: result.requests, time: result.time)
-  }
 }

@@ -37,9 +37,11 @@ extension Push {
   }
 
   /// Runs `body` with the repository, or else with the server.
-  func withDestination(_ body: (any PushClient) async throws -> PushResult) async throws -> PushResult {
+  func withDestination(on connection: Connection, _ body: (any PushClient) async throws -> PushResult)
+    async throws -> PushResult
+  {
     guard let target = try repository.open()?.limited(to: tunables.rateMax) else {
-      return try await server.client().closing { client in
+      return try await connection.client().closing { client in
         let outages = Task { if flags.follow { try await client.reportOutages(to: Output.complain) } }
         defer { outages.cancel() }
         return try await body(client)

@@ -4,7 +4,7 @@ import StreamDiffRepository
 import StreamDiffService
 
 extension Repo {
-  struct Backup: RepoSubcommand {
+  struct Backup: SnapshotCommand {
     static let configuration = Repo.command(
       "backup",
       "Copy a group's keyspaces into a new version.",
@@ -64,9 +64,9 @@ extension Repo {
       }
     }
 
-    func execute() async throws {
+    func execute(on connection: Connection) async throws {
       let target = try repository.openToWrite()
-      let client = try server.client()
+      let client = try connection.client()
       let views = try ViewClient(beside: client)
       let outcome = await SignalHandler.ending {
         let backup = GroupBackup(of: views, to: target, options: options, observer: server.observer)

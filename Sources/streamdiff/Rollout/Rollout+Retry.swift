@@ -3,7 +3,7 @@ import StreamDiffCore
 import StreamDiffService
 
 extension Rollout {
-  struct Retry: AsyncParsableCommand {
+  struct Retry: KeyspaceCommand {
     static let configuration: CommandConfiguration = CommandConfiguration(
       commandName: "retry",
       abstract: "Ask machines that have failed to try their version again.",
@@ -33,13 +33,13 @@ extension Rollout {
       }
     }
 
-    func run() async throws {
+    func run(on connection: Connection) async throws {
       let selection = RetrySelection(names: Set(machines), channel: filter.channel)
       let outcome: RetrySelection.Outcome
       do {
-        outcome = try await server.withClient { try await $0.rollout(of: keyspace.name).retry(selection) }
+        outcome = try await connection.withClient { try await $0.rollout(of: keyspace.name).retry(selection) }
       } catch {
-        throw Exit.because(of: error)
+        throw Exit.because(of: error, on: connection)
       }
       Output.print(
         server.json

@@ -31,7 +31,7 @@ struct Rollout: AsyncParsableCommand {
     }
   }
 
-  struct Status: AsyncParsableCommand {
+  struct Status: KeyspaceCommand {
     /// Machines that the text lists without `--all`.
     private static let listed: Int = 100
 
@@ -54,25 +54,25 @@ struct Rollout: AsyncParsableCommand {
     @Flag(help: "List every machine, instead of the first \(Status.listed) that need attention.")
     var all: Bool = false
 
-    func run() async throws {
+    func run(on connection: Connection) async throws {
       var query: RolloutQuery = RolloutQuery()
       query.channel = filter.channel
       query.listsAll = all || server.json
       if !query.listsAll { query.limit = Self.listed }
       do {
-        let status: RolloutStatus = try await server.withClient { [query] in
+        let status: RolloutStatus = try await connection.withClient { [query] in
           try await $0.rollout(of: keyspace.name).status(query)
         }
         if server.json { return Output.print(status.json(of: keyspace.name).text) }
         Output.print(status.lines(of: keyspace.name, channel: filter.channel).joined(separator: "\n"))
         status.channelHint(for: keyspace.name).map(Output.complain)
       } catch {
-        throw Exit.because(of: error)
+        throw Exit.because(of: error, on: connection)
       }
     }
   }
 
-  struct Wait: AsyncParsableCommand {
+  struct Wait: KeyspaceCommand {
     static let configuration: CommandConfiguration = CommandConfiguration(
       commandName: "wait",
       abstract: "Wait until enough machines run a version.",
@@ -114,11 +114,11 @@ struct Rollout: AsyncParsableCommand {
       if let count, count < 1 { throw ValidationError("--count \(count): choose at least 1") }
     }
 
-    func run() async throws {
+    func run(on connection: Connection) async throws {
       let outcome: KeyspaceRollout.Outcome
       var shown: [String] = []
       do {
-        outcome = try await server.withClient { client in
+        outcome = try await connection.withClient { client in
           try await client.rollout(of: keyspace.name).wait(
             for: target, count.map { .count($0) } ?? .all, channel: filter.channel,
             timeout: timeout?.duration ?? .seconds(300)
@@ -128,14 +128,14 @@ struct Rollout: AsyncParsableCommand {
           }
         }
       } catch {
-        throw Exit.because(of: error)
+        throw Exit.because(of: error, on: connection)
       }
       if server.json { Output.print(outcome.json(of: keyspace.name).text) } else { outcome.print() }
       if outcome.gate.verdict != .done { throw Exit.failed }
     }
   }
 
-  struct Forget: AsyncParsableCommand {
+  struct Forget: KeyspaceCommand {
     static let configuration: CommandConfiguration = CommandConfiguration(
       commandName: "forget",
       abstract: "Remove retired machines from the status.",
@@ -167,15 +167,15 @@ struct Rollout: AsyncParsableCommand {
       }
     }
 
-    func run() async throws {
+    func run(on connection: Connection) async throws {
       let outcome: ReportSelection.Outcome
       do {
-        outcome = try await server.withClient {
+        outcome = try await connection.withClient {
           try await $0.rollout(of: keyspace.name).forget(
             ReportSelection(names: Set(machines), isSilent: silent))
         }
       } catch {
-        throw Exit.because(of: error)
+        throw Exit.because(of: error, on: connection)
       }
       Output.print(server.json ? outcome.json(of: keyspace.name).text : outcome.text(of: keyspace.name))
       for name in outcome.unknownNames {

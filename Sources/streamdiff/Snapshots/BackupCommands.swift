@@ -26,9 +26,9 @@ extension Snapshot {
       }
     }
 
-    func execute() async throws {
-      guard file != StandardStream.name else { return try await exportToOutput() }
-      let summary = try await withClient {
+    func execute(on connection: Connection) async throws {
+      guard file != StandardStream.name else { return try await exportToOutput(on: connection) }
+      let summary = try await withClient(on: connection) {
         try await $0.export(to: file, observer: server.observer)
       }
       summary.print("exported \(summary.divertedPath ?? file)", isJSON: server.json)
@@ -41,11 +41,13 @@ extension Snapshot {
       throw ClientFailure(.verification, ClientFailure.incompleteBackup.detail + note)
     }
 
-    private func withClient(_ body: (StreamDiffClient) async throws -> ExportSummary) async throws
+    private func withClient(
+      on connection: Connection, _ body: (StreamDiffClient) async throws -> ExportSummary
+    ) async throws
       -> ExportSummary
     {
       guard let at else {
-        return try await server.connect(reading.consistency).closing { client in
+        return try await connection.connect(reading.consistency).closing { client in
           let summary = try await body(client)
           for name in summary.versions.keys.sorted() where summary.histories[name] == nil {
             guard let log = try? await client.versions(of: name).log(), let tags = TagList(log) else {
@@ -56,13 +58,13 @@ extension Snapshot {
           return summary
         }
       }
-      return try await server.client().closing { client in
+      return try await connection.client().closing { client in
         try await client.withSnapshot(at: LogIndex(at)) { try await body($0) }
       }
     }
 
-    private func exportToOutput() async throws {
-      let summary = try await withClient {
+    private func exportToOutput(on connection: Connection) async throws {
+      let summary = try await withClient(on: connection) {
         try await $0.export(toOutputOf: server.observer)
       }
       // Pipes and sockets cannot be synced.
@@ -88,7 +90,7 @@ extension Snapshot {
     }
   }
 
-  struct Verify: SnapshotCommand {
+  struct Verify: ExportFileCommand {
     static let configuration = Snapshot.command(
       "verify",
       "Check an export file, without a server.",
@@ -108,7 +110,7 @@ extension Snapshot {
     }
   }
 
-  struct Restore: SnapshotCommand {
+  struct Restore: ExportFileCommand {
     static let configuration = Snapshot.command(
       "restore",
       "Make a new data directory from an export file.",
@@ -143,7 +145,7 @@ extension Snapshot {
     }
   }
 
-  struct Rollback: SnapshotCommand {
+  struct Rollback: SnapshotCommand, KeyspaceCommand {
     static let configuration = Snapshot.command(
       "rollback",
       "Make a keyspace equal to what it was in a snapshot.",
@@ -158,17 +160,17 @@ extension Snapshot {
     @Flag(help: "Only list what would be written and deleted.") var dryRun = false
 
     func validate() throws {
-      try keyspace.requireFlagIfConfigured(for: "snapshot rollback")
       guard !(noDelete && deleteAnyway) else {
         throw ValidationError("--no-delete and --delete-anyway contradict each other")
       }
     }
 
-    func execute() async throws {
+    func execute(on connection: Connection) async throws {
+      try keyspace.requireFlagIfConfigured(for: "snapshot rollback")
       let options = PushOptions(
         deletions: noDelete ? .none : deleteAnyway ? .allowed : .guarded, isDryRun: dryRun)
       let outcome = await SignalHandler.ending {
-        try await server.withClient {
+        try await connection.withClient {
           try await $0.rollback(
             keyspace.name, to: LogIndex(index), options: options, observer: server.observer)
         }
@@ -189,5 +191,16 @@ extension Snapshot {
           .failed, "other clients keep changing the keyspace, so it still differs from the snapshot")
       }
     }
+  }
+}
+
+/// A subcommand that needs no server, and whose errors become a message and an exit code.
+protocol ExportFileCommand: AsyncParsableCommand {
+  func execute() async throws
+}
+
+extension ExportFileCommand {
+  func run() async throws {
+    do { try await execute() } catch { throw Exit.because(of: error) }
   }
 }

@@ -39,8 +39,8 @@ struct Snapshot: AsyncParsableCommand {
 
     @OptionGroup var server: ServerOptions
 
-    func execute() async throws {
-      let manifest = try await server.withClient { try await $0.createCountedSnapshot() }
+    func execute(on connection: Connection) async throws {
+      let manifest = try await connection.withClient { try await $0.createCountedSnapshot() }
       manifest.warnOfUnfinishedPushes(in: "snapshot \(manifest.index.rawValue)")
       Output.print(
         server.json
@@ -57,8 +57,8 @@ struct Snapshot: AsyncParsableCommand {
 
     @OptionGroup var server: ServerOptions
 
-    func execute() async throws {
-      let snapshots = try await server.withClient { try await $0.countedSnapshots() }
+    func execute(on connection: Connection) async throws {
+      let snapshots = try await connection.withClient { try await $0.countedSnapshots() }
       for manifest in snapshots.map(\.manifest) {
         manifest.warnOfUnfinishedPushes(in: "snapshot \(manifest.index.rawValue)")
       }
@@ -77,14 +77,11 @@ struct Snapshot: AsyncParsableCommand {
     @Argument(help: "The snapshot's index.") var index: UInt64
     @Flag(help: "Delete it only on the replica in --server. This needs no quorum.") var local = false
 
-    func validate() throws {
-      guard try !local || server.forEachServer().count == 1 else {
+    func execute(on connection: Connection) async throws {
+      guard !local || connection.addresses.count == 1 else {
         throw ValidationError("--local takes one --server")
       }
-    }
-
-    func execute() async throws {
-      try await server.withClient { try await $0.deleteSnapshot(LogIndex(index), locally: local) }
+      try await connection.withClient { try await $0.deleteSnapshot(LogIndex(index), locally: local) }
       Output.print(server.json ? JSON.object([("index", .number(index))]).text : "deleted snapshot \(index)")
     }
   }
@@ -96,8 +93,8 @@ struct Snapshot: AsyncParsableCommand {
 
     @OptionGroup var server: ServerOptions
 
-    func execute() async throws {
-      let (leases, failure) = try await server.collect { try await $0.snapshotLeases() }
+    func execute(on connection: Connection) async throws {
+      let (leases, failure) = try await connection.collect { try await $0.snapshotLeases() }
       if leases.isEmpty, let failure { throw failure }
       Output.print(SnapshotLease.listing(leases, isJSON: server.json))
       if let failure { throw failure }
@@ -114,9 +111,9 @@ struct Snapshot: AsyncParsableCommand {
     @OptionGroup var server: ServerOptions
     @Argument(help: "A lease's id, or a snapshot's index for all its leases.") var lease: String
 
-    func execute() async throws {
+    func execute(on connection: Connection) async throws {
       let index = LogIndex(UInt64(lease) ?? 0)
-      let (leases, failure) = try await server.collect { try await $0.revokeLeases(id: lease, on: index) }
+      let (leases, failure) = try await connection.collect { try await $0.revokeLeases(id: lease, on: index) }
       if !leases.isEmpty { return Output.print(SnapshotLease.listing(leases, isJSON: server.json)) }
       if let failure { throw failure }
       throw ClientFailure(.failed, "no lease matches \(lease): see `streamdiff snapshot leases`")
@@ -131,40 +128,42 @@ struct Snapshot: AsyncParsableCommand {
 
     @OptionGroup var server: ServerOptions
 
-    func execute() async throws {
-      let (_, failure) = try await server.collect { [try await $0.resetSnapshotBreaker()] }
+    func execute(on connection: Connection) async throws {
+      let (_, failure) = try await connection.collect { [try await $0.resetSnapshotBreaker()] }
       if let failure { throw failure }
       Output.print(server.json ? JSON.object([("breaker", "closed")]).text : "the snapshot breaker is closed")
     }
   }
 }
 
-/// A subcommand whose errors become a message and an exit code.
-protocol SnapshotCommand: AsyncParsableCommand {
-  func execute() async throws
+/// A client command for snapshots or backups, whose errors become a message and an exit code.
+protocol SnapshotCommand: ClientCommand {
+  func execute(on connection: Connection) async throws
 }
 
 extension SnapshotCommand {
-  func run() async throws {
-    do { try await execute() } catch { throw Exit.because(of: error) }
+  func run(on connection: Connection) async throws {
+    do { try await execute(on: connection) } catch  where !(error is ValidationError) {
+      throw Exit.because(of: error, on: connection)
+    }
   }
 }
 
-extension ServerOptions {
+extension Connection {
   /// Calls each server, and reports those that fail.
   fileprivate func collect<Item>(
     _ body: (StreamDiffClient) async throws -> [Item]
   ) async throws -> (items: [(server: String, item: Item)], failure: ExitCode?) {
     var items: [(server: String, item: Item)] = []
     var failure: ExitCode?
-    for (address, options) in try forEachServer() {
+    for (address, connection) in forEachServer() {
       do {
-        items += try await options.withClient { client in
+        items += try await connection.withClient { client in
           try await client.checkResponds()
           return try await body(client).map { (server: address, item: $0) }
         }
       } catch {
-        failure = Exit.because(of: error)
+        failure = Exit.because(of: error, on: connection)
       }
     }
     return (items, failure)

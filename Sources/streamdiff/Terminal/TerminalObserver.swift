@@ -13,7 +13,9 @@ struct TerminalObserver: TransferObserver {
   var signals = SignalHandler.standardSignals
   /// Runs ahead of the session's count of received bytes, which advances only when whole objects have arrived.
   var downloadedBytes: (@Sendable () -> UInt64)?
+  var wording: @Sendable (Remedy) -> String = { $0.description }
 
+  func advice(_ remedy: Remedy) -> String { wording(remedy) }
   func warn(_ message: String) { Output.complain(message) }
   func output(_ bytes: [UInt8]) { Output.write(bytes) }
 

@@ -20,21 +20,21 @@ struct ChannelWait {
   private static let defaultTimeout = Duration.seconds(600)
 
   private let target: ChannelReference
-  private let server: ServerOptions
+  private let connection: Connection
   /// `nil` with `--no-wait`. A failure is kept, because the command must still report that the channel has moved.
   private var result: Result<KeyspaceRollout.Outcome, ClientFailure>?
 
   /// Waits, with a progress bar.
   init(
     for version: UInt64, on target: ChannelReference, _ goal: RolloutGate.Goal, _ options: WaitOptions,
-    client: StreamDiffClient, server: ServerOptions
+    client: StreamDiffClient, connection: Connection
   ) async {
     self.target = target
-    self.server = server
+    self.connection = connection
     guard !options.noWait else { return }
     let reading = Mutex(ProgressReading(.waitingForMachines))
     do {
-      let outcome = try await ProgressBar.show({ reading.withLock { $0 } }, isOn: !server.json) {
+      let outcome = try await ProgressBar.show({ reading.withLock { $0 } }, isOn: !connection.json) {
         try await client.rollout(of: target.keyspace).wait(
           for: .number(VersionNumber(version)), goal, channel: target.channel.description,
           timeout: options.timeout?.duration ?? Self.defaultTimeout
@@ -66,7 +66,9 @@ struct ChannelWait {
 
   /// Prints one line with `headline`, the count of machines and `closing`. What needs attention goes to standard error.
   func print(_ headline: String, closing: String? = nil) {
-    if !server.json { Output.print([headline, count, closing].compactMap(\.self).joined(separator: ". ")) }
+    if !connection.json {
+      Output.print([headline, count, closing].compactMap(\.self).joined(separator: ". "))
+    }
     if case .failure(let failure) = result, !Task.isCancelled {
       Output.complain("the channel has moved, but the state of its machines is unknown: \(failure.detail)")
     }
@@ -86,11 +88,10 @@ struct ChannelWait {
         return "No machine is connected"
       }
       guard gate.status.machines.isEmpty else { return "Machines get it with their next `deploy --once`" }
-      let isEncrypted = (try? server.security.files(remote: Remotes.selected)) != nil
       let next =
-        isEncrypted
+        connection.isEncrypted
         ? "`streamdiff invite \(target)` on the server"
-        : "`\(server.hint(verb: ["deploy", "\(target)", "DEST"]))`"
+        : "`\(connection.hint(verb: ["deploy", "\(target)", "DEST"]))`"
       return "No machine follows it yet: run \(next)"
     }
     let text =
@@ -114,14 +115,14 @@ struct ChannelWait {
       )
     } else if gate.failed > 0 {
       Output.complain(
-        "to try \(version) again, run `\(server.hint(["rollout", "retry"], in: target.keyspace))`")
+        "to try \(version) again, run `\(connection.hint(["rollout", "retry"], in: target.keyspace))`")
     }
     list(gate.lost, under: "\(machineCount(gate.lost.count)) fell silent during the rollout")
     if gate.verdict == .timeout, outcome.movedTag == nil {
       list(gate.pending, under: "timed out; the rollout goes on for \(machineCount(gate.pending.count))")
       if gate.pending.isEmpty { Output.complain("timed out without a complete list of machines") }
     }
-    if !gate.silent.isEmpty { Output.complain(Self.text(silent: gate.silent, of: target, server)) }
+    if !gate.silent.isEmpty { Output.complain(Self.text(silent: gate.silent, of: target, connection)) }
     if !gate.ended.isEmpty {
       Output.complain("stopped, and not counted: \(KeyspaceRollout.Outcome.names(of: gate.ended))")
     }
@@ -130,11 +131,11 @@ struct ChannelWait {
     for warning in warnings { Output.complain("warning: \(printable(warning.utf8))") }
   }
 
-  static func text(silent: [RolloutStatus.Machine], of target: ChannelReference, _ server: ServerOptions)
+  static func text(silent: [RolloutStatus.Machine], of target: ChannelReference, _ connection: Connection)
     -> String
   {
     "already silent on \(target.channel): \(KeyspaceRollout.Outcome.names(of: silent)); "
-      + "`\(server.hint(["rollout", "forget", "--silent"], in: target.keyspace))` removes retired machines"
+      + "`\(connection.hint(["rollout", "forget", "--silent"], in: target.keyspace))` removes retired machines"
   }
 }
 

@@ -3,7 +3,7 @@ import StreamDiffCore
 import StreamDiffService
 import StreamDiffTransport
 
-/// Finds the token of `publish`, `deploy` and `rollback` when no flag or variable names credentials.
+/// Finds the token of a verb such as `publish` when no flag or variable names credentials.
 ///
 /// The order is: a token on standard input, a saved token, none for a server without TLS on this machine, and a prompt.
 enum DefaultToken {
@@ -16,10 +16,10 @@ enum DefaultToken {
   private static let localServer = ServerAddress(host: "127.0.0.1", port: ServerAddress.defaultPort)
 
   /// - Parameter servicePath: where `deploy --service` keeps its token. That command asks before it takes a saved one.
-  static func select(for server: ServerOptions, servicePath: String? = nil) async throws {
+  static func find(for server: ServerOptions, servicePath: String?) async throws -> LoadedToken? {
     var settings = server.settings
     let hasAddress = exchange(&settings.hasAddress, with: false)
-    guard settings.isEmpty else { return }
+    guard settings.isEmpty else { return nil }
     let candidates = [servicePath, hasAddress ? nil : TokenInput.loginPath]
     let saved = candidates.compactMap(\.self).first(where: PathText.exists)
     let isService = servicePath != nil
@@ -30,7 +30,7 @@ enum DefaultToken {
       token = try token ?? LoadedToken(file: saved)
     }
     if token == nil, !hasAddress { token = try await askUnlessServerIsLocal() }
-    if let token { try Remotes.adopt(token) }
+    return token
   }
 
   private static func piped(within timeout: Duration, orElse saved: String?) throws -> LoadedToken? {

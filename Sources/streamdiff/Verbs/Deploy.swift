@@ -71,9 +71,15 @@ struct Deploy: AsyncParsableCommand {
     if reset, !service { throw ValidationError("--reset needs --service") }
     if acceptLoss, !once { throw ValidationError("--accept-loss needs --once") }
     if once, interval != nil { throw ValidationError("--interval has no effect with --once") }
+    if execTimeout != nil, exec == nil, check == nil {
+      throw ValidationError("--exec-timeout needs --exec or --check")
+    }
+    try DeploymentFlags.checkRanges(keep: keep, execTimeout: execTimeout)
+    try ReportFlags.check(name: name)
+    try ReportFlags.check(interval: interval)
   }
 
-  /// The options that `pull` and a service's `deploy` take unchanged.
+  /// The options that a service's `deploy` takes unchanged.
   private var forwarded: [String] {
     var list = ArgumentList()
     list.add("--check", check)
@@ -90,23 +96,40 @@ struct Deploy: AsyncParsableCommand {
     return list.words
   }
 
-  private func preset() throws -> Pull {
-    // Containers that share a volume start at the same time, so a single pull waits for the lock on DEST.
-    let mode = once ? ["--wait", "10m"] : ["--follow", "--unattended"]
-    var list = ArgumentList(["--atomic"] + mode + forwarded + server.arguments())
-    list.add("--keyspace", target.keyspace)
-    list.add("--at", target.channel)
-    list.add("--rollback-on-failure", if: exec != nil)
-    list.add("--json", if: server.json)
-    return try list.parsed(as: Pull.self, path: dest)
+  private func patterns() throws -> [String] {
+    var exclusions = ExcludeOptions()
+    exclusions.exclude = exclude
+    exclusions.excludeFrom = []
+    return try exclusions.sent(selecting: []).texts
   }
+
+  private func options(excluding patterns: [String]) -> PullOptions {
+    var deployment = DeploymentOptions()
+    if let keep { deployment.keptTrees = keep }
+    deployment.shared = shared
+    deployment.disposable = disposable
+    deployment.spread = spread?.duration ?? .zero
+    deployment.setCommands(check: check, exec: exec, timeout: execTimeout)
+    deployment.rollsBackOnFailure = exec != nil
+    deployment.isUnattended = !once
+    deployment.keepsHolds = keepsHolds
+    deployment.setsAside = true
+    var options = PullOptions(exclude: patterns, isDryRun: false)
+    options.deployment = deployment
+    options.deletions = deleteAnyway ? .allowed : .guarded
+    // Containers that share a volume start at the same time, so a single pull waits for the lock on DEST.
+    if once { options.lockWait = .seconds(600) }
+    return options
+  }
+
+  private var keepsHolds: Bool { once && !acceptLoss }
 
   /// Why a service could not run with these flags.
   private func fault(ofSaved options: [String]) -> String? {
     do {
-      let saved = try Self.parse(options + server.arguments() + ["--", "\(target)", dest])
+      let saved = try Self.parse(options + ["--", "\(target)", dest])
       if saved.once || saved.service || saved.remove { return "its ExecStart does not follow the channel" }
-      _ = try saved.preset().flags.exclusions.sent(selecting: [])
+      _ = try saved.patterns()
       return nil
     } catch {
       return Self.message(for: error)
@@ -114,20 +137,34 @@ struct Deploy: AsyncParsableCommand {
   }
 
   func run() async throws {
-    let pull = try preset()
+    let patterns = try patterns()
+    if remove || service { return try await changeService(on: Connection(server)) }
+    let connection = try await Connection.forVerb(server)
+    let runner = PullRunner(
+      connection: connection, keyspace: target.keyspace, tag: target.channel,
+      dest: LocationArgument(argument: dest), options: options(excluding: patterns),
+      observer: connection.observer(in: target.keyspace), follows: !once, name: name,
+      interval: interval?.duration)
+    MisplacedPatterns.warn(of: patterns, in: runner.dest, subdirectory: "current")
+    do {
+      if !PathText.exists(dest) { try CredentialFile.createParents(of: dest) }
+      try await runner.run(to: .path(dest))
+    } catch let hold as ClientFailure where keepsHolds && hold.kind == .failed && hold.cause == .refusal {
+      Output.complain(hold.detail)
+      throw Exit.refused
+    } catch {
+      throw connection.exit(after: error, in: target.keyspace)
+    }
+  }
+
+  private func changeService(on connection: Connection) async throws {
     do {
       if remove { return try await FollowerRemover(of: target.keyspace, at: dest).remove(json: server.json) }
-      if service {
-        _ = try pull.flags.exclusions.sent(selecting: [])
-        let installer = try FollowerInstaller(of: target, at: dest, server: server, resets: reset)
-        let options = try installer.options(given: forwarded, fault: fault(ofSaved:))
-        return try await installer.install(with: options)
-      }
-      try await DefaultToken.select(for: server)
-      if !PathText.exists(dest) { try CredentialFile.createParents(of: dest) }
+      let installer = try FollowerInstaller(of: target, at: dest, resets: reset)
+      let options = try installer.options(given: forwarded, fault: fault(ofSaved:))
+      try await installer.install(with: options, on: connection)
     } catch  where !(error is ValidationError) {
       throw Exit.because(of: error)
     }
-    try await pull.run(keepingHolds: once && !acceptLoss, settingAside: true)
   }
 }

@@ -25,10 +25,10 @@ final class FirstRoundWait: Sendable {
   }
 
   /// Never throws, because the service is installed whatever happens here.
-  func result(from server: ServerOptions) async -> FirstRound {
+  func result(from connection: Connection) async -> FirstRound {
     do {
       _ = try await withDeadline(.now + Self.timeout) {
-        try await server.withClient { try await self.poll($0) }
+        try await connection.withClient { try await self.poll($0) }
       }
       return latest.withLock { $0 }
     } catch {

@@ -5,14 +5,13 @@ import StreamDiffTransport
 /// Installs the unit, the user and the token of `deploy --service`. Each step can be repeated.
 struct FollowerInstaller {
   private let target: ChannelReference
-  private let server: ServerOptions
   private let installed: InstalledService
   private let resets: Bool
 
   private var service: DeploymentService { installed.service }
   private var destination: String { service.destination }
 
-  init(of target: ChannelReference, at dest: String, server: ServerOptions, resets: Bool) throws {
+  init(of target: ChannelReference, at dest: String, resets: Bool) throws {
     guard SystemTools.hasSystemd else {
       throw ClientFailure(
         .refused,
@@ -20,7 +19,6 @@ struct FollowerInstaller {
       )
     }
     self.target = target
-    self.server = server
     self.resets = resets
     installed = try InstalledService(at: dest, for: "--service")
   }
@@ -47,7 +45,7 @@ struct FollowerInstaller {
   }
 
   /// - Parameter options: the flags of the follower, without those of its connection.
-  func install(with options: [String]) async throws {
+  func install(with options: [String], on given: Connection) async throws {
     SystemTools.useStandardUmask()
     let owner = try owner()
     let entries = owner == nil ? [] : try CredentialFile.names(in: destination)
@@ -58,14 +56,18 @@ struct FollowerInstaller {
         "\(destination) belongs to \(owner?.name ?? "root") and holds \(printable(entry.utf8)), so a new user cannot take it over: "
           + "choose an empty directory, or `chown` it to the user who should run the service")
     }
-    try await DefaultToken.select(for: server, servicePath: service.tokenPath)
-    let token = Remotes.selected?.token
+    let connection = try await given.withDefaultToken(servicePath: service.tokenPath)
+    let token = connection.token
     var isReachable = true
     if let token {
-      isReachable = try await token.confirm(at: server.addresses(), for: target.keyspace)
+      isReachable = try await token.confirm(at: connection.addresses, for: target.keyspace)
     } else {
-      _ = try await server.withClient {
-        try await $0.versions(of: target.keyspace).position(of: target.channel)
+      do {
+        _ = try await connection.withClient {
+          try await $0.versions(of: target.keyspace).position(of: target.channel)
+        }
+      } catch {
+        throw connection.exit(after: error, in: target.keyspace)
       }
     }
 
@@ -76,7 +78,7 @@ struct FollowerInstaller {
       user = try await SystemUser.ensure(service.ownUser, home: "/var/lib/\(service.directoryName)")
     }
     let arguments =
-      ["deploy"] + options + (try await connection(for: user)) + ["--", "\(target)", destination]
+      ["deploy"] + options + (try await flags(of: connection, for: user)) + ["--", "\(target)", destination]
     let unit = SystemdUnit.deployment(
       service, user: user.name, program: try await user.program(), arguments: arguments)
     try await prepareDestination(for: user, from: owner)
@@ -84,7 +86,7 @@ struct FollowerInstaller {
     let start = ContinuousClock.now
     try await SystemTools.activate(service.unit, restarting: report.restarts)
     try InstalledService.delete(service.restartMarker)
-    await show(report, restart: report.restarts ? start : nil, isReachable: isReachable)
+    await show(report, restart: report.restarts ? start : nil, isReachable: isReachable, on: connection)
   }
 
   private func save(_ unit: [UInt8], _ token: LoadedToken?, for user: SystemUser) async throws
@@ -135,15 +137,15 @@ struct FollowerInstaller {
   }
 
   /// Spells out the connection, because the service has neither this command's variables nor its remotes.
-  private func connection(for user: SystemUser) async throws -> [String] {
+  private func flags(of connection: Connection, for user: SystemUser) async throws -> [String] {
     var list = ArgumentList()
-    let addresses = try server.addresses()
-    let files = try server.security.files(remote: Remotes.selected)
+    let addresses = connection.addresses
+    let files = connection.files
     if addresses != (try files?.token?.addresses()) {
       list.add("--server", addresses.map(\.description).joined(separator: ","))
     }
-    list.add("--zone", try server.ownZone())
-    list.add("--insecure", if: server.insecure || Remotes.selected?.allowsCleartext(to: addresses) == true)
+    list.add("--zone", connection.zone)
+    list.add("--insecure", if: connection.allowsCleartext)
     guard files?.token == nil else { return list.words + ["--token-file", service.tokenPath] }
     list.add("--tls", files?.mode.rawValue)
     for case (let option, let path?) in [
@@ -162,10 +164,12 @@ struct FollowerInstaller {
     }
   }
 
-  private func show(_ report: InstallationReport, restart: ContinuousClock.Instant?, isReachable: Bool) async
-  {
-    if !server.json { Output.print(report.summary) }
-    if let token = Remotes.selected?.token, token.place == TokenInput.loginPath {
+  private func show(
+    _ report: InstallationReport, restart: ContinuousClock.Instant?, isReachable: Bool,
+    on connection: Connection
+  ) async {
+    if !connection.json { Output.print(report.summary) }
+    if let token = connection.token, token.place == TokenInput.loginPath {
       Output.complain(
         "warning: the service has all rights of your saved token; `streamdiff invite \(target.keyspace)` makes one that only reads"
       )
@@ -180,11 +184,11 @@ struct FollowerInstaller {
       round = .unknown(reason: "a drop-in replaces its command")
     } else if isReachable {
       let wait = FirstRoundWait(for: report.change.command, token: report.tokenName, restart: restart)
-      round = await wait.result(from: server)
+      round = await wait.result(from: connection)
     } else {
       round = .unknown(reason: "no server answers")
     }
-    if server.json {
+    if connection.json {
       Output.print(report.json(with: round).text)
     } else if case .failed = round {
       Output.complain("warning: \(round.message)")

@@ -66,7 +66,7 @@ struct Publish: AsyncParsableCommand {
   private func preset() throws -> Push {
     var status = stat()
     let isFile = stat(PathText.cString(source), &status) == 0 && status.st_mode & S_IFMT == S_IFREG
-    var list = ArgumentList(["--atomic", "--move"] + server.arguments())
+    var list = ArgumentList(["--atomic", "--move"])
     list.add("--keyspace", target.keyspace)
     list.add("--tag", first.channel)
     list.add("--message", message)
@@ -88,31 +88,34 @@ struct Publish: AsyncParsableCommand {
     let push = try preset()
     let patterns = try push.patterns()
     MisplacedPatterns.warn(of: patterns, in: push.source)
+    let connection = try await Connection.forVerb(server)
     do {
-      try await DefaultToken.select(for: server)
-      var options = try push.options(excluding: patterns)
+      var options = try push.options(excluding: patterns, on: connection)
       options.refusesSecrets = true
       options.refusesUnfinishedFiles = true
       options.refusesDamage = true
       options.deletesExcluded = true
       options.isMoveOptional = false
       try await SignalHandler.ending { [options] in
-        try await server.client().closing { try await publish(push, options, with: $0) }
+        try await connection.client().closing { try await publish(push, options, with: $0, on: connection) }
       }.get()
     } catch {
-      throw server.exit(after: error, in: target.keyspace)
+      throw connection.exit(after: error, in: target.keyspace)
     }
   }
 
-  private func publish(_ push: Push, _ options: PushOptions, with client: StreamDiffClient) async throws {
+  private func publish(
+    _ push: Push, _ options: PushOptions, with client: StreamDiffClient, on connection: Connection
+  ) async throws {
     async let counting = machineCounts(client)
     let start = try await client.versions(of: target.keyspace).position(of: target.channel)
-    if via != nil { try await requireCanaries(client) }
+    if via != nil { try await requireCanaries(client, on: connection) }
     let machines = await counting
     var options = options
     if start.version != nil { options.replacedVersion = ReplacedVersion(on: target.channel, readBy: client) }
     let result = try await client.push(
-      .path(source), to: target.keyspace, options: options, observer: server.observer)
+      .path(source), to: target.keyspace, options: options, observer: connection.observer(in: target.keyspace)
+    )
     guard let version = result.version else {
       push.report(result)
       if let refusal = result.refusal { throw refusal }
@@ -131,10 +134,10 @@ struct Publish: AsyncParsableCommand {
     var headline = "published \(target.keyspace) v\(version.number) to \(first.channel): \(amount)"
     if via != nil {
       let canaries = await ChannelWait(
-        for: version.number, on: first, .canaries, waiting, client: client, server: server)
+        for: version.number, on: first, .canaries, waiting, client: client, connection: connection)
       canaries.print(headline)
       members.append(("canary", canaries.json))
-      do { try await promote(version.number, after: canaries, from: start, client) } catch {
+      do { try await promote(version.number, after: canaries, from: start, client, on: connection) } catch {
         members.append(("promoted", ClientFailure(error).kind == .unknown ? .null : .bool(false)))
         throw Exit.because(of: error)
       }
@@ -146,13 +149,15 @@ struct Publish: AsyncParsableCommand {
       headline = "\(target.keyspace) v\(version.number) is already on \(target.channel): nothing changed"
     }
     let wait = await ChannelWait(
-      for: version.number, on: target, .connected, waiting, client: client, server: server)
+      for: version.number, on: target, .connected, waiting, client: client, connection: connection)
     let canUndo = hasMoved && start.version != nil && !wait.isSuperseded
     let fallback = canUndo ? await fallback(of: machines, since: start, client) : nil
-    let undo = server.hint(
+    let undo = connection.hint(
       verb: ["rollback", "\(target)"] + (fallback.map { ["--to", "v\($0.version)"] } ?? []))
     wait.print(headline, closing: canUndo ? "Undo: \(undo)" : nil)
-    if let fallback, fallback.isExpiring, wait.exitCode != nil { warnOfExpiry(of: fallback.version) }
+    if let fallback, fallback.isExpiring, wait.exitCode != nil {
+      warnOfExpiry(of: fallback.version, on: connection)
+    }
     if start.version == nil, let machines { warnOfOtherChannels(of: machines) }
     if result.summary.entriesTotal == 0 { Output.complain("warning: v\(version.number) has no files") }
     members.append(("rollout", wait.json))
@@ -184,14 +189,15 @@ struct Publish: AsyncParsableCommand {
     return now.retained.contains(version) ? (version, now.forgetsSoon(version)) : nil
   }
 
-  private func warnOfExpiry(of version: UInt64) {
-    let command = server.hint(["version", "tag", "v\(version)", "last-good", "--move"], in: target.keyspace)
+  private func warnOfExpiry(of version: UInt64, on connection: Connection) {
+    let command = connection.hint(
+      ["version", "tag", "v\(version)", "last-good", "--move"], in: target.keyspace)
     Output.complain(
       "warning: machines still run v\(version), which the server will soon forget: `\(command)` keeps it")
   }
 
   /// Refuses before the upload if the version could not be promoted after it.
-  private func requireCanaries(_ client: StreamDiffClient) async throws {
+  private func requireCanaries(_ client: StreamDiffClient, on connection: Connection) async throws {
     let unknown = MachineReport.Content(version: 0, root: nil)
     let query = RolloutGate.query(for: .canaries, awaiting: unknown, on: "\(first.channel)")
     let status: RolloutStatus
@@ -205,12 +211,13 @@ struct Publish: AsyncParsableCommand {
     let cause =
       gate.silent.isEmpty
       ? "no machine follows \(first.channel): run `streamdiff deploy \(first) DEST` on one"
-      : "a canary is \(ChannelWait.text(silent: gate.silent, of: first, server))"
+      : "a canary is \(ChannelWait.text(silent: gate.silent, of: first, connection))"
     throw ClientFailure(.failed, "nothing was published, because \(cause)")
   }
 
   private func promote(
-    _ version: UInt64, after canaries: ChannelWait, from start: ChannelPosition, _ client: StreamDiffClient
+    _ version: UInt64, after canaries: ChannelWait, from start: ChannelPosition, _ client: StreamDiffClient,
+    on connection: Connection
   ) async throws {
     let refusal = "v\(version) was not promoted to \(target.channel)"
     if let code = canaries.exitCode {
@@ -219,7 +226,7 @@ struct Publish: AsyncParsableCommand {
     }
     let versions = client.versions(of: target.keyspace)
     guard try await !versions.position(of: target.channel).hasMoved(since: start) else {
-      let history = server.hint(["version", "moves", "\(target.channel)"], in: target.keyspace)
+      let history = connection.hint(["version", "moves", "\(target.channel)"], in: target.keyspace)
       throw ClientFailure(.refused, "\(refusal), because that channel has moved meanwhile: see `\(history)`")
     }
     _ = try await versions.move(

@@ -31,17 +31,19 @@ struct RollbackCommand: AsyncParsableCommand {
   }
 
   func run() async throws {
+    let connection = try await Connection.forVerb(server)
     do {
-      try await DefaultToken.select(for: server)
-      try await SignalHandler.ending { try await server.withClient(rollBack) }.get()
+      try await SignalHandler.ending {
+        try await connection.withClient { try await rollBack(with: $0, on: connection) }
+      }.get()
     } catch {
-      throw server.exit(after: error, in: target.keyspace)
+      throw connection.exit(after: error, in: target.keyspace)
     }
   }
 
-  private func move(with client: StreamDiffClient) async throws -> MovedTag {
+  private func move(with client: StreamDiffClient, on connection: Connection) async throws -> MovedTag {
     let versions = client.versions(of: target.keyspace)
-    let history = server.hint(["version", "log"], in: target.keyspace)
+    let history = connection.hint(["version", "log"], in: target.keyspace)
     let position = try await versions.position(of: target.channel)
     if to == nil, position.isRolledBack, let version = position.version {
       throw ClientFailure(
@@ -57,11 +59,11 @@ struct RollbackCommand: AsyncParsableCommand {
       "\(target.channel)", to: to, if: moving.condition.value, message: moving.message ?? "")
   }
 
-  private func rollBack(with client: StreamDiffClient) async throws {
-    let moved = try await move(with: client)
+  private func rollBack(with client: StreamDiffClient, on connection: Connection) async throws {
+    let moved = try await move(with: client, on: connection)
     moved.warn()
     let wait = await ChannelWait(
-      for: moved.number, on: target, .connected, waiting, client: client, server: server)
+      for: moved.number, on: target, .connected, waiting, client: client, connection: connection)
     let previous = moved.move?.from
     let change = "\(previous.map { "from v\($0) " } ?? "")to v\(moved.number) on \(target.channel)"
     wait.print(

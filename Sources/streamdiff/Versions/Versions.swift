@@ -203,9 +203,7 @@ struct Versions: AsyncParsableCommand {
 }
 
 /// A command on the history of one keyspace.
-protocol VersionSubcommand: AsyncParsableCommand, Sendable {
-  var server: ServerOptions { get }
-  var keyspace: KeyspaceOptions { get }
+protocol VersionSubcommand: KeyspaceCommand, Sendable {
   var consistency: Consistency { get }
 
   func execute(_ versions: KeyspaceVersions) async throws
@@ -214,11 +212,11 @@ protocol VersionSubcommand: AsyncParsableCommand, Sendable {
 extension VersionSubcommand {
   var consistency: Consistency { .linearizable }
 
-  func run() async throws {
+  func run(on connection: Connection) async throws {
     do {
-      try await server.connect(consistency).closing { try await execute($0.versions(of: keyspace.name)) }
+      try await connection.connect(consistency).closing { try await execute($0.versions(of: keyspace.name)) }
     } catch {
-      throw Exit.because(of: error, json: server.json)
+      throw Exit.because(of: error, on: connection, json: server.json)
     }
   }
 

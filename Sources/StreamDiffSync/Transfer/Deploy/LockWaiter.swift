@@ -55,7 +55,7 @@ struct LockWaiter {
     guard let deadline, deadline <= .now else { return }
     throw ClientFailure(
       .refused,
-      "\(await holder()) still writes to \(destination) after \(TimeSpan(limit)); --wait sets how long a pull waits"
+      "\(await holder()) still writes to \(destination) after \(TimeSpan(limit)); \(observer.advice(.waitForOtherPull))"
     ).caused(by: .destinationLocked)
   }
 

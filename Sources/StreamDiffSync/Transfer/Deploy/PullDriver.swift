@@ -52,6 +52,8 @@ package final class PullDriver: Sendable {
       settings.isUnattended = settings.follows ? deploying.isUnattended : deploying.keepsHolds
       settings.rollsBack = deploying.rollsBackOnFailure && settings.hasExec
       settings.setsAside = deploying.setsAside
+      settings.lossAdvice = observer.advice(.acceptLoss)
+      settings.deletionAdvice = observer.advice(.acceptDeletions)
       settings.link = PathText.display(Deployment.currentPath(in: site.path))
       settings.spread(over: deploying.spread, as: deploying.name ?? PullReporter.defaultName(for: site.path))
     }

@@ -206,10 +206,7 @@ struct TreeBuilder {
   private func checkKeyspace() async throws {
     try await client.open()
     guard try await client.kind(of: keyspace) == .directory else {
-      throw ClientFailure(
-        .refused,
-        "--atomic deploys a directory, and \(keyspace) is a plain keyspace: pull it to a file without --atomic"
-      )
+      throw ClientFailure(.refused, observer.advice(.pullToFile(keyspace)))
     }
     try await checkSelection()
   }

@@ -26,7 +26,7 @@ struct TreeSwitcher: Sendable {
       throw ClientFailure(
         .refused, "--atomic deploys a directory; a pull replaces a file in one step without it")
     }
-    try Self.checkOutsideTrees(path)
+    try Self.checkOutsideTrees(path, advice: observer.advice)
     guard options.deletions != .none else {
       throw ClientFailure(.refused, "--no-delete would mix versions: omit it, or --atomic")
     }
@@ -48,7 +48,7 @@ struct TreeSwitcher: Sendable {
   /// An ordinary pull would take the deployed files for renamed ones, and move them away under running programs.
   static func checkOrdinaryPull(to dest: TransferLocation, _ options: PullOptions) throws(ClientFailure) {
     guard case .path(let path) = dest else { return }
-    if !options.isDryRun { try checkOutsideTrees(path) }
+    if !options.isDryRun { try checkOutsideTrees(path, advice: \.description) }
     guard !Deployment.hasSharedData(at: path) else {
       throw ClientFailure(
         .refused, "\(path) holds the shared data of `pull --atomic`: add --atomic, or choose another DEST")
@@ -59,11 +59,11 @@ struct TreeSwitcher: Sendable {
     )
   }
 
-  private static func checkOutsideTrees(_ path: String) throws(ClientFailure) {
+  private static func checkOutsideTrees(_ path: String, advice: (Remedy) -> String) throws(ClientFailure) {
     guard let owner = Deployment.owner(of: path) else { return }
     throw ClientFailure(
       .refused,
-      "\(path) leads into the trees or the shared data of `pull --atomic`, which must not change: pull to \(owner) with --atomic"
+      "\(path) leads into the trees or the shared data of `pull --atomic`, which must not change: \(advice(.useDeployment(owner)))"
     )
   }
 
@@ -159,7 +159,7 @@ struct TreeSwitcher: Sendable {
       let tree = try deployment.switchToNext(seal.listing(found.intact))
       if isFirst, deployment.hasOtherEntries {
         observer.warn(
-          "\(path) has other files, which --atomic does not update: serve \(Deployment.currentPath(in: path))"
+          "\(path) has other files, which \(observer.advice(.serveLink(Deployment.currentPath(in: path))))"
         )
       }
       return .switched(to: tree.description)

@@ -347,7 +347,7 @@ struct PullTransfer {
       }
       if rules.isArchive, !rules.restoresPrivileged, there.changed > 0 {
         observer.warn(
-          "\(keyspace) is an archive: only --archive restores owners, set-id bits and privileged attributes")
+          "\(keyspace) is an archive: \(observer.advice(.restoreOwners))")
       }
       for entry in there.altered.listed {
         observer.warn("\(printable(entry.path)): the pull did not keep its \(entry.reason)")

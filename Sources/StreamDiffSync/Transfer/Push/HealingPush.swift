@@ -53,7 +53,7 @@ struct HealingPush {
   private func warn(of problem: ClientFailure) {
     let verb = problem.kind == .verification ? "still has" : "may still have"
     observer.warn(
-      "keyspace \(options.keyspace) \(verb) damage on the server, so pulls may fail: \(problem.detail); run "
-        + "`streamdiff push SOURCE --keyspace \(options.keyspace) --repair` with an intact copy")
+      "keyspace \(options.keyspace) \(verb) damage on the server, so pulls may fail: \(problem.detail); "
+        + observer.advice(.repairDamage(in: options.keyspace)))
   }
 }

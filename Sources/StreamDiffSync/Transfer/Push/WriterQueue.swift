@@ -19,7 +19,7 @@ struct WriterQueue {
     try await observer.show(.unmeasured(.waitingForPush)) { [client] in
       repeat {
         guard .now < end else {
-          throw ClientFailure(.failed, "\(busy.detail); --wait sets how long a push waits", reason: .busy)
+          throw ClientFailure(.failed, busy.detail, reason: .busy).with(.waitForOtherPush)
         }
       } while try await !client.awaitTurn(options)
     }

@@ -11,7 +11,16 @@ struct ReportFlags: ParsableArguments {
       valueName: "name"))
   var name: String?
 
-  func validate() throws {
+  func validate() throws { try Self.check(name: name) }
+
+  static func check(interval: TimeSpan?) throws {
+    let range = RolloutLimits.intervals
+    guard let interval, !range.contains(interval.duration) else { return }
+    throw ValidationError(
+      "--interval: with a server, choose \(TimeSpan(range.lowerBound)) to \(TimeSpan(range.upperBound))")
+  }
+
+  static func check(name: String?) throws {
     guard let name else { return }
     guard 1...RolloutLimits.nameBytes ~= name.utf8.count, printable(PathText.bytes(name)) == name,
       !name.allSatisfy(\.isWhitespace)
@@ -33,7 +42,9 @@ extension Pull {
       throw ValidationError("--name needs --follow or --atomic: other pulls do not report")
     }
   }
+}
 
+extension PullRunner {
   /// Watches the TLS files, and says once why a follower cannot use all of the new content of its token's file.
   private static func watch(_ credentials: TLSCredentials?) async throws {
     guard let credentials else { return }
@@ -60,9 +71,9 @@ extension Pull {
     _ body: (StreamDiffClient, PullReporter?) async throws -> Value
   ) async throws -> Value {
     try await client.closing { client in
-      guard flags.follow || deployment.atomic, !flags.dryRun else { return try await body(client, nil) }
+      guard follows || isAtomic, !options.isDryRun else { return try await body(client, nil) }
       let reporter = PullReporter(
-        name: reports.name, of: flags.keyspace.name, channel: flags.tag, to: location, follows: flags.follow
+        name: name, of: keyspace, channel: tag, to: location, follows: follows
       ) { Output.complain($0) }
       let watcher = Task { try await Self.watch(client.tls) }
       defer { watcher.cancel() }

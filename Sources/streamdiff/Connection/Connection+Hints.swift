@@ -1,0 +1,82 @@
+import ArgumentParser
+import StreamDiffCore
+import StreamDiffService
+import StreamDiffTransport
+
+extension Connection {
+  /// The flags with which another shell reaches the same group.
+  private var arguments: [String] {
+    var list = ArgumentList()
+    list.add("--server", options.server)
+    list.add("--remote", profile == .remoteVariable ? remote?.name : options.remote)
+    list.add("--token-file", options.tokenFile)
+    list.add("--login", if: options.login)
+    list.add("--zone", options.zone)
+    list.add("--insecure", if: options.insecure)
+    list.add("--tls-cert", options.security.tlsCert)
+    list.add("--tls-key", options.security.tlsKey)
+    list.add("--tls-ca", options.security.tlsCa)
+    list.add("--tls", options.security.tls)
+    return list.words
+  }
+
+  /// A command line that reaches the same group, for a command that finds its token as the verbs do.
+  func hint(verb words: [String]) -> String {
+    let wasPasted = profile == nil && token?.isFile == false
+    return shellCommandLine(["streamdiff"] + words + arguments + (wasPasted ? ["--token-file", "-"] : []))
+  }
+
+  /// A command line that reaches the same group, for a command that takes `--keyspace`.
+  func hint(_ words: [String], in keyspace: KeyspaceName) -> String {
+    let usesLogin = profile == nil && token?.isFile == true
+    return hint(verb: words + ["--keyspace", "\(keyspace)"] + (usesLogin ? ["--login"] : []))
+  }
+
+  /// Reports the failure of a verb.
+  func exit(after error: any Error, in keyspace: KeyspaceName) -> ExitCode {
+    if let code = error as? ExitCode { return code }
+    var failure = ClientFailure(error)
+    if failure.isNotVersioned {
+      failure = failure.with(.publishFirstVersion, after: "keyspace \(keyspace) has no versions")
+    }
+    if let remedy = failure.remedy {
+      failure = ClientFailure(failure.kind, "\(failure.problem); \(advice(remedy, in: keyspace))")
+    }
+    return Exit.because(of: failure, on: self, json: json)
+  }
+
+  /// Shows the progress and the warnings of a verb's transfer.
+  func observer(in keyspace: KeyspaceName) -> TerminalObserver {
+    var observer = options.observer
+    observer.wording = { advice($0, in: keyspace) }
+    return observer
+  }
+
+  /// Words a remedy in the flags of the verbs.
+  func advice(_ remedy: Remedy, in keyspace: KeyspaceName) -> String {
+    func verb(_ words: String...) -> String { "`\(hint(verb: words))`" }
+    func command(_ words: String...) -> String { "`\(hint(words, in: keyspace))`" }
+    let name = keyspace.description
+    return switch remedy {
+    case .listVersions: "\(verb("version", "log", name)) lists the versions and channels"
+    case .showChannel(let channel): "see \(verb("status", "\(name):\(channel)"))"
+    case .chooseVersion: "add --to with a version from \(verb("version", "log", name))"
+    case .approveVersion(let number): "add --if-version v\(number) to promote it anyway"
+    case .publishFirstVersion: "\(verb("publish", "SOURCE", name)) creates the first one"
+    case .deployMachine(let channel): "run \(verb("deploy", "\(name):\(channel)", "DEST")) on one"
+    case .forgetSilentMachines: "\(command("rollout", "forget", "--silent")) removes retired machines"
+    case .usePublishingRole:
+      "to publish or roll back, use the role operator, or a token from `streamdiff invite \(name) --publish`"
+    case .waitForOtherPush, .waitForOtherPull: "run this command again when that has ended"
+    case .repairDamage: "run \(command("push", "SOURCE", "--repair")) with an intact copy"
+    // A machine reports these to the server, where the flags of its connection would mislead.
+    case .acceptLoss: "`deploy --once --accept-loss` releases the hold"
+    case .acceptDeletions: "`deploy --once --accept-loss --delete-anyway` releases the hold"
+    case .useDeployment(let path): "deploy to \(path)"
+    case .serveLink(let path): "`deploy` does not update: serve \(path)"
+    case .pullToFile: "\(name) holds keys, not a directory: `streamdiff pull` writes them to a file"
+    case .restoreOwners:
+      "only `pull --atomic --archive` restores owners, set-id bits and privileged attributes"
+    }
+  }
+}

@@ -1,0 +1,139 @@
+import ArgumentParser
+import Glibc
+import StreamDiffCore
+import StreamDiffService
+import StreamDiffTransport
+import Synchronization
+
+/// The servers and credentials of a command, resolved from its flags, the variables, and a remote or a token.
+///
+/// A command makes only one, because a token in a pipe can be read only once.
+struct Connection: Sendable {
+  let options: ServerOptions
+  /// The setting that has chosen `remote`; `nil` if there is no remote, or if a verb has found its token by itself.
+  let profile: ConnectionSettings.Profile?
+  let remote: Remote?
+  private(set) var addresses: [ServerAddress]
+  /// `nil` for cleartext.
+  let files: TLSFiles?
+  let zone: ZoneName?
+  /// Whether the command has looked for a token that no setting names.
+  private(set) var isForVerb = false
+
+  /// - Throws: a `ValidationError`, or the `ExitCode` of a failure that it has reported.
+  init(_ options: ServerOptions) throws {
+    do { try self.init(options, remote: Remotes.chosen(by: options)) } catch let error as TLSError {
+      throw Exit.because(of: error)
+    }
+  }
+
+  private init(_ options: ServerOptions, remote: Remote?) throws {
+    self.options = options
+    self.remote = remote
+    profile = try options.profile()
+    files = try options.security.files(remote: remote)
+    if options.server == nil, let remote {
+      addresses = remote.servers
+    } else {
+      let text = options.server ?? Self.variable("STREAMDIFF_SERVER") ?? "127.0.0.1"
+      addresses = try ServerOptions.addresses(in: text)
+    }
+    zone = try options.zone ?? remote?.zone ?? Self.zoneFromVariable()
+  }
+
+  /// Resolves the options, and looks for a token if they name no credentials.
+  /// - Throws: a `ValidationError`, or the `ExitCode` of a failure that it has reported.
+  static func forVerb(_ options: ServerOptions) async throws -> Connection {
+    try await Connection(options).withDefaultToken()
+  }
+
+  /// - Parameter servicePath: where `deploy --service` keeps its token.
+  func withDefaultToken(servicePath: String? = nil) async throws -> Connection {
+    var connection = self
+    do {
+      if let token = try await DefaultToken.find(for: options, servicePath: servicePath) {
+        connection = try Connection(options, remote: Remotes.remote(of: token))
+      }
+    } catch  where !(error is ValidationError) {
+      throw Exit.because(of: error)
+    }
+    connection.isForVerb = true
+    return connection
+  }
+
+  var json: Bool { options.json }
+  var token: LoadedToken? { remote?.token }
+  var isEncrypted: Bool { files != nil }
+  var allowsCleartext: Bool { options.insecure || remote?.allowsCleartext(to: addresses) == true }
+
+  /// The keys and CA files of TLS and tracing, whether or not this command needs them.
+  var secrets: [PullInput] {
+    let tracing = try? TracingSettings(environment: { Self.variable($0) })
+    let keys: [PullInput?] = [
+      PullInput("the TLS key", files?.key, isSecret: true),
+      PullInput("the TLS key for tracing", tracing?.keyFile, isSecret: true),
+    ]
+    let setups: [String] = SetupOption.defaultDirectories.map { $0 + "/ca.crt" }.filter(PathText.exists)
+    let authorities: [String?] = [files?.caPath, tracing?.caFile] + setups
+    return keys.compactMap(\.self) + authorities.compactMap { PullInput("the TLS CA", $0, isAuthority: true) }
+  }
+
+  /// The same credentials for other servers.
+  func redirected(to addresses: [ServerAddress]) -> Connection {
+    var connection = self
+    connection.addresses = addresses
+    return connection
+  }
+
+  /// Splits the connection: each result names one server.
+  func forEachServer() -> [(address: String, connection: Connection)] {
+    addresses.map { ($0.description, redirected(to: [$0])) }
+  }
+
+  /// Runs `body` with a client, and closes it.
+  func withClient<Value>(_ body: (StreamDiffClient) async throws -> Value) async throws -> Value {
+    try await connect().closing { try await body($0) }
+  }
+
+  /// Connects to the first server that can be reached. A person at a terminal is told why a command waits.
+  /// - Throws: `.refused` for an address beyond this machine without TLS or `--insecure`.
+  func connect(_ consistency: Consistency = .linearizable) async throws(ClientFailure) -> StreamDiffClient {
+    try await client(consistency).opened()
+  }
+
+  /// Makes a client that has not connected yet.
+  func client(_ consistency: Consistency = .linearizable) throws(ClientFailure) -> StreamDiffClient {
+    let isTold = !json && Output.isTerminal
+    let last = Mutex("")
+    return try StreamDiffClient(
+      addresses, dialer: Dialer(allowsCleartext: allowsCleartext, files: files),
+      readsLocally: consistency == .local,
+      zone: zone
+    ) { notice in
+      switch notice {
+      case .retrying(let failure):
+        let isNews = last.withLock { last in
+          defer { last = failure.detail }
+          return last != failure.detail
+        }
+        if isTold, isNews { Output.complain("\(failure.detail); trying again") }
+      case .cut(let size):
+        Output.complain(
+          """
+          the connection breaks every time after \(readable(bytes: size)): a proxy may limit the size of requests; \
+          remove that limit (nginx: client_max_body_size 0)
+          """)
+      }
+    }
+  }
+
+  private static func zoneFromVariable() throws -> ZoneName? {
+    guard let text = variable("STREAMDIFF_ZONE"), !text.isEmpty else { return nil }
+    guard let zone = ZoneName(text) else {
+      throw ValidationError("STREAMDIFF_ZONE: a zone's name is \(ZoneName.rule)")
+    }
+    return zone
+  }
+
+  private static func variable(_ name: String) -> String? { getenv(name).map { String(cString: $0) } }
+}

@@ -1,0 +1,178 @@
+import ArgumentParser
+import StreamDiffCore
+import StreamDiffRepository
+import StreamDiffService
+import StreamDiffTransport
+
+/// Runs the rounds of `pull` or `deploy`, and prints their results. The command reports a failure, in its own flags.
+struct PullRunner: Sendable {
+  let connection: Connection
+  let keyspace: KeyspaceName
+  let tag: VersionTag?
+  let dest: LocationArgument
+  let options: PullOptions
+  var observer: TerminalObserver
+  let follows: Bool
+  /// This machine's name; `nil` for that of the host.
+  let name: String?
+  /// The time between reports to a server, or between polls of a repository.
+  let interval: Duration?
+  /// A version's number or a snapshot's index, as `--at` takes them.
+  var pinned: String?
+  var waitsForKeyspace = false
+  var followsDeadlines = false
+  var beforeRound: @Sendable () async throws -> Void = {}
+  var repositoryURL: String?
+  /// Returns `nil` for a pull from a server.
+  var openRepository: @Sendable () throws -> RepositoryPull? = { nil }
+
+  var isAtomic: Bool { options.deployment != nil }
+
+  func run(to location: TransferLocation) async throws {
+    do { try await runRounds(to: location) } catch let refusal as ClientFailure {
+      if connection.json, [.unfinishedPush, .switchHeld, .versionRejected].contains(refusal.cause) {
+        print(DeploymentOutput.json(refusal: refusal).text)
+      }
+      throw refusal
+    }
+  }
+
+  private func runRounds(to location: TransferLocation) async throws {
+    var options = options
+    options.deployment?.name = name
+    if self.observer.listsChanges { options.onChange = { print($0.line(isJSON: connection.json)) } }
+    if connection.remote != nil, let file = PullInput("the remotes file", Remotes.path) {
+      options.inputs.append(file)
+    }
+    // A signal cancels these pulls, which also ends the command of --exec.
+    let isCancelled = follows || isAtomic
+    let signals = SignalHandler.signalsWithHangUp
+    var observer = observer
+    observer.handlesSignals = !isCancelled
+    observer.signals = signals
+    if follows {
+      return try await SignalHandler.ending(on: signals) { [options, observer] in
+        try await follow(to: location, options, observer)
+      }.get()
+    }
+    let once = { @Sendable [options, observer] in try await pull(to: location, options, observer) }
+    let result = isCancelled ? try await SignalHandler.ending(on: signals, once).get() : try await once()
+    if let refusal = result.refusal { throw refusal }
+    if result.skippedCount > 0 { throw Exit.partial }
+    if result.deployed?.activationFailure != nil { throw Exit.failed }
+  }
+
+  private func report(_ result: RepositoryPull.Result) {
+    report(result.pulled, of: result.keyspace, requests: result.requests, time: result.time)
+  }
+
+  /// - Parameter requests: those to a repository; `nil` for a pull from a server.
+  private func report(
+    _ result: PullResult, of keyspace: KeyspaceName, requests: Int? = nil, time: UInt64? = nil
+  ) {
+    let deploys = isAtomic && !options.isDryRun
+    defer { DeploymentOutput.complain(about: result.deployed) }
+    if connection.json {
+      var members = deploys ? DeploymentOutput.members(result.deployed) : []
+      if let requests { members += [("keyspace", .string("\(keyspace)")), ("requests", .number(requests))] }
+      if let time { members.append(("version_time", .string(readable(timestamp: time)))) }
+      return print(result.json(adding: members).text)
+    }
+    for change in result.changes { print(change.plannedText) }
+    let what = options.isDryRun ? "would pull" : "pulled"
+    let part =
+      options.paths.map { printable(PathText.bytes($0)) }.joined(separator: ", ")
+      + (options.paths.isEmpty ? "" : " of ")
+    print(result.summary.text("\(what) \(part)\(keyspace) to \(PathText.display(dest.text))"))
+    if let requests {
+      let date = time.map { "; that version is from \(readable(timestamp: $0))" } ?? ""
+      print("read \(result.version.map { "v\($0) of " } ?? "")the repository in \(requests) requests\(date)")
+    }
+    if result.patches > 0 {
+      print("applied \(result.patches == 1 ? "a patch" : "\(result.patches) patches")")
+    }
+    if let reason = result.patchFailure, requests == nil {
+      print("compared, because the server's patch did not apply: \(reason)")
+    } else if let reason = result.patchFallback {
+      print("compared\(result.patches > 0 ? " the other files" : ""), because \(reason)")
+    }
+    if result.deleted > 0 { print("\(options.isDryRun ? "would delete" : "deleted") \(result.deleted)") }
+    if deploys { print(DeploymentOutput.text(result.deployed)) }
+    guard result.skippedCount > 0 else { return }
+    Output.complain("skipped \(result.skippedCount)\(deploys ? "" : ", and pulled all others"):")
+    for entry in result.skipped { Output.note("  \(printable(entry.path)): \(entry.reason)\n") }
+    let more = result.skippedCount - result.skipped.count
+    if more > 0 { Output.note("  and \(more) more\n") }
+  }
+
+  private func pull(to location: TransferLocation, _ options: PullOptions, _ observer: TerminalObserver)
+    async throws -> PullResult
+  {
+    if let stored = try openRepository() {
+      let result = try await stored.run(to: location, options: options, observer: observer.counting(stored))
+      report(result)
+      return result.pulled
+    }
+    var snapshot = SnapshotReadOptions()
+    snapshot.at = pinned
+    let result = try await reporting(over: connection.client(), about: location) { client, reporter in
+      try await snapshot.read(keyspace, with: client) {
+        try await PullDriver(
+          ServerSource($0, keyspace, at: tag), to: location, options, observer, reporter: reporter
+        ).pull()
+      }
+    }
+    report(result, of: keyspace)
+    return result
+  }
+
+  private func follow(
+    to location: TransferLocation, _ options: PullOptions, _ observer: TerminalObserver
+  ) async throws {
+    var following = Following(options) { Output.complain($0) }
+    (following.waitsForKeyspace, following.followsDeadlines, following.reports) = (
+      waitsForKeyspace, followsDeadlines, true
+    )
+    if let stored = try await waitingForCredentials(openRepository) {
+      let source = RepositorySource(stored, following: following, interval: interval)
+      return try await PullDriver(
+        source, to: location, options, observer.counting(stored), beforeRound: beforeRound
+      ).follow {
+        report(source.complete($0, warn: observer.warn))
+      }
+    }
+    try await reporting(over: waitingForCredentials { try connection.client() }, about: location) {
+      client, reporter in
+      following.heartbeats = interval.map { ($0, reporter) }
+      let source = ServerSource(client, keyspace, at: tag, following: following)
+      try await PullDriver(
+        source, to: location, options, observer, reporter: reporter, beforeRound: beforeRound
+      ).follow {
+        report($0, of: keyspace)
+      }
+    }
+  }
+
+  /// An unattended follower waits for a key that is still missing, and for a certificate that is not valid by its clock.
+  private func waitingForCredentials<Value>(_ open: () throws -> Value) async throws -> Value {
+    guard options.deployment?.isUnattended == true else { return try open() }
+    // Waiting cannot correct an address, or a connection that would not be encrypted.
+    if let url = repositoryURL {
+      _ = try RepositoryAddress(url)
+    } else if !connection.isEncrypted {
+      return try open()
+    }
+    var backoff = Backoff(from: .seconds(1), to: .seconds(60))
+    var reported: String?
+    while true {
+      do { return try open() } catch  where !(error is ValidationError) {
+        let detail = ClientFailure(error).detail
+        if exchange(&reported, with: detail) != detail { Output.complain("\(detail); trying again") }
+      }
+      try await backoff.wait()
+    }
+  }
+
+  /// If the entries go to standard output, all else goes to standard error.
+  private func print(_ text: String) { dest.isStream ? Output.note(text + "\n") : Output.print(text) }
+}
