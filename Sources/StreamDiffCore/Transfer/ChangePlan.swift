@@ -70,6 +70,8 @@ package struct ChangePlan: Sendable {
   /// `nil` if the caller does not know it. All such plans count as having the same target.
   package var target: Target?
   package var isTargetEmpty: Bool = false
+  /// Whether the user has named one file as the source. It says nothing about other files, so it may replace only its predecessor.
+  package var isTargetOneFile: Bool = false
   /// The files and links, or lines, that the receiver holds; `nil` while a comparison is still counting them.
   package var heldFiles: Int?
   /// The records, pages and pieces that the receiver of a directory holds.
@@ -97,6 +99,11 @@ package struct ChangePlan: Sendable {
 
   /// Stops counting a removed file, because it was renamed or has a successor.
   package mutating func excuse(_ path: ArraySlice<UInt8>) { excusedFiles.insert(path.hashValue) }
+
+  /// Whether the receiver holds nothing but one file, and that file has a new name or a successor.
+  var replacesOnlyFile: Bool {
+    heldFiles == 1 && removals.directories.isEmpty && removals.files == excusedFiles
+  }
 
   /// The paths that do not count. If a file has moved, the removed directories may have moved too.
   var excused: Set<Int> { excusedFiles.isEmpty ? [] : excusedFiles.union(removals.directories) }

@@ -26,6 +26,10 @@ package struct Clearance: Sendable {
   package init(judging plan: ChangePlan, after earlier: Clearance? = nil) throws(DeletionRefusal) {
     self = earlier?.towards(plan.target) ?? Clearance(target: plan.target)
     guard !coversAllPaths else { return }
+    if plan.isTargetOneFile, isExceeded(by: plan), !plan.replacesOnlyFile {
+      let count = plan.removedFiles
+      throw DeletionRefusal(count: count, total: plan.heldFiles ?? count, unit: .files, isTargetOneFile: true)
+    }
     excused.formUnion(plan.excused)
     var removals = plan.removals.subtracting(excused)
     guard !removals.subtracting(counted).isEmpty else { return }
@@ -110,6 +114,7 @@ package struct DeletionRefusal: Error, Hashable, Sendable {
   package let total: Int
   package let unit: Unit
   var isTargetEmpty: Bool = false
+  var isTargetOneFile: Bool = false
   /// How many of `count` have passed in earlier rounds.
   var earlier: Int = 0
 
@@ -126,6 +131,11 @@ package struct DeletionRefusal: Error, Hashable, Sendable {
   package func message(source: String, state: String? = nil) -> String {
     let loss = "this would delete \(count) of the \(total) \(unit.rawValue) there"
     let done = state ?? (earlier == 0 ? "nothing has been changed" : "\(earlier) have been deleted before")
+    if isTargetOneFile {
+      let lost = count == 0 ? "this would delete the directories there" : loss
+      return
+        "\(source) is one file, which may replace only a single file of a similar name and size: \(lost); \(done)"
+    }
     return isTargetEmpty ? "\(source) is empty: \(loss); \(done)" : "\(loss), more than half; \(done)"
   }
 }

@@ -4,9 +4,11 @@
 ///     call ─┬─ the receiver has the base ───▶ judge ──▶ send ─▶ wait ─▶ compare what is left
 ///           ├─ it has other content ─▶ ask ─▶ judge ──▶ send ─▶ wait ─▶ compare what is left
 ///           ├─ it retains the base ─▶ judge ─▶ restore ─▶ send ─▶ wait ─▶ compare what is left
+///           ├─ it retains a release's baseline ─▶ restore ─▶ send ─▶ wait ─▶ compare what is left
 ///           └─ it takes no patch ───────────────────────────────────▶ compare
 ///
 /// No patch leaves before the deletion guard has judged the net change of the entire push. A comparison runs the guard itself.
+/// A release that restores files has passed the guard already. It needs no local base, and without one its patch is empty.
 package struct PushRoute: Sendable {
   package enum Action: Hashable, Sendable {
     /// Send the hello, and wait for the receiver's.
@@ -32,6 +34,8 @@ package struct PushRoute: Sendable {
   }
 
   package enum Event: Sendable {
+    /// The push has a `Restoration`. This precedes its first connection.
+    case foundBaseline
     /// A connection begins, for the first time or after a broken one. The source may have been read again since.
     case scanned(KeyspacePosition, hasDeadlines: Bool)
     /// The hello of a receiver whose content differs from the source.
@@ -73,6 +77,7 @@ package struct PushRoute: Sendable {
   private var contentBytes: Int = 0
   /// Whether patches have brought all that they can.
   private var isExhausted: Bool = false
+  private var restoresBaseline: Bool = false
   private var wasPartial: Bool = false
   private var lacksLongLists: Bool = false
 
@@ -85,9 +90,10 @@ package struct PushRoute: Sendable {
   /// Takes the result of `action`. The receiver's messages arrive at any time, and may overtake that result.
   package mutating func step(_ event: Event) {
     switch (action, event) {
+    case (_, .foundBaseline): restoresBaseline = true
     case (_, .scanned(let position, let hasDeadlines)):
       source = (position, hasDeadlines)
-      action = .call(offersPatch: mayAttempt && isWorthEncoding)
+      action = .call(offersPatch: mayAttempt && (isWorthEncoding || restoresBaseline))
     case (.call, .greeted(let hello)): action = greeted(hello)
     case (.ask, .answered(let isWorthwhile)):
       // A resumed draft has passed the guard against the newest version.
@@ -105,6 +111,7 @@ package struct PushRoute: Sendable {
       isPatched = true
       isExhausted = isSealed
       if isSealed { action = .compare }
+      if isSealed, !isWorthEncoding, let receiver { action = abandon(obstacle(at: receiver)) }
     case (_, .unusable(let reason)): action = abandon(reason)
     default: break
     }
@@ -135,11 +142,14 @@ package struct PushRoute: Sendable {
     return !isExhausted && fallback == nil && attempts < Self.maximumAttempts && wereCheap
   }
 
-  private var isWorthEncoding: Bool {
+  private var isWorthEncoding: Bool { isWorthEncoding(to: source.position) }
+
+  /// Whether the local base can give a patch to this content.
+  package func isWorthEncoding(to source: KeyspacePosition) -> Bool {
     guard case .success(let base) = base else { return false }
     // A source that equals its base needs no content at all, if the receiver retains that version.
-    if base.root == source.position.root { return base.entries > 0 }
-    return RootPatchPolicy(patchBytes: .max).isWorthEncoding(from: base, to: source.position)
+    if base.root == source.root { return base.entries > 0 }
+    return RootPatchPolicy(patchBytes: .max).isWorthEncoding(from: base, to: source)
   }
 
   private var isReceiverAtBase: Bool {
@@ -151,6 +161,11 @@ package struct PushRoute: Sendable {
     receiver = hello
     if hello.takesPatch, action == .call(offersPatch: true) {
       attempts += 1
+      if restoresBaseline {
+        guard hello.retainsBase else { return withdraw() }
+        // The comparison finds the scope of the local base's patch.
+        return isWorthEncoding ? .judge(.receiver) : .restore
+      }
       return isReceiverAtBase ? .judge(.base) : hello.retainsBase ? .judge(.receiver) : .ask
     }
     if isExhausted { return .compare }

@@ -14,6 +14,13 @@ package struct VersionPatchScope: Sendable {
     /// Whether the patch may find content in files that stay.
     var hasOtherBase: Bool = false
 
+    /// Leaves some paths to a `Restoration`, which makes the patch worth sending however little else it has.
+    package mutating func leave(_ paths: Set<[UInt8]>) {
+      restored.removeAll { paths.contains($0.path) }
+      omitted.formUnion(paths)
+      hasOtherBase = true
+    }
+
     /// Leaves out what the receiver has in none of its versions, and the new names of such files.
     /// - Returns: `nil` if the rest is not worth a patch.
     package func limited(to held: Set<PatchFootprint.Entry>) -> Choice? {

@@ -26,6 +26,8 @@ package struct DamageSearch: Sendable {
   private let name: KeyspaceName
   private var position: Position = .entries(from: [])
   private var readsOldVersions: Bool = true
+  /// The only keys whose old values are read; `nil` for all.
+  private var knownKeys: Set<[UInt8]>?
   /// Whether the search reads all stored entries, which takes as long as a pull.
   package private(set) var readsAllEntries: Bool = true
 
@@ -33,15 +35,19 @@ package struct DamageSearch: Sendable {
 
   /// Reads only the stored entries in which the state has met damage, or all of them if it has no complete list.
   /// - Returns: `nil` if there are none.
-  package init?(forKnownDamageIn keyspace: KeyspaceName, of store: StateStore) {
+  package init?(forKnownDamageIn keyspace: KeyspaceName, of store: StateStore, readsOldVersions: Bool = false)
+  {
     name = keyspace
-    readsOldVersions = false
+    self.readsOldVersions = readsOldVersions
     if store.damagedFiles.mayHaveUnlisted(in: keyspace) { return }
     let keys = store.damagedFiles.keys(in: keyspace)
     guard !keys.isEmpty else { return nil }
     position = .keys(keys[...])
+    knownKeys = Set(keys)
     readsAllEntries = false
   }
+
+  private var afterEntries: Position { readsOldVersions ? .layer(atMost: nil, from: []) : .end }
 
   package var isComplete: Bool { if case .end = position { true } else { false } }
 
@@ -56,7 +62,7 @@ package struct DamageSearch: Sendable {
     case .entries(let lower): return try readEntries(of: keyspace, from: lower, in: view.stored)
     case .keys(let keys):
       let ranges = keys.prefix(Self.partValues).map { (lower: $0, upper: Optional($0 + [0])) }
-      position = keys.count > ranges.count ? .keys(keys.dropFirst(ranges.count)) : .end
+      position = keys.count > ranges.count ? .keys(keys.dropFirst(ranges.count)) : afterEntries
       let records = try view.stored.digests(in: keyspace, ranges: ranges)
       return try Self.damaged(among: records, of: keyspace, in: view.stored)
     case .layer(let newest, let lower):
@@ -69,7 +75,6 @@ package struct DamageSearch: Sendable {
     throws(StorageError) -> [DamagedValue]
   {
     let records = try view.digests(in: keyspace, ranges: [(lower, nil)], limit: Self.partValues)
-    let afterEntries: Position = readsOldVersions ? .layer(atMost: nil, from: []) : .end
     position = records.last.map { .entries(from: $0.key + [0]) } ?? afterEntries
     return try Self.damaged(among: records, of: keyspace, in: view)
   }
@@ -107,7 +112,7 @@ package struct DamageSearch: Sendable {
       position = .layer(atMost: older, from: [])
     }
     var found: [DamagedValue] = []
-    for (key, record) in page.records {
+    for (key, record) in page.records where knownKeys?.contains(key) != false {
       guard case .separate(let digest, let valueBytes, let savedIn) = record else { continue }
       do throws(StorageError) { _ = try layer.value(of: record) } catch  where error.code == .damaged {
         found.append(

@@ -14,7 +14,7 @@ public final class StreamDiffClient: Sendable {
   let connection: FailoverConnection
   let reads: ReadRouter
   package let tls: TLSCredentials?
-  private let pool: ReadPool
+  let pool: ReadPool
   let writes = WriteSessions()
   /// Whether `get` and `scan` read the state of the replica that is asked, which may lag behind its leader.
   let readsLocally: Bool

@@ -59,7 +59,7 @@ final class SenderSession: Sendable {
     configuration.knownChanges = options.knownChanges
     configuration.greetsFirst = options.greetsFirst
     configuration.isFed = options.feed != nil
-    configuration.publish = options.isCompareOnly ? nil : options.publish
+    if !options.isCompareOnly || options.checksDamage { configuration.publish = options.publish }
     patch = PushPatchSender(source: source, options: options, pool: pool)
     configuration.patchOffer = patch?.offer
     adaptation = options.sharedAdaptation ?? SenderAdaptation(options)

@@ -66,6 +66,8 @@ public struct SyncOptions: Sendable {
   var deletionTally: DeletionTally?
   /// Lets the guard pair deleted files with their successors.
   var retainedSizes: UnrelatedFiles.RetainedSizes?
+  /// The source is one file, which may replace its predecessor under another name. See `ChangePlan.isTargetOneFile`.
+  var replacesPredecessor: Bool = false
   public var order = Order.contentFirst
   /// Paths that are left as they are at the receiver; the source lacks them.
   public var exclusions = Exclusions.none
@@ -107,6 +109,8 @@ public struct SyncOptions: Sendable {
   var feed: OperationFeed?
   /// What a push asks of a versioned keyspace. Without it, such a keyspace refuses the session.
   package var publish: PublishRequest?
+  /// With `isCompareOnly`: sends `publish` all the same, so that the server checks the compared version for known damage.
+  var checksDamage: Bool = false
   /// What the receiver has asked for, if this side follows it.
   package var pullRequest: PullRequest?
   /// Sends a file's new pieces in file order even where no codec or delta gains from it.

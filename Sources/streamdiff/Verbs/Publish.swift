@@ -95,7 +95,8 @@ struct Publish: AsyncParsableCommand {
       options.refusesUnfinishedFiles = true
       options.refusesDamage = true
       options.deletesExcluded = true
-      options.isMoveOptional = false
+      options.tag = nil
+      options.movesTag = false
       try await SignalHandler.ending { [options] in
         try await connection.client().closing { try await publish(push, options, with: $0, on: connection) }
       }.get()
@@ -112,7 +113,10 @@ struct Publish: AsyncParsableCommand {
     if via != nil { try await requireCanaries(client, on: connection) }
     let machines = await counting
     var options = options
-    if start.version != nil { options.replacedVersion = ReplacedVersion(on: target.channel, readBy: client) }
+    let log = await client.versionLog(of: target.keyspace)
+    let current = log?.versions.first { $0.number == start.version }
+    options.baseline = Baseline(
+      version: current, isNewest: current == log?.head, substitutes: current.map { [$0] } ?? [])
     let result = try await client.push(
       .path(source), to: target.keyspace, options: options, observer: connection.observer(in: target.keyspace)
     )
@@ -122,6 +126,8 @@ struct Publish: AsyncParsableCommand {
       if !dryRun || !result.isComplete { throw Exit.failed }
       return
     }
+    try await client.versions(of: target.keyspace).move(
+      "\(first.channel)", to: "v\(version.number)", message: message ?? "")
     var members =
       result.members(isDryRun: false) + [
         ("keyspace", .string("\(target.keyspace)")), ("channel", .string("\(target.channel)")),

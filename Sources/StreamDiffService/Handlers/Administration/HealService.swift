@@ -49,8 +49,13 @@ struct HealService: Sendable {
     progress.isArchive = try await pool.run { try isArchive(keyspace) }
     var names: [[UInt8]] = []
     var search = DamageSearch(in: keyspace.name)
+    let version = knownOnly ? VersionRead(stream.metadata) : nil
+    var hasSkipped = false
     if knownOnly {
-      guard let known = DamageSearch(forKnownDamageIn: keyspace.name, of: replica.store) else {
+      guard
+        let known = DamageSearch(
+          forKnownDamageIn: keyspace.name, of: replica.store, readsOldVersions: version != nil)
+      else {
         return progress
       }
       search = known
@@ -58,6 +63,11 @@ struct HealService: Sendable {
     var reported = ContinuousClock.now
     while !search.isComplete {
       var found = try await replica.readPart(of: &search, on: pool)
+      if let version, !found.isEmpty {
+        let own = try await pool.run { [found] in try select(found, in: version, of: keyspace.name) }
+        if own.count < found.count { hasSkipped = true }
+        found = own
+      }
       while !found.isEmpty {
         let asked = Self.takeRequest(from: &found)
         var response = progress
@@ -77,11 +87,23 @@ struct HealService: Sendable {
         reported = .now
       }
     }
-    if search.readsAllEntries, progress.remaining == 0 {
+    if search.readsAllEntries, progress.remaining == 0, !hasSkipped {
       replica.store.damagedFiles.removeUnlisted(in: keyspace.name)
     }
     progress.remainingNames = names
     return progress
+  }
+
+  /// The damaged values that belong to one version. Blocks.
+  private func select(_ found: [DamagedValue], in version: VersionRead, of name: KeyspaceName) throws
+    -> [DamagedValue]
+  {
+    let view = try version.pin(replica.view(), of: name)
+    guard let keyspace = view.keyspace(named: name) else { return [] }
+    return try found.filter { value in
+      let key = value.entry.key
+      return try view.digests(in: keyspace, ranges: [(key, key + [0])]).first?.digest == value.entry.digest
+    }
   }
 
   /// Only an archive has a record for its top directory, so a damaged one proves it too.

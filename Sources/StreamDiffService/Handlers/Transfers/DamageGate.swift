@@ -24,6 +24,22 @@ struct DamageGate: Sendable {
     if let search = try await search() { try await run(search) }
   }
 
+  /// Checks a retained version that stands in for a push, because it has the source's content.
+  func check(_ version: VersionRead, in view: StateView, for request: PublishRequest) async throws {
+    guard request.needsIntact, let search = try await search() else { return }
+    if request.healsFirst, search.readsAllEntries {
+      throw Self.refusal("keyspace \(keyspace) may have damaged values")
+    }
+    do {
+      try await pool.run {
+        guard let number = try version.pin(view, of: keyspace).version(of: keyspace)?.number else { return }
+        try replica.store.checkKnownDamage(in: number, of: keyspace)
+      }
+    } catch let error as StorageError where error.code == .damaged {
+      throw Self.refusal("\(replica.noting(error))")
+    }
+  }
+
   /// A member that is not the last copy repairs itself from another one.
   private func search() async throws -> DamageSearch? {
     guard replica.isLastCopy, !keyspace.isHidden else { return nil }

@@ -80,6 +80,10 @@ struct SyncService: Sendable {
           let isVersioned = read?.version != nil || replica.store.isVersioned(opening.keyspace)
           if let read, opening.role == .receiver || replica.redirect != nil || isVersioned {
             let view = try await reads.refreshedView(for: read)
+            if let request = opening.publish, let version = read.version {
+              let gate = DamageGate(replica: replica, keyspace: opening.keyspace, pool: pool)
+              try await gate.check(version, in: view, for: request)
+            }
             return try await serve(
               snapshot: view, at: read.version, opening, transport, meter, tuning, peer: stream.peer,
               queued: queued)

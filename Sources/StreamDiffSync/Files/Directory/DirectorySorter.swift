@@ -2,7 +2,7 @@ public import StreamDiffCore
 
 extension DirectorySource {
   public func sorter(_ options: SyncOptions) -> any OperationSorter {
-    guard let file = location.file else {
+    guard let file = location.file, !options.replacesPredecessor else {
       return DirectorySorter(self, options) { content.entry($0)?.outwardTarget != nil }
     }
     return SingleFileSorter(self, named: file.name, options)
@@ -44,6 +44,7 @@ public struct DirectorySorter<Source: SyncSource>: OperationSorter {
 
   init(_ source: Source, _ options: SyncOptions, isOutsideLink: @escaping ([UInt8]) -> Bool) {
     (self.source, self.options, self.isOutsideLink) = (source, options, isOutsideLink)
+    deletions.plan.isTargetOneFile = options.replacesPredecessor
   }
 
   public mutating func sort(_ operations: [PlannedOperation]) throws -> SortedOperations {

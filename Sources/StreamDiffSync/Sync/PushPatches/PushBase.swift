@@ -14,6 +14,7 @@ package final class PushBase: Sendable {
   let content: (any SyncSource)?
   private let warn: @Sendable (Fallback) -> Void
   private let route: Mutex<PushRoute>
+  private let restored: Mutex<RestoredFiles?> = Mutex(nil)
 
   /// - Parameters:
   ///   - isFiltered: whether the base was read with exclusions.
@@ -29,6 +30,19 @@ package final class PushBase: Sendable {
   }
 
   var action: PushRoute.Action { route.withLock(\.action) }
+
+  var restoredFiles: RestoredFiles? { restored.withLock { $0 } }
+
+  /// Makes the receiver take some files from a channel's version, whatever this copy holds.
+  func restore(_ files: RestoredFiles) {
+    restored.withLock { $0 = files }
+    step(.foundBaseline)
+  }
+
+  /// - Returns: `nil` unless the copy can give a patch to `source`.
+  func content(forPatchTo source: KeyspacePosition) -> (any SyncSource)? {
+    route.withLock { $0.isWorthEncoding(to: source) } ? content : nil
+  }
 
   /// Whether the receiver has applied the patch.
   var isUsed: Bool { route.withLock(\.isPatched) }

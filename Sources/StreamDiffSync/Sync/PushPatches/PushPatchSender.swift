@@ -23,6 +23,8 @@ final class PushPatchSender: Sendable {
   private struct Part {
     let footprint: PatchFootprint
     var omitted: Set<[UInt8]>
+    /// Whether the patch changes nothing, and only makes the receiver write what it has restored.
+    var isEmpty: Bool = false
 
     mutating func leaveToComparison(_ renames: [Renames.Link]) {
       omitted.formUnion(footprint.newNames(among: renames, outOfReachWithout: omitted))
@@ -62,8 +64,9 @@ final class PushPatchSender: Sendable {
   init?(source: any SyncSource, options: SyncOptions, pool: ReadPool) {
     guard !options.isCompareOnly, let kind = options.kind, let base = options.base else { return nil }
     base.step(.scanned(source.tree.position, hasDeadlines: source.deadlineSummary != nil))
-    guard base.action == .call(offersPatch: true), let old = base.content else { return nil }
-    var offer = PatchOffer(base: old.tree.root)
+    guard base.action == .call(offersPatch: true) else { return nil }
+    let old = base.content ?? source
+    var offer = PatchOffer(base: base.restoredFiles?.root ?? old.tree.root)
     offer.keepsExtra = options.deletions == .none
     offer.sparesOthers = options.sparesOthers
     offer.overwrites = options.overwrites
@@ -137,21 +140,21 @@ final class PushPatchSender: Sendable {
         base.step(.answered(isWorthwhile: part != nil))
       case .send:
         if kind == .directory { part.map(report) }
-        return try await send(omitting: part?.omitted ?? [], to: receiver, over: transport, adaptation)
+        return try await send(part, to: receiver, over: transport, adaptation)
       case .call, .wait, .compare: return false
       }
     }
   }
 
   private func send(
-    omitting omitted: Set<[UInt8]>, to receiver: Hello, over transport: any SyncTransport,
+    _ scope: Part?, to receiver: Hello, over transport: any SyncTransport,
     _ adaptation: SenderAdaptation
   ) async throws -> Bool {
     let (frames, input) = AsyncStream<Frame>.makeStream()
     let room = DispatchSemaphore(value: 0)
     for _ in 0..<Self.waitingFrames { room.signal() }
     input.onTermination = { _ in room.signal() }
-    async let encoding: Void = encode(for: receiver, omitting: omitted, into: input, room: room, adaptation)
+    async let encoding: Void = encode(scope, for: receiver, into: input, room: room, adaptation)
     defer { input.finish() }
     for await frame in frames {
       progress.withLock { $0.reusedBytes += frame.contentBytes - frame.bytes.count }
@@ -202,20 +205,27 @@ final class PushPatchSender: Sendable {
     return !(offer.keepsExtra || offer.sparesOthers || reachesSource)
   }
 
-  /// Asks the receiver to take the base's files from its earlier versions.
+  /// Asks the receiver to take the base's files, and those of a release's baseline, from its earlier versions.
   /// - Returns: `nil` if a comparison is cheaper.
   private func restore(after verdict: Verdict?, at receiver: Hello, over transport: any SyncTransport)
     async throws -> Part?
   {
-    guard let verdict, let scope = verdict.scope else { return nil }
-    let choice = try await pool.run { [self] in
-      try? scope.choose(
-        from: old, to: source, abilities: receiver.patchAbilities, renames: verdict.renames,
+    var choice = try await pool.run { [self] in
+      try? verdict?.scope?.choose(
+        from: old, to: source, abilities: receiver.patchAbilities, renames: verdict?.renames ?? [],
         excluding: options.exclusions)
     }
-    guard let choice else { return nil }
-    let held = try await held(among: choice.restored, over: transport)
-    return choice.limited(to: held).map { Part(footprint: $0.changes, omitted: $0.omitted) }
+    if let files = base.restoredFiles { choice?.leave(files.paths) }
+    let fromBaseline = base.restoredFiles?.entries(for: receiver) ?? []
+    guard choice != nil || !fromBaseline.isEmpty else { return nil }
+    let asked = (fromBaseline + (choice?.restored ?? [])).sorted { KeyOrder.precedes($0.path, $1.path) }
+    let held = try await held(among: asked, over: transport)
+    let restored = PatchFootprint(fromBaseline.filter(held.contains))
+    progress.withLock { $0.reusedBytes += restored.oldBytes(omitting: []) }
+    if let choice = choice?.limited(to: held) {
+      return Part(footprint: choice.changes, omitted: choice.omitted)
+    }
+    return restored.entries.isEmpty ? nil : Part(footprint: restored, omitted: [], isEmpty: true)
   }
 
   private func held(among entries: [PatchFootprint.Entry], over transport: any SyncTransport) async throws
@@ -279,8 +289,10 @@ final class PushPatchSender: Sendable {
       if check.deletions == .guarded { check.deletions = .allowed }
     }
     let verdict = Mutex(Verdict(scope: receiver.retainsBase ? VersionPatchScope(kind: kind) : nil))
+    let restored = base.restoredFiles?.paths
     check.onPlan = { [self] round, operations in
-      verdict.withLock { $0.scope?.add(operations) }
+      let patchable = operations.filter { restored?.contains(Array(DirectoryKey.path(of: $0.key))) != true }
+      verdict.withLock { $0.scope?.add(patchable) }
       if kind == .plain { notePlan(operations, round: round) }
     }
     check.onRenames = { links in verdict.withLock { $0.renames = links } }
@@ -341,13 +353,15 @@ final class PushPatchSender: Sendable {
 
   /// - Parameter room: signalled for each frame that may wait, and when `frames` has ended.
   private func encode(
-    for receiver: Hello, omitting omitted: Set<[UInt8]>, into frames: AsyncStream<Frame>.Continuation,
+    _ part: Part?, for receiver: Hello, into frames: AsyncStream<Frame>.Continuation,
     room: DispatchSemaphore, _ adaptation: SenderAdaptation
   ) async throws {
     defer { frames.finish() }
     try await pool.run { [self] in
+      let start = part?.isEmpty == true ? source : old
       var encoder = try RootPatchEncoder(
-        from: old, to: source, kind: kind, abilities: receiver.patchAbilities, omitting: omitted)
+        from: start, to: source, kind: kind, abilities: receiver.patchAbilities, omitting: part?.omitted ?? []
+      )
       if receiver.patchEffort == .quick { encoder.effort = { adaptation.patchEffort } }
       encoder.highestLevel = adaptation.highestLevel
       let isLong = kind == .directory && source.tree.count - 2 * source.countedEntries > 1 << 20

@@ -43,7 +43,8 @@ final class EarlyPush: Sendable {
     // Without deletions, the files of a release that is switched out during the scan would stay.
     guard let accepts = client.acceptsEarlyPush, format == .automatic, !push.isDryRun,
       push.isAtomic || push.ifRoot == .any && push.tag == nil && push.message == nil,
-      push.deletions != .none, push.cache.watched == nil, push.afterScan == nil, push.base == nil
+      push.deletions != .none, push.cache.watched == nil, push.afterScan == nil, push.base == nil,
+      push.baseline?.version == nil
     else { return nil }
     self.client = client
     self.accepts = accepts

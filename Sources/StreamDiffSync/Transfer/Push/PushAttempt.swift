@@ -33,6 +33,13 @@ struct PushAttempt {
   var payloadBytes: UInt64 { meter.payloadBytes.value }
   /// Whether a dry run has compared with a version.
   var hasFoundVersion: Bool { meter.peer?.servedVersion != nil }
+  /// The root at which the latest connection has found the receiver.
+  var receiverRoot: Digest? { meter.peer?.root }
+
+  /// An attempt with the same source and options that has not begun.
+  func restarted() -> PushAttempt {
+    PushAttempt(local, options: options, observer: observer, onChange: onChange)
+  }
 
   /// Sends the source. After `renew`, it continues the same session.
   mutating func run(_ client: any PushClient) async throws -> PushResult {
@@ -112,6 +119,7 @@ struct PushAttempt {
       var check = SyncOptions(keyspace: options.keyspace, kind: options.kind, session: .random())
       check.isCompareOnly = true
       check.exclusions = options.exclusions
+      check.replacesPredecessor = options.replacesPredecessor
       check.retainedSizes = options.retainedSizes
       _ = try await local.push(to: client, options: check)
     }
@@ -140,10 +148,16 @@ extension SyncOptions {
     var options = self
     options.session = .random()
     options.meter = meter
-    options.onPlan = { log.add($1) }
+    options.onPlan = { [onPlan] round, operations in
+      log.add(operations)
+      onPlan?(round, operations)
+    }
     if let onChange { options.onSend = { log.firstSent($0).forEach(onChange) } }
     options.plansPathsOnly = true
-    options.onCompare = { log.compares(at: $0) }
+    options.onCompare = { [onCompare] index in
+      log.compares(at: index)
+      onCompare?(index)
+    }
     return options
   }
 }

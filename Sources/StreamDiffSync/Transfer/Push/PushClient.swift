@@ -31,6 +31,8 @@ package protocol PushClient: TransferClient, ComparedReceiver {
     -> HealResult
   /// The history of a versioned keyspace; `nil` for any other, and for a repository.
   func versionLog(of keyspace: KeyspaceName) async -> VersionLog?
+  /// The versions that the channels of a keyspace name, for a push with a `Baseline`.
+  func channelVersions(of keyspace: KeyspaceName) throws(ClientFailure) -> KeyspaceVersions
   /// The sizes of files in the content that a push is about to replace.
   /// - Parameter paths: in key order.
   /// - Returns: `nil` unless the push is atomic, and that content stays retained as a version.
@@ -77,6 +79,10 @@ extension StreamDiffClient: PushClient {
     try? await versions(of: keyspace).log()
   }
 
+  package func channelVersions(of keyspace: KeyspaceName) throws(ClientFailure) -> KeyspaceVersions {
+    versions(of: keyspace)
+  }
+
   package func retainedSizes(of paths: [[UInt8]], in keyspace: KeyspaceName, after request: PublishRequest)
     async throws -> [[UInt8]: UInt64]?
   {
@@ -112,6 +118,10 @@ extension PushClient {
     -> HealResult
   {
     throw ClientFailure(.refused, "\(destination) is not a server, so it cannot be healed")
+  }
+
+  package func channelVersions(of keyspace: KeyspaceName) throws(ClientFailure) -> KeyspaceVersions {
+    throw ClientFailure(.refused, "\(destination) is not a server, so it has no channels")
   }
 
   package func compare(with source: some SyncSource, options: SyncOptions) async throws -> SyncReport {

@@ -28,10 +28,8 @@ public struct PushOptions: Sendable {
   package var refusesDamage: Bool = false
   /// Applies `exclude` only to the source, so that the keyspace loses the matching paths that an earlier push has sent.
   package var deletesExcluded = false
-  /// Whether a refusal to move the tag may advise the user to omit `--move`.
-  package var isMoveOptional = true
-  /// What the deletion guard judges against, in place of the newest version.
-  package var replacedVersion: ReplacedVersion?
+  /// Marks the push of a release, which has no `tag`. The deletion guard, the counts and the base then come from the channel.
+  package var baseline: Baseline?
   public var cache = ScanCache.standard
   /// Makes the keyspace versioned, so that readers see none or all of this push and of every later one.
   public var isAtomic = false

@@ -32,6 +32,7 @@ struct PushTransfer {
     var format = options.cache.watched?.isArchive == true ? .archive : options.format
     let bases = PushBases(
       keyspace: keyspace, options: options, exclusions: exclusions, observer: observer, client: client)
+    var release = try BaselinePush(to: keyspace, options, observer: observer, client: client)
     var choice = PushBases.Choice()
     var renewed: PushAttempt?
     var scanStart = UnfinishedFile.now
@@ -60,26 +61,14 @@ struct PushTransfer {
         continue
       }
       do {
-        let plan = try await options.replacedVersion?.plan(
-          for: attempt.local, session: session(attempt.local.kind, exclusions), options, observer: observer)
-        if var plan {
-          start.finish(&plan.summary)
-          if options.isDryRun { return plan }
-          if let refusal = plan.refusal { throw refusal }
-          attempt.options.deletions = .allowed
-        }
         if !attempt.hasBegun { try await limitDeletions(of: &attempt, onlyCompares: onlyCompares, client) }
-        var result = try await attempt.run(client)
+        var result = try await send(&attempt, as: &release, client)
         complete(&result, from: attempt.local, onlyCompares: onlyCompares, after: previous, client)
         if format != .archive { warnings.bytecode.warn(observer) }
         await warnOfHistory(after: result.version, client)
         start.finish(&result.summary)
         guard !attempt.options.isCompareOnly else { return result }
         bases.explain(choice, in: &result, of: attempt)
-        if let plan {
-          result.summary.entriesChanged = plan.summary.entriesChanged
-          result.deleted = plan.deleted
-        }
         if result.isComplete { try await bases.remember(attempt.local, choice, in: &result) }
         return result
       } catch let failure as ClientFailure where failure.reason == .sourceChanged {
@@ -92,7 +81,6 @@ struct PushTransfer {
         throw ClientFailure(
           .refused, "the server runs a release without moving tags: upgrade all members of its group")
       } catch let failure as ClientFailure where options.movesTag && failure.statusReason == .needsOperator {
-        guard options.isMoveOptional else { throw failure }
         throw ClientFailure(
           .refused, "\(failure.detail), because --move moves a tag: omit it, or grant that role")
       } catch let failure as ClientFailure where failure.kind == .refused && failure.reason == nil {
@@ -103,6 +91,13 @@ struct PushTransfer {
         format = .archive
       }
     }
+  }
+
+  private func send(_ attempt: inout PushAttempt, as release: inout BaselinePush?, _ client: any PushClient)
+    async throws -> PushResult
+  {
+    if let result = try await release?.run(&attempt) { return result }
+    return try await attempt.run(client)
   }
 
   /// Scans the source and connects.
@@ -288,6 +283,7 @@ struct PushTransfer {
     session.isCompareOnly = options.isDryRun
     session.deletions = options.deletions
     session.deletionTally = options.deletionTally
+    session.replacesPredecessor = options.baseline != nil && options.format == .file
     session.overwrites = options.overwrites
     session.writer = WriterQueue.name
     if !options.deletesExcluded { session.exclusions = exclusions }
