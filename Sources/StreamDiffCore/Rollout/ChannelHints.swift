@@ -7,15 +7,6 @@ package enum ChannelHints {
   package static let listed: Int = 4
   static let usualChannel: String = "stable"
 
-  /// Whether a release has set this tag beside a channel: `CHANNEL+before-vN` or `CHANNEL+renewed-vN`. It is no channel.
-  package static func isAuxiliary(_ tag: String) -> Bool {
-    guard let plus = tag.lastIndex(of: "+") else { return false }
-    let suffix = tag[plus...]
-    return ["+before-v", "+renewed-v"].contains {
-      suffix.hasPrefix($0) && UInt64(suffix.dropFirst($0.count)) != nil
-    }
-  }
-
   /// The channels that a pushed version has missed; none if it is on a channel.
   /// - Parameters:
   ///   - own: the version's tags.
@@ -23,7 +14,7 @@ package enum ChannelHints {
   package static func missed(byVersionWith own: [VersionTag], among tags: [VersionTag: Bool]) -> [VersionTag]
   {
     func isChannel(_ tag: VersionTag) -> Bool {
-      guard !isAuxiliary(tag.description) else { return false }
+      guard ChannelMark(tag.description) == nil else { return false }
       return tags[tag] == true || tag.description == usualChannel
     }
     return own.contains(where: isChannel) ? [] : Array(tags.keys.filter(isChannel).sorted().prefix(listed))

@@ -56,7 +56,7 @@ package struct ChannelOverview: Sendable {
   /// The tags that may be channels, the certain ones first. Only its moves tell whether one of the others is.
   package static func candidates(in log: VersionLog, _ reports: RolloutStatus) -> [String] {
     let known = knownChannels(in: log, reports)
-    let tags = log.versions.flatMap(\.tags).filter { !ChannelHints.isAuxiliary($0) }
+    let tags = log.versions.flatMap(\.tagsWithoutMarks)
     return tags.filter(known.contains) + tags.filter { !known.contains($0) }
   }
 

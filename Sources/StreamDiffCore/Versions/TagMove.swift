@@ -95,6 +95,34 @@ package struct TagMove: Hashable, Sendable {
   }
 }
 
+/// A rollback that skips versions is an ordinary move in the log, because members of release 0.6.0 must reach the same state.
+/// The upper half of its session id tells it apart.
+extension TagMove {
+  /// "rollback" in ASCII.
+  private static let skippingMark: UInt64 = 0x726f_6c6c_6261_636b
+
+  package var isSkippingRollback: Bool { note.session.high == Self.skippingMark }
+
+  package static func skippingSession(for session: SessionID) -> SessionID {
+    SessionID(high: skippingMark, low: session.high ^ session.low)
+  }
+}
+
+extension TagChange {
+  /// The checks that only the leader makes, before it proposes the change.
+  /// - Parameters:
+  ///   - moves: the tag's recorded moves, oldest first.
+  ///   - readIndex: where the client has read the tag; zero if it has not said.
+  package func leaderRefusal(after moves: [TagMove], readAt readIndex: LogIndex) -> VersionRefusal? {
+    guard let last = moves.last else { return nil }
+    if readIndex > .zero, last.index > readIndex {
+      return .tagMismatch(tag, expected: last.from, found: last.to)
+    }
+    guard target == nil, last.isSkippingRollback, let from = last.from else { return nil }
+    return .rolledBack(tag, from: from, to: last.to)
+  }
+}
+
 extension [VersionRecord] {
   /// The versions after a tag has moved. The one that loses the tag becomes its previous version.
   /// - Returns: `nil` if that would exceed the limits on tags.

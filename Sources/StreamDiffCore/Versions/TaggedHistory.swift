@@ -128,7 +128,7 @@ package struct TagList: Hashable, Sendable, CustomStringConvertible {
 
   /// - Returns: `nil` if there is no tag.
   package init?(_ log: VersionLog) {
-    self.init(pairs: log.versions.flatMap { each in each.tags.map { ($0, each.number) } })
+    self.init(pairs: log.versions.flatMap { each in each.tagsWithoutMarks.map { ($0, each.number) } })
   }
 
   private init?(pairs: [(String, UInt64)]) {

@@ -64,7 +64,7 @@ public struct VersionLog: Hashable, Sendable {
     package init(_ move: TagMove) {
       self.init(from: move.from?.rawValue, to: move.to.rawValue)
       (time, writer, message) = (move.note.time / 1000, move.note.writer, move.note.message)
-      isRollback = move.isRollback
+      isRollback = move.isRollback || move.isSkippingRollback
     }
   }
 

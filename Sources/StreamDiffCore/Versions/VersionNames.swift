@@ -23,7 +23,14 @@ public struct VersionTag: Hashable, Comparable, Sendable, CustomStringConvertibl
     "a tag has 1 to \(maximumBytes) of the characters A-Z a-z 0-9 . _ - + /, starts with a letter or a digit, "
     + "and is neither a number nor a version such as v12"
 
+  /// The channel that machines follow unless they name another.
+  public static let stable: VersionTag = VersionTag(checked: "stable")
+  /// The channel from which a promotion starts unless it names another.
+  public static let canary: VersionTag = VersionTag(checked: "canary")
+
   public let description: String
+
+  private init(checked text: String) { description = text }
 
   /// - Returns: `nil` if the text breaks `rule`.
   public init?(_ text: String) {

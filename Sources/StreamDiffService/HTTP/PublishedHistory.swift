@@ -16,7 +16,7 @@ struct PublishedHistory: Sendable {
     self.keyspace = keyspace
     self.log = log
     guard let name = KeyspaceName(keyspace) else { return }
-    for text in log.versions.flatMap(\.tags) {
+    for text in log.versions.flatMap(\.tagsWithoutMarks) {
       guard let tag = VersionTag(text), let move = try? view.moves(of: tag, in: name).last else { continue }
       lastMoves[text] = VersionLog.Move(move)
     }
@@ -25,7 +25,9 @@ struct PublishedHistory: Sendable {
   var json: JSON {
     let older: [VersionLog.Version] = log.versions.dropFirst(Self.newestVersions).filter { !$0.tags.isEmpty }
     let listed: [VersionLog.Version] = Array(log.versions.prefix(Self.newestVersions)) + older
-    let channels: [JSON] = listed.flatMap { version in version.tags.map { channel($0, at: version.number) } }
+    let channels: [JSON] = listed.flatMap { version in
+      version.tagsWithoutMarks.map { channel($0, at: version.number) }
+    }
     return .object([
       ("keyspace", .string(keyspace)), ("versions", .array(listed.map { Self.describe($0) })),
       ("channels", .array(channels)),

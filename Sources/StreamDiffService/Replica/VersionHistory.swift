@@ -14,7 +14,7 @@ struct VersionHistory: Sendable {
   private let epochs: EpochHistory
   /// The latest moves of the tag that `init` was given, the oldest first.
   let moves: [TagMove]
-  /// That tag, or else those of the newest version, with the indexes of their last moves.
+  /// That tag and its renewal, or else those of the newest version, with the indexes of their last moves.
   private let tags: [(name: VersionTag, moved: LogIndex?)]
 
   /// Blocks.
@@ -30,7 +30,12 @@ struct VersionHistory: Sendable {
     self.records = records
     layerBytes = try view.layerBytes(of: name)
     moves = try tag.map { try view.moves(of: $0, in: name) } ?? []
-    tags = try (tag.map { [$0] } ?? records.last?.tags ?? []).map {
+    var names = tag.map { [$0] } ?? records.last?.tags ?? []
+    if let tag, let version = records.version(.tag(tag)) {
+      let renewal = ChannelMark(.renewed, version.number.rawValue, on: tag).tag
+      if version.tags.contains(renewal) { names.append(renewal) }
+    }
+    tags = try names.map {
       ($0, try view.moves(of: $0, in: name).last?.index)
     }
     index = view.index

@@ -21,6 +21,8 @@ package struct VersionRequest: WireMessage {
   package var countsFiles = false
   package var ifVersion = ""
   package var wantsLineage = false
+  package var isRollback: Bool = false
+  package var readIndex: LogIndex = .zero
 
   package init(keyspace: String) { self.keyspace = keyspace }
 
@@ -33,6 +35,8 @@ package struct VersionRequest: WireMessage {
       request.tag = try ProtoCoding.string(message.tag, "tag")
       request.keep = message.keep
       request.wantsLineage = message.lineage != 0
+      request.isRollback = message.rollback != 0
+      request.readIndex = LogIndex(message.read_index)
       request.countsFiles = message.count_files != 0
       request.ifVersion = try ProtoCoding.string(message.if_version, "if_version")
       request.session = try ProtoCoding.session(message.session)
@@ -52,6 +56,8 @@ package struct VersionRequest: WireMessage {
       $0.tag = $1.string(tag)
       $0.keep = keep
       $0.lineage = wantsLineage ? 1 : 0
+      $0.rollback = isRollback ? 1 : 0
+      $0.read_index = readIndex.rawValue
       $0.count_files = countsFiles ? 1 : 0
       $0.if_version = $1.string(ifVersion)
       $0.session = $1.bytes(session?.bytes ?? [])

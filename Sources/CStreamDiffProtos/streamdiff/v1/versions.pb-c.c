@@ -457,7 +457,7 @@ void   streamdiff__v1__version_difference__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__version_difference__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
-static const ProtobufCFieldDescriptor streamdiff__v1__version_request__field_descriptors[12] =
+static const ProtobufCFieldDescriptor streamdiff__v1__version_request__field_descriptors[14] =
 {
   {
     "keyspace",
@@ -603,6 +603,30 @@ static const ProtobufCFieldDescriptor streamdiff__v1__version_request__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "rollback",
+    13,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__VersionRequest, rollback),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "read_index",
+    14,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__VersionRequest, read_index),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__version_request__field_indices_by_name[] = {
   9,   /* field[9] = count_files */
@@ -613,6 +637,8 @@ static const unsigned streamdiff__v1__version_request__field_indices_by_name[] =
   11,   /* field[11] = lineage */
   2,   /* field[2] = local */
   7,   /* field[7] = message */
+  13,   /* field[13] = read_index */
+  12,   /* field[12] = rollback */
   5,   /* field[5] = session */
   3,   /* field[3] = tag */
   1,   /* field[1] = version */
@@ -621,7 +647,7 @@ static const unsigned streamdiff__v1__version_request__field_indices_by_name[] =
 static const ProtobufCIntRange streamdiff__v1__version_request__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 12 }
+  { 0, 14 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__version_request__descriptor =
 {
@@ -631,7 +657,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__version_request__descriptor =
   "Streamdiff__V1__VersionRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__VersionRequest),
-  12,
+  14,
   streamdiff__v1__version_request__field_descriptors,
   streamdiff__v1__version_request__field_indices_by_name,
   1,  streamdiff__v1__version_request__number_ranges,

@@ -56,12 +56,47 @@ extension VersionService {
     do { planned = try change.destination(among: history.records, after: history.moves) } catch {
       throw VersionFailure(refusal: .version(name, error))
     }
+    if let reason = change.leaderRefusal(after: history.moves, readAt: request.readIndex) {
+      throw VersionFailure(refusal: .version(name, reason))
+    }
     guard !planned.tags.contains(change.tag) else { return (planned.number, false) }
-    if target != nil { try await checkWhole(planned.number, in: name) }
+    if target != nil, !request.isRollback { try await checkWhole(planned.number, in: name) }
     try await replica.require(.channels)
-    let named: VersionNumber? = try await attempt.run { try await replica.move(change, in: name) }
+    let named: VersionNumber? = try await attempt.run { try await propose(change, after: history) }
     if let own = ownMove(in: try await self.history(of: name, tag: change.tag)) { return (own.to, true) }
     return (named ?? planned.number, false)
+  }
+
+  /// The state machine does not recognize a skipping rollback. So a rollback applies only to the move that the leader has
+  /// checked, and is checked again if another move gets into the log first.
+  private func propose(_ change: TagChange, after history: VersionHistory) async throws -> VersionNumber? {
+    let name = history.keyspace.name
+    guard change.target == nil, change.condition == .any, let last = history.moves.last else {
+      return try await replica.move(change, in: name)
+    }
+    if let reason = change.leaderRefusal(after: history.moves, readAt: .zero) {
+      throw VersionFailure(refusal: .version(name, reason))
+    }
+    var pinned = change
+    pinned.condition = .version(last.to)
+    do { return try await replica.move(pinned, in: name) } catch let failure as VersionFailure {
+      let newer = try await self.history(of: name, tag: change.tag)
+      guard case .version(_, .tagMismatch) = failure.refusal, newer.moves != history.moves else {
+        throw failure
+      }
+      return try await propose(change, after: newer)
+    }
+  }
+
+  private func removeMarks(of channel: VersionTag, in history: VersionHistory) async throws {
+    for mark in ChannelMark.all(of: channel, among: history.records.flatMap(\.tags).map(\.description)) {
+      do { try await replica.changeVersions(of: history.keyspace.name, .untag(mark.tag)) } catch let failure
+        as VersionFailure
+      {
+        // A publisher has removed it first.
+        guard case .version(_, .unknownVersion) = failure.refusal else { throw failure }
+      }
+    }
   }
 
   @Sendable func untag(_ request: VersionRequest, _ history: VersionHistory) async throws -> Outcome {
@@ -75,6 +110,7 @@ extension VersionService {
       let missing = GRPCStatus(.unknownVersion(.tag(tag)), of: history.keyspace.name)
       throw RPCError.status(missing, trailers: request.session == nil ? Metadata() : RPCError.notApplied)
     } else {
+      try await removeMarks(of: tag, in: history)
       try await attempt.run { try await replica.changeVersions(of: history.keyspace.name, .untag(tag)) }
     }
     try await untilForgotten(in: history.keyspace.name)

@@ -294,7 +294,7 @@ struct VersionService: Sendable {
     let response = VersionChangeResponse(
       try await currentLog(of: name, tag: tag), version: outcome.version?.rawValue ?? 0,
       hasChanged: outcome.hasChanged,
-      damage: warnsOfDamage ? await knownDamage(in: outcome.version, of: name) : "")
+      damage: warnsOfDamage || request.isRollback ? await knownDamage(in: outcome.version, of: name) : "")
     try await stream.send(response.encode())
   }
 
@@ -334,8 +334,10 @@ struct VersionService: Sendable {
     guard request.message.utf8.count <= VersionLimits.messageBytes else {
       throw GRPCStatus(.invalidArgument, "a message has at most \(VersionLimits.messageBytes) bytes")
     }
+    var session = request.session ?? .random()
+    if request.isRollback { session = TagMove.skippingSession(for: session) }
     return VersionNote(
-      session: request.session ?? .random(), time: UnixTime.milliseconds, writer: request.writer,
+      session: session, time: UnixTime.milliseconds, writer: request.writer,
       message: request.message)
   }
 

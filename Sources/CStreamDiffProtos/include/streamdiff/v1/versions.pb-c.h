@@ -79,10 +79,21 @@ struct  Streamdiff__V1__VersionRequest
    * Log: fills VersionLog.lineage, and returns only `version` or else the newest one
    */
   protobuf_c_boolean lineage;
+  /*
+   * Release 0.6.0 ignores the fields below.
+   */
+  /*
+   * Move: counts as a rollback, although `version` need not be the previous one
+   */
+  protobuf_c_boolean rollback;
+  /*
+   * Move, Rollback: with if_version, also fails if the tag has moved after this VersionLog.index
+   */
+  uint64_t read_index;
 };
 #define STREAMDIFF__V1__VERSION_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__version_request__descriptor) \
-    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0, {0,NULL}, {0,NULL}, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0 }
+    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0, {0,NULL}, {0,NULL}, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0, 0, 0 }
 
 
 struct  Streamdiff__V1__VersionLog
