@@ -22,6 +22,8 @@ package struct RolloutGate: Sendable {
 
   /// Failures that a wait for a count lists.
   private static let listedFailures: Int = 20
+  /// How long a follower that has ended cleanly may take to start again, before it counts as having left the fleet.
+  private static let restartTime: Duration = .seconds(5)
 
   package let goal: Goal
   package let status: RolloutStatus
@@ -43,6 +45,8 @@ package struct RolloutGate: Sendable {
 
   /// Whether the channel names older content, or nothing. Machines that run the version are then about to leave it.
   package var isWithheld: Bool = false
+  /// For `connected`, a rollout fails if it ends with fewer machines.
+  package var minimum: Int = 0
 
   /// The client judges all machines itself, so that a member of release 0.4.0 can answer too.
   package static func query(for goal: Goal, awaiting awaited: MachineReport.Content, on channel: String?)
@@ -61,14 +65,15 @@ package struct RolloutGate: Sendable {
   /// - Parameters:
   ///   - status: the answer to `query`.
   ///   - earlier: the gate for the previous status of the same wait.
+  ///   - isLast: whether the wait's time is over, so that no follower has time to restart.
   package init(
     _ goal: Goal, awaiting awaited: MachineReport.Content, _ status: RolloutStatus,
-    after earlier: RolloutGate? = nil
+    after earlier: RolloutGate? = nil, isLast: Bool = false
   ) {
     (self.goal, self.status) = (goal, status)
     if goal == .connected || goal == .canaries {
       expected = earlier?.expected ?? []
-      for machine in status.machines { judge(machine, awaiting: awaited) }
+      for machine in status.machines { judge(machine, awaiting: awaited, isLast: isLast) }
       failed = failures.count
       required = running + pending.count + failed + lost.count
       return
@@ -98,7 +103,9 @@ package struct RolloutGate: Sendable {
     required = max(1, running + pending.count + failures.count(where: \.held.report.isOfFollower))
   }
 
-  private mutating func judge(_ machine: RolloutStatus.Machine, awaiting awaited: MachineReport.Content) {
+  private mutating func judge(
+    _ machine: RolloutStatus.Machine, awaiting awaited: MachineReport.Content, isLast: Bool
+  ) {
     let held = machine.held
     let report = held.report
     guard report.isOfFollower || held.hidesFollower else { return }
@@ -116,6 +123,9 @@ package struct RolloutGate: Sendable {
       held.isReloaded && report.follows && !report.hasEnded && status.members.contains(where: \.isStarting)
     // A single pull, as for releasing a hold, replaces the report of a running service until that reports again.
     let mayReportAgain = held.hidesFollower && held.age < report.silence
+    let mayRestart = !isLast && !isGone && held.age < Self.restartTime
+    // A failure from before a retry counts too, since the machine has never run the version.
+    let hasLeftCleanly = report.hasEnded && !hasTried && report.failure?.content != awaited
     if mayReconnect, isGone {
       pending.append(machine)
     } else if mayReportAgain, !hasFailed {
@@ -124,6 +134,8 @@ package struct RolloutGate: Sendable {
       if report.hasEnded { ended.append(machine) } else { silent.append(machine) }
     } else if hasFailed {
       failures.append(machine)
+    } else if hasLeftCleanly, !mayRestart {
+      ended.append(machine)
     } else if isGone {
       lost.append(machine)
     } else if held.isLiveFollower, !held.isNameShared, report.runs(awaited) {
@@ -137,7 +149,8 @@ package struct RolloutGate: Sendable {
   package var verdict: Verdict {
     let lacksCanaries = goal == .canaries && (!silent.isEmpty || required == 0 && isListSufficient)
     if failed > 0 || !lost.isEmpty || lacksCanaries { return .failed }
-    return running >= required && !isWithheld && isListSufficient ? .done : .timeout
+    guard running >= required, !isWithheld, isListSufficient else { return .timeout }
+    return running >= minimum ? .done : .failed
   }
 
   private var isListSufficient: Bool {

@@ -60,6 +60,16 @@ package struct KeyspaceRollout: Sendable {
     let end: ContinuousClock.Instant = .now + timeout
     let version: VersionLog.Version = try await client.versions(of: keyspace).resolve(name.description)
     let tag: String? = if case .tag(let tag) = name { tag.description } else { nil }
+    return try await wait(
+      for: version, named: tag, goal, channel: channel, until: end, onProgress: onProgress)
+  }
+
+  /// Waits for a version that the caller has resolved.
+  /// - Parameter minimum: see `RolloutGate.minimum`.
+  func wait(
+    for version: VersionLog.Version, named tag: String? = nil, _ goal: RolloutGate.Goal, channel: String?,
+    minimum: Int = 0, until end: ContinuousClock.Instant, onProgress: (Outcome) -> Void
+  ) async throws(ClientFailure) -> Outcome {
     let awaited = MachineReport.Content(version)
     let query = RolloutGate.query(for: goal, awaiting: awaited, on: channel ?? tag)
     var start: ContinuousClock.Instant = .now
@@ -72,8 +82,14 @@ package struct KeyspaceRollout: Sendable {
         outcome.movedTag = named.version == version.number ? nil : (tag, named.version)
         isWithheld = tag == query.channel && named.version < version.number && !named.hasSameRoot(as: awaited)
       }
+      let isLast = .now >= end
+      if isLast {
+        outcome.gate = RolloutGate(
+          goal, awaiting: awaited, outcome.gate.status, after: outcome.gate, isLast: true)
+      }
       outcome.gate.isWithheld = isWithheld
-      guard outcome.gate.verdict == .timeout, .now < end else { return outcome }
+      outcome.gate.minimum = minimum
+      guard outcome.gate.verdict == .timeout, !isLast else { return outcome }
       if goal.endsWithChannel, outcome.movedTag != nil { return outcome }
       onProgress(outcome)
       let pause: Duration = min(

@@ -114,22 +114,47 @@ private func gate(
     #expect(gate(.canaries, [machine(age: 99, as: "web-1"), restarted]).silent.count == 1)
   }
 
-  @Test func anUndoSkipsAVersionThatMostMachinesHaveRejected() throws {
-    let channel = try ChannelReference("site").channel
-    func fallback(_ rows: (version: UInt64, state: RolloutStatus.State, machines: Int)...) -> UInt64? {
-      var status = RolloutStatus()
-      for row in rows {
-        var counts = RolloutStatus.Counts()
-        counts[row.state] = row.machines
-        status.groups.append(
-          .init(.init(channel: "stable", target: 3, version: row.version, isOtherContent: false), counts))
-      }
-      return status.fallbackVersion(on: channel, among: [1, 2, 3])
+  @Test(arguments: [5, 30]) func aMachineThatStopsCleanlyLeavesTheFleet(age: Int) {
+    func verdict(
+      _ goal: RolloutGate.Goal, beside others: [HeldReport],
+      _ change: (inout MachineReport) -> Void = { _ in }
+    )
+      -> RolloutGate.Verdict
+    {
+      var stopped = machine(runs: false, age: age) { $0.report.hasEnded = true }
+      change(&stopped.report)
+      return gate(goal, others + [machine(runs: false)], others + [stopped]).verdict
     }
-    #expect(fallback((3, .current, 1), (2, .failed, 3), (1, .failed, 2)) == 2)
-    #expect(fallback((3, .current, 2), (2, .failed, 2)) == nil)
-    #expect(fallback((9, .failed, 3)) == nil, "a restore has lost v9")
-    #expect(fallback((2, .behind, 3), (0, .failed, 3), (3, .failed, 1)) == nil)
+    let others = [machine("other")]
+    #expect(verdict(.connected, beside: []) == .done)
+    #expect(verdict(.canaries, beside: others) == .done)
+    #expect(verdict(.canaries, beside: []) { $0.running = awaited } == .failed)
+    #expect(verdict(.connected, beside: others) { $0.failure = failure } == .failed)
+    let unfinished = verdict(.connected, beside: others) { report in
+      report.running = awaited
+      report.isChanging = true
+    }
+    #expect(unfinished == (age < 30 ? .timeout : .failed))
+  }
+
+  @Test func aShortTimeoutDoesNotWaitForARestart() {
+    let waiting = gate(
+      .connected, [machine(runs: false)], [machine(runs: false) { $0.report.hasEnded = true }])
+    #expect(
+      RolloutGate(.connected, awaiting: awaited, waiting.status, after: waiting, isLast: true).verdict
+        == .done)
+  }
+
+  @Test func tooFewMachinesFailTheWaitOnceAllHaveAnswered() {
+    func verdict(_ reports: HeldReport...) -> RolloutGate.Verdict {
+      var gate = gate(.connected, reports)
+      gate.minimum = 2
+      return gate.verdict
+    }
+    #expect(verdict() == .failed)
+    #expect(verdict(machine(runs: false)) == .timeout)
+    #expect(verdict(machine()) == .failed)
+    #expect(verdict(machine(), machine("other")) == .done)
   }
 
   @Test func aReferenceDefaultsToStable() throws {
