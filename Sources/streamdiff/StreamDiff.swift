@@ -69,7 +69,8 @@ struct StreamDiff: AsyncParsableCommand {
       """,
     version: version,
     groupedSubcommands: [
-      CommandGroup(name: "Shipping", subcommands: [Publish.self, Deploy.self, RollbackCommand.self]),
+      CommandGroup(
+        name: "Shipping", subcommands: [Publish.self, Deploy.self, Promote.self, RollbackCommand.self]),
       CommandGroup(name: "Setup", subcommands: [InitCommand.self, Login.self, Invite.self]),
       CommandGroup(
         name: "Transfer and version",

@@ -21,7 +21,7 @@ package struct ChannelOverview: Sendable {
     /// The move's message, or else that of the version that it has released.
     package let message: String
 
-    package var isRollback: Bool { ChannelOverview.goesBack(move) }
+    package var isRollback: Bool { move.withdraws }
   }
 
   /// What an operator can do next.
@@ -105,7 +105,7 @@ package struct ChannelOverview: Sendable {
       guard let (index, move) = newest else { break }
       queues[index].removeFirst()
       var message = move.message
-      if message.isEmpty, !Self.goesBack(move) { message = version(move.to)?.message ?? "" }
+      if message.isEmpty, !move.withdraws { message = version(move.to)?.message ?? "" }
       let name = channels[index].name
       latest.append(
         Move(channel: name, move: move, hasFailures: hasFailures(move.to, on: name), message: message))
@@ -130,7 +130,7 @@ package struct ChannelOverview: Sendable {
   }
 
   private func suggestsRollback(_ channel: Channel) -> Bool {
-    guard let last = channel.moves.first, last.from != nil, !Self.goesBack(last) else { return false }
+    guard let last = channel.moves.first, last.from != nil, !last.withdraws else { return false }
     return hasFailures(last.to, on: channel.name)
   }
 
@@ -146,10 +146,6 @@ package struct ChannelOverview: Sendable {
   }
 
   private func version(_ number: UInt64) -> VersionLog.Version? { log.versions.first { $0.number == number } }
-
-  private static func goesBack(_ move: VersionLog.Move) -> Bool {
-    move.isRollback || move.to < move.from ?? 0
-  }
 
   private static func knownChannels(in log: VersionLog, _ reports: RolloutStatus) -> Set<String> {
     let followed = reports.groups.map(\.position.channel)

@@ -124,9 +124,17 @@ public struct KeyspaceVersions: Sendable {
     var request = VersionRequest(keyspace: keyspace.description)
     request.version = try version.map(Self.nonEmpty) ?? ""
     (request.tag, request.ifVersion, request.message) = (tag, condition.text, message)
+    return try await move(request)
+  }
+
+  /// A request without a version is a rollback.
+  func move(_ request: VersionRequest) async throws(ClientFailure) -> MovedTag {
+    var request = request
     request.writer = WriterName.current
-    let response: VersionChangeResponse = try await change(version == nil ? "Rollback" : "Move", request)
+    let response: VersionChangeResponse = try await change(
+      request.version.isEmpty ? "Rollback" : "Move", request)
     return MovedTag(
+      log: response.log,
       number: response.version, version: response.log.versions.first { $0.number == response.version },
       move: response.hasChanged
         ? response.log.moves.first { $0.to == response.version }
@@ -155,7 +163,14 @@ public struct KeyspaceVersions: Sendable {
   public func untag(_ name: String) async throws(ClientFailure) -> VersionLog {
     var request = VersionRequest(keyspace: keyspace.description)
     request.tag = name
-    return try await change("Untag", request).log
+    var log = try await change("Untag", request).log
+    // A server of release 0.6.0 leaves a channel's marks, which would retain its last good version.
+    guard let channel = VersionTag(name) else { return log }
+    for mark in ChannelMark.all(of: channel, among: log.versions.flatMap(\.tags)) {
+      request.tag = mark.tag.description
+      log = try await change("Untag", request).log
+    }
+    return log
   }
 
   /// Removes the changes of a failed push.
@@ -187,12 +202,15 @@ public struct KeyspaceVersions: Sendable {
     return version
   }
 
-  package func log(of version: String, countsFiles: Bool = false, movesOf tag: String = "")
+  package func log(
+    of version: String, countsFiles: Bool = false, movesOf tag: String = "", withLineage: Bool = false
+  )
     async throws(ClientFailure) -> VersionLog
   {
     var request = VersionRequest(keyspace: keyspace.description)
     request.version = version
     request.countsFiles = countsFiles
+    request.wantsLineage = withLineage
     request.tag = tag
     request.isLocal = client.readsLocally
     do {
@@ -302,6 +320,8 @@ public struct KeyspaceVersions: Sendable {
 
 /// The result of a request to move a tag.
 package struct MovedTag: Sendable {
+  /// The history afterwards, with the tag's moves.
+  let log: VersionLog
   /// The version that the request has left the tag at.
   package let number: UInt64
   /// `nil` if later changes have forgotten it.

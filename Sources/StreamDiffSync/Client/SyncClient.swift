@@ -41,6 +41,8 @@ public struct SyncClient: Sendable {
   public func awaitTurn(_ options: SyncOptions) async throws -> Bool {
     var hello = Hello(role: .sender, keyspace: options.keyspace)
     (hello.session, hello.awaitsTurn) = (options.session, true)
+    // The server then checks the role for the move too.
+    if options.publish?.movesTag == true { hello.publish = options.publish }
     let stream = try await client.open(Self.path)
     do {
       return try await IdleTimeout.run(on: stream) {

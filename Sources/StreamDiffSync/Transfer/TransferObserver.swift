@@ -10,6 +10,8 @@ package enum TransferPhase: Sendable {
   case uploading(SyncMeter, of: UInt64)
   /// The session of a pull into files.
   case pulling(@Sendable () -> ProgressReading)
+  /// The wait for the machines of a channel.
+  case waiting(@Sendable () -> ProgressReading)
   case unmeasured(ProgressReading.Activity)
 
   package var reading: ProgressReading {
@@ -22,7 +24,7 @@ package enum TransferPhase: Sendable {
     case .receiving(let meter): return ProgressReading(.receiving, done: meter.rebuiltBytes)
     case .uploading(let meter, let bytes):
       return ProgressReading(.uploading, done: meter.rebuiltBytes, of: bytes)
-    case .pulling(let read): return read()
+    case .pulling(let read), .waiting(let read): return read()
     case .unmeasured(let activity): return ProgressReading(activity)
     }
   }

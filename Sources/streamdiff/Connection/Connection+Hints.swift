@@ -33,7 +33,8 @@ extension Connection {
   }
 
   /// Reports the failure of a verb.
-  func exit(after error: any Error, in keyspace: KeyspaceName) -> ExitCode {
+  /// - Parameter printsJSON: `false` if the command has printed its result already.
+  func exit(after error: any Error, in keyspace: KeyspaceName, printsJSON: Bool = true) -> ExitCode {
     if let code = error as? ExitCode { return code }
     var failure = ClientFailure(error)
     if failure.isNotVersioned {
@@ -42,7 +43,7 @@ extension Connection {
     if let remedy = failure.remedy {
       failure = ClientFailure(failure.kind, "\(failure.problem); \(advice(remedy, in: keyspace))")
     }
-    return Exit.because(of: failure, on: self, json: json)
+    return Exit.because(of: failure, on: self, json: json && printsJSON)
   }
 
   /// Shows the progress and the warnings of a verb's transfer.

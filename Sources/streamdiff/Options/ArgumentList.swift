@@ -1,6 +1,4 @@
-import ArgumentParser
-
-/// Builds a command line from parsed values: for a preset of another command, for a unit, or for a hint.
+/// Builds a command line from parsed values, for a unit or a hint.
 struct ArgumentList {
   private(set) var words: [String]
 
@@ -14,13 +12,4 @@ struct ArgumentList {
   }
 
   mutating func add(_ option: String, each values: [String]) { for value in values { add(option, value) } }
-
-  /// Parses the words as another command, and reports a mistake as one in the command that the user has typed.
-  func parsed<Command: ParsableCommand>(as command: Command.Type, path: String) throws(ValidationError)
-    -> Command
-  {
-    do { return try Command.parse(words + ["--", path]) } catch {
-      throw ValidationError(Command.message(for: error))
-    }
-  }
 }

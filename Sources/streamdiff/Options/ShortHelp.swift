@@ -85,7 +85,7 @@ extension StreamDiff {
 extension Publish: ShortHelpCommand {
   static let namesOtherOptions = false
   static let commonOptions = [
-    "--message", "--via", "--no-wait", "--timeout", "--exclude", "--dry-run", "--delete-anyway",
+    "--message", "--via", "--no-wait", "--timeout", "--expect", "--exclude", "--dry-run", "--delete-anyway",
     "--copy-links",
     "--keep-base", "--token-file", "--server", "--remote", "--json",
   ]
@@ -97,6 +97,15 @@ extension Deploy: ShortHelpCommand {
     "--service", "--remove", "--once", "--check", "--exec", "--shared", "--disposable", "--keep", "--name",
     "--spread",
     "--token-file", "--server", "--remote", "--json",
+  ]
+}
+
+extension Promote: ShortHelpCommand {
+  static let namesOtherOptions = false
+  static let commonOptions = [
+    "--if-version", "--message", "--no-wait", "--timeout", "--expect", "--delete-anyway", "--token-file",
+    "--server",
+    "--remote", "--json",
   ]
 }
 

@@ -71,7 +71,7 @@ extension RepositoryHead.Tag {
 }
 
 extension VersionTag {
-  fileprivate static func parse(_ text: String) throws -> VersionTag {
+  static func parse(_ text: String) throws -> VersionTag {
     guard let tag = VersionTag(text) else { throw ValidationError(VersionTag.fault(of: text)) }
     return tag
   }

@@ -76,6 +76,30 @@ import Testing
     }
   }
 
+  @Test("a program publishes and rolls back, and cannot promote without a canary")
+  func releases() async throws {
+    try await withClient { client in
+      let stable = client.channel(of: .default)
+      func publish(_ text: String, on channel: ReleaseChannel) async throws -> ReleaseResult {
+        try write(["page", ".git"], in: source, text: text)
+        return try await channel.publish(ReleaseSource(source))
+      }
+      #expect(try await publish("one", on: stable).push?.summary.entriesTotal == 1)
+      let second = try await publish("two", on: stable)
+      #expect(second.isComplete && second.version == 2 && second.undoVersion == 1)
+      #expect(try await publish("three", on: client.channel(.canary, of: .default)).version == 3)
+      #expect(try await !publish("two", on: stable).hasMoved)
+      #expect(await expectFailure(ClientFailure.self) { try await stable.promote() }?.kind == .failed)
+      #expect(
+        await expectFailure(ClientFailure.self) { try await stable.rollback(ifVersion: 3) }?.reason
+          == .conflict)
+      var options = ReleaseOptions()
+      options.expectedMachines = 1
+      let back = try await stable.rollback(options: options)
+      #expect(back.version == 1 && back.previousVersion == 2 && !back.isComplete)
+    }
+  }
+
   @Test("neither a pull nor a push deletes most of its destination unless the caller allows it")
   func deletionGuards() async throws {
     try write(["a"], in: source)

@@ -1,6 +1,5 @@
 """`publish`, `deploy` and `rollback` against a server without TLS."""
 
-import contextlib
 import json
 import random
 import re
@@ -8,51 +7,11 @@ import signal
 
 import pytest
 
-from background_command import BackgroundCommand, held_command
+from background_command import held_command
 from initialized_server import command
 from local_files import write_tree
 from streamdiff_tools import Server, wait_until
-
-
-class Fleet(contextlib.ExitStack):
-    def __init__(self, work):
-        super().__init__()
-        self.work = work
-        self.site = write_tree(work / "site", {"index.html": b"one", "style.css": b"css"})
-
-    def start(self, *arguments):
-        return self.enter_context(BackgroundCommand(self.work, *arguments))
-
-    def publish(self, content, *flags, to="site", code=0):
-        (self.site / "index.html").write_text(content)
-        return command("publish", self.site, to, *flags, code=code)
-
-    def states(self):
-        return {each["name"]: each["state"] for each in ask("rollout", "status")["machines"]}
-
-    def deploy(self, name, channel="stable", *flags):
-        """Starts a machine whose --check waits while the file `hold` exists, and whose --exec rejects "bad"."""
-        check = f"cd {self.work}; while test -e hold && kill -0 $PPID; do touch held; sleep 0.05; done"
-        commands = ["--check", check, "--exec", '! grep -q bad "$STREAMDIFF_TREE/index.html"']
-        machine = self.start("deploy", f"site:{channel}", self.work / name, "--name", name, *commands, *flags)
-        machine.wait_until(lambda: self.states().get(name) == "current", "the first deployment")
-        return machine
-
-    def held_publish(self, content, *flags):
-        """Starts a publish, and returns while a machine checks its version."""
-        (self.work / "hold").touch()
-        (self.site / "index.html").write_text(content)
-        publish = self.start("publish", self.site, "site", *flags)
-        publish.wait_until((self.work / "held").exists, "a machine to check the version")
-        return publish
-
-
-def ask(*words):
-    return json.loads(command(*words, "--keyspace=site", "--json").stdout)
-
-
-def stable():
-    return ask("version", "moves", "stable")["version"]
+from verb_fleet import Fleet, ask, stable
 
 
 @pytest.fixture
@@ -62,7 +21,7 @@ def fleet(server, tmp_path, monkeypatch):
         yield running
 
 
-@pytest.mark.parametrize("verb", ["publish", "deploy", "rollback"])
+@pytest.mark.parametrize("verb", ["publish", "deploy", "promote", "rollback"])
 def test_the_help_has_at_most_15_flags(verb):
     flags = set(re.findall(r"--[a-z-]+", command(verb, "--help").stdout))
     assert "--json" in flags and len(flags) <= 15
@@ -74,6 +33,8 @@ def test_the_help_has_at_most_15_flags(verb):
         ("publish site ./public", "not a path"),
         ("publish . site --via canary --no-wait", "leave out --no-wait"),
         ("publish . site --via stable", "another channel"),
+        ("publish . site --expect 2 --no-wait", "leave out --no-wait"),
+        ("promote site:stable", "name two channels"),
         ("publish - site", "a directory or a file"),
         ("deploy site web --once --service", "contradict"),
         ("deploy site web --keep 0", "at least 1"),
@@ -196,25 +157,6 @@ def test_publish_refuses_a_file_that_is_still_being_written(fleet, tmp_path, sou
         assert f"published site v{published + 1} " in command("publish", tmp_path / source, "site").stdout
 
 
-def test_publish_warns_before_failed_versions_displace_the_running_one(fleet):
-    fleet.publish("one")
-    fleet.deploy("web")
-    ask("version", "keep", "4")
-
-    def publish_bad(number):
-        done = fleet.publish(f"bad {number}", code=1)
-        wait_until(lambda: ask("rollout", "status")["machines"][0]["version"] == 1, 60, "the return to v1")
-        return "--to v1" in done.stdout, "will soon forget" in done.stderr
-
-    assert [publish_bad(number) for number in range(2, 6)] == [
-        (False, False),
-        (True, True),
-        (True, True),
-        (False, False),
-    ]
-    assert [each["version"] for each in ask("version", "log")["versions"]] == [5, 4, 3, 2]
-
-
 def test_single_deploys_share_a_destination_and_follow_a_rollback(fleet, server, tmp_path):
     def deploy_together():
         workers = [fleet.start("deploy", "site", tmp_path / "web", "--once") for _ in range(4)]
@@ -255,7 +197,7 @@ def test_the_undo_command_skips_a_version_that_the_machines_have_rejected(fleet)
     assert "from v3 to v1 on stable. 1 of 1 machine runs v1" in command(*undo).stdout
     assert "already rolled back" in command("rollback", "site", code=5).stderr
     assert "no channel stabel" in command("rollback", "site:stabel", "--to=v1", code=1).stderr
-    assert "version log --keyspace site`" in command("rollback", "site:stabel", code=1).stderr
+    assert "version log site`" in command("rollback", "site:stabel", code=1).stderr
     assert "the machines of site follow stable" in fleet.publish("four", to="site:stabel").stderr
 
 

@@ -1,0 +1,93 @@
+/// Where a channel stands at one moment, and how it got there.
+package struct ChannelPosition: Sendable {
+  package let channel: VersionTag
+  /// `nil` if the channel does not exist.
+  package let current: VersionLog.Version?
+  /// The keyspace's retained versions, the newest first.
+  let versions: [VersionLog.Version]
+  /// The channel's latest moves, the newest first.
+  let moves: [VersionLog.Move]
+  let index: LogIndex
+
+  /// - Parameter log: the history with the moves of `channel`; `nil` if the keyspace has none.
+  package init(of channel: VersionTag, in log: VersionLog?) {
+    self.channel = channel
+    versions = log?.versions ?? []
+    moves = log?.moves ?? []
+    index = log?.index ?? .zero
+    current = versions.first { $0.tags.contains(channel.description) }
+  }
+
+  package var version: UInt64? { current?.number }
+  /// The version that the last move has left.
+  var previous: UInt64? { moves.first?.from }
+  var isAtNewest: Bool { current == versions.first }
+  /// Whether another rollback would deploy a withdrawn version again.
+  var isRolledBack: Bool { moves.first?.withdraws ?? false }
+  var marks: [ChannelMark] { ChannelMark.all(of: channel, among: versions.flatMap(\.tags)) }
+
+  /// Lets a move succeed only while the channel names this version.
+  var condition: TagChange.Condition { version.map { .version(VersionNumber($0)) } ?? .absent }
+
+  func find(_ selector: VersionSelector) -> VersionLog.Version? {
+    switch selector {
+    case .number(let number): versions.first { $0.number == number.rawValue }
+    case .tag(let tag): versions.first { $0.tags.contains(tag.description) }
+    }
+  }
+
+  /// Compares the root too, because a keyspace that was dropped gives its numbers to other content.
+  func find(_ version: VersionLog.Version) -> VersionLog.Version? {
+    versions.first { $0.number == version.number && $0.root == version.root }
+  }
+
+  // MARK: Changes since an earlier read
+
+  /// Also true if the channel has moved away and back.
+  func hasMoved(since earlier: ChannelPosition) -> Bool {
+    version != earlier.version || moves != earlier.moves
+  }
+
+  /// The moves that `earlier` lacks. Moves have no ids, so this aligns the two lists.
+  func moves(since earlier: ChannelPosition) -> [VersionLog.Move] {
+    let added = moves.indices.first { count in
+      moves.dropFirst(count) == earlier.moves.prefix(max(0, VersionLimits.movesPerTag - count))
+    }
+    return Array(moves.prefix(added ?? moves.count))
+  }
+
+  /// Also true if the channel was removed, or was created again at a lower number.
+  func wasRolledBack(since earlier: ChannelPosition) -> Bool {
+    let hasFallen = (version ?? 0) < (earlier.version ?? 0)
+    return hasFallen || moves(since: earlier).contains(where: \.withdraws)
+  }
+
+  // MARK: Earlier versions
+
+  /// The numbers that the channel is known to have named.
+  var named: Set<UInt64> {
+    let marked = marks.compactMap { find(.tag($0.tag)) }.map(\.number).filter { $0 < version ?? 0 }
+    return Set(moves.map(\.to) + moves.compactMap(\.from) + marked)
+  }
+
+  /// The move that has taken this content off the channel; `nil` if none has, or the channel has named it since.
+  func withdrawal(of root: Digest) -> VersionLog.Move? {
+    withdrawal(ofAny: versions.filter { $0.root == root }.map(\.number))
+  }
+
+  /// A move back withdraws the version that it leaves, and the channel's earlier versions that it passes.
+  func withdrawal(ofAny numbers: [UInt64]) -> VersionLog.Move? {
+    let known = named.intersection(numbers)
+    for move in moves {
+      if known.contains(move.to) { return nil }
+      guard let from = move.from else { continue }
+      if known.contains(where: { move.to < $0 && $0 <= from }) { return move }
+    }
+    return nil
+  }
+}
+
+extension VersionLog.Move {
+  /// Any move to a lower number counts as a rollback, whichever command has made it.
+  package var withdraws: Bool { isRollback || to < from ?? 0 }
+}

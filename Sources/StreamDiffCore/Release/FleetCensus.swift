@@ -1,0 +1,67 @@
+/// Counts the machines of a channel by the content that they have started, and by the content at which they have failed.
+package struct FleetCensus: Sendable {
+  /// The connected followers, and the other machines that have tried the channel's version.
+  private var voters: Int = 0
+  private var started: [Digest: Int] = [:]
+  private var failed: [Digest: Int] = [:]
+  /// What the machines that do not vote were running when they last reported.
+  private var runningElsewhere: Set<Digest> = []
+  /// The labels of the machines that hold the channel's version back.
+  private(set) var holding: [String] = []
+
+  /// - Parameters:
+  ///   - status: `nil` if the server has not answered. Machines that it only counts are judged by their state.
+  ///   - process: a machine to leave out, because it is the one that asks.
+  package init(of position: ChannelPosition, in status: RolloutStatus?, without process: UInt64? = nil) {
+    guard let status, let current = position.current else { return }
+    let channel = position.channel.description
+    let listed = status.machines.filter { $0.position.channel == channel }
+    for machine in listed where machine.held.report.process != process {
+      count(machine.held, on: current.root)
+    }
+    let groups = status.groups.filter { $0.position.channel == channel }
+    func unlisted(_ state: RolloutStatus.State) -> Int {
+      max(0, groups.reduce(0) { $0 + $1.counts[state] } - listed.count { $0.state == state })
+    }
+    voters += unlisted(.current) + unlisted(.failed) + unlisted(.behind)
+    // The channel may have moved between the two reads.
+    guard let target = position.versions.first(where: { $0.number == groups.first?.position.target }) else {
+      return
+    }
+    started[target.root, default: 0] += unlisted(.current)
+    failed[target.root, default: 0] += unlisted(.failed)
+  }
+
+  private mutating func count(_ held: HeldReport, on current: Digest) {
+    let report = held.report
+    let startedRoot = report.startedRoot
+    // A failure beside a successful start, such as an edited file, is no fault of the version.
+    let failedRoot = report.failure?.content?.root.flatMap { $0 == startedRoot ? nil : $0 }
+    let isConnected = report.follows && !report.hasEnded && !held.isOverdue
+    let hasTried = report.running?.root == current || failedRoot == current
+    guard isConnected || hasTried else {
+      if let startedRoot { runningElsewhere.insert(startedRoot) }
+      return
+    }
+    voters += 1
+    if let startedRoot { started[startedRoot, default: 0] += 1 }
+    if let failedRoot { failed[failedRoot, default: 0] += 1 }
+    if failedRoot == current, report.failure?.stage == .held { holding.append(report.label) }
+  }
+
+  var isEmpty: Bool { voters == 0 }
+
+  func mostRun(_ version: VersionLog.Version) -> Bool { 2 * started[version.root, default: 0] > voters }
+
+  func mostFailed(at version: VersionLog.Version) -> Bool { 2 * failed[version.root, default: 0] > voters }
+
+  func isRunByAbsentMachine(_ version: VersionLog.Version) -> Bool { runningElsewhere.contains(version.root) }
+}
+
+extension MachineReport {
+  /// The root of the live tree, unless its `--exec` is running or has failed.
+  fileprivate var startedRoot: Digest? {
+    let hasExecFailed = failure?.stage == .exec && failure?.content?.root == running?.root
+    return isChanging || hasExecFailed ? nil : running?.root
+  }
+}

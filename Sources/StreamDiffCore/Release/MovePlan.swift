@@ -1,0 +1,59 @@
+/// The calls that move a channel and keep its marks right. A kill between any two leaves the last good version retained,
+/// because the new mark precedes the move, and the old ones go last.
+struct MovePlan: Sendable {
+  private(set) var actions: [ReleaseMachine.Action] = []
+  /// The last good version, if the table of tags has no space for its mark.
+  private(set) var unretained: UInt64?
+
+  init(
+    from position: ChannelPosition, to version: VersionLog.Version, as kind: ReleaseMachine.Move.Kind,
+    by census: FleetCensus
+  ) {
+    let move = ReleaseMachine.Move(
+      channel: position.channel, version: version.number, kind: kind, condition: position.condition,
+      readIndex: position.index)
+    // A rollback leaves the marks to the next release, so that it takes one call.
+    guard version.number > position.version ?? 0 else {
+      actions = [.move(move)]
+      return
+    }
+
+    var wanted: UInt64?
+    let good = position.lastGood(by: census)
+    if good != position.current { wanted = (good ?? version).number }
+    guard position.hasSpace(toRetain: [version.number, wanted].compactMap(\.self)) else {
+      if wanted != nil { unretained = good?.number }
+      actions = position.marks.map { .untag($0.tag) } + [.move(move)]
+      return
+    }
+    let own = ChannelMark(.before, version.number, on: position.channel)
+    let existing = position.find(.tag(own.tag))?.number
+    if existing != nil, existing != wanted { actions.append(.untag(own.tag)) }
+    if let wanted, existing != wanted { actions.append(.tag(own.tag, version: wanted)) }
+    actions.append(.move(move))
+    // A mark for a higher number belongs to a job that is about to move the channel.
+    for mark in position.marks where mark.subject < version.number {
+      // If a later release repeats the good content, its rollback has to go on from there.
+      let isOfGoodContent =
+        good != nil && position.find(.number(VersionNumber(mark.subject)))?.root == good?.root
+      if mark.kind == .renewed || !isOfGoodContent { actions.append(.untag(mark.tag)) }
+    }
+  }
+
+  mutating func next() -> ReleaseMachine.Action? { actions.isEmpty ? nil : actions.removeFirst() }
+
+  /// Leaves the old marks, because the new one could not be set.
+  mutating func keepMarks() {
+    actions.removeAll { if case .untag = $0 { true } else { false } }
+  }
+}
+
+extension ChannelPosition {
+  /// Whether tags can retain these versions too, once the channel has moved.
+  fileprivate func hasSpace(toRetain numbers: [UInt64]) -> Bool {
+    let held = versions.filter { version in
+      !version.tags.isEmpty || version.formerTags.contains { $0 != channel.description }
+    }
+    return Set(held.map(\.number) + numbers).count <= VersionLimits.taggedVersions
+  }
+}

@@ -1,0 +1,238 @@
+/// Decides each step of publishing, promoting and rolling back. It performs no I/O: the driver performs `action`, and passes
+/// the result to `step`, until the machine finishes.
+///
+///     publish    read ─▶ push ─▶ read ─▶ move ─▶ wait
+///     --via      read ─▶ survey ─▶ push ─▶ read ─▶ move the canaries ─▶ wait ─▶ read ─▶ move ─▶ wait
+///     promote    read ─▶ compare ─▶ wait for the canaries ─▶ read ─▶ move ─▶ wait
+///     rollback   read ─▶ move ─▶ wait
+///
+/// Each move is conditional on the read before it. If it fails, the machine reads and decides again. The process may be killed
+/// after any action, since all lasting state is in the server's tags.
+package struct ReleaseMachine: Sendable {
+  /// What the running `read` is for.
+  private enum Purpose {
+    case start
+    case move
+    /// Finds out whether another client has caused this failure.
+    case recovery(from: Action, Fault)
+    case channelsLeft
+  }
+
+  /// Each repetition follows a change by another client.
+  private static let maximumRecoveries: Int = 32
+  /// A keyspace that keeps few versions may forget one before its move, so that the push is repeated.
+  private static let maximumPushes: Int = 5
+
+  package let goal: Goal
+  package let target: VersionTag
+  package private(set) var action: Action
+  /// Where a rollback would lead from the version that this release has put on `target`.
+  package private(set) var undo: RollbackTarget?
+
+  let guardsDeletions: Bool
+  /// The channel that is to move next.
+  var channel: VersionTag
+  var candidate: Version?
+  var rollback: RollbackTarget?
+  /// The root of the target's version against which the deletion guard has passed the candidate.
+  var judgedRoot: Digest?
+  /// The channels when the job began. A rollback since then wins.
+  private(set) var start: [VersionTag: ChannelPosition] = [:]
+  private(set) var reports: RolloutStatus?
+  var stage: Stage?
+  var renewal: Renewal = .unchecked
+
+  private var latest: [VersionTag: ChannelPosition] = [:]
+  private var purpose: Purpose = .start
+  private var plan: MovePlan?
+  private var recoveries: Int = 0
+  private var pushes: Int = 0
+
+  package init(_ goal: Goal, on target: VersionTag, guardsDeletions: Bool = true) {
+    precondition(goal.canaries != target, "\(target) cannot be its own canary")
+    self.goal = goal
+    self.target = target
+    self.guardsDeletions = guardsDeletions
+    channel = goal.canaries ?? target
+    let isRollback = if case .rollback = goal { true } else { false }
+    action = .read([target, goal.canaries].compactMap(\.self), withReports: isRollback)
+  }
+
+  /// What `target` named when the job began.
+  package var initialVersion: UInt64? { start[target]?.version }
+
+  /// Takes the result of `action`.
+  package mutating func step(_ event: Event) { action = next(after: event) }
+
+  private mutating func next(after event: Event) -> Action {
+    switch (action, event) {
+    case (_, .failed(let fault)): return failed(fault)
+    case (.read, .read(let positions, let reports)): return took(positions, reports)
+    case (.survey, .surveyed(let status)): return surveyed(status)
+    case (.push, .pushed(let version)):
+      candidate = version
+      return version == nil ? .finish(.done) : read(for: .move)
+    case (.compare(let from, _), .done):
+      judgedRoot = from.root
+      return decide()
+    case (.move, .moved(let position)):
+      latest[channel] = position
+      if let current = position.current, current.number == stage?.version.number { stage?.version = current }
+      return continuePlan()
+    case (.tag, .done), (.untag, .done): return continuePlan()
+    case (.readNaming, .named(let lineage)): return named(lineage)
+    case (.renew, .done): return .readNaming(channel)
+    case (.retry, .done): return wait()
+    case (.wait(let stage, _), .waited(let gate, let hasChannelMoved)):
+      return waited(for: stage, gate, hasChannelMoved: hasChannelMoved)
+    default: preconditionFailure("\(event) does not answer \(action)")
+    }
+  }
+
+  // MARK: Reading
+
+  func position(of channel: VersionTag) -> ChannelPosition {
+    guard let position = latest[channel] else { preconditionFailure("\(channel) has not been read") }
+    return position
+  }
+
+  var census: FleetCensus { FleetCensus(of: position(of: channel), in: reports) }
+
+  private mutating func read(for purpose: Purpose) -> Action {
+    self.purpose = purpose
+    return .read([target, goal.canaries].compactMap(\.self), withReports: true)
+  }
+
+  private mutating func took(_ positions: [ChannelPosition], _ reports: RolloutStatus?) -> Action {
+    let before = latest
+    for position in positions { latest[position.channel] = position }
+    self.reports = reports ?? self.reports
+    switch purpose {
+    case .start:
+      start = latest
+      if case .publish(let via?) = goal { return .survey(via) }
+      return decide()
+    case .move: return decide()
+    case .recovery(let failed, let fault): return recover(from: failed, fault, readBefore: before)
+    case .channelsLeft:
+      let channels = positions.filter(isChannel)
+      stage?.channelsLeft = channels.map(\.channel)
+      return wait()
+    }
+  }
+
+  mutating func decide() -> Action {
+    switch goal {
+    case .publish: candidate == nil ? push() : advance()
+    case .promote(let from, let approved): channel == from ? admit(from, approved: approved) : advance()
+    case .rollback(let version, let condition): rollBack(to: version, if: condition)
+    }
+  }
+
+  // MARK: Pushing
+
+  mutating func push() -> Action {
+    pushes += 1
+    guard pushes <= Self.maximumPushes else { return .finish(.refused(.contended)) }
+    let position = position(of: target)
+    candidate = nil
+    channel = goal.canaries ?? target
+    judgedRoot = position.current?.root
+    return .push(Baseline(version: position.current, isNewest: position.isAtNewest, substitutes: substitutes))
+  }
+
+  /// The channels' versions that make a push unnecessary, because no channel would have to move down to reach them.
+  private var substitutes: [Version] {
+    guard renewal != .needsVersion else { return [] }
+    let named = [target, goal.canaries].compactMap { $0.flatMap { position(of: $0).current } }
+    return named.filter { version in
+      named.allSatisfy { $0.number <= version.number || $0.root == version.root }
+    }
+  }
+
+  // MARK: Moving
+
+  mutating func move(to version: Version, as kind: Move.Kind) -> Action {
+    let position = position(of: channel)
+    plan = MovePlan(from: position, to: version, as: kind, by: census)
+    var stage = Stage(channel: channel, version: version, change: .moved, previous: position.version)
+    stage.unretained = plan?.unretained
+    stage.rollback = rollback
+    // The push may have made the server forget the withdrawn version.
+    stage.withdrawal = position.withdrawal(of: version.root) ?? start[channel]?.withdrawal(of: version.root)
+    if position.current == nil { stage.followedInstead = reports?.followedChannels(insteadOf: channel) ?? [] }
+    self.stage = stage
+    return continuePlan()
+  }
+
+  private mutating func continuePlan() -> Action {
+    if let next = plan?.next() { return next }
+    let others = tagsOfWithdrawnContent
+    guard !others.isEmpty else { return wait() }
+    purpose = .channelsLeft
+    return .read(others, withReports: false)
+  }
+
+  /// Leaves the channel where it is.
+  mutating func stay(awaiting version: Version, on channel: VersionTag, _ change: Stage.Change) {
+    self.channel = channel
+    stage = Stage(channel: channel, version: version, change: change, previous: position(of: channel).version)
+  }
+
+  // MARK: Waiting
+
+  func wait() -> Action {
+    guard let stage else { preconditionFailure("\(channel) has no version to wait for") }
+    return .wait(stage, channel == target ? .connected : .canaries)
+  }
+
+  private mutating func waited(for stage: Stage, _ gate: RolloutGate?, hasChannelMoved: Bool) -> Action {
+    guard channel == target else {
+      guard gate?.verdict == .done else { return .finish(.refused(.canariesFailed(stage.version.number))) }
+      channel = target
+      if renewal != .needsVersion { renewal = .unchecked }
+      return read(for: .move)
+    }
+    // After another job's move, a rollback would withdraw that job's version.
+    let position = position(of: target)
+    let isOwnVersion = stage.change == .moved && position.version == stage.version.number && !hasChannelMoved
+    reports = gate?.status ?? reports
+    if isOwnVersion, !position.isRolledBack { undo = position.rollbackTarget(by: census) }
+    return .finish(.done)
+  }
+
+  // MARK: Failures
+
+  private mutating func failed(_ fault: Fault) -> Action {
+    switch (action, purpose) {
+    case (.tag(_, let version), _):
+      if version != candidate?.number { stage?.unretained = version }
+      plan?.keepMarks()
+      return continuePlan()
+    // The next release removes the mark.
+    case (.untag, _): return continuePlan()
+    case (.retry, _), (.read, .channelsLeft): return wait()
+    case (.wait(let stage, _), _) where channel == target:
+      return waited(for: stage, nil, hasChannelMoved: false)
+    case (.push, _), (.compare, _), (.move, _), (.readNaming, _), (.renew, _):
+      return fault == .fatal ? .finish(.failed) : read(for: .recovery(from: action, fault))
+    default: return .finish(.failed)
+    }
+  }
+
+  private mutating func recover(
+    from failed: Action, _ fault: Fault, readBefore before: [VersionTag: ChannelPosition]
+  ) -> Action {
+    let position = position(of: channel)
+    if case .move(let move) = failed, fault == .unknown {
+      let moves = position.moves(since: before[channel] ?? position)
+      // A move that is not recorded may still be on its way, so its outcome stays unknown.
+      return moves.contains { $0.to == move.version } ? continuePlan() : .finish(.failed)
+    }
+    let hasMoved = before.values.contains { self.position(of: $0.channel).hasMoved(since: $0) }
+    let hasExpired = candidate.map { position.find($0) == nil } ?? false
+    guard fault == .rejected, hasMoved || hasExpired else { return .finish(.failed) }
+    recoveries += 1
+    return recoveries > Self.maximumRecoveries ? .finish(.refused(.contended)) : decide()
+  }
+}

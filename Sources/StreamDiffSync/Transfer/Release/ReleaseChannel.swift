@@ -1,0 +1,123 @@
+public import StreamDiffCore
+
+/// The result of publishing, promoting or rolling back.
+public struct ReleaseResult: Sendable {
+  /// The version that the release has brought to the channel, or has found there.
+  public let version: UInt64
+  /// What the channel named before; `nil` if it is new.
+  public let previousVersion: UInt64?
+  /// `false` if the channel had this content already, or another job has given it a newer version.
+  public let hasMoved: Bool
+  /// Whether all connected machines run the version, and at least the expected number. Also true without a wait.
+  public let isComplete: Bool
+  public let runningMachines: Int
+  /// The names of the machines that have failed, fallen silent or timed out.
+  public let failedMachines: [String]
+  /// Where a rollback leads from this release; `nil` if it has nothing to undo.
+  public let undoVersion: UInt64?
+  /// `nil` for a promotion and a rollback.
+  public let push: PushResult?
+
+  fileprivate init(_ step: ReleaseRecord.Step, of record: ReleaseRecord) {
+    let gate = step.outcome?.gate
+    version = step.stage.version.number
+    previousVersion = step.stage.previous
+    hasMoved = step.stage.change == .moved
+    isComplete = step.wait == nil || gate?.verdict == .done
+    runningMachines = gate?.running ?? 0
+    failedMachines = gate?.unsuccessful.map(\.held.report.label) ?? []
+    undoVersion = record.undo?.version.number
+    push = record.pushed
+  }
+}
+
+extension RolloutGate {
+  fileprivate var unsuccessful: [RolloutStatus.Machine] {
+    failures + lost + (verdict == .timeout ? pending : [])
+  }
+}
+
+/// One channel of a keyspace. Its methods do what the commands of the same names do, and wait for the machines.
+///
+/// A method throws only before the channel has moved. After that, a machine's failure gives a result that is not complete.
+public struct ReleaseChannel: Sendable {
+  fileprivate let client: StreamDiffClient
+  fileprivate let target: ChannelReference
+
+  /// Publishes a version, and moves the channel to it.
+  /// - Parameter canaries: a channel whose machines must run the version first.
+  /// - Throws: the errors of `push`; `.failed` if the canaries do not run the version; `.refused` with the reason `.conflict`
+  ///   if somebody has rolled the channel back meanwhile.
+  public func publish(
+    _ source: ReleaseSource, via canaries: VersionTag? = nil, options: ReleaseOptions = ReleaseOptions(),
+    onWarning: @escaping @Sendable (String) -> Void = { _ in }
+  ) async throws(ClientFailure) -> ReleaseResult {
+    try await release(.publish(via: canaries), of: source, options, onWarning)
+  }
+
+  /// Moves the channel to the version that the machines of another one run.
+  /// - Parameter ifVersion: the version that was approved. It must be that of `source`, and may be a withdrawn one.
+  /// - Throws: `.failed` if the machines of `source` do not run the version; `.refused` if it is older than the channel's,
+  ///   was withdrawn from it, or would delete more than half of its files.
+  public func promote(
+    from source: VersionTag = .canary, ifVersion: UInt64? = nil, options: ReleaseOptions = ReleaseOptions(),
+    onWarning: @escaping @Sendable (String) -> Void = { _ in }
+  ) async throws(ClientFailure) -> ReleaseResult {
+    try await release(.promote(from: source, approved: ifVersion), options, onWarning)
+  }
+
+  /// Moves the channel back to its last good version.
+  /// - Parameters:
+  ///   - version: another version to go to.
+  ///   - ifVersion: the version that the channel must name.
+  /// - Throws: `.refused` for a second rollback in a row, and if no good version is retained.
+  public func rollback(
+    to version: UInt64? = nil, ifVersion: UInt64? = nil, options: ReleaseOptions = ReleaseOptions(),
+    onWarning: @escaping @Sendable (String) -> Void = { _ in }
+  ) async throws(ClientFailure) -> ReleaseResult {
+    let goal = ReleaseMachine.Goal.rollback(
+      to: version.map { .number(VersionNumber($0)) },
+      condition: ifVersion.map { .version(VersionNumber($0)) } ?? .any)
+    return try await release(goal, options, onWarning)
+  }
+
+  private func release(
+    _ goal: ReleaseMachine.Goal, of source: ReleaseSource? = nil, _ options: ReleaseOptions,
+    _ warn: @escaping @Sendable (String) -> Void
+  ) async throws(ClientFailure) -> ReleaseResult {
+    try options.check()
+    guard goal.canaries != target.channel else {
+      throw ClientFailure(.refused, "the canaries need another channel than \(target.channel)")
+    }
+    let record = await ReleaseDriver(
+      goal, on: target, source: source, options: options, client: client,
+      observer: WarningObserver(onWarning: warn)
+    ).run()
+    for step in [record.canaries, record.target].compactMap(\.self) {
+      (record.warnings(for: step.stage) + step.machineWarnings).forEach(warn)
+    }
+    if let failure = record.failure { throw failure }
+    guard let step = record.target else { preconditionFailure("a release has ended without its channel") }
+    return ReleaseResult(step, of: record)
+  }
+}
+
+extension StreamDiffClient {
+  /// A channel on which to publish, promote and roll back. Neither it nor the keyspace has to exist yet.
+  public func channel(_ name: VersionTag = .stable, of keyspace: KeyspaceName) -> ReleaseChannel {
+    ReleaseChannel(client: self, target: ChannelReference(name, of: keyspace))
+  }
+}
+
+extension ReleaseRecord.Step {
+  fileprivate var machineWarnings: [String] {
+    if let waitFailure {
+      return ["the state of the machines on \(stage.channel) is unknown: \(waitFailure.detail)"]
+    }
+    guard let gate = outcome?.gate else { return [] }
+    let problems = gate.unsuccessful.map(\.held.report).map {
+      "\($0.label): \($0.failure?.message ?? "has not reported \(stage.version.name)")"
+    }
+    return (problems + gate.status.machineWarnings).map { printable($0.utf8) }
+  }
+}

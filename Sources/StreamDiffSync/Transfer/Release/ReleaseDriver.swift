@@ -1,0 +1,157 @@
+package import StreamDiffCore
+import Synchronization
+
+/// Performs the actions of a `ReleaseMachine`, and records their results.
+package struct ReleaseDriver {
+  private let channels: ServerChannels
+  private let source: ReleaseSource?
+  private let options: ReleaseOptions
+  private let observer: any TransferObserver
+  private var machine: ReleaseMachine
+  private var record: ReleaseRecord = ReleaseRecord()
+  /// The failure that ends the release, unless the machine recovers from it.
+  private var lastFailure: ClientFailure?
+  /// Set until the first read. A missing role must show before an upload, or a wait for canaries.
+  private var checksRole: Bool
+
+  /// - Parameter source: what the goal `publish` pushes.
+  package init(
+    _ goal: ReleaseMachine.Goal, on target: ChannelReference, source: ReleaseSource? = nil,
+    options: ReleaseOptions, client: StreamDiffClient, observer: any TransferObserver
+  ) {
+    channels = ServerChannels(client: client, keyspace: target.keyspace)
+    self.source = source
+    self.options = options
+    self.observer = observer
+    machine = ReleaseMachine(goal, on: target.channel, guardsDeletions: !options.deletesAnyway)
+    checksRole = source.map { !$0.isDryRun } ?? (goal.canaries != nil)
+  }
+
+  /// - Parameter afterCanaries: is called when their wait is over, before the promotion.
+  package consuming func run(afterCanaries: (ReleaseRecord) -> Void = { _ in }) async -> ReleaseRecord {
+    while true {
+      let action = machine.action
+      if case .finish(let outcome) = action { return finish(outcome) }
+      let event: ReleaseMachine.Event
+      do { event = try await perform(action) } catch { event = failed(action, ClientFailure(error)) }
+      machine.step(event)
+      record.initialVersion = machine.initialVersion
+      if case .wait(_, .canaries) = action { afterCanaries(record) }
+    }
+  }
+
+  private mutating func finish(_ outcome: ReleaseMachine.Outcome) -> ReleaseRecord {
+    switch outcome {
+    case .done: record.undo = machine.undo
+    case .failed: record.failure = lastFailure
+    case .refused(let refusal):
+      record.failure = refusal.failure(on: ChannelReference(machine.target, of: channels.keyspace))
+    }
+    return record
+  }
+
+  private mutating func failed(_ action: ReleaseMachine.Action, _ failure: ClientFailure)
+    -> ReleaseMachine.Event
+  {
+    // The read that was to settle an unknown outcome must not hide it.
+    if case .read = action, lastFailure?.kind == .unknown { return .failed(.fatal) }
+    lastFailure = failure
+    if case .push = action { return .failed(failure.reason == .conflict ? .rejected : .fatal) }
+    guard !Task.isCancelled else { return .failed(.fatal) }
+    switch failure.kind {
+    case .refused, .failed: return .failed(.rejected)
+    case .unknown: return .failed(.unknown)
+    case .unreachable, .verification: return .failed(.fatal)
+    }
+  }
+
+  private mutating func perform(_ action: ReleaseMachine.Action) async throws -> ReleaseMachine.Event {
+    switch action {
+    case .read(let names, let withReports): return try await read(names, withReports: withReports)
+    case .survey(let channel): return .surveyed(try await channels.machines(of: channel))
+    case .push(let baseline): return try await push(against: baseline)
+    case .compare(let old, let new):
+      let comparison = try await channels.versions.comparison(from: old, to: new)
+      if let refusal = comparison.refusal { throw refusal }
+      record.pushed?.summary.entriesChanged = comparison.changed
+      record.pushed?.deleted = comparison.deleted
+    case .tag(let tag, let version): try await channels.versions.tag("v\(version)", as: tag.description)
+    case .untag(let tag): try await channels.versions.untag(tag.description)
+    case .move(let move):
+      try Task.checkCancellation()
+      let moved = try await channels.perform(move, message: options.message ?? "")
+      record.damage = moved.damage
+      return .moved(ChannelPosition(of: move.channel, in: moved.log))
+    case .readNaming(let channel):
+      return .named(try await channels.versions.log(of: channel.description, withLineage: true).lineage)
+    case .renew(let mark): try await channels.renew(mark)
+    case .retry(let labels, let channel): try await channels.retry(labels, on: channel)
+    case .wait(let stage, let goal): return try await wait(for: stage, goal)
+    case .finish: preconditionFailure("a finished release has no action")
+    }
+    return .done
+  }
+
+  private mutating func read(_ names: [VersionTag], withReports: Bool) async throws -> ReleaseMachine.Event {
+    let channels = channels
+    let target = machine.target
+    let checksRole = exchange(&checksRole, with: false)
+    try await channels.client.open()
+    async let role: Void = checksRole ? channels.checkRole(toMove: target) : ()
+    async let reports: RolloutStatus? = withReports ? channels.reports() : nil
+    let positions = try await channels.positions(of: names, mayBeNew: machine.goal.pushes)
+    try await role
+    do { return .read(positions, reports: try await reports) } catch {
+      try Task.checkCancellation()
+      observer.warn("going on without the machines' reports: \(ClientFailure(error).detail)")
+      return .read(positions, reports: nil)
+    }
+  }
+
+  private mutating func push(against baseline: Baseline) async throws -> ReleaseMachine.Event {
+    guard let source else { preconditionFailure("a release without a source has nothing to push") }
+    var pushing = try source.pushOptions(options)
+    pushing.baseline = baseline
+    let result = try await channels.client.push(
+      .path(source.path), to: channels.keyspace, options: pushing, observer: observer)
+    record.pushed = result
+    if let refusal = result.refusal { throw refusal }
+    guard result.isComplete, result.version != nil || source.isDryRun else {
+      throw ClientFailure(.failed, "nothing was published, because not all of the source has arrived")
+    }
+    guard !source.isDryRun, let version = result.version else { return .pushed(nil) }
+    return .pushed(VersionLog.Version(number: version.number, root: result.summary.root))
+  }
+
+  private mutating func wait(for stage: ReleaseMachine.Stage, _ goal: RolloutGate.Goal) async throws
+    -> ReleaseMachine.Event
+  {
+    var result: Result<KeyspaceRollout.Outcome, ClientFailure>?
+    if options.waits || goal == .canaries {
+      do { result = .success(try await watchMachines(of: stage, goal)) } catch {
+        result = .failure(ClientFailure(error))
+      }
+    }
+    let step = ReleaseRecord.Step(stage: stage, wait: result)
+    if goal == .canaries { record.canaries = step } else { record.target = step }
+    lastFailure = nil
+    let outcome = try result?.get()
+    return .waited(outcome?.gate, hasChannelMoved: outcome?.movedTag != nil)
+  }
+
+  private func watchMachines(of stage: ReleaseMachine.Stage, _ goal: RolloutGate.Goal) async throws
+    -> KeyspaceRollout.Outcome
+  {
+    let reading = Mutex(ProgressReading(.waitingForMachines))
+    return try await observer.show(.waiting { reading.withLock { $0 } }) {
+      try await channels.rollout.wait(
+        for: stage.version, goal, channel: stage.channel.description,
+        minimum: goal == .canaries ? 0 : options.expectedMachines, until: .now + options.timeout
+      ) { state in
+        let next = ProgressReading(
+          .waitingForMachines, done: UInt64(state.gate.running), of: UInt64(state.gate.required))
+        reading.withLock { $0 = next }
+      }
+    }
+  }
+}

@@ -1,0 +1,58 @@
+package import StreamDiffCore
+
+/// What a release has done so far. A caller needs it after a failure too, because a version may exist or a channel have moved.
+package struct ReleaseRecord: Sendable {
+  /// One channel's part, with the wait for its machines.
+  package struct Step: Sendable {
+    package let stage: ReleaseMachine.Stage
+    /// `nil` if the release has not waited.
+    package let wait: Result<KeyspaceRollout.Outcome, ClientFailure>?
+
+    package var outcome: KeyspaceRollout.Outcome? {
+      if case .success(let outcome) = wait { outcome } else { nil }
+    }
+
+    package var waitFailure: ClientFailure? {
+      if case .failure(let failure) = wait { failure } else { nil }
+    }
+  }
+
+  /// What the target channel named when the release began.
+  package internal(set) var initialVersion: UInt64?
+  package internal(set) var pushed: PushResult?
+  package internal(set) var canaries: Step?
+  package internal(set) var target: Step?
+  package internal(set) var undo: RollbackTarget?
+  /// After a rollback, why the server cannot read all of that version.
+  package internal(set) var damage: String?
+  /// Why the release has ended before the target channel had its version.
+  package internal(set) var failure: ClientFailure?
+
+  /// The warnings about one channel's move.
+  package func warnings(for stage: ReleaseMachine.Stage) -> [String] {
+    var warnings: [String] = []
+    if let move = stage.withdrawal {
+      warnings.append(
+        "the content of \(stage.version.name) was withdrawn from \(stage.channel) \(move.attribution)")
+    }
+    if let number = stage.unretained {
+      warnings.append(
+        "no tag could be set on v\(number), the last good version of \(stage.channel), so the server may forget it; "
+          + "a keyspace has at most \(VersionLimits.taggedVersions) tagged versions")
+    }
+    if let damage {
+      warnings.append(
+        "only machines that still have \(stage.version.name) can go back to it, because the server cannot read it: \(damage)"
+      )
+    }
+    return warnings
+  }
+}
+
+extension VersionLog.Move {
+  /// Such as "by ci@runner (Checkout fails)".
+  var attribution: String {
+    let reason = message.isEmpty ? "" : " (\(printable(message.utf8)))"
+    return "by \(printable(writer.utf8))\(reason)"
+  }
+}

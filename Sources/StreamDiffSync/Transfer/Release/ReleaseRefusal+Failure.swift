@@ -1,0 +1,72 @@
+import StreamDiffCore
+
+extension ReleaseRefusal {
+  /// Machines that a message names.
+  private static let namedMachines: Int = 5
+
+  /// The cause in words, with its remedy.
+  func failure(on target: ChannelReference) -> ClientFailure {
+    let failure = ClientFailure(kind, problem(on: target), reason: isConflict ? .conflict : nil)
+    return remedy(on: target.channel).map { failure.with($0) } ?? failure
+  }
+
+  private var kind: ClientFailure.Kind {
+    switch self {
+    case .noChannel, .noVersion, .noCanary, .silentCanaries, .canariesFailed, .contended: .failed
+    default: .refused
+    }
+  }
+
+  private var isConflict: Bool {
+    switch self {
+    case .rolledBackMeanwhile, .movedMeanwhile, .unexpectedVersion: true
+    default: false
+    }
+  }
+
+  private func problem(on target: ChannelReference) -> String {
+    let channel = target.channel
+    switch self {
+    case .noChannel(let name): return "\(target.keyspace) has no channel \(name)"
+    case .noVersion(let name): return "\(target.keyspace) has no version \(name)"
+    case .noCanary(let canaries): return "nothing was published, because no machine follows \(canaries)"
+    case .silentCanaries(let labels, let canaries):
+      var names = labels.prefix(Self.namedMachines).map { printable($0.utf8) }.joined(separator: ", ")
+      if labels.count > Self.namedMachines { names += " and \(labels.count - Self.namedMachines) more" }
+      return "nothing was published, because a canary is already silent on \(canaries): \(names)"
+    case .canariesFailed(let number): return "v\(number) was not promoted to \(channel)"
+    case .rolledBackMeanwhile(let watched, let number, let move):
+      let event = move.map { "rolled back to v\($0.to) \($0.attribution)" } ?? "removed"
+      return "v\(number) was not put on \(channel): while this job ran, \(watched) was \(event)"
+    case .movedMeanwhile(let number):
+      return "v\(number) was not promoted to \(channel), because that channel has moved meanwhile"
+    case .unexpectedVersion(let name, let expected, let found):
+      let state = found.map { "names v\($0)" } ?? "does not exist"
+      return "channel \(name) \(state), but the condition was \(expected.text), so nothing has moved"
+    case .older(let number, let current):
+      return "v\(number) was not promoted, because it is older than v\(current) on \(channel)"
+    case .withdrawn(let number, let move):
+      return
+        "v\(number) was not promoted, because its content was withdrawn from \(channel) \(move.attribution)"
+    case .alreadyRolledBack(let number): return "\(target) was already rolled back to v\(number)"
+    case .neverMoved: return "\(target) has no previous version"
+    case .noGoodVersion:
+      return "each earlier version of \(target) has failed, has the same content, or is forgotten"
+    case .contended:
+      return "\(channel) has not moved, because other jobs keep changing \(target.keyspace): try again"
+    }
+  }
+
+  private func remedy(on channel: VersionTag) -> Remedy? {
+    switch self {
+    case .noChannel, .noVersion: .listVersions
+    case .noCanary(let canaries): .deployMachine(canaries)
+    case .silentCanaries: .forgetSilentMachines
+    case .rolledBackMeanwhile(let name, _, _), .unexpectedVersion(let name, _, _): .showChannel(name)
+    case .movedMeanwhile, .older: .showChannel(channel)
+    case .withdrawn(let number, _): .approveVersion(number)
+    case .alreadyRolledBack, .neverMoved, .noGoodVersion: .chooseVersion
+    case .canariesFailed, .contended: nil
+    }
+  }
+}

@@ -1,0 +1,87 @@
+import StreamDiffCore
+import StreamDiffTransport
+import StreamDiffWire
+
+/// The calls with which a release reads and changes the channels of a keyspace on a server.
+struct ServerChannels: Sendable {
+  /// A member that does not answer must not hold up a rollback, which the marks can decide alone.
+  private static let reportsTimeout: Duration = .seconds(10)
+
+  let client: StreamDiffClient
+  let keyspace: KeyspaceName
+
+  var versions: KeyspaceVersions { client.versions(of: keyspace) }
+  var rollout: KeyspaceRollout { client.rollout(of: keyspace) }
+
+  /// Fails unless the server would let this client move a channel. It changes nothing, and adds no line to the audit log.
+  func checkRole(toMove channel: VersionTag) async throws {
+    var request = PublishRequest()
+    request.tag = channel
+    request.movesTag = true
+    var options = SyncOptions(keyspace: keyspace, kind: nil, session: .random())
+    options.publish = request
+    _ = try await client.awaitTurn(options)
+  }
+
+  /// Reads all channels in one round trip.
+  /// - Parameter mayBeNew: whether a keyspace that is missing or has no versions counts as empty.
+  func positions(of channels: [VersionTag], mayBeNew: Bool) async throws -> [ChannelPosition] {
+    try await withThrowingTaskGroup { group in
+      for channel in channels {
+        group.addTask {
+          if mayBeNew { return try await versions.position(of: channel) }
+          return ChannelPosition(
+            of: channel, in: try await versions.log(of: "", movesOf: channel.description))
+        }
+      }
+      var positions: [ChannelPosition] = []
+      for try await position in group { positions.append(position) }
+      return positions.sorted { $0.channel < $1.channel }
+    }
+  }
+
+  /// Lists only the machines that do not run their channel's version, so a healthy fleet costs a few counts.
+  func reports() async throws -> RolloutStatus {
+    let status = try await withDeadline(.now + Self.reportsTimeout) {
+      try await rollout.status(RolloutQuery())
+    }
+    guard let status else { throw ClientFailure(.unreachable, "no member has answered in time") }
+    return status
+  }
+
+  /// - Returns: `nil` if the keyspace does not exist.
+  func machines(of channel: VersionTag) async throws -> RolloutStatus? {
+    var query = RolloutQuery()
+    query.channel = channel.description
+    query.listsAll = true
+    do { return try await rollout.status(query) } catch {
+      guard error.missingKeyspace != nil else { throw error }
+      return nil
+    }
+  }
+
+  func perform(_ move: ReleaseMachine.Move, message: String) async throws -> MovedTag {
+    var request = VersionRequest(keyspace: keyspace.description)
+    request.tag = move.channel.description
+    request.version = move.kind == .rollback ? "" : "v\(move.version)"
+    request.isRollback = move.kind == .skippingRollback
+    request.ifVersion = move.condition.text
+    request.readIndex = move.readIndex
+    request.message = message
+    return try await versions.move(request)
+  }
+
+  /// A tag that stays where it is records no move, so an earlier mark has to go first.
+  func renew(_ mark: ChannelMark) async throws {
+    let name = mark.tag.description
+    if try await versions.position(of: mark.tag).version != nil { try await versions.untag(name) }
+    try await versions.move(name, to: "v\(mark.subject)")
+  }
+
+  func retry(_ labels: [String], on channel: VersionTag) async throws {
+    for start in stride(from: 0, to: labels.count, by: RolloutLimits.forgottenNames) {
+      let names = Set(labels[start...].prefix(RolloutLimits.forgottenNames))
+      _ = try await rollout.retry(RetrySelection(names: names, channel: channel.description))
+    }
+  }
+}

@@ -1,0 +1,74 @@
+import ArgumentParser
+import StreamDiffCore
+import StreamDiffService
+
+/// The options with which `publish`, `promote` and `rollback` wait for the machines.
+struct WaitOptions: ParsableArguments {
+  @Flag(help: "Do not wait for the machines.") var noWait: Bool = false
+  @Option(help: ArgumentHelp("How long to wait for a channel's machines. (default: 10m)", valueName: "time"))
+  var timeout: TimeSpan?
+  @Option(help: ArgumentHelp("Fail if fewer machines run the version.", valueName: "count")) var expect: Int?
+
+  func validate() throws {
+    if noWait, timeout != nil { throw ValidationError("--timeout has no effect with --no-wait") }
+    if noWait, expect != nil {
+      throw ValidationError("--expect must wait for the machines: leave out --no-wait")
+    }
+    if let expect, expect < 0 { throw ValidationError("--expect takes a number of machines") }
+  }
+
+  func options(message: String?, deletesAnyway: Bool = false) throws(ValidationError) -> ReleaseOptions {
+    if let message, message.utf8.count > VersionLimits.messageBytes {
+      throw ValidationError("--message has at most \(VersionLimits.messageBytes) bytes")
+    }
+    var options = ReleaseOptions(message: message, waits: !noWait)
+    options.timeout = timeout?.duration ?? options.timeout
+    options.expectedMachines = expect ?? 0
+    options.deletesAnyway = deletesAnyway
+    return options
+  }
+}
+
+/// A command that runs a `ReleaseDriver`, and prints its record.
+protocol ReleaseCommand: AsyncParsableCommand {
+  var target: ChannelReference { get }
+  var server: ServerOptions { get }
+}
+
+extension ReleaseCommand {
+  func release(_ goal: ReleaseMachine.Goal, of source: ReleaseSource? = nil, _ options: ReleaseOptions)
+    async throws
+  {
+    let connection = try await Connection.forVerb(server)
+    let output = ReleaseOutput(goal: goal, target: target, source: source, connection: connection)
+    var source = source
+    source?.secrets = connection.secrets
+    do {
+      // The task prints, so that an interrupted command still says what it has changed.
+      try await SignalHandler.ending { [source, target] in
+        try await connection.client().closing { client in
+          let driver = ReleaseDriver(
+            goal, on: target, source: source, options: options, client: client,
+            observer: connection.observer(in: target.keyspace))
+          try output.finish(await driver.run(afterCanaries: output.printCanaries))
+        }
+      }.get()
+    } catch {
+      throw connection.exit(after: error, in: target.keyspace)
+    }
+  }
+}
+
+extension ChannelReference {
+  static var help: ArgumentHelp {
+    ArgumentHelp("The keyspace, and a channel if not `stable`.", valueName: "name[:channel]")
+  }
+
+  static func parse(_ text: String) throws -> ChannelReference { try parse(text, defaultChannel: .stable) }
+
+  static func parse(_ text: String, defaultChannel: VersionTag) throws -> ChannelReference {
+    do { return try ChannelReference(text, defaultChannel: defaultChannel) } catch {
+      throw ValidationError(error.description)
+    }
+  }
+}

@@ -1,0 +1,169 @@
+import ArgumentParser
+import StreamDiffCore
+import StreamDiffService
+
+/// Prints what a release has done: one line for each channel, or one JSON object. What needs attention goes to standard error.
+struct ReleaseOutput: Sendable {
+  /// Skipped versions that a message names.
+  private static let namedVersions: Int = 5
+
+  let goal: ReleaseMachine.Goal
+  let target: ChannelReference
+  let source: ReleaseSource?
+  let connection: Connection
+
+  func printCanaries(of record: ReleaseRecord) {
+    guard let step = record.canaries else { return }
+    let name = "\(target.keyspace) \(step.stage.version.name)"
+    printBase(of: record)
+    print(
+      step, of: record, headline: publication(step.stage, of: record) ?? "\(name) is on \(step.stage.channel)"
+    )
+  }
+
+  /// - Throws: the failure or the exit code, unless the release is complete.
+  func finish(_ record: ReleaseRecord) throws {
+    if let source, source.isDryRun, let plan = record.pushed {
+      print(plan: plan, of: source)
+    } else if connection.json, let json = json(of: record) {
+      Output.print(json.text)
+      // Otherwise an unknown outcome would print a second object.
+      if let failure = record.failure, failure.kind == .unknown {
+        throw connection.exit(after: failure, in: target.keyspace, printsJSON: false)
+      }
+    }
+    if let failure = record.failure { throw failure }
+    guard let step = record.target else { return }
+    if record.canaries == nil { printBase(of: record) }
+    print(step, of: record, headline: headline(step.stage, of: record), closing: undo(of: record))
+    advise(after: step.stage, of: record)
+    if let code = wait(of: step).exitCode { throw code }
+  }
+
+  private func wait(of step: ReleaseRecord.Step) -> ChannelWait {
+    ChannelWait(step, in: target.keyspace, connection: connection)
+  }
+
+  // MARK: Lines
+
+  private func print(
+    _ step: ReleaseRecord.Step, of record: ReleaseRecord, headline: String, closing: String? = nil
+  ) {
+    wait(of: step).print(headline, closing: closing)
+    for warning in record.warnings(for: step.stage) { Output.complain("warning: \(warning)") }
+  }
+
+  private func printBase(of record: ReleaseRecord) {
+    if !connection.json { record.pushed?.baseLines(isToRepository: false).forEach(Output.complain) }
+  }
+
+  private func print(plan: PushResult, of source: ReleaseSource) {
+    guard !connection.json else { return Output.print(plan.json(isDryRun: true).text) }
+    for change in plan.changes { Output.print(change.plannedText) }
+    let headline = "would push \(PathText.display(source.path)) to \(target.keyspace)"
+    Output.print(plan.summary.text(headline, isPresentRoot: true))
+    if plan.deleted > 0 { Output.print("would delete \(plan.deleted)") }
+  }
+
+  private func headline(_ stage: ReleaseMachine.Stage, of record: ReleaseRecord) -> String {
+    let name = "\(target.keyspace) \(stage.version.name)"
+    if stage.change == .unchanged { return "\(name) is already on \(stage.channel): nothing changed" }
+    if goal.canaries != nil { return "promoted \(name) to \(stage.channel)" }
+    if let line = publication(stage, of: record) { return line }
+    let previous = stage.previous ?? 0
+    let change = "from v\(previous) to \(stage.version.name) on \(stage.channel)"
+    return stage.version.number < previous
+      ? "rolled \(target.keyspace) back \(change)" : "set \(target.keyspace) \(change)"
+  }
+
+  private func publication(_ stage: ReleaseMachine.Stage, of record: ReleaseRecord) -> String? {
+    guard let pushed = record.pushed else { return nil }
+    let start = "published \(target.keyspace) \(stage.version.name)"
+    if case .overtaken(let newer) = stage.change {
+      return "\(start), but \(stage.channel) has already moved to v\(newer)"
+    }
+    let summary = pushed.summary
+    guard record.initialVersion != nil else {
+      let files = EntryCount(summary.entriesTotal, areFiles: true)
+      return "\(start) to \(stage.channel): \(files), \(readable(bytes: summary.bytesLogical))"
+    }
+    let files = EntryCount(summary.entriesChanged, areFiles: true)
+    let deleted = pushed.deleted > 0 ? " (\(pushed.deleted) deleted)" : ""
+    return
+      "\(start) to \(stage.channel): \(files) changed\(deleted), \(readable(bytes: summary.bytesSent)) sent"
+  }
+
+  // MARK: Advice
+
+  /// Names the version if the rollback skips others, so that the command does the same with a client of release 0.6.0.
+  private func undo(of record: ReleaseRecord) -> String? {
+    guard let undo = record.undo else { return nil }
+    let version = undo.skipsVersions ? ["--to", undo.version.name] : []
+    return "Undo: \(connection.hint(verb: ["rollback", "\(target)"] + version))"
+  }
+
+  private func advise(after stage: ReleaseMachine.Stage, of record: ReleaseRecord) {
+    if let skipped = stage.rollback.flatMap(Self.skipped) { Output.complain("skipped \(skipped)") }
+    if let skipped = record.undo.flatMap(Self.skipped) { Output.complain("a rollback skips \(skipped)") }
+    for channel in stage.channelsLeft {
+      let command = connection.hint(verb: ["rollback", "\(ChannelReference(channel, of: target.keyspace))"])
+      Output.complain("\(channel) still has the withdrawn version: `\(command)` takes it back there")
+    }
+    if !stage.followedInstead.isEmpty {
+      let others = printable(stage.followedInstead.joined(separator: ", ").utf8)
+      Output.complain(
+        "\(stage.channel) is a new channel; the machines of \(target.keyspace) follow \(others)")
+    }
+    if let warning = stage.version.warning { Output.complain(warning) }
+    if record.pushed?.summary.entriesTotal == 0 {
+      Output.complain("warning: \(stage.version.name) has no files")
+    }
+  }
+
+  private static func skipped(by rollback: RollbackTarget) -> String? {
+    func clause(_ numbers: [UInt64], _ reason: String) -> String? {
+      guard !numbers.isEmpty else { return nil }
+      let names = numbers.prefix(namedVersions).map { "v\($0)" }.joined(separator: ", ")
+      return "\(names)\(numbers.count > namedVersions ? " and more" : "") (\(reason))"
+    }
+    let clauses = [
+      clause(rollback.skippedAsFailed, "failed, or did not reach most machines"),
+      clause(rollback.skippedAsEqual, "the same content"),
+    ]
+    return rollback.skipsVersions ? clauses.compactMap(\.self).joined(separator: " and ") : nil
+  }
+
+  // MARK: JSON
+
+  /// - Returns: `nil` if the release has ended before it had a version.
+  private func json(of record: ReleaseRecord) -> JSON? {
+    guard
+      let version = (record.target ?? record.canaries)?.stage.version.number ?? record.pushed?.version?.number
+    else { return nil }
+    var previous = record.target?.stage.previous ?? record.initialVersion
+    if case .rollback = goal, record.target?.stage.change == .unchanged { previous = nil }
+    var members = record.pushed?.members(isDryRun: false).filter { $0.0 != "version" } ?? []
+    members += [
+      ("keyspace", .string("\(target.keyspace)")), ("channel", .string("\(target.channel)")),
+      ("version", .number(version)), ("previous_version", previous.map { .number($0) } ?? .null),
+    ]
+    let isUnknown = record.failure?.kind == .unknown
+    members.append(("moved", isUnknown ? .null : .bool(record.target?.stage.change == .moved)))
+    if isUnknown, let failure = record.failure {
+      members += [("outcome", "unknown"), ("reason", .string(failure.detail))]
+    }
+    if goal.canaries != nil {
+      members.append(("canary", record.canaries.map { wait(of: $0).json } ?? .null))
+      members.append(("promoted", isUnknown ? .null : .bool(record.target != nil)))
+    }
+    guard let step = record.target else { return .object(members) }
+    if case .rollback = goal {
+      let skipped = step.stage.rollback.map { $0.skippedAsFailed + $0.skippedAsEqual } ?? []
+      members.append(("skipped_versions", .array(skipped.sorted(by: >).map { .number($0) })))
+      members.append(("other_channels", .array(step.stage.channelsLeft.map { .string("\($0)") })))
+    } else {
+      members.append(("undo_version", record.undo.map { .number($0.version.number) } ?? .null))
+    }
+    return .object(members + [("rollout", wait(of: step).json)])
+  }
+}
