@@ -2,7 +2,7 @@
 a simulation of 2000 seeds find it. A rule that it does not miss is a rule that nothing checks.
 
 The rules of the Raft core are broken in the core's own simulation (CoreTests/Raft/Simulation), which builds in seconds; those of
-the replica around it in the simulation of groups; those of cutovers, mirrors, deltas, packs, deployments and routes in a debug build of their unit tests.
+the replica around it in the simulation of groups; those of cutovers, mirrors, deltas, packs, deployments, routes and releases in a debug build of their unit tests.
 Words choose the mutations whose names contain one of them. The sources are copied to .build/mutations, where later runs build
 incrementally; nothing in the tree changes.
 """
@@ -651,7 +651,33 @@ class RouteTests(UnitTests):
     copied += ["Tests/CoreTests/Transfer", "Tests/CoreTests/TestSize.swift"]
 
 
-SIMULATIONS = (CoreSimulation, GroupSimulation, UnitTests, PackTests, DeploymentTests, RouteTests)
+# What breaks; the file in Core/Release; the text of the source; what takes its place.
+RELEASE_RULES = [
+    ("a running job undoes a rollback", "ChannelPosition", "hasFallen || moves(since: earlier).contains(where: \\.withdraws)", "hasFallen"),
+    ("a move is unconditional", "MovePlan", "condition: position.condition,", "condition: .any,"),
+    ("a publisher moves a channel down", "ReleaseMachine+Forward", "newer > candidate.number {", "newer == 0 {"),
+    ("the guard is not repeated after another move", "ReleaseMachine+Forward", "current.root != judgedRoot", "judgedRoot == nil"),
+    ("a withdrawn version is promoted", "ReleaseMachine+Forward", "if approved == nil, let", "if approved == 0, let"),
+    ("failed canaries promote", "ReleaseMachine", "gate?.verdict == .done", "gate != nil"),
+    ("equal content makes a version", "ReleaseMachine", "substitutes: substitutes", "substitutes: []"),
+    ("a lost answer counts as a move", "ReleaseMachine", "moves.contains { $0.to == move.version }", "move.version > 0"),
+    ("the move precedes its mark", "MovePlan", "actions.append(.move(move))", "actions.insert(.move(move), at: 0)"),
+    ("an untried version counts as good", "LastGoodVersion", "return good(before: current, census) ?? current", "return current"),
+    ("a rollback leads to equal content", "LastGoodVersion", "while found.root == current.root {", "while found == current {"),
+    ("a second rollback goes further", "ReleaseMachine+Rollback", "position.isRolledBack || ", ""),
+]  # fmt: skip
+
+
+class ReleaseTests(UnitTests):
+    mutations = [
+        (f"releases: {name}", f"{CORE}/Release/{file}.swift", line, broken, "ReleaseTests/histories")
+        for name, file, line, broken in RELEASE_RULES
+    ]
+    copied = [name for name in UnitTests.copied if name.startswith("Sources")]
+    copied += ["Tests/CoreTests/Release", "Tests/CoreTests/TestSize.swift"]
+
+
+SIMULATIONS = (CoreSimulation, GroupSimulation, UnitTests, PackTests, DeploymentTests, RouteTests, ReleaseTests)
 
 
 def stale_patterns(mutations: list[tuple[str, ...]]) -> list[str]:
