@@ -14,6 +14,8 @@ extension DeploymentMachine {
     package var rollsBack: Bool = false
     /// Whether the pull keeps the files of old trees that no version has.
     package var setsAside: Bool = false
+    /// Whether a machine without a good tree may take its channel's last good version.
+    package var fallsBack: Bool = false
     package var switchDelay: Duration = .zero
     /// What messages call the link to the current tree.
     package var link: String = "current"
@@ -98,6 +100,8 @@ extension DeploymentMachine {
     /// The source has not said whether the target still stands.
     case unanswered
     case switched(to: String)
+    /// The driver has switched to a new tree of the channel's last good version.
+    case fellBack(to: Tree)
     /// The tree to switch to, or to link from, no longer matches its seal.
     case treeEdited(TreeEdits)
     /// There is no such kept tree, or the current one gets no spare copy.
@@ -145,6 +149,8 @@ extension DeploymentMachine {
     /// Run the command on the current tree, and mark that tree as activated if it succeeds.
     case exec
     case goBack(WayBack)
+    /// Pull, check and switch to what `ChannelPosition.fallback` gives. Answer `treeUnusable` if that is nothing.
+    case fallBack
     case prune(previous: String?)
     /// Link a spare copy of the current tree, so that the next build need not. No answer fails the round.
     case prepare

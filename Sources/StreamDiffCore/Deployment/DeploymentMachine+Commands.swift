@@ -94,9 +94,10 @@ extension DeploymentMachine {
       return .prune(previous: round.previous)
     }
     failure = .init(.exec, at: current.offer.content, fitting: "--exec failed (\(reason))")
-    guard mayGoBack, canGoBack else { return .prune(previous: round.previous) }
+    let mayFallBack = settings.fallsBack && site.activated == nil
+    guard mayGoBack, canGoBack || mayFallBack else { return .prune(previous: round.previous) }
     site.record.rejection = .init(content: current.offer.content, tree: current.name, reason: reason)
-    return .goBack(.link)
+    return mayFallBack ? .fallBack : .goBack(.link)
   }
 
   mutating func keepRejecting(_ rejection: DeploymentRecord.Rejection) -> Action {
@@ -110,7 +111,7 @@ extension DeploymentMachine {
   /// Chooses the next way back, unless this one has led to a switch.
   mutating func tried(_ way: WayBack, _ event: Event) -> Action {
     switch (way, event) {
-    case (_, .switched(let tree)): return wentBack(to: tree, by: way)
+    case (_, .switched(let tree)): return wentBack(to: site.activated.map { Tree(tree, $0.offer) }, by: way)
     case (.link, .failed): return .goBack(.keptTree)
     case (.link, .treeEdited(let edits)), (.keptTree, .treeEdited(let edits)):
       round.goodEdits = edits
@@ -128,9 +129,10 @@ extension DeploymentMachine {
     }
   }
 
-  private mutating func wentBack(to tree: String, by way: WayBack) -> Action {
+  /// - Parameter way: `nil` for the channel's last good version.
+  private mutating func wentBack(to tree: Tree?, by way: WayBack?) -> Action {
     round.previous = site.current?.name
-    site.current = site.activated.map { Tree(tree, $0.offer) }
+    site.current = tree
     audit = .intact(other: nil)
     if way == .editedTree, let edits = round.goodEdits { audit = .edited(edits, other: nil) }
     warnings.noteSwitch()
@@ -149,6 +151,15 @@ extension DeploymentMachine {
         "--exec failed (\(rejection.reason)), the tree of \(good.name) is gone, and so far no pull brings it back: \(detail)"
       failure = .init(.exec, at: rejection.content, fitting: text)
     }
+    return settings.fallsBack ? .fallBack : stayOnFailedTree()
+  }
+
+  mutating func triedFallback(_ event: Event) -> Action {
+    guard case .fellBack(let tree) = event else { return stayOnFailedTree() }
+    return wentBack(to: tree, by: nil)
+  }
+
+  private mutating func stayOnFailedTree() -> Action {
     site.record.rejection = nil
     return .prune(previous: round.previous)
   }

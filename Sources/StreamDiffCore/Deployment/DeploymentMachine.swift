@@ -190,6 +190,7 @@ package struct DeploymentMachine: Sendable {
     case (.prepare, .done): round.next
     case (.prepare, _): cannotPrepare()
     case (.goBack(let way), _): tried(way, event)
+    case (.fallBack, _): triedFallback(event)
     case (.build, .failed(let cause, let detail, let free)) where triesKeptTree(after: cause):
       tryKeptTree(after: cause, detail, freeBytes: free)
     case (.reuseKeptTree, _), (.reuseEditedTree, _), (.freeSpace, _): triedWithoutBuild(event, now)

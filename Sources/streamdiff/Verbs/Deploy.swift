@@ -114,6 +114,7 @@ struct Deploy: AsyncParsableCommand {
     deployment.isUnattended = !once
     deployment.keepsHolds = keepsHolds
     deployment.setsAside = true
+    deployment.fallsBack = true
     var options = PullOptions(exclude: patterns, isDryRun: false)
     options.deployment = deployment
     options.deletions = deleteAnyway ? .allowed : .guarded

@@ -291,6 +291,7 @@ struct DeploymentSimulation {
     case .switchTree: return try switchTree()
     case .exec: return try exec()
     case .goBack(let way): return try goBack(way)
+    case .fallBack: try require(false, "the machine falls back although its settings forbid that")
     case .prune(let previous): try prune(keeping: [disk.current?.name, disk.activated?.name, previous])
     case .prepare, .finish: break
     }

@@ -41,6 +41,39 @@ import Testing
     }
   }
 
+  @Test("a machine without a good tree asks for its channel's, and keeps reporting the failure")
+  func fallback() {
+    func newMachine(fallsBack: Bool) -> Follower {
+      var follower = Follower { settings in
+        settings.hasExec = true
+        settings.rollsBack = true
+        settings.fallsBack = fallsBack
+      }
+      follower.site = DeploymentMachine.Site()
+      follower.round(2, .built(isNew: true), .switched(to: "second"), .commandFailed("exit 1"))
+      return follower
+    }
+    #expect(newMachine(fallsBack: false).machine.action == .prune(previous: nil))
+    var follower = newMachine(fallsBack: true)
+    #expect(follower.machine.action == .fallBack)
+
+    // A process that is killed here continues from the saved rejection.
+    follower.machine = DeploymentMachine(follower.machine.settings)
+    follower.machine.begin(at: follower.site, now: .zero)
+    while case .goBack = follower.machine.action { follower.machine.step(.treeUnusable, now: .zero) }
+    #expect(follower.machine.action == .fallBack)
+    follower.machine.step(.treeUnusable, now: .zero)
+    follower.site = follower.machine.site
+    #expect(follower.site.record.rejection == nil)
+
+    let good = DeploymentMachine.Tree("first", .init(Self.content(1)))
+    follower.round(2, .built(isNew: false), .commandFailed("exit 1"), .fellBack(to: good), .done)
+    #expect(follower.site.activated == good)
+    #expect(follower.report.running == Self.content(1) && follower.report.failure?.content == Self.content(2))
+    #expect(follower.round(2) != .build(forbidsLoss: false))
+    #expect(follower.round(3) == .build(forbidsLoss: false))
+  }
+
   @Test("under any faults, the machine runs only good versions, reports the truth, and ends at the tag")
   func histories() {
     let environment = ProcessInfo.processInfo.environment

@@ -21,6 +21,8 @@ public struct DeploymentOptions: Sendable {
   package var keepsHolds = false
   /// Keeps the files that programs have added to an old tree, or edited there. Otherwise the pull only names them.
   package var setsAside = false
+  /// Lets a follower without a good tree take its channel's last good version.
+  package var fallsBack: Bool = false
   /// Delays each switch to a newer version by a share of this time, which follows from `name`.
   public var spread = Duration.zero
   /// This machine's name; `nil` for that of the host, together with the destination.

@@ -18,7 +18,7 @@ package final class PullDriver: Sendable {
   let site: DeploymentSite?
   let beforeRound: @Sendable () async throws -> Void
   private let options: PullOptions
-  private let reporter: PullReporter?
+  let reporter: PullReporter?
   private let channel: ChannelMemory?
   private let state: Mutex<DeploymentMachine>
   private let start: ContinuousClock.Instant = .now
@@ -52,6 +52,7 @@ package final class PullDriver: Sendable {
       settings.isUnattended = settings.follows ? deploying.isUnattended : deploying.keepsHolds
       settings.rollsBack = deploying.rollsBackOnFailure && settings.hasExec
       settings.setsAside = deploying.setsAside
+      settings.fallsBack = deploying.fallsBack && settings.follows && settings.rollsBack
       settings.lossAdvice = observer.advice(.acceptLoss)
       settings.deletionAdvice = observer.advice(.acceptDeletions)
       settings.link = PathText.display(Deployment.currentPath(in: site.path))

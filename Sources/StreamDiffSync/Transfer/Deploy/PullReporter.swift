@@ -95,6 +95,9 @@ package final class PullReporter: Sendable {
     state = AsyncCondition(State(described: report))
   }
 
+  /// Identifies this pull's own report in a status.
+  var process: UInt64 { state.withLock(\.described.process) }
+
   /// Runs all rounds of a pull. A follower reports meanwhile, and any pull reports how it has ended, except a single
   /// one that was cancelled.
   package nonisolated(nonsending) func reporting<Value>(

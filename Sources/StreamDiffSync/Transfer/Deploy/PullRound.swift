@@ -186,11 +186,7 @@ struct PullRound: Sendable {
       if reused == nil { excludedFiles = try await trees.linkExcludedFiles(since: nil, in: deployment) }
       // A tree that fails stays as the next one, so that a later pull need not fetch it again.
       let place = reused.map { deployment.path(of: $0.tree) } ?? deployment.nextPath
-      let tree = DeployedTree(
-        path: PathText.resolved(place) ?? place, version: seal.version, root: seal.root, isNew: true)
-      return try await watchingTag(stops: false) {
-        try await $0.run($0.options.deployment?.check, named: "--check", on: tree)
-      } ?? .done
+      return try await watchingTag(stops: false) { try await $0.check(seal, at: place) } ?? .done
     case (.delay(let time), let seal?):
       driver.observer.warn(
         "\(seal.offer.content.name) is ready; --spread delays the switch by \(readable(seconds: time.seconds))"
@@ -213,6 +209,15 @@ struct PullRound: Sendable {
       let back = try await Rollback(driver, options, trees, in: deployment)
         .take(way)
       if case .switched = back.event {
+        seal = back.seal
+        noteSwitch()
+      }
+      return back.event
+    case (.fallBack, _):
+      let back = try await Rollback(driver, options, trees, in: deployment).fallBack { [self] in
+        try await check($0, at: deployment.nextPath)
+      }
+      if case .fellBack = back.event {
         seal = back.seal
         noteSwitch()
       }
@@ -337,6 +342,17 @@ struct PullRound: Sendable {
 
   // MARK: Commands
 
+  private func check(_ seal: TreeSeal, at place: String) async throws -> Event {
+    let tree = DeployedTree(
+      path: PathText.resolved(place) ?? place, version: seal.version, root: seal.root, isNew: true)
+    let end = try await run(options.deployment?.check, named: "--check", on: tree)
+    // A machine that is being stopped must not report a failure, which would fail the release.
+    if case .commandFailed = end, machine.settings.follows, machine.settings.isUnattended {
+      try await Task.sleep(for: Self.shutdownNotice)
+    }
+    return end
+  }
+
   private mutating func activate(_ trees: TreeSwitcher, in deployment: Deployment) async throws -> Event {
     let name = await FileThreads.run { deployment.current }
     // The round may have built a tree that has not switched.
@@ -381,6 +397,6 @@ struct PullRound: Sendable {
 
 extension DeploymentMachine.Action {
   fileprivate var goesBack: Bool {
-    if case .goBack = self { true } else { false }
+    if case .goBack = self { true } else { self == .fallBack }
   }
 }

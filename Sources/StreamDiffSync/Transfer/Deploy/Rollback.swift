@@ -1,7 +1,7 @@
 import StreamDiffCore
 import StreamDiffTransport
 
-/// Takes one of the ways back to the activated tree's content. `DeploymentMachine` chooses which.
+/// Takes one of the ways back to a good version. `DeploymentMachine` chooses which.
 struct Rollback {
   /// After a switch, `seal` is that of the new current tree if it has one.
   typealias Outcome = (event: DeploymentMachine.Event, seal: TreeSeal?)
@@ -70,14 +70,52 @@ struct Rollback {
     }
   }
 
+  /// Switches to the channel's last good version, if the source names one.
+  /// - Parameter check: runs `--check`, because this machine has never had that version.
+  func fallBack(check: (TreeSeal) async throws -> DeploymentMachine.Event) async throws -> Outcome {
+    guard var offer = driver.machine.site.current?.offer else { return (.treeUnusable, nil) }
+    let failed = offer.content
+    do {
+      let answer = try await withDeadline(.now + Self.sourceTimeout) { [driver] in
+        try await driver.source.fallback(from: failed, for: driver.reporter?.process)
+      }
+      guard case let good?? = answer else { return (.treeUnusable, nil) }
+      warn(
+        "\(failed.name) has failed on most machines, so this one takes the last good version, \(good.name)")
+      offer.content = good
+      let seal = try await pull(offer, repairing: nil)
+      let excludedFiles = try await trees.linkExcludedFiles(since: nil, in: deployment)
+      guard case .done = try await check(seal) else {
+        throw ClientFailure(.failed, "--check has not passed \(good.name)")
+      }
+      let event = try await trees.handingOverDatabases(in: deployment) {
+        try await trees.switchToNext(seal, excludedFiles: excludedFiles, in: deployment)
+      }
+      guard case .switched(let name) = event else { return (event, nil) }
+      return (.fellBack(to: .init(name, offer)), seal)
+    } catch {
+      try Task.checkCancellation()
+      warn("cannot take the last good version: \(ClientFailure(error).detail)")
+      throw error
+    }
+  }
+
   private func fetch(_ offer: DeploymentMachine.Offer, named name: TreeName) async throws -> Outcome {
+    let seal = try await pull(offer, repairing: name)
+    warn("going back to \(offer.content.name), for which --exec has succeeded")
+    return try await switchToNext(seal)
+  }
+
+  /// Makes the next tree.
+  /// - Parameter name: the tree that had this content, if there was one.
+  private func pull(_ offer: DeploymentMachine.Offer, repairing name: TreeName?) async throws -> TreeSeal {
     let source = driver.source
     guard
       let answer = try await withDeadline(
         .now + Self.sourceTimeout, { try await source.reader(of: offer.content) })
     else { throw ClientFailure(.unreachable, "the source does not answer") }
     guard let reader = answer, let content = reader.content,
-      offer.content.root != nil || content.root.map(name.matches) == true
+      offer.content.root != nil || content.root.flatMap({ name?.matches($0) }) == true
     else { throw ClientFailure(.failed, "the source no longer has that version") }
     let pulled: PullResult
     do {
@@ -100,9 +138,7 @@ struct Rollback {
     var offer = offer
     offer.content.root = content.root
     let seal = TreeSeal(offer, root: pulled.deployedRoot, isArchive: pulled.isArchive, publisher: publisher)
-    let sealed = try await trees.completeNext(seal, in: deployment)
-    warn("going back to \(offer.content.name), for which --exec has succeeded")
-    return try await switchToNext(sealed)
+    return try await trees.completeNext(seal, in: deployment)
   }
 
   private func switchToNext(_ seal: TreeSeal) async throws -> Outcome {

@@ -8,6 +8,8 @@ import Synchronization
 package final class ServerSource: VersionSource {
   /// Keeps all followers of a failed member from connecting to the next one at the same moment.
   private static let reconnectSpread: Duration = .seconds(1)
+  /// Bounds the answer when many failed machines ask about each other. The server counts the rest.
+  private static let listedMachines: Int = 200
 
   private struct Watched {
     /// Only an unattended follower replaces it. Its rounds check the history that DEST remembers.
@@ -151,6 +153,19 @@ package final class ServerSource: VersionSource {
         of: $0,
         followed: .init(kind: log.kind, history: FollowedHistory(of: keyspace), wasArchive: wasArchive))
     }
+  }
+
+  package func fallback(from content: MachineReport.Content, for process: UInt64?) async throws
+    -> MachineReport.Content?
+  {
+    guard let tag else { return nil }
+    var query = RolloutQuery()
+    query.channel = tag.description
+    query.limit = Self.listedMachines
+    let position = try await client.versions(of: keyspace).position(of: tag)
+    let status = try await client.rollout(of: keyspace).status(query)
+    let others = FleetCensus(of: position, in: status, without: process)
+    return position.fallback(from: content, by: others).map(MachineReport.Content.init)
   }
 
   private func reader(of log: VersionLog?, in history: FollowedHistory, _ following: Following)

@@ -123,13 +123,14 @@ struct TreeBuilder {
     return Build(result: result, isNew: false, bytecode: bytecode)
   }
 
-  /// Pulls the content of an edited tree into the next one, or of a removed tree into a copy of the current one.
-  func repair(_ name: TreeName, in deployment: Deployment) async throws -> PullResult {
+  /// Pulls the content of an edited tree into the next one, or of a missing tree into a copy of the current one.
+  func repair(_ name: TreeName?, in deployment: Deployment) async throws -> PullResult {
     try await trees.checkFilesInUse(warns: false, unlinkingFromNextOf: deployment)
     let copies = try await !client.isArchive(keyspace)
-    try await trees.linkNext(
-      in: deployment, base: await trees.keptTree(name, in: deployment).map { ($0, copies) })
-    // The pull deletes only second names, and the machine has run this content before.
+    var kept: KeptTree?
+    if let name { kept = await trees.keptTree(name, in: deployment) }
+    try await trees.linkNext(in: deployment, base: kept.map { ($0, copies) })
+    // The pull deletes only second names, and this machine or its fleet has run the content before.
     var builder = self
     builder.options.deletions = .allowed
     builder.options.onChange = nil

@@ -31,6 +31,17 @@ package protocol VersionSource: Sendable {
   /// Finds an earlier version by its root, or by its number if the root is unknown.
   /// - Returns: `nil` if the source no longer has it.
   func reader(of content: MachineReport.Content) async throws -> VersionReader?
+
+  /// The tag's last good version, if `content` has failed on most machines other than that of `process`.
+  func fallback(from content: MachineReport.Content, for process: UInt64?) async throws -> MachineReport
+    .Content?
+}
+
+extension VersionSource {
+  /// A source without reports knows nothing of other machines.
+  package func fallback(from content: MachineReport.Content, for process: UInt64?) async throws
+    -> MachineReport.Content?
+  { nil }
 }
 
 /// The choices of a continuous pull that concern its source, and what the source has seen.
