@@ -278,6 +278,8 @@ CHECKS = [
         None,
         ("verbs: old server", mixed_verbs.check_verbs, (OLD, NEW)),
         ("verbs: new server", mixed_verbs.check_verbs, (NEW, OLD)),
+        ("verbs and marks: old server", mixed_verbs.check_marks, (OLD, OLD, NEW)),
+        ("verbs and marks: new server", mixed_verbs.check_marks, (NEW, OLD, NEW)),
         ("verbs and shared reports: old leader", mixed_verbs.check_group, (NEW, OLD)),
         ("verbs and shared reports: new leader", mixed_verbs.check_group, (OLD, NEW)),
         ("tokens: old setup", mixed_verbs.check_tokens, (OLD, NEW)),

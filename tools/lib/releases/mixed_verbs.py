@@ -95,6 +95,34 @@ def check_verbs(work: Path, serving: Path, client: Path) -> None:
             _roll_out(work / name, server, publisher, other)
 
 
+def check_marks(work: Path, serving: Path, old: Path, new: Path) -> None:
+    """The new client keeps the last good version on either server, and its mark outlives a change of release."""
+    with Server(work / "data", binary=serving) as server, Fleet(work, server, old, new) as fleet:
+        fleet.publish(old, 1)
+        fleet.follow("stable")
+        fleet.ask(old, "version", "keep", "1")
+        fleet.publish(old, BROKEN, code=1)
+        fleet.publish(new, 4)
+        fleet.ask(new, "rollback", "default")
+        fleet.require_release("stable", 1)
+        run("rollback", "default", server=server, binary=old, codes=(5,))
+
+        fleet.publish(new, BROKEN, code=1)
+        fleet.publish(new, 5)
+        fleet.publish(old, 6)
+        fleet.ask(new, "rollback", "default")
+        fleet.require_release("stable", 5)
+        require(fleet.ask(new, "promote", "default:stable", "wide")["promoted"], "stable was not promoted")
+        fleet.ask(new, "status", "default")
+
+        server.stop()
+        server.binary = new if serving == old else old
+        server.start()
+        fleet.ask(serving, "version", "untag", "stable")
+        tags = [tag for each in fleet.ask(old, "version", "log")["versions"] for tag in each["tags"]]
+        require(tags == ["wide"], f"removing the channel has left {tags}")
+
+
 def check_group(work: Path, majority: Path, minority: Path) -> None:
     """The only member of its release leads, and takes all reports. The others know the machines without it."""
     with mixed_group(work, [minority, majority, majority]) as group:
