@@ -121,17 +121,11 @@ struct PushBases: Sendable {
       guard !path.isEmpty else { throw ClientFailure(.failed, "its path is empty") }
       var fileName: [UInt8]?
       if case .directory(let directory) = local { fileName = directory.location.file?.name }
-      let opened = try await OpenedSource.open(
-        .path(path), as: format, fileName: fileName, copying: options.copiedLinks(for: client))
-      switch (opened, local.kind) {
-      case (.lines, .directory): throw ClientFailure(.failed, "it is a file, and the source is a directory")
-      case (.tree, .plain): throw ClientFailure(.failed, "it is a directory, and the source is not")
-      default: break
+      if let predecessor = try await predecessor(at: path, of: fileName) {
+        content = .success(predecessor)
+      } else {
+        content = .success(try await scan(path, named: fileName, kind: local.kind, as: format))
       }
-      let base = try await LocalSource.scan(
-        opened, keyspace: options.exportedKeyspace ?? keyspace, as: format, excluding: exclusions,
-        cache: options.cache, isComplete: true, isBase: true, observer: observer)
-      content = .success(base.content)
     } catch {
       try Task.checkCancellation()
       content = .failure(.baseUnreadable(ClientFailure(error).detail))
@@ -140,6 +134,32 @@ struct PushBases: Sendable {
       [observer, fallback = client.baseFallback] reason in
       observer.warn("--base \(path.isEmpty ? "''" : PathText.display(path)) \(fallback): \(reason)")
     }
+  }
+
+  /// Reads the base of a single file under its own name, as `app-1.0.jar` for `app-1.1.jar`.
+  /// - Returns: `nil` unless that is the version on a release's channel.
+  private func predecessor(at path: String, of fileName: [UInt8]?) async throws -> (any SyncSource)? {
+    guard let version = options.baseline?.version, let fileName, fileName != PathText.split(path).name else {
+      return nil
+    }
+    let content = try await scan(path, named: nil, kind: .directory, as: .file)
+    return content.tree.root == version.root ? content : nil
+  }
+
+  private func scan(_ path: String, named fileName: [UInt8]?, kind: KeyspaceKind, as format: SourceFormat)
+    async throws -> any SyncSource
+  {
+    let opened = try await OpenedSource.open(
+      .path(path), as: format, fileName: fileName, copying: options.copiedLinks(for: client))
+    switch (opened, kind) {
+    case (.lines, .directory): throw ClientFailure(.failed, "it is a file, and the source is a directory")
+    case (.tree, .plain): throw ClientFailure(.failed, "it is a directory, and the source is not")
+    default: break
+    }
+    let base = try await LocalSource.scan(
+      opened, keyspace: options.exportedKeyspace ?? keyspace, as: format, excluding: exclusions,
+      cache: options.cache, isComplete: true, isBase: true, observer: observer)
+    return base.content
   }
 
   private func rememberedBase(

@@ -74,7 +74,8 @@ public struct PushOptions: Sendable {
     let exclusions: Exclusions
     do { exclusions = try Exclusions(exclude) } catch { throw ClientFailure(.refused, "--exclude: \(error)") }
     if format == .file, !exclude.isEmpty {
-      throw ClientFailure(.refused, "--exclude has no meaning with --file")
+      let source = baseline == nil ? "with --file" : "for a single file"
+      throw ClientFailure(.refused, "--exclude has no meaning \(source)")
     }
     if (try? source?.isDirectory()) == true { try exclusions.checkForDirectory() }
     return exclusions
