@@ -21,8 +21,8 @@ struct HealService: Sendable {
     do {
       let request = try await Self.request(on: stream)
       let name = try KeyValueService.keyspace(request.keyspace)
-      // The push that asks for this has reached the leader, perhaps through a relay.
-      if request.isKnownOnly { try await replica.waitForLeader() }
+      // The push that asks for this has reached the leader, perhaps through a relay. Any member compares a version.
+      if request.isKnownOnly, VersionRead(stream.metadata) == nil { try await replica.waitForLeader() }
       if let reason = replica.health.readRefusal, !replica.canBeHealed { throw reason }
       guard let keyspace = replica.store.keyspace(named: name) else {
         throw GRPCStatus(missing: name)
