@@ -1,4 +1,4 @@
-"""Every route of a push or a pull gives the same verdict and the same files. `tools/bench routes` runs 200 seeds."""
+"""Every route of a push, publish or pull gives the same verdict and files. `tools/bench routes` runs 200 seeds."""
 
 import shutil
 
@@ -16,7 +16,8 @@ from streamdiff_tools import run, run_json, status
 def test_all_routes_agree_with_the_guard_on(server, tmp_path, seed, verdict):
     families = Routes(generate(seed), server, tmp_path).run()
     assert not disagreements(families)
-    outcomes = [each for family in families.values() for route, each in family.items() if "--atomic" not in route]
+    routes = {route: each for family in families.values() for route, each in family.items()}
+    outcomes = [each for route, each in routes.items() if "--atomic" not in route and "publish" not in route]
     assert {bool(each.code) for each in outcomes} == {verdict == "refused"}
     assert verdict == "refused" or {each.is_patched for each in outcomes} == {True, False}
 

@@ -1,0 +1,106 @@
+import StreamDiffCore
+import Testing
+
+@Suite struct BaselineTests {
+  private static func version(_ number: Int, content: Int? = nil) -> VersionLog.Version {
+    VersionLog.Version(number: UInt64(number), root: numberedRoot(content ?? number))
+  }
+
+  @Test("the session judges only while the channel's version is the newest one")
+  func routes() {
+    let source = numberedRoot(9)
+    let baseline = Baseline(version: Self.version(1), isNewest: true, substitutes: [Self.version(1)])
+    #expect(baseline.route(forSource: source, if: .any) == .direct(.root(numberedRoot(1))))
+    #expect(baseline.route(forSource: source, if: .absent) == .compareFirst(Self.version(1)))
+    #expect(baseline.overtaken.route(forSource: source, if: .any) == .compareFirst(Self.version(1)))
+    let newChannel = Baseline(version: nil, isNewest: false, substitutes: [])
+    #expect(newChannel.route(forSource: source, if: .any) == .direct(.any))
+  }
+
+  @Test("the first finished version with the source's root stands in for the push")
+  func substitutes() {
+    var versions = [Self.version(1)] + (2...4).map { Self.version($0, content: 9) }
+    versions[1].hasUnfinishedPush = true
+    let baseline = Baseline(version: versions[0], isNewest: false, substitutes: versions)
+    #expect(baseline.route(forSource: numberedRoot(9), if: .any) == .substitute(versions[2]))
+  }
+
+  @Test(
+    "one file may replace its predecessor, and nothing else",
+    arguments: [
+      ([], ["app-1"], 1, true), ([], [], 1, true), (["app-1"], [], 1, false), (["config"], [], 2, false),
+      (["config"], ["app-1"], 2, false), ([], ["copy"], 2, false), (["lib/"], ["lib/app-1"], 1, false),
+    ] as [([String], [String], Int, Bool)])
+  func oneFile(removed: [String], succeeded: [String], held: Int, passes: Bool) {
+    var plan = ChangePlan(removing: removed, renamed: succeeded)
+    plan.heldFiles = held
+    plan.isTargetOneFile = true
+    #expect(((try? Clearance(judging: plan)) != nil) == passes)
+  }
+
+  @Test("a later round may delete the predecessor beside its successor")
+  func oneFileInRounds() throws {
+    var first = ChangePlan(removing: [], renamed: ["app-1"])
+    first.heldFiles = 1
+    first.isTargetOneFile = true
+    var second = ChangePlan(removing: ["app-1"])
+    second.heldFiles = 2
+    second.isTargetOneFile = true
+    _ = try Clearance(judging: second, after: try Clearance(judging: first))
+  }
+
+  /// - Parameter bytes: 0 for a deletion.
+  private static func difference(_ bytes: [String: Int], renamed: [String: String] = [:])
+    -> Restoration.Difference
+  {
+    var difference = Restoration.Difference()
+    for (path, count) in bytes {
+      let change: PlannedOperation.Change = count == 0 ? .delete : .put(valueBytes: count)
+      difference.add([PlannedOperation(key: Array(path.utf8) + [0], change: change, expectation: .any)])
+    }
+    for (new, old) in renamed { difference.oldNames[Array(new.utf8)] = Array(old.utf8) }
+    return difference
+  }
+
+  @Test("each file comes from the version that is closer to the source")
+  func restoration() throws {
+    let large = 1 << 20
+    let baseline = Self.difference(
+      ["page": 10, "edited": 9000, "staged": large, "moved": large, "old/": 0, "old/name": 0],
+      renamed: ["moved": "old/name"])
+    let newest = Self.difference([
+      "page": 99, "model": large, "edited": large, "staged": 50_000, "moved": large, "extra": 0,
+    ])
+    let restoration = try #require(Restoration(from: baseline, over: newest))
+    #expect(restoration.unchanged == [Array("model".utf8)])
+    #expect(restoration.edited == [Array("edited".utf8)])
+    #expect(restoration.oldNames == [Array("moved".utf8): Array("old/name".utf8)])
+    #expect(restoration.directories == [Array("old/".utf8)])
+  }
+
+  @Test("nothing is restored for a few bytes, or over content that a new file needs")
+  func noRestoration() {
+    #expect(Restoration(from: Self.difference([:]), over: Self.difference(["page": 100])) == nil)
+    let newest = Self.difference(["model": 50_000, "next": 1 << 20], renamed: ["next": "model"])
+    #expect(Restoration(from: Self.difference(["next": 1 << 20]), over: newest) == nil)
+  }
+
+  @Test("a push without a local base restores files only from a retained version", arguments: [true, false])
+  func restoringRoute(isRetained: Bool) {
+    var route = PushRoute(base: .failure(.noKnownBase), isFiltered: false)
+    route.step(.foundBaseline)
+    route.step(
+      .scanned(KeyspacePosition(root: numberedRoot(2), entries: 10, bytes: 1000), hasDeadlines: false))
+    #expect(route.action == .call(offersPatch: true))
+    var hello = Hello(role: .receiver, keyspace: .default)
+    hello.takesPatch = true
+    hello.retainsBase = isRetained
+    route.step(.greeted(hello))
+    #expect(route.action == (isRetained ? .restore : .compare))
+    for event: PushRoute.Event in [.answered(isWorthwhile: true), .written, .applied(isSealed: true)] {
+      route.step(event)
+    }
+    #expect(route.action == .compare)
+    #expect(route.fallback == .noKnownBase)
+  }
+}
