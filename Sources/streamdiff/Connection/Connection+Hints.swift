@@ -63,7 +63,7 @@ extension Connection {
     case .showChannel(let channel): "see \(verb("status", "\(name):\(channel)"))"
     case .chooseVersion: "add --to with a version from \(verb("version", "log", name))"
     case .approveVersion(let number): "add --if-version v\(number) to promote it anyway"
-    case .publishFirstVersion: "\(verb("publish", "SOURCE", name)) creates the first one"
+    case .publishFirstVersion: "\(verb("publish", "SOURCE", name)) creates one, unless it holds plain keys"
     case .deployMachine(let channel): "run \(verb("deploy", "\(name):\(channel)", "DEST")) on one"
     case .forgetSilentMachines: "\(command("rollout", "forget", "--silent")) removes retired machines"
     case .usePublishingRole:

@@ -154,8 +154,21 @@ struct Deploy: AsyncParsableCommand {
       Output.complain(hold.detail)
       throw Exit.refused
     } catch {
-      throw connection.exit(after: error, in: target.keyspace)
+      throw connection.exit(after: await explained(error, on: connection), in: target.keyspace)
     }
+  }
+
+  /// A server gives no typed reason for an unknown channel, and its advice lacks this connection's flags.
+  private func explained(_ error: any Error, on connection: Connection) async -> any Error {
+    guard once, let failure = error as? ClientFailure, failure.kind == .failed, failure.missingKeyspace == nil
+    else { return error }
+    let log: VersionLog? = try? await withDeadline(.now + .seconds(2)) {
+      try await connection.withClient {
+        try await $0.versions(of: target.keyspace).log()
+      }
+    }
+    guard let log, !log.versions.flatMap(\.tags).contains("\(target.channel)") else { return error }
+    return ClientFailure(.failed, "\(target.keyspace) has no channel \(target.channel)").with(.listVersions)
   }
 
   private func changeService(on connection: Connection) async throws {

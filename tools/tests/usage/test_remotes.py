@@ -100,3 +100,13 @@ def test_only_a_command_that_names_a_remote_reads_the_file(tmp_path, server, con
     run("status", server=server)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "other"))
     assert f"cannot read {tmp_path}/other/streamdiff/config" in run("status", "--remote", "a", codes=(64,)).stderr
+
+
+def test_a_printed_command_names_the_remote_of_the_variable(server, config, tmp_path, monkeypatch):
+    config.write_text(f"[prod]\nserver = {server.address}\n[other]\nserver = {NOBODY}\n")
+    monkeypatch.setenv("STREAMDIFF_REMOTE", "prod")
+    for content in ("one", "two"):
+        (tmp_path / "page").write_text(content)
+        said = run("publish", tmp_path / "page", "site").stdout
+    monkeypatch.setenv("STREAMDIFF_REMOTE", "other")
+    assert "from v2 to v1" in run(*said.split("Undo: streamdiff ")[1].split()).stdout
