@@ -6,17 +6,26 @@ import StreamDiffTransport
 struct Status: ClientCommand {
   static let configuration = CommandConfiguration(
     commandName: "status",
-    abstract: "Show the state, the keyspaces and the sessions of a server.",
+    abstract: "Show what runs where, or the state of a server.",
     discussion: """
       Examples:
+        streamdiff status site
+        streamdiff status site:canary --watch
         streamdiff status
         streamdiff status --wait
         streamdiff status --json | jq .keyspaces
         streamdiff status --sessions --watch
 
+      With NAME, it shows the channels, the machines that need attention and the last five moves, and finds its token as \
+      `publish` does. Without NAME, it shows the server's state, keyspaces and sessions.
+
       \(Exit.table)
       """)
 
+  @Argument(
+    help: ArgumentHelp("A keyspace, or one of its channels.", valueName: "name[:channel]"),
+    transform: ChannelSelection.parse)
+  var target: ChannelSelection?
   @OptionGroup var server: ServerOptions
   @Flag(
     help: """
@@ -45,29 +54,51 @@ struct Status: ClientCommand {
   func validate() throws {
     guard wait || timeout == nil else { throw ValidationError("--timeout needs --wait") }
     guard timeout?.duration != .zero else { throw ValidationError("--timeout must be more than 0") }
+    if target != nil, sessions || forgetRepository != nil {
+      throw ValidationError("--sessions and --forget-repository concern the whole server: leave out NAME")
+    }
   }
 
   func run(on connection: Connection) async throws {
+    if let target { return try await showChannels(target, on: connection.withDefaultToken()) }
     do {
-      let client = try connection.client()
-      if wait { try await client.waitForLeader(timeout: timeout?.duration ?? .seconds(60)) }
-      try await client.open()
-      for warning in client.tls?.warnings ?? [] { Output.complain(warning) }
+      let client = try await open(connection)
       if let forgetRepository { try await client.repositoryBackup(named: forgetRepository).forget() }
-      guard watch else {
-        let lines = try await lines(of: client)
-        await client.close()
-        return Output.print(server.json ? lines.joined() : lines.joined(separator: "\n"))
-      }
-      var next = ContinuousClock.now
-      while true {
-        let lines = try await lines(of: client)
-        if server.json { Output.print(lines.joined()) } else { Screen.draw(lines) }
-        next = max(next + Self.interval, .now)
-        try await Task.sleep(until: next)
-      }
+      try await show { try await lines(of: client) }
+      await client.close()
     } catch {
       throw Exit.because(of: error, on: connection)
+    }
+  }
+
+  private func showChannels(_ target: ChannelSelection, on connection: Connection) async throws {
+    do {
+      try await open(connection).closing { client in
+        var status = ChannelStatus(of: target, from: client, on: connection)
+        try await show { try await status.lines() }
+      }
+    } catch {
+      throw connection.exit(after: error, in: target.keyspace)
+    }
+  }
+
+  private func open(_ connection: Connection) async throws -> StreamDiffClient {
+    let client = try connection.client()
+    if wait { try await client.waitForLeader(timeout: timeout?.duration ?? .seconds(60)) }
+    try await client.open()
+    for warning in client.tls?.warnings ?? [] { Output.complain(warning) }
+    return client
+  }
+
+  /// Prints what `read` returns: once, or repeatedly with `--watch`.
+  private func show(_ read: () async throws -> [String]) async throws {
+    guard watch else { return Output.print(try await read().joined(separator: "\n")) }
+    var next = ContinuousClock.now
+    while true {
+      let lines = try await read()
+      if server.json { Output.print(lines.joined()) } else { Screen.draw(lines) }
+      next = max(next + Self.interval, .now)
+      try await Task.sleep(until: next)
     }
   }
 

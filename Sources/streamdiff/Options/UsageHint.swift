@@ -46,6 +46,7 @@ enum UsageHint {
     if option == "--delete", ["push", "pull"].contains(first) {
       return "\(unknown) A \(first) deletes by default; --no-delete turns that off."
     }
+    if option == "--keyspace", first == "status" { return "\(unknown) Write: streamdiff status NAME" }
     if option == "--ttl", let advice = ttlAdvice[first] { return "\(unknown) \(advice)" }
     if !option.hasPrefix("--"), ["put", "get", "delete"].contains(first) {
       return "\(unknown) If it is a key or a value, write the options first, then --, then the arguments."

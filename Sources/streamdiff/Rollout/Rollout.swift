@@ -65,7 +65,7 @@ struct Rollout: AsyncParsableCommand {
         }
         if server.json { return Output.print(status.json(of: keyspace.name).text) }
         Output.print(status.lines(of: keyspace.name, channel: filter.channel).joined(separator: "\n"))
-        status.channelHint(for: keyspace.name).map(Output.complain)
+        status.channelHint(for: keyspace.name, on: connection).map(Output.complain)
       } catch {
         throw Exit.because(of: error, on: connection)
       }

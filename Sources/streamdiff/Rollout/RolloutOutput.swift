@@ -17,18 +17,20 @@ extension RolloutStatus {
       ["\(keyspace): \(machineCount(counts.total)) (\(Tint.states(in: counts.text)))"] + warnings
     lines += [""] + groupLines(on: STDOUT_FILENO)
     if !machines.isEmpty { lines += [""] + self.lines(of: machines, on: STDOUT_FILENO) }
-    let unlisted: Int = counts[.failed] + counts[.behind] + counts[.silent] - machines.count
     if unlisted > 0 { lines.append("and \(unlisted) more; --all lists them") }
     return lines
   }
 
+  /// How many more machines need attention than `machines` has.
+  var unlisted: Int { counts[.failed] + counts[.behind] + counts[.silent] - machines.count }
+
   /// Says that the newest version is on no channel, and how to put it on one.
-  func channelHint(for keyspace: KeyspaceName) -> String? {
+  func channelHint(for keyspace: KeyspaceName, on connection: Connection) -> String? {
     guard let number = versionWithoutChannel else { return nil }
     let channels = Set(groups.compactMap { VersionTag($0.position.channel)?.description })
     let channel = channels.count > 1 ? "CHANNEL" : channels.first ?? "stable"
-    return "the newest version, v\(number), is on no channel: "
-      + "`streamdiff version tag v\(number) \(channel) --move --keyspace \(keyspace)` rolls it out"
+    let command = connection.hint(["version", "tag", "v\(number)", channel, "--move"], in: keyspace)
+    return "the newest version, v\(number), is on no channel: `\(command)` rolls it out"
   }
 
   fileprivate func groupLines(on descriptor: Int32) -> [String] {
@@ -44,7 +46,7 @@ extension RolloutStatus {
       + (omitted > 0 ? ["and \(machineCount(omitted)) on other channels or versions"] : [])
   }
 
-  fileprivate func lines(of machines: [Machine], on descriptor: Int32) -> [String] {
+  func lines(of machines: [Machine], on descriptor: Int32) -> [String] {
     let hasIdentities: Bool = machines.contains { $0.held.identity.key != nil }
     let headings: [String] =
       ["MACHINE"] + (hasIdentities ? ["IDENTITY"] : []) + ["STATE", "CHANNEL", "RUNS", "REPORTED", "DETAILS"]
@@ -75,7 +77,7 @@ extension RolloutStatus {
 }
 
 extension RolloutStatus.Counts {
-  fileprivate var text: String {
+  var text: String {
     RolloutStatus.State.allCases.filter { self[$0] > 0 }.map { "\(self[$0]) \($0)" }.joined(separator: ", ")
   }
 }
@@ -83,7 +85,7 @@ extension RolloutStatus.Counts {
 extension RolloutStatus.Position {
   fileprivate var channelText: String { channel.isEmpty ? "(newest)" : channel }
   fileprivate var targetText: String { target > 0 ? "v\(target)" : channel.isEmpty ? "-" : "no such tag" }
-  fileprivate var runsText: String {
+  var runsText: String {
     version == 0 ? "-" : "v\(version)\(isOtherContent ? " (other content)" : "")"
   }
 }

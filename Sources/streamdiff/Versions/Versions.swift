@@ -41,11 +41,42 @@ struct Versions: AsyncParsableCommand {
         + "that it named before its last move. --json has the complete roots.",
       example: "log")
 
+    @Argument(
+      help: "The keyspace, in place of --keyspace. The command then finds its token as `publish` does.")
+    var name: String?
     @OptionGroup var server: ServerOptions
     @OptionGroup var keyspace: KeyspaceOptions
     @OptionGroup var reading: ConsistencyOptions
 
     var consistency: Consistency { reading.consistency }
+
+    func validate() throws {
+      guard let name else { return }
+      guard keyspace.given == nil else { throw ValidationError("give either NAME or --keyspace") }
+      guard try ChannelSelection.parse(name).channel == nil else {
+        throw ValidationError(
+          "all channels share one log: leave out the channel, or see its moves with `status`")
+      }
+    }
+
+    mutating func run() async throws {
+      guard let name else {
+        let connection = try resolveConnection()
+        return try await run(on: connection)
+      }
+      keyspace.given = name
+      try await runAsVerb(on: Connection.forVerb(server))
+    }
+
+    private func runAsVerb(on connection: Connection) async throws {
+      do {
+        try await connection.connect(consistency).closing {
+          try await execute($0.versions(of: keyspace.name))
+        }
+      } catch {
+        throw connection.exit(after: error, in: keyspace.name)
+      }
+    }
 
     func execute(_ versions: KeyspaceVersions) async throws {
       let log = try await versions.countedLog()

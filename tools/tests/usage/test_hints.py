@@ -26,6 +26,7 @@ def site(tmp_path, server, monkeypatch):
         ("pull [::1]:7400 site", "--server [::1]:7400"),
         ("--remote l ls", "Options follow the command"),
         ("--server=127.0.0.1:1 ls", "Options follow the command"),
+        ("status --keyspace site", "status NAME"),
         ("put n -5", "then --,"),
         ("push x --dry-rum", "Did you mean '--dry-run'"),
     ],
@@ -120,3 +121,18 @@ def test_an_unknown_keyspace_lists_the_closest_ones(server, site):
     for typed in ("pull web", "pull web --follow", "ls", "get k", "expire k 1h", "version log", "rollout status"):
         said = run(*typed.split(), "--keyspace=websit", server=server, codes=(1,)).stderr
         assert "no keyspace websit (available: website, a, b, c, d, e, f, g, h, i and " in said, typed
+
+
+def test_deploy_advises_only_its_own_flags(tmp_path, server, site):
+    def deploy(dest, *flags, code=0):
+        return run("deploy", "advised", dest, "--once", *flags, server=server, codes=(code,)).stderr
+
+    run("publish", site, "advised", server=server)
+    write_tree(tmp_path / "web", {"old.html": b"old"})
+    assert "which `deploy` does not update" in deploy("web")
+    assert "must not change: deploy to " in deploy("web/current", code=5)
+    assert "--exec-timeout needs" in deploy("web", "--exec-timeout=1s", code=64)
+    mistyped = run("deploy", "advised:stabel", "web", "--once", server=server, codes=(1,)).stderr
+    assert "`streamdiff version log advised" in mistyped
+    pull = ["pull", "web/current", "--atomic", "--keyspace=advised"]
+    assert "web with --atomic" in run(*pull, server=server, codes=(5,)).stderr

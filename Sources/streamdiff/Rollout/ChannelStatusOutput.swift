@@ -1,0 +1,174 @@
+import Glibc
+import StreamDiffCore
+import StreamDiffService
+
+/// The text and the JSON of `status NAME`.
+struct ChannelStatusOutput {
+  private static let listedChannels = 20
+  /// The most versions that a channel's row names.
+  private static let listedVersions = 3
+  private static let messageLength = 60
+
+  let overview: ChannelOverview
+  let selection: ChannelSelection
+  let connection: Connection
+  /// The number of tags whose moves were not read.
+  let unreadTags: Int
+
+  private var keyspace: KeyspaceName { selection.keyspace }
+
+  var lines: [String] {
+    let sections: [[String]] = [[headline], channelLines, attentionLines, moveLines, stepLines]
+    return Array(sections.filter { !$0.isEmpty }.joined(separator: [""]))
+  }
+
+  var json: JSON {
+    .object([
+      ("keyspace", .string("\(keyspace)")), ("channels", .array(overview.channels.map(\.json))),
+      ("moves", .array(overview.latestMoves.map(\.json))), ("unread_tags", .number(unreadTags)),
+      ("rollout", overview.status.json(of: keyspace)),
+    ])
+  }
+
+  private var headline: String {
+    let name = selection.channel.map { "\(keyspace):\($0)" } ?? "\(keyspace)"
+    let counts = overview.status.counts
+    guard counts.total > 0 else { return "\(name): no machine has reported" }
+    return "\(name): \(machineCount(counts.total)) (\(Tint.states(in: counts.text)))"
+  }
+
+  private var channelLines: [String] {
+    guard !overview.channels.isEmpty else { return ["No version is on a channel."] }
+    let rows: [[String]] = overview.channels.prefix(Self.listedChannels).map { channel in
+      [
+        channel.name.isEmpty ? "(newest)" : channel.name, channel.version?.name ?? "none",
+        channel.since.map(Self.age) ?? "", Self.machines(of: channel),
+        Self.subject(of: channel.version?.message ?? ""),
+      ]
+    }
+    var lines = Self.table(["CHANNEL", "VERSION", "MOVED", "MACHINES", "MESSAGE"], rows, minor: [4])
+    let unlisted = overview.channels.count - rows.count
+    if unlisted > 0 { lines.append("and \(unlisted) more; --json lists them") }
+    if unreadTags > 0 { lines.append("\(unreadTags) more tags were not read, and may be channels") }
+    return lines
+  }
+
+  private var attentionLines: [String] {
+    let status = overview.status
+    var lines = status.machines.isEmpty ? [] : status.lines(of: status.machines, on: STDOUT_FILENO)
+    if status.unlisted > 0 { lines.append("and \(status.unlisted) more") }
+    lines += status.warnings.map { "warning: \(RolloutStatus.cell($0))" }
+    if selection.channel == nil, let number = status.versionWithoutChannel, !overview.channels.isEmpty {
+      lines.append("the newest version, v\(number), is on no channel")
+    }
+    return lines.isEmpty ? [] : ["Needs attention:"] + lines
+  }
+
+  private var moveLines: [String] {
+    let rows: [[String]] = overview.latestMoves.map { each in
+      var change = (each.move.from.map { "v\($0) -> " } ?? "") + "v\(each.move.to)"
+      if each.isRollback { change += " rollback" }
+      if each.hasFailures { change += " (failed)" }
+      return [
+        Self.age(each.move.time), each.channel, change, Self.author(each.move.writer),
+        Self.subject(of: each.message),
+      ]
+    }
+    guard !rows.isEmpty else { return [] }
+    return ["Last moves:"] + Self.table(["WHEN", "CHANNEL", "MOVE", "BY", "MESSAGE"], rows, minor: [3])
+  }
+
+  private var stepLines: [String] {
+    var steps = overview.steps.map(words)
+    if overview.channels.isEmpty {
+      steps.append(("To create one", connection.hint(verb: ["publish", "SOURCE", "\(keyspace)"])))
+    }
+    if overview.status.unlisted > 0 {
+      steps.append(("To list all machines", rolloutCommand(["status", "--all"] + channelFlag)))
+    }
+    // Commands are never wrapped, so that they can be copied.
+    return TableLayout(steps.map { [$0.purpose + ":", $0.command] }, hasHeadings: false, width: nil).lines()
+  }
+
+  private func words(for step: ChannelOverview.Step) -> (purpose: String, command: String) {
+    switch step {
+    case .rollBack(let channel):
+      ("To go back", connection.hint(verb: ["rollback", "\(keyspace):\(channel)"]))
+    case .retry: ("To try again", rolloutCommand(["retry"] + channelFlag))
+    case .releaseHold: ("To release a hold", "follow its details on that machine, as its service's user")
+    case .forgetSilent: ("To forget silent ones", rolloutCommand(["forget", "--silent"]))
+    case .publish(let channel):
+      ("To create the channel", connection.hint(verb: ["publish", "SOURCE", "\(keyspace):\(channel)"]))
+    }
+  }
+
+  private var channelFlag: [String] { selection.channel.map { ["--channel", "\($0)"] } ?? [] }
+
+  private func rolloutCommand(_ words: [String]) -> String {
+    connection.hint(["rollout"] + words, in: keyspace)
+  }
+
+  /// Counts the machines by the version that they run, the largest groups first: "9 on v12, 1 on v11".
+  private static func machines(of channel: ChannelOverview.Channel) -> String {
+    let groups = channel.groups.sorted { $0.counts.total > $1.counts.total }
+    var parts: [String] = groups.prefix(listedVersions).map { group in
+      let place = group.position.version == 0 ? "without a version" : "on \(group.position.runsText)"
+      return "\(group.counts.total) \(place)"
+    }
+    let others = groups.dropFirst(listedVersions).reduce(0) { $0 + $1.counts.total }
+    if others > 0 { parts.append("\(others) on others") }
+    return parts.joined(separator: ", ")
+  }
+
+  /// Shortens a message, which may be a whole commit message, to the start of its first line.
+  private static func subject(of message: String) -> String {
+    let line = message.split(whereSeparator: \.isNewline).first ?? ""
+    return line.count > messageLength ? "\(line.prefix(messageLength - 1))…" : String(line)
+  }
+
+  /// Omits the process from a writer such as "root@laptop, process 4711".
+  private static func author(_ writer: String) -> String {
+    guard let comma = writer.lastIndex(of: ","), writer[comma...].hasPrefix(", process ") else {
+      return writer
+    }
+    return String(writer[..<comma])
+  }
+
+  private static func age(_ timestamp: UInt64) -> String {
+    let seconds = Double(time(nil)) - Double(timestamp)
+    let unit: Double = [86400, 3600, 60].first { seconds >= $0 } ?? 1
+    return "\(readable(seconds: (seconds / unit).rounded(.down) * unit)) ago"
+  }
+
+  private static func table(_ headings: [String], _ rows: [[String]], minor: Set<Int>) -> [String] {
+    let cells: [[String]] = rows.map { row in row.map { $0.isEmpty ? "-" : RolloutStatus.cell($0) } }
+    return TextTable.lines([headings] + cells, minor: minor)
+  }
+}
+
+extension ChannelOverview.Channel {
+  fileprivate var json: JSON {
+    let counts: [(String, JSON)] = RolloutStatus.State.allCases.map { state in
+      let count: Int = groups.reduce(0) { $0 + $1.counts[state] }
+      return (state.rawValue, .number(count))
+    }
+    let number: JSON = version.map { .number($0.number) } ?? .null
+    let message: JSON = version.map { .string($0.message) } ?? .null
+    let time: JSON = since.map { .string(readable(timestamp: $0)) } ?? .null
+    return .object([
+      ("channel", name.isEmpty ? .null : .string(name)), ("version", number), ("since", time),
+      ("message", message), ("counts", .object(counts)),
+    ])
+  }
+}
+
+extension ChannelOverview.Move {
+  fileprivate var json: JSON {
+    let from: JSON = move.from.map { .number($0) } ?? .null
+    return .object([
+      ("channel", .string(channel)), ("from", from), ("to", .number(move.to)),
+      ("time", .string(readable(timestamp: move.time))), ("rollback", .bool(isRollback)),
+      ("failed", .bool(hasFailures)), ("writer", .string(move.writer)), ("message", .string(message)),
+    ])
+  }
+}
