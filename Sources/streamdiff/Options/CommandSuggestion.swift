@@ -12,8 +12,7 @@ enum CommandSuggestion {
 
   /// Jobs that take a command with options.
   private static let jobs: [String: [String]] = [
-    "revoke": ["invite --revoke LABEL", "snapshot revoke"],
-    "promote": ["version tag VERSION TAG --move", "member promote"],
+    "revoke": ["invite --revoke LABEL", "snapshot revoke"]
   ]
 
   /// - Returns: `nil` unless the leading words of `arguments` name a command that does not exist.
