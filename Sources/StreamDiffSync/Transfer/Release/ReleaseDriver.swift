@@ -3,6 +3,9 @@ import Synchronization
 
 /// Performs the actions of a `ReleaseMachine`, and records their results.
 package struct ReleaseDriver {
+  /// How long a job whose version has arrived waits for the group, as when the push has started a member's repair.
+  private static let outageTimeout: Duration = .seconds(60)
+
   private let channels: ServerChannels
   private let source: ReleaseSource?
   private let options: ReleaseOptions
@@ -33,7 +36,9 @@ package struct ReleaseDriver {
       let action = machine.action
       if case .finish(let outcome) = action { return finish(outcome) }
       let event: ReleaseMachine.Event
-      do { event = try await perform(action) } catch { event = failed(action, ClientFailure(error)) }
+      do { event = try await performDespiteOutage(action) } catch {
+        event = failed(action, ClientFailure(error))
+      }
       machine.step(event)
       record.initialVersion = machine.initialVersion
       if case .wait(_, .canaries) = action { afterCanaries(record) }
@@ -43,7 +48,12 @@ package struct ReleaseDriver {
   private mutating func finish(_ outcome: ReleaseMachine.Outcome) -> ReleaseRecord {
     switch outcome {
     case .done: record.undo = machine.undo
-    case .failed: record.failure = lastFailure
+    case .failed:
+      record.failure = lastFailure
+      if let version = record.pushed?.version, lastFailure?.kind == .unreachable {
+        record.failure = lastFailure?.adding(
+          hint: "; v\(version.number) is published, but is not on \(machine.target): repeat the job")
+      }
     case .refused(let refusal):
       record.failure = refusal.failure(on: ChannelReference(machine.target, of: channels.keyspace))
     }
@@ -62,6 +72,19 @@ package struct ReleaseDriver {
     case .refused, .failed: return .failed(.rejected)
     case .unknown: return .failed(.unknown)
     case .unreachable, .verification: return .failed(.fatal)
+    }
+  }
+
+  private mutating func performDespiteOutage(_ action: ReleaseMachine.Action) async throws
+    -> ReleaseMachine.Event
+  {
+    let end = ContinuousClock.now + min(Self.outageTimeout, options.timeout)
+    var backoff = Backoff.resume
+    while true {
+      do { return try await perform(action) } catch {
+        guard record.pushed != nil, ClientFailure(error).kind == .unreachable, .now < end else { throw error }
+      }
+      try await backoff.wait()
     }
   }
 
