@@ -766,6 +766,7 @@ struct  Streamdiff__V1__PublishRequest
   /*
    * If the server is the last copy and knows of damage, these end the call with FAILED_PRECONDITION and the reason
    * `known-damage`. The sender calls Group.Heal with `known_only`, and continues its session. Releases up to 0.6.0 ignore them.
+   * In a comparison with a named version, they concern that version, and so does a Heal with the same metadata.
    */
   /*
    * before the comparison, if the keyspace may have a damaged value; also without versions
