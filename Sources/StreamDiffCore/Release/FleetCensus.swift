@@ -17,7 +17,7 @@ package struct FleetCensus: Sendable {
     let channel = position.channel.description
     let listed = status.machines.filter { $0.position.channel == channel }
     for machine in listed where machine.held.report.process != process {
-      count(machine.held, on: current.root)
+      count(machine, on: current.root)
     }
     let groups = status.groups.filter { $0.position.channel == channel }
     func unlisted(_ state: RolloutStatus.State) -> Int {
@@ -32,11 +32,17 @@ package struct FleetCensus: Sendable {
     failed[target.root, default: 0] += unlisted(.failed)
   }
 
-  private mutating func count(_ held: HeldReport, on current: Digest) {
+  private mutating func count(_ machine: RolloutStatus.Machine, on current: Digest) {
+    let held = machine.held
     let report = held.report
     let startedRoot = report.startedRoot
     // A failure beside a successful start, such as an edited file, is no fault of the version.
     let failedRoot = report.failure?.content?.root.flatMap { $0 == startedRoot ? nil : $0 }
+    if failedRoot == current, report.failure?.stage == .held {
+      holding.append(report.label)
+      // A machine that is ahead of a restored server says nothing about that server's version.
+      if machine.position.isOtherContent || machine.position.version > machine.position.target { return }
+    }
     let isConnected = report.follows && !report.hasEnded && !held.isOverdue
     let hasTried = report.running?.root == current || failedRoot == current
     guard isConnected || hasTried else {
@@ -46,7 +52,6 @@ package struct FleetCensus: Sendable {
     voters += 1
     if let startedRoot { started[startedRoot, default: 0] += 1 }
     if let failedRoot { failed[failedRoot, default: 0] += 1 }
-    if failedRoot == current, report.failure?.stage == .held { holding.append(report.label) }
   }
 
   var isEmpty: Bool { voters == 0 }

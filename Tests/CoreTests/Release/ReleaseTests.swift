@@ -136,6 +136,16 @@ import Testing
     #expect(server.naming(of: .stable) != nil && server.version(of: .stable) == (isOld ? 3 : 1))
   }
 
+  @Test func holdsAfterARestoreDoNotCountAgainstTheVersion() {
+    for id: UInt64 in [1, 2] { publish(id) }
+    for offset in server.machines.indices {
+      let restored = server.machines[offset].report.running
+      server.machines[offset].report.failure = .init(.held, at: restored, message: "")
+      server.machines[offset].report.running = .init(version: 3, root: ReleaseContent(id: 9).root)
+    }
+    #expect(publish(3).machine.undo?.version.number == 2 && server.marks.isEmpty)
+  }
+
   @Test func equalContentStillReachesTheCanaries() {
     server.addMachines(1, on: .canary)
     publish(1)
