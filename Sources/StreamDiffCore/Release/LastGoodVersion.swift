@@ -58,7 +58,9 @@ extension ChannelPosition {
 
   private func good(before version: VersionLog.Version, _ census: FleetCensus) -> VersionLog.Version? {
     let candidates = standing(before: version).compactMap { find(.number(VersionNumber($0))) }
-    let running = candidates.first { census.mostRun($0) && $0.root != current?.root }
+    // Machines that have not followed a rollback yet may run older content under a withdrawn number.
+    let chosen = moves.first { $0.withdraws && $0.to < version.number }?.to ?? 0
+    let running = candidates.first { $0.number >= chosen && census.mostRun($0) && $0.root != current?.root }
     guard let marked = marked(before: version) else {
       return running ?? candidates.first { !census.mostFailed(at: $0) }
     }
