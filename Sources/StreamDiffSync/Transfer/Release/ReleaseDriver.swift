@@ -34,7 +34,7 @@ package struct ReleaseDriver {
   package consuming func run(afterCanaries: (ReleaseRecord) -> Void = { _ in }) async -> ReleaseRecord {
     while true {
       let action = machine.action
-      if case .finish(let outcome) = action { return finish(outcome) }
+      if case .finish(let outcome) = action { return await finish(outcome) }
       let event: ReleaseMachine.Event
       do { event = try await performDespiteOutage(action) } catch {
         event = failed(action, ClientFailure(error))
@@ -45,7 +45,7 @@ package struct ReleaseDriver {
     }
   }
 
-  private mutating func finish(_ outcome: ReleaseMachine.Outcome) -> ReleaseRecord {
+  private mutating func finish(_ outcome: ReleaseMachine.Outcome) async -> ReleaseRecord {
     switch outcome {
     case .done: record.undo = machine.undo
     case .failed:
@@ -56,8 +56,18 @@ package struct ReleaseDriver {
       }
     case .refused(let refusal):
       record.failure = refusal.failure(on: ChannelReference(machine.target, of: channels.keyspace))
+      if case .rollback = machine.goal, let denial = await missingRole() { record.failure = denial }
     }
     return record
+  }
+
+  /// A rollback asks only after a refusal, because the answer takes a second while another job uploads.
+  private func missingRole() async -> ClientFailure? {
+    do { try await channels.checkRole(toMove: machine.target) } catch {
+      let failure = ClientFailure(error)
+      if failure.isChangeDenied { return failure }
+    }
+    return nil
   }
 
   private mutating func failed(_ action: ReleaseMachine.Action, _ failure: ClientFailure)
