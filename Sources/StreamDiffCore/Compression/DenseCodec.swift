@@ -68,7 +68,7 @@ package enum DenseCodec {
   /// No zstd frame starts with these bytes.
   private static let markers: (dense: UInt8, words: UInt8) = (0xDE, 0xDF)
   /// The gap that skips this many bytes, and changes none.
-  fileprivate static let longGap = 255
+  static let longGap = 255
   /// With fewer stretches of changed bytes, zstd is nearly as good, and every release decodes its frames.
   private static let leastEdits = 256
   /// Edited text has many short runs with few edits each.
@@ -77,6 +77,16 @@ package enum DenseCodec {
   private static let smallRestBytes = 2048
   /// The zstd level for gaps and differences. They have few repeats for a higher level to find.
   private static let editLevel: Int32 = 1
+  /// The edits of code repeat, because many addresses change by the same amount.
+  private static let alignedEditLevel: Int32 = 6
+  private static let leastEditsPerAlignedRun: Int = 24
+  /// With a larger rest, the prefix may save more there than the runs save on their edits.
+  private static let restBytesPerEdit: (plain: Int, packed: Int) = (32, 8)
+  /// So few runs of blocks that cover a frame leave nothing to align.
+  private static let arrayRuns: Int = 4
+  private static let leastTableBytes: Int = 4096
+  /// The headers and tables of two streams, which count only in a sample.
+  private static let sampleMargin: Int = 128
 
   /// What a receiver must have to decode a frame.
   package static func needs(of frame: some Collection<UInt8>) -> PatchAbilities {
@@ -111,6 +121,7 @@ package enum DenseCodec {
       return dense.preferred(to: other, ifItSaves: 4, of: plain.count)
     }
     guard abilities.contains(.wordFrames), let words = try wordDifferences(plain, runs, prefix: prefix) else {
+      if let aligned = try alignedFrame(plain, runs, prefix: prefix, level: level) { return aligned }
       return try denseOrZstd()
     }
     let frame = try frame(
@@ -139,10 +150,15 @@ package enum DenseCodec {
     return try WordDifferences(of: plain, in: runs, prefix: prefix) { new, old throws(CodecError) in
       // A dense frame leaves the bytes outside its own runs to zstd.
       guard close.byteCount >= runs.byteCount / 8 * 7 else { return .max }
-      var edits = EditWriter()
-      edits.add(DenseRun(start: 0, source: 0, count: new.count), of: new, prefix: old)
-      return try encode(edits).count
+      return try editBytes(from: old, to: new)
     }
+  }
+
+  /// What a dense frame spends on a sample.
+  private static func editBytes(from old: [UInt8], to new: [UInt8]) throws(CodecError) -> Int {
+    var edits = EditWriter()
+    edits.add(DenseRun(start: 0, source: 0, count: new.count), of: new, prefix: old)
+    return try encode(edits).count
   }
 
   private static func denseFrame(_ plain: [UInt8], _ runs: [DenseRun], prefix: [UInt8], level: Int32)
@@ -158,10 +174,48 @@ package enum DenseCodec {
     )
   }
 
-  private static func encode(_ edits: EditWriter) throws(CodecError) -> [UInt8] {
+  /// A dense frame for data such as compiled code, which has so many small edits that zstd need not be tried. zstd then gets
+  /// only the edits and the rest, and does not index the prefix, which would take most of its time.
+  /// - Parameter blocks: the runs that `DenseRun.find` has found.
+  private static func alignedFrame(_ plain: [UInt8], _ blocks: [DenseRun], prefix: [UInt8], level: Int32)
+    throws(CodecError) -> Frame?
+  {
+    guard blocks.byteCount >= plain.count / 8, !isText(plain) else { return nil }
+    let isArray = blocks.count <= arrayRuns && plain.count - blocks.byteCount <= smallRestBytes
+    var runs = blocks
+    if !isArray {
+      // Tables in which every number has changed have no seeds, so only the blocks find them.
+      runs = ByteAligner(prefix: prefix).runs(in: plain).filled(from: blocks, leastBytes: leastTableBytes)
+      runs = runs.longest(DenseRun.limit(forPlainBytes: plain.count))
+    }
+    var edits = EditWriter()
+    for run in runs { edits.add(run, of: plain, prefix: prefix) }
+    guard edits.stretches >= max(leastEdits, leastEditsPerAlignedRun * runs.count),
+      plain.count - runs.byteCount <= restBytesPerEdit.plain * edits.stretches
+    else { return nil }
+    // Records that merely have the same layout agree in half of their bytes, and may compress better by themselves.
+    guard edits.differences.count <= runs.byteCount / 6 else { return nil }
+    // A field that gets one value in all records costs zstd nothing, whatever its differences are.
+    let (new, old) = WordDifferences.sample(of: runs, plain, prefix)
+    let zstdBytes = try PrefixCodec.compress(new, prefix: old, level: 3).count
+    guard try editBytes(from: old, to: new) <= zstdBytes * 3 / 2 + sampleMargin else { return nil }
+    let packedEdits = try encode(edits, level: isArray ? editLevel : min(level, alignedEditLevel))
+    // zstd needs at least three bytes for an edit and the match behind it.
+    guard packedEdits.count <= edits.stretches * 5 / 2 else { return nil }
+    let frame = try frame(.denseFrames, runs, edits: packedEdits, plain, prefix: [], level: level)
+    return frame.rest.packed <= restBytesPerEdit.packed * edits.stretches ? frame : nil
+  }
+
+  /// Text has hardly any control characters below the tab.
+  private static func isText(_ plain: [UInt8]) -> Bool {
+    let sample = stride(from: 0, to: plain.count, by: 127)
+    return 128 * sample.count { plain[$0] < 9 } < sample.underestimatedCount
+  }
+
+  private static func encode(_ edits: EditWriter, level: Int32 = editLevel) throws(CodecError) -> [UInt8] {
     var writer = PackedWriter()
     for stream in [edits.gaps, edits.differences] {
-      let packed = try PrefixCodec.compress(stream, prefix: [], level: editLevel)
+      let packed = try PrefixCodec.compress(stream, prefix: [], level: level)
       writer.append(stream.count)
       writer.append(packed.count)
       writer.bytes += packed
@@ -181,7 +235,7 @@ package enum DenseCodec {
     let packed =
       rest.isEmpty ? [] : try PrefixCodec.compress(rest, prefix: isRestSmall ? [] : prefix, level: level)
     return Frame(
-      needs: kind, runs: runs, body: edits + packed, readsOnlyRuns: isRestSmall,
+      needs: kind, runs: runs, body: edits + packed, readsOnlyRuns: isRestSmall || prefix.isEmpty,
       rest: (rest.count, packed.count))
   }
 
@@ -264,7 +318,7 @@ package enum DenseCodec {
       var reader = PackedReader(frame)
       _ = try reader.take(1)
       restBytes = plainBytes
-      for _ in 0..<(try reader.number("number of runs", atMost: plainBytes / DenseRun.blockBytes + 1)) {
+      for _ in 0..<(try reader.number("number of runs", atMost: DenseRun.limit(forPlainBytes: plainBytes))) {
         let end = runs.last?.end ?? 0
         let start = end + (try reader.number("distance between runs", atMost: plainBytes - end))
         let source = try reader.number("offset of a run", atMost: prefixBytes)
@@ -285,46 +339,5 @@ package enum DenseCodec {
       rest = Array(reader.rest)
       guard rest.isEmpty == (restBytes == 0) else { throw .violation("its runs do not fit its last part") }
     }
-  }
-}
-
-/// Lists the bytes in which runs differ from the prefix.
-private struct EditWriter {
-  /// For each changed byte, the unchanged bytes before it.
-  private(set) var gaps: [UInt8] = []
-  /// For each changed byte, the new value minus the old one, modulo 256.
-  private(set) var differences: [UInt8] = []
-  /// Counts adjacent changed bytes once.
-  private(set) var stretches = 0
-  private var position = 0
-
-  mutating func add(_ run: DenseRun, of plain: [UInt8], prefix: [UInt8]) {
-    let (new, old) = unsafe (plain.span.bytes, prefix.span.bytes)
-    let shift = run.source - run.start
-    var offset = run.start
-    while offset + 8 <= run.end {
-      var changed = new.word(at: offset) ^ old.word(at: offset + shift)
-      while changed != 0 {
-        let byte = changed.trailingZeroBitCount / 8
-        add(plain[offset + byte] &- prefix[offset + byte + shift], at: offset + byte)
-        changed &= ~(0xff << UInt64(8 * byte))
-      }
-      offset += 8
-    }
-    for offset in offset..<run.end where plain[offset] != prefix[offset + shift] {
-      add(plain[offset] &- prefix[offset + shift], at: offset)
-    }
-  }
-
-  private mutating func add(_ difference: UInt8, at offset: Int) {
-    var gap = offset - position
-    if gap > 0 { stretches += 1 }
-    while gap >= DenseCodec.longGap {
-      gaps.append(UInt8(DenseCodec.longGap))
-      gap -= DenseCodec.longGap
-    }
-    gaps.append(UInt8(gap))
-    differences.append(difference)
-    position = offset + 1
   }
 }

@@ -1,15 +1,18 @@
 /// Bytes that mostly agree with as many consecutive bytes of a prefix.
-struct DenseRun: Sendable {
-  /// Runs start at multiples of this size.
+package struct DenseRun: Sendable {
+  /// The runs of `find` start at multiples of this size.
   static let blockBytes = 512
 
-  var start: Int
+  package var start: Int
   /// The offset in the prefix that corresponds to `start`.
-  var source: Int
-  var count: Int
+  package var source: Int
+  package var count: Int
 
   var end: Int { start + count }
   var shift: Int { source - start }
+
+  /// The most runs that a decoder accepts in a frame of this size.
+  static func limit(forPlainBytes bytes: Int) -> Int { bytes / blockBytes + 1 }
 
   /// How well the blocks of a run agree with the prefix.
   enum Likeness {
@@ -88,12 +91,10 @@ struct DenseRun: Sendable {
   {
     guard start + shift >= 0, start + shift + count <= prefix.count else { return 0 }
     let (new, old) = unsafe (plain.span.bytes, prefix.span.bytes)
-    let low: UInt64 = 0x7f7f_7f7f_7f7f_7f7f
     var (offset, equal) = (start, count)
     while offset + 8 <= start + count {
       let changed = new.word(at: offset) ^ old.word(at: offset + shift)
-      // The top bit of each byte that is not zero.
-      if changed != 0 { equal -= ((((changed & low) &+ low) | changed) & ~low).nonzeroBitCount }
+      equal -= changed.nonzeroByteCount
       offset += 8
     }
     for offset in offset..<start + count where plain[offset] != prefix[offset + shift] { equal -= 1 }
@@ -103,6 +104,25 @@ struct DenseRun: Sendable {
 
 extension [DenseRun] {
   var byteCount: Int { reduce(0) { $0 + $1.count } }
+
+  /// Adds the parts of other runs that lie between these, if they have at least `leastBytes`.
+  func filled(from others: [DenseRun], leastBytes: Int) -> [DenseRun] {
+    var added: [DenseRun] = []
+    for other in others where other.count >= leastBytes {
+      let overlapping = self[partitioningIndex { $0.end > other.start }...].prefix { $0.start < other.end }
+      let gaps = zip([other.start] + overlapping.map(\.end), overlapping.map(\.start) + [other.end])
+      for (start, end) in gaps where end - start >= leastBytes {
+        added.append(DenseRun(start: start, source: start + other.shift, count: end - start))
+      }
+    }
+    return (self + added).sorted { $0.start < $1.start }
+  }
+
+  /// Drops the shortest runs, until at most `limit` are left.
+  func longest(_ limit: Int) -> [DenseRun] {
+    guard count > limit else { return self }
+    return sorted { $0.count > $1.count }.prefix(limit).sorted { $0.start < $1.start }
+  }
 }
 
 /// Finds places in a prefix by a hash of every fourth byte of a window. Such a hash survives changes to the low bytes of

@@ -185,7 +185,7 @@ struct WordDifferences {
   }
 
   /// Stretches that are spread evenly over the runs. Each keeps the words of its run whole.
-  private static func sample(of runs: [DenseRun], _ plain: [UInt8], _ prefix: [UInt8])
+  static func sample(of runs: [DenseRun], _ plain: [UInt8], _ prefix: [UInt8])
     -> (new: [UInt8], old: [UInt8])
   {
     let spacing = max(sample.bytes, runs.byteCount / sample.stretches)
