@@ -1,5 +1,13 @@
 /// Recognizes gzip files (RFC 1952) and zip files by their content, and finds the deflate streams in them.
 package enum DeflateContainer {
+  /// A gzip header, or the local header of a zip member. Its ranges may reach beyond the input.
+  struct Header {
+    let bytes: Range<Int>
+    /// The name of a zip member.
+    let name: Range<Int>?
+    let hasStream: Bool
+  }
+
   private static let gzipMagic: Int = 0x08_8B1F
   private static let memberMagic: Int = 0x0403_4B50
   private static let directoryMagic: Int = 0x0201_4B50
@@ -32,16 +40,49 @@ package enum DeflateContainer {
   /// Finds the next gzip header, or local header of a deflated zip member. These rules are part of the patch format.
   /// - Returns: the bytes of that header. The stream follows them, unless they reach beyond the input.
   static func nextStream(in input: Span<UInt8>, from start: Int) -> Range<Int>? {
-    for offset in stride(from: start, to: input.count, by: 1)
-    where input[offset] == 0x1F || input[offset] == 0x50 {
-      let magic = input.bits(at: 8 * offset).lowest(32)
-      if magic == memberMagic, input.field(at: offset + 8) == deflateMethod {
-        return offset..<offset + 30 + input.field(at: offset + 26) + input.field(at: offset + 28)
-      }
-      // The three highest flags are reserved.
-      if magic & 0xE0FF_FFFF == gzipMagic { return offset..<endOfGzipHeader(in: input, at: offset) }
+    var offset = start
+    while let header = nextHeader(in: input, from: offset) {
+      if header.hasStream { return header.bytes }
+      offset = header.bytes.lowerBound + 1
     }
     return nil
+  }
+
+  static func nextHeader(in input: Span<UInt8>, from start: Int) -> Header? {
+    var offset = start
+    while offset < input.count {
+      guard mayHaveMagic(input, inWordAt: offset) else {
+        offset &+= 8
+        continue
+      }
+      let magic = input.bits(at: 8 * offset).lowest(32)
+      if magic == memberMagic {
+        let name = offset + 30..<offset + 30 + input.field(at: offset + 26)
+        let end = name.upperBound + input.field(at: offset + 28)
+        return Header(
+          bytes: offset..<end, name: name, hasStream: input.field(at: offset + 8) == deflateMethod)
+      }
+      // The three highest flags are reserved.
+      if magic & 0xE0FF_FFFF == gzipMagic {
+        return Header(bytes: offset..<endOfGzipHeader(in: input, at: offset), name: nil, hasStream: true)
+      }
+      offset += 1
+    }
+    return nil
+  }
+
+  /// Whether the first two bytes of a header start at one of eight offsets.
+  @inline(__always)
+  private static func mayHaveMagic(_ input: Span<UInt8>, inWordAt offset: Int) -> Bool {
+    let ones = 0x0101_0101_0101_0101
+    let first = input.bits(at: 8 &* offset)
+    let second = input.bits(at: 8 &* offset &+ 8)
+    func matches(_ magic: Int) -> Int {
+      let different = (first ^ ones &* (magic & 0xFF)) | (second ^ ones &* (magic >> 8 & 0xFF))
+      // Only a zero byte starts a borrow.
+      return (different &- ones) & ~different & (ones &<< 7)
+    }
+    return matches(memberMagic) | matches(gzipMagic) != 0
   }
 
   private static func endOfGzipHeader(in input: Span<UInt8>, at start: Int) -> Int {

@@ -9,7 +9,7 @@ package enum DeflateFrame {
   package struct Content: Sendable {
     /// The bytes of the data that are Huffman blocks.
     package let codedBytes: Int
-    fileprivate let isMostlyCoded: Bool
+    let isMostlyCoded: Bool
     fileprivate let text: [UInt8]
     fileprivate let leadBytes: Int
     fileprivate let fingerprints: [UInt64]
@@ -18,8 +18,9 @@ package enum DeflateFrame {
     ///   - runs: ascending ranges of the data. Each is a contiguous part of a file with deflate streams.
     ///   - preceding: the bytes of the first run's file before it, if that run starts the data. They have the header of the block
     ///     in which the data starts.
+    ///   - equalBytes: the size of the members that the runs leave out because the prefix has them.
     /// - Returns: `nil` if the data has no block, or its tokens do not restore it.
-    package init?(_ data: [UInt8], runs: [Range<Int>], preceding: [UInt8] = []) {
+    package init?(_ data: [UInt8], runs: [Range<Int>], preceding: [UInt8] = [], equalBytes: Int = 0) {
       var input = data
       var runs = runs
       var firstEntry: Int?
@@ -39,15 +40,15 @@ package enum DeflateFrame {
       text = tokens.text
       leadBytes = input.count - data.count
       codedBytes = tokens.blocks.reduce(0) { $0 + $1.bits.count } / 8
-      isMostlyCoded = codedBytes >= data.count / 2
+      isMostlyCoded = codedBytes + equalBytes >= data.count / 2
       fingerprints = tokens.fingerprints
     }
 
-    /// The zstd level at which to try the data as it is. A high one finds little more in Huffman codes.
-    package func trialLevel(for level: Int32) -> Int32 { isMostlyCoded ? min(level, 3) : level }
+    /// The zstd level for this data. In Huffman codes and their tokens, a high one spends most of its time on indexing.
+    func level(for level: Int32) -> Int32 { isMostlyCoded ? min(level, max(3, level - 4)) : level }
 
     /// Whether a deflate frame can be clearly smaller than another frame of this size.
-    package func mayImprove(on otherBytes: Int) -> Bool {
+    func mayImprove(on otherBytes: Int) -> Bool {
       isClearlySmaller(max(0, otherBytes - codedBytes), than: otherBytes)
     }
   }
@@ -85,8 +86,7 @@ package enum DeflateFrame {
     writer.append(ascending: old.entries)
     writer.append(content.leadBytes)
     writer.append(content.text.count)
-    // There are half as many tokens again as bytes, and a high level spends most of its time on indexing the old ones.
-    let level = content.isMostlyCoded ? min(level, max(3, level - 4)) : level
+    let level = content.level(for: level)
     let body = try DenseCodec.compress(
       content.text, prefix: old.text, level: level, isThorough: level < 6, abilities: .denseFrames)
     return (writer.bytes + body.bytes, missed)

@@ -20,8 +20,16 @@ package struct DeflateIndex: Sendable {
   private static let headerBytes: Int = 512
   /// Places are joined across so many pieces. The index lacks the block that each of its reads cuts.
   private static let joinedPieces: Int = 12
+  /// A large patch indexes one of so many small members, if a read has many. Their neighbours come with the joined places.
+  private static let memberSpacing: Int = 8
+  private static let smallMemberBytes: Int = 4 << 10
+  private static let manyMembers: Int = 64
+  private static let largePatchBytes: Int = 8 << 20
 
   private var places: [Place] = []
+  /// For each place, the number of blocks for which its own stand.
+  private var weights: [UInt8] = []
+  private let samplesMembers: Bool
   private var placeNumbers: [UInt64: UInt32] = [:]
   /// The index has one of so many fingerprints.
   private let thinning: Int
@@ -31,6 +39,7 @@ package struct DeflateIndex: Sendable {
 
   /// - Parameter newBytes: the size of the patch's new content.
   package init(newBytes: Int) {
+    samplesMembers = newBytes >= Self.largePatchBytes
     maximumBytes = 4 * newBytes + (8 << 20)
     thinning = maximumBytes / Self.bytesPerFingerprint / Self.maximumFingerprints + 1
   }
@@ -48,9 +57,13 @@ package struct DeflateIndex: Sendable {
   /// - Returns: whether the frame has missed enough to be worth a search.
   package mutating func note(missed: [UInt64], of codedBytes: Int, weight: Int) -> Bool {
     let bytes = missed.count * Self.bytesPerFingerprint
-    guard bytes >= max(Self.leastBytes, codedBytes / 8) else { return false }
+    guard Self.isWorthSearching(bytes, of: codedBytes) else { return false }
     missedBytes += bytes * weight
     return true
+  }
+
+  static func isWorthSearching(_ missedBytes: Int, of codedBytes: Int) -> Bool {
+    missedBytes >= max(leastBytes, codedBytes / 8)
   }
 
   /// Counts the read that tells whether a file has deflate streams.
@@ -60,14 +73,23 @@ package struct DeflateIndex: Sendable {
   /// - Parameter ends: the offset after each piece in `bytes`.
   package mutating func add(_ bytes: [UInt8], ends: [Int], firstPiece: Int, ofFile file: Int) {
     readBytes += bytes.count
-    let tokens = DeflateTokens(searching: bytes, runs: [bytes.indices])
+    let members = DeflateMember.list(in: bytes, runs: [bytes.indices])
+    let spacing = samplesMembers && members.count >= Self.manyMembers ? Self.memberSpacing : 1
+    let runs = DeflateMember.ranges(of: members) {
+      $0.isMultiple(of: spacing) || members[$0].bytes.count > Self.smallMemberBytes
+    }
+    let tokens = DeflateTokens(searching: bytes, runs: runs)
     for block in tokens.blocks {
+      let weight = block.bits.count / 8 > Self.smallMemberBytes ? 1 : spacing
       let first = ends.partitioningIndex { $0 > block.bits.lowerBound / 8 - Self.headerBytes }
       let last = ends.partitioningIndex { 8 * $0 >= block.bits.upperBound }
       let place = Place(file: file, pieces: firstPiece + first..<firstPiece + last + 1)
       for fingerprint in tokens.fingerprints(of: block)
       where (fingerprint >> 16).isMultiple(of: UInt64(thinning)) && placeNumbers[fingerprint] == nil {
-        if places.last != place { places.append(place) }
+        if places.last != place {
+          places.append(place)
+          weights.append(UInt8(weight))
+        }
         placeNumbers[fingerprint] = UInt32(places.count - 1)
       }
     }
@@ -77,7 +99,8 @@ package struct DeflateIndex: Sendable {
   /// - Returns: nothing unless they should save a good part of a frame that now has `packedBytes`.
   package func places(of missed: [UInt64], improving packedBytes: Int) -> [Place] {
     let hits = Set(missed).compactMap { placeNumbers[$0] }.sorted()
-    guard hits.count * thinning * Self.bytesPerFingerprint >= max(Self.leastBytes, packedBytes / 8) else {
+    let weight = hits.reduce(0) { $0 + Int(weights[Int($1)]) }
+    guard weight * thinning * Self.bytesPerFingerprint >= max(Self.leastBytes, packedBytes / 8) else {
       return []
     }
     var found: [(place: Place, hits: Int)] = []

@@ -97,6 +97,57 @@ import Testing
     #expect(places.map(\.file) == [1] && places.first?.pieces == 5..<7)
   }
 
+  /// A zip member with the stream of a gzip sample.
+  private func member(_ name: UInt8, _ gzip: [UInt8], time: UInt8) -> [UInt8] {
+    var header: [UInt8] = [0x50, 0x4B, 3, 4, 20, 0, 0, 0, 8, 0, time]
+    header += repeatElement(0, count: 15)
+    header += [1, 0, 0, 0, name]
+    header += gzip.dropFirst(10)
+    return header
+  }
+
+  @Test(
+    "only a changed member is recoded, and compressed once, also under a new name", arguments: [false, true])
+  func changedMember(isRenamed: Bool) throws {
+    let old = try sample("old.gz")
+    let equal = Array(old.prefix(20_000))
+    let changed = try member(isRenamed ? 9 : 2, sample("new.gz"), time: 2)
+    let prefix = member(1, equal, time: 1) + member(2, old, time: 1) + member(3, equal, time: 1)
+    let new = member(1, equal, time: 2) + changed + member(3, equal, time: 2)
+    var data = DeflateData(new, runs: [new.indices])
+    var trials = 0
+    let result = try data.compress(prefix: prefix, runs: [prefix.indices], level: 9) { level in
+      trials += 1
+      return try DenseCodec.compress(new, prefix: prefix, level: level)
+    }
+    guard case .deflate(let frame, let changedBytes) = result.frame else {
+      Issue.record("the frame is plain")
+      return
+    }
+    #expect(trials == 0)
+    #expect(changedBytes == changed.count)
+    #expect(frame.count < changed.count / 4)
+    #expect(try DeflateFrame.decompress(frame, prefix: prefix, plainBytes: new.count) == new)
+  }
+
+  @Test(
+    "a tar shows its compressed members, and a damaged size ends the walk", arguments: ["1000", "-1000", "9"])
+  func tar(firstSize: String) {
+    func entry(size: String, _ content: [UInt8]) -> [UInt8] {
+      var bytes = [UInt8](repeating: 0, count: 1024)
+      bytes.replaceSubrange(124..<124 + size.count, with: size.utf8)
+      bytes.replaceSubrange(257..<262, with: "ustar".utf8)
+      bytes.replaceSubrange(512..<512 + content.count, with: content)
+      return bytes
+    }
+    let file = entry(size: firstSize, [1]) + entry(size: "144", [0x1F, 0x8B, 8])
+    let layer: [Range<Int>] = [1536..<1636]
+    let walked = PlainArchive.tar.streams { file[$0.clamped(to: file.indices)] }
+    let reached: [Range<Int>] = firstSize == "1000" ? layer : []
+    #expect(walked == reached)
+    #expect(PlainArchive.tarStreams(startingIn: file[700...], at: 700) == layer)
+  }
+
   @Test("files are recognized by their content") func recognition() throws {
     func hasStreams(_ head: [UInt8], tail: [UInt8] = []) -> Bool {
       DeflateContainer.hasStreams(head: head[...]) { tail }

@@ -6,7 +6,7 @@ import random
 import pytest
 
 from file_trees import read_tree
-from generated_archives import gnu_gzip, revised, source_text, zipped, zlib_gzip
+from generated_archives import ar_archive, gnu_gzip, revised, source_text, tar_archive, zipped, zlib_gzip
 from local_files import write_tree
 from mirrors import mirror_command
 from streamdiff_tools import Server, run, run_json, status
@@ -25,6 +25,24 @@ def blobs(release):
     """Equal in size and named by their hashes, so only the content tells which is whose predecessor."""
     layers = [zlib_gzip(revised(n, 200_000, release), flush_bytes=128_000) for n in range(8)]
     return {f"blobs/{hashlib.sha256(each).hexdigest()}": each for each in layers}
+
+
+def image(release):
+    return {"image.tar": tar_archive({"index.json": source_text(1, 50_000)} | blobs(release))}
+
+
+def rootfs(release):
+    """Its jar follows more members than the encoder walks through."""
+    return {"root.tar": tar_archive({f"etc/{n}": b"%d" % n for n in range(300)} | jar(release))}
+
+
+def package(release):
+    return {"app.deb": ar_archive({"odd": b"2.0", "data.tar.gz": gnu_gzip(revised(1, 900_000, release))})}
+
+
+def jar(release):
+    """A third of its members stay as they are."""
+    return {"app.jar": zipped({f"{n}.class": revised(n, 9_000, n % 3 * release) for n in range(90)})}
 
 
 def layer(release):
@@ -48,8 +66,8 @@ def write_releases(work, make):
     return write_tree(work / "old", old), write_tree(work / "new", new), limit
 
 
-@pytest.mark.main_rows("wheel", "blobs", "beside")
-@pytest.mark.parametrize("make", [bundles, wheel, blobs, layer, beside, disk])
+@pytest.mark.main_rows("wheel", "blobs", "beside", "image", "package")
+@pytest.mark.parametrize("make", [bundles, wheel, blobs, image, rootfs, package, jar, layer, beside, disk])
 def test_a_push_and_a_pull_cost_a_small_part_of_the_archives(server, tmp_path, make):
     old, new, limit = write_releases(tmp_path, make)
     run("push", old, "--atomic", server=server)

@@ -161,10 +161,13 @@ struct FormerSource: Sendable {
   ) throws -> Bool {
     let file = try new.file(changed.entry.path)
     let whole = 0..<Int(changed.entry.file?.size ?? 0)
-    let hasStreams = try DeflateContainer.hasStreams(
-      head: Self.read(whole.prefix(FastCDC.average), of: file)[...]
-    ) {
+    let head = try Self.read(whole.prefix(FastCDC.average), of: file)[...]
+    var hasStreams = try DeflateContainer.hasStreams(head: head) {
       try Self.read(whole.suffix(FastCDC.average), of: file)
+    }
+    if !hasStreams, let archive = PlainArchive(head: head) {
+      let members = try archive.streams { try Self.read($0.clamped(to: whole), of: file)[...] }
+      hasStreams = members.contains { $0.overlaps(changed.place) }
     }
     guard hasStreams, let origin = try origin(of: changed, in: old, removed: removed) else { return false }
     let resemblance = DeflateResemblance(

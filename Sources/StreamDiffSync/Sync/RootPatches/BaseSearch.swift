@@ -85,12 +85,12 @@ final class BaseSearch {
   )
     throws -> FrameReferences?
   {
-    guard let content = input.deflate,
-      deflate.index.note(missed: packed.missed, of: content.codedBytes, weight: input.weight)
+    let missed = packed.misses.fingerprints
+    guard deflate.index.note(missed: missed, of: packed.misses.codedBytes, weight: input.weight)
     else { return nil }
     try deflate.extend(reading: &base, footprint: readableFiles)
     var references = input.guess.withoutPieces
-    for place in deflate.index.places(of: packed.missed, improving: packed.bytes.count)
+    for place in deflate.index.places(of: missed, improving: packed.bytes.count)
     where references.keyBytes < Self.keyBytes {
       guard let key = deflate.key(ofFile: place.file), let list = try base.file(key) else { continue }
       try references.add(place.pieces, of: list, limits: base.limits)

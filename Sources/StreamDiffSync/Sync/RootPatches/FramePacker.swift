@@ -14,7 +14,7 @@ struct FramePacker {
     /// The number of frames for which this one stands in an estimate.
     let weight: Int
     /// `nil` unless the data has deflate streams, and the receiver takes deflate frames.
-    let deflate: DeflateFrame.Content?
+    var deflate: DeflateData?
     /// The result of `guess`, if it has been computed in advance.
     var guessed: Packed?
   }
@@ -26,33 +26,33 @@ struct FramePacker {
     fileprivate let abilities: PatchAbilities
     /// The parts of the prefix that have deflate streams, if the data has some.
     fileprivate let deflateRuns: [Range<Int>]
+    fileprivate var isSearched: Bool = false
 
-    func pack(_ data: [UInt8], _ deflate: DeflateFrame.Content?, level: Int32) throws(CodecError) -> Packed {
-      guard let deflate else { return try pack(data, level: level) }
-      let trialLevel = deflate.trialLevel(for: level)
-      let plain = try pack(data, level: trialLevel)
-      let (frame, missed) =
-        deflate.mayImprove(on: plain.bytes.count)
-        ? try DeflateFrame.compress(deflate, prefix: prefix, runs: deflateRuns, level: level) : (nil, [])
-      guard let frame, DeflateFrame.isClearlySmaller(frame.count, than: plain.bytes.count) else {
-        var packed = trialLevel == level ? plain : try pack(data, level: level)
-        packed.missed = missed
-        return packed
+    func pack(_ data: [UInt8], _ deflate: inout DeflateData?, level: Int32) throws -> Packed {
+      func plain(_ level: Int32) throws -> DenseCodec.Frame {
+        try RootPatchFrameWriter.pack(data, prefix: prefix, level: level, abilities: abilities)
       }
-      return Packed(
-        references: references,
-        needs: references.hasLongList ? [.deflateFrames, .longLists] : .deflateFrames,
-        bytes: frame, rest: (plain.rest.plain, min(plain.rest.packed, frame.count)), missed: missed)
+      let result = try deflate?.compress(
+        prefix: prefix, runs: deflateRuns, isSearched: isSearched, level: level, plain: plain)
+      let misses = result?.misses ?? DeflateData.Misses()
+      switch try result?.frame ?? .plain(plain(level)) {
+      case .plain(let frame): return packed(frame, misses: misses)
+      case .deflate(let frame, let changedBytes):
+        return Packed(
+          references: references,
+          needs: references.hasLongList ? [.deflateFrames, .longLists] : .deflateFrames,
+          bytes: frame, rest: (changedBytes, min(changedBytes, frame.count)), misses: misses)
+      }
     }
 
-    private func pack(_ data: [UInt8], level: Int32) throws(CodecError) -> Packed {
+    private func packed(_ frame: DenseCodec.Frame, misses: DeflateData.Misses) -> Packed {
       var references = references
-      var frame = try RootPatchFrameWriter.pack(data, prefix: prefix, level: level, abilities: abilities)
+      var frame = frame
       // Another client may have written a list with wrong lengths.
       if prefix.count == references.bytes { references.dropPieces(unusedBy: &frame) }
       return Packed(
         references: references, needs: frame.needs.union(references.hasLongList ? .longLists : []),
-        bytes: frame.bytes, rest: frame.rest)
+        bytes: frame.bytes, rest: frame.rest, misses: misses)
     }
   }
 
@@ -62,8 +62,34 @@ struct FramePacker {
     let bytes: [UInt8]
     fileprivate let rest: (plain: Int, packed: Int)
     fileprivate var isSearched: Bool = false
-    /// The fingerprints of the data's deflate blocks that the prefix lacks.
-    fileprivate(set) var missed: [UInt64] = []
+    let misses: DeflateData.Misses
+
+    fileprivate func orSmaller(_ other: Packed?) -> Packed {
+      guard let other, other.bytes.count < bytes.count else { return self }
+      return other
+    }
+  }
+
+  /// The best frame so far, and perhaps a last attempt. No later frame depends on that attempt, so any thread can make it.
+  struct Choice: Sendable {
+    fileprivate let best: Packed
+    fileprivate var last: Attempt?
+
+    var isFinal: Bool { last == nil }
+
+    func finish(_ input: Input, level: Int32) throws -> Packed {
+      var deflate = input.deflate
+      return best.orSmaller(try last?.pack(input.data, &deflate, level: level))
+    }
+  }
+
+  /// The old content that a search has found for a frame.
+  private struct Found {
+    var references: FrameReferences
+    /// Whether nearly all of the data was found.
+    let isComplete: Bool
+    /// Whether a good part of it lies outside the first guess, so that the next frame has probably moved too.
+    let hasMoved: Bool
   }
 
   /// The search must add so much to the first guess before a frame is compressed again.
@@ -83,61 +109,75 @@ struct FramePacker {
     (self.level, self.abilities, self.search, budget) = (level, abilities, search, search?.budget)
   }
 
-  mutating func pack(_ input: Input, reading base: inout RootPatchContent) throws -> Packed {
+  mutating func pack(_ input: inout Input, reading base: inout RootPatchContent) throws -> Choice {
     let beginsFile = input.steps.contains { if case .beginFile = $0 { true } else { false } }
     let (follows, start) = (isFollowing && !beginsFile, locator)
-    let followed = follows ? try packSearched(input, leastFound: Self.leastFoundBytes, &base) : nil
-    var best = try followed ?? input.guessed ?? pack(input, against: input.guess, &base)
-    if let references = try search?.findStreams(missedBy: best, of: input, reading: &base) {
-      let other = try pack(input, against: references, &base)
-      if other.bytes.count < best.bytes.count { best = other }
+    var first = input.guessed
+    if follows, let found = try find(input, leastBytes: Self.leastFoundBytes, &base) {
+      first = try pack(&input, with: found, &base)
     }
-    if let search, !input.pieces.isEmpty,
+    var best = try first ?? pack(&input, against: input.guess, isSearched: false, &base)
+    defer { isFollowing = best.isSearched }
+    if let references = try search?.findStreams(missedBy: best, of: input, reading: &base) {
+      best = best.orSmaller(try pack(&input, against: references, isSearched: true, &base))
+    }
+    guard let search, !input.pieces.isEmpty,
       budget?.note(
         rest: best.rest, hasRuns: !best.needs.isDisjoint(with: [.denseFrames, .wordFrames]),
         of: input.progress,
         weight: input.weight) == true, let budget,
       try search.extend(within: budget, reading: &base) || search.hasIndex && !follows
-    {
-      locator = start
-      let least = max(Self.leastFoundBytes, best.rest.packed / 8)
-      if let other = try packSearched(input, leastFound: least, &base), other.bytes.count < best.bytes.count {
-        best = other
-      }
+    else { return Choice(best: best) }
+    locator = start
+    // The found bytes must be a good part of the rest, or be able to save half of its cost.
+    let least = max(Self.leastFoundBytes, min(best.rest.plain / 8, best.rest.packed / 2))
+    guard var found = try find(input, leastBytes: least, &base) else { return Choice(best: best) }
+    if found.hasMoved {
+      best = best.orSmaller(try pack(&input, with: found, &base))
+      return Choice(best: best)
     }
-    isFollowing = best.isSearched
-    return best
+    found.references.add(input.guess)
+    let last = try attempt(
+      input.steps, against: found.references, hasStreams: input.deflate != nil, reading: &base)
+    return Choice(best: best, last: last)
   }
 
   /// - Returns: `nil` if the search finds little that the first guess lacks.
-  private mutating func packSearched(_ input: Input, leastFound: Int, _ base: inout RootPatchContent) throws
-    -> Packed?
+  private mutating func find(_ input: Input, leastBytes: Int, _ base: inout RootPatchContent) throws -> Found?
   {
     var references = input.guess.withoutPieces
-    guard
-      let found = try search?.find(
-        input.pieces, in: input.data, with: &locator, for: &references, reading: &base),
-      references.bytes(outside: input.guess) >= leastFound
-    else { return nil }
+    let found = try search?.find(
+      input.pieces, in: input.data, with: &locator, for: &references, reading: &base)
+    let added = references.bytes(outside: input.guess)
+    guard let found, added >= leastBytes else { return nil }
     let size = input.data.count
-    var packed = found >= size - size / 16 ? try pack(input, against: references, &base) : nil
+    return Found(references: references, isComplete: found >= size - size / 16, hasMoved: added >= size / 4)
+  }
+
+  private mutating func pack(_ input: inout Input, with found: Found, _ base: inout RootPatchContent) throws
+    -> Packed?
+  {
+    var references = found.references
+    var packed: Packed?
+    if found.isComplete, found.hasMoved {
+      packed = try pack(&input, against: references, isSearched: true, &base)
+    }
     // If hardly anything is left outside the runs, the first guess has nothing to add.
-    if packed?.rest.packed ?? .max > size / 64 {
+    if packed?.rest.packed ?? .max > input.data.count / 64 {
       references.add(input.guess)
-      packed = try pack(input, against: references, &base)
+      packed = try pack(&input, against: references, isSearched: true, &base)
     }
     packed?.isSearched = true
     return packed
   }
 
   private mutating func pack(
-    _ input: Input, against references: FrameReferences, _ base: inout RootPatchContent
-  )
-    throws
-    -> Packed
-  {
-    try attempt(input.steps, against: references, hasStreams: input.deflate != nil, reading: &base)
-      .pack(input.data, input.deflate, level: level())
+    _ input: inout Input, against references: FrameReferences, isSearched: Bool,
+    _ base: inout RootPatchContent
+  ) throws -> Packed {
+    var next = try attempt(input.steps, against: references, hasStreams: input.deflate != nil, reading: &base)
+    next.isSearched = isSearched
+    return try next.pack(input.data, &input.deflate, level: level())
   }
 
   /// - Parameter hasStreams: whether the data has deflate streams.
@@ -151,7 +191,7 @@ struct FramePacker {
     var runs: [Range<Int>] = []
     if hasStreams, prefix.count == references.bytes {
       runs = try references.runs { key in
-        try base.file(key).map { try oldFiles.hasStreams($0, in: base) } ?? false
+        try base.file(key).map { try oldFiles.mayHaveStreams($0, in: base) } ?? false
       }
     }
     return Attempt(references: references, prefix: prefix, abilities: abilities, deflateRuns: runs)

@@ -4,6 +4,7 @@ import StreamDiffCore
 ///
 /// The caller's thread reads both contents. Spare cores compress each frame against its first guess, which depends on no other
 /// frame. The search and the chain of digests then take the frames in order, so the bytes do not depend on the threads.
+/// Between those two, spare cores also compress a frame again for which the search has found a little more.
 struct RootPatchBuilder {
   /// Takes a frame, and what it has made of its content. An error ends the encoding.
   typealias Write = (_ bytes: [UInt8], RootPatchProgress) throws -> Void
@@ -54,7 +55,15 @@ struct RootPatchBuilder {
   private var newFiles: DeflateFiles?
   private var frame = Frame()
   private var isHolding: Bool = false
-  private let work: OrderedWork<(input: FramePacker.Input, takenBytes: Int, isLast: Bool)> = OrderedWork()
+  private let work: OrderedWork<Pending> = OrderedWork()
+  private let lastAttempts: OrderedWork<(frame: Pending, packed: FramePacker.Packed?)> = OrderedWork()
+
+  /// A frame whose data has been read.
+  private struct Pending: Sendable {
+    var input: FramePacker.Input
+    let takenBytes: Int
+    let isLast: Bool
+  }
 
   private struct Frame: Sendable {
     var steps: [RootPatchPlan.Step] = []
@@ -190,9 +199,16 @@ struct RootPatchBuilder {
     let frame = exchange(&self.frame, with: Frame())
     frameNumber += 1
     if sampling?.takes(frame.dataBytes) != false { try begin(frame, isLast: isLast) }
-    while let (input, takenBytes, endsPatch) = try work.next(isDraining: isLast) {
-      try complete(input, takenBytes: takenBytes, isLast: endsPatch)
+    while let pending = try work.next(isDraining: isLast) {
+      try search(for: pending)
+      while let (done, packed) = try lastAttempts.next(isDraining: pending.isLast) {
+        try complete(done, as: packed)
+      }
     }
+  }
+
+  private func isShared(_ data: [UInt8]) -> Bool {
+    sampling == nil && data.count >= Self.leastSharedBytes && usesSpareCores()
   }
 
   /// Reads the values and the first guess of a frame, and adds it to `work`.
@@ -217,28 +233,38 @@ struct RootPatchBuilder {
         frame.steps, against: frame.references, hasStreams: !streams.runs.isEmpty, reading: &base)
     let weight = sampling.map { max(1, $0.spacing / $0.bytes) } ?? 1
     let level = packer.level
-    work.add(isShared: sampling == nil && data.count >= Self.leastSharedBytes && usesSpareCores()) { [data] in
-      let deflate =
-        streams.runs.isEmpty
-        ? nil : DeflateFrame.Content(data, runs: streams.runs, preceding: streams.preceding)
+    work.add(isShared: isShared(data)) { [data] in
+      var deflate =
+        streams.runs.isEmpty ? nil : DeflateData(data, runs: streams.runs, preceding: streams.preceding)
+      let guessed = try attempt?.pack(data, &deflate, level: level())
       let input = FramePacker.Input(
         data: data, steps: frame.stepsWithCheckedCuts(data), guess: frame.references, pieces: frame.pieces,
         progress: try RootPatchProgress(data: data, output: 0), weight: weight,
-        deflate: deflate, guessed: try attempt?.pack(data, deflate, level: level()))
-      return (input, frame.takenBytes, isLast)
+        deflate: deflate, guessed: guessed)
+      return Pending(input: input, takenBytes: frame.takenBytes, isLast: isLast)
     }
   }
 
-  private mutating func complete(_ input: FramePacker.Input, takenBytes: Int, isLast: Bool) throws {
+  /// Searches the base if the first guess has missed content, and adds the frame to `lastAttempts`.
+  private mutating func search(for pending: Pending) throws {
+    var pending = pending
+    let choice = pending.input.data.isEmpty ? nil : try packer.pack(&pending.input, reading: &base)
+    let level = packer.level
+    lastAttempts.add(isShared: choice?.isFinal == false && isShared(pending.input.data)) { [pending] in
+      (pending, try choice?.finish(pending.input, level: level()))
+    }
+  }
+
+  private mutating func complete(_ pending: Pending, as packed: FramePacker.Packed?) throws {
+    let input = pending.input
     var (plan, progress) = (RootPatchPlan(), input.progress)
-    (plan.isLast, plan.steps) = (isLast, input.steps)
-    let packed = input.data.isEmpty ? nil : try packer.pack(input, reading: &base)
+    (plan.isLast, plan.steps) = (pending.isLast, input.steps)
     plan.references = packed?.references.planned ?? []
     needs.formUnion([plan.needs, packed?.needs ?? []])
     let bytes = try writer.frame(
       plan: plan.encoded, data: input.data, packedData: packed?.bytes ?? [], level: packer.level())
     progress.output = bytes.count
-    progress.content += takenBytes
+    progress.content += pending.takenBytes
     try write(bytes, progress)
   }
 
