@@ -20,6 +20,8 @@ package struct RootPatchWait: Sendable {
 
   /// The wait that any patch is worth, because a comparison costs traffic too.
   package static let usual: Duration = .seconds(5)
+  /// The same for a follower in the queue. A fleet that compares adds to the load of a server that is already busy.
+  private static let usualForFollower: Duration = .seconds(30)
   /// Bytes per second of CPU time at which a comparison reads and compresses new content.
   private static let comparisonRate: Double = 100e6
   /// At 100 Mbit/s and below, a second of traffic counts as so many seconds of waiting.
@@ -61,9 +63,16 @@ package struct RootPatchWait: Sendable {
   }
 
   /// Whether to wait for an encoding that has not begun, because others come first.
-  /// - Parameter targetBytes: the size of the new content, which bounds what a comparison sends.
-  package static func isWorthQueueing(for receiver: Receiver, targetBytes: Int, waited: Duration) -> Bool {
-    receiver.wantsFewestBytes || receiver.follows
-      || waited < usual + .seconds(Double(targetBytes) / receiver.linkRate)
+  /// - Parameters:
+  ///   - targetBytes: the size of the new content, which bounds what a comparison sends.
+  ///   - measuresLink: whether the link is measured before the receiver gives up. A follower stays if it may be slow.
+  package static func isWorthQueueing(
+    for receiver: Receiver, targetBytes: Int, waited: Duration, measuresLink: Bool = false
+  ) -> Bool {
+    if receiver.wantsFewestBytes { return true }
+    let transfer = Duration.seconds(Double(targetBytes) / receiver.linkRate)
+    guard receiver.follows else { return waited < usual + transfer }
+    guard measuresLink, receiver.linkRate >= DeltaRule.savingRate else { return true }
+    return waited < usualForFollower + transfer
   }
 }

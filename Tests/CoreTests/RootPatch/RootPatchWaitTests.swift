@@ -69,6 +69,18 @@ import Testing
     #expect(queues(1000, 4) && !queues(1000, 6) && queues(1 << 30, 40) && !queues(1 << 30, 60))
   }
 
+  @Test("a follower leaves a long queue only on a fast link") func queueingFollower() {
+    func queues(rate: Double, seconds: Int) -> Bool {
+      var follower = RootPatchWait.Receiver(AdaptationSettings(), follows: true)
+      follower.linkRate = rate
+      return RootPatchWait.isWorthQueueing(
+        for: follower, targetBytes: 6_000_000, waited: .seconds(seconds), measuresLink: true)
+    }
+    #expect(queues(rate: 25e6, seconds: 30))
+    #expect(!queues(rate: 25e6, seconds: 31))
+    #expect(queues(rate: 12e6, seconds: 3600))
+  }
+
   @Test("an encoding waits only for its own keyspace and kind") func lanes() {
     func lane(_ keyspace: Int, partial: Bool = false) -> EncodingLane {
       EncodingLane(keyspace: UInt32(keyspace), isPartial: partial)

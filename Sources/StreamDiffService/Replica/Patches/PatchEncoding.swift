@@ -10,6 +10,8 @@ import Synchronization
 struct PatchEncoding {
   /// The patch has come from elsewhere meanwhile, such as from a pushing client.
   private struct Known: Error {}
+  /// The lane for the job's size is taken. The job frees its thread and its memory, and starts again later.
+  struct Deferred: Error {}
 
   /// Up to this much new content, a push is also encoded for each earlier release before any receiver needs that.
   private static let secondEncodingBytes: Int = 64 << 20
@@ -64,7 +66,8 @@ struct PatchEncoding {
   /// - Returns: whether anybody is likely to want the whole patch.
   private func addSelections(from old: ReplicaContent, to new: ReplicaContent) throws -> Bool {
     // Receivers wait for a watched version, and can get its footprint at any time.
-    if job.origin == .watch, state.withLock({ $0.selections(in: job.keyspace.id).allSatisfy(\.isEmpty) }) {
+    let isWatched = job.origin == .publication || job.origin == .move
+    if isWatched, state.withLock({ $0.selections(in: job.keyspace.id).allSatisfy(\.isEmpty) }) {
       return true
     }
     guard let (footprint, all) = try selections(from: old, to: new) else { return true }
@@ -125,6 +128,7 @@ struct PatchEncoding {
           from: InterruptibleContent(content: old.readInFileOrder, check: step),
           to: InterruptibleContent(content: new.readInFileOrder, check: step),
           kind: job.keyspace.kind, abilities: key.abilities, omitting: job.omitted)
+        guard keeper.admit(job, putBytes: encoder.header.putBytes) else { throw Deferred() }
         if isAwaited, job.origin != .mirror {
           let effort = keeper.effort(for: job.keyspace.name)
           encoder.effort = { effort }

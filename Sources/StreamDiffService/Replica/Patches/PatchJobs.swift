@@ -12,8 +12,10 @@ struct PatchJob: Sendable {
     case mirror
     /// A push to a keyspace without versions. The job has the only views of its contents.
     case push
-    /// A publication or a tag's move that followers watch.
-    case watch
+    /// A publication that followers of the newest version watch.
+    case publication
+    /// A tag's move that followers watch.
+    case move
     /// The step of `PatchHistory` to the version that this entry has published.
     case step(LogIndex)
   }
@@ -31,10 +33,29 @@ struct PatchJob: Sendable {
   var wasInterrupted: Bool = false
   var isCancelled: Bool = false
   var prospect: PatchProspect = PatchProspect()
+  let arrival: ContinuousClock.Instant = .now
+  /// The size of the new values; `nil` until the job has compared its contents.
+  var putBytes: Int?
+  var target: QueuedEncoding.Target = QueuedEncoding.Target()
+  /// Whether the job returns to the queue when its thread ends.
+  var isDeferred: Bool = false
   let contents: Contents
 
-  var lane: EncodingLane { EncodingLane(keyspace: keyspace.id, isPartial: !omitted.isEmpty, isStep: isStep) }
+  var lane: EncodingLane {
+    EncodingLane(keyspace: keyspace.id, isPartial: !omitted.isEmpty, isStep: isStep, putBytes: putBytes)
+  }
   var isStep: Bool { if case .step = origin { true } else { false } }
+  /// Equal for jobs that encode the same change, for whichever receivers.
+  var change: RootPatchCache.Key? { key?.with(.all) }
+
+  var purpose: QueuedEncoding.Purpose {
+    switch origin {
+    case .request, .mirror: .request
+    case .move: .channel
+    case .publication: .newestVersion
+    case .push, .step: .history
+    }
+  }
 
   mutating func hurry() {
     due = min(due, .now)
@@ -68,6 +89,9 @@ struct PatchJobs: Sendable {
   var releases: [@Sendable () -> Void] = []
   /// What recent pulls have left out of each keyspace; the latest is last.
   private var selections: [(keyspace: UInt32, exclusions: Exclusions)] = []
+  /// The number of receivers that wait for each `PatchJob.change`.
+  private var receivers: [RootPatchCache.Key: Int] = [:]
+  private let created: ContinuousClock.Instant = .now
 
   init(cache: RootPatchCache) { self.cache = cache }
 
@@ -120,15 +144,84 @@ struct PatchJobs: Sendable {
 
   /// Moves the next job that may start to `running`.
   mutating func start() -> PatchJob? {
-    let lanes = running.map(\.lane)
-    guard
-      let index = waiting.firstIndex(where: {
-        $0.due <= .now && $0.lane.mayStart(isAwaited: $0.isAwaited, beside: lanes)
-      })
-    else { return nil }
-    waiting[index].prospect = PatchProspect()
-    running.append(waiting.remove(at: index))
-    return running.last
+    shareSizes()
+    let due = dueIndices
+    let starting = QueuedEncoding.starting(
+      among: due.map { queued(waiting[$0]) }, beside: running.map(\.lane))
+    guard let first = starting.first else { return nil }
+    var job = waiting.remove(at: due[first])
+    job.prospect = PatchProspect()
+    job.isDeferred = false
+    running.append(job)
+    return job
+  }
+
+  /// Moves a running job to the lane for its size.
+  /// - Returns: `false` if the job has to wait for that lane.
+  mutating func admit(_ id: UInt64, putBytes: Int) -> Bool {
+    guard var job = self[running: id], job.putBytes == nil else { return true }
+    job.putBytes = putBytes
+    let others = running.filter { $0.id != id }.map(\.lane)
+    job.isDeferred = !queued(job).mayContinue(before: dueIndices.map { queued(waiting[$0]) }, beside: others)
+    self[running: id] = job
+    return !job.isDeferred
+  }
+
+  /// Notes that the thread of a job has ended.
+  mutating func end(_ id: UInt64) {
+    if let job = self[running: id], job.isDeferred, !job.isCancelled {
+      let index = waiting.firstIndex { $0.arrival > job.arrival } ?? waiting.endIndex
+      waiting.insert(job, at: index)
+    }
+    running.removeAll { $0.id == id }
+  }
+
+  /// The waiting jobs whose time has come. An interrupted job first has to end its former run.
+  private var dueIndices: [Int] {
+    waiting.indices.filter { waiting[$0].due <= .now && self[running: waiting[$0].id] == nil }
+  }
+
+  private func queued(_ job: PatchJob) -> QueuedEncoding {
+    QueuedEncoding(
+      lane: job.lane, arrival: job.arrival - created, putBytes: job.putBytes, target: job.target,
+      isAwaited: job.isAwaited)
+  }
+
+  /// Spares a job the comparison that another has made for the same change.
+  private mutating func shareSizes() {
+    for job in all where job.putBytes != nil {
+      for index in waiting.indices where waiting[index].change == job.change {
+        waiting[index].putBytes = job.putBytes
+      }
+    }
+  }
+
+  mutating func addReceiver(of key: RootPatchCache.Key) { receivers[key.with(.all), default: 0] += 1 }
+
+  /// - Returns: whether that was the last one.
+  mutating func removeReceiver(of key: RootPatchCache.Key) -> Bool {
+    let change = key.with(.all)
+    guard let count = receivers.removeValue(forKey: change) else {
+      preconditionFailure("no receiver was added")
+    }
+    if count > 1 { receivers[change] = count - 1 }
+    return count == 1
+  }
+
+  /// Updates the targets of waiting jobs, which are given by job id, and removes the jobs that nobody needs any more.
+  /// - Returns: the removed jobs.
+  mutating func review(_ targets: [UInt64: QueuedEncoding.Target]) -> [PatchJob] {
+    var dropped: [PatchJob] = []
+    for var job in exchange(&waiting, with: []) {
+      job.target = targets[job.id] ?? job.target
+      let hasReceiver = job.change.flatMap { receivers[$0] } != nil
+      if QueuedEncoding.isNeeded(for: job.purpose, target: job.target, hasReceiver: hasReceiver) {
+        waiting.append(job)
+      } else {
+        dropped.append(job)
+      }
+    }
+    return dropped
   }
 
   mutating func cancel(where isCancelled: (PatchJob) -> Bool) {

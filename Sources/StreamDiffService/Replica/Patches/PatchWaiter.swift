@@ -15,6 +15,9 @@ struct PatchWaiter {
   private var receiver: RootPatchWait.Receiver
   private let targetBytes: Int
   private let began: ContinuousClock.Instant = .now
+  /// When the receiver last saw one of its own encodings run.
+  private var lastRunning: ContinuousClock.Instant = .now
+  private var isMeasured: Bool = false
   private var lastSign: ContinuousClock.Instant = .now
   private var stalled: (steps: UInt64, looks: Int) = (0, 0)
 
@@ -28,10 +31,12 @@ struct PatchWaiter {
   /// - Throws: `Fallback.slowEncoder` when comparing is quicker.
   mutating func judge(_ prospect: PatchProspect?, steps: UInt64) async throws {
     stalled = (steps, steps == stalled.steps ? stalled.looks + 1 : 0)
+    if prospect != nil { lastRunning = .now }
     if !isWorthwhile(prospect), let measure = measure.take() {
       var measured = try await measure()
       measured.follows = receiver.follows
       receiver = measured
+      isMeasured = true
     }
     guard isWorthwhile(prospect), stalled.looks < Self.stalledLooks,
       sign != nil || .now - began < Self.longestSilence
@@ -47,7 +52,10 @@ struct PatchWaiter {
   }
 
   private func isWorthwhile(_ prospect: PatchProspect?) -> Bool {
-    prospect.map { $0.wait.isWorthwhile(for: receiver, now: .now - $0.start) }
-      ?? RootPatchWait.isWorthQueueing(for: receiver, targetBytes: targetBytes, waited: .now - began)
+    if let prospect { return prospect.wait.isWorthwhile(for: receiver, now: .now - prospect.start) }
+    let start = receiver.follows ? lastRunning : began
+    return RootPatchWait.isWorthQueueing(
+      for: receiver, targetBytes: targetBytes, waited: .now - start,
+      measuresLink: isMeasured || measure != nil)
   }
 }

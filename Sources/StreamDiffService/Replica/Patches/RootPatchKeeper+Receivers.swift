@@ -35,6 +35,8 @@ extension RootPatchKeeper {
       return try await chain(
         ofPushes: key, omitting: omitted, atMost: omitted.isEmpty ? RootPatchPolicy.chainLength : 1, judge)
     }
+    state.withLock { $0.addReceiver(of: key) }
+    defer { removeReceiver(of: key) }
     // One patch is smaller than a chain, and has nothing of the versions in between, which may be forgotten.
     if !state.withLock({ $0.cache.knows(key) }) {
       let old = try await pool.run { [store] in
@@ -67,7 +69,7 @@ extension RootPatchKeeper {
       if let push {
         add(
           PatchJob(
-            keyspace: push.keyspace, origin: .request, key: key, omitted: omitted, contents: push.contents))
+            keyspace: push.keyspace, origin: .push, key: key, omitted: omitted, contents: push.contents))
       }
     }
     return try await wait(for: key, atMost: length, isAwaited: isAwaited, judge)
@@ -80,6 +82,8 @@ extension RootPatchKeeper {
     guard let keyspace = new.keyspace, old.keyspace == keyspace else { throw Fallback.unknownBase }
     let key = RootPatchCache.Key(
       keyspace: keyspace.id, from: old.tree.root, to: new.tree.root, abilities: abilities)
+    state.withLock { $0.addReceiver(of: key) }
+    defer { removeReceiver(of: key) }
     if !state.withLock({ $0.cache.knows(key) }),
       let refusal = add(PatchJob(keyspace: keyspace, origin: .mirror, key: key) { (old, new) })
     {
@@ -114,7 +118,7 @@ extension RootPatchKeeper {
     // A watcher without a tag may be a program that never pulls.
     guard isNew, tag != nil || !state.withLock({ $0.selections(in: keyspace.id).isEmpty }) else { return }
     add(
-      PatchJob(keyspace: keyspace, origin: .watch) { [store] in
+      PatchJob(keyspace: keyspace, origin: tag == nil ? .publication : .move) { [store] in
         let view = try store.view()
         let roots =
           try move.map { [$0.from, $0.to] } ?? (view.versions(of: name) ?? []).suffix(2).map(\.position.root)

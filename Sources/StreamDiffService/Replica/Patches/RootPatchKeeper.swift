@@ -171,6 +171,20 @@ final class RootPatchKeeper: Sendable {
     return refusal
   }
 
+  /// See `PatchJobs.admit`. Another job may then start its comparison.
+  func admit(_ job: PatchJob, putBytes: Int) -> Bool {
+    defer { bell.ring() }
+    return state.withLock { $0.admit(job.id, putBytes: putBytes) }
+  }
+
+  func removeReceiver(of key: RootPatchCache.Key) {
+    let mayDropJob = state.withLock { state in
+      let wasLast = state.removeReceiver(of: key)
+      return wasLast && !state.waiting.isEmpty
+    }
+    if mayDropJob { bell.ring() }
+  }
+
   /// Removes the saved steps of a keyspace on this member.
   func clearSteps(of keyspace: KeyspaceRecord) {
     steps.remove { $0.keyspace == keyspace.id }
@@ -208,6 +222,7 @@ final class RootPatchKeeper: Sendable {
         nextExpiry = .now + Self.idlePeriod
       }
       yieldDiskSpace()
+      reviewQueue()
       let now = ContinuousClock.now
       while let worker = startDueJob() { workers.append(worker) }
       // A job that is due and cannot start waits for the end of another.
@@ -227,6 +242,31 @@ final class RootPatchKeeper: Sendable {
     if isBelowFloor { counts.skipped.add(state.update { exchange(&$0.waiting, with: []) }.count) }
   }
 
+  /// Looks up where the waiting jobs lead, and drops those that nobody needs any more.
+  private func reviewQueue() {
+    // The versions are read after the jobs, so that they include the move for which a job was added.
+    let jobs = state.withLock { state in state.waiting.filter { $0.key != nil && $0.purpose != .history } }
+    guard !jobs.isEmpty else { return }
+    var targets: [UInt64: QueuedEncoding.Target] = [:]
+    for (name, own) in Dictionary(grouping: jobs, by: \.keyspace.name) where store.isVersioned(name) {
+      do {
+        let versions = try store.view().versions(of: name) ?? []
+        for job in own {
+          let root = job.key?.to
+          let isOnChannel = versions.contains { $0.root == root && !$0.tags.isEmpty }
+          targets[job.id] = QueuedEncoding.Target(
+            isOnChannel: isOnChannel, isNewest: versions.last?.root == root)
+        }
+      } catch {
+        logger.debug("cannot read the versions of keyspace \(name) to order its patches: \(error)")
+      }
+    }
+    let dropped = state.withLock { $0.review(targets) }
+    for key in Set(dropped.compactMap(\.key)) where !state.withLock({ $0.cache.knows(key) }) {
+      counts.skipped.add(1)
+    }
+  }
+
   /// - Returns: `nil` if no job may start.
   private func startDueJob() -> (thread: WorkerThread, hasEnded: AsyncCondition<Bool>)? {
     let isPushRunning = !pushes.isEmpty
@@ -240,7 +280,7 @@ final class RootPatchKeeper: Sendable {
     let hasEnded = AsyncCondition(false)
     let end: @Sendable () -> Void = { [state, bell] in
       hasEnded.withLock { $0 = true }
-      state.update { $0.running.removeAll { $0.id == job.id } }
+      state.update { $0.end(job.id) }
       bell.ring()
     }
     guard
@@ -261,6 +301,8 @@ final class RootPatchKeeper: Sendable {
   private func run(_ job: PatchJob) {
     do {
       try PatchEncoding(job: job, keeper: self).run()
+    } catch is PatchEncoding.Deferred {
+      return
     } catch {
       if !state.withLock({ $0.waiting.contains { $0.id == job.id } }) { counts.skipped.add(1) }
       if !(error is CancellationError) {
