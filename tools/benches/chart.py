@@ -11,17 +11,19 @@ sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
 import link_shares
 import links_picture
 from manual_pages import MANUAL
-from ship import MAIN_LINK, MAIN_ROWS, MODES, RESULTS, ROWS
+from ship import MAIN_LINK, MAIN_ROWS, RESULTS, ROWS
 from streamdiff_tools import main, require
 from updates_picture import Update, save
 
 
 def medians(name: str, runs: list[Any]) -> Update:
     seconds, megabytes = [], []
-    for run in (*MODES, "rsync"):
+    for run in ("laptop", "base", "rsync"):
         wanted = {"row": name, "link": MAIN_LINK, "is_tenth": False, "run": run}
         repeats = [each for each in runs if wanted.items() <= each.items()]
-        require(repeats, f"the results lack the run {run} of {name} at {MAIN_LINK} Mbit/s; run `tools/bench ship`")
+        require(
+            repeats, f"the results lack the run {run} of {name} at {MAIN_LINK} Mbit/s; run `tools/bench ship --all`"
+        )
         seconds.append(statistics.median(each["seconds"] for each in repeats))
         megabytes.append(statistics.median(each["push_bytes"] + each["pull_bytes"] for each in repeats) / 1e6)
     return Update(ROWS[name].title, seconds, megabytes)

@@ -1,20 +1,21 @@
-"""tools/bench ship: the time from the start of `push --atomic` until a running follower has switched, beside rsync.
+"""tools/bench ship: the time from the start of `publish` until a running `deploy` has switched.
 
-The client and the follower are behind a link with a round trip of 20 ms. SOURCE is updated in place, so that both
-programs can skip unchanged files. rsync does the same two hops: `-az --delete` to a daemon, then `-az --link-dest` into
-a new tree, each followed by `sync`. Each run starts from a new server, and ends with a comparison of the deployed tree.
-No bulk data has crossed the link before, so the server does not know its rate.
+It runs this build, the former release and rsync. The client and the follower are behind a link with a round trip of
+20 ms, without TLS. rsync does the same two hops from a SOURCE that is updated in place: `-az --delete` to a daemon,
+then `-az --link-dest` into a new tree, each followed by `sync`. Each run starts from a new server, and ends with a
+comparison of the deployed tree. No bulk data has crossed the link before, so the server does not know its rate.
 
-  plain     push --atomic --tag stable --move
-  base      the same with --base, a copy of the old version that the client has never scanned
-  rollback  `version tag` moves the tag back, after the last of those modes
+  laptop    `publish` from a SOURCE that is updated in place, with a warm cache
+  fresh     `publish` from a fresh checkout, with an empty cache
+  base      as laptop, with --base: a copy of the old version that the client has never scanned
+  rollback  `rollback` after the last of those modes, only with this build
 
-Without --rows and --links, it measures all rows but `step` and `json-large` at 200 Mbit/s, `libraries` at the other
-rates, and a tenth of `files` and `weights`. The targets are for medians at 200 Mbit/s. `tools/bench chart` draws the
-results.
+By default it measures `line`, `json`, `libraries` and `jar` at 200 Mbit/s. --all adds the rows that `tools/bench chart`
+draws, `libraries` at the other rates, and a tenth of `files` and `weights`. The targets are for medians at 200 Mbit/s.
 
-A process's cell is CPU seconds (MB read / written by system calls), until the process is idle again. The MB of each hop
-are the program's own count; those on the link include packet headers.
+A process's cell is CPU seconds (MB read / written by system calls), until the process is idle again. The server's
+seconds are also split: `encodes` is all that it uses while an encoder runs, and `receives` is the rest. The MB of each
+hop are the program's own count; those on the link include packet headers.
 """
 
 import argparse
@@ -28,16 +29,44 @@ from pathlib import Path
 from typing import NamedTuple
 
 sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
-from delta import megabytes, over_target
+from delta import over_target
 from hardware import processor
 from lab import Lab
 from large_updates import edited_file, image, weights
 from process_usage import Usage
+from real_artifacts import earlier_fat_jar, fat_jar
 from real_models import rounded_fine_tune, sparse_step
-from shipping import ROLES, Pipeline, Profile, Shipment, ship_with_rsync, workspace
-from streamdiff_tools import ROOT, main, require
+from shipping import MODES, ROLES, Pipeline, Profile, Shipment, ship_with_rsync, workspace
+from streamdiff_tools import BINARY, ROOT, main, require
 from tables import header, row
-from update_data import Versions, json_tree, json_tree_step, libraries, small_files, source_tree
+from update_data import (
+    Versions,
+    json_tree,
+    json_tree_step,
+    libraries,
+    one_line,
+    pandas_libraries,
+    small_files,
+    source_tree,
+)
+from versions import RELEASES, V0_6, binary_of
+
+
+class CPUTarget(NamedTuple):
+    """A bound on some CPU seconds of one mode, as a ratio to those of the former release."""
+
+    title: str
+    mode: str
+    seconds: Callable[[Shipment], float]
+    most: float
+
+
+JSON_TARGETS = (CPUTarget("the server's patch", "fresh", lambda run: run.encoding_cpu, 0.5),)
+LIBRARY_TARGETS = (
+    CPUTarget("the server's patch", "fresh", lambda run: run.encoding_cpu, 0.33),
+    CPUTarget("both sides of the push", "fresh", lambda run: run.usage["client"].cpu + run.receiving_cpu, 0.65),
+)
+JAR_TARGETS = (CPUTarget("all three processes", "base", lambda run: run.total_cpu, 0.3),)
 
 
 class Row(NamedTuple):
@@ -48,6 +77,7 @@ class Row(NamedTuple):
     targets: Mapping[str, float] = {}
     is_scalable: bool = False
     flags: tuple[str, ...] = ()
+    cpu_targets: tuple[CPUTarget, ...] = ()
 
 
 def fixed(versions: Callable[[Path], Versions]) -> Callable[[Path, float], Versions]:
@@ -55,26 +85,40 @@ def fixed(versions: Callable[[Path], Versions]) -> Callable[[Path, float], Versi
 
 
 ROWS = {
+    "line": Row("Site of 20 pages\none line added", fixed(one_line)),
     "django": Row("Source tree\nDjango 5.1 to 5.2", fixed(source_tree)),
-    "json": Row("JSON tree\nbotocore 1.44.0 to 1.44.5", fixed(json_tree_step), {"plain": 1.0, "base": 0.75}),
-    "json-large": Row("JSON tree\nbotocore 1.43.100 to 1.44.5", fixed(json_tree)),
+    "json": Row(
+        "JSON tree\nbotocore 1.44.0 to 1.44.5",
+        fixed(json_tree_step),
+        {"laptop": 1.0, "base": 0.75},
+        cpu_targets=JSON_TARGETS,
+    ),
+    "json-large": Row("JSON tree\nbotocore 1.43.100 to 1.44.5", fixed(json_tree), cpu_targets=JSON_TARGETS),
     "libraries": Row(
         "Shared libraries\nNumPy 2.1.3 to 2.2.0",
         fixed(libraries),
-        {"plain": 1.3, "base": 0.8},
+        {"laptop": 1.3, "base": 0.8},
         flags=("--delete-anyway",),
+        cpu_targets=LIBRARY_TARGETS,
+    ),
+    "pandas": Row("Shared libraries\npandas 2.2.2 to 2.2.3", fixed(pandas_libraries), cpu_targets=LIBRARY_TARGETS),
+    "jar": Row("Fat jar\nOpenAPI Generator 7.14 to 7.15", lambda *_: fat_jar(), cpu_targets=JAR_TARGETS),
+    "jar-earlier": Row(
+        "Fat jar\nOpenAPI Generator 7.13 to 7.14", lambda *_: earlier_fat_jar(), cpu_targets=JAR_TARGETS
     ),
     "image": Row("ext4 image, 96 MiB\nwith those libraries", image, is_scalable=True),
-    "files": Row("50,000 generated files\none of them changed", small_files, {"plain": 0.15}, is_scalable=True),
-    "edit": Row("Random file, 1 GB\n1 MB overwritten", edited_file, {"plain": 0.65}, is_scalable=True),
+    "files": Row("50,000 generated files\none of them changed", small_files, {"laptop": 0.15}, is_scalable=True),
+    "edit": Row("Random file, 1 GB\n1 MB overwritten", edited_file, {"laptop": 0.65}, is_scalable=True),
     "weights": Row("Generated weights, 300 MB\n0.74 % of the values changed", weights, {"base": 0.3}, is_scalable=True),
     "model": Row("DistilBERT in bf16, 134 MB\nto its real SST-2 fine-tune", fixed(rounded_fine_tune)),
     "step": Row("DistilBERT in bf16, 134 MB\na generated sparse step", fixed(sparse_step)),
 }
-MAIN_ROWS = [name for name in ROWS if name not in ("step", "json-large")]
+DEFAULT_ROWS = ("line", "json", "libraries", "jar")
+SECOND_PAIRS = {"json": "json-large", "libraries": "pandas", "jar": "jar-earlier"}
+MAIN_ROWS = [name for name in ROWS if name not in ("step", *SECOND_PAIRS.values())]
 ROW_ON_ALL_LINKS = "libraries"
 SCALED_ROWS = ("files", "weights")
-MODES = ("plain", "base")
+FORMER_RELEASE = V0_6
 # In Mbit/s.
 MAIN_LINK = 200
 LINKS = (MAIN_LINK, 20, 1000)
@@ -93,7 +137,7 @@ GROWTH = 11
 class Case(NamedTuple):
     row: str
     link: int
-    # A tenth of the row's data, which is measured without rsync and the rollback.
+    # A tenth of the row's data, which is measured without rsync, the former release and the rollback.
     is_tenth: bool = False
 
     @property
@@ -101,18 +145,28 @@ class Case(NamedTuple):
         return f"{self.row}{'/10' if self.is_tenth else ''}"
 
 
-# The repeats of each run: a mode, `rollback` or `rsync`.
+# The repeats of each run: a mode, `former(mode)`, `rollback` or `rsync`.
 Results = dict[Case, dict[str, list[Shipment]]]
 
 
+def former(mode: str) -> str:
+    """The name of the former release's run."""
+    return f"{mode}, {FORMER_RELEASE}"
+
+
 def plan(options: argparse.Namespace) -> list[Case]:
-    if options.rows or options.links:
-        cases = [Case(name, link) for name in options.rows or MAIN_ROWS for link in options.links or [MAIN_LINK]]
-        scaled = [case for case in cases if options.scaling and ROWS[case.row].is_scalable]
+    names = list(MAIN_ROWS if options.all else options.rows)
+    if options.second_pairs:
+        names += [SECOND_PAIRS[name] for name in names if name in SECOND_PAIRS]
+    if options.cpu_ratios:
+        names = [name for name in names if ROWS[name].cpu_targets]
+    cases = [Case(name, link) for name in dict.fromkeys(names) for link in options.links]
+    if options.all:
+        cases += [Case(ROW_ON_ALL_LINKS, link) for link in LINKS if link not in options.links]
+    if options.scaling:
+        scaled = [case for case in cases if ROWS[case.row].is_scalable]
     else:
-        cases = [Case(name, link) for name in MAIN_ROWS for link in LINKS]
-        cases = [case for case in cases if case.link == MAIN_LINK or case.row == ROW_ON_ALL_LINKS]
-        scaled = [case for case in cases if case.row in SCALED_ROWS]
+        scaled = [case for case in cases if options.all and case.row in SCALED_ROWS]
     return cases + [case._replace(is_tenth=True) for case in scaled]
 
 
@@ -121,14 +175,21 @@ def measure(case: Case, versions: Versions, options: argparse.Namespace) -> dict
         name = f"{case.name.replace('/', '-')}-{case.link}-{run}-{options.perf}.perf"
         return Profile(options.perf, options.output.with_name(name)) if options.perf else None
 
+    modes = options.modes
+    if options.cpu_ratios:
+        modes = sorted({each.mode for each in ROWS[case.row].cpu_targets})
     runs = {}
     with Lab("--rate", f"{case.link}mbit", "--rtt", "20ms") as lab:
-        for mode in options.modes:
-            with workspace() as work, Pipeline(work, versions, lab, ROWS[case.row].flags) as pipeline:
-                pipeline.start(case.link * BYTES_PER_MBIT if options.known_link else 0)
-                runs[mode] = pipeline.update(mode == "base", profile(mode))
-                if mode == options.modes[-1] and not (options.no_rollback or case.is_tenth):
-                    runs["rollback"] = pipeline.roll_back(profile("rollback"))
+        for mode in modes:
+            binaries = {mode: BINARY}
+            if not (options.no_former or case.is_tenth):
+                binaries[former(mode)] = binary_of(RELEASES[FORMER_RELEASE])
+            for run, binary in binaries.items():
+                with workspace() as work, Pipeline(work, versions, lab, ROWS[case.row].flags, binary) as pipeline:
+                    pipeline.start(case.link * BYTES_PER_MBIT if options.known_link else 0)
+                    runs[run] = pipeline.update(mode, profile(mode) if run == mode else None)
+                    if run == modes[-1] and not (options.no_rollback or case.is_tenth):
+                        runs["rollback"] = pipeline.roll_back(profile("rollback"))
         if not (options.no_rsync or case.is_tenth):
             with workspace() as work:
                 runs["rsync"] = ship_with_rsync(work, versions, lab)
@@ -144,12 +205,17 @@ def show(case: Case, runs: dict[str, Shipment], scale: float) -> None:
         return f"{used.cpu:.2f}" + ("" if run == "rsync" else f" ({used.read / 1e6:,.0f} / {used.written / 1e6:,.0f})")
 
     for run, each in runs.items():
-        ratio = f"{each.seconds / runs['rsync'].seconds:.2f}" if run in MODES and "rsync" in runs else ""
+        ratio = ""
+        if "rsync" in runs and run not in ("rsync", "rollback"):
+            ratio = f"{each.seconds / runs['rsync'].seconds:.2f}"
+        details = [f"{each.receiving_cpu:.2f}", f"{each.encoding_cpu:.2f}", f"{each.usage['follower'].writes:,}"]
+        if run == "rsync":
+            details = [""] * len(details)
         row(
-            case.name, str(case.link), run, f"{each.seconds:.2f}", f"{each.push_seconds:.2f}", ratio,
-            str(target(case, run, scale) or ""), *map(megabytes, (each.push_bytes, each.pull_bytes, each.link_bytes)),
-            *(cell(each.usage[role], run) for role in ROLES),
-            "" if run == "rsync" else f"{each.usage['follower'].writes:,}",
+            case.name, str(case.link), run, f"{each.seconds:.2f}", f"{each.exit_seconds:.2f}", ratio,
+            str(target(case, run, scale) or ""),
+            *(f"{size / 1e6:.3f}" for size in (each.push_bytes, each.pull_bytes, each.link_bytes)),
+            *(cell(each.usage[role], run) for role in ROLES), f"{each.total_cpu:.2f}", *details,
         )  # fmt: skip
 
 
@@ -178,6 +244,20 @@ def bounds(results: Results, scale: float) -> dict[str, tuple[float, float]]:
     return figures
 
 
+def cpu_ratios(results: Results) -> dict[str, tuple[float, float]]:
+    """Each ratio to the former release's CPU time, with its bound."""
+    figures = {}
+    for case, runs in results.items():
+        for title, mode, seconds, most in ROWS[case.row].cpu_targets:
+            if case.link != MAIN_LINK or former(mode) not in runs:
+                continue
+            now, before = (statistics.median(map(seconds, runs[run])) for run in (mode, former(mode)))
+            require(now > 0 and before > 0, f"{case.row}: no CPU time was measured for {title}")
+            name = f"{case.row}, {mode}: {title}, {now:.2f} CPU s over {before:.2f} of {FORMER_RELEASE}"
+            figures[name] = (now / before, most)
+    return figures
+
+
 def save(results: Results, options: argparse.Namespace) -> None:
     runs = [
         case._asdict()
@@ -197,8 +277,16 @@ def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="tools/bench ship", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--rows", nargs="+", choices=list(ROWS))
-    parser.add_argument("--links", nargs="+", type=int, choices=LINKS, help=f"in Mbit/s ({MAIN_LINK})")
+    rows = parser.add_mutually_exclusive_group()
+    rows.add_argument("--rows", nargs="+", choices=list(ROWS), default=DEFAULT_ROWS)
+    rows.add_argument("--all", action="store_true", help="also the large rows and the other links")
+    parser.add_argument("--second-pairs", action="store_true", help="add another JSON tree, set of libraries and jar")
+    extent = parser.add_mutually_exclusive_group()
+    extent.add_argument("--cpu-ratios", action="store_true", help="only the runs that the targets for CPU time need")
+    extent.add_argument("--no-former", action="store_true", help=f"leave out release {FORMER_RELEASE}")
+    parser.add_argument(
+        "--links", nargs="+", type=int, choices=LINKS, default=[MAIN_LINK], help=f"in Mbit/s ({MAIN_LINK})"
+    )
     parser.add_argument("--modes", nargs="+", choices=MODES, default=MODES)
     parser.add_argument("--repeats", type=int, default=1, help="runs of each kind, of which the median counts (1)")
     parser.add_argument("--no-rsync", action="store_true")
@@ -213,6 +301,10 @@ def parse_options() -> argparse.Namespace:
         parser.error("--scale must be above 0 and at most 1")
     if options.repeats < 1:
         parser.error("--repeats must be at least 1")
+    if options.cpu_ratios:
+        options.no_rsync = options.no_rollback = True
+        if not any(case.link == MAIN_LINK for case in plan(options)):
+            parser.error(f"--cpu-ratios needs a JSON tree, libraries or a jar at {MAIN_LINK} Mbit/s")
     return options
 
 
@@ -220,8 +312,8 @@ def bench() -> str:
     options = parse_options()
     options.output.parent.mkdir(parents=True, exist_ok=True)
     header(
-        "update", "Mbit/s", "run", "s", "push, s", "over rsync", "target", "push, MB", "pull, MB", "link, MB", *ROLES,
-        "follower's write calls",
+        "update", "Mbit/s", "run", "s", "exit, s", "over rsync", "target", "push, MB", "pull, MB", "link, MB", *ROLES,
+        "all, CPU s", "server receives", "server encodes", "follower's write calls",
     )  # fmt: skip
     results: Results = {}
     for case in plan(options):
@@ -234,7 +326,7 @@ def bench() -> str:
                 for run, shipment in runs.items():
                     results[case][run].append(shipment)
         save(results, options)
-    figures = bounds(results, options.scale)
+    figures = bounds(results, options.scale) | cpu_ratios(results)
     if figures:
         header("figure", "median", "at most")
     for name, (value, most) in figures.items():

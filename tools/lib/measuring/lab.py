@@ -126,11 +126,11 @@ def command(lab, *command):
 
 
 @contextlib.contextmanager
-def served(lab, state):
+def served(lab, state, binary=BINARY):
     """A new server on the right host, or here without a lab. It is killed in the end, and what it kept in `state` goes.
     - Returns: its process, and the flags with which a client reaches it."""
     host = lab.right.address if lab else "127.0.0.1"
-    serve = (BINARY, "serve", "--data-dir", state, "--listen", f"{host}:0", "--insecure")
+    serve = (binary, "serve", "--data-dir", state, "--listen", f"{host}:0", "--insecure")
     server = subprocess.Popen(
         lab.right.command(*serve) if lab else [str(each) for each in serve],
         stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)  # fmt: skip

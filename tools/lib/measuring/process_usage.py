@@ -4,8 +4,10 @@ import contextlib
 import os
 import signal
 import subprocess
+import threading
 import time
 from collections.abc import Iterator, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import NamedTuple
 
@@ -16,6 +18,7 @@ IDLE_SECONDS = 0.3
 # One tick of the kernel's accounting, and a few heartbeats.
 IDLE_CPU = 0.015
 IDLE_BYTES = 1 << 16
+SAMPLE_SECONDS = 0.01
 
 
 class Usage(NamedTuple):
@@ -48,6 +51,38 @@ def settle(pids: Sequence[int]) -> None:
         return are_quiet and all(map(is_idle, pids))
 
     wait_until(are_idle, 300, f"the processes {pids} to become idle", pause=0)
+
+
+@contextlib.contextmanager
+def cpu_during_thread(pid: int, name: str) -> Iterator[Future[float]]:
+    """Samples the CPU seconds that a whole process uses while it has a new thread of this name.
+
+    That includes the pools to which the thread hands work. The result is ready after the block.
+    """
+    tasks = Path(f"/proc/{pid}/task")
+    earlier = set(os.listdir(tasks))
+    ended = threading.Event()
+
+    def has_name(task: str) -> bool:
+        try:
+            return (tasks / task / "comm").read_text().strip() == name
+        except (FileNotFoundError, ProcessLookupError):
+            return False
+
+    def sample() -> float:
+        total, before = 0.0, processor_seconds(pid)
+        while not ended.wait(SAMPLE_SECONDS):
+            now = processor_seconds(pid)
+            if any(map(has_name, set(os.listdir(tasks)) - earlier)):
+                total += now - before
+            before = now
+        return total
+
+    with ThreadPoolExecutor(1) as pool:
+        try:
+            yield pool.submit(sample)
+        finally:
+            ended.set()
 
 
 @contextlib.contextmanager

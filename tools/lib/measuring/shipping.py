@@ -5,9 +5,9 @@ The client and the follower run in the left host of a lab, and the server in the
 
 import contextlib
 import ctypes
-import json
 import os
 import select
+import shutil
 import subprocess
 import time
 from collections.abc import Iterator, Sequence
@@ -18,14 +18,15 @@ from background_command import BackgroundCommand
 from follower_bytes import link_bytes
 from lab import Host, Lab, served
 from local_files import wait_until_cacheable, write_tree
-from process_usage import Usage, profiled, settle, usage
+from process_usage import Usage, cpu_during_thread, profiled, settle, usage
 from rsync import Rsync
-from streamdiff_tools import BINARY, require, require_data, scratch
+from streamdiff_tools import require, require_data, scratch
 from transfer_cost import rsync_transfer
 from update_data import Versions, fresh_copy
 
 ROLES = ("client", "server", "follower")
-TAG = "stable"
+MODES = ("laptop", "fresh", "base")
+KEYSPACE = "app"
 TIMEOUT_SECONDS = 900
 IN_MOVED_TO = 0x80
 
@@ -33,7 +34,7 @@ IN_MOVED_TO = 0x80
 class Shipment(NamedTuple):
     # Both count from the start of the client: until the follower's switch, and until the client's exit.
     seconds: float
-    push_seconds: float
+    exit_seconds: float
     # As each program counts them, in both directions.
     push_bytes: int
     pull_bytes: int
@@ -41,6 +42,17 @@ class Shipment(NamedTuple):
     link_bytes: int
     # By role. For rsync, only the CPU time is measured.
     usage: dict[str, Usage]
+    # The part of the server's CPU seconds during which it ran an encoder.
+    encoding_cpu: float = 0
+
+    @property
+    def receiving_cpu(self) -> float:
+        """The server's other CPU seconds, which also cover sending the finished patch."""
+        return self.usage["server"].cpu - self.encoding_cpu
+
+    @property
+    def total_cpu(self) -> float:
+        return sum(each.cpu for each in self.usage.values())
 
 
 class Profile(NamedTuple):
@@ -86,85 +98,93 @@ def renames_into(directory: Path) -> Iterator[int]:
 
 
 class Pipeline(contextlib.ExitStack):
-    """A new server and a running follower that both have the old version, and a SOURCE that the client has pushed.
+    """A new server and a running `deploy` that both have the old version, and a SOURCE that the client has published.
 
-    `flags` go to each push and pull.
+    All three run `binary`. `flags` go to each `publish`.
     """
 
-    def __init__(self, work: Path, versions: Versions, lab: Lab, flags: Sequence[str]) -> None:
+    def __init__(self, work: Path, versions: Versions, lab: Lab, flags: Sequence[str], binary: Path) -> None:
         super().__init__()
-        self.work, self.lab, self.flags = work, lab, flags
+        self.work, self.lab, self.binary = work, lab, binary
         self.old, self.new = versions
         self.source, self.dest = work / "source", work / "dest"
-        self.pushing = ("push", self.source, "--atomic", "--tag", TAG, "--move", *flags)
+        self.pushing = ("publish", self.source, KEYSPACE, *flags)
 
     def start(self, earlier_bytes: int) -> None:
         """The first copies bypass the link, which saves minutes.
 
         If `earlier_bytes` is not 0, the client pushes so many to another keyspace through it, which shows its rate.
         """
-        self.server, remote = self.enter_context(served(self.lab, self.work / "state"))
+        self.server, remote = self.enter_context(served(self.lab, self.work / "state", self.binary))
         self.common = (*remote, "--json")
-        pulling = ("pull", self.dest, "--atomic", "--at", TAG, *self.flags)
+        pulling = ("deploy", KEYSPACE, self.dest)
         fresh_copy(self.old, self.source)
-        self.old_version = self.run_on(self.lab.right, "client", *self.pushing)["version"]
-        self.run_on(self.lab.right, "follower", *pulling)
+        self.run_on(self.lab.right, "client", *self.pushing)
+        self.run_on(self.lab.right, "follower", *pulling, "--once")
         if earlier_bytes:
             earlier = write_tree(self.work / "earlier", {"file": os.urandom(earlier_bytes)})
             self.run_on(self.lab.left, "client", "push", earlier, "--keyspace", "earlier")
         # A push that changes nothing and the follower's first round fill the scan caches.
         wait_until_cacheable()
-        prefix = self.prefix(self.lab.left, "follower")
-        follower = BackgroundCommand(self.work, *pulling, "--follow", *self.common, prefix=prefix)
-        self.follower = self.enter_context(follower)
         self.run_on(self.lab.right, "client", *self.pushing)
+        self.follower = self.enter_context(self.launch(pulling, self.prefix(self.lab.left, "follower")))
         self.follower.wait_until(self.follower.lines, "its first round")
+
+    def launch(self, arguments: Sequence[object], prefix: Sequence[str]) -> BackgroundCommand:
+        """A command would wait for a token on an open standard input."""
+        return BackgroundCommand(
+            self.work, *arguments, *self.common, prefix=prefix, binary=self.binary, stdin=subprocess.DEVNULL
+        )
 
     def prefix(self, host: Host, role: str) -> list[str]:
         """Each role has its own cache, as on separate machines."""
         return list(host.command("env", f"STREAMDIFF_CACHE_DIR={self.work / f'{role}-cache'}"))
 
-    def run_on(self, host: Host, role: str, *arguments: object) -> Any:
-        line = [*self.prefix(host, role), str(BINARY), *map(str, arguments), *self.common]
-        done = subprocess.run(line, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
+    def run_on(self, host: Host, role: str, *arguments: object) -> None:
+        line = [*self.prefix(host, role), str(self.binary), *map(str, arguments), *self.common]
+        done = subprocess.run(line, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
         require(done.returncode == 0, f"{line}: exit {done.returncode}: {done.stderr}")
-        return json.loads(done.stdout)
 
-    def update(self, has_base: bool, profile: Profile | None) -> Shipment:
+    def update(self, mode: str, profile: Profile | None) -> Shipment:
         """The base is a copy that the client has never scanned."""
-        update_in_place(self.source, self.new)
-        shipment = self.ship([*self.pushing, *(["--base", self.old] if has_base else [])], profile)
+        if mode == "fresh":
+            fresh_copy(self.new, self.source)
+            shutil.rmtree(self.work / "client-cache")
+        else:
+            update_in_place(self.source, self.new)
+        shipment = self.ship([*self.pushing, *(["--base", self.old] if mode == "base" else [])], profile)
         require_equal(self.new, self.dest / "current")
         return shipment
 
     def roll_back(self, profile: Profile | None) -> Shipment:
-        shipment = self.ship(["version", "tag", f"v{self.old_version}", TAG, "--move"], profile)
+        shipment = self.ship(["rollback", KEYSPACE], profile)
         require_equal(self.old, self.dest / "current")
         return shipment
 
     def ship(self, arguments: Sequence[object], profile: Profile | None) -> Shipment:
-        """Runs a client that moves the tag. The usage of the server and the follower counts until they are idle."""
+        """Runs a client that moves the channel. The usage of the server and the follower counts until they are idle."""
         # The shell holds the client back until the meters are ready.
         prefix = ["sh", "-c", 'read go < "$0" && exec "$@"', str(self.work / "gate")]
         os.mkfifo(self.work / "gate")
         with contextlib.ExitStack() as stack:
             stack.callback((self.work / "gate").unlink)
             prefix += self.prefix(self.lab.left, "client")
-            client = stack.enter_context(BackgroundCommand(self.work, *arguments, *self.common, prefix=prefix))
+            client = stack.enter_context(self.launch(arguments, prefix))
             pids = dict(zip(ROLES, (client.process.pid, self.server.pid, self.follower.process.pid), strict=True))
             settle(list(pids.values()))
             if profile:
                 stack.enter_context(profiled(pids[profile.role], profile.output))
             rounds, link = len(self.follower.lines()), link_bytes(self.lab)
             before = {role: usage(pid) for role, pid in pids.items()}
-            seconds, push_seconds = self.time_switch(client)
+            encoding = stack.enter_context(cpu_during_thread(self.server.pid, "sd-encoder"))
+            seconds, exit_seconds = self.time_switch(client)
             self.follower.wait_until(
                 lambda: any(each["switched"] for each in self.follower.lines()[rounds:]), "the end of its round"
             )
             settle(list(pids.values()))
             used = {role: usage(pid).since(before[role]) for role, pid in pids.items()}
             pushed, pulled = transferred(client.lines()[-1]), sum(map(transferred, self.follower.lines()[rounds:]))
-        return Shipment(seconds, push_seconds, pushed, pulled, link_bytes(self.lab) - link, used)
+        return Shipment(seconds, exit_seconds, pushed, pulled, link_bytes(self.lab) - link, used, encoding.result())
 
     def time_switch(self, client: BackgroundCommand) -> tuple[float, float]:
         """Releases the client, and sleeps until it has ended and `current` leads to another tree.

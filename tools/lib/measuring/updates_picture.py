@@ -36,7 +36,7 @@ def draw(axis: Any, title: str, groups: list[list[float]], unit: str) -> None:
 
 def save(updates: list[Update], caption: str, png: Path) -> None:
     # Only `tools/setup bench` installs Matplotlib, and tools/check must pass without it.
-    figure = importlib.import_module("matplotlib.figure").Figure(figsize=(9, 5.8), dpi=110, layout="constrained")
+    figure = importlib.import_module("matplotlib.figure").Figure(figsize=(9, 7.0), dpi=110, layout="constrained")
     times, sizes = figure.subplots(1, 2, sharey=True)
     draw(times, "Time from the push to the switch", [update.seconds for update in updates], "s")
     draw(sizes, "Bytes on the wire, both hops", [update.megabytes for update in updates], "MB")
