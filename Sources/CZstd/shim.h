@@ -7,6 +7,9 @@
 #include <stdlib.h>
 #include <sys/mman.h>
 
+// Swift does not import this macro.
+static const ZSTD_cParameter streamdiff_zstd_use_rows = ZSTD_c_useRowMatchFinder;
+
 // Precedes each block of `streamdiff_zstd_allocate`.
 typedef union {
   size_t mapped;  // the length of the block's mapping, or 0 if it is from malloc

@@ -99,8 +99,9 @@ package enum DenseCodec {
     _ plain: [UInt8], prefix: [UInt8], level: Int32, isThorough: Bool = false,
     abilities: PatchAbilities = .all
   ) throws(CodecError) -> Frame {
-    func zstd(_ level: Int32) throws(CodecError) -> Frame {
-      let body = try PrefixCodec.compress(plain, prefix: prefix, level: level, isThorough: isThorough)
+    func zstd(_ level: Int32, mostlyMatches: Bool = false) throws(CodecError) -> Frame {
+      let body = try PrefixCodec.compress(
+        plain, prefix: prefix, level: level, isThorough: isThorough, mostlyMatches: mostlyMatches)
       return Frame(body: body, rest: (plain.count, body.count))
     }
     guard abilities.contains(.denseFrames), prefix.count + plain.count <= PrefixCodec.maximumBytes else {
@@ -109,7 +110,7 @@ package enum DenseCodec {
     let runs = DenseRun.find(in: plain, prefix: prefix)
     func denseOrZstd() throws(CodecError) -> Frame {
       guard let (dense, edits) = try denseFrame(plain, runs, prefix: prefix, level: level) else {
-        var frame = try zstd(level)
+        var frame = try zstd(level, mostlyMatches: mostlyMatches(plain, runs, prefix: prefix))
         frame.rest = (plain.count - runs.byteCount, min(plain.count - runs.byteCount, frame.body.count))
         return frame
       }
@@ -117,7 +118,9 @@ package enum DenseCodec {
       // zstd needs at least three bytes for an edit and the match behind it.
       if size <= plain.count / 32, size <= edits * 5 / 2 { return dense }
       var other = try zstd(min(level, 3))
-      if level > 3, size > other.body.count / 2 { other = try zstd(level) }
+      if level > 3, size > other.body.count / 2 {
+        other = try zstd(level, mostlyMatches: other.body.count <= plain.count / 32)
+      }
       return dense.preferred(to: other, ifItSaves: 4, of: plain.count)
     }
     guard abilities.contains(.wordFrames), let words = try wordDifferences(plain, runs, prefix: prefix) else {
@@ -204,6 +207,12 @@ package enum DenseCodec {
     guard packedEdits.count <= edits.stretches * 5 / 2 else { return nil }
     let frame = try frame(.denseFrames, runs, edits: packedEdits, plain, prefix: [], level: level)
     return frame.rest.packed <= restBytesPerEdit.packed * edits.stretches ? frame : nil
+  }
+
+  /// Whether the prefix has most of the bytes unchanged, as after edits of text or of a few pages of a database.
+  private static func mostlyMatches(_ plain: [UInt8], _ runs: [DenseRun], prefix: [UInt8]) -> Bool {
+    let equal = runs.reduce(0) { $0 + DenseRun.agreement(plain, $1.start, $1.count, prefix, shift: $1.shift) }
+    return equal >= (isText(plain) ? plain.count / 4 : plain.count / 16 * 15)
   }
 
   /// Text has hardly any control characters below the tab.

@@ -139,9 +139,11 @@ private struct SampleIndex {
   private let windowBytes: Int
   /// The bits of eight bytes that count.
   private let mask: UInt64
+  private let bitsPerByte: UInt64
 
   init(_ prefix: [UInt8], likeness: DenseRun.Likeness) {
     (windowBytes, mask) = likeness == .bytes ? (64, 0xff_0000_00ff) : (128, 0x80_0000_0080)
+    bitsPerByte = UInt64(mask.nonzeroBitCount / 2)
     let bits = Int.bitWidth - (prefix.count / Self.spacing).leadingZeroBitCount + 1
     slots = Array(repeating: 0, count: 1 << bits)
     slotShift = UInt64(64 - bits)
@@ -167,13 +169,18 @@ private struct SampleIndex {
   }
 
   private func hash(_ bytes: RawSpan, at start: Int) -> UInt64 {
-    var (hash, offset) = (UInt64(0), start)
-    while offset < start + windowBytes {
-      hash = (hash &+ (bytes.word(at: offset) & mask)) &* 0x9e37_79b9_7f4a_7c15
-      hash ^= hash >> 29
-      offset += 8
+    // The bits that count in each half of the window fit one word.
+    var (first, second) = (UInt64(0), UInt64(0))
+    let half = windowBytes / 2
+    var offset = start
+    while offset < start &+ half {
+      first = first &<< bitsPerByte | bytes.word(at: offset) & mask
+      second = second &<< bitsPerByte | bytes.word(at: offset &+ half) & mask
+      offset &+= 8
     }
-    return hash
+    var hash = first &* 0x9e37_79b9_7f4a_7c15
+    hash = ((hash ^ hash >> 32) &+ second) &* 0x9e37_79b9_7f4a_7c15
+    return hash ^ hash >> 29
   }
 }
 

@@ -8,10 +8,15 @@ package enum PrefixCodec {
   /// The limit on prefix and content together, which is the largest window that zstd decodes by default.
   package static let maximumBytes = 1 << 27
 
-  /// - Parameter isThorough: indexes the prefix eight times as densely, which saves about 6 % on edited text.
-  package static func compress(_ plain: [UInt8], prefix: [UInt8], level: Int32, isThorough: Bool = false)
-    throws(CodecError) -> [UInt8]
-  {
+  /// The levels at which zstd searches lazily, in rows of a large hash table.
+  private static let lazyLevels: ClosedRange<Int32> = 6...12
+
+  /// - Parameters:
+  ///   - isThorough: indexes the prefix eight times as densely, which saves about 6 % on edited text.
+  ///   - mostlyMatches: the prefix has most of the bytes, so that zstd indexes much and searches little.
+  package static func compress(
+    _ plain: [UInt8], prefix: [UInt8], level: Int32, isThorough: Bool = false, mostlyMatches: Bool = false
+  ) throws(CodecError) -> [UInt8] {
     let total = prefix.count + plain.count
     guard total <= maximumBytes else {
       throw CodecError(.tooLarge, "prefix and content have \(total) bytes; the limit is \(maximumBytes)")
@@ -27,7 +32,22 @@ package enum PrefixCodec {
         (ZSTD_c_ldmMinMatch, 32), (ZSTD_c_ldmHashRateLog, 4), (ZSTD_c_ldmHashLog, Int32(windowLog - 4)),
       ]
     }
+    if mostlyMatches, lazyLevels.contains(level), windowLog > 20 {
+      // Hash chains are slower to search than rows, but take half the time to build: their table fits the processor's cache.
+      parameters += [
+        (streamdiff_zstd_use_rows, Int32(ZSTD_ps_disable.rawValue)), (ZSTD_c_hashLog, 18),
+        (ZSTD_c_chainLog, 21),
+        (ZSTD_c_searchLog, 3), (ZSTD_c_minMatch, 6),
+      ]
+    }
     return try compress(plain, prefix: prefix, parameters: parameters)
+  }
+
+  /// Compresses without long-distance matching, which adds little for a prefix of a few hundred kilobytes.
+  static func compress(_ plain: [UInt8], shortPrefix prefix: [UInt8], level: Int32) throws(CodecError)
+    -> [UInt8]
+  {
+    try compress(plain, prefix: prefix, parameters: [(ZSTD_c_compressionLevel, level)])
   }
 
   /// Compresses bytes that have few different values and hardly any order. Short repeats among them are accidents, and cost
