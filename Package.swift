@@ -35,6 +35,7 @@ let package = Package(
     system("CProtobufC", "libprotobuf-c", "libprotobuf-c-dev"),
     system("CZstd", "libzstd", "libzstd-dev"),
     system("CSnappy", "snappy", "libsnappy-dev"),
+    system("CXXHash", "libxxhash", "libxxhash-dev"),
     .systemLibrary(name: "CHiredis", providers: [.apt(["libhiredis-dev"])]),
     system("CRocksDB", "rocksdb", "librocksdb-dev"),
     system("CISAL", "libisal", "libisal-dev"),
@@ -52,7 +53,7 @@ let package = Package(
     .target(
       name: "StreamDiffCore",
       dependencies: [
-        "CISAL", "CCrypto", "CIPSecMB", "CZstd", "CSnappy",
+        "CISAL", "CCrypto", "CIPSecMB", "CZstd", "CSnappy", "CXXHash",
         .product(name: "DequeModule", package: "swift-collections"),
       ],
       swiftSettings: strict + [.strictMemorySafety()]),

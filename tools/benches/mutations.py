@@ -385,10 +385,11 @@ let package = Package(
   targets: [
     system("CZstd", "libzstd"), system("CRocksDB", "rocksdb"), system("CISAL", "libisal"), system("CCrypto", "libcrypto"),
     system("CJemalloc", "jemalloc"), system("CSnappy", "snappy"),
+    system("CXXHash", "libxxhash"),
     .target(name: "CLinux"), .target(name: "CIPSecMB"), .target(name: "CRocksDBShims"),
     .target(
       name: "StreamDiffCore",
-      dependencies: ["CISAL", "CCrypto", "CIPSecMB", "CZstd", "CSnappy", product("DequeModule", "swift-collections")],
+      dependencies: ["CISAL", "CCrypto", "CIPSecMB", "CZstd", "CSnappy", "CXXHash", product("DequeModule", "swift-collections")],
       swiftSettings: settings),
     .target(name: "StreamDiffStorage", dependencies: ["StreamDiffCore", "CRocksDB", "CRocksDBShims", "CLinux"], swiftSettings: settings),
     .target(
@@ -404,7 +405,7 @@ let package = Package(
   ])
 """.replace("CHECKOUTS", str(ROOT / ".build/checkouts"))
     generated = {"Package.swift": package}
-    copied = [f"Sources/{name}" for name in ("CZstd", "CSnappy", "CRocksDB", "CRocksDBShims", "CISAL", "CCrypto", "CJemalloc", "CLinux")]
+    copied = [f"Sources/{name}" for name in ("CZstd", "CSnappy", "CXXHash", "CRocksDB", "CRocksDBShims", "CISAL", "CCrypto", "CJemalloc", "CLinux")]
     copied += [CORE, "Sources/CIPSecMB", "Sources/StreamDiffStorage", REPLICA, "Tests/Simulator", "Tests/SimulationDriver"]
     build_options = ["--product", "simulate"]
 
@@ -425,16 +426,17 @@ let package = Package(
   dependencies: [.package(path: "CHECKOUTS/swift-collections")],
   targets: [
     system("CZstd", "libzstd"), system("CISAL", "libisal"), system("CCrypto", "libcrypto"), system("CSnappy", "snappy"),
+    system("CXXHash", "libxxhash"),
     .target(name: "CIPSecMB"),
     .target(
       name: "StreamDiffCore",
-      dependencies: ["CISAL", "CCrypto", "CIPSecMB", "CZstd", "CSnappy", .product(name: "DequeModule", package: "swift-collections")],
+      dependencies: ["CISAL", "CCrypto", "CIPSecMB", "CZstd", "CSnappy", "CXXHash", .product(name: "DequeModule", package: "swift-collections")],
       swiftSettings: [.enableUpcomingFeature("InternalImportsByDefault")]),
     .testTarget(name: "CoreTests", dependencies: ["StreamDiffCore"]),
   ])
 """.replace("CHECKOUTS", str(ROOT / ".build/checkouts"))
     generated = {"Package.swift": package}
-    copied = [CORE, *(f"Sources/{name}" for name in ("CZstd", "CSnappy", "CISAL", "CCrypto", "CIPSecMB"))]
+    copied = [CORE, *(f"Sources/{name}" for name in ("CZstd", "CSnappy", "CXXHash", "CISAL", "CCrypto", "CIPSecMB"))]
     copied += [
         f"Tests/CoreTests/Migration/{name}.swift"
         for name in ("CutoverTests", "MigratingState", "MigrationSimulation", "MigrationTests", "OpenGates")

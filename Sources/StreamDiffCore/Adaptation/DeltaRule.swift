@@ -138,11 +138,13 @@ struct DeltaRule: Sendable {
       ? encoding
       : AdaptationBounds(settings).clamped(
         ChunkEncoding(codec: .zstd, level: rate < Self.strongPackingRate ? 9 : 3))
+    let level = packing.codec == .zstd ? packing.level : nil
+    if !settings.wantsFewestBytes, leastRate(settings) >= KnownLink.slowRate {
+      return DeltaRefinement(packingLevel: level, packingEffort: .quick)
+    }
     // The second size costs a round trip.
     let savedSeconds = Double(changedBytes) / Self.bytesPerSavedByte / min(rate, Self.assumedRate)
-    return DeltaRefinement(
-      packingLevel: packing.codec == .zstd ? packing.level : nil,
-      usesTwoSizes: savedSeconds > roundTrip.seconds)
+    return DeltaRefinement(packingLevel: level, usesTwoSizes: savedSeconds > roundTrip.seconds)
   }
 }
 
@@ -150,10 +152,14 @@ struct DeltaRule: Sendable {
 package struct DeltaRefinement: Hashable, Sendable {
   /// The zstd level at which literals are compressed against the matched blocks; `nil` for no packing.
   package var packingLevel: Int32?
+  /// Quick packing leaves out the literals of earlier groups.
+  package var packingEffort: PatchEffort
   /// Whether it signs coarse blocks, and then fine ones where those did not match.
   package var usesTwoSizes = false
 
-  package init(packingLevel: Int32? = nil, usesTwoSizes: Bool = false) {
+  package init(packingLevel: Int32? = nil, packingEffort: PatchEffort = .thorough, usesTwoSizes: Bool = false)
+  {
+    self.packingEffort = packingEffort
     self.packingLevel = packingLevel
     self.usesTwoSizes = usesTwoSizes
   }

@@ -1,3 +1,5 @@
+import CXXHash
+
 /// The average length of blocks.
 package enum BlockSize: Int, Sendable {
   case standard = 256
@@ -6,48 +8,76 @@ package enum BlockSize: Int, Sendable {
   case fine = 128
 }
 
+/// The function whose lowest bytes sign a block. It need not be secure, because a SHA-256 verifies each rebuilt group.
+package enum BlockHash: Sendable {
+  /// The first bytes of `SHA-256(salt u64 LE | block)`, as a little-endian number. Every release computes it.
+  case sha256
+  /// The 64 bits of XXH3, with the salt as its seed.
+  case xxh3
+}
+
 /// Cuts a value into content-defined blocks, and hashes them.
 ///
 /// For the size n, a block ends where the gear hash of `FastCDC` is below 2⁶⁴ / (3n / 4), after n / 4 bytes at least and 4n at most.
-/// Its hash is the first bytes of `SHA-256(salt u64 LE | block)`. Both sides of a session must use the same rule.
-struct BlockHasher: ~Copyable {
+/// Both sides of a session must use the same rule.
+struct BlockHasher {
   /// Blocks that are copied behind their salt and hashed together.
   private static let batchBlocks = 256
 
   private let size: Int
-  private let salt: [UInt8]
+  private let salt: UInt64
+  private let hash: BlockHash
 
-  init(salt: UInt64, size: BlockSize) {
-    self.salt = [UInt8](littleEndian: salt)
+  init(salt: UInt64, size: BlockSize, hash: BlockHash) {
+    self.salt = salt
     self.size = size.rawValue
+    self.hash = hash
   }
 
   /// - Parameter hashBytes: 1 to 8.
-  mutating func blocks(of value: RawSpan, hashBytes: Int) -> [(range: Range<Int>, hash: UInt64)] {
-    var blocks: [(range: Range<Int>, hash: UInt64)] = []
-    var salted: [UInt8] = []
-    var inputs: [Range<Int>] = []
-    let expected = min(Self.batchBlocks, value.byteCount / size + 1)
-    salted.reserveCapacity(2 * expected * size)
-    inputs.reserveCapacity(2 * expected)
+  func blocks(of value: RawSpan, hashBytes: Int) -> [(range: Range<Int>, hash: UInt64)] {
+    var ranges: [Range<Int>] = []
+    ranges.reserveCapacity(2 * value.byteCount / size + 1)
     var start = 0
     while start < value.byteCount {
-      let first = blocks.count
-      salted.removeAll(keepingCapacity: true)
-      inputs.removeAll(keepingCapacity: true)
-      while start < value.byteCount, inputs.count < Self.batchBlocks {
-        let end = start + Self.cut(value.extracting(droppingFirst: start), size: size)
-        inputs.append(salted.count..<salted.count + salt.count + end - start)
-        salted += salt
-        unsafe value.extracting(start..<end).withUnsafeBytes { unsafe salted.append(contentsOf: $0) }
-        blocks.append((start..<end, 0))
-        start = end
+      let end = start + Self.cut(value.extracting(droppingFirst: start), size: size)
+      ranges.append(start..<end)
+      start = end
+    }
+    let hashes =
+      switch hash {
+      case .sha256: sha256(of: value, in: ranges)
+      case .xxh3: xxh3(of: value, in: ranges)
       }
-      for (index, digest) in unsafe SHA256.digests(of: salted.span.bytes, in: inputs).enumerated() {
-        blocks[first + index].hash = digest.leadingWord.byteSwapped & (UInt64.max >> (64 - 8 * hashBytes))
+    let mask = UInt64.max >> (64 - 8 * hashBytes)
+    return ranges.indices.map { (ranges[$0], hashes[$0] & mask) }
+  }
+
+  private func xxh3(of value: RawSpan, in ranges: [Range<Int>]) -> [UInt64] {
+    let seed = salt
+    return unsafe value.withUnsafeBytes { bytes in
+      ranges.map {
+        unsafe XXH3_64bits_withSeed(bytes.baseAddress?.advanced(by: $0.lowerBound), $0.count, seed)
       }
     }
-    return blocks
+  }
+
+  private func sha256(of value: RawSpan, in ranges: [Range<Int>]) -> [UInt64] {
+    let salt = [UInt8](littleEndian: salt)
+    var hashes: [UInt64] = []
+    var salted: [UInt8] = []
+    salted.reserveCapacity(2 * min(Self.batchBlocks, ranges.count) * size)
+    for first in stride(from: 0, to: ranges.count, by: Self.batchBlocks) {
+      var inputs: [Range<Int>] = []
+      salted.removeAll(keepingCapacity: true)
+      for range in ranges[first...].prefix(Self.batchBlocks) {
+        inputs.append(salted.count..<salted.count + salt.count + range.count)
+        salted += salt
+        unsafe value.extracting(range).withUnsafeBytes { unsafe salted.append(contentsOf: $0) }
+      }
+      hashes += unsafe SHA256.digests(of: salted.span.bytes, in: inputs).map(\.leadingWord.byteSwapped)
+    }
+    return hashes
   }
 
   /// The length of the first block.

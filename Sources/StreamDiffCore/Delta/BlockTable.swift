@@ -22,15 +22,16 @@ package struct BlockTable: Sendable {
 
   /// Numbers the blocks in the first `limit` bytes of a value, and returns their hashes.
   package mutating func sign(
-    _ value: RawSpan, of key: [UInt8], limit: Int, size: BlockSize = .standard, salt: UInt64, hashBytes: Int
+    _ value: RawSpan, of key: [UInt8], limit: Int, size: BlockSize = .standard, hash: BlockHash = .sha256,
+    salt: UInt64, hashBytes: Int
   ) -> [UInt64] {
-    sign(value, of: key, in: 0..<min(limit, value.byteCount), size: size, salt: salt, hashBytes: hashBytes)
+    let hasher = BlockHasher(salt: salt, size: size, hash: hash)
+    return sign(value, of: key, in: 0..<min(limit, value.byteCount), with: hasher, hashBytes: hashBytes)
   }
 
   mutating func sign(
-    _ value: RawSpan, of key: [UInt8], in range: Range<Int>, size: BlockSize, salt: UInt64, hashBytes: Int
+    _ value: RawSpan, of key: [UInt8], in range: Range<Int>, with hasher: BlockHasher, hashBytes: Int
   ) -> [UInt64] {
-    var hasher = BlockHasher(salt: salt, size: size)
     let blocks = hasher.blocks(of: value.extracting(range), hashBytes: hashBytes)
     let signed = Value(
       key: key, length: value.byteCount, firstBlock: nextBlock,

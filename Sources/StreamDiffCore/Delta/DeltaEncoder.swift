@@ -76,7 +76,8 @@ package struct DeltaEncoder: Sendable {
   ///   - groupBytes: the size at which a group ends. A receiver can use a group only when all of it has arrived.
   ///   - packingLevel: the zstd level for the literals of groups that reuse blocks; `nil` leaves them to the session's codec.
   package mutating func encode(
-    _ matched: Matched, signatures: [UInt8]?, groupBytes: Int, packingLevel: Int32?
+    _ matched: Matched, signatures: [UInt8]?, groupBytes: Int, packingLevel: Int32?,
+    packingEffort: PatchEffort = .thorough
   )
     throws -> Output
   {
@@ -104,6 +105,7 @@ package struct DeltaEncoder: Sendable {
         base: base, bytes: operations[number].value.count, reusedBytes: operations[number].matchedBytes)
     }
     output.reusedBytes = output.matches.reduce(matched.copiedBytes) { $0 + $1.reusedBytes }
+    history.effort = packingEffort
     output.groups = try groups(of: operations, bytes: groupBytes, packingLevel)
     return output
   }
@@ -122,7 +124,8 @@ package struct DeltaEncoder: Sendable {
     let runs = refiner.runs(for: numbers.flatMap { matched.operations[$0].instructions }, among: index.blocks)
     guard !runs.isEmpty else { return }
     matched.request.parts.append(
-      SignatureRequest.Part(source: .blocks(runs), count: 0, hashBytes: index.hashBytes))
+      SignatureRequest.Part(
+        source: .blocks(runs), count: 0, hashBytes: index.hashBytes, hash: index.blockHash))
     matched.refined.append(Array(numbers))
   }
 

@@ -12,7 +12,8 @@ package struct DeltaMemory: Sendable {
   /// and the sender then sends literals.
   /// - Parameter budget: the bytes that it may still read.
   package mutating func refine(
-    _ runs: [Range<Int>], in base: any DeltaBase, salt: UInt64, hashBytes: Int, budget: inout Int
+    _ runs: [Range<Int>], in base: any DeltaBase, hash: BlockHash = .sha256, salt: UInt64, hashBytes: Int,
+    budget: inout Int
   ) -> [UInt64] {
     var values: [[StoredExtent]] = []
     for run in runs where budget > 0 {
@@ -26,12 +27,13 @@ package struct DeltaMemory: Sendable {
         budget -= max(256, extent.range.count)
       }
     }
+    let hasher = BlockHasher(salt: salt, size: .fine, hash: hash)
     var hashes: [UInt64] = []
     for batch in DeltaLimits.reads(of: values, bytes: { $0[0].valueBytes }) {
       let read: Void? = try? base.readValues(of: batch.map { $0[0].key }) { index, value in
         for extent in batch[batch.startIndex + index] where extent.valueBytes == value.byteCount {
           hashes += fineBlocks.sign(
-            value, of: extent.key, in: extent.range, size: .fine, salt: salt, hashBytes: hashBytes)
+            value, of: extent.key, in: extent.range, with: hasher, hashBytes: hashBytes)
         }
       }
       if read == nil { break }

@@ -93,6 +93,8 @@ package struct DeltaPlanner: Sendable {
   package var repeats: RepeatedPieces?
   /// Whether large bases are signed in two steps, with coarse blocks first.
   package var refines = false
+  /// A hash that the receiver computes.
+  package var blockHash: BlockHash = .sha256
   /// Whether the receiver takes the selectors of one base in several parts.
   package var takesLongBases = false
   /// A base with more pieces is long.
@@ -168,7 +170,7 @@ package struct DeltaPlanner: Sendable {
     request.parts.append(
       SignatureRequest.Part(
         source: .value(key: key), count: Self.maximumBaseRatio * bytes, hashBytes: hashBytes(forBase: bytes),
-        isCoarse: refines && bytes >= Self.minimumCoarseBytes))
+        isCoarse: refines && bytes >= Self.minimumCoarseBytes, hash: blockHash))
     return .match(base: bases, part: request.parts.count - 1)
   }
 
@@ -249,7 +251,7 @@ package struct DeltaPlanner: Sendable {
         SignatureRequest.Part(
           source: exchange(&base.source, with: .sameFile), skip: exchange(&base.skipped, with: 0),
           count: count,
-          hashBytes: base.hashBytes, isCoarse: base.isCoarse))
+          hashBytes: base.hashBytes, isCoarse: base.isCoarse, hash: blockHash))
       return .match(base: base.number, part: base.part)
     }
     return .match(base: base.number, part: nil)

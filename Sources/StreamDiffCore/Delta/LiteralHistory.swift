@@ -7,10 +7,17 @@ struct LiteralHistory: Sendable {
   private static let keptBytes = 256 << 10
 
   private var recent: [UInt8] = []
+  /// A quick sender indexes only the blocks. They end the prefix, so the receiver needs no notice of that.
+  var effort: PatchEffort = .thorough
 
   mutating func pack(_ literals: [UInt8], beside blocks: [UInt8], level: Int32) throws(CodecError) -> [UInt8]
   {
-    let frame = try PrefixCodec.compress(literals, prefix: recent + blocks, level: level, isThorough: true)
+    let frame =
+      switch effort {
+      case .quick: try PrefixCodec.compress(literals, shortPrefix: blocks, level: level)
+      case .thorough:
+        try PrefixCodec.compress(literals, prefix: recent + blocks, level: level, isThorough: true)
+      }
     remember(literals)
     return frame
   }
@@ -23,6 +30,8 @@ struct LiteralHistory: Sendable {
   }
 
   private mutating func remember(_ literals: [UInt8]) {
-    recent = Array((recent + literals).suffix(Self.keptBytes))
+    let added = literals.suffix(Self.keptBytes)
+    recent.removeFirst(max(0, recent.count + added.count - Self.keptBytes))
+    recent += added
   }
 }

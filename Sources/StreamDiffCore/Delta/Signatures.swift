@@ -21,6 +21,7 @@ package struct SignatureRequest: Hashable, Sendable {
     package var count: Int
     package var hashBytes: Int
     package var isCoarse = false
+    package var hash: BlockHash = .sha256
 
     package var blockSize: BlockSize {
       if case .blocks = source { .fine } else { isCoarse ? .coarse : .standard }
@@ -29,6 +30,8 @@ package struct SignatureRequest: Hashable, Sendable {
 
   /// Added to the hash size of a part with coarse blocks.
   private static let coarseFlag = 16
+  /// Added to the hash size of a part with `BlockHash.xxh3`.
+  private static let xxh3Flag: Int = 32
 
   package var salt: UInt64
   package var parts: [Part] = []
@@ -58,9 +61,10 @@ package struct SignatureRequest: Hashable, Sendable {
           writer.append(run.count)
         }
       }
-      for number in [part.skip, part.count, part.hashBytes + (part.isCoarse ? Self.coarseFlag : 0)] {
-        writer.append(number)
-      }
+      var hashSize = part.hashBytes
+      if part.isCoarse { hashSize += Self.coarseFlag }
+      if part.hash == .xxh3 { hashSize += Self.xxh3Flag }
+      for number in [part.skip, part.count, hashSize] { writer.append(number) }
     }
     return writer.compressed
   }
@@ -75,6 +79,10 @@ extension SignatureRequest {
       var part = Part(
         source: try Self.source(&reader, after: &previous), skip: try reader.number("number of pieces"),
         count: try reader.number("size of a part"), hashBytes: try reader.number("hash size"))
+      if part.hashBytes > Self.xxh3Flag {
+        part.hash = .xxh3
+        part.hashBytes -= Self.xxh3Flag
+      }
       part.isCoarse = part.hashBytes > Self.coarseFlag
       if part.isCoarse { part.hashBytes -= Self.coarseFlag }
       guard 1...8 ~= part.hashBytes else {

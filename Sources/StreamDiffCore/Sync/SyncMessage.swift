@@ -100,6 +100,8 @@ public struct Hello: Hashable, Sendable {
   public var takesDeltas = false
   /// Receiver: it also signs coarse and fine blocks, and unpacks groups.
   package var takesFineDeltas = false
+  /// Receiver: the fastest hash with which it signs blocks.
+  package var blockHash: BlockHash = .sha256
   /// Receiver: it decodes `Codec.snappy`.
   public var takesSnappy = false
   /// Receiver: it decodes only `Codec.none`, whatever the sender's settings are.

@@ -84,6 +84,7 @@ public struct SyncReceiver: Sendable {
     hello.openRequests = UInt32(SyncLimits.openRequests)
     hello.takesDeltas = configuration.takesDeltas
     hello.takesFineDeltas = configuration.takesDeltas
+    if configuration.takesDeltas { hello.blockHash = .xxh3 }
     if configuration.takesDeltas { hello.patchAbilities = .all }
     if configuration.holdsPieces { hello.patchAbilities.insert(.heldPieces) }
     hello.takesSnappy = true

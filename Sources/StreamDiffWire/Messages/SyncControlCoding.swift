@@ -33,6 +33,7 @@ extension Hello {
     openRequests = message.open_requests
     takesDeltas = message.takes_deltas != 0
     takesFineDeltas = message.takes_fine_deltas != 0
+    blockHash = message.takes_xxh3_signatures != 0 ? .xxh3 : .sha256
     takesSnappy = message.takes_snappy != 0
     declinesCompression = message.declines_compression != 0
     pushState = UInt8(exactly: message.push_state.rawValue).flatMap(PushState.init) ?? .unknown
@@ -92,6 +93,7 @@ extension Hello {
     message.open_requests = openRequests
     message.takes_deltas = takesDeltas ? 1 : 0
     message.takes_fine_deltas = takesFineDeltas ? 1 : 0
+    message.takes_xxh3_signatures = blockHash == .xxh3 ? 1 : 0
     message.takes_snappy = takesSnappy ? 1 : 0
     message.declines_compression = declinesCompression ? 1 : 0
     message.push_state = .init(rawValue: UInt32(pushState.rawValue))

@@ -55,14 +55,26 @@ import Testing
   }
 
   @Test(
-    "at 100 Mbit/s, and on a distant link that was never full, deltas are fine and never pause",
+    "at 100 Mbit/s, and on a distant link that was never full, deltas are packed and never pause",
     arguments: [0, 12_500_000])
   func savingBytes(rate: UInt64) throws {
     let slow = try controller(rtt: .milliseconds(20), rate: rate)
     #expect(slow.leastDeltaShare == 0)
-    #expect(
-      slow.deltaRefinement(changedBytes: 40 << 20) == DeltaRefinement(packingLevel: 3, usesTwoSizes: true))
+    #expect(slow.deltaRefinement(changedBytes: 40 << 20).packingLevel == 3)
     #expect(try controller(rtt: .milliseconds(20), rate: 25_000_000).leastDeltaShare >= 0.5)
+  }
+
+  @Test(
+    "a link that has proved fast gets one block size and quick packing, unless a setting asks for few bytes")
+  func quickPacking() throws {
+    func refinement(_ rate: UInt64, _ tunables: (name: String, text: String)...) throws -> DeltaRefinement {
+      try controller(rtt: .milliseconds(20), rate: rate, tunables).deltaRefinement(changedBytes: 40 << 20)
+    }
+    let thorough = DeltaRefinement(packingLevel: 3, usesTwoSizes: true)
+    #expect(try refinement(12_500_000) == DeltaRefinement(packingLevel: 3, packingEffort: .quick))
+    #expect(try refinement(0) == thorough)
+    #expect(try refinement(12_500_000, ("delta", "always")) == thorough)
+    #expect(try refinement(12_500_000, ("rate-max", "20Mbit")) == thorough)
   }
 
   @Test("settings overrule the link")

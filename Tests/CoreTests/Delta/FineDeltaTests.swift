@@ -38,28 +38,33 @@ import Testing
   /// - Parameter damage: changes the receiver's values after they were signed.
   /// - Returns: the bytes in both directions.
   private func transfer(
-    seed: Int, _ refinement: DeltaRefinement, damage: (inout Receiver) -> Void = { _ in }
+    seed: Int, _ refinement: DeltaRefinement, hash: BlockHash = .xxh3,
+    damage: (inout Receiver) -> Void = { _ in }
   ) throws -> Int {
     var random = SplitMix64(seed: UInt64(seed))
     let versions = (0..<3).map { _ in Self.versions(&random) }
     var receiver = Receiver(
       values: Dictionary(uniqueKeysWithValues: versions.enumerated().map { ([UInt8($0)], $1.old) }))
     var planner = DeltaPlanner(files: nil, salt: UInt64(seed))
+    planner.blockHash = hash
     planner.refines = refinement.usesTwoSizes
     var (encoder, memory, bytes) = (DeltaEncoder(), DeltaMemory(), 0)
     func exchange(_ sent: SignatureRequest) throws -> [UInt8]? {
       guard !sent.parts.isEmpty else { return nil }
       let request = try SignatureRequest(decoding: sent.encoded)
+      #expect(request.parts.allSatisfy { $0.hash == hash })
       var budget = DeltaLimits.signedBytes
       let response = request.response(
         request.parts.map { part in
           if case .blocks(let runs) = part.source {
             return memory.refine(
-              runs, in: receiver, salt: request.salt, hashBytes: part.hashBytes, budget: &budget)
+              runs, in: receiver, hash: part.hash, salt: request.salt, hashBytes: part.hashBytes,
+              budget: &budget)
           }
           guard case .value(let key) = part.source, let value = receiver.values[key] else { return [] }
           return memory.blocks.sign(
-            value.span.bytes, of: key, limit: part.count, size: part.blockSize, salt: request.salt,
+            value.span.bytes, of: key, limit: part.count, size: part.blockSize, hash: part.hash,
+            salt: request.salt,
             hashBytes: part.hashBytes)
         })
       bytes += sent.encoded.count + response.count
@@ -76,7 +81,8 @@ import Testing
     damage(&receiver)
     for ((batch, signatures), value) in zip(matched, versions.map(\.new)) {
       let group = try encoder.encode(
-        batch, signatures: signatures, groupBytes: .max, packingLevel: refinement.packingLevel
+        batch, signatures: signatures, groupBytes: .max, packingLevel: refinement.packingLevel,
+        packingEffort: refinement.packingEffort
       ).groups[0]
       #expect(group.isPacked == (refinement.packingLevel != nil))
       let rebuilt = try DeltaDecoder.rebuild(group, from: receiver, memory: &memory).operations.operations
@@ -95,8 +101,16 @@ import Testing
     let ordinary = try total(DeltaRefinement())
     let packed = try total(DeltaRefinement(packingLevel: 3))
     #expect(packed < 0.8 * ordinary)
+    #expect(try total(DeltaRefinement(packingLevel: 3, packingEffort: .quick)) < 0.85 * ordinary)
     #expect(try total(DeltaRefinement(usesTwoSizes: true)) < 0.9 * ordinary)
     #expect(try total(DeltaRefinement(packingLevel: 3, usesTwoSizes: true)) < 0.9 * packed)
+  }
+
+  @Test("both hashes find the same blocks", arguments: 0..<4)
+  func hashes(seed: Int) throws {
+    let refinement = DeltaRefinement(packingLevel: 3, usesTwoSizes: true)
+    let former = try transfer(seed: seed, refinement, hash: .sha256)
+    #expect(abs(try transfer(seed: seed, refinement, hash: .xxh3) - former) < former / 100)
   }
 
   @Test("a base that changes after it was signed gives no wrong value", arguments: 0..<4)

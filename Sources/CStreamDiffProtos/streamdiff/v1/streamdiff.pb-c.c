@@ -1283,7 +1283,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__stream_diff_response__descripto
   (ProtobufCMessageInit) streamdiff__v1__stream_diff_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[47] =
+static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[48] =
 {
   {
     "role",
@@ -1849,6 +1849,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__hello__field_descriptors[4
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "takes_xxh3_signatures",
+    72,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Hello, takes_xxh3_signatures),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   16,   /* field[16] = awaits_turn */
@@ -1895,6 +1907,7 @@ static const unsigned streamdiff__v1__hello__field_indices_by_name[] = {
   39,   /* field[39] = takes_quick_patch */
   20,   /* field[20] = takes_snappy */
   38,   /* field[38] = takes_word_frames */
+  47,   /* field[47] = takes_xxh3_signatures */
   1,   /* field[1] = version */
   33,   /* field[33] = version_root */
   15,   /* field[15] = writer */
@@ -1906,7 +1919,7 @@ static const ProtobufCIntRange streamdiff__v1__hello__number_ranges[5 + 1] =
   { 40, 32 },
   { 50, 34 },
   { 60, 35 },
-  { 0, 47 }
+  { 0, 48 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
 {
@@ -1916,7 +1929,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__hello__descriptor =
   "Streamdiff__V1__Hello",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__Hello),
-  47,
+  48,
   streamdiff__v1__hello__field_descriptors,
   streamdiff__v1__hello__field_indices_by_name,
   5,  streamdiff__v1__hello__number_ranges,

@@ -48,6 +48,7 @@ struct BatchPipeline {
       files: options.kind == .directory ? files : nil, salt: .random(in: .min ... .max),
       overwrites: options.overwrites, hashBytes: options.blockHashBytes)
     planner?.takesLongBases = context.peer()?.patchAbilities.contains(.longLists) == true
+    planner?.blockHash = context.peer()?.blockHash ?? .sha256
     if holdsPieces { planner?.repeats = RepeatedPieces() }
     if options.pullRequest != nil { planner?.expectMatches() }
   }
@@ -232,9 +233,11 @@ struct BatchPipeline {
     case .matched(let matched, let groupBytes):
       let signatures = try await context.signatures.response(to: request)
       await context.batches.waitForRoom()
-      let output = try await context.pool.run { [encoder, level = refinement.packingLevel] in
+      let output = try await context.pool.run { [encoder, refinement] in
         try encoder.withLock {
-          try $0.encode(matched, signatures: signatures, groupBytes: groupBytes, packingLevel: level)
+          try $0.encode(
+            matched, signatures: signatures, groupBytes: groupBytes, packingLevel: refinement.packingLevel,
+            packingEffort: refinement.packingEffort)
         }
       }
       let leastShare = context.adaptation.leastDeltaShare

@@ -89,7 +89,8 @@ private struct Signer: Sendable {
       isFound += repeatElement(false, count: more.count)
     case .sameFile, .moreSelectors: break
     case .blocks(let runs):
-      return memory.refine(runs, in: base, salt: salt, hashBytes: part.hashBytes, budget: &budget)
+      return memory.refine(
+        runs, in: base, hash: part.hash, salt: salt, hashBytes: part.hashBytes, budget: &budget)
     }
     var skipped = 0
     while skipped < part.skip, nextPiece() != nil { skipped += 1 }
@@ -126,7 +127,8 @@ private struct Signer: Sendable {
     // A value that has changed or is damaged gets no signatures, and the sender sends literals in its place.
     try? base.readValues(of: keys) { index, value in
       hashes += memory.blocks.sign(
-        value, of: keys[index], limit: limit, size: part.blockSize, salt: salt, hashBytes: part.hashBytes)
+        value, of: keys[index], limit: limit, size: part.blockSize, hash: part.hash, salt: salt,
+        hashBytes: part.hashBytes)
       budget -= max(256, value.byteCount)
     }
     return hashes
