@@ -1,3 +1,5 @@
+import CXXHash
+
 /// The bytes of a zip or gzip file from one header to the next. The ends of a run may cut a member.
 struct DeflateMember {
   let bytes: Range<Int>
@@ -43,11 +45,6 @@ struct DeflateMember {
   }
 
   private static func hash(_ bytes: Span<UInt8>) -> UInt64 {
-    var hash = UInt64(bytes.count)
-    for offset in stride(from: 0, to: bytes.count, by: 8) {
-      hash = (hash ^ UInt64(truncatingIfNeeded: bytes.bits(at: 8 &* offset))) &* 0x9E37_79B9_7F4A_7C15
-      hash ^= hash &>> 32
-    }
-    return hash
+    unsafe bytes.withUnsafeBytes { unsafe XXH3_64bits($0.baseAddress, $0.count) }
   }
 }

@@ -21,6 +21,9 @@ struct FrameReferences {
   /// Whether a decoder has to read a list that needs `PatchAbilities.longLists`.
   var hasLongList: Bool { files.contains { $0.isLong && !$0.pieces.isEmpty } }
 
+  /// The record key of the file with the most pieces.
+  var mainFile: [UInt8]? { files.max { $0.pieces.count < $1.pieces.count }?.key }
+
   var planned: [RootPatchPlan.Reference] {
     files.filter { !$0.pieces.isEmpty }.map { .init(key: $0.key, pieces: Self.runs(of: $0.pieces.keys)) }
   }

@@ -7,7 +7,7 @@ import StreamDiffCore
 /// Between those two, spare cores also compress a frame again for which the search has found a little more.
 struct RootPatchBuilder {
   /// Takes a frame, and what it has made of its content. An error ends the encoding.
-  typealias Write = (_ bytes: [UInt8], RootPatchProgress) throws -> Void
+  typealias Write = (_ bytes: [UInt8], RootPatchProgress, _ isLast: Bool) throws -> Void
 
   /// Makes the builder encode small frames at regular distances only. The result is an estimate, and not a patch.
   struct Sampling {
@@ -53,6 +53,8 @@ struct RootPatchBuilder {
   private var packer: FramePacker
   /// `nil` if the receiver takes no deflate frames.
   private var newFiles: DeflateFiles?
+  /// `nil` for an estimate, and if the encoder may not search the base.
+  private var members: MemberSearch?
   private var frame = Frame()
   private var isHolding: Bool = false
   private let work: OrderedWork<Pending> = OrderedWork()
@@ -99,6 +101,7 @@ struct RootPatchBuilder {
   ) {
     self.sampling = sampling
     newFiles = abilities.contains(.deflateFrames) ? DeflateFiles() : nil
+    if search != nil, sampling == nil { members = MemberSearch(newBytes: header.putBytes) }
     packer = FramePacker(level: level, abilities: abilities, search: search)
     self.base = base
     self.target = target
@@ -225,20 +228,24 @@ struct RootPatchBuilder {
       throw SyncLocalError(.sourceChanged, "values do not have the sizes that their records announce")
     }
     let streams = try newFiles?.select(frame.runs, of: data, in: target) ?? (runs: [], preceding: [])
+    var guess = frame.references
+    if members != nil, let query = MemberIndex.Query(data, runs: streams.runs, preceding: streams.preceding) {
+      try members?.improve(&guess, for: query, reading: &base)
+    }
     // While the search follows moved content, the first guess is rarely needed.
     let attempt =
       data.isEmpty || packer.isFollowing
       ? nil
       : try packer.attempt(
-        frame.steps, against: frame.references, hasStreams: !streams.runs.isEmpty, reading: &base)
+        frame.steps, against: guess, hasStreams: !streams.runs.isEmpty, reading: &base)
     let weight = sampling.map { max(1, $0.spacing / $0.bytes) } ?? 1
     let level = packer.level
-    work.add(isShared: isShared(data)) { [data] in
+    work.add(isShared: isShared(data)) { [data, guess] in
       var deflate =
         streams.runs.isEmpty ? nil : DeflateData(data, runs: streams.runs, preceding: streams.preceding)
       let guessed = try attempt?.pack(data, &deflate, level: level())
       let input = FramePacker.Input(
-        data: data, steps: frame.stepsWithCheckedCuts(data), guess: frame.references, pieces: frame.pieces,
+        data: data, steps: frame.stepsWithCheckedCuts(data), guess: guess, pieces: frame.pieces,
         progress: try RootPatchProgress(data: data, output: 0), weight: weight,
         deflate: deflate, guessed: guessed)
       return Pending(input: input, takenBytes: frame.takenBytes, isLast: isLast)
@@ -265,7 +272,7 @@ struct RootPatchBuilder {
       plan: plan.encoded, data: input.data, packedData: packed?.bytes ?? [], level: packer.level())
     progress.output = bytes.count
     progress.content += pending.takenBytes
-    try write(bytes, progress)
+    try write(bytes, progress, pending.isLast)
   }
 
   private mutating func addValue(of key: [UInt8], bytes: Int) {

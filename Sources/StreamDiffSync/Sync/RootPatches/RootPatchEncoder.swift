@@ -5,6 +5,14 @@ package struct RootPatchEncoder {
   /// Takes the next bytes of the patch, and the size of the new values in them. An error ends the encoding.
   package typealias Write = (_ bytes: [UInt8], _ contentBytes: Int) throws -> Void
 
+  /// The header or one frame of a patch.
+  struct Part: Sendable {
+    let bytes: [UInt8]
+    /// The size of the new values in it.
+    let contentBytes: Int
+    let isLast: Bool
+  }
+
   /// A long list of another file serves as a source if it has at most this many pieces for each one of the new file.
   /// Indexing it for every small file would take too long.
   private static let longSourceRatio = 64
@@ -91,17 +99,13 @@ package struct RootPatchEncoder {
     struct Abandoned: Error {}
     let policy = RootPatchPolicy(patchBytes: min(policy.patchBytes, spool.capacity))
     var (spool, progress) = (spool, RootPatchProgress(output: RootPatchHeader.byteCount))
-    // `nil` once the estimate has been made.
     var fruitless: Int? = 0
-    var builder = makeBuilder(level: level) { bytes, frame in
+    var builder = makeBuilder(level: level) { bytes, frame, _ in
       progress.add(frame)
       guard progress.output <= policy.largestPatch(header) else { throw Abandoned() }
       try spool.append(bytes)
       try report(progress)
-      if frame.savesLittle { fruitless? += frame.content }
-      guard let content = fruitless, policy.needsEstimate(header, fruitless: content) else { return }
-      fruitless = nil
-      guard policy.isWorthContinuing(header, estimate: try estimate()) else { throw Abandoned() }
+      guard try mayPay(after: frame, fruitless: &fruitless, policy) else { throw Abandoned() }
     }
     do {
       try spool.append(header.encoded)
@@ -110,12 +114,22 @@ package struct RootPatchEncoder {
     return spool.finish(header, needs: builder.needs, sample: sample)
   }
 
+  /// - Parameter fruitless: the content so far for which the base has saved little; `nil` once the estimate has been made.
+  private func mayPay(after frame: RootPatchProgress, fruitless: inout Int?, _ policy: RootPatchPolicy) throws
+    -> Bool
+  {
+    if frame.savesLittle { fruitless? += frame.content }
+    guard let content = fruitless, policy.needsEstimate(header, fruitless: content) else { return true }
+    fruitless = nil
+    return policy.isWorthContinuing(header, estimate: try estimate())
+  }
+
   /// Estimates the whole patch from 6 to 32 samples of at least 64 KiB, which are spread evenly over the new values.
   package func estimate() throws -> RootPatchProgress {
     let count = min(32, max(6, header.putBytes >> 23))
     var samples = RootPatchProgress()
     let sampling = RootPatchBuilder.Sampling(spacing: header.putBytes / count + 1, search: search)
-    var builder = makeBuilder(level: 3, sampling: sampling) { samples.add($1) }
+    var builder = makeBuilder(level: 3, sampling: sampling) { _, frame, _ in samples.add(frame) }
     try encode(into: &builder)
     return samples.scaled(toContent: builder.sampling?.content ?? 0)
   }
@@ -125,8 +139,24 @@ package struct RootPatchEncoder {
   /// - Returns: what a decoder of the patch needs.
   @discardableResult
   package func encode(level: Int32? = nil, write: @escaping Write) throws -> PatchAbilities {
-    try write(header.encoded, 0)
-    var builder = makeBuilder(level: level) { try write($0, $1.content) }
+    try stream(level: level, onlyIfItPays: false) { try write($0.bytes, $0.contentBytes) }
+  }
+
+  /// Encodes a patch that travels meanwhile.
+  /// - Throws: `Fallback.littleResemblance` with `onlyIfItPays`, if an estimate shows that the base saves little.
+  @discardableResult
+  func stream(level: Int32? = nil, onlyIfItPays: Bool, write: @escaping (Part) throws -> Void) throws
+    -> PatchAbilities
+  {
+    try write(Part(bytes: header.encoded, contentBytes: 0, isLast: false))
+    var fruitless: Int? = onlyIfItPays ? 0 : nil
+    var builder = makeBuilder(level: level) { bytes, frame, isLast in
+      guard try isLast || mayPay(after: frame, fruitless: &fruitless, RootPatchPolicy(patchBytes: .max))
+      else {
+        throw Fallback.littleResemblance
+      }
+      try write(Part(bytes: bytes, contentBytes: frame.content, isLast: isLast))
+    }
     try encode(into: &builder)
     return builder.needs
   }
