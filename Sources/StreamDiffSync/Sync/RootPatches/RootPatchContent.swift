@@ -14,6 +14,8 @@ struct RootPatchContent: Sendable {
   private(set) var hasReadLongList = false
   private var files: [[UInt8]: FileList] = [:]
   private var cachedPieces = 0
+  /// The last prefix, and the place of each value in it. The prefixes of consecutive frames overlap by up to a half.
+  private var recent: (prefix: [UInt8], places: [[UInt8]: Range<Int>]) = ([], [:])
 
   init(source: any SyncSource, limits: PieceListLimits = PieceListLimits()) {
     self.limits = limits
@@ -37,6 +39,7 @@ struct RootPatchContent: Sendable {
   var withoutLists: RootPatchContent {
     var copy = self
     (copy.files, copy.cachedPieces) = ([:], 0)
+    copy.recent = ([], [:])
     return copy
   }
 
@@ -102,15 +105,18 @@ struct RootPatchContent: Sendable {
     prefix.reserveCapacity(expectedBytes > 0 ? expectedBytes : likelyBytes)
     var keys: [[UInt8]] = []
     let read = readValues
+    var places: [[UInt8]: Range<Int>] = [:]
+    func append(_ value: RawSpan, of key: [UInt8]) throws {
+      note(key, value.byteCount)
+      guard prefix.count + value.byteCount <= RootPatchLimits.prefixBytes else {
+        throw RootPatchError("a frame refers to too much of the base")
+      }
+      if value.byteCount >= FastCDC.minimum { places[key] = prefix.count..<prefix.count + value.byteCount }
+      value.withUnsafeBytes { prefix += $0 }
+    }
     func readKeys() throws {
       guard !keys.isEmpty else { return }
-      try read(keys) { index, value in
-        note(keys[index], value.byteCount)
-        guard prefix.count + value.byteCount <= RootPatchLimits.prefixBytes else {
-          throw RootPatchError("a frame refers to too much of the base")
-        }
-        value.withUnsafeBytes { prefix += $0 }
-      }
+      try read(keys) { try append($1, of: keys[$0]) }
       keys = []
     }
     func add(_ key: [UInt8]) throws {
@@ -120,7 +126,15 @@ struct RootPatchContent: Sendable {
     for reference in plan.references {
       guard let file = try file(reference.key), reference.pieces.last?.upperBound ?? 0 <= file.pieces.count
       else { throw RootPatchError("a frame refers to pieces that the base lacks") }
-      for index in reference.pieces.joined() { try add(file.key(of: file.pieces[index])) }
+      for index in reference.pieces.joined() {
+        let key = file.key(of: try file.pieces[index])
+        guard let known = recent.places[key].map({ recent.prefix[$0] }) else {
+          try add(key)
+          continue
+        }
+        try readKeys()
+        try append(known.span.bytes, of: key)
+      }
     }
     try readKeys()
     for case .put(let key, _, replaces: true) in plan.steps {
@@ -131,6 +145,7 @@ struct RootPatchContent: Sendable {
       try add(key)
     }
     try readKeys()
+    recent = plan.isLast ? ([], [:]) : (prefix, places)
     return prefix
   }
 }
