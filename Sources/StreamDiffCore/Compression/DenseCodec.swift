@@ -15,6 +15,8 @@ package enum DenseCodec {
   package struct Frame: Sendable {
     /// What a receiver must have to decode the frame.
     package fileprivate(set) var needs: PatchAbilities = []
+    /// Whether `ByteAligner` has found many short runs. The rest is then new code, rather than an array that has moved.
+    package fileprivate(set) var isAligned: Bool = false
     /// Empty in a zstd frame.
     fileprivate var runs: [DenseRun] = []
     fileprivate var body: [UInt8]
@@ -123,8 +125,11 @@ package enum DenseCodec {
       }
       return dense.preferred(to: other, ifItSaves: 4, of: plain.count)
     }
+    // Code has no long arrays of numbers, so the search for them can wait.
+    let isCode = isFragmented(runs)
+    if isCode, let aligned = try alignedFrame(plain, runs, prefix: prefix, level: level) { return aligned }
     guard abilities.contains(.wordFrames), let words = try wordDifferences(plain, runs, prefix: prefix) else {
-      if let aligned = try alignedFrame(plain, runs, prefix: prefix, level: level) { return aligned }
+      if !isCode, let aligned = try alignedFrame(plain, runs, prefix: prefix, level: level) { return aligned }
       return try denseOrZstd()
     }
     let frame = try frame(
@@ -205,7 +210,8 @@ package enum DenseCodec {
     let packedEdits = try encode(edits, level: isArray ? editLevel : min(level, alignedEditLevel))
     // zstd needs at least three bytes for an edit and the match behind it.
     guard packedEdits.count <= edits.stretches * 5 / 2 else { return nil }
-    let frame = try frame(.denseFrames, runs, edits: packedEdits, plain, prefix: [], level: level)
+    var frame = try frame(.denseFrames, runs, edits: packedEdits, plain, prefix: [], level: level)
+    frame.isAligned = isFragmented(blocks)
     return frame.rest.packed <= restBytesPerEdit.packed * edits.stretches ? frame : nil
   }
 
@@ -213,6 +219,11 @@ package enum DenseCodec {
   private static func mostlyMatches(_ plain: [UInt8], _ runs: [DenseRun], prefix: [UInt8]) -> Bool {
     let equal = runs.reduce(0) { $0 + DenseRun.agreement(plain, $1.start, $1.count, prefix, shift: $1.shift) }
     return equal >= (isText(plain) ? plain.count / 4 : plain.count / 16 * 15)
+  }
+
+  /// Whether the runs are as short as functions, rather than as long as tensors.
+  private static func isFragmented(_ runs: [DenseRun]) -> Bool {
+    runs.count >= 32 && runs.byteCount / runs.count <= 32 << 10
   }
 
   /// Text has hardly any control characters below the tab.

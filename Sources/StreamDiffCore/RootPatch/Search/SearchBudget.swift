@@ -24,7 +24,7 @@ package struct SearchBudget: Sendable {
   /// Takes the result of one frame.
   /// - Parameters:
   ///   - rest: the bytes outside the frame's runs, and their size in the frame.
-  ///   - hasRuns: false for a zstd frame.
+  ///   - hasRuns: false for a zstd frame, and for aligned code.
   ///   - weight: the number of frames for which this one stands.
   /// - Returns: whether the frame has missed content.
   package mutating func note(

@@ -52,7 +52,8 @@ struct FramePacker {
       if prefix.count == references.bytes { references.dropPieces(unusedBy: &frame) }
       return Packed(
         references: references, needs: frame.needs.union(references.hasLongList ? .longLists : []),
-        bytes: frame.bytes, rest: frame.rest, misses: misses)
+        bytes: frame.bytes, rest: frame.rest, hasLongRuns: !frame.needs.isEmpty && !frame.isAligned,
+        misses: misses)
     }
   }
 
@@ -61,6 +62,8 @@ struct FramePacker {
     let needs: PatchAbilities
     let bytes: [UInt8]
     fileprivate let rest: (plain: Int, packed: Int)
+    /// Whether the frame has long runs, as arrays of numbers do.
+    fileprivate var hasLongRuns: Bool = false
     fileprivate var isSearched: Bool = false
     let misses: DeflateData.Misses
 
@@ -123,7 +126,7 @@ struct FramePacker {
     }
     guard let search, !input.pieces.isEmpty,
       budget?.note(
-        rest: best.rest, hasRuns: !best.needs.isDisjoint(with: [.denseFrames, .wordFrames]),
+        rest: best.rest, hasRuns: best.hasLongRuns,
         of: input.progress,
         weight: input.weight) == true, let budget,
       try search.extend(within: budget, reading: &base) || search.hasIndex && !follows
