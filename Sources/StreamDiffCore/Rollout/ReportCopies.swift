@@ -15,6 +15,8 @@ package struct ReportCopies: Sendable {
   package var count: Int { mirrors.values.reduce(0) { $0 + $1.table.count } }
   /// Rises with each change that is more than a repetition.
   package var changes: Int { mirrors.values.reduce(otherChanges) { $0 + $1.table.changes } }
+  /// Differs after each report that is more than a repetition, even if no lasting part has changed.
+  package var position: Int { mirrors.values.reduce(0) { $0 + $1.table.position } }
   package var received: Int { mirrors.values.reduce(0) { $0 + $1.table.received } }
 
   /// The members for which these copies count towards a majority.

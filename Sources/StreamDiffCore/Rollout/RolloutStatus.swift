@@ -5,6 +5,8 @@ package struct RolloutQuery: Hashable, Sendable {
   package var limit: Int = .max
   package var listsAll: Bool = false
   package var awaited: MachineReport.Content?
+  package var afterRevision: UInt64?
+  package var holdTime: Duration = .zero
 
   package init() {}
 }
@@ -115,6 +117,10 @@ package struct RolloutStatus: Hashable, Sendable {
   package var fleetWarnings: [FleetWarning] = []
   /// The newest version, if `ChannelHints.lacksChannel` holds for it.
   package var versionWithoutChannel: UInt64?
+  /// Lets the next query wait for a change; `nil` if the member cannot hold a query.
+  package var revision: UInt64?
+  /// How long the member has held this query.
+  package var heldTime: Duration = .zero
 
   package init() {}
 

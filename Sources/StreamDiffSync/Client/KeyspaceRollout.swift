@@ -18,10 +18,6 @@ package struct KeyspaceRollout: Sendable {
     package fileprivate(set) var outage: ClientFailure?
   }
 
-  private static let pauses: ClosedRange<Duration> = .milliseconds(200) ... .seconds(2)
-  /// A wait pauses this many times as long as its last call took, so that it keeps no member busy in a large fleet.
-  private static let pauseFactor: Int = 5
-
   let client: StreamDiffClient
   let keyspace: KeyspaceName
 
@@ -71,7 +67,7 @@ package struct KeyspaceRollout: Sendable {
     minimum: Int = 0, until end: ContinuousClock.Instant, onProgress: (Outcome) -> Void
   ) async throws(ClientFailure) -> Outcome {
     let awaited = MachineReport.Content(version)
-    let query = RolloutGate.query(for: goal, awaiting: awaited, on: channel ?? tag)
+    var query = RolloutGate.query(for: goal, awaiting: awaited, on: channel ?? tag)
     var start: ContinuousClock.Instant = .now
     var outcome = Outcome(
       version: version, channel: query.channel,
@@ -92,13 +88,16 @@ package struct KeyspaceRollout: Sendable {
       guard outcome.gate.verdict == .timeout, !isLast else { return outcome }
       if goal.endsWithChannel, outcome.movedTag != nil { return outcome }
       onProgress(outcome)
-      let pause: Duration = min(
-        max(start.duration(to: .now) * Self.pauseFactor, Self.pauses.lowerBound), Self.pauses.upperBound)
+      let answer = outcome.outage == nil ? outcome.gate.status : nil
+      let pause = RolloutPace.pause(after: answer, callTime: start.duration(to: .now))
       do {
         try await Task.sleep(until: min(.now + pause, end))
         start = .now
+        query.afterRevision = answer?.revision
+        query.holdTime = min(RolloutPace.longestHold, max(.zero, start.duration(to: end)))
         // The last call begins at the end, and needs some time.
-        let next: RolloutStatus? = try await withDeadline(max(end, start + Self.pauses.upperBound)) {
+        let deadline = max(end, start + query.holdTime + RolloutPace.pauses.upperBound)
+        let next: RolloutStatus? = try await withDeadline(deadline) { [query] in
           try await self.status(query)
         }
         if let next { outcome.gate = RolloutGate(goal, awaiting: awaited, next, after: outcome.gate) }
@@ -119,7 +118,7 @@ package struct KeyspaceRollout: Sendable {
       MachineReport.Content(version: $0.position.target, root: nil)
     }
     if let listed, listed.version >= outcome.version.number { return listed }
-    let log = try? await withDeadline(.now + Self.pauses.upperBound) {
+    let log = try? await withDeadline(.now + RolloutPace.pauses.upperBound) {
       try await client.versions(of: keyspace).log()
     }
     guard let log else { return listed }

@@ -19,6 +19,8 @@ package struct RolloutRequest: WireMessage {
       if message.has_channel != 0 { query.channel = try ProtoCoding.string(message.channel, "channel") }
       query.limit = Int(message.limit)
       query.listsAll = message.all != 0
+      query.afterRevision = message.after_revision > 0 ? message.after_revision : nil
+      query.holdTime = .milliseconds(message.hold_ms)
       query.awaited = try MachineReport.Content(message.awaited)
       return Self(keyspace: try ProtoCoding.string(message.keyspace, "keyspace"), query)
     }
@@ -31,6 +33,8 @@ package struct RolloutRequest: WireMessage {
       $0.has_channel = query.channel == nil ? 0 : 1
       $0.channel = $1.string(query.channel ?? "")
       $0.limit = UInt32(clamping: query.limit)
+      $0.after_revision = query.afterRevision ?? 0
+      $0.hold_ms = UInt32(clamping: query.holdTime.microseconds / 1000)
       $0.all = query.listsAll ? 1 : 0
       $0.awaited = query.awaited?.encoded(in: &$1)
     }
@@ -101,6 +105,8 @@ extension RolloutStatus {
     awaitedRunning = Int(message.awaited_running)
     awaitedFailed = Int(message.awaited_failed)
     hasStaleVersions = message.stale_versions != 0
+    revision = message.revision > 0 ? message.revision : nil
+    heldTime = .milliseconds(message.held_ms)
     ended = Int(message.ended)
     sharedNames = Int(message.shared_names)
     expiringCertificates = Int(message.expiring_certificates)
@@ -135,6 +141,8 @@ extension RolloutStatus {
     message.awaited_running = UInt32(clamping: awaitedRunning)
     message.awaited_failed = UInt32(clamping: awaitedFailed)
     message.stale_versions = hasStaleVersions ? 1 : 0
+    message.revision = revision ?? 0
+    message.held_ms = UInt32(clamping: heldTime.microseconds / 1000)
     message.ended = UInt32(clamping: ended)
     message.shared_names = UInt32(clamping: sharedNames)
     message.expiring_certificates = UInt32(clamping: expiringCertificates)

@@ -1748,7 +1748,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__machine_report__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__machine_report__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__rollout_request__field_descriptors[6] =
+static const ProtobufCFieldDescriptor streamdiff__v1__rollout_request__field_descriptors[8] =
 {
   {
     "keyspace",
@@ -1822,19 +1822,45 @@ static const ProtobufCFieldDescriptor streamdiff__v1__rollout_request__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "after_revision",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__RolloutRequest, after_revision),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "hold_ms",
+    8,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__RolloutRequest, hold_ms),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__rollout_request__field_indices_by_name[] = {
+  6,   /* field[6] = after_revision */
   4,   /* field[4] = all */
   5,   /* field[5] = awaited */
   2,   /* field[2] = channel */
   1,   /* field[1] = has_channel */
+  7,   /* field[7] = hold_ms */
   0,   /* field[0] = keyspace */
   3,   /* field[3] = limit */
 };
 static const ProtobufCIntRange streamdiff__v1__rollout_request__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 6 }
+  { 0, 8 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__rollout_request__descriptor =
 {
@@ -1844,7 +1870,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__rollout_request__descriptor =
   "Streamdiff__V1__RolloutRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__RolloutRequest),
-  6,
+  8,
   streamdiff__v1__rollout_request__field_descriptors,
   streamdiff__v1__rollout_request__field_indices_by_name,
   1,  streamdiff__v1__rollout_request__number_ranges,
@@ -1902,7 +1928,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__rollout_response__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__rollout_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__rollout_summary__field_descriptors[11] =
+static const ProtobufCFieldDescriptor streamdiff__v1__rollout_summary__field_descriptors[13] =
 {
   {
     "groups",
@@ -2036,6 +2062,30 @@ static const ProtobufCFieldDescriptor streamdiff__v1__rollout_summary__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "revision",
+    12,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__RolloutSummary, revision),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "held_ms",
+    13,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__RolloutSummary, held_ms),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__rollout_summary__field_indices_by_name[] = {
   4,   /* field[4] = awaited_failed */
@@ -2044,7 +2094,9 @@ static const unsigned streamdiff__v1__rollout_summary__field_indices_by_name[] =
   6,   /* field[6] = ended */
   8,   /* field[8] = expiring_certificates */
   0,   /* field[0] = groups */
+  12,   /* field[12] = held_ms */
   1,   /* field[1] = members */
+  11,   /* field[11] = revision */
   7,   /* field[7] = shared_names */
   5,   /* field[5] = stale_versions */
   9,   /* field[9] = version_without_channel */
@@ -2053,7 +2105,7 @@ static const unsigned streamdiff__v1__rollout_summary__field_indices_by_name[] =
 static const ProtobufCIntRange streamdiff__v1__rollout_summary__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 11 }
+  { 0, 13 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__rollout_summary__descriptor =
 {
@@ -2063,7 +2115,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__rollout_summary__descriptor =
   "Streamdiff__V1__RolloutSummary",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__RolloutSummary),
-  11,
+  13,
   streamdiff__v1__rollout_summary__field_descriptors,
   streamdiff__v1__rollout_summary__field_indices_by_name,
   1,  streamdiff__v1__rollout_summary__number_ranges,

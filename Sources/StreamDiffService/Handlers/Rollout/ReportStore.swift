@@ -46,6 +46,7 @@ final class ReportStore: Sendable {
   private static let pausePerReport: Duration = .milliseconds(1)
 
   private let state: AsyncCondition<State> = AsyncCondition(State())
+  let revisions: ReportRevisions = ReportRevisions()
   private let start: ContinuousClock.Instant = .now
   private let files: [ReportFile]
   private let saver: Mutex<Task<Void, any Error>?> = Mutex(nil)
@@ -117,8 +118,11 @@ final class ReportStore: Sendable {
   )
     -> ReportTable.Outcome
   {
+    var hasChanged = false
     let (outcome, reply) = state.update { state -> (ReportTable.Outcome, (@Sendable () -> Void)?) in
+      let before = state.ledger.position
       let (outcome, position) = state.ledger.store(report, of: machine, now: now)
+      hasChanged = state.ledger.position != before
       guard case .stored(let isNameShared) = outcome else { return (outcome, nil) }
       let pending = PendingReport(
         machine: machine, position: position, isNameShared: isNameShared, answer: answer)
@@ -128,6 +132,7 @@ final class ReportStore: Sendable {
       return (outcome, nil)
     }
     reply?()
+    if hasChanged { revisions.advance(in: machine.keyspace) }
     return outcome
   }
 
@@ -166,7 +171,12 @@ final class ReportStore: Sendable {
   /// Saves an operator's orders before it answers.
   /// - Returns: `nil` if the batch is for another member, or from a stranger.
   func receive(_ batch: ReportBatch) async -> ReportReceipt? {
-    let receipt = update(adding: batch.orders) { $0.receive(batch, now: $1) }
+    let (receipt, hasChanged) = update(adding: batch.orders) { ledger, now in
+      let before = ledger.copies.position
+      let receipt = ledger.receive(batch, now: now)
+      return (receipt, ledger.copies.position != before)
+    }
+    if hasChanged { Set(batch.reports.map(\.keyspace)).forEach(revisions.advance) }
     if batch.orders.contains(where: { !$0.isDone }) { await save([.orders]) }
     return receipt
   }

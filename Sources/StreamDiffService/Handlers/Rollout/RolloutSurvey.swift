@@ -56,9 +56,20 @@ final class RolloutSurvey: Sendable {
   /// Needs no quorum. Without one, the status says that its versions may be stale.
   func status(of keyspace: KeyspaceName, _ query: RolloutQuery) async throws -> RolloutStatus {
     if let refusal = replica.health.readRefusal { throw refusal }
-    return try await withFindings(about: keyspace) {
+    let start = ContinuousClock.now
+    if let known = query.afterRevision {
+      try await store.revisions.wait(
+        in: keyspace, after: known, timeout: min(query.holdTime, RolloutPace.longestHold))
+    }
+    let heldTime = start.duration(to: .now)
+    // Read before the reports, so that the next query misses no change.
+    let revision = store.revisions.current(in: keyspace)
+    var status = try await withFindings(about: keyspace) {
       try await confirmedStatus(of: keyspace, from: $0, query)
     }
+    status.revision = revision
+    status.heldTime = heldTime
+    return status
   }
 
   func confirmedStatus(of keyspace: KeyspaceName, from findings: Findings, _ query: RolloutQuery) async throws

@@ -354,10 +354,18 @@ struct  Streamdiff__V1__RolloutRequest
    * Fills RolloutSummary.awaited_running and awaited_failed, and lists only the machines that have failed at this content.
    */
   Streamdiff__V1__MachineReport__Content *awaited;
+  /*
+   * the member holds the call while this is its RolloutSummary.revision
+   */
+  uint64_t after_revision;
+  /*
+   * but for at most this time, and at most a second
+   */
+  uint32_t hold_ms;
 };
 #define STREAMDIFF__V1__ROLLOUT_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__rollout_request__descriptor) \
-    , (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0, 0, NULL }
+    , (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0, 0, NULL, 0, 0 }
 
 
 struct  Streamdiff__V1__RolloutResponse
@@ -428,10 +436,18 @@ struct  Streamdiff__V1__RolloutSummary
    */
   size_t n_warnings;
   Streamdiff__V1__FleetWarning **warnings;
+  /*
+   * changes with the keyspace's reports on this member; 0 if it cannot hold a call
+   */
+  uint64_t revision;
+  /*
+   * how long it has held this call
+   */
+  uint32_t held_ms;
 };
 #define STREAMDIFF__V1__ROLLOUT_SUMMARY__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__rollout_summary__descriptor) \
-    , 0,NULL, 0,NULL, NULL, 0, 0, 0, 0, 0, 0, 0, 0,NULL }
+    , 0,NULL, 0,NULL, NULL, 0, 0, 0, 0, 0, 0, 0, 0,NULL, 0, 0 }
 
 
 struct  Streamdiff__V1__FleetWarning
