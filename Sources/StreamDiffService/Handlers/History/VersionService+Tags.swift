@@ -69,7 +69,9 @@ extension VersionService {
 
   /// The state machine does not recognize a skipping rollback. So a rollback applies only to the move that the leader has
   /// checked, and is checked again if another move gets into the log first.
-  private func propose(_ change: TagChange, after history: VersionHistory) async throws -> VersionNumber? {
+  private func propose(_ change: TagChange, after history: VersionHistory, attempts: Int = 32) async throws
+    -> VersionNumber?
+  {
     let name = history.keyspace.name
     guard change.target == nil, change.condition == .any, let last = history.moves.last else {
       return try await replica.move(change, in: name)
@@ -81,10 +83,11 @@ extension VersionService {
     pinned.condition = .version(last.to)
     do { return try await replica.move(pinned, in: name) } catch let failure as VersionFailure {
       let newer = try await self.history(of: name, tag: change.tag)
-      guard case .version(_, .tagMismatch) = failure.refusal, newer.moves != history.moves else {
+      guard case .version(_, .tagMismatch) = failure.refusal, newer.moves != history.moves, attempts > 1
+      else {
         throw failure
       }
-      return try await propose(change, after: newer)
+      return try await propose(change, after: newer, attempts: attempts - 1)
     }
   }
 
