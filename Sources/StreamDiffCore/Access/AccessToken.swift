@@ -78,8 +78,12 @@ package struct AccessToken: Hashable, Sendable {
 
   /// Whether the text has a token or its first line, and so must not be shown.
   package static func appears(in text: [UInt8]) -> Bool {
-    guard let range = text.firstRange(of: Array(prefix.utf8)) else { return false }
-    return text[range.upperBound...].prefix(while: isDigit).count >= shortestFragment
+    let prefix = Array(prefix.utf8)
+    for start in text.indices where text[start] == prefix[0] && text[start...].starts(with: prefix) {
+      let digits = text[(start + prefix.count)...].prefix(while: isDigit)
+      if digits.count >= shortestFragment { return true }
+    }
+    return false
   }
 
   /// Whether the text starts like a token, apart from spaces and punctuation.
