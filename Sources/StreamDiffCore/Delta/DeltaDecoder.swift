@@ -17,6 +17,14 @@ package protocol DeltaBase: Sendable {
 ///
 /// The decoder first lays out all values, with gaps for what the base has. It then reads each base value once.
 package struct DeltaDecoder {
+  package struct Rebuilt: Sendable {
+    package let operations: EncodedOperations
+    /// The bytes of values that came from the base.
+    package let reusedBytes: Int
+    /// See `OperationRun.hasVerifiedPieces`.
+    package let hasVerifiedPieces: Bool
+  }
+
   private struct Entry {
     var action: DeltaGroup.Action
     var key: [UInt8]
@@ -64,11 +72,10 @@ package struct DeltaDecoder {
   /// The records that follow `start` in the base.
   private var readAhead: (start: [UInt8], records: [DigestRecord]) = ([], [])
 
-  /// - Returns: the operations, and how many of their bytes came from the base.
   /// - Throws: `.dataLoss` after a hash collision or a change of the base; other codes for a malformed group.
   package static func rebuild(
     _ group: DeltaGroup, from base: any DeltaBase, memory: inout DeltaMemory
-  ) throws(SyncProtocolError) -> (operations: EncodedOperations, reusedBytes: Int) {
+  ) throws(SyncProtocolError) -> Rebuilt {
     var decoder = try DeltaDecoder(group, base, memory)
     do {
       for _ in 0..<group.count { try decoder.parseEntry() }
@@ -80,7 +87,10 @@ package struct DeltaDecoder {
       try decoder.holdAndRepeat()
       try decoder.completeKeysAndLists()
       try decoder.verify()
-      return (try decoder.operations(), decoder.reusedBytes)
+      let hasStatedDigest = decoder.entries.contains { $0.action == .put && ContentID(key: $0.key) != nil }
+      return Rebuilt(
+        operations: try decoder.operations(), reusedBytes: decoder.reusedBytes,
+        hasVerifiedPieces: !hasStatedDigest)
     } catch let error as SyncProtocolError {
       throw error
     } catch let error as OperationError {

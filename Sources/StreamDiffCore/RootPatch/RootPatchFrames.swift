@@ -74,7 +74,7 @@ package struct FrameAlignment: Sendable {
   }
 }
 
-/// A frame with its prefix. It gives up its content only after its SHA-256 has matched, which any thread can check.
+/// A frame with its prefix. Any thread can decompress it, and check its SHA-256.
 package struct UnverifiedFrame: Sendable {
   package typealias Content = (plan: RootPatchPlan, data: [UInt8], alignment: FrameAlignment)
 
@@ -88,12 +88,18 @@ package struct UnverifiedFrame: Sendable {
 
   /// Decompresses the data. The result is valid only if all earlier frames have passed, too.
   package func verified() throws(RootPatchError) -> Content {
+    let content = try unverified()
+    guard digests.previous.chained(plan: encodedPlan, data: content.data) == digests.own else {
+      throw RootPatchError("a frame fails its SHA-256: the patch is damaged, or the base has changed")
+    }
+    return content
+  }
+
+  /// Decompresses the data for a caller that checks the root of the whole result before it uses any of it.
+  package func unverified() throws(RootPatchError) -> Content {
     var (data, alignment) = ([UInt8](), FrameAlignment())
     if dataBytes > 0 {
       (data, alignment.runs) = try RootPatchFrameReader.unpack(packedData, prefix: prefix, bytes: dataBytes)
-    }
-    guard digests.previous.chained(plan: encodedPlan, data: data) == digests.own else {
-      throw RootPatchError("a frame fails its SHA-256: the patch is damaged, or the base has changed")
     }
     return (plan, data, alignment)
   }

@@ -23,6 +23,9 @@ public protocol SyncTransport: Sendable {
   /// Whether the chunks that arrive now were made in this process from a patch, and so have not travelled.
   var hasLocalChunks: Bool { get }
 
+  /// Whether this process has computed the digests in the keys of these pieces, while it decoded a patch.
+  func hasVerifiedPieces(in operations: EncodedOperations) -> Bool
+
   /// The connection below; `nil` where there is none.
   var link: ConnectionLink? { get }
 }
@@ -30,6 +33,7 @@ public protocol SyncTransport: Sendable {
 extension SyncTransport {
   public var endsByReturning: Bool { false }
   public var hasLocalChunks: Bool { false }
+  public func hasVerifiedPieces(in operations: EncodedOperations) -> Bool { false }
 }
 
 /// The server's end of a `Sync` call.

@@ -116,6 +116,7 @@ package final class PatchChainDecoder: Sendable {
       spillDirectory: options.space.place(for: PieceArray.largestFileBytes, result: putBytes).directory
     ) { [limit] in try limit.check() }
     decoder.trace = options.trace
+    decoder.hashesOnce = !options.isPartial
     decoder.held = HeldPieces(store: PatchOrigins.store(in: options.space))
     return (decoder, writer)
   }

@@ -1,14 +1,14 @@
 import StreamDiffCore
 
-/// A frame that has passed its SHA-256, with its values cut and hashed. Making one needs neither the base nor other frames, so
+/// A decompressed frame, with its values cut and hashed. Making one needs neither the base nor other frames, so
 /// any thread can do it.
 struct DecodedFrame: Sendable {
   let content: UnverifiedFrame.Content
   /// The values and pieces of which the data consists, in order.
   let items: [FileList.Item]
 
-  init(_ frame: UnverifiedFrame) throws(RootPatchError) {
-    content = try frame.verified()
+  init(_ frame: UnverifiedFrame, checksDigest: Bool) throws(RootPatchError) {
+    content = try checksDigest ? frame.verified() : frame.unverified()
     var reader = LittleEndianReader(content.data)
     var parts: [ArraySlice<UInt8>] = []
     func take(_ count: Int) throws(RootPatchError) -> ArraySlice<UInt8> {

@@ -3,8 +3,8 @@ package import StreamDiffCore
 /// Rebuilds the changes of a patch from its bytes and the content at its first root. Calls block.
 ///
 /// The patch may be hostile. Each key is emitted at most once, the output stays within the size that the header states,
-/// and a frame yields changes only after its SHA-256 has matched. Use the changes only after `finish`, and compare the
-/// resulting root with the header's. The base must not change until then.
+/// and a frame yields changes only after its SHA-256 has matched, except with `hashesOnce`. Use the changes only after
+/// `finish`, and compare the resulting root with the header's. The base must not change until then.
 package struct RootPatchDecoder: Sendable {
   package typealias Emit = (RootPatchChange) throws -> Void
   /// Ends the decoding by throwing. A few bytes of a patch can stand for minutes of work.
@@ -50,6 +50,9 @@ package struct RootPatchDecoder: Sendable {
   private static let leastSharedBytes: Int = 256 << 10
 
   package var trace: Trace?
+  /// Skips the SHA-256 of large frames. The digests of their pieces enter the checksum of `finish` and the root, which reveal
+  /// the same damage, only later.
+  var hashesOnce: Bool = false
   /// Without a store of its own, a patch can hold only a few megabytes.
   package var held: HeldPieces = HeldPieces()
   private var isHolding: Bool = false
@@ -128,8 +131,10 @@ package struct RootPatchDecoder: Sendable {
     }
     guard let frame else { return false }
     if isTraced { reads.prefix = frame.prefix }
-    work.add(isShared: readsAhead && frame.dataBytes >= Self.leastSharedBytes) { [reads] in
-      (try DecodedFrame(frame), reads)
+    let isLarge = frame.dataBytes >= Self.leastSharedBytes
+    let checksDigest = !(hashesOnce && isLarge)
+    work.add(isShared: readsAhead && isLarge) { [reads] in
+      (try DecodedFrame(frame, checksDigest: checksDigest), reads)
     }
     return true
   }

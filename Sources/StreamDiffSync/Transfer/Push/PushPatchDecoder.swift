@@ -29,6 +29,7 @@ final class PushPatchDecoder: Sendable {
     var spool: PatchSpool?
     var hasBegun = false
     var space = LayerSpace()
+    var hashed: HashedPieces = HashedPieces()
   }
 
   private let base: LayeredSource.Base
@@ -36,6 +37,8 @@ final class PushPatchDecoder: Sendable {
   private let root: Digest
   /// Whether the entries that the patch deletes stay.
   private let keepsEntries: Bool
+  /// Whether the result also has files from earlier versions.
+  private let hasRestoredFiles: Bool
   private let hooks: PushPatchHooks
   private let tracer: OriginTracer?
   private let decoder: PatchChainDecoder
@@ -53,6 +56,7 @@ final class PushPatchDecoder: Sendable {
     self.kind = kind
     self.root = root
     self.hooks = hooks
+    hasRestoredFiles = start != nil
     keepsEntries = offer.keepsExtra || offer.sparesOthers
     // The patches for followers can refer only to the present content.
     tracer = start != nil ? nil : hooks.traceOrigins().map { OriginTracer(in: hooks.spool, report: $0) }
@@ -62,6 +66,9 @@ final class PushPatchDecoder: Sendable {
     decoder = PatchChainDecoder(
       over: start ?? LayeredSource(base), kind: kind, sizes: [PatchChainDecoder.unknownSize], options)
   }
+
+  /// Valid once the patch is complete.
+  var hashedPieces: HashedPieces? { hasRestoredFiles ? nil : state.withLock(\.hashed) }
 
   /// Tells the sender which files the base has. Blocks.
   func answer(_ question: PatchQuestion) throws -> [UInt8] { try question.answer(from: base) }
@@ -79,6 +86,7 @@ final class PushPatchDecoder: Sendable {
   private func decode(_ part: [UInt8], _ state: inout State) throws -> LayeredSource? {
     try decoder.decode(part) { change in
       tracer?.note(change)
+      state.hashed.note(change)
       try state.space.reserve(for: change, freeBytes: hooks.freeBytes)
     }
     if !exchange(&state.hasBegun, with: true) { state.spool = hooks.makeSpool() }
@@ -113,6 +121,29 @@ final class PushPatchDecoder: Sendable {
       try patch.read(count: RootPatchHeader.byteCount) == own.header.encoded
     else { return nil }
     return patch
+  }
+}
+
+/// Tells whether the decoder has hashed all new pieces of some files. It does not hash those that it copies from other files.
+struct HashedPieces: Sendable {
+  private static let maximumPaths: Int = 4096
+
+  /// The files with other pieces; `nil` if there are too many.
+  private var exceptions: Set<[UInt8]>? = []
+
+  mutating func note(_ change: RootPatchChange) {
+    guard change.put != nil, !change.isHashedPiece, ContentID(key: change.key)?.isPiece == true else {
+      return
+    }
+    exceptions?.insert(Array(DirectoryKey.path(of: change.key)))
+    if exceptions?.count == Self.maximumPaths { exceptions = nil }
+  }
+
+  /// - Parameter operations: a part of the patch's changes.
+  func covers(_ operations: EncodedOperations) -> Bool {
+    guard let exceptions else { return false }
+    return exceptions.isEmpty
+      || !operations.contains { exceptions.hasPath(of: Array(operations.bytes[$0.key])) }
   }
 }
 

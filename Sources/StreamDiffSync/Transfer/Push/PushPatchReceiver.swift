@@ -21,7 +21,7 @@ final class PushPatchReceiver: Sendable {
     case restoring(RetainedBase)
     /// The session has accepted the offer.
     case decoding(PushPatchDecoder)
-    case applying
+    case applying(HashedPieces?)
   }
 
   private struct State {
@@ -166,7 +166,7 @@ final class PushPatchReceiver: Sendable {
       guard let content = try await decoder.decode(part, on: pool) else {
         return state.withLock { $0.isWorking = false }
       }
-      state.withLock { $0.phase = .applying }
+      state.withLock { [hashed = decoder.hashedPieces] in $0.phase = .applying(hashed) }
       await decoded.put(content)
     } catch {
       try await refuse(error)
@@ -222,6 +222,14 @@ extension PushPatchReceiver: SyncTransport {
   var link: ConnectionLink? { remote.link }
   var endsByReturning: Bool { remote.endsByReturning }
   var hasLocalChunks: Bool { if case .applying = state.withLock({ $0.phase }) { true } else { false } }
+
+  func hasVerifiedPieces(in operations: EncodedOperations) -> Bool {
+    // A chunk that the client has sent before its patch may still be queued.
+    guard case (.applying(let hashed?), 0) = state.withLock({ ($0.phase, $0.comparedBytes) }) else {
+      return false
+    }
+    return hashed.covers(operations)
+  }
 
   func finish() async throws -> Bool { try await remote.finish() }
 
