@@ -175,7 +175,8 @@ struct Push: KeyspaceCommand {
     var options = PushOptions(exclude: patterns)
     do {
       _ = try options.exclusions(for: source.local)
-      (options.format, options.keepsBase) = (flags.input.format, flags.keepBase)
+      options.format = flags.input.format
+      if flags.keepBase { options.baseKeeping = .always }
       try options.checkKeptBase(of: source.local)
     } catch {
       throw ValidationError(error.detail)
@@ -230,7 +231,7 @@ struct Push: KeyspaceCommand {
     options.cache.readsEverything = flags.checksum
     options.overwrites = flags.force
     options.base = flags.base
-    options.keepsBase = flags.keepBase
+    if flags.keepBase { options.baseKeeping = .always }
     options.exportedKeyspace = flags.fromKeyspace.flatMap { KeyspaceName($0) }
     options.wait = flags.wait.duration
     options.settings = try tunables.settings()

@@ -75,6 +75,8 @@ class Row(NamedTuple):
     versions: Callable[[Path, float], Versions]
     # By mode, as ratios to rsync's time.
     targets: Mapping[str, float] = {}
+    # The bytes of both hops from a laptop, as a ratio to those of rsync.
+    laptop_bytes: float | None = None
     is_scalable: bool = False
     flags: tuple[str, ...] = ()
     cpu_targets: tuple[CPUTarget, ...] = ()
@@ -85,19 +87,23 @@ def fixed(versions: Callable[[Path], Versions]) -> Callable[[Path, float], Versi
 
 
 ROWS = {
-    "line": Row("Site of 20 pages\none line added", fixed(one_line)),
-    "django": Row("Source tree\nDjango 5.1 to 5.2", fixed(source_tree)),
+    "line": Row("Site of 20 pages\none line added", fixed(one_line), {"laptop": 0.55, "fresh": 0.55}),
+    "django": Row(
+        "Source tree\nDjango 5.1 to 5.2", fixed(source_tree), {"laptop": 0.7, "fresh": 0.9}, laptop_bytes=0.3
+    ),
     "json": Row(
         "JSON tree\nbotocore 1.44.0 to 1.44.5",
         fixed(json_tree_step),
-        {"laptop": 1.0, "base": 0.75},
+        {"laptop": 0.8, "fresh": 1.1},
+        laptop_bytes=0.3,
         cpu_targets=JSON_TARGETS,
     ),
     "json-large": Row("JSON tree\nbotocore 1.43.100 to 1.44.5", fixed(json_tree), cpu_targets=JSON_TARGETS),
     "libraries": Row(
         "Shared libraries\nNumPy 2.1.3 to 2.2.0",
         fixed(libraries),
-        {"laptop": 1.3, "base": 0.8},
+        {"laptop": 0.8, "fresh": 1.1},
+        laptop_bytes=0.17,
         flags=("--delete-anyway",),
         cpu_targets=LIBRARY_TARGETS,
     ),
@@ -109,7 +115,13 @@ ROWS = {
     "image": Row("ext4 image, 96 MiB\nwith those libraries", image, is_scalable=True),
     "files": Row("50,000 generated files\none of them changed", small_files, {"laptop": 0.15}, is_scalable=True),
     "edit": Row("Random file, 1 GB\n1 MB overwritten", edited_file, {"laptop": 0.65}, is_scalable=True),
-    "weights": Row("Generated weights, 300 MB\n0.74 % of the values changed", weights, {"base": 0.3}, is_scalable=True),
+    "weights": Row(
+        "Generated weights, 300 MB\n0.74 % of the values changed",
+        weights,
+        {"laptop": 0.4, "fresh": 0.9},
+        laptop_bytes=0.01,
+        is_scalable=True,
+    ),
     "model": Row("DistilBERT in bf16, 134 MB\nto its real SST-2 fine-tune", fixed(rounded_fine_tune)),
     "step": Row("DistilBERT in bf16, 134 MB\na generated sparse step", fixed(sparse_step)),
 }
@@ -223,6 +235,10 @@ def median_seconds(repeats: list[Shipment]) -> float:
     return statistics.median(each.seconds for each in repeats)
 
 
+def median_bytes(repeats: list[Shipment]) -> float:
+    return statistics.median(each.push_bytes + each.pull_bytes for each in repeats)
+
+
 def bounds(results: Results, scale: float) -> dict[str, tuple[float, float]]:
     """Each figure that has a bound, with that bound."""
     figures = {}
@@ -231,6 +247,9 @@ def bounds(results: Results, scale: float) -> dict[str, tuple[float, float]]:
             name, seconds = f"{case.row}, {case.link} Mbit/s, {mode}:", median_seconds(runs[mode])
             if "rsync" in runs and (most := target(case, mode, scale)):
                 figures[f"{name} time over rsync's"] = (seconds / median_seconds(runs["rsync"]), most)
+            most = ROWS[case.row].laptop_bytes
+            if most and mode == "laptop" and "rsync" in runs:
+                figures[f"{name} bytes over rsync's"] = (median_bytes(runs[mode]) / median_bytes(runs["rsync"]), most)
             if not case.is_tenth and (tenth := results.get(case._replace(is_tenth=True))):
                 figures[f"{name} time over that of a tenth"] = (seconds / median_seconds(tenth[mode]), GROWTH)
             if (case.name, mode, scale) == ("weights", "base", 1):

@@ -337,6 +337,7 @@ final class SenderSession: Sendable {
           try await send(chunk, lastOrdinal: writer.lastOrdinalTaken)
         }
       case .seal:
+        try await options.beforeSeal?()
         while let chunk = try nextChunk(&writer, ending: true) {
           try await send(chunk, lastOrdinal: writer.lastOrdinalTaken)
           if chunk.isLast { break }

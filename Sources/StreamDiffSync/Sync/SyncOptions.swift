@@ -109,6 +109,8 @@ public struct SyncOptions: Sendable {
   var feed: OperationFeed?
   /// What a push asks of a versioned keyspace. Without it, such a keyspace refuses the session.
   package var publish: PublishRequest?
+  /// Called before the last chunk of a round and the last frame of a patch, which may publish. An error ends the session.
+  var beforeSeal: (@Sendable () async throws -> Void)?
   /// With `isCompareOnly`: sends `publish` all the same, so that the server checks the compared version for known damage.
   var checksDamage: Bool = false
   /// What the receiver has asked for, if this side follows it.

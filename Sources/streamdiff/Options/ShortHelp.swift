@@ -87,7 +87,7 @@ extension Publish: ShortHelpCommand {
   static let commonOptions = [
     "--message", "--via", "--no-wait", "--timeout", "--expect", "--exclude", "--dry-run", "--delete-anyway",
     "--copy-links",
-    "--keep-base", "--token-file", "--server", "--remote", "--json",
+    "--no-keep-base", "--token-file", "--server", "--remote", "--json",
   ]
 }
 

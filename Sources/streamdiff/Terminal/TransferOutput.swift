@@ -33,6 +33,15 @@ extension PublishedVersion {
   var text: String { isNew ? "published v\(number)" : "unchanged since v\(number)" }
 }
 
+extension KeptBase.Report {
+  /// An automatic copy is mentioned only once.
+  fileprivate var line: String? {
+    let place = "kept a base of \(readable(bytes: bytes)) in \(PathText.display(path))"
+    guard isAutomatic else { return "\(place); you may delete it at any time" }
+    return isNew ? "\(place), for smaller updates; --no-keep-base removes this copy" : nil
+  }
+}
+
 extension PushResult {
   private var patchHint: String? {
     resentFile.map {
@@ -45,10 +54,7 @@ extension PushResult {
   func baseLines(isToRepository: Bool) -> [String] {
     let cost = isToRepository ? "downloaded old content" : isPatched ? "no patch for some files" : "no patch"
     let fallback = isFallbackLarge ? patchFallback.map { "\(cost): \($0)" } : nil
-    let kept = keptBase.map {
-      "kept a base of \(readable(bytes: $0.bytes)) in \(PathText.display($0.path)); you may delete it at any time"
-    }
-    return [fallback, patchHint, kept].compactMap(\.self)
+    return [fallback, patchHint, keptBase?.line].compactMap(\.self)
   }
 
   func json(isDryRun: Bool) -> JSON { .object(members(isDryRun: isDryRun)) }

@@ -16,8 +16,8 @@ struct Publish: ReleaseCommand {
       channel then keeps the version, and `streamdiff rollback` moves it back.
 
       A SOURCE that holds a token or a key of this command is refused, and so is one that would delete more than half of \
-      the files. --via promotes only if every canary runs the version, there is at least one, and nobody has moved the \
-      channel meanwhile. If somebody rolls the channel back during the upload, it stays there, and the exit code is 5. \
+      the files. --via promotes only if every canary runs the version, there is at least one, and the channel has not \
+      moved meanwhile. If the channel is rolled back during the upload, it stays there, and the exit code is 5. \
       `streamdiff push --help-hidden` describes patterns and patches.
 
       \(Exit.table)
@@ -35,7 +35,9 @@ struct Publish: ReleaseCommand {
   @Flag(help: "Only list what would change.") var dryRun = false
   @Flag(help: "Allow deletion of more than half of the files.") var deleteAnyway = false
   @Flag(help: "Send what symbolic links lead to.") var copyLinks = false
-  @Flag(help: "Keep a copy of SOURCE, so that the next version travels as a patch.") var keepBase = false
+  @Flag(help: "Keep the copy of SOURCE for the next patch, however large it is.") var keepBase = false
+  @Flag(help: "Keep no copy of SOURCE for the next patch, and remove the last one.") var noKeepBase: Bool =
+    false
   @Option(
     help: ArgumentHelp("A copy of the previous version, for a patch.", valueName: "old"), completion: .file())
   var base: String?
@@ -47,6 +49,7 @@ struct Publish: ReleaseCommand {
     guard case .path? = LocationArgument(argument: source).local else {
       throw ValidationError("SOURCE is a directory or a file; `streamdiff push` reads streams and databases")
     }
+    if keepBase, noKeepBase { throw ValidationError("choose either --keep-base or --no-keep-base") }
     guard let via else { return }
     guard via != target.channel else {
       throw ValidationError("--via needs another channel than \(target.channel), such as canary")
@@ -62,7 +65,8 @@ struct Publish: ReleaseCommand {
     files.copiesLinks = copyLinks
     files.isArchive = archive
     files.base = base
-    files.keepsBase = keepBase
+    if keepBase { files.baseKeeping = .always }
+    if noKeepBase { files.baseKeeping = .never }
     files.isDryRun = dryRun
     files.cache.readsEverything = checksum
     do { _ = try files.pushOptions(options) } catch { throw ValidationError(error.detail) }

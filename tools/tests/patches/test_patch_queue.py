@@ -24,7 +24,7 @@ def test_a_hotfix_passes_a_build_and_a_superseded_patch_is_dropped(tmp_path: Pat
 
     def publish(channel: str, step: int) -> None:
         source = write_tree(tmp_path / f"{channel}-{step}", files(channel, step))
-        run("publish", source, f"app:{channel}", "--no-wait", "--delete-anyway", server=server)
+        run("publish", source, f"app:{channel}", "--no-wait", "--no-keep-base", "--delete-anyway", server=server)
 
     def wait_for(channel: str, step: int) -> None:
         machine = machines[channel]

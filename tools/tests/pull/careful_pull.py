@@ -180,7 +180,7 @@ def same_names(server, work):
             subprocess.run(["losetup", "-d", device], check=True)
             why = mounted.stderr.strip()
     if why:
-        require(os.geteuid() != 0 or os.environ.get("CI") != "true", f"as root exFAT must be there: {why}")
+        require(os.geteuid() != 0 or os.environ.get("STREAMDIFF_TEST_CI") != "true", f"as root exFAT must be there: {why}")
         return f"exFAT skipped: {why}"
     try:
         (folder / "README").write_text("")
@@ -264,7 +264,7 @@ def mounted_below(server, work):
     folders = [dest / "below", dest / "idle"]
     done = subprocess.run(["mount", "-t", "tmpfs", "none", folders[0]], capture_output=True, text=True)
     if done.returncode:
-        require(os.geteuid() != 0 or os.environ.get("CI") != "true", f"as root a tmpfs must be possible: {done.stderr}")
+        require(os.geteuid() != 0 or os.environ.get("STREAMDIFF_TEST_CI") != "true", f"as root a tmpfs must be possible: {done.stderr}")
         return f"mounts skipped: {done.stderr.strip()}"
     try:
         subprocess.run(["mount", "-t", "tmpfs", "none", folders[1]], check=True)

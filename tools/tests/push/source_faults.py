@@ -285,7 +285,7 @@ def read_only(server, work):
         (folder / name).write_text(content)
     done = subprocess.run(["mount", "--bind", folder, folder], capture_output=True, text=True)
     if done.returncode:
-        require(os.geteuid() != 0 or os.environ.get("CI") != "true", f"as root a bind mount must be possible: {done.stderr}")
+        require(os.geteuid() != 0 or os.environ.get("STREAMDIFF_TEST_CI") != "true", f"as root a bind mount must be possible: {done.stderr}")
         return f"read-only mounts skipped: {done.stderr.strip()}"
     try:
         subprocess.run(["mount", "-o", "remount,ro,bind", folder], check=True)

@@ -209,7 +209,7 @@ def law():
         disk = work / "disk"
         disk.mkdir()
         can_mount, why = mount("-t", "tmpfs", "-o", "size=64m", "streamdiff-test", disk)
-        require(can_mount or os.geteuid() != 0 or os.environ.get("CI") != "true", f"as root a tmpfs must mount: {why}")
+        require(can_mount or os.geteuid() != 0 or os.environ.get("STREAMDIFF_TEST_CI") != "true", f"as root a tmpfs must mount: {why}")
         kept = 0
         try:
             if can_mount:

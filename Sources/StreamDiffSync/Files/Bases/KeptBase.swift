@@ -2,16 +2,28 @@ import Glibc
 import StreamDiffCore
 import Synchronization
 
-/// The private copy of a pushed source that `push --keep-base` keeps for the next patch.
+/// The private copy of a pushed source that `push --keep-base` or `AutomaticCopy` keeps for the next patch.
 ///
 /// Its directory holds `index`, a `CachedScan` with the source's paths, modes and attributes, and one file for each distinct
 /// content, named by a digest of its list of pieces. A file gets its name when it is complete. Nothing is synced: a reader
-/// checks the files that its patch needs, and leaves out those that are missing or wrong.
-struct KeptBase: Sendable {
+/// checks the files that its patch needs, and leaves out those that are missing or wrong. An automatic copy also has `summary`, a
+/// `CopySummary`.
+package struct KeptBase: Sendable {
+  /// What a push tells its user about a copy.
+  package struct Report: Sendable {
+    package let path: String
+    package var bytes: UInt64
+    package var isAutomatic: Bool = false
+    /// Whether this push has created an automatic copy.
+    package var isNew: Bool = false
+  }
+
+  typealias Summarize = @Sendable (_ isComplete: Bool) -> CopySummary
+
+  private static let summaryName: String = "summary"
   private static let indexName = "index"
   private static let temporaryName = "partial"
   private static let maximumIndexBytes = 1 << 30
-  private static let lockTimeout = Duration.seconds(60)
   /// A copy that no push has renewed for so long is removed.
   private static let idleSeconds = 30 * 86400
   /// A copy leaves a twentieth of its file system free, or at most so much.
@@ -19,18 +31,30 @@ struct KeptBase: Sendable {
 
   /// Holds the copies of all keyspaces.
   private let parent: String
-  private let name: Digest
+  private var name: Digest
 
   /// Creates nothing.
-  init(in cache: String, named name: Digest) { (parent, self.name) = (cache + "/bases", name) }
+  init(in cache: String, folder: String = "bases", named name: Digest) {
+    parent = "\(cache)/\(folder)"
+    self.name = name
+  }
 
   var path: String { "\(parent)/\(name)" }
 
   // MARK: Reading
 
+  /// Blocks.
+  var summary: CopySummary? {
+    PrivateDirectory.read("\(path)/\(Self.summaryName)", limit: CopySummary.maximumBytes, marksUse: false)
+      .flatMap { CopySummary(decoding: $0) }
+  }
+
   /// The copy as the base of a patch to `source`. Blocks.
+  /// - Parameter checksWholeFiles: `false` checks only the pieces that `source` has dropped. Reads check the others.
   /// - Returns: `nil` if there is none.
-  func content(asBaseOf source: DirectoryContent, meter: ScanMeter) -> (any SyncSource)? {
+  func content(asBaseOf source: DirectoryContent, checksWholeFiles: Bool = true, meter: ScanMeter) -> (
+    any SyncSource
+  )? {
     guard let index = PrivateDirectory.read("\(path)/\(Self.indexName)", limit: Self.maximumIndexBytes),
       let content = CachedScan(decoding: index)?.content(distrusting: []),
       let location = try? TreeLocation(directory: path).pinned(),
@@ -42,21 +66,25 @@ struct KeptBase: Sendable {
     }
     meter.expect(needed.reduce(0) { $0 + ($1.file?.size ?? 0) })
     for entry in needed {
-      guard let file = entry.file, !Self.holds(file, in: files, meter) else { continue }
+      let successor = checksWholeFiles ? nil : source.entry(entry.path)?.file
+      guard let file = entry.file, !Self.holds(file, except: successor, in: files, meter) else { continue }
       wrong.updateValue(nil, forKey: entry.path)
       unlink(PathText.cString("\(path)/\(PathText.string(file.keptName))"))
     }
     return KeptContent(content: wrong.isEmpty ? content : content.applying(wrong), location: location)
   }
 
-  private static func holds(_ file: FileContent, in files: RootedDirectory, _ meter: ScanMeter) -> Bool {
+  private static func holds(
+    _ file: FileContent, except successor: FileContent?, in files: RootedDirectory, _ meter: ScanMeter
+  ) -> Bool {
     let name = file.keptName
     let batch = 16
     var reader = PieceReader(files, usesChecksums: true, capacity: batch * FastCDC.maximum)
     do {
       for start in stride(from: 0, to: file.pieces.count, by: batch) {
         let run = file.pieces[start...].prefix(batch)
-        try reader.read(run: run, of: name) { _ in }
+        let hasDroppedPiece = run.contains { successor?.index(of: $0.digest) == nil }
+        if hasDroppedPiece { try reader.read(run: run, of: name) { _ in } }
         meter.advance(UInt64(run.reduce(0) { $0 + $1.length }))
       }
       return true
@@ -68,18 +96,22 @@ struct KeptBase: Sendable {
   // MARK: Writing
 
   /// Makes the copy equal to `source`, copying only the contents that it lacks.
+  /// - Parameter summarize: makes the summary, before the files are written and after all have been.
   /// - Returns: the size of the copy, and the paths that have changed since their scan and are missing from it.
   /// - Throws: a `FileError`, after which no copy is left unless another push is writing it.
-  func update(to source: DirectorySource, meter: ScanMeter) async throws -> (
+  func update(
+    to source: DirectorySource, meter: ScanMeter, lockTimeout: Duration = .seconds(60),
+    summarize: Summarize? = nil
+  ) async throws -> (
     bytes: UInt64, missing: [[UInt8]]
   ) {
-    let lock = try await lock()
+    let lock = try await lock(timeout: lockTimeout)
     defer { extendLifetime(lock) }
     let isCancelled = Atomic(false)
     return try await withTaskCancellationHandler {
       try await FileThreads.run { () throws in
         do {
-          return try write(source, in: lock, meter) { isCancelled.load(ordering: .relaxed) }
+          return try write(source, in: lock, meter, summarize) { isCancelled.load(ordering: .relaxed) }
         } catch let error as FileError {
           remove()
           throw error
@@ -91,7 +123,7 @@ struct KeptBase: Sendable {
   }
 
   /// - Returns: the copy's directory, which is locked until it is closed.
-  private func lock() async throws -> OpenFile {
+  private func lock(timeout: Duration) async throws -> OpenFile {
     let directory = try await FileThreads.run { () throws in
       guard PrivateDirectory.create(path) else {
         throw FileError(.io, path: path, "the directory cannot be created")
@@ -102,7 +134,7 @@ struct KeptBase: Sendable {
       }
       return directory
     }
-    let deadline = ContinuousClock.now + Self.lockTimeout
+    let deadline = ContinuousClock.now + timeout
     while flock(directory.descriptor, LOCK_EX | LOCK_NB) != 0, errno == EWOULDBLOCK {
       guard .now < deadline else { throw FileError(.refused, path: path, "another push is writing it") }
       try await Task.sleep(for: .milliseconds(50))
@@ -111,7 +143,8 @@ struct KeptBase: Sendable {
   }
 
   private func write(
-    _ source: DirectorySource, in directory: OpenFile, _ meter: ScanMeter, isCancelled: () -> Bool
+    _ source: DirectorySource, in directory: OpenFile, _ meter: ScanMeter, _ summarize: Summarize?,
+    isCancelled: () -> Bool
   ) throws
     -> (bytes: UInt64, missing: [[UInt8]])
   {
@@ -126,6 +159,7 @@ struct KeptBase: Sendable {
       _ = withCString(name) { unlinkat(directory.descriptor, $0, 0) }
     }
     try checkSpace(for: wanted.values.compactMap(\.file), in: directory)
+    if let summarize { try save(summarize(false), in: directory) }
     try create(Array(Self.indexName.utf8), in: directory) {
       try CachedScan.write(source.content, to: SpillFile($0, path: path))
     }
@@ -145,7 +179,16 @@ struct KeptBase: Sendable {
         bytes -= file.size
       }
     }
+    if let summarize, missing.isEmpty { try save(summarize(true), in: directory) }
     return (bytes, missing)
+  }
+
+  private func save(_ summary: CopySummary, in directory: OpenFile) throws {
+    // ext4 flushes a file that a rename puts in the place of another.
+    unlinkat(directory.descriptor, Self.summaryName, 0)
+    try create(Array(Self.summaryName.utf8), in: directory) { file in
+      try summary.encoded.withUnsafeBytes { try file.write($0, at: 0, path: path) }
+    }
   }
 
   private func checkSpace(for files: [FileContent], in directory: OpenFile) throws(FileError) {
@@ -192,7 +235,7 @@ struct KeptBase: Sendable {
     guard ftruncate(target.descriptor, off_t(file.size)) == 0 else {
       throw FileError.system("truncate", path: path)
     }
-    var runs = KeptRuns(into: target, of: origin, in: tree)
+    var runs = KeptRuns(into: target, of: origin, in: tree, usesChecksums: true)
     for piece in file.pieces {
       if isCancelled() { throw CancellationError() }
       meter.advance(UInt64(piece.length))
@@ -201,6 +244,46 @@ struct KeptBase: Sendable {
     }
     try runs.finish()
   }
+
+  // MARK: Disk space
+
+  /// An upper bound of the disk space that a copy of this content takes, with its index.
+  static func diskBytes(of content: DirectoryContent, inBlocksOf block: UInt64) -> UInt64 {
+    var bytes = UInt64(CopySummary.maximumBytes) + 4 * block
+    for entry in content.entries {
+      bytes += UInt64(256 + entry.path.count)
+      guard let file = entry.file else { continue }
+      bytes += (file.size + block - 1) / block * block + 48 * UInt64(file.pieces.count)
+    }
+    return bytes
+  }
+
+  /// The disk space that the copy takes, or will take when it is complete. Blocks.
+  var diskBytes: UInt64 {
+    if let summary { return summary.diskBytes }
+    guard let files = try? RootedDirectory(opening: TreeLocation(directory: path)) else { return 0 }
+    let names = (try? files.names(in: [])) ?? []
+    return names.compactMap { try? files.status(of: $0) }.reduce(0) { $0 + 512 * UInt64($1.st_blocks) }
+  }
+
+  /// The other copies in its folder, with the most recently used one first. Blocks.
+  func neighbors() -> [KeptBase] {
+    guard let copies = try? RootedDirectory(opening: TreeLocation(directory: parent)) else { return [] }
+    var found: [(copy: KeptBase, used: (Int, Int))] = []
+    for entry in (try? copies.names(in: [])) ?? [] {
+      guard let other = Digest(hex: PathText.string(entry)), other != name,
+        let status = try? copies.status(of: entry),
+        status.st_uid == geteuid()
+      else { continue }
+      var copy = self
+      copy.name = other
+      found.append((copy, (status.st_mtim.tv_sec, status.st_mtim.tv_nsec)))
+    }
+    return found.sorted { $0.used > $1.used }.map(\.copy)
+  }
+
+  /// Blocks.
+  func markUsed() { utimensat(AT_FDCWD, PathText.cString(path), nil, AT_SYMLINK_NOFOLLOW) }
 
   // MARK: Removal
 

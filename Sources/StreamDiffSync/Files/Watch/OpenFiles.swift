@@ -88,12 +88,15 @@ extension UnfinishedFile {
   /// How long a new file must stay unchanged, to reveal a writer that opens it again for each write.
   private static let quietTime = Duration.milliseconds(250)
 
-  /// Finds a file that a program is still writing, in a source that inotify does not watch.
-  /// - Parameter start: when the scan began, in Unix nanoseconds.
-  static func find(in source: DirectorySource, scannedFrom start: UInt64) async throws -> UnfinishedFile? {
+  static func remainingQuietTime(of source: DirectorySource) -> Duration {
     let newest = source.content.entries.lazy.compactMap(\.stamp?.changed).max() ?? 0
     let age = Duration.seconds(max(0, Double(now) - Double(newest)) / 1e9)
-    if age < quietTime { try await Task.sleep(for: quietTime - age) }
+    return max(.zero, quietTime - age)
+  }
+
+  /// Finds a file that a program is still writing, in a source that inotify does not watch.
+  /// - Parameter start: when the scan began, in Unix nanoseconds.
+  static func find(in source: DirectorySource, scannedFrom start: UInt64) async -> UnfinishedFile? {
     let since = start - min(start, UInt64(idleTime.seconds * 1e9))
     return await FileThreads.run { source.unfinishedFile(changedSince: since) { _ in .finished } }
   }

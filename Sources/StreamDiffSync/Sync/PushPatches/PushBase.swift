@@ -12,6 +12,9 @@ package final class PushBase: Sendable {
   let receiver: any ComparedReceiver
   /// `nil` if the copy could not be read.
   let content: (any SyncSource)?
+  /// Whether neither the user nor a sample has suggested that the changes resemble the base. A patch that saves little is
+  /// then given up, because a comparison sends new content faster, and can resume.
+  let isUnproven: Bool
   private let warn: @Sendable (Fallback) -> Void
   private let route: Mutex<PushRoute>
   private let restored: Mutex<RestoredFiles?> = Mutex(nil)
@@ -20,11 +23,13 @@ package final class PushBase: Sendable {
   ///   - isFiltered: whether the base was read with exclusions.
   ///   - warn: called at most once, when the push begins to compare instead.
   package init(
-    _ scanned: Result<any SyncSource, Fallback>, isFiltered: Bool, of receiver: any ComparedReceiver,
+    _ scanned: Result<any SyncSource, Fallback>, isFiltered: Bool, isUnproven: Bool = false,
+    of receiver: any ComparedReceiver,
     warn: @escaping @Sendable (Fallback) -> Void
   ) {
     self.receiver = receiver
     self.warn = warn
+    self.isUnproven = isUnproven
     content = try? scanned.get()
     route = Mutex(PushRoute(base: scanned.map(\.tree.position), isFiltered: isFiltered))
   }

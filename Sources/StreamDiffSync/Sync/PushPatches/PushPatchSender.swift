@@ -40,8 +40,7 @@ final class PushPatchSender: Sendable {
     var scope: VersionPatchScope?
   }
 
-  /// Bytes of the patch, and the size of the new values in them.
-  private typealias Frame = (bytes: [UInt8], contentBytes: Int)
+  private typealias Frame = RootPatchEncoder.Part
 
   /// Frames that are encoded and not yet sent: enough for encoding and sending to overlap.
   private static let waitingFrames = 2
@@ -157,6 +156,7 @@ final class PushPatchSender: Sendable {
     async let encoding: Void = encode(scope, for: receiver, into: input, room: room, adaptation)
     defer { input.finish() }
     for await frame in frames {
+      if frame.isLast { try await options.beforeSeal?() }
       progress.withLock { $0.reusedBytes += frame.contentBytes - frame.bytes.count }
       for part in PatchStream.parts(of: frame.bytes) {
         guard base.action == .send else { return false }
@@ -183,7 +183,7 @@ final class PushPatchSender: Sendable {
   /// A comparison handles a source that has changed or cannot be read, and does not need the base.
   private func failure(_ error: any Error) throws -> PushRoute.Event {
     try Task.checkCancellation()
-    return .unusable(.patchFailed("\(error)"))
+    return .unusable(error as? Fallback ?? .patchFailed("\(error)"))
   }
 
   private func judgeAgainstBase() async throws -> PushRoute.Event {
@@ -368,9 +368,9 @@ final class PushPatchSender: Sendable {
       let lacksLongLists = isLong && !receiver.patchAbilities.contains(.longLists)
       base.step(.encoding(contentBytes: encoder.header.putBytes, lacksLongLists: lacksLongLists))
       options.meter.stage.begin(.sendingPatch, of: UInt64(encoder.header.putBytes))
-      try encoder.encode { bytes, contentBytes in
+      try encoder.stream(onlyIfItPays: base.isUnproven) { frame in
         room.wait()
-        if case .terminated = frames.yield((bytes, contentBytes)) { throw CancellationError() }
+        if case .terminated = frames.yield(frame) { throw CancellationError() }
       }
     }
   }

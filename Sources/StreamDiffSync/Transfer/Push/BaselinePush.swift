@@ -13,8 +13,8 @@ struct BaselinePush {
   /// - Returns: `nil` unless the push is that of a release.
   init?(
     to keyspace: KeyspaceName, _ options: PushOptions, observer: any TransferObserver, client: any PushClient
-  ) throws {
-    guard let baseline = options.baseline else { return nil }
+  ) async throws {
+    guard let baseline = try await options.baseline?() else { return nil }
     self.baseline = baseline
     self.options = options
     self.observer = observer

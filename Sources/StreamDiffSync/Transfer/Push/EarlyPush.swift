@@ -35,6 +35,7 @@ final class EarlyPush: Sendable {
   let options: SyncOptions
   private let client: any PushClient
   private let accepts: @Sendable (KeyspaceName) async throws -> Bool
+  private let baseline: (@Sendable () async throws -> Baseline)?
   private let state = AsyncCondition(State())
 
   /// - Returns: `nil` for a push that must know its whole source before it writes.
@@ -43,11 +44,11 @@ final class EarlyPush: Sendable {
     // Without deletions, the files of a release that is switched out during the scan would stay.
     guard let accepts = client.acceptsEarlyPush, format == .automatic, !push.isDryRun,
       push.isAtomic || push.ifRoot == .any && push.tag == nil && push.message == nil,
-      push.deletions != .none, push.cache.watched == nil, push.afterScan == nil, push.base == nil,
-      push.baseline?.version == nil
+      push.deletions != .none, push.cache.watched == nil, push.afterScan == nil, push.base == nil
     else { return nil }
     self.client = client
     self.accepts = accepts
+    baseline = push.baseline
     var options = session.reporting(to: log, SyncMeter(), onChange: push.onChange)
     if push.isAtomic { options.publish = push.publishRequest(for: nil, deletions: push.deletions) }
     self.options = options
@@ -127,6 +128,7 @@ final class EarlyPush: Sendable {
     }
     guard let source else { return nil }
     defer { source.files.blocks.close() }
+    guard try await baseline?().version == nil else { return nil }
     do { try await client.open() } catch {
       // A server that was down during a long scan may be back at its end.
       state.update { $0.connection = $0.verdict == nil ? .success(()) : .failure(error) }

@@ -29,6 +29,7 @@ struct PushAttempt {
   }
 
   var hasBegun: Bool { session != nil }
+  var followsEarlyPush: Bool { early != nil }
   /// The size of all patches and chunks that it has sent.
   var payloadBytes: UInt64 { meter.payloadBytes.value }
   /// Whether a dry run has compared with a version.

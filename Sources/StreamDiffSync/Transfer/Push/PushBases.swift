@@ -3,7 +3,8 @@ import StreamDiffCore
 
 /// Finds the base for the patch of a push, and leaves one for the next push.
 ///
-/// The candidates are `PushOptions.base`, then a `KeptBase`, then a `FormerSource`. Only the first one warns if it fails.
+/// The candidates are `PushOptions.base`, then an `AutomaticCopy`, then a `KeptBase`, then a `FormerSource`. Only the first one
+/// warns if it fails.
 struct PushBases: Sendable {
   /// What a scan of the source has led to.
   struct Choice: Sendable {
@@ -32,6 +33,7 @@ struct PushBases: Sendable {
     private static let maximumRecordBytes = 2 << 20
 
     let kept: KeptBase
+    let automatic: AutomaticCopy
     private let records: PrivateDirectory
     private let directory: String
     private let name: Digest
@@ -40,6 +42,7 @@ struct PushBases: Sendable {
 
     init(in directory: String, named name: Digest, latest: Digest) {
       kept = KeptBase(in: directory, named: name)
+      automatic = AutomaticCopy(in: directory, named: name, keyspace: latest)
       records = PrivateDirectory(directory, suffix: ".source")
       (self.directory, self.name, self.latest) = (directory, name, latest)
     }
@@ -81,6 +84,10 @@ struct PushBases: Sendable {
     if case .directory(let source) = local {
       choice = await FileThreads.run {
         let memory = memory(for: source)
+        if options.baseKeeping == .never {
+          memory?.automatic.remove()
+          memory?.kept.remove()
+        }
         return Choice(
           memory: memory, path: source.location.resolvedPath,
           former: memory?.load()?.largeFiles.map(\.path) ?? [])
@@ -88,6 +95,11 @@ struct PushBases: Sendable {
     }
     if let path = options.base {
       choice.base = .success(try await scanBase(at: path, for: local, as: format))
+      return choice
+    }
+    if early?.hasFoundEmptyKeyspace != true, let copy = try await automaticBase(for: local, choice) {
+      choice.base = .success(
+        PushBase(.success(copy), isFiltered: isFiltered, isUnproven: true, of: client) { _ in })
       return choice
     }
     do {
@@ -139,7 +151,9 @@ struct PushBases: Sendable {
   /// Reads the base of a single file under its own name, as `app-1.0.jar` for `app-1.1.jar`.
   /// - Returns: `nil` unless that is the version on a release's channel.
   private func predecessor(at path: String, of fileName: [UInt8]?) async throws -> (any SyncSource)? {
-    guard let version = options.baseline?.version, let fileName, fileName != PathText.split(path).name else {
+    guard let version = try await options.baseline?().version, let fileName,
+      fileName != PathText.split(path).name
+    else {
       return nil
     }
     let content = try await scan(path, named: nil, kind: .directory, as: .file)
@@ -160,6 +174,19 @@ struct PushBases: Sendable {
       opened, keyspace: options.exportedKeyspace ?? keyspace, as: format, excluding: exclusions,
       cache: options.cache, isComplete: true, isBase: true, observer: observer)
     return base.content
+  }
+
+  private func automaticBase(for local: LocalSource, _ choice: Choice) async throws -> (any SyncSource)? {
+    guard options.settings.delta != .never, case .directory(let source) = local, let memory = choice.memory,
+      let baseline = try await options.baseline?()
+    else { return nil }
+    let newest = baseline.isNewest ? baseline.version?.root : nil
+    let meter = ScanMeter()
+    return try await observer.show(.scan(meter, as: .readingBase)) {
+      await FileThreads.run {
+        memory.automatic.content(asBaseOf: source.content, newest: newest, meter: meter)
+      }
+    }
   }
 
   private func rememberedBase(
@@ -268,7 +295,11 @@ struct PushBases: Sendable {
     await FileThreads.run {
       memory.save(choice.path.flatMap { SourceRecord(of: source, at: $0) })
       if isOutdated { memory.kept.remove() }
+      if options.keepsBase { memory.automatic.kept.remove() }
       memory.kept.pruneIdle()
+    }
+    if options.baseKeeping == .automatic, await FileThreads.run({ mayCopy(source, into: memory) }) {
+      result.updateCopy = { await memory.automatic.update(to: source) }
     }
     guard options.keepsBase else { return }
     do {
@@ -276,7 +307,7 @@ struct PushBases: Sendable {
       let (bytes, missing) = try await observer.show(.scan(meter, as: .copyingBase)) {
         try await memory.kept.update(to: source, meter: meter)
       }
-      result.keptBase = (memory.kept.path, bytes)
+      result.keptBase = KeptBase.Report(path: memory.kept.path, bytes: bytes)
       guard let first = missing.first else { return }
       observer.warn(
         "--keep-base has no copy of \(printable(first))\(missing.count > 1 ? " and \(missing.count - 1) more" : ""), "
@@ -285,9 +316,18 @@ struct PushBases: Sendable {
       observer.warn("--keep-base keeps no copy: \(error)")
     }
   }
+
+  /// An automatic copy does not double one from `--keep-base`. It stays out of SOURCE, even if the cache is excluded there.
+  private func mayCopy(_ source: DirectorySource, into memory: Memory) -> Bool {
+    let tree = source.location.file == nil ? source.location.path : nil
+    return !PathText.exists(memory.kept.path)
+      && options.cacheDirectory(outside: tree, excluding: .none) != nil
+  }
 }
 
 extension PushOptions {
+  fileprivate var keepsBase: Bool { baseKeeping == .always }
+
   fileprivate static let cacheIsUnusable =
     "the cache directory is off or inside SOURCE: set STREAMDIFF_CACHE_DIR to another directory, or --exclude it"
 

@@ -29,7 +29,8 @@ public struct PushOptions: Sendable {
   /// Applies `exclude` only to the source, so that the keyspace loses the matching paths that an earlier push has sent.
   package var deletesExcluded = false
   /// Marks the push of a release, which has no `tag`. The deletion guard, the counts and the base then come from the channel.
-  package var baseline: Baseline?
+  /// The scan runs while this function waits for the release to read its channel.
+  package var baseline: (@Sendable () async throws -> Baseline)?
   public var cache = ScanCache.standard
   /// Makes the keyspace versioned, so that readers see none or all of this push and of every later one.
   public var isAtomic = false
@@ -47,7 +48,7 @@ public struct PushOptions: Sendable {
   /// unless `cache` is off.
   public var base: String?
   /// Keeps a private copy of the source in the directory of `cache`, as the base of the next push.
-  package var keepsBase = false
+  package var baseKeeping: BaseKeeping = .unasked
   /// Called from any thread for each file, link or line when its change is sent. The push waits for it.
   package var onChange: (@Sendable (PullResult.Change) -> Void)?
   package var settings = AdaptationSettings()
@@ -113,8 +114,10 @@ public struct PushResult: Sendable {
   package internal(set) var isFallbackLarge = false
   /// A large file that was mostly sent again, if a base from the user might have prevented that.
   package internal(set) var resentFile: [UInt8]?
-  /// The directory and the size of the copy that `PushOptions.keepsBase` has left.
-  package internal(set) var keptBase: (path: String, bytes: UInt64)?
+  /// The copy that `PushOptions.baseKeeping` has left.
+  package internal(set) var keptBase: KeptBase.Report?
+  /// Updates an automatic copy. A release calls it while it waits for the machines.
+  var updateCopy: (@Sendable () async -> KeptBase.Report?)?
   package internal(set) var unsupported = UnsupportedKeys()
 
   /// Whether the whole source arrived. If not, `unread`, `differing` or `refusal` gives the reason.

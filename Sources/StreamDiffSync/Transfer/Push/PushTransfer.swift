@@ -32,7 +32,7 @@ struct PushTransfer {
     var format = options.cache.watched?.isArchive == true ? .archive : options.format
     let bases = PushBases(
       keyspace: keyspace, options: options, exclusions: exclusions, observer: observer, client: client)
-    var release = try BaselinePush(to: keyspace, options, observer: observer, client: client)
+    var release: BaselinePush?
     var choice = PushBases.Choice()
     var renewed: PushAttempt?
     var scanStart = UnfinishedFile.now
@@ -53,7 +53,8 @@ struct PushTransfer {
         format = .archive
         continue
       }
-      if options.refusesUnfinishedFiles { try await requireFinished(attempt.local, scannedFrom: scanStart) }
+      let mayHaveDraft = attempt.hasBegun || attempt.followsEarlyPush
+      try await requireFinished(&attempt, scannedFrom: scanStart, mayOverlap: !mayHaveDraft)
       let onlyCompares = attempt.options.isCompareOnly && !options.isDryRun
       if !onlyCompares, try await waitsForWriter(of: attempt.local, scannedFrom: scanStart, previous, client)
       {
@@ -96,8 +97,13 @@ struct PushTransfer {
   private func send(_ attempt: inout PushAttempt, as release: inout BaselinePush?, _ client: any PushClient)
     async throws -> PushResult
   {
-    if let result = try await release?.run(&attempt) { return result }
-    return try await attempt.run(client)
+    if release == nil {
+      release = try await BaselinePush(to: keyspace, options, observer: observer, client: client)
+    }
+    guard let result = try await release?.run(&attempt) else { return try await attempt.run(client) }
+    // Content that the server has already needs no seal, but the channel moves to it next.
+    try await attempt.options.beforeSeal?()
+    return result
   }
 
   /// Scans the source and connects.
@@ -115,7 +121,8 @@ struct PushTransfer {
         as: format, excluding: exclusions, copying: options.copiedLinks(for: client), checking: credentials,
         beside: candidate)
     }
-    let early = candidate?.scanEnded(with: local) == true ? candidate : nil
+    var early = candidate?.scanEnded(with: local) == true ? candidate : nil
+    if try await options.baseline?().version != nil { early = nil }
     try await options.afterScan?()
     var session = session(local.kind, exclusions)
     if previous?.isCurrent(local) == true, options.cache.watched?.pushed != nil {
@@ -134,14 +141,14 @@ struct PushTransfer {
     return PushAttempt(local, options: session, observer: observer, onChange: options.onChange, early: early)
   }
 
-  private func requireFinished(_ local: LocalSource, scannedFrom start: UInt64) async throws {
-    guard case .directory(let directory) = local,
-      let file = try await UnfinishedFile.find(in: directory, scannedFrom: start)
-    else { return }
-    throw ClientFailure(
-      .failed,
-      "nothing was published, because a program is still writing \(printable(file.path)): wait until it has "
-        + "finished, or --exclude the file if it is a log or a database")
+  /// - Parameter mayOverlap: false if a draft may be complete already, so that the session's hello would publish it.
+  private func requireFinished(_ attempt: inout PushAttempt, scannedFrom start: UInt64, mayOverlap: Bool)
+    async throws
+  {
+    guard options.refusesUnfinishedFiles, case .directory(let directory) = attempt.local else { return }
+    try await attempt.options.beforeSeal?()
+    let check = try await WriterCheck(of: directory, scannedFrom: start)
+    if mayOverlap { attempt.options.beforeSeal = check.confirm } else { try await check.confirm() }
   }
 
   /// Keeps an atomic round of a continuous push from publishing a part of a file.

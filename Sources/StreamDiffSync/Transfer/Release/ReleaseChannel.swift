@@ -47,7 +47,7 @@ public struct ReleaseChannel: Sendable {
   /// Publishes a version, and moves the channel to it.
   /// - Parameter canaries: a channel whose machines must run the version first.
   /// - Throws: the errors of `push`; `.failed` if the canaries do not run the version; `.refused` with the reason `.conflict`
-  ///   if somebody has rolled the channel back meanwhile.
+  ///   if another client has rolled the channel back meanwhile.
   public func publish(
     _ source: ReleaseSource, via canaries: VersionTag? = nil, options: ReleaseOptions = ReleaseOptions(),
     onWarning: @escaping @Sendable (String) -> Void = { _ in }

@@ -16,6 +16,8 @@ package struct ReleaseDriver {
   private var lastFailure: ClientFailure?
   /// Set until the first read. A missing role must show before an upload, or a wait for canaries.
   private var checksRole: Bool
+  /// The first push, which scans while the machine reads the channels.
+  private var scanning: ReleasePush?
 
   /// - Parameter source: what the goal `publish` pushes.
   package init(
@@ -32,6 +34,7 @@ package struct ReleaseDriver {
 
   /// - Parameter afterCanaries: is called when their wait is over, before the promotion.
   package consuming func run(afterCanaries: (ReleaseRecord) -> Void = { _ in }) async -> ReleaseRecord {
+    if machine.goal.pushes { scanning = beginPush() }
     while true {
       let action = machine.action
       if case .finish(let outcome) = action { return await finish(outcome) }
@@ -46,6 +49,8 @@ package struct ReleaseDriver {
   }
 
   private mutating func finish(_ outcome: ReleaseMachine.Outcome) async -> ReleaseRecord {
+    await scanning.take()?.abandon()
+    if let updateCopy = record.pushed?.updateCopy.take(), !Task.isCancelled { note(await updateCopy()) }
     switch outcome {
     case .done: record.undo = machine.undo
     case .failed:
@@ -141,35 +146,48 @@ package struct ReleaseDriver {
     }
   }
 
-  private mutating func push(against baseline: Baseline) async throws -> ReleaseMachine.Event {
+  private func beginPush() -> ReleasePush {
     guard let source else { preconditionFailure("a release without a source has nothing to push") }
-    var pushing = try source.pushOptions(options)
-    pushing.baseline = baseline
-    let result = try await channels.client.push(
-      .path(source.path), to: channels.keyspace, options: pushing, observer: observer)
+    return ReleasePush(source, to: channels, options: options, observer: observer)
+  }
+
+  private mutating func push(against baseline: Baseline) async throws -> ReleaseMachine.Event {
+    let push = scanning.take() ?? beginPush()
+    let result = try await push.finish(against: baseline)
+    let isDryRun = source?.isDryRun == true
     record.pushed = result
     if let refusal = result.refusal { throw refusal }
-    guard result.isComplete, result.version != nil || source.isDryRun else {
+    guard result.isComplete, result.version != nil || isDryRun else {
       throw ClientFailure(.failed, "nothing was published, because not all of the source has arrived")
     }
-    guard !source.isDryRun, let version = result.version else { return .pushed(nil) }
+    guard !isDryRun, let version = result.version else { return .pushed(nil) }
     return .pushed(VersionLog.Version(number: version.number, root: result.summary.root))
   }
 
   private mutating func wait(for stage: ReleaseMachine.Stage, _ goal: RolloutGate.Goal) async throws
     -> ReleaseMachine.Event
   {
+    let updateCopy = record.pushed?.updateCopy.take()
+    async let copy = updateCopy?()
     var result: Result<KeyspaceRollout.Outcome, ClientFailure>?
     if options.waits || goal == .canaries {
       do { result = .success(try await watchMachines(of: stage, goal)) } catch {
         result = .failure(ClientFailure(error))
       }
     }
+    note(await copy)
     let step = ReleaseRecord.Step(stage: stage, wait: result)
     if goal == .canaries { record.canaries = step } else { record.target = step }
     lastFailure = nil
     let outcome = try result?.get()
     return .waited(outcome?.gate, hasChannelMoved: outcome?.movedTag != nil)
+  }
+
+  private mutating func note(_ copy: KeptBase.Report?) {
+    guard let copy else { return }
+    record.pushed?.keptBase = copy
+    // The next release has a base, so the user needs no hint.
+    record.pushed?.resentFile = nil
   }
 
   private func watchMachines(of stage: ReleaseMachine.Stage, _ goal: RolloutGate.Goal) async throws

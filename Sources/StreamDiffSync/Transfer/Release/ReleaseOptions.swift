@@ -1,5 +1,5 @@
 import Glibc
-import StreamDiffCore
+package import StreamDiffCore
 
 /// The choices that publishing, promoting and rolling back share. The defaults are those of the commands.
 public struct ReleaseOptions: Sendable {
@@ -42,7 +42,7 @@ public struct ReleaseSource: Sendable {
   /// The path of a copy of the previous version, for a patch.
   public var base: String?
   public var cache: ScanCache = .standard
-  package var keepsBase: Bool = false
+  package var baseKeeping: BaseKeeping = .automatic
   package var isDryRun: Bool = false
   /// See `PushOptions.secrets`.
   package var secrets: [PullInput] = []
@@ -50,6 +50,12 @@ public struct ReleaseSource: Sendable {
   public init(_ path: String, exclude: [String] = []) {
     self.path = path
     self.exclude = exclude
+  }
+
+  /// Whether a private copy stays in the directory of `cache`, as the base of the next patch. `false` removes that copy.
+  public var keepsBase: Bool {
+    get { baseKeeping != .never }
+    set { baseKeeping = newValue ? .automatic : .never }
   }
 
   /// The push of a release, with all safeguards on.
@@ -72,7 +78,7 @@ public struct ReleaseSource: Sendable {
     options.message = release.message
     options.copiesLinks = copiesLinks
     options.base = base
-    options.keepsBase = keepsBase
+    options.baseKeeping = baseKeeping
     options.cache = cache
     options.secrets = secrets
     options.refusesSecrets = true

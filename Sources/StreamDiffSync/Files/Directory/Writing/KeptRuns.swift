@@ -22,6 +22,7 @@ struct KeptRuns {
 
   private let tree: RootedDirectory
   private let target: RunTarget
+  private let usesChecksums: Bool
   private var source: RunSource?
   /// The run that is not copied yet: its pieces with their offsets in `source`, its size, and its offset in `target`.
   private var pieces: [FileContent.Piece] = []
@@ -34,11 +35,13 @@ struct KeptRuns {
   ///   - path: the name that `target` is to get, for error messages.
   ///   - isSynced: whether a sync follows. The disk then begins to write long runs at once.
   ///   - hasFingerprint: whether the caller needs the result of `finish`.
+  ///   - usesChecksums: see `PieceReader`.
   init(
     into target: OpenFile, of path: [UInt8], in tree: RootedDirectory, isSynced: Bool = false,
-    hasFingerprint: Bool = false
+    hasFingerprint: Bool = false, usesChecksums: Bool = false
   ) {
     self.tree = tree
+    self.usesChecksums = usesChecksums
     self.target = RunTarget(
       target, name: tree.display(path), isSynced: isSynced, hasFingerprint: hasFingerprint)
   }
@@ -74,7 +77,8 @@ struct KeptRuns {
   private mutating func flush(isLast: Bool) throws {
     if let source, !pieces.isEmpty {
       let run = KeptRun(
-        source: source, target: target, pieces: exchange(&pieces, with: []), size: size, start: start)
+        source: source, target: target, pieces: exchange(&pieces, with: []), size: size, start: start,
+        usesChecksums: usesChecksums)
       size = 0
       if run.size < Self.longRunBytes {
         fingerprint.add(try run.copy())
@@ -122,6 +126,7 @@ private struct KeptRun: Sendable {
   let size: Int
   /// The offset in the new file.
   let start: UInt64
+  let usesChecksums: Bool
 
   private var origin: UInt64 { pieces[0].offset }
 
@@ -143,15 +148,22 @@ private struct KeptRun: Sendable {
         ? target.file.read(into: room, at: offset, path: target.name)
         : source.file.read(into: room, at: first.offset, path: source.name)
       let bytes = UnsafeRawBufferPointer(room)
-      guard count == room.count,
-        SHA256.digests(of: bytes.bytes, in: ranges).elementsEqual(batch.lazy.map(\.digest))
-      else { throw source.changed }
+      guard count == room.count, matches(bytes, in: ranges, batch) else { throw source.changed }
       for range in ranges where target.hasFingerprint {
         fingerprint.add(bytes.bytes.extracting(range), at: offset + UInt64(range.lowerBound))
       }
       if !isCopied { try target.file.write(bytes, at: offset, path: target.name) }
     }
     return fingerprint
+  }
+
+  private func matches(
+    _ bytes: UnsafeRawBufferPointer, in ranges: [Range<Int>], _ batch: ArraySlice<FileContent.Piece>
+  ) -> Bool {
+    guard usesChecksums, batch.allSatisfy({ $0.checksum != nil }) else {
+      return SHA256.digests(of: bytes.bytes, in: ranges).elementsEqual(batch.lazy.map(\.digest))
+    }
+    return zip(ranges, batch).allSatisfy { CRC32C(bytes.bytes.extracting($0)) == $1.checksum }
   }
 
   func writeBehind() {

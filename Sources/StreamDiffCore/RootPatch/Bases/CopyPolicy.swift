@@ -1,0 +1,63 @@
+/// Whether a push keeps a private copy of its source, as the base of the next patch.
+package enum BaseKeeping: Sendable {
+  /// The default of `push`. It uses a copy from `always`, and removes that once it is out of date.
+  case unasked
+  /// `--keep-base`. The copy has no limit, and a failure gives a warning.
+  case always
+  /// The default of `publish`, within the limits of `CopyPolicy`.
+  case automatic
+  /// `--no-keep-base`. It removes the copies of both kinds.
+  case never
+}
+
+/// Decides when `publish` keeps, uses and evicts the copies for which no flag has asked.
+package enum CopyPolicy {
+  private static let maximumBytes: UInt64 = 4 << 30
+  /// Loading the index of so many entries takes less time than the round trips of a comparison.
+  private static let cheapEntries: Int = 10_000
+  /// Each further entry of the index takes about as long as comparing this many changed bytes.
+  private static let changedBytesPerEntry: UInt64 = 128
+  /// Creating a file takes about as long as writing this many bytes, and at least as much disk space.
+  private static let leastAverageBytes: UInt64 = 4096
+
+  /// Whether the variable `CI` suggests a cache that will be thrown away with its job.
+  package static func isDisposable(ci: String?) -> Bool {
+    !["", "0", "false"].contains(ci?.lowercased() ?? "")
+  }
+
+  /// A large tree of tiny files gains little from patches.
+  package static func isWorthKeeping(entries: Int, bytes: UInt64) -> Bool {
+    bytes > 0 && bytes >= costlyEntries(entries) * leastAverageBytes
+  }
+
+  /// A few changes in a large tree leave the copy as it is. They add up, until a later publication updates it.
+  package static func isWorthUpdating(entries: Int, changedBytes: UInt64) -> Bool {
+    changedBytes >= costlyEntries(entries) * changedBytesPerEntry
+  }
+
+  /// - Parameter isNewest: whether the copy is known to be the keyspace's newest version. Otherwise the push may need a
+  ///   comparison besides its patch.
+  package static func isWorthUsing(entries: Int, changedBytes: UInt64, isNewest: Bool) -> Bool {
+    guard isWorthUpdating(entries: entries, changedBytes: changedBytes) else { return false }
+    return isNewest || changedBytes >= BasePolicy.largeFileBytes
+  }
+
+  /// The disk space for all copies together: at most a tenth of what stays free beside them.
+  /// - Parameter copiedBytes: what the copies take at present.
+  package static func budget(freeBytes: UInt64, copiedBytes: UInt64) -> UInt64 {
+    min(maximumBytes, freeBytes / 11 + copiedBytes / 11)
+  }
+
+  /// How many copies stay.
+  /// - Parameter sizes: the most recently used copy first.
+  package static func survivors(of sizes: [UInt64], within budget: UInt64) -> Int {
+    var total: UInt64 = 0
+    for (count, size) in sizes.enumerated() {
+      total += size
+      if total > budget { return count }
+    }
+    return sizes.count
+  }
+
+  private static func costlyEntries(_ entries: Int) -> UInt64 { UInt64(max(0, entries - cheapEntries)) }
+}

@@ -1,0 +1,113 @@
+import Glibc
+import StreamDiffCore
+
+/// The `KeptBase` that `publish` keeps without a flag, as `CopyPolicy` decides.
+///
+/// These copies have a directory of their own, so they never displace one from `--keep-base`. A failure only costs the next
+/// patch, so none is reported. Functions that are not `async` block.
+struct AutomaticCopy: Sendable {
+  private static let folder: String = "published"
+  private static let maximumMarks: Int = 256
+
+  let kept: KeptBase
+  private let cache: String
+  private let name: Digest
+  private let keyspace: Digest
+
+  /// Creates nothing.
+  /// - Parameter keyspace: see `CopySummary.keyspace`.
+  init(in cache: String, named name: Digest, keyspace: Digest) {
+    kept = KeptBase(in: cache, folder: Self.folder, named: name)
+    self.cache = cache
+    self.name = name
+    self.keyspace = keyspace
+  }
+
+  /// - Parameter newest: the root of the keyspace's newest version, if the publisher knows it.
+  /// - Returns: `nil` unless there is a copy, and it pays as the base of a patch to `source`.
+  func content(asBaseOf source: DirectoryContent, newest: Digest?, meter: ScanMeter) -> (any SyncSource)? {
+    guard let summary = kept.summary, summary.root != source.tree.root,
+      CopyPolicy.isWorthUsing(
+        entries: source.entries.count, changedBytes: source.buckets.changedBytes(since: summary),
+        isNewest: summary.root == newest)
+    else { return nil }
+    return kept.content(asBaseOf: source, checksWholeFiles: false, meter: meter)
+  }
+
+  /// Brings the copy up to date, if that pays and fits.
+  /// - Returns: `nil` if no copy is left, or another process is writing it.
+  func update(to source: DirectorySource) async -> KeptBase.Report? {
+    let content = source.content
+    let (former, files) = await FileThreads.run { (kept.summary, content.buckets) }
+    guard let diskBytes = await FileThreads.run({ reserveSpace(for: content) }) else { return nil }
+    var report = KeptBase.Report(
+      path: kept.path, bytes: content.fileBytes, isAutomatic: true, isNew: former == nil)
+    if let former, former.isComplete, former.diskBytes <= diskBytes {
+      let changedBytes = files.changedBytes(since: former)
+      guard former.root != content.tree.root,
+        CopyPolicy.isWorthUpdating(entries: content.entries.count, changedBytes: changedBytes)
+      else {
+        await FileThreads.run { kept.markUsed() }
+        return report
+      }
+    }
+    let written = try? await kept.update(to: source, meter: ScanMeter(), lockTimeout: .zero) { isComplete in
+      CopySummary(
+        keyspace: keyspace, root: content.tree.root, diskBytes: diskBytes, files: isComplete ? files : nil)
+    }
+    // Another publisher may have taken the same space meanwhile.
+    guard let written, await FileThreads.run({ reserveSpace(for: content) }) != nil else { return nil }
+    report.bytes = written.bytes
+    return report
+  }
+
+  /// Also removes the copies for other addresses, which may lead to the same server.
+  func remove() {
+    kept.remove()
+    for other in kept.neighbors() where other.summary?.keyspace == keyspace { other.remove() }
+  }
+
+  /// Evicts other copies until this one fits. If it cannot fit or does not pay, it is removed instead.
+  /// - Returns: the disk space that it may take.
+  private func reserveSpace(for content: DirectoryContent) -> UInt64? {
+    var volume = statvfs()
+    guard isCacheLasting(), PrivateDirectory.create(cache), statvfs(PathText.cString(cache), &volume) == 0
+    else {
+      return nil
+    }
+    kept.pruneIdle()
+    let others = kept.neighbors()
+    let sizes = others.map(\.diskBytes)
+    let block = max(1, UInt64(volume.f_frsize))
+    let budget = CopyPolicy.budget(
+      freeBytes: UInt64(volume.f_bavail) * block, copiedBytes: sizes.reduce(kept.diskBytes, +))
+    let needed = KeptBase.diskBytes(of: content, inBlocksOf: block)
+    let stays =
+      needed <= budget && CopyPolicy.isWorthKeeping(entries: content.entries.count, bytes: content.fileBytes)
+    let survivors = CopyPolicy.survivors(of: sizes, within: stays ? budget - needed : budget)
+    for other in others.dropFirst(survivors) { other.remove() }
+    if !stays { kept.remove() }
+    return stays ? needed : nil
+  }
+
+  /// The cache of a CI job has to show that it outlives the job: the first publication only leaves a mark there.
+  private func isCacheLasting() -> Bool {
+    guard CopyPolicy.isDisposable(ci: getenv("CI").map { String(cString: $0) }) else { return true }
+    let marks = PrivateDirectory(cache, suffix: ".published")
+    if PathText.exists(kept.path) || marks.read(name, limit: 0) != nil { return true }
+    try? marks.write([], as: name, isDurable: false)
+    marks.prune(keepingFiles: Self.maximumMarks, bytes: .max)
+    return false
+  }
+}
+
+extension DirectoryContent {
+  fileprivate var buckets: CopySummary.Buckets {
+    var buckets = CopySummary.Buckets()
+    for entry in entries {
+      guard let file = entry.file else { continue }
+      buckets.add(file: entry.path, size: file.size, pieces: file.pieces.map(\.digest))
+    }
+    return buckets
+  }
+}

@@ -1,0 +1,118 @@
+"""The copy that `publish` keeps without a flag."""
+
+import fcntl
+import json
+import os
+import random
+import shutil
+from pathlib import Path
+
+import pytest
+
+from file_trees import read_tree
+from initialized_server import command
+from local_files import write_tree
+from mishaps import weights
+
+SIZE = 600_000
+
+
+@pytest.fixture
+def publish(server, tmp_path, monkeypatch):
+    """Overwrites the model with a step of its training, and publishes it."""
+    monkeypatch.setenv("STREAMDIFF_SERVER", server.address)
+
+    def run(step, *flags, to="app", size=SIZE, **variables):
+        source = write_tree(tmp_path / "source", {"model": weights(1, size, step), "config": b"unchanged"})
+        done = command("publish", source, to, "--json", *flags, **variables)
+        assert "warning" not in done.stderr
+        return json.loads(done.stdout)
+
+    return run
+
+
+def copy_of(result):
+    return Path(result["kept_base"]["path"])
+
+
+def is_small(result):
+    return result["patched"] and result["bytes_sent"] < SIZE / 10
+
+
+def has_arrived(work):
+    command("deploy", "app", work / "machine", "--once")
+    return read_tree(work / "machine/current") == read_tree(work / "source")
+
+
+def test_the_copy_is_private_named_once_and_updated_in_part(publish, tmp_path):
+    source = write_tree(tmp_path / "source", {"model": weights(1, SIZE), "config": b"unchanged"})
+    notices = [command("publish", source, "app").stderr for _ in range(2)]
+    copy = copy_of(publish(1))
+    assert [str(copy) in each for each in notices] == [True, False]
+    assert not any(path.stat().st_mode & 0o077 for path in (copy, *copy.iterdir()))
+    [config] = [path for path in copy.iterdir() if path.read_bytes() == b"unchanged"]
+    written = config.stat().st_ctime_ns
+    assert is_small(publish(2)) and has_arrived(tmp_path)
+    assert config.stat().st_ctime_ns == written
+    assert [path.read_bytes() for path in copy.iterdir() if path.stat().st_size == SIZE] == [weights(1, SIZE, 2)]
+
+
+def test_no_keep_base_removes_the_copies_for_every_address(publish, server):
+    alias = server.address.replace("127.0.0.1", "localhost")
+    copies = {copy_of(publish(1)), copy_of(publish(2, "--server", alias))}
+    other = copy_of(publish(1, to="other"))
+    publish(2, "--no-keep-base", "--dry-run")
+    assert sum(copy.exists() for copy in copies) == 2
+    assert "kept_base" not in publish(2, "--no-keep-base")
+    assert not any(copy.exists() for copy in copies) and other.exists()
+
+
+def test_a_ci_job_keeps_a_copy_once_its_cache_has_lasted(publish):
+    results = [publish(step, CI="true") for step in range(3)]
+    assert [("kept_base" in each, is_small(each)) for each in results] == [(False, False), (True, False), (True, True)]
+
+
+def test_the_least_recently_used_copy_goes_but_not_one_that_was_asked_for(publish, small_disk, monkeypatch):
+    monkeypatch.setenv("STREAMDIFF_CACHE_DIR", str(small_disk(17) / "cache"))
+    copies = {"asked": copy_of(publish(1, "--keep-base", to="asked"))}
+    for name in ("a", "b", "a", "c"):
+        copies[name] = copy_of(publish(1, to=name))
+    assert "kept_base" not in publish(1, to="large", size=3 * SIZE)
+    assert [name for name, copy in copies.items() if copy.exists()] == ["asked", "a", "c"]
+
+
+def test_a_locked_damaged_or_unusable_cache_fails_nothing(publish, tmp_path):
+    copy = copy_of(publish(1))
+    lock = os.open(copy, os.O_RDONLY)
+    fcntl.flock(lock, fcntl.LOCK_EX)
+    locked = publish(2)
+    os.close(lock)
+    assert is_small(locked) and "kept_base" not in locked
+    assert is_small(publish(3)), "the copy is one version behind"
+    [model] = [path for path in copy.iterdir() if path.stat().st_size == SIZE]
+    model.write_bytes(bytes(SIZE))
+    assert not is_small(publish(4)) and has_arrived(tmp_path)
+    assert is_small(publish(5))
+    shutil.rmtree(copy.parent)
+    copy.parent.write_text("not a directory")
+    assert "kept_base" not in publish(6)
+    inside = tmp_path / "source/cache"
+    assert "kept_base" not in publish(7, "--exclude=cache", STREAMDIFF_CACHE_DIR=inside)
+
+
+def test_the_copy_serves_after_a_rollback_and_on_another_channel(publish, tmp_path):
+    publish(1)
+    publish(2)
+    command("rollback", "app")
+    assert is_small(publish(3, to="app:staging"))
+    assert is_small(publish(4)) and has_arrived(tmp_path)
+
+
+def test_unrelated_content_travels_once_and_without_a_patch(publish, tmp_path):
+    publish(1)
+    size = 9_000_000
+    (tmp_path / "source/model").write_bytes(random.Random(2).randbytes(size))
+    result = json.loads(command("publish", tmp_path / "source", "app", "--json").stdout)
+    assert not result["patched"] and "resemble" in result["patch_fallback"]
+    assert result["bytes_sent"] < 1.05 * size and result["entries_changed"] == 1
+    assert has_arrived(tmp_path)
