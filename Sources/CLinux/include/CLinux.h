@@ -115,6 +115,18 @@ static inline int streamdiff_tcp_info(int fd, struct streamdiff_tcp_info *info) 
   return length >= sizeof *info ? 0 : -1;
 }
 
+// Linux's `tcp_bbr_info`.
+struct streamdiff_bbr_info {
+  uint32_t bw_lo, bw_hi, min_rtt, pacing_gain, cwnd_gain;
+};
+
+// TCP_CC_INFO of a socket that uses BBR. 0, or -1.
+static inline int streamdiff_bbr_info(int fd, struct streamdiff_bbr_info *info) {
+  socklen_t length = sizeof *info;
+  if (getsockopt(fd, 6, 26 /* TCP_CC_INFO */, info, &length) != 0) return -1;
+  return length >= sizeof *info ? 0 : -1;
+}
+
 // TCP_CONGESTION: the algorithm's name, at most 15 bytes.
 static inline int streamdiff_get_congestion(int fd, char name[16]) {
   socklen_t length = 15;

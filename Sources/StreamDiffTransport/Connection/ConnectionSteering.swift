@@ -65,10 +65,26 @@ extension HTTP2Connection {
     let decision = controller.receive(
       sample, isBBRRefused: steering.isBBRRefused, pressure: steering.pressure?() ?? .low, now: .uptime)
     steering.controller = controller
+    if decision.restartsBBR { restartBBR() }
     if let congestion = decision.congestion, steering.congestionHolds == 0 { _ = use(congestion) }
     pace(at: decision.pacingRate)
     for advice in decision.advice where steering.advice.insert(advice).inserted { steering.onAdvice?(advice) }
     scheduleSample()
+  }
+
+  /// The kernel resets an algorithm only when the socket changes to it from another one. Every host allows Reno.
+  private func restartBBR() {
+    guard Self.mayChooseBBR else { return }
+    _ = withSocket { streamdiff_set_congestion($0, "reno") }
+    _ = use(.bbr)
+  }
+
+  /// A route can give BBR to the socket of a process that may not choose it, and so could not return to it.
+  private static var mayChooseBBR: Bool {
+    let trial = Glibc.socket(AF_INET, CInt(SOCK_STREAM.rawValue | SOCK_CLOEXEC.rawValue), 0)
+    guard trial >= 0 else { return false }
+    defer { _ = Glibc.close(trial) }
+    return streamdiff_set_congestion(trial, CongestionControl.bbr.rawValue) == 0
   }
 
   private func pace(at rate: Double?) {
@@ -91,6 +107,10 @@ extension SocketSample {
     segmentsUnacknowledged = Int(info.unacked)
     segmentsDelivered = info.delivered
     bufferLimited = .microseconds(info.sndbuf_limited &+ info.rwnd_limited)
+    var bbr = streamdiff_bbr_info()
+    if link.congestion == .bbr, streamdiff_bbr_info(socket, &bbr) == 0 {
+      bbrPhase = BBRPhase(pacingGain: bbr.pacing_gain, windowGain: bbr.cwnd_gain)
+    }
   }
 }
 

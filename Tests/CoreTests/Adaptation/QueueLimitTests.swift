@@ -12,6 +12,8 @@ import Testing
     var ownWindow: Int
     var otherWindow = 0
     var isLimited = true
+    /// The share of the pacing rate that loss and BBR's slow phases leave.
+    var efficiency = 1.0
     let distance: Double
 
     var pressure = ReplicationPressure.low
@@ -56,7 +58,7 @@ import Testing
       }
       var own = max(0, ownWindow - ownInFlight)
       if isLimited, let rate = pacingRate {
-        pacingCredit = min(pacingCredit, 1) + rate * Self.step / Double(Self.segment)
+        pacingCredit = min(pacingCredit, 1) + rate * efficiency * Self.step / Double(Self.segment)
         own = min(own, Int(pacingCredit))
         pacingCredit -= Double(own)
       }
@@ -116,9 +118,12 @@ import Testing
     #expect(path.run(seconds: 3).share > 0.9)
   }
 
-  @Test("while replication is delayed, a download keeps its queue very short and its link full")
-  func besideWrites() {
+  @Test(
+    "while replication is delayed, a download keeps its queue very short and its link full",
+    arguments: [1, 0.9])
+  func besideWrites(efficiency: Double) {
     var path = Path(megabits: 10, distance: 0.08, window: 170)
+    path.efficiency = efficiency
     path.run(seconds: 3)
     #expect(path.run(seconds: 3).delay > 0.1)
     path.pressure = .delayed

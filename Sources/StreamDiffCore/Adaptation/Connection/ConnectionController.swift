@@ -7,6 +7,8 @@ package struct ConnectionController: Sendable {
     /// The most bytes per second that the kernel may send; `nil` for no limit.
     package var pacingRate: Double?
     package var advice: Set<LinkAdvice>
+    /// Whether BBR should forget its estimate of the link, and repeat its startup.
+    package var restartsBBR: Bool = false
   }
 
   /// Time between two samples.
@@ -22,6 +24,7 @@ package struct ConnectionController: Sendable {
   private var queue = QueueLimit()
   private var shortQueue = QueueLimit.besideReplication
   private var competition = CompetitionRule()
+  private var startup = StartupRule()
   private var advisor = LinkAdvisor()
   private var nextRetry: Duration = .zero
 
@@ -47,7 +50,8 @@ package struct ConnectionController: Sendable {
       congestion: competition.update(sample, isCompeting: queue.isCompeting && !shortQueue.yields, now: now)
         ?? forLink,
       pacingRate: [queue.pacingRate, shortQueue.pacingRate].compactMap(\.self).min(),
-      advice: advisor.update(sample, isBBRRefused: isBBRRefused, now: now))
+      advice: advisor.update(sample, isBBRRefused: isBBRRefused, now: now),
+      restartsBBR: startup.update(sample))
   }
 }
 
@@ -66,6 +70,8 @@ package struct SocketSample: Hashable, Sendable {
   package var bufferLimited: Duration = .zero
   /// Whether the socket refuses bytes that the connection has ready.
   package var isBlocked: Bool = false
+  /// `nil` with another congestion control.
+  package var bbrPhase: BBRPhase?
 
   package init() {}
 

@@ -162,6 +162,15 @@ package struct QueueLimit: Sendable {
     let wanted = rate * (sample.link.minRTT + target).seconds
     let present = Double((sample.segmentsInFlight - spareSegments) * sample.segmentBytes)
     let least = Double(Self.spareSegments * sample.segmentBytes) / Self.correctionSeconds
-    return max(least, rate / 2, min(rate * 1.25, rate + (wanted - present) / Self.correctionSeconds))
+    let seconds = wanted > present ? refillSeconds : Self.correctionSeconds
+    return max(least, rate / 2, min(rate * 1.25, rate + (wanted - present) / seconds))
+  }
+
+  /// Seconds in which the limit makes up for too few bytes in flight.
+  ///
+  /// Loss and BBR's slow phases keep the delivered rate some percent below the limit. An empty queue must raise the limit by more
+  /// than that, however short the target is. Otherwise each lower rate would lead to a lower limit.
+  private var refillSeconds: Double {
+    yields ? Self.correctionSeconds : Self.correctionSeconds * (target / Self.target)
   }
 }
