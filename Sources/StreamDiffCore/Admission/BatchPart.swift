@@ -31,6 +31,7 @@ package struct BatchPart: Sendable {
     batch.operations = EncodedOperations(
       checked: Array(whole.operations.bytes[range]), count: count,
       hasDeadlines: layouts.contains { $0.deadline != nil })
+    batch.operations.hasVerifiedPieces = whole.operations.hasVerifiedPieces
     batch.firstOrdinal = whole.firstOrdinal + UInt64(layouts.startIndex)
     if layouts.endIndex < whole.operations.count { batch.mirrorPosition = nil }
     return batch

@@ -17,14 +17,6 @@ package protocol DeltaBase: Sendable {
 ///
 /// The decoder first lays out all values, with gaps for what the base has. It then reads each base value once.
 package struct DeltaDecoder {
-  package struct Rebuilt: Sendable {
-    package let operations: EncodedOperations
-    /// The bytes of values that came from the base.
-    package let reusedBytes: Int
-    /// See `OperationRun.hasVerifiedPieces`.
-    package let hasVerifiedPieces: Bool
-  }
-
   private struct Entry {
     var action: DeltaGroup.Action
     var key: [UInt8]
@@ -72,10 +64,11 @@ package struct DeltaDecoder {
   /// The records that follow `start` in the base.
   private var readAhead: (start: [UInt8], records: [DigestRecord]) = ([], [])
 
+  /// - Returns: the operations, and how many of their bytes came from the base.
   /// - Throws: `.dataLoss` after a hash collision or a change of the base; other codes for a malformed group.
   package static func rebuild(
     _ group: DeltaGroup, from base: any DeltaBase, memory: inout DeltaMemory
-  ) throws(SyncProtocolError) -> Rebuilt {
+  ) throws(SyncProtocolError) -> (operations: EncodedOperations, reusedBytes: Int) {
     var decoder = try DeltaDecoder(group, base, memory)
     do {
       for _ in 0..<group.count { try decoder.parseEntry() }
@@ -87,10 +80,7 @@ package struct DeltaDecoder {
       try decoder.holdAndRepeat()
       try decoder.completeKeysAndLists()
       try decoder.verify()
-      let hasStatedDigest = decoder.entries.contains { $0.action == .put && ContentID(key: $0.key) != nil }
-      return Rebuilt(
-        operations: try decoder.operations(), reusedBytes: decoder.reusedBytes,
-        hasVerifiedPieces: !hasStatedDigest)
+      return (try decoder.operations(), decoder.reusedBytes)
     } catch let error as SyncProtocolError {
       throw error
     } catch let error as OperationError {
@@ -341,16 +331,23 @@ package struct DeltaDecoder {
     var compared = try base.expectations(of: entries.filter { $0.expectation == nil }.map(\.key))[...]
     var bytes: [UInt8] = []
     bytes.reserveCapacity(ChunkReader.runBytes - room)
+    var hasVerifiedPieces = true
     for entry in entries {
       let expectation = entry.expectation ?? compared.removeFirst()
       let key = entry.key
       let value = values[entry.value]
       if entry.isPut {
         try OperationEncoding.append(put: key.span, expecting: expectation, value: value.span, to: &bytes)
+        // The decoder has computed the digest in the key only for `putContent`.
+        if entry.action != .putContent, EncodedOperations.statedDigest(in: key.span) != nil {
+          hasVerifiedPieces = false
+        }
       } else {
         try OperationEncoding.append(deleting: key, expecting: expectation, to: &bytes)
       }
     }
-    return EncodedOperations(checked: bytes, count: entries.count)
+    var operations = EncodedOperations(checked: bytes, count: entries.count)
+    operations.hasVerifiedPieces = hasVerifiedPieces
+    return operations
   }
 }

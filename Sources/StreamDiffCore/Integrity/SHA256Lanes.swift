@@ -30,6 +30,8 @@ package final class SHA256Lanes: Sendable {
     }
   }
 
+  /// In a larger batch, sorting costs more than it saves.
+  private static let sortedJobs: Int = 160
   private static let loadFailure = unsafe streamdiff_lanes_load().map { unsafe String(cString: $0) }
 
   package let kind: Kind
@@ -102,6 +104,8 @@ package final class SHA256Lanes: Sendable {
           unsafe digests.initializeElement(at: index, to: SHA256.digest(buffer.bytes))
         }
       }
+      // Lanes idle while the last jobs finish, so those should be the short ones.
+      if count <= Self.sortedJobs { unsafe jobs.sort { unsafe $0.count > $1.count } }
       isComplete = unsafe streamdiff_lanes_hash(manager.pointer, jobs, jobs.count)
       initialized = isComplete ? count : 0
     }

@@ -80,6 +80,9 @@ public struct EncodedOperations: Hashable, Sendable {
   public let count: Int
   /// Whether an operation has a deadline.
   package let hasDeadlines: Bool
+  /// Whether this process has found that the value of each put has the `statedDigest` of its key, if there is one. Later stages
+  /// then do not hash those values again. It is neither encoded nor compared, so other members and a replay hash for themselves.
+  package var hasVerifiedPieces: Bool = false
 
   public static let none = EncodedOperations(checked: [], count: 0)
 
@@ -119,6 +122,7 @@ public struct EncodedOperations: Hashable, Sendable {
     self.init(
       checked: bytes, count: parts.reduce(0) { $0 + $1.count },
       hasDeadlines: parts.contains(where: \.hasDeadlines))
+    hasVerifiedPieces = parts.allSatisfy(\.hasVerifiedPieces)
   }
 
   /// Skips the check: the caller has parsed and counted the operations.
@@ -127,6 +131,18 @@ public struct EncodedOperations: Hashable, Sendable {
     self.count = count
     self.hasDeadlines = hasDeadlines
   }
+
+  /// The SHA-256 that the key of a piece states for its value: `path | 0 | 2 | SHA-256`. It is `nil` for other keys.
+  static func statedDigest(in key: Span<UInt8>) -> Digest? {
+    let start = key.count - Digest.byteCount
+    guard start >= 2, key[start - 2] == 0, key[start - 1] == 2 else { return nil }
+    let digest = key.extracting(start..<key.count)
+    return unsafe Digest(copying: digest.bytes)
+  }
+
+  public static func == (lhs: Self, rhs: Self) -> Bool { lhs.bytes == rhs.bytes }
+
+  public func hash(into hasher: inout Hasher) { hasher.combine(bytes) }
 
   /// Copies of all operations.
   public var operations: [Operation] { map { Operation($0, in: bytes.span) } }

@@ -15,11 +15,21 @@ package struct PutDigests {
       var batch = EntryDigestBatch()
       for operation in operations.dropFirst(skipped) where operation.kind == .put {
         let key = unsafe UnsafeRawBufferPointer(rebasing: bytes[operation.key])
-        unsafe batch.add(key: key.bytes, value: UnsafeRawBufferPointer(rebasing: bytes[operation.value]))
+        if let digest = Self.verifiedDigest(of: operation, in: operations) {
+          unsafe batch.add(key: key.bytes, valueDigest: digest, valueBytes: operation.value.count)
+        } else {
+          unsafe batch.add(key: key.bytes, value: UnsafeRawBufferPointer(rebasing: bytes[operation.value]))
+        }
         ends.append(operation.end)
       }
       digests = batch.finish()
     }
+  }
+
+  private static func verifiedDigest(of put: OperationLayout, in operations: EncodedOperations) -> Digest? {
+    guard operations.hasVerifiedPieces else { return nil }
+    let bytes = operations.bytes.span
+    return EncodedOperations.statedDigest(in: bytes.extracting(put.key))
   }
 
   /// - Parameters:

@@ -4,8 +4,6 @@ public struct OperationRun: Hashable, Sendable {
   public var operations: EncodedOperations
   /// Set for a sink: whether the seal follows. A patch whose last chunk is empty has no such run.
   package var endsPatch = false
-  /// Set for a sink: this process has computed the digests in the keys of all pieces from their bytes.
-  package var hasVerifiedPieces: Bool = false
 
   public init(firstOrdinal: Ordinal, operations: EncodedOperations) {
     self.firstOrdinal = firstOrdinal

@@ -189,6 +189,7 @@ extension OperationBatch {
       guard isLast || replaced >= VersionLimits.copiedBytes else { continue }
       part.operations = EncodedOperations(
         checked: Array(operations.bytes[start..<operation.end]), count: count)
+      part.operations.hasVerifiedPieces = operations.hasVerifiedPieces
       parts.append(part)
       part.firstOrdinal = part.firstOrdinal + UInt64(count)
       (start, count, replaced) = (operation.end, 0, 0)

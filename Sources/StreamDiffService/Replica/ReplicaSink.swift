@@ -136,7 +136,11 @@ public final class ReplicaSink: SyncSink {
 
   /// - Throws: `SyncProtocolError` for a run with a put that would make pulls of the directory fail. None of it is proposed.
   public func apply(_ run: OperationRun, done: @escaping Done) async throws {
-    if kind == .directory { try DirectoryPuts.check(run.operations, in: keyspace) }
+    var run = run
+    if kind == .directory {
+      try DirectoryPuts.check(run.operations, in: keyspace)
+      run.operations.hasVerifiedPieces = true
+    }
     patches.patcher?.noteRun(from: run.firstOrdinal)
     try state.withLock { state in
       if let failure = state.failure { throw failure }

@@ -27,6 +27,7 @@ package enum DirectoryPuts {
         previous = key
         switch key.tail {
         case .record: break
+        case .piece where operations.hasVerifiedPieces: break
         case .page(let digest), .piece(let digest): contents.append((put, digest))
         }
       } catch {

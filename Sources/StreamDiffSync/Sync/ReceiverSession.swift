@@ -229,15 +229,13 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
   private func operations(of part: PatchPart) async throws -> OperationRun {
     switch part {
     case .run(var run):
-      run.hasVerifiedPieces = transport.hasVerifiedPieces(in: run.operations)
+      run.operations.hasVerifiedPieces = transport.hasVerifiedPieces(in: run.operations)
       return run
     case .group(let group, let firstOrdinal):
       let deltas = try deltas()
-      let rebuilt = try await pool.run { try deltas.rebuild(group) }
-      meter.reusedBytes.add(rebuilt.reusedBytes)
-      var run = OperationRun(firstOrdinal: firstOrdinal, operations: rebuilt.operations)
-      run.hasVerifiedPieces = rebuilt.hasVerifiedPieces
-      return run
+      let (operations, reusedBytes) = try await pool.run { try deltas.rebuild(group) }
+      meter.reusedBytes.add(reusedBytes)
+      return OperationRun(firstOrdinal: firstOrdinal, operations: operations)
     }
   }
 

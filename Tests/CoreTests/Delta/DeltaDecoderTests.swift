@@ -55,6 +55,20 @@ import Testing
     }
   }
 
+  @Test("a piece counts as verified only if the decoder has completed its key", arguments: [false, true])
+  func statedKey(isCompleted: Bool) throws {
+    let key: [UInt8] = [7, 0, 2] + SHA256.digest([8, 9] as [UInt8]).bytes
+    // Put that key as compared: two literal bytes.
+    let head: [UInt8] = isCompleted ? [0b11_11, 0, 3, 7, 0, 2] : [0b11_10, 0, 35] + key
+    let program: [UInt8] = head + [0b10_001, 0]
+    let digest = SHA256.digest([UInt8](littleEndian: UInt32(key.count)) + key)
+    let parts: [[UInt8]] = [digest.bytes, [UInt8(program.count)], program, [8, 9]]
+    var memory = DeltaMemory()
+    let group = DeltaGroup(count: 1, body: parts.flatMap(\.self))
+    let rebuilt = try DeltaDecoder.rebuild(group, from: Base(), memory: &memory).operations
+    #expect(rebuilt.hasVerifiedPieces == isCompleted)
+  }
+
   @Test("a piece is verified through the digest in its key")
   func changedPiece() throws {
     // Put a piece under 7 and its digest: block 3.

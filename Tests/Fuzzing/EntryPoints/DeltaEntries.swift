@@ -154,8 +154,7 @@ private struct DeltaSample: DeltaBase {
   /// - Returns: the bytes reused.
   func check(_ group: DeltaGroup) throws -> Int {
     var memory = memory
-    let result = try DeltaDecoder.rebuild(group, from: self, memory: &memory)
-    let (rebuilt, reusedBytes) = (result.operations, result.reusedBytes)
+    let (rebuilt, reusedBytes) = try DeltaDecoder.rebuild(group, from: self, memory: &memory)
     try require(rebuilt.bytes.count <= ChunkReader.runBytes, "the output is too long for a command")
     try require(rebuilt.operations.count == group.count, "the group has another number of operations")
     for operation in rebuilt.operations {

@@ -37,7 +37,7 @@ extension LayeredSource {
         try Task.checkCancellation()
         let batch = Self.takeBatch(from: &rest)
         var run = OperationRun(firstOrdinal: ordinal, operations: try await reading { try encode(batch) })
-        run.hasVerifiedPieces = kind == .directory && !batch.contains(where: \.putsUnverifiedPiece)
+        run.operations.hasVerifiedPieces = kind == .directory && !batch.contains(where: \.putsUnverifiedPiece)
         ordinal = run.lastOrdinal + 1
         meter.operations.add(run.count)
         meter.plainBytes.add(run.operations.bytes.count)

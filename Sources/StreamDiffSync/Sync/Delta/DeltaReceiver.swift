@@ -20,7 +20,7 @@ package final class DeltaReceiver: Sendable {
     return request.response(signer.withLock { $0.sign(request) })
   }
 
-  package func rebuild(_ group: DeltaGroup) throws -> DeltaDecoder.Rebuilt {
+  package func rebuild(_ group: DeltaGroup) throws -> (operations: EncodedOperations, reusedBytes: Int) {
     try signer.withLock { try DeltaDecoder.rebuild(group, from: base, memory: &$0.memory) }
   }
 }

@@ -68,7 +68,10 @@ final class PushPatchDecoder: Sendable {
   }
 
   /// Valid once the patch is complete.
-  var hashedPieces: HashedPieces? { hasRestoredFiles ? nil : state.withLock(\.hashed) }
+  var hashedPieces: HashedPieces? {
+    guard kind == .directory, !hasRestoredFiles else { return nil }
+    return state.withLock(\.hashed)
+  }
 
   /// Tells the sender which files the base has. Blocks.
   func answer(_ question: PatchQuestion) throws -> [UInt8] { try question.answer(from: base) }
