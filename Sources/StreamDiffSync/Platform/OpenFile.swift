@@ -106,9 +106,10 @@ struct FileStamp: Hashable {
   var identity: Identity { Identity(device: device, inode: inode) }
 
   /// Whether `status` shows the same inode without a write since. Its names may have changed.
-  func hasSameData(as status: stat) -> Bool {
-    let other = FileStamp(status)
-    return identity == other.identity && size == other.size && modified == other.modified
+  func hasSameData(as status: stat) -> Bool { hasSameData(as: FileStamp(status)) }
+
+  func hasSameData(as other: FileStamp) -> Bool {
+    identity == other.identity && size == other.size && modified == other.modified
   }
 
   func hash(into hasher: inout Hasher) { hasher.combine(inode) }

@@ -36,6 +36,12 @@ package struct CachedScan: Sendable {
     for entry in scanned where !paths.contains(entry.path) { written.add(entry) }
   }
 
+  /// - Parameter entries: only the cacheable ones have stamps.
+  init(_ entries: [DirectoryEntry], tree: MerkleTree) {
+    self.entries = entries
+    self.tree = tree
+  }
+
   /// Returns the cached content itself if nothing has changed, which saves copying every entry. Not for archives, whose
   /// directories and links have attributes that only a read shows.
   func unchangedContent(_ found: [FoundEntry], in directory: RootedDirectory) -> DirectoryContent? {

@@ -32,6 +32,7 @@ final class NextTreeScan: Sendable {
   }
 
   private let state: Mutex<State> = Mutex(State())
+  private let synced: Mutex<Set<[UInt8]>> = Mutex([])
 
   // MARK: Before the pull
 
@@ -93,9 +94,19 @@ final class NextTreeScan: Sendable {
     state.withLock { $0.unsaved = (content, cache) }
   }
 
-  /// Writes the scan cache, and forgets everything. Call it before anything else reads the cache or changes a tree. Blocks.
+  /// Notes the files whose data the pull has written and synced.
+  func noteSynced(_ files: Set<[UInt8]>) { synced.withLock { $0 = files } }
+
+  func takeSyncedFiles() -> Set<[UInt8]> { synced.withLock { exchange(&$0, with: []) } }
+
+  /// Writes the scan cache, and forgets the scans. Call it before anything else reads the cache or changes a tree. Blocks.
   func save() {
-    guard let (content, cache) = state.withLock({ exchange(&$0, with: State()) }).unsaved else { return }
+    guard let (content, cache) = take() else { return }
     cache.save(content)
+  }
+
+  /// Forgets the scans, and leaves it to the caller to write the cache.
+  func take() -> (content: DirectoryContent, cache: ScanCacheFile)? {
+    state.withLock { exchange(&$0, with: State()) }.unsaved
   }
 }

@@ -27,13 +27,4 @@ extension DirectoryContent {
     }
     return hasExtras ? DirectoryContent(entries) : DirectoryContent(entries, refreshing: tree)
   }
-
-  /// The files that no longer have their stamps, or never had one.
-  func changedFiles(in directory: RootedDirectory) -> Set<[UInt8]> {
-    let changed = entries.lazy.filter { entry in
-      guard entry.kind == .file else { return false }
-      return entry.stamp == nil || entry.stamp != (try? directory.status(of: entry.path)).map(FileStamp.init)
-    }
-    return Set(changed.map(\.path))
-  }
 }

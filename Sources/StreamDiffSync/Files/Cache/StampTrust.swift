@@ -14,14 +14,16 @@ struct StampTrust {
   /// A second write within one tick of the file system's clock leaves the times as they are.
   private static let settlingSeconds = 2
 
+  /// Also ext2 and ext3.
+  static let ext4: UInt32 = 0xef53
+  static let xfs: UInt32 = 0x5846_5342
+  static let btrfs: UInt32 = 0x9123_683e
   private static let tmpfs: UInt32 = 0x0102_1994
   private static let overlayfs: UInt32 = 0x794c_7630
   /// File systems with a real ctime and stable inode numbers, by their magic in statfs(2). FAT, many FUSE file systems and
   /// read-only images have neither.
   private static let reliable: Set<UInt32> = [
-    0xef53,  // ext2 to ext4
-    0x5846_5342,  // XFS
-    0x9123_683e,  // Btrfs
+    ext4, xfs, btrfs,
     0x2fc1_2fc1,  // ZFS
     0xf2f5_2010,  // F2FS
     tmpfs, overlayfs,

@@ -1,3 +1,4 @@
+import Glibc
 import StreamDiffCore
 
 /// Removes old trees. All functions block.
@@ -35,9 +36,9 @@ extension Deployment {
       // Only the application's files have to stay.
       let isLeftover = Leftovers(in: path(of: tree), TreeSeal(of: tree, at: path), local, beside: [])
         .makeTest()
-      removeFiles(in: Self.place(of: tree)) { file in
+      removeFiles(in: Self.place(of: tree)) { file, status in
         if local.isKept(file) || local.isShared(file) { return true }
-        return keepsLeftovers && isLeftover(file)
+        return keepsLeftovers && isLeftover(file, status)
       }
       throw error
     }
@@ -66,11 +67,9 @@ extension Deployment {
     try removeRetired()
   }
 
-  private func removeFiles(in directory: String, sparing isSpared: ([UInt8]) -> Bool) {
+  private func removeFiles(in directory: String, sparing isSpared: ([UInt8], stat?) -> Bool) {
     // This fails whenever a file stays, which the callers report.
-    try? keepingCache { () throws(FileError) in
-      try root.removeTree(Array("\(directory)/".utf8), sparing: isSpared)
-    }
+    try? removeTree(Array("\(directory)/".utf8), sparing: isSpared)
   }
 
   private func setAside(from tree: TreeName, remaining: [TreeName], _ local: LocalPaths) throws(FileError) {
@@ -81,6 +80,6 @@ extension Deployment {
     else {
       return
     }
-    try sync()
+    try syncNames()
   }
 }

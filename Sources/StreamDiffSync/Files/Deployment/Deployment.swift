@@ -1,4 +1,3 @@
-import CLinux
 import Glibc
 import StreamDiffCore
 import Synchronization
@@ -35,6 +34,7 @@ final class Deployment: Sendable {
   let nextScan: NextTreeScan = NextTreeScan()
   /// A follower sets it when it takes the lock, and keeps it between its rounds.
   let spare: Mutex<SpareTree?> = Mutex(nil)
+  let stamps: Mutex<Stamps> = Mutex(Stamps())
   private let lock: DestinationLock
 
   /// Creates the directory if necessary.
@@ -195,6 +195,7 @@ final class Deployment: Sendable {
   }
 
   func discardNext() throws(FileError) {
+    nextScan.noteSynced([])
     guard hasNext else { return }
     try retire(Self.next)
     // `prune` reports what stays.
@@ -202,24 +203,23 @@ final class Deployment: Sendable {
   }
 
   /// Makes the next tree durable, then the current one.
-  func switchToNext(_ seal: TreeSeal) throws(FileError) -> TreeName {
+  func switchToNext(_ seal: TreeSeal, syncing scope: SyncScope) throws(FileError) -> TreeName {
     let tree = TreeName(after: try deployedTrees().first, version: seal.version, root: seal.root)
     seal.save(for: tree, at: path)
     InPlaceSwitch.fillReserve(of: self)
     try rename(Self.next, to: Self.place(of: tree))
-    try sync()
-    try makeCurrent(tree, seal)
+    try makeCurrent(tree, seal, syncing: scope)
     return tree
   }
 
-  func makeCurrent(_ tree: TreeName, _ seal: TreeSeal?) throws(FileError) {
-    try point(Self.currentLink, to: tree)
+  func makeCurrent(_ tree: TreeName, _ seal: TreeSeal?, syncing scope: SyncScope) throws(FileError) {
+    try point(Self.currentLink, to: tree, syncing: scope)
     if let seal { TreeOrigin(in: self).record(seal, of: tree) }
   }
 
   // MARK: The spare tree
 
-  /// Replaces the spare tree, and syncs it so that the switch has little left to write.
+  /// Replaces the spare tree.
   /// - Returns: `nil` if that fails. Nothing of the copy then stays.
   func linkSpare(of current: TreeName, _ local: LocalPaths) -> SpareTree? {
     let (all, place) = (Array("\(Self.spares)/".utf8), Self.sparePlace(of: current))
@@ -235,10 +235,17 @@ final class Deployment: Sendable {
         throw error
       }
     }
+    if linked == nil { removeSpare() }
+    return linked
+  }
+
+  /// Syncs the spare tree, so that the switch has little left to write.
+  /// - Returns: `false` if that fails. Nothing of the copy then stays.
+  func syncSpare() -> Bool {
+    if (try? syncNames()) != nil { return true }
     // The kernel reports a lost write only once, so the sync before the switch would miss it.
-    if linked != nil, streamdiff_syncfs(lock.root.descriptor) == 0 { return linked }
     removeSpare()
-    return nil
+    return false
   }
 
   func removeSpare() {
@@ -255,28 +262,11 @@ final class Deployment: Sendable {
 
   func noteActivation(of tree: TreeName) throws(FileError) { try point(Self.activatedLink, to: tree) }
 
-  func sync() throws(FileError) {
-    guard streamdiff_syncfs(lock.root.descriptor) == 0 else { throw .system("sync", path: path) }
-  }
-
   /// Newest first.
   func deployedTrees() throws(FileError) -> [TreeName] { try Self.deployedTrees(in: root) }
 
   static func deployedTrees(in root: RootedDirectory) throws(FileError) -> [TreeName] {
     try root.names(in: Array(Self.trees.utf8)).compactMap { TreeName($0) }.sorted { $0.serial > $1.serial }
-  }
-
-  /// Linking and unlinking change the stamps of the current tree's files, which would void the scan cache.
-  func keepingCache<Value>(_ body: () throws(FileError) -> Value) throws(FileError) -> Value {
-    nextScan.save()
-    guard let current = base,
-      let tree = try? RootedDirectory(opening: TreeLocation(directory: path(of: current))),
-      let cache = ScanCacheFile(of: path(of: current), ScanOptions(cache: Self.cache(in: path))),
-      let known = cache.load()?.content(distrusting: [])
-    else { return try body() }
-    let changed = known.changedFiles(in: tree)
-    defer { cache.save(known.restamped(in: tree, except: changed)) }
-    return try body()
   }
 
   // MARK: Names
@@ -296,10 +286,12 @@ final class Deployment: Sendable {
       ? words.last.flatMap { TreeName($0) } : nil
   }
 
-  private func point(_ link: String, to tree: TreeName) throws(FileError) {
+  private func point(_ link: String, to tree: TreeName, syncing scope: SyncScope? = nil) throws(FileError) {
     let temporary = "\(Self.state)/link"
     let target = (link == Self.currentLink ? "" : "../") + Self.place(of: tree)
     try makeLink(temporary, holding: target)
+    // The sync covers the link too. Without a journal, its new name could otherwise reach the disk before its inode.
+    if let scope { try sync(scope, of: tree) }
     try rename(temporary, to: link)
     let parent = try root.parent(of: Array(link.utf8)).directory
     guard fsync(parent.descriptor) == 0 else { throw .system("sync", path: path) }
@@ -328,16 +320,11 @@ final class Deployment: Sendable {
   func removeRetired() throws(FileError) {
     let trees = Array(Self.trees.utf8)
     let retired = try root.names(in: trees).filter { $0.starts(with: Self.removing.utf8) }
-    guard !retired.isEmpty else { return }
-    try keepingCache { () throws(FileError) in
-      var failure: FileError?
-      for name in retired {
-        do throws(FileError) { try root.removeTree(trees + name + [UInt8(ascii: "/")]) } catch {
-          failure = error
-        }
-      }
-      if let failure { throw failure }
+    var failure: FileError?
+    for name in retired {
+      do throws(FileError) { try removeTree(trees + name + [UInt8(ascii: "/")]) } catch { failure = error }
     }
+    if let failure { throw failure }
   }
 
   func rename(_ old: String, to new: String) throws(FileError) {

@@ -31,13 +31,11 @@ struct InPlaceSwitch {
     for entry in local.shared { makeDirectories(entry.parents, in: target) }
     try SharedLinks(deployment: deployment, shared: local.shared).link(deployment.path(of: tree), warn: warn)
     guard let old = deployment.base, old != tree, !linkExcludedFiles(of: old, into: tree) else {
-      try deployment.sync()
-      return try deployment.makeCurrent(tree, seal)
+      return try deployment.makeCurrent(tree, seal, syncing: .fileSystem)
     }
     try? deployment.makeLink(Self.journal, holding: "\(old.serial) \(tree.serial)")
     usleep(Self.tickMicroseconds)
-    try deployment.sync()
-    try deployment.makeCurrent(tree, seal)
+    try deployment.makeCurrent(tree, seal, syncing: .fileSystem)
     exchangeExcludedFiles(of: old, with: tree, doneAfter: nil)
   }
 

@@ -10,7 +10,8 @@ struct Leftovers: Sendable {
   private let tree: String
   private let others: [String]
   private let local: LocalPaths
-  private var shipped: [[UInt8]: SealedEntry] = [:]
+  /// In key order. Of two entries with one path, the first counts.
+  private var shipped: [SealedEntry] = []
 
   /// Takes a file with a new modification time for edited, and any file of a tree without a seal for added. Blocks.
   /// - Parameter others: the directories that stay, and may have the same files under the same paths.
@@ -27,7 +28,7 @@ struct Leftovers: Sendable {
     _ tree: String, named name: TreeName, _ seal: TreeSeal?, _ local: LocalPaths, beside others: [String]
   ) async throws -> Leftovers {
     let first = await FileThreads.run { Leftovers(in: tree, seal, local, beside: others) }
-    guard seal == nil || first.files.contains(where: { first.shipped[$0] != nil }) else { return first }
+    guard seal == nil || first.files.contains(where: { first.shippedEntry($0) != nil }) else { return first }
     let intact = await TreeInspection.reading(tree, named: name, seal, local)?.intact ?? []
     // A reading that was cancelled has found every touched file edited.
     try Task.checkCancellation()
@@ -38,13 +39,13 @@ struct Leftovers: Sendable {
     }
   }
 
-  /// Makes a test that looks at each path again, because a program may still write to the tree. Its calls block.
-  func makeTest() -> ([UInt8]) -> Bool {
+  /// Makes a test that takes each path with its present status, because a program may still write to the tree. Its calls block.
+  func makeTest() -> ([UInt8], stat?) -> Bool {
     let root = Self.open(tree)
     let others = others.compactMap(Self.open)
     let databases = Set(files.compactMap(FileNaming.database))
-    return { path in
-      guard let root, let status = try? root.status(of: path) else { return true }
+    return { path, status in
+      guard let root, let status else { return true }
       guard status.st_mode & S_IFMT != S_IFDIR else { return false }
       var file = describe(path, status, in: root, beside: others)
       file.hasLeftoverJournal = databases.contains(path)
@@ -53,44 +54,27 @@ struct Leftovers: Sendable {
   }
 
   private mutating func search(_ root: RootedDirectory, knowing entries: [SealedEntry]) {
-    shipped.reserveCapacity(entries.count)
-    for entry in entries {
-      if entry.isDirectory { directories.insert(entry.path) } else { shipped[entry.path] = entry }
-    }
+    directories.formUnion(entries.lazy.filter(\.isDirectory).map(\.path))
+    shipped = entries.filter { !$0.isDirectory } + shipped
+    shipped.sort { KeyOrder.precedes($0.path, $1.path) }
     let others = others.compactMap(Self.open)
-    files = unlinkedFiles(in: root, beside: others).filter { path in
+    files = root.unlinkedFiles(beside: others, skipping: local.isDisposable).filter { path in
       guard let status = try? root.status(of: path) else { return false }
       return describe(path, status, in: root, beside: others).isLeftover
     }
   }
 
-  /// Most files are hard links to those of another tree. Listings show that without a system call for each.
-  private func unlinkedFiles(in root: RootedDirectory, beside others: [RootedDirectory]) -> [[UInt8]] {
-    var files: [[UInt8]] = []
-    var waiting: [[UInt8]] = [[]]
-    while let directory = waiting.popLast() {
-      guard let entries = try? root.entries(in: directory) else {
-        files.append(directory)
-        continue
-      }
-      var inodes: [[UInt8]: UInt64] = [:]
-      for (path, inode) in entries where !local.isDisposable(path) {
-        if DirectoryKey.isDirectory(path) { waiting.append(path) } else { inodes[path] = inode }
-      }
-      for other in others where !inodes.isEmpty {
-        let linked = (try? other.entries(in: directory)) ?? []
-        for (path, inode) in linked where inodes[path] == inode { inodes[path] = nil }
-      }
-      files += inodes.keys.sorted { KeyOrder.precedes($0, $1) }
-    }
-    return files
+  private func shippedEntry(_ path: [UInt8]) -> SealedEntry? {
+    let index = shipped.partitioningIndex { !KeyOrder.precedes($0.path, path) }
+    guard index < shipped.count, shipped[index].path == path else { return nil }
+    return shipped[index]
   }
 
   private func describe(
     _ path: [UInt8], _ status: stat, in root: RootedDirectory, beside others: [RootedDirectory]
   ) -> OldFile {
     var file = OldFile()
-    file.isShipped = shipped[path]?.hasContent(of: status) ?? directories.contains(path)
+    file.isShipped = shippedEntry(path)?.hasContent(of: status) ?? directories.contains(path)
     if file.isShipped { return file }
     file.isReproducible = isReproducible(path, status, in: root)
     let identity = FileStamp(status).identity
@@ -113,5 +97,35 @@ struct Leftovers: Sendable {
 
   private static func open(_ directory: String) -> RootedDirectory? {
     try? RootedDirectory(opening: TreeLocation(directory: directory))
+  }
+}
+
+extension RootedDirectory {
+  /// The files that no other tree has under the same path, and the directories that cannot be listed. Listings show hard links
+  /// without a system call for each file.
+  func unlinkedFiles(beside others: [RootedDirectory], skipping isSkipped: ([UInt8]) -> Bool) -> [[UInt8]] {
+    var files: [[UInt8]] = []
+    var waiting: [[UInt8]] = [[]]
+    while let directory = waiting.popLast() {
+      guard var own = try? entries(in: directory) else {
+        files.append(directory)
+        continue
+      }
+      waiting += own.map { $0.path }.filter { DirectoryKey.isDirectory($0) && !isSkipped($0) }
+      own.removeAll { DirectoryKey.isDirectory($0.path) }
+      for other in others where !own.isEmpty {
+        let linked = ((try? other.entries(in: directory)) ?? []).filter { !DirectoryKey.isDirectory($0.path) }
+        // Equal directories mostly list their files in the same order, which saves hashing the paths.
+        let isEqual = own.elementsEqual(linked) { $0.inode == $1.inode && $0.path == $1.path }
+        if isEqual {
+          own = []
+        } else {
+          let inodes = Dictionary(linked.map { ($0.path, $0.inode) }) { first, _ in first }
+          own.removeAll { inodes[$0.path] == $0.inode }
+        }
+      }
+      files += own.map { $0.path }.filter { !isSkipped($0) }.sorted { KeyOrder.precedes($0, $1) }
+    }
+    return files
   }
 }

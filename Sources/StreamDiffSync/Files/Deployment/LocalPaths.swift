@@ -101,20 +101,26 @@ extension RootedDirectory {
   }
 
   /// Visits all entries but directories, and the directories that cannot be listed. It follows no link.
-  /// - Parameter isSkipped: leaves out an entry, or a directory with its contents.
+  /// - Parameters:
+  ///   - isSkipped: leaves out an entry, or a directory with its contents.
+  ///   - isWanted: selects files. The others cost no system call.
   func forEachFile<Failure: Error>(
-    skipping isSkipped: ([UInt8]) -> Bool, _ visit: (_ path: [UInt8], stat) throws(Failure) -> Void
+    skipping isSkipped: ([UInt8]) -> Bool, where isWanted: ([UInt8]) -> Bool = { _ in true },
+    _ visit: (_ path: [UInt8], stat) throws(Failure) -> Void
   ) throws(Failure) {
     var directories: [[UInt8]] = [[]]
     while let directory = directories.popLast() {
-      guard let names = try? names(in: directory) else {
+      guard let listed = try? entries(in: directory) else {
         if !directory.isEmpty, let status = try? status(of: directory) { try visit(directory, status) }
         continue
       }
-      for name in names {
-        guard let status = try? status(of: directory + name) else { continue }
+      for (entry, _) in listed where DirectoryKey.isDirectory(entry) || isWanted(entry) {
+        guard let status = try? status(of: entry) else { continue }
+        // The entry may have been replaced since the listing.
         let isDirectory: Bool = status.st_mode & S_IFMT == S_IFDIR
-        let path: [UInt8] = directory + name + (isDirectory ? [UInt8(ascii: "/")] : [])
+        var path = entry
+        if DirectoryKey.isDirectory(path) { path.removeLast() }
+        if isDirectory { path.append(UInt8(ascii: "/")) }
         if isSkipped(path) { continue }
         if isDirectory { directories.append(path) } else { try visit(path, status) }
       }

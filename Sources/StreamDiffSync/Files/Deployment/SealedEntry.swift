@@ -63,6 +63,11 @@ struct SealedEntry: Sendable {
   /// Whether a file has this entry's size and modification time, whatever its mode.
   func hasContent(of status: stat) -> Bool { stamp == Self.stamp(of: FileStamp(status)) }
 
+  /// Whether both have the same path, content and modification time.
+  func isSameFile(as other: SealedEntry) -> Bool {
+    stamp == other.stamp && digest == other.digest && path == other.path
+  }
+
   /// This entry for a file that is known to have its content.
   func restamped(_ status: stat) -> SealedEntry { SealedEntry(path, status, digest: digest) }
 

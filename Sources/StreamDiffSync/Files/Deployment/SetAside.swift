@@ -32,7 +32,8 @@ struct SetAside {
     throws(FileError) -> Bool
   {
     var hasSaved = false
-    try old.forEachFile(skipping: local.isDisposable) { (path, status) throws(FileError) in
+    try old.forEachFile(skipping: local.isDisposable, where: local.contains) {
+      (path, status) throws(FileError) in
       let identity: FileStamp.Identity = FileStamp(status).identity
       guard [S_IFREG, S_IFLNK, S_IFDIR].contains(status.st_mode & S_IFMT),
         local.isKept(path) || isUnshared(path, identity, in: old, local),

@@ -36,8 +36,15 @@ struct SpareTree: Sendable {
     throws(FileError)
   {
     (self.path, self.tree, patterns) = (path, tree, local.patterns)
-    let stamps = try Self.directoryStamps(of: current, local)
-    let linker = try TreeLinker(sparing: current, into: path, local, bytecode: bytecode)
+    let original = try RootedDirectory(opening: TreeLocation(directory: current))
+    var stamps: [[UInt8]: FileStamp] = [:]
+    let linker = try TreeLinker(sparing: current, into: path, local, bytecode: bytecode) { entry in
+      if !entry.isEmpty, local.contains(entry) {
+        if !local.isDisposable(entry) { stamps[DirectoryKey.directory(of: entry)] = nil }
+      } else if DirectoryKey.isDirectory(entry) {
+        stamps[entry] = Self.stamp(ofDirectory: entry, in: original)
+      }
+    }
     if let first = linker.omitted.listed.first { throw FileError(.refused, first.reason) }
     let copy = try RootedDirectory(opening: TreeLocation(directory: path))
     var directories: [Directory] = []
@@ -84,25 +91,10 @@ struct SpareTree: Sendable {
   }
 
   /// See `Directory.original`.
-  private static func directoryStamps(of current: String, _ local: LocalPaths) throws(FileError) -> [[UInt8]:
-    FileStamp]
-  {
-    let tree = try RootedDirectory(opening: TreeLocation(directory: current))
-    var found: [[UInt8]: FileStamp] = [:]
-    var waiting: [[UInt8]] = [[]]
-    while let path = waiting.popLast() {
-      let status = try tree.status(of: path)
-      var isWatchable = isBeyondTick(status.st_ctim) && !PythonCache.contains(path)
-      for entry in try tree.entries(in: path).map(\.path) {
-        if local.contains(entry) {
-          isWatchable = isWatchable && local.isDisposable(entry)
-        } else if DirectoryKey.isDirectory(entry) {
-          waiting.append(entry)
-        }
-      }
-      if isWatchable { found[path] = FileStamp(status) }
-    }
-    return found
+  private static func stamp(ofDirectory path: [UInt8], in tree: RootedDirectory) -> FileStamp? {
+    guard !PythonCache.contains(path), let status = try? tree.status(of: path), isBeyondTick(status.st_ctim)
+    else { return nil }
+    return FileStamp(status)
   }
 
   /// Whether the next change gets a later time. The kernel's clock for files ticks at least every 10 ms, and a file system

@@ -54,12 +54,20 @@ struct TreeLinker {
   }
 
   /// Starts a `SpareTree`, which lacks all local paths.
-  init(sparing current: String, into target: String, _ local: LocalPaths, bytecode: PythonCache)
+  /// - Parameter visit: takes each entry that it finds, and a directory before it lists that.
+  init(
+    sparing current: String, into target: String, _ local: LocalPaths, bytecode: PythonCache,
+    visit: ([UInt8]) -> Void
+  )
     throws(FileError)
   {
     try self.init(from: current, to: target, local, requiresKept: false)
     created = [([], source)]
-    try link { !local.contains($0) && !bytecode.isGenerated($0) }
+    visit([])
+    try link { path in
+      visit(path)
+      return !local.contains(path) && !bytecode.isGenerated(path)
+    }
     try finishDirectories()
   }
 

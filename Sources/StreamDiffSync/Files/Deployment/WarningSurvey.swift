@@ -6,12 +6,14 @@ struct WarningSurvey: Sendable {
   let local: LocalPaths
   let setsAside: Bool
 
-  /// - Parameter only: the one former tree to look at, if the others are known to have no leftovers.
-  func run(only: TreeName? = nil) async -> [MachineWarning] {
+  /// - Parameters:
+  ///   - only: the one former tree to look at, if the others are known to have no leftovers.
+  ///   - clean: a tree that is known to have none.
+  func run(only: TreeName? = nil, except clean: TreeName? = nil) async -> [MachineWarning] {
     let (live, trees) = await listTrees()
     guard let live else { return [] }
     let former = only.map { [$0] } ?? trees
-    return await warnings(about: former.filter { $0 != live }, live: live)
+    return await warnings(about: former.filter { $0 != live && $0 != clean }, live: live)
   }
 
   private func listTrees() async -> (live: TreeName?, all: [TreeName]) {

@@ -19,6 +19,8 @@ final class RootedDirectory {
   private let links: LinkResolver?
   /// Open directories, each in the one before.
   private var chain: [(name: ArraySlice<UInt8>, directory: OpenFile)] = []
+  /// The path of the last directory in `chain`, if that is known. Most files lie beside the previous one.
+  private var chainPath: ArraySlice<UInt8>?
 
   init(root: OpenFile, at location: TreeLocation) {
     self.root = root
@@ -162,9 +164,14 @@ final class RootedDirectory {
   }
 
   /// Closes the parent directories: some were renamed or replaced, and must be opened again.
-  func forget() { chain.removeAll() }
+  func forget() {
+    chain.removeAll()
+    chainPath = nil
+  }
 
   private func directory(_ path: ArraySlice<UInt8>, for fullPath: [UInt8]) throws(FileError) -> OpenFile {
+    if path == chainPath, let last = chain.last { return last.directory }
+    chainPath = nil
     let components = path.split(separator: UInt8(ascii: "/"))
     var shared = 0
     while shared < chain.count, shared < components.count,
@@ -192,6 +199,7 @@ final class RootedDirectory {
       // Beyond the limit a directory is open only until its child is.
       if chain.count < Self.maximumOpen { chain.append((component, current)) }
     }
+    if chain.count == components.count { chainPath = path }
     return current
   }
 }

@@ -88,12 +88,15 @@ final class DeploymentSite: Sendable {
     return deployment
   }
 
+  /// Writes the scan cache that the round has kept in memory. Call it before `unlock`.
+  func saveCache() async {
+    guard let deployment = state.withLock(\.deployment) else { return }
+    await FileThreads.run { deployment.saveCache() }
+  }
+
   func unlock() async {
     guard let deployment = state.withLock({ $0.deployment.take() }) else { return }
-    let marks = await FileThreads.run {
-      deployment.nextScan.save()
-      return Marks(at: self.path)
-    }
+    let marks = await FileThreads.run { Marks(at: self.path) }
     let spare = deployment.spare.withLock { $0.take() }
     state.withLock { ($0.marks, $0.spare) = (marks, spare) }
     deployment.release()

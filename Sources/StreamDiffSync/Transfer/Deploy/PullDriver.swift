@@ -115,6 +115,7 @@ package final class PullDriver: Sendable {
       update { $0.begin(at: found, now: now) }
       var interruption: (any Error)?
       do { try await step(&round, isOffline: isOffline) } catch { interruption = error }
+      await site?.saveCache()
       await round.reader?.close()
       if interruption == nil, !options.isDryRun, (try? result(of: round)) != nil { await channel?.save() }
       await site?.unlock()

@@ -14,6 +14,12 @@ extension PullRound {
     note(await trees.survey.run(only: machine.warnings.found == [] ? formerTree : nil))
   }
 
+  func surveyAfterPruning(_ trees: TreeSwitcher) async {
+    // Without a command, the survey after the switch has only just ended.
+    let isFormerClean = machine.settings.follows && !machine.settings.hasExec && machine.warnings.found == []
+    note(await trees.survey.run(except: isFormerClean ? formerTree : nil))
+  }
+
   func note(_ found: [MachineWarning]) {
     // A survey that was cancelled is incomplete.
     guard !Task.isCancelled else { return }

@@ -68,6 +68,7 @@ struct PullRound: Sendable {
   mutating func perform(_ action: DeploymentMachine.Action) async throws -> Event {
     do {
       try Task.checkCancellation()
+      if !action.keepsCacheInMemory { await atomic?.site.saveCache() }
       if action == .resolve { return try await resolve() }
       guard let (site, trees) = atomic, !options.isDryRun else { return try await pullDirectly() }
       return try await deploy(action, trees, in: site.locked())
@@ -163,8 +164,6 @@ struct PullRound: Sendable {
   private mutating func deploy(
     _ action: DeploymentMachine.Action, _ trees: TreeSwitcher, in deployment: Deployment
   ) async throws -> Event {
-    // The cache of a large tree takes time to write, which a switch that follows at once does not wait for.
-    if action != .confirm, action != .switchTree { await FileThreads.run { deployment.nextScan.save() } }
     if !exchange(&hasResumedSwitch, with: true) {
       await trees.resumeSwitch(in: deployment)
     }
@@ -223,10 +222,11 @@ struct PullRound: Sendable {
       }
       return back.event
     case (.prune(let previous), _):
+      deployment.deferRenewal()
       try await trees.prune(
         in: deployment, previous: previous.flatMap { TreeName($0.utf8) },
         preserving: machine.site.record.preserved)
-      note(await trees.survey.run())
+      await surveyAfterPruning(trees)
     case (.prepare, _): return await prepareSpare(trees, in: deployment)
     default: preconditionFailure("the round is not ready for \(action)")
     }
@@ -396,6 +396,14 @@ struct PullRound: Sendable {
 }
 
 extension DeploymentMachine.Action {
+  /// The cache of a large tree takes time to write. A switch does not wait for that, and the steps after it change the stamps.
+  fileprivate var keepsCacheInMemory: Bool {
+    switch self {
+    case .confirm, .switchTree, .prune, .prepare: true
+    default: false
+    }
+  }
+
   fileprivate var goesBack: Bool {
     if case .goBack = self { true } else { self == .fallBack }
   }

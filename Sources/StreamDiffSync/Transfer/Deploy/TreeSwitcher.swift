@@ -12,6 +12,7 @@ struct TreeSwitcher: Sendable {
   let isGuarded: Bool
   /// See `DeploymentOptions.setsAside`.
   let setsAside: Bool
+  private let hasCheck: Bool
   /// Takes the paths of leftovers that the pull has deleted.
   var onDeletion: @Sendable ([[UInt8]]) -> Void = { _ in }
   let observer: any TransferObserver
@@ -40,6 +41,7 @@ struct TreeSwitcher: Sendable {
       throw ClientFailure(.refused, "\(error)")
     }
     setsAside = deploying.setsAside
+    hasCheck = deploying.check != nil
     (self.path, keptTrees, isGuarded, self.observer) = (
       path, deploying.keptTrees, options.deletions == .guarded, observer
     )
@@ -156,7 +158,8 @@ struct TreeSwitcher: Sendable {
       // The application has kept running since the first check.
       try checkSharedLinks()
       let isFirst = deployment.current == nil
-      let tree = try deployment.switchToNext(seal.listing(found.intact))
+      let scope = deployment.syncScope(ofNext: found.intact, isChecked: hasCheck)
+      let tree = try deployment.switchToNext(seal.listing(found.intact), syncing: scope)
       if isFirst, deployment.hasOtherEntries {
         observer.warn(
           "\(path) has other files, which \(observer.advice(.serveLink(Deployment.currentPath(in: path))))"
@@ -248,9 +251,12 @@ struct TreeSwitcher: Sendable {
     guard var spare = linked else { return isReady }
     // Only a read shows the attributes of an archive's directories and links.
     if scans, !isArchive, let exclusions = try? Exclusions(patterns: local.patterns, paths: []) {
-      spare.scan = await NextTreeScan.Prepared(
-        of: spare.path, ScanOptions(exclusions: exclusions, cache: Deployment.cache(in: path)))
+      var options = ScanOptions(exclusions: exclusions, cache: Deployment.cache(in: path))
+      options.recall = { deployment.renewStamps(with: $0) }
+      spare.scan = await NextTreeScan.Prepared(of: spare.path, options)
     }
+    await FileThreads.run { deployment.saveCache() }
+    guard await FileThreads.run({ deployment.syncSpare() }) else { return false }
     deployment.spare.withLock { [spare] in $0 = spare }
     return true
   }

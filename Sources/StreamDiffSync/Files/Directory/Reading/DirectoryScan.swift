@@ -24,6 +24,8 @@ struct ScanOptions: Sendable {
   /// have changed. The function may block. It must not capture the location: a watched tree keeps the function between scans,
   /// and a pinned location would keep the file system from being unmounted.
   var didWalk: (@Sendable ([FoundEntry], TreeLocation) throws -> Void)?
+  /// Supplies the earlier scan after the walk. The cache file is read only if it returns `nil`. The function may block.
+  var recall: (@Sendable ([FoundEntry]) -> CachedScan?)?
   /// Called before files are read, if every name could be listed.
   var willRead: (@Sendable (GrowingSource) -> Void)?
 }
@@ -59,10 +61,13 @@ struct DirectoryScan {
       location.file == nil
         ? ScanCacheFile(of: location.path, options, copiesLinks: location.copiedLinks != nil) : nil
     }
-    async let loading = FileThreads.run { options.cache.readsEverything ? nil : cache?.load() }
+    let loadsCache = !options.cache.readsEverything && options.recall == nil
+    async let loading = FileThreads.run { loadsCache ? cache?.load() : nil }
     let walk = try await FileThreads.run { try DirectoryWalk(RootedDirectory(opening: location), options) }
     if let didWalk = options.didWalk { try await FileThreads.run { try didWalk(walk.found, location) } }
-    let earlier = await loading.map { loaded in
+    var cached = await loading
+    if let recall = options.recall { cached = await FileThreads.run { recall(walk.found) ?? cache?.load() } }
+    let earlier = cached.map { loaded in
       var loaded = loaded
       loaded.isForSource = options.isSource
       if let known { loaded.written.add(known.written) }

@@ -205,7 +205,11 @@ public final class DirectorySink: SyncSink {
       // Before the directory gets its mode and time.
       self.savedPatch?.remove()
       let content = try self.withWriter { try $0.settle(self.borrowed) }
-      if self.next != nil {
+      if let next = self.next {
+        let changed = try self.withWriter { $0.changedFiles }
+        // A file that has only got another mode has not been synced.
+        next.noteSynced(
+          changed.filter { self.scanned.entry($0)?.contentKey != content.entry($0)?.contentKey })
         self.passOn(content)
       } else if self.cache != nil || self.watched != nil {
         try self.withWriter { self.rememberFiles(of: $0) }

@@ -65,7 +65,9 @@ final class DirectoryWriter {
     self.tree = tree
     self.rules = rules
     // An interrupted pull leaves temporary files, and has not synced its last renames.
-    disk = WritableTree(tree, mayBeUnsynced: scan.content.entries.isEmpty || !scan.partialFiles.isEmpty)
+    disk = WritableTree(
+      tree, mayBeUnsynced: scan.content.entries.isEmpty || !scan.partialFiles.isEmpty,
+      syncsOnlyData: rules.cache.isOfDeployment)
     excluded = scan.excluded
     unread = Set(scan.unread.map(\.path))
     busy = Set(scan.unread.filter { $0.error.code == .changed }.map(\.path))

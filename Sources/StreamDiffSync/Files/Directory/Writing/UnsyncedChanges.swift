@@ -24,9 +24,15 @@ struct UnsyncedChanges: Sendable {
   private var last: OpenFile?
   /// `nil` if the changes are too many, or not all known.
   private var listed: [Entry]?
+  private let isOnlyData: Bool
 
-  /// - Parameter areAllKnown: false if the first sync must also cover changes that are not noted here.
-  init(areAllKnown: Bool) { listed = areAllKnown ? [] : nil }
+  /// - Parameters:
+  ///   - areAllKnown: false if the first sync must also cover changes that are not noted here.
+  ///   - isOnlyData: leaves directories and links to a later sync, as that of a deployment before its switch.
+  init(areAllKnown: Bool, isOnlyData: Bool = false) {
+    listed = areAllKnown ? [] : nil
+    self.isOnlyData = isOnlyData
+  }
 
   /// Notes that a name in `directory` is about to change.
   mutating func note(_ directory: OpenFile, path: @autoclosure () -> String) throws(FileError) {
@@ -58,14 +64,15 @@ struct UnsyncedChanges: Sendable {
   /// Makes everything that was noted durable.
   func sync(path: @autoclosure () -> String) throws(FileError) {
     var isDone = listed != nil
-    for entry in listed ?? [] where isDone { isDone = try Self.sync(entry, path: path()) }
+    for entry in listed ?? [] where isDone { isDone = try sync(entry, path: path()) }
     for directory in fileSystems.values where !isDone && streamdiff_syncfs(directory.descriptor) != 0 {
       throw .system("sync", path: path())
     }
   }
 
   /// - Returns: false if `fsync` cannot reach the entry: a link, a special file, or one that may not be read.
-  private static func sync(_ entry: Entry, path: @autoclosure () -> String) throws(FileError) -> Bool {
+  private func sync(_ entry: Entry, path: @autoclosure () -> String) throws(FileError) -> Bool {
+    if isOnlyData, entry.name == nil { return true }
     var file = entry.directory
     if let name = entry.name {
       var status = stat()
@@ -73,6 +80,7 @@ struct UnsyncedChanges: Sendable {
         // A temporary file that is no longer needed has been removed.
         return errno == ENOENT
       }
+      if isOnlyData, status.st_mode & S_IFMT != S_IFREG { return true }
       guard [S_IFREG, S_IFDIR].contains(status.st_mode & S_IFMT) else { return false }
       let descriptor = withCString(name) {
         openat(file.descriptor, $0, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC)
@@ -81,7 +89,7 @@ struct UnsyncedChanges: Sendable {
       file = OpenFile(owning: descriptor)
     }
     let error = withExtendedLifetime(file) { fsync(file.descriptor) == 0 ? 0 : errno }
-    guard error != 0, !unreachable.contains(error) else { return error == 0 }
+    guard error != 0, !Self.unreachable.contains(error) else { return error == 0 }
     errno = error
     throw .system("sync", path: path())
   }

@@ -28,10 +28,12 @@ final class WritableTree {
   /// The kernel reports a lost write only once, so a later sync that succeeds proves nothing.
   private var syncFailure: FileError?
 
-  /// - Parameter mayBeUnsynced: the directory itself, or earlier changes in it, may not be durable yet.
-  init(_ tree: RootedDirectory, mayBeUnsynced: Bool) {
+  /// - Parameters:
+  ///   - mayBeUnsynced: the directory itself, or earlier changes in it, may not be durable yet.
+  ///   - syncsOnlyData: see `UnsyncedChanges`.
+  init(_ tree: RootedDirectory, mayBeUnsynced: Bool, syncsOnlyData: Bool = false) {
     self.tree = tree
-    written = UnsyncedChanges(areAllKnown: !mayBeUnsynced)
+    written = UnsyncedChanges(areAllKnown: !mayBeUnsynced, isOnlyData: syncsOnlyData)
   }
 
   private func parent(of path: [UInt8]) throws(FileError) -> (directory: OpenFile, name: ArraySlice<UInt8>) {

@@ -1,0 +1,75 @@
+import Glibc
+import StreamDiffCore
+import Synchronization
+
+/// Links and removes trees without voiding the scan cache. See `StampRenewal`. All functions block.
+extension Deployment {
+  struct Stamps {
+    fileprivate var renewal: StampRenewal?
+    fileprivate var isDeferred: Bool = false
+  }
+
+  /// Lets all removals and links until `saveCache` share one renewal. Nothing may read the cache meanwhile.
+  func deferRenewal() { stamps.withLock { $0.isDeferred = true } }
+
+  /// Writes what is only in memory to the scan cache.
+  func saveCache() {
+    if var renewal = takeRenewal(), let tree = openBase() { renewal.finish(in: tree) }
+    nextScan.save()
+  }
+
+  /// Ends a deferred renewal with the walk of the spare tree.
+  func renewStamps(with found: [FoundEntry]) -> CachedScan? {
+    var renewal = takeRenewal()
+    return renewal?.finish(with: found)
+  }
+
+  /// Runs `body`, which may link or unlink any file of the current tree.
+  func keepingCache<Value>(_ body: () throws(FileError) -> Value) throws(FileError) -> Value {
+    beginRenewal()
+    defer { endRenewal() }
+    if let tree = openBase() { stamps.withLock { $0.renewal?.willLink(tree) } }
+    return try body()
+  }
+
+  /// Removes a tree with one `stat` for each file, which serves both the cache and `isSpared`.
+  /// - Parameter isSpared: takes a path within the tree, and its status if that can be read.
+  func removeTree(_ top: [UInt8], sparing isSpared: ([UInt8], stat?) -> Bool = { _, _ in false })
+    throws(FileError)
+  {
+    beginRenewal()
+    defer { endRenewal() }
+    let root = root
+    try root.removeTree(top) { path in
+      let status = try? root.status(of: top + path)
+      if isSpared(path, status) { return true }
+      if let status { stamps.withLock { $0.renewal?.willUnlink(status) } }
+      return false
+    }
+  }
+
+  private func beginRenewal() {
+    guard stamps.withLock({ $0.renewal == nil }) else { return }
+    guard let base else { return nextScan.save() }
+    guard let (content, cache) = nextScan.take() ?? loadCache(of: base) else { return }
+    let renewal = StampRenewal(content, for: cache)
+    stamps.withLock { $0.renewal = renewal }
+  }
+
+  private func endRenewal() {
+    if !stamps.withLock({ $0.isDeferred }) { saveCache() }
+  }
+
+  private func takeRenewal() -> StampRenewal? { stamps.withLock { exchange(&$0, with: Stamps()) }.renewal }
+
+  private func loadCache(of tree: TreeName) -> (content: DirectoryContent, cache: ScanCacheFile)? {
+    guard let cache = ScanCacheFile(of: path(of: tree), ScanOptions(cache: Self.cache(in: path))),
+      let known = cache.load()
+    else { return nil }
+    return (known.content(distrusting: []), cache)
+  }
+
+  private func openBase() -> RootedDirectory? {
+    base.flatMap { try? RootedDirectory(opening: TreeLocation(directory: path(of: $0))) }
+  }
+}
