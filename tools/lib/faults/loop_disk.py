@@ -29,10 +29,12 @@ def system(*command: object, allowed: tuple[int, ...] = (0,)) -> None:
 
 
 @contextlib.contextmanager
-def mounted(image: Path) -> Iterator[Path]:
+def mounted(image: Path, kind: str) -> Iterator[Path]:
     place = image.with_suffix("")
     place.mkdir(exist_ok=True)
-    if subprocess.run(["mount", "-o", "loop", image, place], check=False).returncode:
+    # Another test's mount namespace may still hold an image with the same UUID.
+    options = "loop,nouuid" if kind == "xfs" else "loop"
+    if subprocess.run(["mount", "-o", options, image, place], check=False).returncode:
         raise CannotMountError(image)
     try:
         yield place
@@ -45,25 +47,29 @@ class LoopDisk(contextlib.ExitStack):
         super().__init__()
         self.kind = kind
         self.image = work / "disk.img"
-        self.cuts = 0
+        self.cuts: dict[str, Path] = {}
         command, mebibytes = FORMATS[kind]
         self.image.touch()
         os.truncate(self.image, mebibytes << 20)
         system(*command, self.image)
-        self.path = self.enter_context(mounted(self.image))
+        self.path = self.enter_context(mounted(self.image, kind))
         device = subprocess.check_output(["findmnt", "-no", "SOURCE", self.path], text=True).strip()
         self.counters = Path("/sys/block", Path(device).name, "stat")
 
     def cut_power(self) -> Path:
         """Returns the image that a power cut would leave now. The file system goes on."""
-        self.cuts += 1
-        copy = self.image.with_name(f"cut-{self.cuts}.img")
+        if unchanged := self.cuts.get(self.counters.read_text()):
+            return unchanged
+        copy = self.image.with_name(f"cut-{len(self.cuts)}.img")
 
         def copy_without_writes() -> bool:
             before = self.counters.read_text()
             system("cp", "--sparse=always", self.image, copy)
             in_flight = int(before.split()[8])
-            return in_flight == 0 and self.counters.read_text() == before
+            if in_flight or self.counters.read_text() != before:
+                return False
+            self.cuts[before] = copy
+            return True
 
         wait_until(copy_without_writes, 90, "a pause in the disk's writes")
         return copy
@@ -73,6 +79,6 @@ class LoopDisk(contextlib.ExitStack):
         """Recovers and mounts a result of `cut_power`. Close the disk first, because both have the same UUID."""
         if self.kind == "unjournaled":
             system("e2fsck", "-fy", image, allowed=(0, 1))
-        with mounted(image) as place:
+        with mounted(image, self.kind) as place:
             yield place
         image.unlink()

@@ -69,7 +69,7 @@ def test_a_small_change_costs_few_walks_and_syncs(machine, disk):
     machine.deploy(release(2))
     offset = log.stat().st_size
     machine.deploy(release(3))
-    # The second mark is the scan of the spare tree. An idle machine's audit may follow it.
+    # An idle machine's audit may come before the next tree, or after the scan of the spare one.
     trace = log.read_text()[offset:]
     trace = trace[trace.index("trees/.next") : trace.rindex("/spare/")]
     before, after = map(count_calls, re.split(r'renameat\(.*"current"', trace))
@@ -166,13 +166,12 @@ class PowerCuts:
         self.machine.kill()
         shutil.rmtree(self.steps)
         self.disk.close()
-        broken = []
-        for step, image, versions in self.cuts:
+        found = {}
+        for image in self.disk.cuts.values():
             with self.disk.reboot(image) as place:
                 tree = (place / "dest/current").resolve()
-                if not tree.is_dir() or describe(tree) not in [self.trees[number] for number in versions]:
-                    broken.append(step)
-        return broken
+                found[image] = describe(tree) if tree.is_dir() else None
+        return [step for step, image, versions in self.cuts if found[image] not in map(self.trees.get, versions)]
 
 
 @pytest.mark.main_rows("ext4-8")
