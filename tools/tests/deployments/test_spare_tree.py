@@ -74,7 +74,9 @@ def test_an_update_looks_at_each_file_twice_and_links_none(machine, tmp_path):
     for number in (2, 3):
         start = log.stat().st_size
         deploy_from_spare(machine, release(number))
-        calls = calls_before_switch(log.read_text()[start:])
+        trace = log.read_text()[start:]
+        # During a slow publication, the idle machine audits its tree. A round first looks for the next one.
+        calls = calls_before_switch(trace[trace.index("trees/.next") :])
         assert calls["linkat"] == calls["openat"] == 0
         # Once to confirm the scan, and once for the seal just before the switch.
         assert calls["newfstatat"] + calls["statx"] == 2 * FILES
