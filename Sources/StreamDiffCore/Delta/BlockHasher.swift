@@ -36,14 +36,7 @@ struct BlockHasher {
 
   /// - Parameter hashBytes: 1 to 8.
   func blocks(of value: RawSpan, hashBytes: Int) -> [(range: Range<Int>, hash: UInt64)] {
-    var ranges: [Range<Int>] = []
-    ranges.reserveCapacity(2 * value.byteCount / size + 1)
-    var start = 0
-    while start < value.byteCount {
-      let end = start + Self.cut(value.extracting(droppingFirst: start), size: size)
-      ranges.append(start..<end)
-      start = end
-    }
+    let ranges = cut(value)
     let hashes =
       switch hash {
       case .sha256: sha256(of: value, in: ranges)
@@ -80,22 +73,46 @@ struct BlockHasher {
     return hashes
   }
 
-  /// The length of the first block.
-  private static func cut(_ bytes: RawSpan, size: Int) -> Int {
-    let minimum = size / 4
-    let end = min(bytes.byteCount, 4 * size)
-    let threshold = UInt64.max / UInt64(size - minimum)
-    return unsafe bytes.withUnsafeBytes { bytes in
+  private func cut(_ value: RawSpan) -> [Range<Int>] {
+    let threshold = UInt64.max / UInt64(size - size / 4)
+    var ranges: [Range<Int>] = []
+    ranges.reserveCapacity(2 * value.byteCount / size + 1)
+    unsafe value.withUnsafeBytes { bytes in
       unsafe FastCDC.gear.withUnsafeBufferPointer { gear in
-        var hash: UInt64 = 0
-        var offset = 0
-        while offset < end {
-          hash = unsafe hash &* 2 &+ gear[Int(bytes[offset])]
-          offset += 1
-          if hash < threshold, offset >= minimum { return offset }
+        var start = 0
+        while start < bytes.count {
+          let end = unsafe endOfBlock(at: start, in: bytes, below: threshold, gear: gear)
+          ranges.append(start..<end)
+          start = end
         }
-        return end
       }
     }
+    return ranges
+  }
+
+  private func endOfBlock(
+    at start: Int, in bytes: UnsafeRawBufferPointer, below threshold: UInt64,
+    gear: UnsafeBufferPointer<UInt64>
+  ) -> Int {
+    let earliest = start + size / 4
+    let latest = min(bytes.count, start + 4 * size)
+    guard earliest < latest else { return latest }
+    var hash: UInt64 = 0
+    // Only the last 64 bytes count in the hash.
+    var offset = max(start, earliest - 64)
+    @inline(__always) func endsAfterNextByte() -> Bool {
+      hash = unsafe hash &* 2 &+ gear[Int(bytes[offset])]
+      offset &+= 1
+      return _slowPath(hash < threshold)
+    }
+    while offset < earliest - 1 { _ = endsAfterNextByte() }
+    // Four steps for each test of the bound take half the time.
+    while offset &+ 4 <= latest {
+      if endsAfterNextByte() || endsAfterNextByte() || endsAfterNextByte() || endsAfterNextByte() {
+        return offset
+      }
+    }
+    while offset < latest, !endsAfterNextByte() {}
+    return offset
   }
 }
