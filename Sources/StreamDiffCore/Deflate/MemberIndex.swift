@@ -7,6 +7,8 @@ package struct MemberIndex: Sendable {
   package struct Query {
     fileprivate let members: [DeflateMember]
     fileprivate let dataBytes: Int
+    /// The offsets in the data at which the file continues with pieces that it keeps.
+    fileprivate let gaps: Set<Int>
     /// The name of the member that began in the previous frame.
     fileprivate let openName: UInt64?
 
@@ -18,6 +20,7 @@ package struct MemberIndex: Sendable {
       let named = members.filter { $0.name != nil }.map(\.bytes)
       guard named.count >= leastMembers, named.totalCount >= data.count / 8 * 7 else { return nil }
       dataBytes = data.count
+      gaps = Set(runs.dropLast().map(\.upperBound))
       openName = DeflateMember.list(in: preceding, runs: [preceding.indices]).last?.name
     }
   }
@@ -65,8 +68,14 @@ package struct MemberIndex: Sendable {
     for member in query.members {
       guard let name = member.name ?? (member.bytes.lowerBound == 0 ? query.openName : nil) else { continue }
       if let number = (byName[name] ?? nil) ?? byContent[member.hash] {
-        guard places[Int(number)].count <= Self.largestPlace else { continue }
-        found.append(places[Int(number)])
+        let place = places[Int(number)]
+        guard place.count <= Self.largestPlace else { continue }
+        // The two ends of a member that keeps its middle look unchanged only beside the same ends of the old one.
+        guard !query.gaps.contains(member.bytes.upperBound) else {
+          found += [place.prefix(1), place.suffix(1)]
+          continue
+        }
+        found.append(place)
       } else {
         addedBytes += member.bytes.count
       }
