@@ -211,7 +211,8 @@ package enum DenseCodec {
     // zstd needs at least three bytes for an edit and the match behind it.
     guard packedEdits.count <= edits.stretches * 5 / 2 else { return nil }
     var frame = try frame(.denseFrames, runs, edits: packedEdits, plain, prefix: [], level: level)
-    frame.isAligned = isFragmented(blocks)
+    // Rows of weights that resemble each other give short runs too, but their rest hardly compresses.
+    frame.isAligned = isFragmented(blocks) && frame.rest.packed < frame.rest.plain / 5 * 3
     return frame.rest.packed <= restBytesPerEdit.packed * edits.stretches ? frame : nil
   }
 

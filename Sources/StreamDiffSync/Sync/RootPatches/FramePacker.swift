@@ -91,7 +91,8 @@ struct FramePacker {
     var references: FrameReferences
     /// Whether nearly all of the data was found.
     let isComplete: Bool
-    /// Whether a good part of it lies outside the first guess, so that the next frame has probably moved too.
+    /// Whether the next frame has probably moved too. An array drifts out of its first guess a little with each frame, whereas
+    /// single members of an archive may come from anywhere.
     let hasMoved: Bool
   }
 
@@ -132,8 +133,9 @@ struct FramePacker {
       try search.extend(within: budget, reading: &base) || search.hasIndex && !follows
     else { return Choice(best: best) }
     locator = start
-    // The found bytes must be a good part of the rest, or be able to save half of its cost.
-    let least = max(Self.leastFoundBytes, min(best.rest.plain / 8, best.rest.packed / 2))
+    // An attempt with deflate streams costs more, so the search must have found more.
+    let share = input.deflate == nil ? best.rest.packed / 8 : min(best.rest.plain / 8, best.rest.packed / 2)
+    let least = max(Self.leastFoundBytes, share)
     guard var found = try find(input, leastBytes: least, &base) else { return Choice(best: best) }
     if found.hasMoved {
       best = best.orSmaller(try pack(&input, with: found, &base))
@@ -154,7 +156,8 @@ struct FramePacker {
     let added = references.bytes(outside: input.guess)
     guard let found, added >= leastBytes else { return nil }
     let size = input.data.count
-    return Found(references: references, isComplete: found >= size - size / 16, hasMoved: added >= size / 4)
+    let hasMoved = input.deflate == nil || added >= size / 4
+    return Found(references: references, isComplete: found >= size - size / 16, hasMoved: hasMoved)
   }
 
   private mutating func pack(_ input: inout Input, with found: Found, _ base: inout RootPatchContent) throws
