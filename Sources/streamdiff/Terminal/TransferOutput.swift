@@ -34,11 +34,16 @@ extension PublishedVersion {
 }
 
 extension KeptBase.Report {
-  /// An automatic copy is mentioned only once.
+  /// Automatic copies are mentioned only once.
   fileprivate var line: String? {
-    let place = "kept a base of \(readable(bytes: bytes)) in \(PathText.display(path))"
-    guard isAutomatic else { return "\(place); you may delete it at any time" }
-    return isNew ? "\(place), for smaller updates; --no-keep-base removes this copy" : nil
+    guard isAutomatic else {
+      return
+        "kept a base of \(readable(bytes: bytes)) in \(PathText.display(path)); you may delete it at any time"
+    }
+    guard isFirst else { return nil }
+    let folder = PathText.display(String(path[..<(path.lastIndex(of: "/") ?? path.endIndex)]))
+    return
+      "keeping private copies of published files in \(folder), for smaller updates; --no-keep-base turns this off"
   }
 }
 

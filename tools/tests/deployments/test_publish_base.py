@@ -5,6 +5,7 @@ import json
 import os
 import random
 import shutil
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -46,9 +47,9 @@ def has_arrived(work):
 
 def test_the_copy_is_private_named_once_and_updated_in_part(publish, tmp_path):
     source = write_tree(tmp_path / "source", {"model": weights(1, SIZE), "config": b"unchanged"})
-    notices = [command("publish", source, "app").stderr for _ in range(2)]
+    notices = [command("publish", source, name).stderr for name in ("app", "other")]
     copy = copy_of(publish(1))
-    assert [str(copy) in each for each in notices] == [True, False]
+    assert [str(copy.parent) in each for each in notices] == [True, False]
     assert not any(path.stat().st_mode & 0o077 for path in (copy, *copy.iterdir()))
     [config] = [path for path in copy.iterdir() if path.read_bytes() == b"unchanged"]
     written = config.stat().st_ctime_ns
@@ -59,7 +60,9 @@ def test_the_copy_is_private_named_once_and_updated_in_part(publish, tmp_path):
 
 def test_no_keep_base_removes_the_copies_for_every_address(publish, server):
     alias = server.address.replace("127.0.0.1", "localhost")
-    copies = {copy_of(publish(1)), copy_of(publish(2, "--server", alias))}
+    results = [publish(1), publish(2, "--server", alias)]
+    assert is_small(results[1])
+    copies = set(map(copy_of, results))
     other = copy_of(publish(1, to="other"))
     publish(2, "--no-keep-base", "--dry-run")
     assert sum(copy.exists() for copy in copies) == 2
@@ -106,6 +109,24 @@ def test_the_copy_serves_after_a_rollback_and_on_another_channel(publish, tmp_pa
     command("rollback", "app")
     assert is_small(publish(3, to="app:staging"))
     assert is_small(publish(4)) and has_arrived(tmp_path)
+
+
+def test_channels_with_unrelated_content_get_a_copy_each(publish, tmp_path):
+    results = []
+    for step in range(3):
+        for seed, channel in enumerate(("stable", "staging")):
+            source = write_tree(tmp_path / channel, {"model": weights(seed, 2 * SIZE, step)})
+            results.append(json.loads(command("publish", source, f"app:{channel}", "--json").stdout))
+    assert [is_small(each) for each in results] == [False, False, False, True, True, True]
+
+
+def test_no_keep_base_names_a_copy_that_it_cannot_remove(publish, tmp_path, small_disk, monkeypatch):
+    disk = small_disk(17)
+    monkeypatch.setenv("STREAMDIFF_CACHE_DIR", str(disk))
+    copy = copy_of(publish(1))
+    subprocess.run(["mount", "-o", "remount,ro", disk], check=True)
+    assert is_small(publish(2))
+    assert f"could not remove {copy}" in command("publish", tmp_path / "source", "app", "--no-keep-base").stderr
 
 
 def test_unrelated_content_travels_once_and_without_a_patch(publish, tmp_path):

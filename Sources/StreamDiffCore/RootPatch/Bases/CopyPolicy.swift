@@ -42,6 +42,13 @@ package enum CopyPolicy {
     return isNewest || changedBytes >= BasePolicy.largeFileBytes
   }
 
+  /// Channels usually get the same builds in turn, and share one copy. A channel gets its own if the shared one, which had
+  /// another version, has not saved it a large upload.
+  package static func needsOwnCopy(_ baseline: Baseline, shared: CopySummary?, sentBytes: UInt64) -> Bool {
+    guard let version = baseline.version, let shared, !baseline.isNewest else { return false }
+    return shared.root != version.root && sentBytes >= Fallback.notableBytes
+  }
+
   /// The disk space for all copies together: at most a tenth of what stays free beside them.
   /// - Parameter copiedBytes: what the copies take at present.
   package static func budget(freeBytes: UInt64, copiedBytes: UInt64) -> UInt64 {

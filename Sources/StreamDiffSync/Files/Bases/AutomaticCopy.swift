@@ -23,15 +23,29 @@ struct AutomaticCopy: Sendable {
     self.keyspace = keyspace
   }
 
-  /// - Parameter newest: the root of the keyspace's newest version, if the publisher knows it.
+  /// The copy for one channel: its own if it has or needs one, and otherwise this shared one.
+  func serving(_ channel: VersionTag?, needsOwn: Bool = false) -> AutomaticCopy {
+    guard let channel else { return self }
+    let own = AutomaticCopy(
+      in: cache, named: SHA256.digest(name.bytes + Array(channel.description.utf8)), keyspace: keyspace)
+    return needsOwn || PathText.exists(own.kept.path) ? own : self
+  }
+
+  /// Prefers any copy of the channel's version to this one. Such a copy may be from another address of the same group.
   /// - Returns: `nil` unless there is a copy, and it pays as the base of a patch to `source`.
-  func content(asBaseOf source: DirectoryContent, newest: Digest?, meter: ScanMeter) -> (any SyncSource)? {
-    guard let summary = kept.summary, summary.root != source.tree.root,
+  func content(asBaseOf source: DirectoryContent, replacing baseline: Baseline, meter: ScanMeter) -> (
+    any SyncSource
+  )? {
+    let exact = baseline.version.flatMap { version in
+      ([kept] + kept.neighbors()).first { $0.summary?.root == version.root }
+    }
+    let copy = exact ?? kept
+    guard let summary = copy.summary, summary.root != source.tree.root,
       CopyPolicy.isWorthUsing(
         entries: source.entries.count, changedBytes: source.buckets.changedBytes(since: summary),
-        isNewest: summary.root == newest)
+        isNewest: exact != nil && baseline.isNewest)
     else { return nil }
-    return kept.content(asBaseOf: source, checksWholeFiles: false, meter: meter)
+    return copy.content(asBaseOf: source, checksWholeFiles: false, meter: meter)
   }
 
   /// Brings the copy up to date, if that pays and fits.
@@ -39,9 +53,10 @@ struct AutomaticCopy: Sendable {
   func update(to source: DirectorySource) async -> KeptBase.Report? {
     let content = source.content
     let (former, files) = await FileThreads.run { (kept.summary, content.buckets) }
+    let isFirst = await FileThreads.run { !PathText.exists("\(cache)/\(Self.folder)") }
     guard let diskBytes = await FileThreads.run({ reserveSpace(for: content) }) else { return nil }
     var report = KeptBase.Report(
-      path: kept.path, bytes: content.fileBytes, isAutomatic: true, isNew: former == nil)
+      path: kept.path, bytes: content.fileBytes, isAutomatic: true, isFirst: isFirst)
     if let former, former.isComplete, former.diskBytes <= diskBytes {
       let changedBytes = files.changedBytes(since: former)
       guard former.root != content.tree.root,
@@ -61,10 +76,9 @@ struct AutomaticCopy: Sendable {
     return report
   }
 
-  /// Also removes the copies for other addresses, which may lead to the same server.
-  func remove() {
-    kept.remove()
-    for other in kept.neighbors() where other.summary?.keyspace == keyspace { other.remove() }
+  /// The copies of this keyspace for all channels and addresses, and those whose keyspace is unknown.
+  var related: [KeptBase] {
+    [kept] + kept.neighbors().filter { ($0.summary?.keyspace ?? keyspace) == keyspace }
   }
 
   /// Evicts other copies until this one fits. If it cannot fit or does not pay, it is removed instead.
@@ -94,8 +108,8 @@ struct AutomaticCopy: Sendable {
   private func isCacheLasting() -> Bool {
     guard CopyPolicy.isDisposable(ci: getenv("CI").map { String(cString: $0) }) else { return true }
     let marks = PrivateDirectory(cache, suffix: ".published")
-    if PathText.exists(kept.path) || marks.read(name, limit: 0) != nil { return true }
-    try? marks.write([], as: name, isDurable: false)
+    if PathText.exists(kept.path) || marks.read(keyspace, limit: 0) != nil { return true }
+    try? marks.write([], as: keyspace, isDurable: false)
     marks.prune(keepingFiles: Self.maximumMarks, bytes: .max)
     return false
   }

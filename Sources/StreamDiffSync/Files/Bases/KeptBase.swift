@@ -14,8 +14,8 @@ package struct KeptBase: Sendable {
     package let path: String
     package var bytes: UInt64
     package var isAutomatic: Bool = false
-    /// Whether this push has created an automatic copy.
-    package var isNew: Bool = false
+    /// Whether this push has created the first automatic copy of its cache.
+    package var isFirst: Bool = false
   }
 
   typealias Summarize = @Sendable (_ isComplete: Bool) -> CopySummary

@@ -84,10 +84,7 @@ struct PushBases: Sendable {
     if case .directory(let source) = local {
       choice = await FileThreads.run {
         let memory = memory(for: source)
-        if options.baseKeeping == .never {
-          memory?.automatic.remove()
-          memory?.kept.remove()
-        }
+        if options.baseKeeping == .never { memory.map(removeCopies) }
         return Choice(
           memory: memory, path: source.location.resolvedPath,
           former: memory?.load()?.largeFiles.map(\.path) ?? [])
@@ -122,6 +119,15 @@ struct PushBases: Sendable {
     let identity = PathText.bytes("\(geteuid())\0\(client.destination)\0\(keyspace)")
     let latest = SHA256.digest(PathText.bytes("\(geteuid())\0\(keyspace)"))
     return directory.map { Memory(in: $0, named: SHA256.digest(identity), latest: latest) }
+  }
+
+  /// The user may be withdrawing a secret, and must know of a copy that stays. Blocks.
+  private func removeCopies(in memory: Memory) {
+    for copy in [memory.kept] + memory.automatic.related {
+      copy.remove()
+      guard PathText.exists(copy.path) else { continue }
+      observer.warn("--no-keep-base could not remove \(PathText.display(copy.path)): delete it yourself")
+    }
   }
 
   /// Reads the base as the source was read. A base that cannot be read only costs the patch.
@@ -180,11 +186,11 @@ struct PushBases: Sendable {
     guard options.settings.delta != .never, case .directory(let source) = local, let memory = choice.memory,
       let baseline = try await options.baseline?()
     else { return nil }
-    let newest = baseline.isNewest ? baseline.version?.root : nil
     let meter = ScanMeter()
     return try await observer.show(.scan(meter, as: .readingBase)) {
       await FileThreads.run {
-        memory.automatic.content(asBaseOf: source.content, newest: newest, meter: meter)
+        memory.automatic.serving(options.channel).content(
+          asBaseOf: source.content, replacing: baseline, meter: meter)
       }
     }
   }
@@ -266,6 +272,9 @@ struct PushBases: Sendable {
         options.base != nil
         ? fallback?.description
         : isLarge ? fallback.map { "with the last push's content as the base, \($0)" } : nil
+      if isLarge, fallback == .littleResemblance {
+        result.patchFallback = Fallback.littleResemblance.description
+      }
     case .failure(let reason):
       guard isLarge, plan.replacedBytes >= Fallback.notableBytes || !successors.isEmpty else { return }
       result.patchFallback = reason.description
@@ -295,11 +304,15 @@ struct PushBases: Sendable {
     await FileThreads.run {
       memory.save(choice.path.flatMap { SourceRecord(of: source, at: $0) })
       if isOutdated { memory.kept.remove() }
-      if options.keepsBase { memory.automatic.kept.remove() }
+      if options.keepsBase { memory.automatic.serving(options.channel).kept.remove() }
       memory.kept.pruneIdle()
     }
-    if options.baseKeeping == .automatic, await FileThreads.run({ mayCopy(source, into: memory) }) {
-      result.updateCopy = { await memory.automatic.update(to: source) }
+    if options.baseKeeping == .automatic, let baseline = try await options.baseline?() {
+      let sentBytes = result.summary.bytesSent
+      let copy = await FileThreads.run {
+        nextCopy(of: source, in: memory, replacing: baseline, sentBytes: sentBytes)
+      }
+      result.updateCopy = { await copy?.update(to: source) }
     }
     guard options.keepsBase else { return }
     do {
@@ -318,10 +331,15 @@ struct PushBases: Sendable {
   }
 
   /// An automatic copy does not double one from `--keep-base`. It stays out of SOURCE, even if the cache is excluded there.
-  private func mayCopy(_ source: DirectorySource, into memory: Memory) -> Bool {
+  private func nextCopy(
+    of source: DirectorySource, in memory: Memory, replacing baseline: Baseline, sentBytes: UInt64
+  ) -> AutomaticCopy? {
     let tree = source.location.file == nil ? source.location.path : nil
-    return !PathText.exists(memory.kept.path)
-      && options.cacheDirectory(outside: tree, excluding: .none) != nil
+    guard !PathText.exists(memory.kept.path), options.cacheDirectory(outside: tree, excluding: .none) != nil
+    else { return nil }
+    let needsOwn = CopyPolicy.needsOwnCopy(
+      baseline, shared: memory.automatic.kept.summary, sentBytes: sentBytes)
+    return memory.automatic.serving(options.channel, needsOwn: needsOwn)
   }
 }
 

@@ -49,7 +49,7 @@ package struct ReleaseDriver {
   }
 
   private mutating func finish(_ outcome: ReleaseMachine.Outcome) async -> ReleaseRecord {
-    await scanning.take()?.abandon()
+    scanning.take()?.abandon()
     if let updateCopy = record.pushed?.updateCopy.take(), !Task.isCancelled { note(await updateCopy()) }
     switch outcome {
     case .done: record.undo = machine.undo
@@ -148,7 +148,7 @@ package struct ReleaseDriver {
 
   private func beginPush() -> ReleasePush {
     guard let source else { preconditionFailure("a release without a source has nothing to push") }
-    return ReleasePush(source, to: channels, options: options, observer: observer)
+    return ReleasePush(source, for: machine.target, of: channels, options: options, observer: observer)
   }
 
   private mutating func push(against baseline: Baseline) async throws -> ReleaseMachine.Event {

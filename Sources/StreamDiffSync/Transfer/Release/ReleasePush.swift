@@ -6,13 +6,14 @@ final class ReleasePush: Sendable {
   private let task: Task<PushResult, any Error>
 
   init(
-    _ source: ReleaseSource, to channels: ServerChannels, options: ReleaseOptions,
+    _ source: ReleaseSource, for channel: VersionTag, of channels: ServerChannels, options: ReleaseOptions,
     observer: any TransferObserver
   ) {
     let baseline = AsyncCondition<Baseline?>(nil)
     self.baseline = baseline
     task = Task {
       var pushing = try source.pushOptions(options)
+      pushing.channel = channel
       pushing.baseline = { try await baseline.waitUnlessCancelled { $0 } }
       return try await channels.client.push(
         .path(source.path), to: channels.keyspace, options: pushing, observer: observer)
@@ -28,9 +29,6 @@ final class ReleasePush: Sendable {
     }
   }
 
-  /// Ends the scan of a release that has failed before its push.
-  func abandon() async {
-    task.cancel()
-    _ = await task.result
-  }
+  /// Ends the push of a release that has failed before it. The error does not wait for files that are still being read.
+  func abandon() { task.cancel() }
 }
