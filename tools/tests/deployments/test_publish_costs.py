@@ -1,0 +1,97 @@
+"""Counts the work of a release, and checks what overlaps, without timing anything."""
+
+import json
+import sys
+import time
+from pathlib import Path
+
+import pytest
+
+from broken_disk_shim import shim
+from initialized_server import command
+from local_files import write_tree
+from mishaps import weights
+from proxy_faults import Hold
+from streamdiff_tools import ROOT, Server, status
+from tcp_proxy import Proxy
+from verb_fleet import Fleet, ask
+
+
+@pytest.fixture
+def fleet(server, tmp_path, monkeypatch):
+    monkeypatch.setenv("STREAMDIFF_SERVER", server.address)
+    with Fleet(tmp_path) as running:
+        yield running
+
+
+def test_each_process_hashes_a_changed_byte_as_seldom_as_it_can(tmp_path, monkeypatch):
+    size = 4_000_000
+    library = shim(tmp_path, ROOT / "tools/tests/shims/counted_hashes.c")
+    roles = ("publisher", "server", "machine")
+    counters = write_tree(tmp_path / "counters", dict.fromkeys(roles, bytes(8)))
+
+    def counted(role):
+        return {"LD_PRELOAD": library, "HASHED_BYTES": counters / role, "STREAMDIFF_SHA256": "libcrypto"}
+
+    def release(step):
+        source = write_tree(tmp_path / "source", {"model": weights(1, size, step)})
+        done = command("publish", source, "app", "--json", **counted("publisher"))
+        assert json.loads(done.stdout)["patched"] == (step > 0)
+        command("deploy", "app", tmp_path / "machine", "--once", **counted("machine"))
+        return [int.from_bytes((counters / role).read_bytes(), sys.byteorder) for role in roles]
+
+    with Server(tmp_path / "data", environment=counted("server")) as server:
+        monkeypatch.setenv("STREAMDIFF_SERVER", server.address)
+        release(0)
+        # The first update also raises the format of the data directory.
+        passes = [round((after - before) / size) for before, after in zip(release(1), release(2), strict=True)]
+    # The publisher also writes the digests of the frames, which older receivers check.
+    assert dict(zip(roles, passes, strict=True)) == {"publisher": 2, "server": 1, "machine": 1}
+
+
+def calls(server):
+    return status(server)["counters"]["requests"]
+
+
+def test_a_small_release_makes_few_calls(fleet, server):
+    fleet.publish("one")
+    first, second = calls(server), calls(server)
+    fleet.publish("two", "--no-wait")
+    # The role, the channel, the push, the channel and its reports, and the move.
+    assert calls(server) - second - (second - first) <= 6
+
+
+def test_the_server_holds_the_query_of_a_waiting_publisher(fleet, server):
+    fleet.publish("one")
+    fleet.deploy("web")
+    job = fleet.held_publish("two")
+    start, before = time.monotonic(), calls(server)
+    time.sleep(3)
+    # One query a second, beside the machine's reports and this test's own call.
+    assert calls(server) - before <= 2 * (time.monotonic() - start) + 3
+    (fleet.work / "hold").unlink()
+    assert job.process.wait(90) == 0 and fleet.live("web") == "two"
+
+
+def test_the_scan_runs_before_the_server_has_answered(fleet, server):
+    size = 3_000_000
+    (fleet.site / "model").write_bytes(weights(1, size))
+    hold = Hold(0, replies=True)
+    with Proxy(server.address, hold) as proxy:
+        job = fleet.start("publish", fleet.site, "site", "--server", proxy.address)
+        counters = Path(f"/proc/{job.process.pid}/io")
+        job.wait_until(lambda: hold.is_holding and int(counters.read_text().split()[1]) > size, "the scan")
+        hold.resume()
+        assert job.process.wait(90) == 0
+
+
+@pytest.mark.parametrize("flags", [(), ("--no-keep-base",)])
+def test_a_writer_that_returns_during_the_upload_stops_the_version(fleet, tmp_path, flags):
+    fleet.publish("one")
+    log = fleet.site / "log"
+    log.write_text("first line\n")
+    library = shim(tmp_path, ROOT / "tools/tests/shims/returning_writer.c")
+    done = command("publish", fleet.site, "site", *flags, code=1, LD_PRELOAD=library, WRITER_FILE=log)
+    assert "still writing log" in done.stderr and log.stat().st_size > len("first line\n")
+    assert len(ask("version", "log")["versions"]) == 1
+    assert "published site v2" in command("publish", fleet.site, "site", *flags).stdout
