@@ -41,7 +41,7 @@ class Link(NamedTuple):
 
 LINKS = {
     "long": Link(100, 600, 0, 0.85),
-    "satellite": Link(20, 600, 1, 0.6),
+    "satellite": Link(20, 600, 1, 0.75),
     "ocean": Link(200, 150, 1, 0.7),
     "mobile": Link(5, 80, 2, 0.8, queue="1250KB"),
 }
