@@ -42,6 +42,15 @@ import Testing
     #expect(!found.isComplete)
   }
 
+  @Test("a member that keeps its middle pieces brings only its ends") func gap() throws {
+    let old = (0..<100).flatMap { member($0, content: $0) }
+    var index = MemberIndex()
+    index.add(old, ends: Array(stride(from: 50, through: old.count, by: 50)), firstPiece: 0)
+    let data = Array(old[..<50] + old[200...])
+    let query = try #require(MemberIndex.Query(data, runs: [0..<50, 50..<data.count], preceding: []))
+    #expect(Array(index.predecessors(of: query).places.prefix(3)) == [0..<1, 4..<5, 5..<10])
+  }
+
   @Test("a few members are not worth an index") func few() {
     let data = (0..<10).flatMap { member($0, content: $0) }
     #expect(MemberIndex.Query(data, runs: [data.indices], preceding: []) == nil)
