@@ -78,7 +78,13 @@ def test_hung_disk_does_not_hang_the_port(tmp_path):
 def test_api_is_the_status_command(server):
     run("put", "k", "v", server=server)
     wait_until(lambda: page_status(server)["keyspaces"], 60, "the keyspaces")
-    printed, served = status(server), page_status(server)
+
+    def between_two_measurements():
+        """The server measures its directory in the background."""
+        before, printed, served = page_status(server), status(server), page_status(server)
+        return before["space"] == served["space"] and (printed, served)
+
+    printed, served = wait_until(between_two_measurements, 60, "a steady size of the directory")
     for volatile in ("counters", "snapshots"):
         assert printed.pop(volatile).keys() - {"last_scrub_seconds_ago"} <= served.pop(volatile).keys()
     assert printed == served
