@@ -35,7 +35,7 @@ package struct ByteAligner {
     slotShift = UInt64(64 - bits)
     var slots = [UInt32](repeating: 0, count: 1 << bits)
     let old = unsafe prefix.span.bytes
-    // Of equal seeds the first one stays, because it has the most bytes behind it.
+    // The index keeps the first of several equal seeds, because it allows the longest match.
     for seed in (0..<seeds).reversed() {
       let hash = Self.hash(old, at: seed &* Self.spacing)
       slots[Int(truncatingIfNeeded: hash &>> slotShift)] =

@@ -20,7 +20,7 @@ package struct RootPatchWait: Sendable {
 
   /// The wait that any patch is worth, because a comparison costs traffic too.
   package static let usual: Duration = .seconds(5)
-  /// The same for a follower in the queue. A fleet that compares adds to the load of a server that is already busy.
+  /// How long a follower waits for any queued patch. A fleet that compares adds to the load of a busy server.
   private static let usualForFollower: Duration = .seconds(30)
   /// Bytes per second of CPU time at which a comparison reads and compresses new content.
   private static let comparisonRate: Double = 100e6

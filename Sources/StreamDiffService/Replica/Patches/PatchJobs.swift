@@ -208,7 +208,7 @@ struct PatchJobs: Sendable {
     return count == 1
   }
 
-  /// Updates the targets of waiting jobs, which are given by job id, and removes the jobs that nobody needs any more.
+  /// Updates the targets of waiting jobs, which are given by job id, and removes the jobs that no receiver needs.
   /// - Returns: the removed jobs.
   mutating func review(_ targets: [UInt64: QueuedEncoding.Target]) -> [PatchJob] {
     var dropped: [PatchJob] = []

@@ -242,7 +242,7 @@ final class RootPatchKeeper: Sendable {
     if isBelowFloor { counts.skipped.add(state.update { exchange(&$0.waiting, with: []) }.count) }
   }
 
-  /// Looks up where the waiting jobs lead, and drops those that nobody needs any more.
+  /// Looks up where the waiting jobs lead, and drops those that no receiver needs.
   private func reviewQueue() {
     // The versions are read after the jobs, so that they include the move for which a job was added.
     let jobs = state.withLock { state in state.waiting.filter { $0.key != nil && $0.purpose != .history } }
