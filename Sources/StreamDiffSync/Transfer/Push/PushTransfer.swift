@@ -42,19 +42,21 @@ struct PushTransfer {
         ? EarlyPush(options, format: format, session: session(.directory, exclusions), client: client) : nil
       // Leaving this scope cancels it.
       async let _ = early?.run()
-      if renewed == nil {
-        renewed = try await prepare(as: format, exclusions, beside: early, after: previous, client)
-        if let local = renewed?.local, renewed?.options.isCompareOnly == false {
-          choice = try await bases.choose(for: local, as: format, beside: early)
-          renewed?.options.base = try? choice.base.get()
-        }
-      }
+      let scans = renewed == nil
+      if scans { renewed = try await prepare(as: format, exclusions, beside: early, after: previous, client) }
       guard var attempt = renewed.take() else {
         format = .archive
         continue
       }
       let mayHaveDraft = attempt.hasBegun || attempt.followsEarlyPush
+      let needsBase = scans && !attempt.options.isCompareOnly
+      let scanned = (local: attempt.local, format: format)
+      async let chosen = needsBase ? bases.choose(for: scanned.local, as: scanned.format, beside: early) : nil
       try await requireFinished(&attempt, scannedFrom: scanStart, mayOverlap: !mayHaveDraft)
+      if let chosen = try await chosen {
+        choice = chosen
+        attempt.options.base = try? chosen.base.get()
+      }
       let onlyCompares = attempt.options.isCompareOnly && !options.isDryRun
       if !onlyCompares, try await waitsForWriter(of: attempt.local, scannedFrom: scanStart, previous, client)
       {
