@@ -40,6 +40,8 @@ final class FileAssembly {
 
   /// The disk begins to write each complete stretch of this size at once, so that the sync finds little left to do.
   private static let writeBehindBytes: UInt64 = 4 << 20
+  /// The disk also begins to write a finished file of this size. Smaller ones are cheaper to write together.
+  private static let leastFileBehind: UInt64 = 32 << 10
 
   private enum Stage {
     /// The record named pages: those that the old version lacks are being received.
@@ -211,6 +213,7 @@ final class FileAssembly {
     guard target?.written.isEmpty == true || ftruncate(file.descriptor, off_t(size)) == 0 else {
       throw FileError.system("truncate", path: tree.display(path))
     }
+    if size >= Self.leastFileBehind, old != nil { streamdiff_write_behind(file.descriptor, 0, Int(size)) }
     var content = FileContent(
       pieces: zip(layout.pieces, checksums).map {
         FileContent.Piece(digest: $0.item.digest, offset: $0.offset, length: $0.item.length, checksum: $1)
