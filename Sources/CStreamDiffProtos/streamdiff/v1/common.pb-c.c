@@ -187,6 +187,108 @@ void   streamdiff__v1__link_quality__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__link_quality__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__batch_policy__init
+                     (Streamdiff__V1__BatchPolicy         *message)
+{
+  static const Streamdiff__V1__BatchPolicy init_value = STREAMDIFF__V1__BATCH_POLICY__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__batch_policy__get_packed_size
+                     (const Streamdiff__V1__BatchPolicy *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__batch_policy__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__batch_policy__pack
+                     (const Streamdiff__V1__BatchPolicy *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__batch_policy__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__batch_policy__pack_to_buffer
+                     (const Streamdiff__V1__BatchPolicy *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__batch_policy__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__BatchPolicy *
+       streamdiff__v1__batch_policy__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__BatchPolicy *)
+     protobuf_c_message_unpack (&streamdiff__v1__batch_policy__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__batch_policy__free_unpacked
+                     (Streamdiff__V1__BatchPolicy *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__batch_policy__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
+void   streamdiff__v1__batch_rollout__places__init
+                     (Streamdiff__V1__BatchRollout__Places         *message)
+{
+  static const Streamdiff__V1__BatchRollout__Places init_value = STREAMDIFF__V1__BATCH_ROLLOUT__PLACES__INIT;
+  *message = init_value;
+}
+void   streamdiff__v1__batch_rollout__halt__init
+                     (Streamdiff__V1__BatchRollout__Halt         *message)
+{
+  static const Streamdiff__V1__BatchRollout__Halt init_value = STREAMDIFF__V1__BATCH_ROLLOUT__HALT__INIT;
+  *message = init_value;
+}
+void   streamdiff__v1__batch_rollout__init
+                     (Streamdiff__V1__BatchRollout         *message)
+{
+  static const Streamdiff__V1__BatchRollout init_value = STREAMDIFF__V1__BATCH_ROLLOUT__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__batch_rollout__get_packed_size
+                     (const Streamdiff__V1__BatchRollout *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__batch_rollout__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__batch_rollout__pack
+                     (const Streamdiff__V1__BatchRollout *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__batch_rollout__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__batch_rollout__pack_to_buffer
+                     (const Streamdiff__V1__BatchRollout *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__batch_rollout__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__BatchRollout *
+       streamdiff__v1__batch_rollout__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__BatchRollout *)
+     protobuf_c_message_unpack (&streamdiff__v1__batch_rollout__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__batch_rollout__free_unpacked
+                     (Streamdiff__V1__BatchRollout *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__batch_rollout__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 static const ProtobufCFieldDescriptor streamdiff__v1__file_count__field_descriptors[1] =
 {
   {
@@ -415,6 +517,527 @@ const ProtobufCMessageDescriptor streamdiff__v1__link_quality__descriptor =
   streamdiff__v1__link_quality__field_indices_by_name,
   1,  streamdiff__v1__link_quality__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__link_quality__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__batch_policy__field_descriptors[4] =
+{
+  {
+    "size",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchPolicy, size),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "bake_ms",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchPolicy, bake_ms),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "timeout_ms",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchPolicy, timeout_ms),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "max_failures",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchPolicy, max_failures),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__batch_policy__field_indices_by_name[] = {
+  1,   /* field[1] = bake_ms */
+  3,   /* field[3] = max_failures */
+  0,   /* field[0] = size */
+  2,   /* field[2] = timeout_ms */
+};
+static const ProtobufCIntRange streamdiff__v1__batch_policy__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 4 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__batch_policy__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.BatchPolicy",
+  "BatchPolicy",
+  "Streamdiff__V1__BatchPolicy",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__BatchPolicy),
+  4,
+  streamdiff__v1__batch_policy__field_descriptors,
+  streamdiff__v1__batch_policy__field_indices_by_name,
+  1,  streamdiff__v1__batch_policy__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__batch_policy__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__batch_rollout__places__field_descriptors[2] =
+{
+  {
+    "first",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_FIXED64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchRollout__Places, first),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "last",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_FIXED64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchRollout__Places, last),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__batch_rollout__places__field_indices_by_name[] = {
+  0,   /* field[0] = first */
+  1,   /* field[1] = last */
+};
+static const ProtobufCIntRange streamdiff__v1__batch_rollout__places__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 2 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__batch_rollout__places__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.BatchRollout.Places",
+  "Places",
+  "Streamdiff__V1__BatchRollout__Places",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__BatchRollout__Places),
+  2,
+  streamdiff__v1__batch_rollout__places__field_descriptors,
+  streamdiff__v1__batch_rollout__places__field_indices_by_name,
+  1,  streamdiff__v1__batch_rollout__places__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__batch_rollout__places__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCEnumValue streamdiff__v1__batch_rollout__halt__cause__enum_values_by_number[6] =
+{
+  { "FAILED", "STREAMDIFF__V1__BATCH_ROLLOUT__HALT__CAUSE__FAILED", 0 },
+  { "SILENT", "STREAMDIFF__V1__BATCH_ROLLOUT__HALT__CAUSE__SILENT", 1 },
+  { "TIMEOUT", "STREAMDIFF__V1__BATCH_ROLLOUT__HALT__CAUSE__TIMEOUT", 2 },
+  { "ROLLBACK", "STREAMDIFF__V1__BATCH_ROLLOUT__HALT__CAUSE__ROLLBACK", 3 },
+  { "INCOMPLETE_LIST", "STREAMDIFF__V1__BATCH_ROLLOUT__HALT__CAUSE__INCOMPLETE_LIST", 4 },
+  { "TOO_MANY_TAGS", "STREAMDIFF__V1__BATCH_ROLLOUT__HALT__CAUSE__TOO_MANY_TAGS", 5 },
+};
+static const ProtobufCIntRange streamdiff__v1__batch_rollout__halt__cause__value_ranges[] = {
+{0, 0},{0, 6}
+};
+static const ProtobufCEnumValueIndex streamdiff__v1__batch_rollout__halt__cause__enum_values_by_name[6] =
+{
+  { "FAILED", 0 },
+  { "INCOMPLETE_LIST", 4 },
+  { "ROLLBACK", 3 },
+  { "SILENT", 1 },
+  { "TIMEOUT", 2 },
+  { "TOO_MANY_TAGS", 5 },
+};
+const ProtobufCEnumDescriptor streamdiff__v1__batch_rollout__halt__cause__descriptor =
+{
+  PROTOBUF_C__ENUM_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.BatchRollout.Halt.Cause",
+  "Cause",
+  "Streamdiff__V1__BatchRollout__Halt__Cause",
+  "streamdiff.v1",
+  6,
+  streamdiff__v1__batch_rollout__halt__cause__enum_values_by_number,
+  6,
+  streamdiff__v1__batch_rollout__halt__cause__enum_values_by_name,
+  1,
+  streamdiff__v1__batch_rollout__halt__cause__value_ranges,
+  NULL,NULL,NULL,NULL   /* reserved[1234] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__batch_rollout__halt__field_descriptors[5] =
+{
+  {
+    "cause",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_ENUM,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchRollout__Halt, cause),
+    &streamdiff__v1__batch_rollout__halt__cause__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "name",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchRollout__Halt, name),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "detail",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchRollout__Halt, detail),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "failures",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchRollout__Halt, failures),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "switched",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchRollout__Halt, switched),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__batch_rollout__halt__field_indices_by_name[] = {
+  0,   /* field[0] = cause */
+  2,   /* field[2] = detail */
+  3,   /* field[3] = failures */
+  1,   /* field[1] = name */
+  4,   /* field[4] = switched */
+};
+static const ProtobufCIntRange streamdiff__v1__batch_rollout__halt__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 5 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__batch_rollout__halt__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.BatchRollout.Halt",
+  "Halt",
+  "Streamdiff__V1__BatchRollout__Halt",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__BatchRollout__Halt),
+  5,
+  streamdiff__v1__batch_rollout__halt__field_descriptors,
+  streamdiff__v1__batch_rollout__halt__field_indices_by_name,
+  1,  streamdiff__v1__batch_rollout__halt__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__batch_rollout__halt__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCEnumValue streamdiff__v1__batch_rollout__phase__enum_values_by_number[5] =
+{
+  { "ADVANCING", "STREAMDIFF__V1__BATCH_ROLLOUT__PHASE__ADVANCING", 0 },
+  { "RETURNING", "STREAMDIFF__V1__BATCH_ROLLOUT__PHASE__RETURNING", 1 },
+  { "DROPPED", "STREAMDIFF__V1__BATCH_ROLLOUT__PHASE__DROPPED", 2 },
+  { "ROLLING_BACK", "STREAMDIFF__V1__BATCH_ROLLOUT__PHASE__ROLLING_BACK", 3 },
+  { "HALTED", "STREAMDIFF__V1__BATCH_ROLLOUT__PHASE__HALTED", 4 },
+};
+static const ProtobufCIntRange streamdiff__v1__batch_rollout__phase__value_ranges[] = {
+{0, 0},{0, 5}
+};
+static const ProtobufCEnumValueIndex streamdiff__v1__batch_rollout__phase__enum_values_by_name[5] =
+{
+  { "ADVANCING", 0 },
+  { "DROPPED", 2 },
+  { "HALTED", 4 },
+  { "RETURNING", 1 },
+  { "ROLLING_BACK", 3 },
+};
+const ProtobufCEnumDescriptor streamdiff__v1__batch_rollout__phase__descriptor =
+{
+  PROTOBUF_C__ENUM_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.BatchRollout.Phase",
+  "Phase",
+  "Streamdiff__V1__BatchRollout__Phase",
+  "streamdiff.v1",
+  5,
+  streamdiff__v1__batch_rollout__phase__enum_values_by_number,
+  5,
+  streamdiff__v1__batch_rollout__phase__enum_values_by_name,
+  1,
+  streamdiff__v1__batch_rollout__phase__value_ranges,
+  NULL,NULL,NULL,NULL   /* reserved[1234] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__batch_rollout__field_descriptors[16] =
+{
+  {
+    "channel",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchRollout, channel),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "version",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchRollout, version),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "root",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchRollout, root),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "id",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchRollout, id),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "phase_start",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchRollout, phase_start),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "revision",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchRollout, revision),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "phase",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_ENUM,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchRollout, phase),
+    &streamdiff__v1__batch_rollout__phase__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "policy",
+    8,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchRollout, policy),
+    &streamdiff__v1__batch_policy__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "batch",
+    9,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchRollout, batch),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "batches",
+    10,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchRollout, batches),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "places",
+    11,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchRollout, places),
+    &streamdiff__v1__batch_rollout__places__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "follows_halt",
+    12,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchRollout, follows_halt),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "started_ms",
+    13,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchRollout, started_ms),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "writer",
+    14,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchRollout, writer),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "message",
+    15,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchRollout, message),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "halt",
+    16,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchRollout, halt),
+    &streamdiff__v1__batch_rollout__halt__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__batch_rollout__field_indices_by_name[] = {
+  8,   /* field[8] = batch */
+  9,   /* field[9] = batches */
+  0,   /* field[0] = channel */
+  11,   /* field[11] = follows_halt */
+  15,   /* field[15] = halt */
+  3,   /* field[3] = id */
+  14,   /* field[14] = message */
+  6,   /* field[6] = phase */
+  4,   /* field[4] = phase_start */
+  10,   /* field[10] = places */
+  7,   /* field[7] = policy */
+  5,   /* field[5] = revision */
+  2,   /* field[2] = root */
+  12,   /* field[12] = started_ms */
+  1,   /* field[1] = version */
+  13,   /* field[13] = writer */
+};
+static const ProtobufCIntRange streamdiff__v1__batch_rollout__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 16 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__batch_rollout__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.BatchRollout",
+  "BatchRollout",
+  "Streamdiff__V1__BatchRollout",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__BatchRollout),
+  16,
+  streamdiff__v1__batch_rollout__field_descriptors,
+  streamdiff__v1__batch_rollout__field_indices_by_name,
+  1,  streamdiff__v1__batch_rollout__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__batch_rollout__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
 static const ProtobufCEnumValue streamdiff__v1__keyspace_kind__enum_values_by_number[3] =

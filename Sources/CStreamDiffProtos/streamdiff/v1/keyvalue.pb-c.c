@@ -2042,7 +2042,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__watch_response__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__watch_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__tagged_version__field_descriptors[2] =
+static const ProtobufCFieldDescriptor streamdiff__v1__tagged_version__field_descriptors[3] =
 {
   {
     "version",
@@ -2068,15 +2068,28 @@ static const ProtobufCFieldDescriptor streamdiff__v1__tagged_version__field_desc
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "rollout",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__TaggedVersion, rollout),
+    &streamdiff__v1__batch_rollout__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__tagged_version__field_indices_by_name[] = {
+  2,   /* field[2] = rollout */
   1,   /* field[1] = root */
   0,   /* field[0] = version */
 };
 static const ProtobufCIntRange streamdiff__v1__tagged_version__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 2 }
+  { 0, 3 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__tagged_version__descriptor =
 {
@@ -2086,7 +2099,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__tagged_version__descriptor =
   "Streamdiff__V1__TaggedVersion",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__TaggedVersion),
-  2,
+  3,
   streamdiff__v1__tagged_version__field_descriptors,
   streamdiff__v1__tagged_version__field_indices_by_name,
   1,  streamdiff__v1__tagged_version__number_ranges,

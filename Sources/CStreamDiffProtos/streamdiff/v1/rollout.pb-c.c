@@ -97,6 +97,12 @@ void   streamdiff__v1__report_response__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__report_response__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__machine_report__turn__init
+                     (Streamdiff__V1__MachineReport__Turn         *message)
+{
+  static const Streamdiff__V1__MachineReport__Turn init_value = STREAMDIFF__V1__MACHINE_REPORT__TURN__INIT;
+  *message = init_value;
+}
 void   streamdiff__v1__machine_report__warning__init
                      (Streamdiff__V1__MachineReport__Warning         *message)
 {
@@ -299,6 +305,51 @@ void   streamdiff__v1__rollout_summary__free_unpacked
   if(!message)
     return;
   assert(message->base.descriptor == &streamdiff__v1__rollout_summary__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
+void   streamdiff__v1__batch_progress__init
+                     (Streamdiff__V1__BatchProgress         *message)
+{
+  static const Streamdiff__V1__BatchProgress init_value = STREAMDIFF__V1__BATCH_PROGRESS__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__batch_progress__get_packed_size
+                     (const Streamdiff__V1__BatchProgress *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__batch_progress__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__batch_progress__pack
+                     (const Streamdiff__V1__BatchProgress *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__batch_progress__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__batch_progress__pack_to_buffer
+                     (const Streamdiff__V1__BatchProgress *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__batch_progress__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__BatchProgress *
+       streamdiff__v1__batch_progress__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__BatchProgress *)
+     protobuf_c_message_unpack (&streamdiff__v1__batch_progress__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__batch_progress__free_unpacked
+                     (Streamdiff__V1__BatchProgress *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__batch_progress__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
 void   streamdiff__v1__fleet_warning__init
@@ -1102,6 +1153,119 @@ const ProtobufCMessageDescriptor streamdiff__v1__report_response__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__report_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
+static const ProtobufCEnumValue streamdiff__v1__machine_report__turn__standing__enum_values_by_number[6] =
+{
+  { "PREPARING", "STREAMDIFF__V1__MACHINE_REPORT__TURN__STANDING__PREPARING", 0 },
+  { "READY", "STREAMDIFF__V1__MACHINE_REPORT__TURN__STANDING__READY", 1 },
+  { "SWITCHING", "STREAMDIFF__V1__MACHINE_REPORT__TURN__STANDING__SWITCHING", 2 },
+  { "BAKING", "STREAMDIFF__V1__MACHINE_REPORT__TURN__STANDING__BAKING", 3 },
+  { "DONE", "STREAMDIFF__V1__MACHINE_REPORT__TURN__STANDING__DONE", 4 },
+  { "FAILED", "STREAMDIFF__V1__MACHINE_REPORT__TURN__STANDING__FAILED", 5 },
+};
+static const ProtobufCIntRange streamdiff__v1__machine_report__turn__standing__value_ranges[] = {
+{0, 0},{0, 6}
+};
+static const ProtobufCEnumValueIndex streamdiff__v1__machine_report__turn__standing__enum_values_by_name[6] =
+{
+  { "BAKING", 3 },
+  { "DONE", 4 },
+  { "FAILED", 5 },
+  { "PREPARING", 0 },
+  { "READY", 1 },
+  { "SWITCHING", 2 },
+};
+const ProtobufCEnumDescriptor streamdiff__v1__machine_report__turn__standing__descriptor =
+{
+  PROTOBUF_C__ENUM_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.MachineReport.Turn.Standing",
+  "Standing",
+  "Streamdiff__V1__MachineReport__Turn__Standing",
+  "streamdiff.v1",
+  6,
+  streamdiff__v1__machine_report__turn__standing__enum_values_by_number,
+  6,
+  streamdiff__v1__machine_report__turn__standing__enum_values_by_name,
+  1,
+  streamdiff__v1__machine_report__turn__standing__value_ranges,
+  NULL,NULL,NULL,NULL   /* reserved[1234] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__turn__field_descriptors[4] =
+{
+  {
+    "place",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_FIXED64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport__Turn, place),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "phase_start",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport__Turn, phase_start),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "standing",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_ENUM,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport__Turn, standing),
+    &streamdiff__v1__machine_report__turn__standing__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "reason",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport__Turn, reason),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__machine_report__turn__field_indices_by_name[] = {
+  1,   /* field[1] = phase_start */
+  0,   /* field[0] = place */
+  3,   /* field[3] = reason */
+  2,   /* field[2] = standing */
+};
+static const ProtobufCIntRange streamdiff__v1__machine_report__turn__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 4 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__machine_report__turn__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.MachineReport.Turn",
+  "Turn",
+  "Streamdiff__V1__MachineReport__Turn",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__MachineReport__Turn),
+  4,
+  streamdiff__v1__machine_report__turn__field_descriptors,
+  streamdiff__v1__machine_report__turn__field_indices_by_name,
+  1,  streamdiff__v1__machine_report__turn__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__machine_report__turn__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
 static const ProtobufCEnumValue streamdiff__v1__machine_report__warning__kind__enum_values_by_number[5] =
 {
   { "LEFT_BEHIND", "STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__LEFT_BEHIND", 0 },
@@ -1315,20 +1479,22 @@ const ProtobufCMessageDescriptor streamdiff__v1__machine_report__content__descri
   (ProtobufCMessageInit) streamdiff__v1__machine_report__content__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCEnumValue streamdiff__v1__machine_report__failure__stage__enum_values_by_number[4] =
+static const ProtobufCEnumValue streamdiff__v1__machine_report__failure__stage__enum_values_by_number[5] =
 {
   { "PULL", "STREAMDIFF__V1__MACHINE_REPORT__FAILURE__STAGE__PULL", 0 },
   { "HELD", "STREAMDIFF__V1__MACHINE_REPORT__FAILURE__STAGE__HELD", 1 },
   { "CHECK", "STREAMDIFF__V1__MACHINE_REPORT__FAILURE__STAGE__CHECK", 2 },
   { "EXEC", "STREAMDIFF__V1__MACHINE_REPORT__FAILURE__STAGE__EXEC", 3 },
+  { "HEALTH", "STREAMDIFF__V1__MACHINE_REPORT__FAILURE__STAGE__HEALTH", 4 },
 };
 static const ProtobufCIntRange streamdiff__v1__machine_report__failure__stage__value_ranges[] = {
-{0, 0},{0, 4}
+{0, 0},{0, 5}
 };
-static const ProtobufCEnumValueIndex streamdiff__v1__machine_report__failure__stage__enum_values_by_name[4] =
+static const ProtobufCEnumValueIndex streamdiff__v1__machine_report__failure__stage__enum_values_by_name[5] =
 {
   { "CHECK", 2 },
   { "EXEC", 3 },
+  { "HEALTH", 4 },
   { "HELD", 1 },
   { "PULL", 0 },
 };
@@ -1339,9 +1505,9 @@ const ProtobufCEnumDescriptor streamdiff__v1__machine_report__failure__stage__de
   "Stage",
   "Streamdiff__V1__MachineReport__Failure__Stage",
   "streamdiff.v1",
-  4,
+  5,
   streamdiff__v1__machine_report__failure__stage__enum_values_by_number,
-  4,
+  5,
   streamdiff__v1__machine_report__failure__stage__enum_values_by_name,
   1,
   streamdiff__v1__machine_report__failure__stage__value_ranges,
@@ -1411,7 +1577,37 @@ const ProtobufCMessageDescriptor streamdiff__v1__machine_report__failure__descri
   (ProtobufCMessageInit) streamdiff__v1__machine_report__failure__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__field_descriptors[24] =
+static const ProtobufCEnumValue streamdiff__v1__machine_report__health__enum_values_by_number[3] =
+{
+  { "UNKNOWN", "STREAMDIFF__V1__MACHINE_REPORT__HEALTH__UNKNOWN", 0 },
+  { "HEALTHY", "STREAMDIFF__V1__MACHINE_REPORT__HEALTH__HEALTHY", 1 },
+  { "UNHEALTHY", "STREAMDIFF__V1__MACHINE_REPORT__HEALTH__UNHEALTHY", 2 },
+};
+static const ProtobufCIntRange streamdiff__v1__machine_report__health__value_ranges[] = {
+{0, 0},{0, 3}
+};
+static const ProtobufCEnumValueIndex streamdiff__v1__machine_report__health__enum_values_by_name[3] =
+{
+  { "HEALTHY", 1 },
+  { "UNHEALTHY", 2 },
+  { "UNKNOWN", 0 },
+};
+const ProtobufCEnumDescriptor streamdiff__v1__machine_report__health__descriptor =
+{
+  PROTOBUF_C__ENUM_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.MachineReport.Health",
+  "Health",
+  "Streamdiff__V1__MachineReport__Health",
+  "streamdiff.v1",
+  3,
+  streamdiff__v1__machine_report__health__enum_values_by_number,
+  3,
+  streamdiff__v1__machine_report__health__enum_values_by_name,
+  1,
+  streamdiff__v1__machine_report__health__value_ranges,
+  NULL,NULL,NULL,NULL   /* reserved[1234] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__field_descriptors[26] =
 {
   {
     "name",
@@ -1701,6 +1897,30 @@ static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__field_desc
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "turn",
+    25,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport, turn),
+    &streamdiff__v1__machine_report__turn__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "health",
+    26,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_ENUM,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport, health),
+    &streamdiff__v1__machine_report__health__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__machine_report__field_indices_by_name[] = {
   18,   /* field[18] = certificate_expiring */
@@ -1714,6 +1934,7 @@ static const unsigned streamdiff__v1__machine_report__field_indices_by_name[] = 
   9,   /* field[9] = executed */
   10,   /* field[10] = failure */
   5,   /* field[5] = follows */
+  25,   /* field[25] = health */
   15,   /* field[15] = interval_ms */
   0,   /* field[0] = name */
   7,   /* field[7] = partial */
@@ -1726,12 +1947,13 @@ static const unsigned streamdiff__v1__machine_report__field_indices_by_name[] = 
   14,   /* field[14] = starting */
   12,   /* field[12] = stopped */
   20,   /* field[20] = takes_retries */
+  24,   /* field[24] = turn */
   23,   /* field[23] = warnings */
 };
 static const ProtobufCIntRange streamdiff__v1__machine_report__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 24 }
+  { 0, 26 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__machine_report__descriptor =
 {
@@ -1741,7 +1963,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__machine_report__descriptor =
   "Streamdiff__V1__MachineReport",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MachineReport),
-  24,
+  26,
   streamdiff__v1__machine_report__field_descriptors,
   streamdiff__v1__machine_report__field_indices_by_name,
   1,  streamdiff__v1__machine_report__number_ranges,
@@ -1928,7 +2150,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__rollout_response__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__rollout_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__rollout_summary__field_descriptors[13] =
+static const ProtobufCFieldDescriptor streamdiff__v1__rollout_summary__field_descriptors[17] =
 {
   {
     "groups",
@@ -2086,10 +2308,60 @@ static const ProtobufCFieldDescriptor streamdiff__v1__rollout_summary__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "batches",
+    14,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_MESSAGE,
+    offsetof(Streamdiff__V1__RolloutSummary, n_batches),
+    offsetof(Streamdiff__V1__RolloutSummary, batches),
+    &streamdiff__v1__batch_progress__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "takes_batches",
+    15,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__RolloutSummary, takes_batches),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "batch_obstacle",
+    16,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__RolloutSummary, batch_obstacle),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "unhealthy",
+    17,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__RolloutSummary, unhealthy),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__rollout_summary__field_indices_by_name[] = {
   4,   /* field[4] = awaited_failed */
   3,   /* field[3] = awaited_running */
+  15,   /* field[15] = batch_obstacle */
+  13,   /* field[13] = batches */
   2,   /* field[2] = counts */
   6,   /* field[6] = ended */
   8,   /* field[8] = expiring_certificates */
@@ -2099,13 +2371,15 @@ static const unsigned streamdiff__v1__rollout_summary__field_indices_by_name[] =
   11,   /* field[11] = revision */
   7,   /* field[7] = shared_names */
   5,   /* field[5] = stale_versions */
+  14,   /* field[14] = takes_batches */
+  16,   /* field[16] = unhealthy */
   9,   /* field[9] = version_without_channel */
   10,   /* field[10] = warnings */
 };
 static const ProtobufCIntRange streamdiff__v1__rollout_summary__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 13 }
+  { 0, 17 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__rollout_summary__descriptor =
 {
@@ -2115,11 +2389,127 @@ const ProtobufCMessageDescriptor streamdiff__v1__rollout_summary__descriptor =
   "Streamdiff__V1__RolloutSummary",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__RolloutSummary),
-  13,
+  17,
   streamdiff__v1__rollout_summary__field_descriptors,
   streamdiff__v1__rollout_summary__field_indices_by_name,
   1,  streamdiff__v1__rollout_summary__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__rollout_summary__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__batch_progress__field_descriptors[7] =
+{
+  {
+    "rollout",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchProgress, rollout),
+    &streamdiff__v1__batch_rollout__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "preparing",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchProgress, preparing),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "ready",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchProgress, ready),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "switching",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchProgress, switching),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "baking",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchProgress, baking),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "done",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchProgress, done),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "failed",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchProgress, failed),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__batch_progress__field_indices_by_name[] = {
+  4,   /* field[4] = baking */
+  5,   /* field[5] = done */
+  6,   /* field[6] = failed */
+  1,   /* field[1] = preparing */
+  2,   /* field[2] = ready */
+  0,   /* field[0] = rollout */
+  3,   /* field[3] = switching */
+};
+static const ProtobufCIntRange streamdiff__v1__batch_progress__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 7 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__batch_progress__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.BatchProgress",
+  "BatchProgress",
+  "Streamdiff__V1__BatchProgress",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__BatchProgress),
+  7,
+  streamdiff__v1__batch_progress__field_descriptors,
+  streamdiff__v1__batch_progress__field_indices_by_name,
+  1,  streamdiff__v1__batch_progress__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__batch_progress__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
 static const ProtobufCFieldDescriptor streamdiff__v1__fleet_warning__field_descriptors[3] =

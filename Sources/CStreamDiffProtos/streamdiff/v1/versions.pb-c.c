@@ -457,7 +457,7 @@ void   streamdiff__v1__version_difference__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__version_difference__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
-static const ProtobufCFieldDescriptor streamdiff__v1__version_request__field_descriptors[14] =
+static const ProtobufCFieldDescriptor streamdiff__v1__version_request__field_descriptors[15] =
 {
   {
     "keyspace",
@@ -627,8 +627,21 @@ static const ProtobufCFieldDescriptor streamdiff__v1__version_request__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "batches",
+    15,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__VersionRequest, batches),
+    &streamdiff__v1__batch_policy__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__version_request__field_indices_by_name[] = {
+  14,   /* field[14] = batches */
   9,   /* field[9] = count_files */
   6,   /* field[6] = if_root */
   10,   /* field[10] = if_version */
@@ -647,7 +660,7 @@ static const unsigned streamdiff__v1__version_request__field_indices_by_name[] =
 static const ProtobufCIntRange streamdiff__v1__version_request__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 14 }
+  { 0, 15 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__version_request__descriptor =
 {
@@ -657,14 +670,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__version_request__descriptor =
   "Streamdiff__V1__VersionRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__VersionRequest),
-  14,
+  15,
   streamdiff__v1__version_request__field_descriptors,
   streamdiff__v1__version_request__field_indices_by_name,
   1,  streamdiff__v1__version_request__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__version_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__version_log__field_descriptors[9] =
+static const ProtobufCFieldDescriptor streamdiff__v1__version_log__field_descriptors[10] =
 {
   {
     "versions",
@@ -774,6 +787,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__version_log__field_descrip
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "rollout",
+    10,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__VersionLog, rollout),
+    &streamdiff__v1__batch_rollout__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__version_log__field_indices_by_name[] = {
   3,   /* field[3] = draft */
@@ -784,12 +809,13 @@ static const unsigned streamdiff__v1__version_log__field_indices_by_name[] = {
   8,   /* field[8] = lineage */
   7,   /* field[7] = moves */
   6,   /* field[6] = own_numbers */
+  9,   /* field[9] = rollout */
   0,   /* field[0] = versions */
 };
 static const ProtobufCIntRange streamdiff__v1__version_log__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 9 }
+  { 0, 10 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__version_log__descriptor =
 {
@@ -799,7 +825,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__version_log__descriptor =
   "Streamdiff__V1__VersionLog",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__VersionLog),
-  9,
+  10,
   streamdiff__v1__version_log__field_descriptors,
   streamdiff__v1__version_log__field_indices_by_name,
   1,  streamdiff__v1__version_log__number_ranges,
@@ -1558,7 +1584,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__version_difference__descriptor 
   (ProtobufCMessageInit) streamdiff__v1__version_difference__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCMethodDescriptor streamdiff__v1__versions__method_descriptors[9] =
+static const ProtobufCMethodDescriptor streamdiff__v1__versions__method_descriptors[10] =
 {
   { "Log", &streamdiff__v1__version_request__descriptor, &streamdiff__v1__version_log__descriptor },
   { "Diff", &streamdiff__v1__diff_request__descriptor, &streamdiff__v1__diff_response__descriptor },
@@ -1566,20 +1592,22 @@ static const ProtobufCMethodDescriptor streamdiff__v1__versions__method_descript
   { "Tag", &streamdiff__v1__version_request__descriptor, &streamdiff__v1__version_change__descriptor },
   { "Move", &streamdiff__v1__version_request__descriptor, &streamdiff__v1__version_change__descriptor },
   { "Rollback", &streamdiff__v1__version_request__descriptor, &streamdiff__v1__version_change__descriptor },
+  { "MoveInBatches", &streamdiff__v1__version_request__descriptor, &streamdiff__v1__version_change__descriptor },
   { "Untag", &streamdiff__v1__version_request__descriptor, &streamdiff__v1__version_change__descriptor },
   { "Discard", &streamdiff__v1__version_request__descriptor, &streamdiff__v1__version_change__descriptor },
   { "Keep", &streamdiff__v1__version_request__descriptor, &streamdiff__v1__version_change__descriptor },
 };
 const unsigned streamdiff__v1__versions__method_indices_by_name[] = {
   1,        /* Diff */
-  7,        /* Discard */
-  8,        /* Keep */
+  8,        /* Discard */
+  9,        /* Keep */
   0,        /* Log */
   4,        /* Move */
+  6,        /* MoveInBatches */
   2,        /* Revert */
   5,        /* Rollback */
   3,        /* Tag */
-  6         /* Untag */
+  7         /* Untag */
 };
 const ProtobufCServiceDescriptor streamdiff__v1__versions__descriptor =
 {
@@ -1588,7 +1616,7 @@ const ProtobufCServiceDescriptor streamdiff__v1__versions__descriptor =
   "Versions",
   "Streamdiff__V1__Versions",
   "streamdiff.v1",
-  9,
+  10,
   streamdiff__v1__versions__method_descriptors,
   streamdiff__v1__versions__method_indices_by_name
 };
@@ -1640,13 +1668,21 @@ void streamdiff__v1__versions__rollback(ProtobufCService *service,
   assert(service->descriptor == &streamdiff__v1__versions__descriptor);
   service->invoke(service, 5, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
+void streamdiff__v1__versions__move_in_batches(ProtobufCService *service,
+                                               const Streamdiff__V1__VersionRequest *input,
+                                               Streamdiff__V1__VersionChange_Closure closure,
+                                               void *closure_data)
+{
+  assert(service->descriptor == &streamdiff__v1__versions__descriptor);
+  service->invoke(service, 6, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+}
 void streamdiff__v1__versions__untag(ProtobufCService *service,
                                      const Streamdiff__V1__VersionRequest *input,
                                      Streamdiff__V1__VersionChange_Closure closure,
                                      void *closure_data)
 {
   assert(service->descriptor == &streamdiff__v1__versions__descriptor);
-  service->invoke(service, 6, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+  service->invoke(service, 7, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__versions__discard(ProtobufCService *service,
                                        const Streamdiff__V1__VersionRequest *input,
@@ -1654,7 +1690,7 @@ void streamdiff__v1__versions__discard(ProtobufCService *service,
                                        void *closure_data)
 {
   assert(service->descriptor == &streamdiff__v1__versions__descriptor);
-  service->invoke(service, 7, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+  service->invoke(service, 8, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__versions__keep(ProtobufCService *service,
                                     const Streamdiff__V1__VersionRequest *input,
@@ -1662,7 +1698,7 @@ void streamdiff__v1__versions__keep(ProtobufCService *service,
                                     void *closure_data)
 {
   assert(service->descriptor == &streamdiff__v1__versions__descriptor);
-  service->invoke(service, 8, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+  service->invoke(service, 9, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__versions__init (Streamdiff__V1__Versions_Service *service,
                                      Streamdiff__V1__Versions_ServiceDestroy destroy)

@@ -19,10 +19,46 @@ typedef struct Streamdiff__V1__FileCount Streamdiff__V1__FileCount;
 typedef struct Streamdiff__V1__Setting Streamdiff__V1__Setting;
 typedef struct Streamdiff__V1__MemberWeight Streamdiff__V1__MemberWeight;
 typedef struct Streamdiff__V1__LinkQuality Streamdiff__V1__LinkQuality;
+typedef struct Streamdiff__V1__BatchPolicy Streamdiff__V1__BatchPolicy;
+typedef struct Streamdiff__V1__BatchRollout Streamdiff__V1__BatchRollout;
+typedef struct Streamdiff__V1__BatchRollout__Places Streamdiff__V1__BatchRollout__Places;
+typedef struct Streamdiff__V1__BatchRollout__Halt Streamdiff__V1__BatchRollout__Halt;
 
 
 /* --- enums --- */
 
+typedef enum _Streamdiff__V1__BatchRollout__Halt__Cause {
+  STREAMDIFF__V1__BATCH_ROLLOUT__HALT__CAUSE__FAILED = 0,
+  STREAMDIFF__V1__BATCH_ROLLOUT__HALT__CAUSE__SILENT = 1,
+  STREAMDIFF__V1__BATCH_ROLLOUT__HALT__CAUSE__TIMEOUT = 2,
+  STREAMDIFF__V1__BATCH_ROLLOUT__HALT__CAUSE__ROLLBACK = 3,
+  STREAMDIFF__V1__BATCH_ROLLOUT__HALT__CAUSE__INCOMPLETE_LIST = 4,
+  STREAMDIFF__V1__BATCH_ROLLOUT__HALT__CAUSE__TOO_MANY_TAGS = 5
+    PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__BATCH_ROLLOUT__HALT__CAUSE)
+} Streamdiff__V1__BatchRollout__Halt__Cause;
+typedef enum _Streamdiff__V1__BatchRollout__Phase {
+  /*
+   * machines switch to `version`, the candidate, which the channel does not name yet
+   */
+  STREAMDIFF__V1__BATCH_ROLLOUT__PHASE__ADVANCING = 0,
+  /*
+   * the candidate is dropped, and machines switch to the channel's version
+   */
+  STREAMDIFF__V1__BATCH_ROLLOUT__PHASE__RETURNING = 1,
+  /*
+   * no machine waits any more
+   */
+  STREAMDIFF__V1__BATCH_ROLLOUT__PHASE__DROPPED = 2,
+  /*
+   * the channel has moved to `version`, and machines switch to it
+   */
+  STREAMDIFF__V1__BATCH_ROLLOUT__PHASE__ROLLING_BACK = 3,
+  /*
+   * that has failed, so the waiting machines stay where they are
+   */
+  STREAMDIFF__V1__BATCH_ROLLOUT__PHASE__HALTED = 4
+    PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__BATCH_ROLLOUT__PHASE)
+} Streamdiff__V1__BatchRollout__Phase;
 /*
  * Chosen when a keyspace is created, kept for ever.
  */
@@ -113,6 +149,126 @@ struct  Streamdiff__V1__LinkQuality
     , 0, 0 }
 
 
+/*
+ * The publisher's choices for a rollout in batches.
+ */
+struct  Streamdiff__V1__BatchPolicy
+{
+  ProtobufCMessage base;
+  /*
+   * the machines that switch at a time: a count such as "2", or a share such as "25%"
+   */
+  char *size;
+  /*
+   * how long a batch must stay healthy before the next one switches
+   */
+  uint32_t bake_ms;
+  /*
+   * for a machine's turn without its bake, and for an incomplete list of reports; 0 for 10 minutes
+   */
+  uint32_t timeout_ms;
+  /*
+   * one more halts the rollout
+   */
+  uint32_t max_failures;
+};
+#define STREAMDIFF__V1__BATCH_POLICY__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__batch_policy__descriptor) \
+    , (char *)protobuf_c_empty_string, 0, 0, 0 }
+
+
+struct  Streamdiff__V1__BatchRollout__Places
+{
+  ProtobufCMessage base;
+  uint64_t first;
+  /*
+   * inclusive
+   */
+  uint64_t last;
+};
+#define STREAMDIFF__V1__BATCH_ROLLOUT__PLACES__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__batch_rollout__places__descriptor) \
+    , 0, 0 }
+
+
+struct  Streamdiff__V1__BatchRollout__Halt
+{
+  ProtobufCMessage base;
+  Streamdiff__V1__BatchRollout__Halt__Cause cause;
+  /*
+   * of the first machine that has failed, or the writer of the rollback
+   */
+  char *name;
+  /*
+   * that machine's reason, or the message of the rollback
+   */
+  char *detail;
+  uint32_t failures;
+  /*
+   * after a failure, the other machines that had switched
+   */
+  uint32_t switched;
+};
+#define STREAMDIFF__V1__BATCH_ROLLOUT__HALT__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__batch_rollout__halt__descriptor) \
+    , STREAMDIFF__V1__BATCH_ROLLOUT__HALT__CAUSE__FAILED, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, 0 }
+
+
+/*
+ * A channel's rollout in batches. Any move of the channel removes it, including its own last step.
+ */
+struct  Streamdiff__V1__BatchRollout
+{
+  ProtobufCMessage base;
+  char *channel;
+  uint64_t version;
+  ProtobufCBinaryData root;
+  /*
+   * the log entry that started the rollout
+   */
+  uint64_t id;
+  /*
+   * the one that started the phase
+   */
+  uint64_t phase_start;
+  /*
+   * the one that last changed it
+   */
+  uint64_t revision;
+  Streamdiff__V1__BatchRollout__Phase phase;
+  Streamdiff__V1__BatchPolicy *policy;
+  /*
+   * counts from 1 in each phase; no machine has its turn at 0
+   */
+  uint32_t batch;
+  /*
+   * an estimate
+   */
+  uint32_t batches;
+  /*
+   * the machines whose turn it is; see MachineReport.Turn
+   */
+  Streamdiff__V1__BatchRollout__Places *places;
+  /*
+   * a machine with an earlier version does not take the channel's before the candidate
+   */
+  protobuf_c_boolean follows_halt;
+  /*
+   * A watch leaves out the fields below.
+   */
+  /*
+   * since 1970
+   */
+  uint64_t started_ms;
+  char *writer;
+  char *message;
+  Streamdiff__V1__BatchRollout__Halt *halt;
+};
+#define STREAMDIFF__V1__BATCH_ROLLOUT__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__batch_rollout__descriptor) \
+    , (char *)protobuf_c_empty_string, 0, {0,NULL}, 0, 0, 0, STREAMDIFF__V1__BATCH_ROLLOUT__PHASE__ADVANCING, NULL, 0, 0, NULL, 0, 0, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, NULL }
+
+
 /* Streamdiff__V1__FileCount methods */
 void   streamdiff__v1__file_count__init
                      (Streamdiff__V1__FileCount         *message);
@@ -189,6 +345,50 @@ Streamdiff__V1__LinkQuality *
 void   streamdiff__v1__link_quality__free_unpacked
                      (Streamdiff__V1__LinkQuality *message,
                       ProtobufCAllocator *allocator);
+/* Streamdiff__V1__BatchPolicy methods */
+void   streamdiff__v1__batch_policy__init
+                     (Streamdiff__V1__BatchPolicy         *message);
+size_t streamdiff__v1__batch_policy__get_packed_size
+                     (const Streamdiff__V1__BatchPolicy   *message);
+size_t streamdiff__v1__batch_policy__pack
+                     (const Streamdiff__V1__BatchPolicy   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__batch_policy__pack_to_buffer
+                     (const Streamdiff__V1__BatchPolicy   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__BatchPolicy *
+       streamdiff__v1__batch_policy__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__batch_policy__free_unpacked
+                     (Streamdiff__V1__BatchPolicy *message,
+                      ProtobufCAllocator *allocator);
+/* Streamdiff__V1__BatchRollout__Places methods */
+void   streamdiff__v1__batch_rollout__places__init
+                     (Streamdiff__V1__BatchRollout__Places         *message);
+/* Streamdiff__V1__BatchRollout__Halt methods */
+void   streamdiff__v1__batch_rollout__halt__init
+                     (Streamdiff__V1__BatchRollout__Halt         *message);
+/* Streamdiff__V1__BatchRollout methods */
+void   streamdiff__v1__batch_rollout__init
+                     (Streamdiff__V1__BatchRollout         *message);
+size_t streamdiff__v1__batch_rollout__get_packed_size
+                     (const Streamdiff__V1__BatchRollout   *message);
+size_t streamdiff__v1__batch_rollout__pack
+                     (const Streamdiff__V1__BatchRollout   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__batch_rollout__pack_to_buffer
+                     (const Streamdiff__V1__BatchRollout   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__BatchRollout *
+       streamdiff__v1__batch_rollout__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__batch_rollout__free_unpacked
+                     (Streamdiff__V1__BatchRollout *message,
+                      ProtobufCAllocator *allocator);
 /* --- per-message closures --- */
 
 typedef void (*Streamdiff__V1__FileCount_Closure)
@@ -203,6 +403,18 @@ typedef void (*Streamdiff__V1__MemberWeight_Closure)
 typedef void (*Streamdiff__V1__LinkQuality_Closure)
                  (const Streamdiff__V1__LinkQuality *message,
                   void *closure_data);
+typedef void (*Streamdiff__V1__BatchPolicy_Closure)
+                 (const Streamdiff__V1__BatchPolicy *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__BatchRollout__Places_Closure)
+                 (const Streamdiff__V1__BatchRollout__Places *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__BatchRollout__Halt_Closure)
+                 (const Streamdiff__V1__BatchRollout__Halt *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__BatchRollout_Closure)
+                 (const Streamdiff__V1__BatchRollout *message,
+                  void *closure_data);
 
 /* --- services --- */
 
@@ -214,6 +426,12 @@ extern const ProtobufCMessageDescriptor streamdiff__v1__file_count__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__setting__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__member_weight__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__link_quality__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__batch_policy__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__batch_rollout__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__batch_rollout__places__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__batch_rollout__halt__descriptor;
+extern const ProtobufCEnumDescriptor    streamdiff__v1__batch_rollout__halt__cause__descriptor;
+extern const ProtobufCEnumDescriptor    streamdiff__v1__batch_rollout__phase__descriptor;
 
 PROTOBUF_C__END_DECLS
 

@@ -428,10 +428,14 @@ struct  Streamdiff__V1__TaggedVersion
    */
   uint64_t version;
   ProtobufCBinaryData root;
+  /*
+   * only while the tag's machines have to wait for their turns
+   */
+  Streamdiff__V1__BatchRollout *rollout;
 };
 #define STREAMDIFF__V1__TAGGED_VERSION__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__tagged_version__descriptor) \
-    , 0, {0,NULL} }
+    , 0, {0,NULL}, NULL }
 
 
 struct  Streamdiff__V1__WatchEvent

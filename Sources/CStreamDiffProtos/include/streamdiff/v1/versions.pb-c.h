@@ -90,10 +90,14 @@ struct  Streamdiff__V1__VersionRequest
    * Move, Rollback: with if_version, also fails if the tag has moved after this VersionLog.index
    */
   uint64_t read_index;
+  /*
+   * MoveInBatches
+   */
+  Streamdiff__V1__BatchPolicy *batches;
 };
 #define STREAMDIFF__V1__VERSION_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__version_request__descriptor) \
-    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0, {0,NULL}, {0,NULL}, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0, 0, 0 }
+    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0, {0,NULL}, {0,NULL}, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0, 0, 0, NULL }
 
 
 struct  Streamdiff__V1__VersionLog
@@ -128,10 +132,14 @@ struct  Streamdiff__V1__VersionLog
   size_t n_moves;
   Streamdiff__V1__TagMove **moves;
   Streamdiff__V1__Lineage *lineage;
+  /*
+   * of the request's `tag`, or of its `version` if that is a tag
+   */
+  Streamdiff__V1__BatchRollout *rollout;
 };
 #define STREAMDIFF__V1__VERSION_LOG__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__version_log__descriptor) \
-    , 0,NULL, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, NULL, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0,NULL, NULL }
+    , 0,NULL, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, NULL, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0,NULL, NULL, NULL }
 
 
 /*
@@ -576,6 +584,10 @@ struct Streamdiff__V1__Versions_Service
                    const Streamdiff__V1__VersionRequest *input,
                    Streamdiff__V1__VersionChange_Closure closure,
                    void *closure_data);
+  void (*move_in_batches)(Streamdiff__V1__Versions_Service *service,
+                          const Streamdiff__V1__VersionRequest *input,
+                          Streamdiff__V1__VersionChange_Closure closure,
+                          void *closure_data);
   void (*untag)(Streamdiff__V1__Versions_Service *service,
                 const Streamdiff__V1__VersionRequest *input,
                 Streamdiff__V1__VersionChange_Closure closure,
@@ -602,6 +614,7 @@ void streamdiff__v1__versions__init (Streamdiff__V1__Versions_Service *service,
       function_prefix__ ## tag,\
       function_prefix__ ## move,\
       function_prefix__ ## rollback,\
+      function_prefix__ ## move_in_batches,\
       function_prefix__ ## untag,\
       function_prefix__ ## discard,\
       function_prefix__ ## keep  }
@@ -629,6 +642,10 @@ void streamdiff__v1__versions__rollback(ProtobufCService *service,
                                         const Streamdiff__V1__VersionRequest *input,
                                         Streamdiff__V1__VersionChange_Closure closure,
                                         void *closure_data);
+void streamdiff__v1__versions__move_in_batches(ProtobufCService *service,
+                                               const Streamdiff__V1__VersionRequest *input,
+                                               Streamdiff__V1__VersionChange_Closure closure,
+                                               void *closure_data);
 void streamdiff__v1__versions__untag(ProtobufCService *service,
                                      const Streamdiff__V1__VersionRequest *input,
                                      Streamdiff__V1__VersionChange_Closure closure,
