@@ -27,6 +27,7 @@
 ///     20                  is never written. A member that reports it applies `LastVersion.adoptionMessage` in kind 18,
 ///                         and logs refreshes on a full disk
 ///     21 channel:         as 18, for exactly the commands that move a tag
+///     22 batches:         as 18, for exactly the commands that carry a `BatchChange`
 ///
 /// where name is length u8 | bytes, operations are encoded by `OperationEncoding`, and times are `LogTime` in
 /// milliseconds.
@@ -46,10 +47,19 @@ extension Command {
     case version
     case withDeadlines
     case channel = 21
+    case batches
+
+    init(_ command: VersionCommand) {
+      switch command.requiredLevel {
+      case .batches: self = .batches
+      case .channels: self = .channel
+      default: self = .version
+      }
+    }
   }
 
   /// The newest kind of command that this program can read. It can read all earlier ones.
-  public static let newestKind = kindOfChannels
+  public static let newestKind = kindOfBatches
 
   /// No case of `Kind` has this number.
   package static let kindOfContinuedNumbers = Kind.withDeadlines.rawValue + 1
@@ -68,6 +78,7 @@ extension Command {
   static let kindOfVersions = Kind.version.rawValue
   static let kindOfDeadlines = Kind.withDeadlines.rawValue
   static let kindOfChannels = Kind.channel.rawValue
+  static let kindOfBatches: UInt8 = Kind.batches.rawValue
 
   /// The level that a payload sets; `nil` for all other commands.
   package static func level(in payload: [UInt8]) -> FeatureLevel? {
@@ -121,7 +132,7 @@ extension Command {
       bytes += [Self.version, Kind.draft.rawValue]
       return Self.encode(batch, after: &bytes)
     case .version(let command):
-      bytes = [Self.version, (command.movesTag ? Kind.channel : .version).rawValue] + command.encode()
+      bytes = [Self.version, Kind(command).rawValue] + command.encode()
     case .seal(let name):
       bytes = [Self.version, Kind.seal.rawValue]
       Self.append(name, to: &bytes)
@@ -202,10 +213,9 @@ extension Command {
       let batch = try reader.batch(bytes, version: version)
       guard batch.session != nil else { throw CommandError(.malformed, "a draft without a session") }
       self = .draft(batch)
-    case .version, .channel:
+    case .version, .channel, .batches:
       let rest = try reader.take(bytes.count - reader.position, of: bytes)
-      guard let command = VersionCommand(decoding: payload[rest]), command.movesTag == (kind == .channel)
-      else {
+      guard let command = VersionCommand(decoding: payload[rest]), Kind(command) == kind else {
         throw CommandError(.malformed, "invalid version command")
       }
       self = .version(command)

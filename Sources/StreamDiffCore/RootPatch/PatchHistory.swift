@@ -86,7 +86,7 @@ extension PatchHistory {
   /// Whether `apply` must see a command.
   package static func follows(_ action: VersionCommand.Action) -> Bool {
     switch action {
-    case .publish, .finish, .tag, .untag, .move, .keep, .revert: true
+    case .publish, .finish, .tag, .untag, .move, .batches, .keep, .revert: true
     case .enable, .begin, .discard, .step: false
     }
   }
@@ -182,6 +182,7 @@ extension PatchHistory.Change {
     if case .refused = outcome { return false }
     switch action {
     case .revert, .keep, .untag: return true
+    case .batches(let change): return if case .rollBack = change.kind { true } else { false }
     default:
       guard let (tag, version) = tagging, let target = version ?? after.records.version(.tag(tag))?.number
       else { return false }

@@ -17,6 +17,8 @@ public enum FeatureLevel: UInt8, CaseIterable, Comparable, Sendable {
   case deadlines = 4
   /// Tags can move.
   case channels = 5
+  /// Channels can roll out in batches.
+  case batches = 6
 
   public static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
 
@@ -29,6 +31,7 @@ public enum FeatureLevel: UInt8, CaseIterable, Comparable, Sendable {
     case .versions: newestKind >= Command.kindOfVersions
     case .deadlines: newestKind >= Command.kindOfDeadlines
     case .channels: newestKind >= Command.kindOfChannels
+    case .batches: newestKind >= Command.kindOfBatches
     }
   }
 
@@ -53,8 +56,8 @@ extension Command {
     case .operations(let batch) where batch.mirrorPosition != nil: .control
     case .dropKeyspace: .drop
     case .control, .migration: .control
-    case .version(let command) where command.movesTag: .channels
-    case .version, .draft: .versions
+    case .version(let command): command.requiredLevel
+    case .draft: .versions
     case .noop, .createKeyspace, .operations, .openSession, .expireSessions, .leave, .seal, .members, .mark,
       .verdict, .featureLevel:
       .base

@@ -32,6 +32,7 @@ extension StateMachine {
       return try set(tag, on: selector, moves: moves, in: &versioned, &transaction)
     case .untag(let tag): return try set(tag, on: nil, moves: true, in: &versioned, &transaction)
     case .move(let change): return try move(change, in: &versioned, at: index, &transaction)
+    case .batches(let change): return try apply(batches: change, to: &versioned, at: index, &transaction)
     case .keep(let count):
       guard 1...VersionLimits.versions ~= count else { return versioned.refused(.keepOutOfRange(count)) }
       versioned.state.keep = count
@@ -103,6 +104,7 @@ extension StateMachine {
     if moves, try transaction.value(of: HistoryKey.moves(of: tag), in: versioned.history) != nil {
       try transaction.set(HistoryKey.moves(of: tag), to: nil, in: versioned.history, &hasher)
     }
+    if moves { try versioned.removeRollout(of: tag, from: &transaction, &hasher) }
     for (old, new) in zip(before, versions) where old != new {
       try versioned.save(new, to: &transaction, &hasher)
     }

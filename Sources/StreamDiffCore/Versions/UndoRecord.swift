@@ -82,6 +82,7 @@ package enum UndoRecord: Hashable, Sendable {
 ///     4 | layer | entry digest            a long old value
 ///     5 | layer                           the total size of the layer's keys and old values, u64 LE; absent if 0
 ///     6 | tag                             the latest `TagMove`s of a tag; absent if it has never moved
+///     7 | tag                             the `BatchRollout` of a channel
 ///
 /// These keys obey `Limits.keyBytes` like all others, so the longest user keys do not fit behind a prefix. Such a key is
 /// split into a stem and a tail. The stem keeps its place in the layer's order, and its tails are in order too.
@@ -91,6 +92,8 @@ package enum HistoryKey {
   package static let versionsEnd: [UInt8] = [2]
   package static let values: [UInt8] = [4]
   package static let valuesEnd: [UInt8] = [5]
+  static let rollouts: [UInt8] = [7]
+  static let rolloutsEnd: [UInt8] = [8]
   static let prefixBytes = 9
   package static let stemBytes = Limits.keyBytes - prefixBytes
 
@@ -133,6 +136,8 @@ package enum HistoryKey {
   }
 
   package static func moves(of tag: VersionTag) -> [UInt8] { [6] + tag.description.utf8 }
+
+  static func rollout(of tag: VersionTag) -> [UInt8] { rollouts + tag.description.utf8 }
 
   static func size(of layer: VersionNumber) -> [UInt8] { prefix(5, layer) }
 

@@ -125,6 +125,7 @@ extension VersionCommand {
   ///     10 finish   job u64 | position
   ///     11 move     tag text | optional selector text | condition text ("", "none" or a version) | note
   ///     12 publish  as 3, and the tag moves
+  ///     13 batches  `BatchChange`
   func encode() -> [UInt8] {
     var writer = FieldWriter()
     writer.add(keyspace.description)
@@ -160,10 +161,10 @@ extension VersionCommand {
       writer.add(tag.description)
     case .move(let change):
       writer.bytes.append(11)
-      writer.add(change.tag.description)
-      writer.optional(change.target) { $0.add($1.description) }
-      writer.add(change.condition.text)
-      writer.add(change.note)
+      writer.add(change)
+    case .batches(let change):
+      writer.bytes.append(13)
+      writer.add(change)
     case .keep(let count):
       writer.bytes.append(6)
       writer.add(UInt64(truncatingIfNeeded: count))
@@ -198,7 +199,7 @@ extension VersionCommand {
   }
 }
 
-private struct FieldWriter {
+struct FieldWriter {
   var bytes: [UInt8] = []
 
   mutating func add(_ number: UInt64) { bytes.append(littleEndian: number) }
@@ -222,6 +223,13 @@ private struct FieldWriter {
     add(note.time)
     add(note.writer)
     add(note.message)
+  }
+
+  mutating func add(_ change: TagChange) {
+    add(change.tag.description)
+    optional(change.target) { $0.add($1.description) }
+    add(change.condition.text)
+    add(change.note)
   }
 
   mutating func add(_ condition: RootCondition) {
@@ -263,7 +271,7 @@ extension LittleEndianReader {
   fileprivate mutating func flag() -> Bool? { u8().map { $0 != 0 } }
   fileprivate mutating func count() -> Int? { u64().flatMap { Int(exactly: $0) } }
   fileprivate mutating func text() -> String? { key().map { String(decoding: $0, as: UTF8.self) } }
-  fileprivate mutating func tag() -> VersionTag? { text().flatMap { VersionTag($0) } }
+  mutating func tag() -> VersionTag? { text().flatMap { VersionTag($0) } }
   fileprivate mutating func selector() -> VersionSelector? { text().flatMap { VersionSelector($0) } }
   fileprivate mutating func kind() -> KeyspaceKind? { u8().flatMap { KeyspaceKind(rawValue: $0) } }
 
@@ -272,7 +280,7 @@ extension LittleEndianReader {
     return take(Int(length)).map { Array($0) }
   }
 
-  fileprivate mutating func session() -> SessionID? {
+  mutating func session() -> SessionID? {
     take(SessionID.byteCount).flatMap { SessionID(bytes: Array($0)) }
   }
 
@@ -289,7 +297,7 @@ extension LittleEndianReader {
     return KeyspacePosition(root: root, entries: entries, bytes: bytes)
   }
 
-  fileprivate mutating func note() -> VersionNote? {
+  mutating func note() -> VersionNote? {
     guard let session = session(), let time = u64(), let writer = text(), let message = text() else {
       return nil
     }
@@ -363,6 +371,12 @@ extension LittleEndianReader {
     return TagMove(from: from, to: to, index: index, note: note, isRollback: isRollback)
   }
 
+  mutating func tagChange() -> TagChange? {
+    guard let tag = tag(), let target = optional({ $0.selector() }), let condition = text(), let note = note()
+    else { return nil }
+    return TagChange(tag, to: target, if: TagChange.Condition(condition) ?? .any, note: note)
+  }
+
   fileprivate mutating func action() -> VersionCommand.Action? {
     switch u8() {
     case 1:
@@ -387,21 +401,18 @@ extension LittleEndianReader {
     case 10:
       guard let job = index(), let position = position() else { return nil }
       return .finish(job: job, position)
-    case 11:
-      guard let tag = tag(), let target = optional({ $0.selector() }), let condition = text(),
-        let note = note()
-      else { return nil }
-      return .move(TagChange(tag, to: target, if: TagChange.Condition(condition) ?? .any, note: note))
+    case 11: return tagChange().map { .move($0) }
     case 12:
       guard var publication = publication(), publication.tag != nil else { return nil }
       publication.movesTag = true
       return .publish(publication)
+    case 13: return batchChange().map { .batches($0) }
     default: return nil
     }
   }
 
   /// - Returns: `.some(nil)` for a field that is absent.
-  fileprivate mutating func optional<Field>(_ read: (inout Self) -> Field?) -> Field?? {
+  mutating func optional<Field>(_ read: (inout Self) -> Field?) -> Field?? {
     guard let isPresent = flag() else { return .none }
     guard isPresent else { return .some(nil) }
     guard let field = read(&self) else { return .none }

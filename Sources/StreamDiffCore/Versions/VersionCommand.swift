@@ -12,6 +12,8 @@ public struct VersionCommand: Hashable, Sendable {
     case untag(VersionTag)
     /// Moves a tag, records the move, and retains the version that the tag leaves.
     case move(TagChange)
+    /// Starts or advances a rollout in batches.
+    case batches(BatchChange)
     /// Sets how many of the newest versions are retained.
     case keep(Int)
     /// Starts a job that publishes the content of an old version again.
@@ -57,19 +59,20 @@ public struct VersionCommand: Hashable, Sendable {
     self.action = action
   }
 
-  /// Whether the command needs `FeatureLevel.channels`.
-  package var movesTag: Bool {
+  var requiredLevel: FeatureLevel {
     switch action {
-    case .move: true
-    case .publish(let publication): publication.movesTag
-    case .enable, .begin, .tag, .untag, .keep, .revert, .discard, .step, .finish: false
+    case .batches: .batches
+    case .move: .channels
+    case .publish(let publication): publication.movesTag ? .channels : .versions
+    case .enable, .begin, .tag, .untag, .keep, .revert, .discard, .step, .finish: .versions
     }
   }
 
   var spaceDemand: SpaceDemand {
     switch action {
     case .enable, .begin, .revert, .step(.revert, _): .newData
-    case .publish, .tag, .untag, .move, .keep, .discard, .step(.discard, _), .step(.forget, _), .finish:
+    case .publish, .tag, .untag, .move, .batches, .keep, .discard, .step(.discard, _), .step(.forget, _),
+      .finish:
       .deletion
     }
   }

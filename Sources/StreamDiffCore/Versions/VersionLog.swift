@@ -80,6 +80,8 @@ public struct VersionLog: Hashable, Sendable {
   package var ownNumbers: String?
   /// The latest moves of the tag that the request has named, the newest first.
   package var moves: [Move] = []
+  /// The rollout of the tag that the request has named.
+  package var rollout: BatchRollout?
   /// Only if the request has asked for it, and the server runs release 0.5.0 or later.
   package var lineage: Lineage?
   /// The applied index at which the log was read.

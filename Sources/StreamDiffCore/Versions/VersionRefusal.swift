@@ -14,6 +14,9 @@ public enum VersionRefusal: Error, Hashable, Sendable {
   /// The last move of the tag was a rollback already.
   case rolledBack(VersionTag, from: VersionNumber, to: VersionNumber)
   case tooManyTags
+  /// The channel is rolling another version out in batches.
+  case rolloutRunning(VersionTag, VersionNumber)
+  case tooManyRollouts
   case keepOutOfRange(Int)
   /// The leader has work to finish first. A retry will succeed.
   case jobRunning
@@ -54,6 +57,10 @@ public enum VersionRefusal: Error, Hashable, Sendable {
     case .tooManyTags:
       "a keyspace has at most \(VersionLimits.taggedVersions) tagged versions with \(VersionLimits.tagsPerVersion) tags "
         + "each, including the previous versions of moved tags: remove a tag of keyspace \(name) with `streamdiff version untag`"
+    case .rolloutRunning(let tag, let number):
+      "channel \(tag) of keyspace \(name) is still in the rollout of \(number): wait for its end, or roll it back"
+    case .tooManyRollouts:
+      "keyspace \(name) has \(BatchRollout.maximumRunning) rollouts in batches, which is the limit: wait until one ends"
     case .keepOutOfRange(let count):
       "a keyspace keeps 1 to \(VersionLimits.versions) versions, not \(count)"
     case .jobRunning: "the leader is still updating the versions of keyspace \(name): try again"

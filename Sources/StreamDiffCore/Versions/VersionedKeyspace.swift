@@ -46,11 +46,13 @@ struct VersionedKeyspace {
     try forgetExpired(of: versions + [version], in: &transaction)
   }
 
-  /// Removes the records of expired versions, and leaves their layers to the leader. A revert keeps its target.
+  /// Removes the records of expired versions, and leaves their layers to the leader. A revert keeps its target, and a
+  /// rollout its candidate.
   mutating func forgetExpired<T: StateTransaction>(of versions: [VersionRecord], in transaction: inout T)
     throws(T.StoreError)
   {
-    for number in versions.expired(keeping: state.keep) {
+    let candidates = try candidates(&transaction)
+    for number in versions.expired(keeping: state.keep) where !candidates.contains(number) {
       if case .revert(number, _) = state.job?.goal { continue }
       try transaction.remove(HistoryKey.version(number), from: history)
       state.retained.removeAll { $0 == number }

@@ -274,7 +274,8 @@ final class UnappliedChanges: Sendable {
       switch command.action {
       case .publish, .finish: return note(.dropKeyspace(command.keyspace, id: 0))
       // Reads by tag, and of old versions, are unknown. The head's entries are not.
-      case .tag, .untag, .move, .keep: keys.withLock { $0[command.keyspace, default: []].formUnion([]) }
+      case .tag, .untag, .move, .batches, .keep:
+        keys.withLock { $0[command.keyspace, default: []].formUnion([]) }
       case .enable, .begin, .revert, .discard, .step: return
       }
     case .migration(let step):

@@ -6,9 +6,10 @@ public import StreamDiffStorage
 ///     LOCK     locked by the serving process; always empty
 ///     format   "streamdiff data N\n": the version of everything below. 2 is the first with a group's members, and 3 the first
 ///              whose log may name another state than the first. 4 is the first with a feature level, 5 with control records,
-///              6 with versions, 7 with deadlines, 8 with moved tags, 9 with packs, and 10 with history in packs. The number
-///              rises when a directory first needs it, and never falls
+///              6 with versions, 7 with deadlines, 8 with moved tags, 9 with packs, 10 with history in packs, and 11 with
+///              rollouts in batches. The number rises when a directory first needs it, and never falls
 ///     layout   only if new pieces go to packs: "packs\n"
+///     history-layout   from format 11 on: "packs\n" if history may be in packs, else "database\n"
 ///     mode     from format 4 on: "group\n" for a member of a group, else "alone\n". Before, only members had format 2 or 3
 ///     identity, members, incomplete, withdrawn   see DirectoryIdentity
 ///     wal/     the log and its packs, see WriteAheadLog
@@ -31,7 +32,8 @@ public struct DataDirectory: Sendable {
   private static let channelsFormat = 8
   static let packsFormat: Int = 9
   static let packedHistoryFormat: Int = 10
-  private static let newestFormat = packedHistoryFormat
+  static let batchesFormat: Int = 11
+  private static let newestFormat = batchesFormat
   private static let modeName = "mode"
   private static let formatPrefix = "streamdiff data "
   public static let tunablesName = "tunables.conf"
@@ -182,6 +184,9 @@ public struct DataDirectory: Sendable {
   static func allow(_ layout: PieceLayout, in path: String, _ fileSystem: any FileSystem) throws(StorageError)
   {
     if let format = layout.directoryFormat { try raise(to: format, path, fileSystem) }
+    if layout == .packsWithHistory, try !packsHistory(in: path, fileSystem) {
+      try noteHistoryLayout(isPacked: true, in: path, fileSystem)
+    }
   }
 
   /// Notes that the log and the state may use a feature level. Releases without it refuse the directory from then on.
@@ -194,6 +199,7 @@ public struct DataDirectory: Sendable {
     case .versions: try raise(to: versionsFormat, path, fileSystem)
     case .deadlines: try raise(to: deadlinesFormat, path, fileSystem)
     case .channels: try raise(to: channelsFormat, path, fileSystem)
+    case .batches: try raise(to: batchesFormat, path, fileSystem)
     }
   }
 
@@ -202,6 +208,9 @@ public struct DataDirectory: Sendable {
     guard current < next else { return }
     if current < dropFormat, next >= dropFormat {
       try fileSystem.replaceFile(path + "/" + modeName, with: mode(isGroups: current >= groupFormat))
+    }
+    if current < batchesFormat, next >= batchesFormat {
+      try noteHistoryLayout(isPacked: current == packedHistoryFormat, in: path, fileSystem)
     }
     try set(next, path, fileSystem)
   }

@@ -16,4 +16,10 @@ extension StateView {
     guard let versioned = try versioned(name) else { return [] }
     return try stored.source.moves(of: tag, in: versioned.history)
   }
+
+  /// The rollouts in batches, by channel.
+  package func rollouts(of name: KeyspaceName) throws(StorageError) -> [BatchRollout] {
+    guard let versioned = try versioned(name) else { return [] }
+    return try stored.source.rollouts(in: versioned.history, at: index)
+  }
 }

@@ -1,0 +1,164 @@
+/// A channel's replicated record of a rollout in batches. Its size does not depend on the fleet.
+///
+///     release    advancing ─▶ the channel moves, and the record is removed
+///                    └─▶ returning ─▶ dropped
+///     rollback   the channel moves ─▶ rollingBack ─▶ the record is removed
+///                                          └─▶ halted
+///
+/// Any move of the channel removes the record.
+package struct BatchRollout: Hashable, Sendable {
+  /// In the order of common.proto.
+  package enum Phase: String, NumberedCase, Sendable {
+    /// Machines switch to the candidate, which the channel does not name yet.
+    case advancing
+    /// The candidate is dropped, and its machines switch to the channel's version.
+    case returning
+    /// The record only tells why the rollout has ended, and refuses a further rollback.
+    case dropped
+    /// The channel has moved, and machines switch to its version.
+    case rollingBack = "rolling_back"
+    /// A rollback has failed, so the waiting machines stay where they are.
+    case halted
+  }
+
+  /// Says whose turn it is. Each machine has a place, and a batch is a range of places.
+  package struct Cursor: Hashable, Sendable {
+    /// Counts from 1 in each phase.
+    package var batch: Int = 0
+    /// An estimate, because machines join and leave.
+    package var batches: Int = 0
+    /// The machines that took turns when the batch began.
+    package var machines: Int = 0
+    /// Before the first batch, those of the previous phase's last one, whose machines may still be switching.
+    package var places: ClosedRange<UInt64>?
+    /// Whether the cursor has started again for the machines that have appeared behind it.
+    package var isSecondPass: Bool = false
+    /// The machines of earlier batches that fell silent or timed out. Their reports do not show that.
+    package var lost: Int = 0
+
+    package init() {}
+  }
+
+  /// Why a rollout has halted.
+  package struct Halt: Hashable, Sendable {
+    /// In the order of common.proto.
+    package enum Cause: String, NumberedCase, Sendable {
+      case failed, silent, timeout, rollback
+      case incompleteList = "incomplete_list"
+      case tooManyTags = "too_many_tags"
+    }
+
+    package var cause: Cause
+    /// The label of the first machine that has failed, or the author of the rollback.
+    package var name: String
+    /// That machine's reason, or the message of the rollback.
+    package var detail: String
+    package var failures: Int = 0
+    /// The other machines that had switched.
+    package var switched: Int = 0
+    /// Recognizes a repetition of the rollback's request.
+    package var session: SessionID?
+
+    package init(_ cause: Cause, name: String = "", detail: String = "") {
+      self.cause = cause
+      self.name = name
+      self.detail = detail
+    }
+  }
+
+  /// Limits the running rollouts of one keyspace, because each retains a version.
+  package static let maximumRunning: Int = 32
+
+  package let channel: VersionTag
+  /// The candidate, or the version to which a rollback leads.
+  package let content: MachineReport.Content
+  /// The log entry that started the rollout.
+  package let id: LogIndex
+  package var policy: BatchPolicy
+  package var note: VersionNote
+  package var phase: Phase
+  /// The log entry that started the phase. A machine's report names it.
+  package var phaseStart: LogIndex
+  /// The log entry that last changed the record.
+  package var revision: LogIndex
+  package var cursor: Cursor = Cursor()
+  package var halt: Halt?
+  /// Whether it replaces a halted rollback, so that machines must not take the channel's version first.
+  package var followsHalt: Bool = false
+
+  package init(
+    _ phase: Phase, to content: MachineReport.Content, on channel: VersionTag, policy: BatchPolicy,
+    note: VersionNote, at index: LogIndex
+  ) {
+    self.phase = phase
+    self.content = content
+    self.channel = channel
+    self.policy = policy
+    self.note = note
+    id = index
+    phaseStart = index
+    revision = index
+  }
+
+  /// Whether the leader has to advance it.
+  package var isRunning: Bool { holdsMachines && phase != .halted }
+  /// Whether machines wait for their turns.
+  package var holdsMachines: Bool { phase != .dropped }
+  package var isDropped: Bool { phase == .returning || phase == .dropped }
+  package var isRollback: Bool { phase == .rollingBack || phase == .halted }
+  /// `nil` once it is dropped, and for a rollback.
+  package var candidate: MachineReport.Content? { phase == .advancing ? content : nil }
+  package var bake: Duration { phase == .advancing ? policy.bake : .zero }
+
+  /// Whether the machine with this place may switch.
+  package func admits(_ place: UInt64) -> Bool {
+    guard isRunning, cursor.batch > 0, let places = cursor.places else { return false }
+    return places.contains(place)
+  }
+
+  /// What a watch repeats with each heartbeat.
+  package var withoutTexts: BatchRollout {
+    var short = self
+    short.note = VersionNote(session: SessionID(high: 0, low: 0), time: 0, writer: "")
+    short.halt = nil
+    return short
+  }
+
+  mutating func enter(_ next: Phase, at index: LogIndex) {
+    phase = next
+    phaseStart = index
+    guard next == .returning else { return }
+    let places = cursor.places
+    cursor = Cursor()
+    cursor.places = places
+  }
+}
+
+extension BatchRollout.Halt {
+  init(rollback note: VersionNote) {
+    self.init(.rollback, name: note.writer, detail: note.message)
+    session = note.session
+  }
+}
+
+extension BatchRollout {
+  /// Why the rollout has halted, such as "v8 failed on web-2: its health check failed after 6 s". The text is untrusted.
+  package var haltReason: String? {
+    guard let halt else { return nil }
+    let version = content.name
+    let others = halt.failures > 1 ? " and \(halt.failures - 1) more" : ""
+    let failure = "\(version) failed on \(halt.name)\(others)"
+    let timeout = TimeSpan(policy.timeout)
+    switch halt.cause {
+    case .failed: return "\(failure): \(halt.detail)"
+    case .silent: return "\(failure): it fell silent in its turn"
+    case .timeout: return "\(failure): its turn took longer than \(timeout)"
+    case .rollback:
+      return "\(version) was dropped by \(halt.name)\(halt.detail.isEmpty ? "" : " (\(halt.detail))")"
+    case .incompleteList:
+      return "\(version) was dropped, because the list of machines was incomplete for \(timeout)"
+    case .tooManyTags:
+      return "\(version) was dropped, because the keyspace has too many tags to move \(channel)"
+    }
+  }
+}
