@@ -71,7 +71,7 @@ struct PullRunner: Sendable {
     _ result: PullResult, of keyspace: KeyspaceName, requests: Int? = nil, time: UInt64? = nil
   ) {
     let deploys = isAtomic && !options.isDryRun
-    defer { DeploymentOutput.complain(about: result.deployed) }
+    defer { DeploymentOutput.complain(about: result.deployed, hasHealth: options.deployment?.health != nil) }
     if connection.json {
       var members = deploys ? DeploymentOutput.members(result.deployed) : []
       if let requests { members += [("keyspace", .string("\(keyspace)")), ("requests", .number(requests))] }

@@ -10,6 +10,10 @@ extension DeploymentMachine {
     package var hasTag: Bool = false
     package var hasCheck: Bool = false
     package var hasExec: Bool = false
+    /// Whether `exec` also waits for a health check. The driver's reasons then say which of the two has failed.
+    package var hasHealth: Bool = false
+    /// Decides the machine's place in a rollout in batches; `nil` if it takes no turns.
+    package var turnName: String?
     package var isUnattended: Bool = false
     package var rollsBack: Bool = false
     /// Whether the pull keeps the files of old trees that no version has.
@@ -136,6 +140,8 @@ extension DeploymentMachine {
     case freeSpace
     case check
     case delay(Duration)
+    /// Wait while `awaitsTurn` holds, or until `isObsolete` does.
+    case awaitTurn
     /// Read the tag, and pass any answer to `observed`. Without a tag, call `overtake` if the source has newer content.
     case confirm
     /// Repeat `confirm` on a new connection, because a firewall may have dropped the idle one.
@@ -146,8 +152,10 @@ extension DeploymentMachine {
     case giveWay
     /// Check the seal of the tree, and switch to it.
     case switchTree
-    /// Run the command on the current tree, and mark that tree as activated if it succeeds.
+    /// Run the command on the current tree, and mark that tree as activated if it succeeds, unless `isOnTrial` holds.
     case exec
+    /// Mark the current tree as activated, because its trial is over.
+    case approve
     case goBack(WayBack)
     /// Pull, check and switch to what `ChannelPosition.fallback` gives. Answer `treeUnusable` if that is nothing.
     case fallBack

@@ -5,6 +5,7 @@ extension DeploymentMachine {
 
   var needsExec: Bool {
     guard settings.hasExec, let current = site.current else { return false }
+    if site.record.trial == TrialRecord(tree: current.name, hasStarted: true) { return false }
     return current.name != site.activated?.name || current.name == site.record.attempts.displacedTree
   }
 
@@ -58,9 +59,13 @@ extension DeploymentMachine {
   }
 
   mutating func executed() -> Action {
-    site.activated = site.current
+    if isOnTrial {
+      site.record.trial?.hasStarted = true
+    } else {
+      site.activated = site.current
+      site.record.attempts.displacedTree = nil
+    }
     lastExec = nil
-    site.record.attempts.displacedTree = nil
     if failure?.stage == .exec { failure = nil }
     if let rejection {
       if site.record.attempts.secondChance == .init(content: rejection.content, isUsed: false) {
@@ -89,11 +94,11 @@ extension DeploymentMachine {
       }
       let hasChance = site.record.attempts.secondChance?.isUsed == false
       let outlook = hasChance ? ", so \(rejection.content.name) gets one more try when that works again" : ""
-      let text = "\(message(for: rejection)); --exec failed there too (\(reason))\(outlook)"
+      let text = "\(message(for: rejection)); \(execSubject) failed there too (\(reason))\(outlook)"
       failure = .init(.exec, at: rejection.content, fitting: text)
       return .prune(previous: round.previous)
     }
-    failure = .init(.exec, at: current.offer.content, fitting: "--exec failed (\(reason))")
+    failure = .init(.exec, at: current.offer.content, fitting: execProblem(reason))
     let mayFallBack = settings.fallsBack && site.activated == nil
     guard mayGoBack, canGoBack || mayFallBack else { return .prune(previous: round.previous) }
     site.record.rejection = .init(content: current.offer.content, tree: current.name, reason: reason)
@@ -133,6 +138,7 @@ extension DeploymentMachine {
   private mutating func wentBack(to tree: Tree?, by way: WayBack?) -> Action {
     round.previous = site.current?.name
     site.current = tree
+    site.record.trial = nil
     audit = .intact(other: nil)
     if way == .editedTree, let edits = round.goodEdits { audit = .edited(edits, other: nil) }
     warnings.noteSwitch()
@@ -148,7 +154,7 @@ extension DeploymentMachine {
   private mutating func cannotGoBack(_ detail: String) -> Action {
     if let rejection, let good = site.activated?.offer.content {
       let text =
-        "--exec failed (\(rejection.reason)), the tree of \(good.name) is gone, and so far no pull brings it back: \(detail)"
+        "\(execProblem(rejection.reason)), the tree of \(good.name) is gone, and so far no pull brings it back: \(detail)"
       failure = .init(.exec, at: rejection.content, fitting: text)
     }
     return settings.fallsBack ? .fallBack : stayOnFailedTree()

@@ -46,7 +46,7 @@ extension DeploymentMachine {
     switch planned {
     case .finish(.withdrawn):
       return planned
-    case .delay where isExecUnfinished:
+    case .delay where isExecUnfinished, .awaitTurn where isExecUnfinished:
       // Going back would replace the next tree, so another round continues the delay.
       round.next = .finish(.withdrawn)
     case .finish where isExecDue(now):

@@ -12,17 +12,27 @@ extension DeploymentMachine {
       obstacle ?? round.targetFailure ?? failure ?? rejection.map {
         .init(.exec, at: $0.content, fitting: message(for: $0))
       }
-      ?? drift
+      ?? healthFailure.map { .init(.health, at: running?.content, fitting: $0) } ?? drift
     report.failure = report.failure.map(addingExecFailure)
     let hasExecFailed = report.failure?.stage == .exec && report.failure?.content == running?.content
     report.isChanging = isWriting || needsExec && (action == .exec || !hasExecFailed)
+    if trialFailure != nil { report.isChanging = true }
+    report.isHealthy = settings.hasHealth ? health?.isHealthy : nil
+    report.turn = turnReport
+    // The leader gives the next batch its turn only after this machine is back.
+    if case .goBack = action, turns.rollout != nil { report.isChanging = true }
   }
+
+  /// What messages call the step after a switch.
+  package var execSubject: String { settings.hasHealth ? "the service" : "--exec" }
+
+  func execProblem(_ reason: String) -> String { settings.hasHealth ? reason : "--exec failed (\(reason))" }
 
   /// A report has one failure, and that of a newer version must not hide that the service is down.
   private func addingExecFailure(to failure: MachineReport.Failure) -> MachineReport.Failure {
     guard failure.stage != .exec, let reason = liveExec?.failure, let running = site.current?.offer.content
     else { return failure }
-    let text = "--exec fails for the live \(running.name) (\(reason)); \(failure.message)"
+    let text = "\(execSubject) fails for the live \(running.name) (\(reason)); \(failure.message)"
     return .init(failure.stage, at: failure.content, fitting: text)
   }
 
@@ -47,7 +57,10 @@ extension DeploymentMachine {
   package mutating func note(_ found: Audit) { audit = found }
 
   func message(for rejection: DeploymentRecord.Rejection) -> String {
-    let cause = "--exec failed for \(rejection.content.name) (\(rejection.reason))"
+    let version = rejection.content.name
+    let cause =
+      settings.hasHealth
+      ? "\(version): \(rejection.reason)" : "--exec failed for \(version) (\(rejection.reason))"
     guard !mustGoBack, let running = site.current?.offer.content else { return cause }
     let text = "\(cause), so this machine went back to \(running.name) and waits for another version"
     if case .edited(let edits, _) = audit { return "\(text). It runs an edited tree (\(edits.advice))" }

@@ -4,6 +4,8 @@
 ///     resolve ─▶ build ─▶ check ─▶ delay ─▶ confirm ─▶ switchTree ─▶ exec ─▶ prune ─▶ prepare ─▶ finish
 ///                  └────────┴────────┴─────────┴─▶ discard, giveWay   └─▶ goBack ─▶ exec
 ///
+/// In a rollout in batches, `awaitTurn` takes the place of `delay`.
+///
 /// The process may be killed after any action. A new machine continues from the `Site` alone.
 package struct DeploymentMachine: Sendable {
   struct Round {
@@ -39,6 +41,10 @@ package struct DeploymentMachine: Sendable {
     var hasRunExec: Bool = false
     /// Why the target does not switch, while the round attends to the live tree.
     var targetFailure: MachineReport.Failure?
+    /// Whether the target was a rollout's candidate when the round resolved it.
+    var isCandidate: Bool = false
+    var hasAwaitedTurn: Bool = false
+    var afterApproval: Action?
   }
 
   /// The end of the delay before a switch.
@@ -72,6 +78,9 @@ package struct DeploymentMachine: Sendable {
   var repairedEdits: TreeEdits?
   var audit: Audit = .intact(other: nil)
   var shortage: SpaceShortage?
+  var turns: Turns = Turns()
+  /// `nil` unless the service has started on the current tree.
+  var health: ServiceHealth?
   /// What the deletion guard has refused. It decides only after a patch has arrived, so each attempt may cost a download.
   private var guarded: (content: Content?, message: String, since: Duration, retry: Duration)?
   /// A round that is repeated does not wait again.
@@ -122,6 +131,9 @@ package struct DeploymentMachine: Sendable {
     execFailure = nil
     round.isRetry = exchange(&isRetryRequested, with: false) || isRetry
     if round.isRetry { forgetFailures() }
+    if !isOnTrial { site.record.trial = nil }
+    trackHealth(hasExecuted: false, now)
+    if let wayBack = failTrial(now) { return action = wayBack }
     // Another pull has run the command with success after all.
     if mustGoBack, site.current != nil, !needsExec { site.record.rejection = nil }
     // An interrupted rollback needs no server.
@@ -151,6 +163,7 @@ package struct DeploymentMachine: Sendable {
 
   package mutating func observed(_ tag: TagState) {
     guard settings.isAtomic, let target = round.target?.content else { return }
+    if round.isCandidate, tag.named != nil { return }
     // A revert to what the machine runs leaves nothing to deploy.
     let isReverted = isRunning(tag.named) && !isRunning(target)
     if tag.hasWithdrawn(target) || isReverted { round.isWithdrawn = true }
@@ -166,6 +179,7 @@ package struct DeploymentMachine: Sendable {
     round.isRetry = false
     if action == .resolve { round.hasRunExec = false }
     let planned = starting(next(after: event, now), now)
+    trackHealth(hasExecuted: action == .exec, now)
     action = planned.command == nil ? starting(resumingExec(before: planned, now), now) : planned
     guard case .finish(let outcome) = action else { return }
     if let targetFailure = round.targetFailure { failure = targetFailure }
@@ -182,10 +196,14 @@ package struct DeploymentMachine: Sendable {
   private mutating func next(after event: Event, _ now: Duration) -> Action {
     switch (action, event) {
     case (.build, _) where isWithdrawn, (.check, _) where isWithdrawn, (.delay, _) where isWithdrawn,
-      (.confirm, _) where isWithdrawn, (.confirmAgain, _) where isWithdrawn:
+      (.confirm, _) where isWithdrawn, (.confirmAgain, _) where isWithdrawn,
+      (.awaitTurn, _) where isWithdrawn:
       .discard
     case (.delay, _) where mustGiveWay, (.confirm, _) where mustGiveWay, (.confirmAgain, _) where mustGiveWay:
       .giveWay
+    case (.awaitTurn, _): delay(now)
+    case (.confirm, _) where awaitsTurn, (.confirmAgain, _) where awaitsTurn: delay(now)
+    case (.approve, _): approved(event)
     case (.build, .overdue), (.check, .overdue): postponeTarget(now)
     case (.prepare, .done): round.next
     case (.prepare, _): cannotPrepare()
@@ -196,7 +214,7 @@ package struct DeploymentMachine: Sendable {
     case (.reuseKeptTree, _), (.reuseEditedTree, _), (.freeSpace, _): triedWithoutBuild(event, now)
     case (_, .failed(let cause, let message, _)): failed(cause, message, now)
     case (.resolve, .resolved(let hasTarget, let position, let free)):
-      resolved(hasTarget, position, free: free, now)
+      approving(before: resolved(hasTarget, position, free: free, now))
     case (.build, .skipped(let message)): finish(.pulled, at: .pull, message)
     case (.build, .built(isNew: true)) where settings.isAtomic: settings.hasCheck ? .check : delay(now)
     case (.build, .built): accept(tree: site.current?.name ?? "")
@@ -230,12 +248,13 @@ package struct DeploymentMachine: Sendable {
       obstacle = .init(.held, at: content, fitting: message)
       return .finish(.refused(.refusal, message))
     }
-    if let rejection {
+    // If the candidate is dropped, the machine must still know that the channel's version has failed.
+    if let rejection, !round.isCandidate || rejection.content != turns.channel?.named {
       guard rejection.content != content else { return keepRejecting(rejection) }
       site.record.rejection = nil
       site.record.attempts.secondChance = nil
     }
-    guard hasTarget else { return .finish(.noTarget(isComplete: !owesExec)) }
+    guard hasTarget, !isHalted else { return .finish(.noTarget(isComplete: !owesExec)) }
     if let shortage, shortage.content == content, !shortage.isOver(free: free, now: now) {
       return finish(.refused(.diskFull, shortage.message), at: .pull, shortage.message)
     }
@@ -292,7 +311,13 @@ package struct DeploymentMachine: Sendable {
   // MARK: Up to the switch
 
   mutating func delay(_ now: Duration) -> Action {
-    guard let running = site.current?.offer.content, let content = round.target?.content,
+    if yieldsToRollout { return .giveWay }
+    if awaitsTurn {
+      round.hasAwaitedTurn = true
+      return .awaitTurn
+    }
+    guard turns.rollout == nil, let running = site.current?.offer.content,
+      let content = round.target?.content,
       content.version >= running.version, !isRunning(content)
     else { return confirmation }
     let kept = deadline.flatMap { $0.content ?? content == content ? $0.time : nil }
@@ -303,12 +328,12 @@ package struct DeploymentMachine: Sendable {
   }
 
   /// A target that was chosen after the deadline stays, so that frequent releases cannot starve the machine.
-  private var mustGiveWay: Bool { round.isEarly && round.isOvertaken }
+  private var mustGiveWay: Bool { round.isEarly && round.isOvertaken || yieldsToRollout }
 
   private var confirmation: Action { settings.hasTag || round.isEarly ? .confirm : .switchTree }
 
   /// A machine that serves a good version loses nothing by waiting, and its target may have been withdrawn.
-  private var needsAnswer: Bool { settings.follows && site.current != nil && !needsExec }
+  private var needsAnswer: Bool { round.isCandidate || settings.follows && site.current != nil && !needsExec }
 
   /// The next round reuses the tree and the deadline. An outage is no failure of this machine, so the report stays as it is.
   private func waitForAnswer() -> Action {
@@ -334,6 +359,8 @@ package struct DeploymentMachine: Sendable {
       if settings.hasExec { site.record.attempts.displacedTree = site.activated?.name }
     }
     site.current = round.target.map { Tree(tree, $0) }
+    if action == .switchTree { site.record.trial = nil }
+    if needsExec { site.record.trial = round.isCandidate ? TrialRecord(tree: tree) : nil }
     audit = .intact(other: nil)
     if !needsExec || failure?.stage != .exec || failure?.content != content { failure = nil }
     (isWriting, shortage, guarded, deadline, execFailure) = (false, nil, nil, nil, nil)

@@ -30,6 +30,8 @@ package struct DeploymentRecord: Hashable, Sendable {
   package var preserved: [String] = []
   /// Has its own encoding.
   package var attempts: AttemptRecord = AttemptRecord()
+  /// Has its own encoding.
+  package var trial: TrialRecord?
 
   package init() {}
 

@@ -55,7 +55,7 @@ package struct MachineReport: Hashable, Sendable {
 
   package struct Failure: Hashable, Sendable {
     /// In the order of rollout.proto.
-    package enum Stage: String, CaseIterable, Sendable { case pull, held, check, exec }
+    package enum Stage: String, CaseIterable, Sendable { case pull, held, check, exec, health }
 
     package var stage: Stage
     /// What the machine tried to deploy; `nil` if it failed before it knew.
@@ -120,6 +120,10 @@ package struct MachineReport: Hashable, Sendable {
   package var isRetrying: Bool = false
   /// At most one of each kind.
   package var warnings: [MachineWarning] = []
+  /// `nil` if the pull cannot take turns.
+  package var turn: TurnReport?
+  /// `nil` without a result of `--health`.
+  package var isHealthy: Bool?
 
   package init(name: String) { self.name = name }
 

@@ -5,15 +5,25 @@
 package struct TagFollowing: Sendable {
   /// What the tag names; `nil` before the first observation.
   package private(set) var target: TagTarget?
+  private var rollout: BatchRollout?
   private var index = LogIndex.zero
 
   package init() {}
 
-  /// - Returns: whether the tag names something else than was known.
+  /// `nil` before the first observation.
+  package var channel: ChannelView? { target.map { ChannelView(naming: $0.content, rollout: rollout) } }
+
+  /// - Returns: whether the tag names something else than was known, or its rollout is in another phase.
   @discardableResult
-  package mutating func observe(_ observed: TagTarget, at index: LogIndex) -> Bool {
+  package mutating func observe(_ observed: TagTarget, rollout: BatchRollout? = nil, at index: LogIndex)
+    -> Bool
+  {
+    // A watch reads the record after it has taken its index.
+    let index = max(index, rollout?.revision ?? .zero)
     guard index >= self.index else { return false }
     self.index = index
-    return exchange(&target, with: observed) != observed
+    let formerPhase = channel?.rollout?.phaseStart
+    self.rollout = rollout
+    return exchange(&target, with: observed) != observed || channel?.rollout?.phaseStart != formerPhase
   }
 }

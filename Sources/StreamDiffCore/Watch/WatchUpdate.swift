@@ -34,6 +34,8 @@ public struct WatchUpdate: Hashable, Sendable {
   package var epoch: EpochID?
   /// Set in a watch of a tag, unless the server's release has ignored the tag.
   package var tagged: TagTarget?
+  /// The rollout of that tag, while its machines have to wait for their turns.
+  package var rollout: BatchRollout?
   /// The time until the next progress message, if the server has accepted the watcher's interval.
   package var interval: Duration?
 

@@ -78,25 +78,35 @@ struct DeploymentFlags: ParsableArguments {
 
 extension DeploymentOptions {
   /// Makes the pull run the shell commands of `--check` and `--exec`.
-  mutating func setCommands(check: String?, exec: String?, timeout: TimeSpan?, grace: TimeSpan? = nil) {
+  mutating func setCommands(
+    check: String?, exec: String?, health: String? = nil, timeout: TimeSpan?, grace: TimeSpan? = nil
+  ) {
     self.grace = grace?.duration ?? .seconds(20)
     let timeout = timeout?.duration ?? .seconds(600)
-    if let check { self.check = { try await Self.run(check, for: $0, timeout: timeout, isCheck: true) } }
-    if let exec { activate = { try await Self.run(exec, for: $0, timeout: timeout) } }
+    if let check { self.check = { try await Self.run(check, of: .check, for: $0, timeout: timeout) } }
+    if let exec { activate = { try await Self.run(exec, of: .exec, for: $0, timeout: timeout) } }
+    guard let health else { return }
+    // The answers of a service would fill the log.
+    let quiet = "exec >/dev/null; \(health)"
+    self.health = HealthCheck(startTimeout: timeout) {
+      try await Self.run(quiet, of: .health, for: $0, timeout: min(timeout, ServiceHealth.timeout))
+    }
   }
 
-  private static func run(_ command: String, for tree: DeployedTree, timeout: Duration, isCheck: Bool = false)
+  private enum CommandFlag { case check, exec, health }
+
+  private static func run(_ command: String, of flag: CommandFlag, for tree: DeployedTree, timeout: Duration)
     async throws
   {
     let values = ["VERSION=\(tree.version.map(String.init) ?? "")", "ROOT=\(tree.root)", "TREE=\(tree.path)"]
     let process = try ShellCommand(command, variables: values.map { "STREAMDIFF_" + $0 })
     defer {
       for id in process.survivors {
-        Output.complain("warning: cannot end process \(id) of \(isCheck ? "--check" : "--exec")")
+        Output.complain("warning: cannot end process \(id) of --\(flag)")
       }
     }
     let ended: Void? = try await withDeadline(.now + timeout) {
-      try await process.wait(endsSessionOnFailure: isCheck)
+      try await process.wait(endsSessionOnFailure: flag != .exec)
     }
     if ended == nil { throw ClientFailure(.failed, "killed after \(TimeSpan(timeout))") }
   }

@@ -16,12 +16,14 @@ enum DeploymentOutput {
     return "current \(tree.isNew ? "now leads" : "still leads") to \(PathText.display(tree.path))"
   }
 
-  static func complain(about tree: DeployedTree?) {
+  /// - Parameter hasHealth: whether the failure says itself which command has failed.
+  static func complain(about tree: DeployedTree?, hasHealth: Bool) {
     guard let failure = tree?.activationFailure else { return }
     let next =
       tree?.isRolledBack == true
       ? "rolled back to the last good tree, but not its shared data" : "the next round or pull runs it again"
-    Output.complain("--exec failed (\(failure)); \(next)")
+    Output.complain(
+      hasHealth ? "the service failed: \(failure); \(next)" : "--exec failed (\(failure)); \(next)")
   }
 
   /// The result of a pull that found an unfinished push, or was not allowed to switch.

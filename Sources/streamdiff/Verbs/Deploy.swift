@@ -11,11 +11,11 @@ struct Deploy: AsyncParsableCommand {
     discussion: """
       Examples:
         sudo streamdiff deploy site /srv/site --service
-        streamdiff deploy site:canary ./site --exec ./reload-and-probe
+        streamdiff deploy site:canary ./site --exec ./restart --health ./probe
         streamdiff deploy model /models/bert --once
 
       It asks for the token from `streamdiff invite` unless it has one. It verifies each version before the switch, retries \
-      after every failure, and goes back to the last good version if --exec fails.
+      after every failure, and goes back to the last good version if --exec fails or --health never succeeds.
 
       A service runs as the owner of DEST. If that is root or streamdiff, or DEST does not exist, it gets a system user of \
       its own. Run the command again to change the service's token. The service keeps its flags if you give none but those \
@@ -37,7 +37,13 @@ struct Deploy: AsyncParsableCommand {
   var check: String?
   @Option(help: ArgumentHelp("Run after a switch. A failure undoes the switch.", valueName: "command"))
   var exec: String?
-  @Option(help: ArgumentHelp("End either command after this time. (default: 10m)", valueName: "time"))
+  @Option(
+    help: ArgumentHelp(
+      "Run after --exec until it succeeds, and then every few seconds.", valueName: "command"))
+  var health: String?
+  @Option(
+    help: ArgumentHelp(
+      "The time for --check, and for --exec until --health succeeds. (default: 10m)", valueName: "time"))
   var execTimeout: TimeSpan?
   @Option(
     parsing: .singleValue,
@@ -71,8 +77,11 @@ struct Deploy: AsyncParsableCommand {
     if reset, !service { throw ValidationError("--reset needs --service") }
     if acceptLoss, !once { throw ValidationError("--accept-loss needs --once") }
     if once, interval != nil { throw ValidationError("--interval has no effect with --once") }
-    if execTimeout != nil, exec == nil, check == nil {
-      throw ValidationError("--exec-timeout needs --exec or --check")
+    if execTimeout != nil, exec == nil, check == nil, health == nil {
+      throw ValidationError("--exec-timeout needs --exec or --check, or --health")
+    }
+    if health?.allSatisfy(\.isWhitespace) == true {
+      throw ValidationError("--health is empty: give it a command")
     }
     try DeploymentFlags.checkRanges(keep: keep, execTimeout: execTimeout)
     try ReportFlags.check(name: name)
@@ -84,6 +93,7 @@ struct Deploy: AsyncParsableCommand {
     var list = ArgumentList()
     list.add("--check", check)
     list.add("--exec", exec)
+    list.add("--health", health)
     list.add("--exec-timeout", execTimeout)
     list.add("--shared", each: shared)
     list.add("--disposable", each: disposable)
@@ -109,8 +119,8 @@ struct Deploy: AsyncParsableCommand {
     deployment.shared = shared
     deployment.disposable = disposable
     deployment.spread = spread?.duration ?? .zero
-    deployment.setCommands(check: check, exec: exec, timeout: execTimeout)
-    deployment.rollsBackOnFailure = exec != nil
+    deployment.setCommands(check: check, exec: exec, health: health, timeout: execTimeout)
+    deployment.rollsBackOnFailure = exec != nil || health != nil
     deployment.isUnattended = !once
     deployment.keepsHolds = keepsHolds
     deployment.setsAside = true

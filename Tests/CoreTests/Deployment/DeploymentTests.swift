@@ -272,6 +272,9 @@ import Testing
     #expect(attempts.secondChance != nil && attempts.displacedTree == "first")
     #expect(AttemptRecord(decoding: attempts.encode()) == attempts && attempts.starts[.exec]?.count == 1)
     damage(attempts.encode(), using: &random) { AttemptRecord(decoding: $0)?.encode() }
+    damage(TrialRecord(tree: "third", hasStarted: true).encode(), using: &random) {
+      TrialRecord(decoding: $0)?.encode()
+    }
   }
 
   @Test("the first format of the attempts keeps its meaning")

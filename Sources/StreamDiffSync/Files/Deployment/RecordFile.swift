@@ -1,8 +1,8 @@
 import Glibc
 import StreamDiffCore
 
-/// The files of a `DeploymentRecord`: `record`, and `attempts` for its `AttemptRecord`; also `channel`, for
-/// `ChannelMemory`. Calls block.
+/// The files of a `DeploymentRecord`: `record`, `attempts` for its `AttemptRecord`, and `trial` for its `TrialRecord`; also
+/// `channel`, for `ChannelMemory`. Calls block.
 ///
 /// Each has a second file with the suffix `.new`. A write overwrites that one and then exchanges the two, so it needs no new
 /// block on a full disk. They are readable for all who can enter their directory, so that a pull under `sudo` does not lock
@@ -11,6 +11,7 @@ struct RecordFile {
   private static let maximumBytes: Int = 1 << 20
   private static let names: (record: String, attempts: String) = ("record", "attempts")
   private static let channelName: String = "channel"
+  private static let trialName: String = "trial"
 
   private let directory: String
 
@@ -25,6 +26,9 @@ struct RecordFile {
       : read(Self.names.record, as: DeploymentRecord.init(decoding:))
         ?? DeploymentRecord(unreadableAt: PathText.display(path))
     record.attempts = read(Self.names.attempts, as: AttemptRecord.init(decoding:)) ?? AttemptRecord()
+    if PathText.exists("\(directory)/\(Self.trialName)") {
+      record.trial = read(Self.trialName, as: TrialRecord.init(decoding:))
+    }
     return record
   }
 
@@ -35,8 +39,9 @@ struct RecordFile {
     var failure: (any Error)?
     for (name, bytes) in [
       (Self.names.record, record.encode()), (Self.names.attempts, record.attempts.encode()),
+      (Self.trialName, record.trial?.encode() ?? []),
     ]
-    where (try? self.bytes(of: name)) != bytes {
+    where (try? self.bytes(of: name)) ?? [] != bytes {
       do { try replace(name, by: bytes, in: parent) } catch { failure = error }
     }
     if let failure { throw failure }

@@ -9,6 +9,8 @@ public struct DeploymentOptions: Sendable {
   public var activate: (@Sendable (DeployedTree) async throws -> Void)?
   /// Runs on the finished tree before the switch. If it throws, `current` stays as it is.
   public var check: (@Sendable (DeployedTree) async throws -> Void)?
+  /// Must succeed after `activate`. A continuous pull then repeats it.
+  package var health: HealthCheck?
   /// Files and directories that live in `shared` beside the trees. Each tree links to them.
   public var shared: [String] = []
   /// Glob patterns of caches, which are neither compared nor carried over to the next tree.

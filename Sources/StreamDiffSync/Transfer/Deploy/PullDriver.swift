@@ -20,8 +20,8 @@ package final class PullDriver: Sendable {
   private let options: PullOptions
   let reporter: PullReporter?
   private let channel: ChannelMemory?
-  private let state: Mutex<DeploymentMachine>
-  private let start: ContinuousClock.Instant = .now
+  private let state: AsyncCondition<DeploymentMachine>
+  let start: ContinuousClock.Instant = .now
 
   /// - Parameter beforeRound: its error fails the round.
   package init(
@@ -47,10 +47,12 @@ package final class PullDriver: Sendable {
     (settings.isAtomic, settings.follows) = (site != nil && !options.isDryRun, source.following != nil)
     if settings.isAtomic, let site, let deploying = options.deployment {
       (settings.hasTag, settings.hasCheck, settings.hasExec) = (
-        source.tag != nil, deploying.check != nil, deploying.activate != nil
+        source.tag != nil, deploying.check != nil, deploying.startService != nil
       )
       settings.isUnattended = settings.follows ? deploying.isUnattended : deploying.keepsHolds
       settings.rollsBack = deploying.rollsBackOnFailure && settings.hasExec
+      settings.hasHealth = deploying.health != nil
+      if source.following?.takesTurns == true, settings.hasTag { settings.turnName = reporter?.turnName }
       settings.setsAside = deploying.setsAside
       settings.fallsBack = deploying.fallsBack && settings.follows && settings.rollsBack
       settings.lossAdvice = observer.advice(.acceptLoss)
@@ -58,17 +60,24 @@ package final class PullDriver: Sendable {
       settings.link = PathText.display(Deployment.currentPath(in: site.path))
       settings.spread(over: deploying.spread, as: deploying.name ?? PullReporter.defaultName(for: site.path))
     }
-    state = Mutex(DeploymentMachine(settings))
+    state = AsyncCondition(DeploymentMachine(settings))
   }
 
   var machine: DeploymentMachine { state.withLock { $0 } }
-  private var now: Duration { start.duration(to: .now) }
+  var now: Duration { start.duration(to: .now) }
 
   func update(_ change: (inout DeploymentMachine) -> Void) {
-    state.withLock { machine in
+    state.update { machine in
       change(&machine)
       reporter?.note(machine, switchesAt: machine.switchTime.map { start + $0 })
     }
+  }
+
+  /// Waits until `result` has a value for the machine.
+  func wait<Value: Sendable>(for result: @escaping @Sendable (DeploymentMachine) -> Value?) async throws
+    -> Value
+  {
+    try await state.waitUnlessCancelled { result($0) }
   }
 
   // MARK: One round
@@ -112,6 +121,7 @@ package final class PullDriver: Sendable {
     while true {
       var round = try await PullRound(self, options)
       let found = machine.settings.isAtomic ? await site?.inspect() : nil
+      noteChannel()
       update { $0.begin(at: found, now: now) }
       var interruption: (any Error)?
       do { try await step(&round, isOffline: isOffline) } catch { interruption = error }
@@ -131,6 +141,7 @@ package final class PullDriver: Sendable {
       if case .finish = machine.action { return }
       if isOffline, machine.action == .resolve { return }
       let event = try await perform(machine.action, in: &round)
+      noteChannel()
       update { $0.step(event, now: now) }
     }
   }
@@ -181,6 +192,10 @@ package final class PullDriver: Sendable {
         group.addTask { try await self.source.watch(following) }
         group.addTask { try await self.runRounds(following, onRound) }
         if let reporter { group.addTask { try await self.takeRetries(from: reporter, following) } }
+        if machine.settings.turnName != nil {
+          group.addTask { try await self.followChannel(following) }
+          group.addTask { try await self.watchHealth(by: self.options.deployment?.health, following) }
+        }
         try await group.next()
       }
     } catch {
@@ -224,6 +239,7 @@ package final class PullDriver: Sendable {
       await edits.roundBegins()
       let round = try await observer.timing { [options] in try await runRound(options) }
       (seen, pushes) = (max(seen, round.changes), round.reader?.pushes)
+      if machine.needsRoundForRollout { following.requestRound() }
       let isOnlyEdited = isEdited && seen == pulled
       do {
         guard let result = try result(of: round) else {

@@ -98,6 +98,13 @@ package final class PullReporter: Sendable {
   /// Identifies this pull's own report in a status.
   var process: UInt64 { state.withLock(\.described.process) }
 
+  /// Decides the machine's place in a rollout in batches. Machines with one name but different tokens are no clones.
+  var turnName: String {
+    let label = state.withLock(\.described.label)
+    guard let token = client.withLock({ $0 })?.tls?.files.token else { return label }
+    return "\(label) \(SHA256.digest(token.value.certificate))"
+  }
+
   /// Runs all rounds of a pull. A follower reports meanwhile, and any pull reports how it has ended, except a single
   /// one that was cancelled.
   package nonisolated(nonsending) func reporting<Value>(
@@ -153,7 +160,8 @@ package final class PullReporter: Sendable {
       state.switchTime = switchTime
       state.retry.observe(isRequested: machine.isRetryRequested, hasFinishedRound: hasFinishedRound)
       let hasPulled = machine.action == .finish(.pulled)
-      if hasPulled || state.described.commandFailure != nil { state.described.isStarting = false }
+      let hasResult = hasPulled || machine.action == .awaitTurn
+      if hasResult || state.described.commandFailure != nil { state.described.isStarting = false }
       if hasPulled || state.described.failure != nil { hasOutcome.store(true, ordering: .relaxed) }
     }
   }

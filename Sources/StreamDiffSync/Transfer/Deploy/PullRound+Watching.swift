@@ -47,6 +47,11 @@ extension PullRound {
     }
   }
 
+  func awaitTurn() async throws {
+    driver.observer.warn("\(machine.target?.content.name ?? "") is ready, and waits for this machine's turn")
+    try await driver.wait { $0.awaitsTurn && !$0.isObsolete ? nil : () }
+  }
+
   /// Asks the source whether the round's target still stands.
   func confirmTarget(reconnecting: Bool) async throws -> Event {
     if reconnecting { driver.source.dropConnection() }
@@ -65,6 +70,7 @@ extension PullRound {
   @discardableResult
   func confirm(within timeout: Duration = Self.tagTimeout) async -> Bool {
     guard let tag = driver.source.tag, let content = reader?.content else { return true }
+    driver.noteChannel()
     // What the watch has seen counts even if the source no longer answers.
     if let target = movedTarget { driver.update { $0.observed(TagState(naming: target.content)) } }
     if machine.isWithdrawn { return true }
@@ -72,6 +78,7 @@ extension PullRound {
       try await driver.source.state(of: tag, deploying: content)
     }
     guard let state else { return false }
+    driver.noteChannel()
     driver.update { $0.observed(state) }
     return true
   }
@@ -110,6 +117,15 @@ extension PullRound {
 
   /// Returns when the source has something else to deploy than what this round has dealt with.
   func waitForNewer(_ following: Following) async throws {
+    try await withThrowingTaskGroup(of: Void.self) { group in
+      defer { group.cancelAll() }
+      group.addTask { try await waitForMove(following) }
+      group.addTask { try await driver.wait { $0.isMissingTurn ? () : nil } }
+      try await group.next()
+    }
+  }
+
+  private func waitForMove(_ following: Following) async throws {
     let site = machine.site
     let running = machine.action == .exec ? site.current?.offer.content : nil
     let roots = [machine.target?.content, site.record.rejection?.content, running].compactMap { $0?.root }
@@ -117,6 +133,10 @@ extension PullRound {
       return try await following.news.waitUnlessCancelled { news in
         guard let target = news.followed.target, target != followed || reader != nil && news.changes > changes
         else { return nil }
+        // While its rollout advances, a candidate is newer than what the tag names.
+        if let candidate = news.followed.channel?.rollout?.candidate, candidate == reader?.content {
+          return nil
+        }
         return target.content?.root.map(roots.contains) == true ? nil : ()
       }
     }

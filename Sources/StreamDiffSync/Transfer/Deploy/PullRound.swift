@@ -102,6 +102,8 @@ struct PullRound: Sendable {
     if let reader {
       start = TransferStart(reader.client)
       if let content = reader.content { driver.update { $0.offered(.init(content)) } }
+      driver.noteChannel()
+      if reader.isCandidate { driver.update { $0.offeredCandidate() } }
       options = try await options.inputKeeper.protect(
         in: driver.destination, options, pulling: reader.keyspace, from: reader.client, driver.observer)
       if let trees = atomic?.trees, !options.isDryRun {
@@ -191,15 +193,20 @@ struct PullRound: Sendable {
         "\(seal.offer.content.name) is ready; --spread delays the switch by \(readable(seconds: time.seconds))"
       )
       try await watchingTag(stops: true) { _ in try await Task.sleep(for: time) }
+    case (.awaitTurn, _): try await awaitTurn()
+    case (.approve, _):
+      try await FileThreads.run {
+        if let tree = deployment.current { try deployment.noteActivation(of: tree) }
+      }
     case (.confirm, _): return try await confirmTarget(reconnecting: false)
     case (.confirmAgain, _): return try await confirmTarget(reconnecting: true)
     case (.giveWay, _):
       driver.observer.warn(
-        "\(machine.target?.content.name ?? "") is not deployed, because a newer version takes its place")
+        "\(machine.target?.content.name ?? "") is not deployed, because \(machine.reasonToGiveWay)")
     case (.discard, _):
-      driver.observer.warn(
-        "\(machine.target?.content.name ?? "") is not deployed, because tag \(driver.source.tag?.description ?? "") no longer names it"
-      )
+      let tag = driver.source.tag?.description ?? ""
+      let reason = reader?.isCandidate == true ? "its rollout has ended" : "tag \(tag) no longer names it"
+      driver.observer.warn("\(machine.target?.content.name ?? "") is not deployed, because \(reason)")
       // A first deployment has nothing else to build on.
       try await FileThreads.run { if deployment.current != nil { try deployment.discardNext() } }
     case (.switchTree, let seal?): return try await switchTo(seal, trees, in: deployment)
@@ -369,15 +376,18 @@ struct PullRound: Sendable {
     }
     let round = self
     async let survey: Void = round.surveyAfterSwitch()
-    let end = try await run(options.deployment?.activate, named: "--exec", on: tree)
-    if case .done = end { try await FileThreads.run { try deployment.noteActivation(of: name) } }
+    let flags = machine.settings.hasHealth ? "--exec or --health" : "--exec"
+    let end = try await run(options.deployment?.startService, named: flags, on: tree)
+    if case .done = end, !machine.isOnTrial {
+      try await FileThreads.run { try deployment.noteActivation(of: name) }
+    }
     await survey
     guard case .commandFailed(let reason) = end else { return end }
     if machine.settings.rollsBack { try await Task.sleep(for: Self.shutdownNotice) }
     // The result tells only of the command for the pulled tree.
     let isTarget = machine.target?.content == machine.site.current?.offer.content
     if pulled == nil || machine.execFailure != nil || !isTarget {
-      driver.observer.warn("--exec failed for \(tree.path) (\(reason))")
+      driver.observer.warn("\(machine.execSubject) failed for \(tree.path) (\(reason))")
     }
     return end
   }

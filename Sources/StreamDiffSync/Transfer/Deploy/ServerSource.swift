@@ -65,7 +65,7 @@ package final class ServerSource: VersionSource {
     if let following, following.isUnattended {
       let found = try await locate(continuing: machine.followed.trail)
       watched.withLock { $0.lastRead = found.log.map { ($0, found.history.position?.history) } }
-      return (reader(of: found.log, in: found.history, following), found.position)
+      return (reader(of: found.log, for: machine, in: found.history, following), found.position)
     }
     if tag != nil { try await client.open() }
     var position: DeploymentMachine.SourcePosition?
@@ -77,7 +77,7 @@ package final class ServerSource: VersionSource {
     if let following {
       let log = tag == nil ? nil : try await readTag()
       watched.withLock { $0.lastRead = log.map { ($0, nil) } }
-      return (reader(of: log, in: watched.withLock(\.history), following), position)
+      return (reader(of: log, for: machine, in: watched.withLock(\.history), following), position)
     }
     guard let tag else { return (VersionReader(client, of: keyspace), position) }
     return (try await resolveOnce(tag, needsHistory: machine.settings.isAtomic), position)
@@ -108,7 +108,8 @@ package final class ServerSource: VersionSource {
       return watched
     }
     guard machine.settings.isAtomic, seen.isTargetNew, case .version(let number, let root)? = seen.target,
-      following.news.withLock(\.followed.target) == seen.target, let (log, history) = seen.lastRead
+      following.news.withLock(\.followed.channel) == ChannelView(naming: seen.target?.content, rollout: nil),
+      let (log, history) = seen.lastRead
     else { return nil }
     var position: DeploymentMachine.SourcePosition?
     if machine.needsPosition {
@@ -168,7 +169,9 @@ package final class ServerSource: VersionSource {
     return position.fallback(from: content, by: others).map(MachineReport.Content.init)
   }
 
-  private func reader(of log: VersionLog?, in history: FollowedHistory, _ following: Following)
+  private func reader(
+    of log: VersionLog?, for machine: DeploymentMachine, in history: FollowedHistory, _ following: Following
+  )
     -> VersionReader?
   {
     guard let tag else {
@@ -186,8 +189,10 @@ package final class ServerSource: VersionSource {
       }
       return nil
     }
+    let candidate = machine.candidate(in: ChannelView(naming: .init(version), rollout: log.rollout))
     var reader = reader(
-      of: version, followed: .init(kind: log.kind, history: history, wasArchive: wasArchive))
+      of: candidate ?? version, followed: .init(kind: log.kind, history: history, wasArchive: wasArchive))
+    reader.isCandidate = candidate != nil
     // The server confirms the version's root, so a member with another history cannot send other content.
     if watched.withLock(\.target)?.content != reader.content {
       reader.handshake.checkConnection = history.check
@@ -284,7 +289,7 @@ package final class ServerSource: VersionSource {
   private func observe(_ log: VersionLog?) -> Bool {
     guard let log, let following else { return false }
     let target = tagged(in: log).map { TagTarget.version($0.number, root: $0.root) } ?? .missing
-    return following.news.update { $0.followed.observe(target, at: log.index) }
+    return following.observe(target, rollout: log.rollout, at: log.index)
   }
 
   // MARK: Watching
@@ -361,7 +366,7 @@ package final class ServerSource: VersionSource {
       return exchange(&watched.polled, with: update.tagged == nil ? update.index : nil)
     }
     if let target = update.tagged {
-      return following.news.update { $0.followed.observe(target, at: update.index) }
+      return following.observe(target, rollout: update.rollout, at: update.index)
     }
     // Release 0.3.0 reports only that its log has grown.
     guard polled != update.index else { return false }

@@ -72,6 +72,14 @@ package struct Following: Sendable {
 
   package var isUnattended: Bool { options.deployment?.isUnattended == true }
 
+  /// Whether the follower of a tag waits for its turn in a rollout in batches. The leader must get its reports.
+  var takesTurns: Bool { reports && options.deployment != nil && !options.isDryRun }
+
+  /// - Returns: whether the follower needs a round.
+  func observe(_ target: TagTarget, rollout: BatchRollout?, at index: LogIndex) -> Bool {
+    news.update { $0.followed.observe(target, rollout: takesTurns ? rollout : nil, at: index) }
+  }
+
   package func requestRound() { news.update { $0.changes += 1 } }
 
   /// The loop for `VersionSource.watch`. That of an unattended follower is silent, and leaves its failures to the rounds.
@@ -88,6 +96,8 @@ package struct VersionReader: Sendable {
   let keyspace: KeyspaceName
   /// `nil` if only a session can tell.
   var content: MachineReport.Content?
+  /// Whether `content` is a rollout's candidate, which the tag does not name yet.
+  var isCandidate: Bool = false
   var handshake: Handshake = Handshake()
   var pushes: PushWaiter?
   /// Interrupts the reads that block a thread.

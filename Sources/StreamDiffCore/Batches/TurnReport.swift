@@ -1,0 +1,78 @@
+/// The part of a machine's report that concerns rollouts in batches. A machine that cannot take turns has none.
+package struct TurnReport: Hashable, Sendable {
+  /// How far the machine has come towards the version of a phase. In the order of rollout.proto.
+  package enum Standing: String, NumberedCase, Sendable {
+    case preparing, ready, switching, baking, done, failed
+  }
+
+  /// Set in the place of a healthy machine, so that the others go first.
+  private static let healthyBit: UInt64 = 1 << 63
+
+  /// Orders the machines. It stays the same within a phase, unless the process restarts.
+  package var place: UInt64
+  /// The phase that `standing` describes; zero outside a rollout.
+  package var phaseStart: LogIndex = .zero
+  package var standing: Standing = .preparing
+  /// Why the machine has failed.
+  package var reason: String = ""
+
+  package init(place: UInt64) { self.place = place }
+
+  /// - Parameter name: clones have the same one, and so switch together.
+  package init(of name: String, isHealthy: Bool) {
+    place = SHA256.digest(Array(name.utf8)).shortened & ~Self.healthyBit
+    if isHealthy { place |= Self.healthyBit }
+  }
+
+  /// Where the machine would be if its health changed before it learns of the phase.
+  var otherPlace: UInt64 { place ^ Self.healthyBit }
+  /// Identifies the machine whatever its health.
+  var key: UInt64 { place & ~Self.healthyBit }
+}
+
+extension MachineReport {
+  /// `nil` outside a rollout in batches.
+  package var standing: TurnReport.Standing? { turn?.phaseStart == .zero ? nil : turn?.standing }
+}
+
+/// A rollout in batches as a status shows it.
+package struct BatchProgress: Hashable, Sendable {
+  package let rollout: BatchRollout
+  /// Counts the connected machines that know of the present phase.
+  package var counts: [TurnReport.Standing: Int] = [:]
+
+  package init(_ rollout: BatchRollout) { self.rollout = rollout }
+
+  package var machines: Int { counts.values.reduce(0, +) }
+
+  /// Such as "batch 2 of 12, baking for 30s"; `nil` unless the rollout is running.
+  package var activity: String? {
+    guard rollout.isRunning else { return nil }
+    let cursor = rollout.cursor
+    guard cursor.batch > 0 else { return rollout.isDropped ? "returning" : "waiting for the first batch" }
+    let batch = "batch \(cursor.batch) of \(cursor.batches)"
+    if rollout.isDropped { return "returning, \(batch)" }
+    let isBaking = rollout.bake > .zero && counts[.baking] != nil && counts[.switching] == nil
+    return isBaking ? "\(batch), baking for \(TimeSpan(rollout.bake))" : batch
+  }
+
+  /// One line for people. The text is untrusted.
+  package var summary: String {
+    let progress = activity.map { "\($0); \(counts[.done] ?? 0) of \(machines) done" } ?? ""
+    let reason = rollout.haltReason ?? ""
+    switch rollout.phase {
+    case .advancing: return "rolling out \(rollout.content.name), \(progress)"
+    case .rollingBack: return "rolling back to \(rollout.content.name), \(progress)"
+    case .returning: return "\(reason); \(progress)"
+    case .dropped: return "\(reason); the channel has not moved"
+    case .halted: return "\(reason); the rollback has halted, and the waiting machines stay where they are"
+    }
+  }
+
+  mutating func count(_ held: HeldReport) {
+    guard let turn = held.report.turn, turn.phaseStart == rollout.phaseStart, held.isLiveFollower else {
+      return
+    }
+    counts[turn.standing, default: 0] += 1
+  }
+}

@@ -1,0 +1,52 @@
+import StreamDiffCore
+import StreamDiffTransport
+
+/// What a follower does beside its rounds: it tells the machine of its channel's rollout, and checks the service's health.
+extension PullDriver {
+  /// Passes on the latest that the source knows. It reads that under the machine's lock, so no older view can follow.
+  func noteChannel() {
+    guard let following = source.following, following.takesTurns else { return }
+    update { machine in
+      if let view = following.news.withLock(\.followed.channel) { machine.observed(channel: view) }
+    }
+  }
+
+  func followChannel(_ following: Following) async throws {
+    var seen: ChannelView?
+    while true {
+      seen = try await following.news.waitUnlessCancelled { [seen] news in
+        news.followed.channel == seen ? nil : news.followed.channel
+      }
+      noteChannel()
+    }
+  }
+
+  /// - Parameter check: `nil` without `--health`. The machine then only asks for the end of a bake.
+  func watchHealth(by check: HealthCheck?, _ following: Following) async throws {
+    while true {
+      let probe = try await wait { $0.nextProbe }
+      let change: Void? = try await withDeadline(start + probe.time) {
+        try await self.wait { $0.nextProbe == probe ? nil : () }
+      }
+      guard change == nil else { continue }
+      let failure = try await failure(of: check, on: probe.tree)
+      let wasUnhealthy = machine.healthFailure != nil
+      update { $0.probed(probe, failure: failure, now: now) }
+      let version = probe.tree.offer.content.name
+      if let reason = machine.healthFailure {
+        if !wasUnhealthy { observer.warn("\(version) is unhealthy: \(reason)") }
+      } else if wasUnhealthy {
+        observer.warn("\(version) is healthy again")
+      }
+      if machine.trialFailure != nil { following.requestRound() }
+    }
+  }
+
+  private func failure(of check: HealthCheck?, on tree: DeploymentMachine.Tree) async throws -> String? {
+    guard let check, let site, let root = tree.offer.content.root else { return nil }
+    let place = Deployment.path(of: tree.name, in: site.path)
+    let path = await FileThreads.run { PathText.resolved(place) ?? place }
+    return try await check.failure(
+      on: DeployedTree(path: path, version: tree.offer.content.version, root: root, isNew: false))
+  }
+}
