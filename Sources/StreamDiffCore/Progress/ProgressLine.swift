@@ -14,7 +14,7 @@ package struct ProgressLine: Sendable {
   package init(_ estimate: ProgressEstimate) {
     let reading = estimate.reading
     guard reading.activity != .waitingForMachines else {
-      label = reading.activity.rawValue
+      label = reading.label ?? reading.activity.rawValue
       amount = reading.total > 0 ? "\(reading.done) of \(reading.total)" : nil
       share = reading.total > 0 ? min(1, Double(reading.done) / Double(reading.total)) : nil
       return

@@ -35,6 +35,8 @@ package struct ProgressReading: Equatable, Sendable {
   /// Bytes; 0 if the total is unknown.
   package var total: UInt64
   package var isTotalEstimated: Bool
+  /// Replaces the name of `waitingForMachines`.
+  package var label: String?
 
   package init(_ activity: Activity, done: UInt64 = 0, of total: UInt64 = 0, isTotalEstimated: Bool = false) {
     (self.activity, self.done, self.total, self.isTotalEstimated) = (activity, done, total, isTotalEstimated)

@@ -8,6 +8,7 @@ package struct ChannelPosition: Sendable {
   /// The channel's latest moves, the newest first.
   let moves: [VersionLog.Move]
   let index: LogIndex
+  let rollout: BatchRollout?
 
   /// - Parameter log: the history with the moves of `channel`; `nil` if the keyspace has none.
   package init(of channel: VersionTag, in log: VersionLog?) {
@@ -15,6 +16,7 @@ package struct ChannelPosition: Sendable {
     versions = log?.versions ?? []
     moves = log?.moves ?? []
     index = log?.index ?? .zero
+    rollout = log?.rollout
     current = versions.first { $0.tags.contains(channel.description) }
   }
 
@@ -72,7 +74,7 @@ package struct ChannelPosition: Sendable {
 
   /// The move that has taken this content off the channel; `nil` if none has, or the channel has named it since.
   func withdrawal(of root: Digest) -> VersionLog.Move? {
-    withdrawal(ofAny: versions.filter { $0.root == root }.map(\.number))
+    drop(of: root) ?? withdrawal(ofAny: versions.filter { $0.root == root }.map(\.number))
   }
 
   /// A move back withdraws the version that it leaves, and the channel's earlier versions that it passes.

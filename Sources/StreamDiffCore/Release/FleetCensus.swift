@@ -16,8 +16,9 @@ package struct FleetCensus: Sendable {
     guard let status, let current = position.current else { return }
     let channel = position.channel.description
     let listed = status.machines.filter { $0.position.channel == channel }
+    let candidate = position.rollout.flatMap { $0.isRollback ? nil : $0.content.root }
     for machine in listed where machine.held.report.process != process {
-      count(machine, on: current.root)
+      count(machine, on: current.root, candidate: candidate)
     }
     let groups = status.groups.filter { $0.position.channel == channel }
     func unlisted(_ state: RolloutStatus.State) -> Int {
@@ -32,10 +33,13 @@ package struct FleetCensus: Sendable {
     failed[target.root, default: 0] += unlisted(.failed)
   }
 
-  private mutating func count(_ machine: RolloutStatus.Machine, on current: Digest) {
+  private mutating func count(_ machine: RolloutStatus.Machine, on current: Digest, candidate: Digest?) {
     let held = machine.held
     let report = held.report
-    let startedRoot = report.startedRoot
+    // A machine that has left the channel's version for a candidate does not speak against that version.
+    let triesCandidate =
+      candidate != nil && [report.running?.root, report.failure?.content?.root].contains(candidate)
+    let startedRoot = triesCandidate ? current : report.startedRoot
     // A failure beside a successful start, such as an edited file, is no fault of the version.
     let failedRoot = report.failure?.content?.root.flatMap { $0 == startedRoot ? nil : $0 }
     if failedRoot == current, report.failure?.stage == .held {

@@ -7,11 +7,11 @@ struct MovePlan: Sendable {
 
   init(
     from position: ChannelPosition, to version: VersionLog.Version, as kind: ReleaseMachine.Move.Kind,
-    by census: FleetCensus
+    by census: FleetCensus, pacing: ReleaseMachine.Pacing?
   ) {
     let move = ReleaseMachine.Move(
       channel: position.channel, version: version.number, kind: kind, condition: position.condition,
-      readIndex: position.index)
+      readIndex: position.index, pacing: pacing)
     // A rollback leaves the marks to the next release, so that it takes one call.
     guard version.number > position.version ?? 0 else {
       actions = [.move(move)]
@@ -38,6 +38,12 @@ struct MovePlan: Sendable {
         good != nil && position.find(.number(VersionNumber(mark.subject)))?.root == good?.root
       if mark.kind == .renewed || !isOfGoodContent { actions.append(.untag(mark.tag)) }
     }
+  }
+
+  /// Removes the mark of a candidate that the channel has never named.
+  init(dropping version: VersionLog.Version, from position: ChannelPosition) {
+    guard position.rollout?.candidate?.version != version.number else { return }
+    actions = position.marks.filter { $0.subject == version.number }.map { .untag($0.tag) }
   }
 
   mutating func next() -> ReleaseMachine.Action? { actions.isEmpty ? nil : actions.removeFirst() }

@@ -18,6 +18,7 @@ extension ReleaseMachine {
       }
     }
 
+    var isRollback: Bool { if case .rollback = self { true } else { false } }
     package var pushes: Bool { if case .publish = self { true } else { false } }
   }
 
@@ -35,6 +36,7 @@ extension ReleaseMachine {
     package let kind: Kind
     package let condition: TagChange.Condition
     package let readIndex: LogIndex
+    package let pacing: Pacing?
   }
 
   package enum Action: Hashable, Sendable {
@@ -55,8 +57,10 @@ extension ReleaseMachine {
     case renew(ChannelMark)
     /// Ask these machines of a channel to try its version again.
     case retry([String], on: VersionTag)
+    /// Wait while this rollout is running. Answer `done` if it is the job's own, and the user has declined to wait.
+    indirect case watch(BatchRollout, isOwn: Bool)
     /// The channel has its version. Wait for its machines, unless the user has declined that for the last channel.
-    case wait(Stage, RolloutGate.Goal)
+    indirect case wait(Stage, RolloutGate.Goal)
     case finish(Outcome)
   }
 
@@ -70,6 +74,8 @@ extension ReleaseMachine {
     case moved(ChannelPosition)
     /// Has no lineage if the server reports none.
     case named(Lineage?)
+    /// Has the last state that the driver has seen.
+    case watched(BatchRollout)
     /// Has no gate if the driver has not waited.
     case waited(RolloutGate?, hasChannelMoved: Bool)
     case done
@@ -101,11 +107,15 @@ extension ReleaseMachine {
       case unchanged
       /// Another job has moved the channel to a higher number.
       case overtaken(by: UInt64)
+      /// The version is the channel's candidate.
+      case rollingOut
+      /// The candidate's rollout has ended with the channel on this other version.
+      case dropped(for: UInt64?)
     }
 
     package let channel: VersionTag
     package internal(set) var version: Version
-    package let change: Change
+    package internal(set) var change: Change
     /// What the channel named before.
     package let previous: UInt64?
     /// The earlier rollback from this content.
@@ -118,6 +128,17 @@ extension ReleaseMachine {
     package internal(set) var channelsLeft: [VersionTag] = []
     /// If the channel is new and has no machines, the channels that have some. Its name may be mistyped.
     package internal(set) var followedInstead: [String] = []
+    /// The last known state of the rollout in which the machines switch.
+    package internal(set) var rollout: BatchRollout?
+    /// The rollout that this job has ended, as it was before.
+    package internal(set) var ended: BatchRollout?
+
+    package var hasReachedChannel: Bool { change != .rollingOut && !isHalted }
+
+    /// Whether the remaining machines will not switch to the version.
+    package var isHalted: Bool {
+      if case .dropped = change { true } else { rollout?.phase == .halted }
+    }
   }
 }
 
@@ -137,6 +158,12 @@ package enum ReleaseRefusal: Hashable, Sendable {
   case alreadyRolledBack(to: UInt64)
   case neverMoved
   case noGoodVersion
+  /// The group cannot roll out in batches, for this reason.
+  case noBatches(String)
+  /// These machines do not follow a restored server yet.
+  case holding([String], on: VersionTag)
+  /// None of these machines can wait for its turn.
+  case noTurns([String], on: VersionTag)
   /// Other clients have interfered with every attempt.
   case contended
 }

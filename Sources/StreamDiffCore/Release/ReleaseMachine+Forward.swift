@@ -25,6 +25,7 @@ extension ReleaseMachine {
       }
       // A repeated job only waits.
       if version.root == current.root {
+        if let ending = endRollout(on: target) { return ending }
         stay(awaiting: current, on: target, .unchanged)
         return wait()
       }
@@ -43,6 +44,9 @@ extension ReleaseMachine {
     guard let candidate else { preconditionFailure("there is no version to release") }
     let position = position(of: channel)
     if let current = position.current, standsIn(current, for: candidate) {
+      // If another job has brought this content meanwhile, a rollout that has begun since is the later decision.
+      let isRepublished = start[channel]?.version == current.number
+      if isRepublished, let ending = endRollout(on: channel) { return ending }
       stay(awaiting: current, on: channel, .unchanged)
       return renewal == .needsVersion ? wait() : checkNaming()
     }
@@ -52,6 +56,7 @@ extension ReleaseMachine {
       return wait()
     }
     guard let version = position.find(candidate) else { return expired(candidate) }
+    if let joining = joinRollout(of: version) { return joining }
     if channel == target, let comparison = dueComparison(with: version) { return comparison }
     return move(to: version, as: .ordinary)
   }
@@ -66,6 +71,9 @@ extension ReleaseMachine {
   private func interference(with candidate: Version) -> ReleaseRefusal? {
     for watched in [target, goal.canaries].compactMap(\.self) {
       let position = position(of: watched)
+      if let drop = position.drop(of: candidate.root), start[watched]?.drop(of: candidate.root) == nil {
+        return .rolledBackMeanwhile(watched, version: candidate.number, by: drop)
+      }
       guard let start = start[watched], position.wasRolledBack(since: start) else { continue }
       let rollback = position.moves(since: start).first(where: \.withdraws)
       return .rolledBackMeanwhile(watched, version: candidate.number, by: rollback)

@@ -5,12 +5,18 @@ extension ReleaseMachine {
 
   mutating func rollBack(to selector: VersionSelector?, if condition: TagChange.Condition) -> Action {
     let position = position(of: target)
-    guard condition == .any || condition == position.condition else {
+    let namesCandidate =
+      position.rollout.map { condition == .version(VersionNumber($0.content.version)) } ?? false
+    guard condition == .any || condition == position.condition || namesCandidate else {
       return .finish(.refused(.unexpectedVersion(target, expected: condition, found: position.version)))
     }
     // A move would create a channel whose name is mistyped, and leave the real one as it is.
     guard let current = position.current else { return .finish(.refused(.noChannel(target))) }
     if let selector { return rollBack(to: selector, from: position) }
+    if let rollout = position.rollout {
+      guard !rollout.isDropped else { return .finish(.refused(.alreadyRolledBack(to: current.number))) }
+      if let ending = endRollout(on: target, as: rollout.isRollback ? .ordinary : .rollback) { return ending }
+    }
     let isRepeated = position.isRolledBack || position.wasRolledBack(since: start[target] ?? position)
     guard !isRepeated else { return .finish(.refused(.alreadyRolledBack(to: current.number))) }
     // If a running job has moved the channel just now, the user still wants to go before the version that was live.
@@ -28,6 +34,7 @@ extension ReleaseMachine {
   private mutating func rollBack(to selector: VersionSelector, from position: ChannelPosition) -> Action {
     guard let version = position.find(selector) else { return .finish(.refused(.noVersion(selector))) }
     guard version != position.current else {
+      if let ending = endRollout(on: target) { return ending }
       stay(awaiting: version, on: target, .unchanged)
       return wait()
     }

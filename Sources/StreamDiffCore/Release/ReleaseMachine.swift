@@ -6,6 +6,8 @@
 ///     promote    read ─▶ compare ─▶ wait for the canaries ─▶ read ─▶ move ─▶ wait
 ///     rollback   read ─▶ move ─▶ wait
 ///
+/// A move in batches is followed by `watch` and another read.
+///
 /// Each move is conditional on the read before it. If it fails, the machine reads and decides again. The process may be killed
 /// after any action, since all lasting state is in the server's tags.
 package struct ReleaseMachine: Sendable {
@@ -16,6 +18,9 @@ package struct ReleaseMachine: Sendable {
     /// Finds out whether another client has caused this failure.
     case recovery(from: Action, Fault)
     case channelsLeft
+    /// Follows the end of a rollout.
+    case ownRollout
+    indirect case otherRollout(BatchRollout)
   }
 
   /// Each repetition follows a change by another client.
@@ -30,6 +35,8 @@ package struct ReleaseMachine: Sendable {
   package private(set) var undo: RollbackTarget?
 
   let guardsDeletions: Bool
+  /// `nil` if all machines switch at once.
+  let batches: BatchPolicy?
   /// The channel that is to move next.
   var channel: VersionTag
   var candidate: Version?
@@ -37,25 +44,27 @@ package struct ReleaseMachine: Sendable {
   /// The root of the target's version against which the deletion guard has passed the candidate.
   var judgedRoot: Digest?
   /// The channels when the job began. A rollback since then wins.
-  private(set) var start: [VersionTag: ChannelPosition] = [:]
+  var start: [VersionTag: ChannelPosition] = [:]
   private(set) var reports: RolloutStatus?
   var stage: Stage?
+  var plan: MovePlan?
   var renewal: Renewal = .unchecked
 
   private var latest: [VersionTag: ChannelPosition] = [:]
   private var purpose: Purpose = .start
-  private var plan: MovePlan?
   private var recoveries: Int = 0
   private var pushes: Int = 0
 
-  package init(_ goal: Goal, on target: VersionTag, guardsDeletions: Bool = true) {
+  package init(_ goal: Goal, on target: VersionTag, guardsDeletions: Bool = true, batches: BatchPolicy? = nil)
+  {
     precondition(goal.canaries != target, "\(target) cannot be its own canary")
     self.goal = goal
     self.target = target
     self.guardsDeletions = guardsDeletions
+    self.batches = batches
     channel = goal.canaries ?? target
-    let isRollback = if case .rollback = goal { true } else { false }
-    action = .read([target, goal.canaries].compactMap(\.self), withReports: isRollback)
+    action = .read(
+      [target, goal.canaries].compactMap(\.self), withReports: goal.isRollback || batches != nil)
   }
 
   /// What `target` named when the job began.
@@ -75,10 +84,15 @@ package struct ReleaseMachine: Sendable {
     case (.compare(let from, _), .done):
       judgedRoot = from.root
       return decide()
-    case (.move, .moved(let position)):
+    case (.move(let move), .moved(let position)):
       latest[channel] = position
       if let current = position.current, current.number == stage?.version.number { stage?.version = current }
-      return continuePlan()
+      return moved(by: move)
+    case (.watch(let rollout, isOwn: false), .watched): return read(for: .otherRollout(rollout))
+    case (.watch, .watched(let rollout)):
+      stage?.rollout = rollout
+      return read(for: .ownRollout)
+    case (.watch, .done): return stage?.change == .rollingOut ? wait() : continuePlan()
     case (.tag, .done), (.untag, .done): return continuePlan()
     case (.readNaming, .named(let lineage)): return named(lineage)
     case (.renew, .done): return .readNaming(channel)
@@ -110,9 +124,13 @@ package struct ReleaseMachine: Sendable {
     switch purpose {
     case .start:
       start = latest
+      let moving = goal.pushes ? [channel, target] : [target]
+      if let refusal = moving.compactMap(batchRefusal).first { return .finish(.refused(refusal)) }
       if case .publish(let via?) = goal { return .survey(via) }
       return decide()
     case .move: return decide()
+    case .ownRollout: return settle()
+    case .otherRollout(let rollout): return dequeue(after: rollout)
     case .recovery(let failed, let fault): return recover(from: failed, fault, readBefore: before)
     case .channelsLeft:
       let channels = positions.filter(isChannel)
@@ -145,7 +163,10 @@ package struct ReleaseMachine: Sendable {
   private var substitutes: [Version] {
     guard renewal != .needsVersion else { return [] }
     let named = [target, goal.canaries].compactMap { $0.flatMap { position(of: $0).current } }
-    return named.filter { version in
+    let rolling = [target, goal.canaries].compactMap(\.self).map(position).filter {
+      $0.rollout?.isRunning == true
+    }
+    return (named + rolling.compactMap(\.candidate)).filter { version in
       named.allSatisfy { $0.number <= version.number || $0.root == version.root }
     }
   }
@@ -154,8 +175,12 @@ package struct ReleaseMachine: Sendable {
 
   mutating func move(to version: Version, as kind: Move.Kind) -> Action {
     let position = position(of: channel)
-    plan = MovePlan(from: position, to: version, as: kind, by: census)
+    if let refusal = batchRefusal(on: channel) { return .finish(.refused(refusal)) }
+    let pacing = pacing(on: channel, movesFirst: goal.isRollback)
+    plan = MovePlan(from: position, to: version, as: kind, by: census, pacing: pacing)
     var stage = Stage(channel: channel, version: version, change: .moved, previous: position.version)
+    if pacing?.movesFirst == false { stage.change = .rollingOut }
+    if position.rollout?.phase == .advancing { stage.ended = position.rollout }
     stage.unretained = plan?.unretained
     stage.rollback = rollback
     // The push may have made the server forget the withdrawn version.
@@ -165,7 +190,7 @@ package struct ReleaseMachine: Sendable {
     return continuePlan()
   }
 
-  private mutating func continuePlan() -> Action {
+  mutating func continuePlan() -> Action {
     if let next = plan?.next() { return next }
     let others = tagsOfWithdrawnContent
     guard !others.isEmpty else { return wait() }
@@ -176,6 +201,7 @@ package struct ReleaseMachine: Sendable {
   /// Leaves the channel where it is.
   mutating func stay(awaiting version: Version, on channel: VersionTag, _ change: Stage.Change) {
     self.channel = channel
+    plan = nil
     stage = Stage(channel: channel, version: version, change: change, previous: position(of: channel).version)
   }
 
@@ -197,7 +223,9 @@ package struct ReleaseMachine: Sendable {
     let position = position(of: target)
     let isOwnVersion = stage.change == .moved && position.version == stage.version.number && !hasChannelMoved
     reports = gate?.status ?? reports
-    if isOwnVersion, !position.isRolledBack { undo = position.rollbackTarget(by: census) }
+    if isOwnVersion, !position.isRolledBack, position.rollout == nil {
+      undo = position.rollbackTarget(by: census)
+    }
     return .finish(.done)
   }
 
@@ -224,14 +252,17 @@ package struct ReleaseMachine: Sendable {
     from failed: Action, _ fault: Fault, readBefore before: [VersionTag: ChannelPosition]
   ) -> Action {
     let position = position(of: channel)
+    let hasRolloutChanged = position.rollout?.phaseStart != before[channel]?.rollout?.phaseStart
     if case .move(let move) = failed, fault == .unknown {
       let moves = position.moves(since: before[channel] ?? position)
       // A move that is not recorded may still be on its way, so its outcome stays unknown.
-      return moves.contains { $0.to == move.version } ? continuePlan() : .finish(.failed)
+      let hasStarted =
+        hasRolloutChanged && move.pacing != nil && position.rollout?.content.version == move.version
+      return hasStarted || moves.contains { $0.to == move.version } ? moved(by: move) : .finish(.failed)
     }
     let hasMoved = before.values.contains { self.position(of: $0.channel).hasMoved(since: $0) }
     let hasExpired = candidate.map { position.find($0) == nil } ?? false
-    guard fault == .rejected, hasMoved || hasExpired else { return .finish(.failed) }
+    guard fault == .rejected, hasMoved || hasExpired || hasRolloutChanged else { return .finish(.failed) }
     recoveries += 1
     return recoveries > Self.maximumRecoveries ? .finish(.refused(.contended)) : decide()
   }

@@ -120,7 +120,7 @@ package struct ChannelOverview: Sendable {
     let failed = reports.machines.filter { $0.state == .failed }
     let canRetry = failed.contains { machine in
       machine.held.isLiveFollower && machine.position.target > 0
-        && machine.held.report.failure?.stage != .held
+        && ![.held, .health].contains(machine.held.report.failure?.stage)
     }
     if canRetry { steps.append(.retry) }
     if failed.contains(where: { $0.held.report.failure?.stage == .held }) { steps.append(.releaseHold) }
@@ -130,6 +130,9 @@ package struct ChannelOverview: Sendable {
   }
 
   private func suggestsRollback(_ channel: Channel) -> Bool {
+    if let rollout = reports.batches.map(\.rollout).first(where: { $0.channel.description == channel.name }) {
+      return rollout.phase == .advancing || rollout.phase == .halted
+    }
     guard let last = channel.moves.first, last.from != nil, !last.withdraws else { return false }
     return hasFailures(last.to, on: channel.name)
   }

@@ -15,6 +15,18 @@ package struct RolloutGate: Sendable {
 
   package enum Verdict: String, Sendable { case done, failed, timeout }
 
+  /// What a release adds to its goal.
+  package struct Rules: Sendable {
+    /// A rollout fails if it ends with fewer machines.
+    package var minimum: Int = 0
+    /// So many machines may fail, fall silent or time out.
+    package var tolerated: Int = 0
+    /// Whether a rollout in batches has halted, so that no further machine gets the version.
+    package var isHalted: Bool = false
+
+    package init() {}
+  }
+
   private struct Follower: Hashable {
     let identity: ReporterIdentity
     let label: String
@@ -23,7 +35,7 @@ package struct RolloutGate: Sendable {
   /// Failures that a wait for a count lists.
   private static let listedFailures: Int = 20
   /// How long a follower that has ended cleanly may take to start again, before it counts as having left the fleet.
-  private static let restartTime: Duration = .seconds(5)
+  static let restartTime: Duration = .seconds(5)
 
   package let goal: Goal
   package let status: RolloutStatus
@@ -45,8 +57,8 @@ package struct RolloutGate: Sendable {
 
   /// Whether the channel names older content, or nothing. Machines that run the version are then about to leave it.
   package var isWithheld: Bool = false
-  /// For `connected`, a rollout fails if it ends with fewer machines.
-  package var minimum: Int = 0
+  package var rules: Rules = Rules()
+  private let isLast: Bool
 
   /// The client judges all machines itself, so that a member of release 0.4.0 can answer too.
   package static func query(for goal: Goal, awaiting awaited: MachineReport.Content, on channel: String?)
@@ -71,6 +83,7 @@ package struct RolloutGate: Sendable {
     after earlier: RolloutGate? = nil, isLast: Bool = false
   ) {
     (self.goal, self.status) = (goal, status)
+    self.isLast = isLast
     if goal == .connected || goal == .canaries {
       expected = earlier?.expected ?? []
       for machine in status.machines { judge(machine, awaiting: awaited, isLast: isLast) }
@@ -140,17 +153,26 @@ package struct RolloutGate: Sendable {
       lost.append(machine)
     } else if held.isLiveFollower, !held.isNameShared, report.runs(awaited) {
       running += 1
+    } else if goal == .connected, machine.position.target == awaited.version, triesNextCandidate(report) {
+      running += 1
     } else {
       pending.append(machine)
     }
   }
 
+  /// A release that has waited for this one may begin at once. Its machines take the channel's version first.
+  private func triesNextCandidate(_ report: MachineReport) -> Bool {
+    report.turn != nil
+      && status.batches.contains { $0.rollout.candidate?.hasSameRoot(as: report.running) == true }
+  }
+
   /// The result if the wait ends now. It goes on while that is `timeout`.
   package var verdict: Verdict {
     let lacksCanaries = goal == .canaries && (!silent.isEmpty || required == 0 && isListSufficient)
-    if failed > 0 || !lost.isEmpty || lacksCanaries { return .failed }
-    guard running >= required, !isWithheld, isListSufficient else { return .timeout }
-    return running >= minimum ? .done : .failed
+    if failed + lost.count > rules.tolerated || lacksCanaries || rules.isHalted { return .failed }
+    let excused = isLast ? rules.tolerated : failed + lost.count
+    guard running + excused >= required, !isWithheld, isListSufficient else { return .timeout }
+    return running >= rules.minimum ? .done : .failed
   }
 
   private var isListSufficient: Bool {
@@ -158,7 +180,7 @@ package struct RolloutGate: Sendable {
     case .count: true
     case .all: status.isComplete
     // A member that has just started has its saved reports. Waiting for more would delay the first version of every server.
-    case .connected, .canaries: status.members.allSatisfy { $0.error == nil ? !$0.isRefusing : $0.isCovered }
+    case .connected, .canaries: status.hasAllSavedReports
     }
   }
 }

@@ -20,4 +20,9 @@ package enum RolloutPace {
     let reports = max(status.counts.total, status.members.reduce(0) { $0 + $1.reports })
     return min(polling, pausePerReport * reports)
   }
+
+  /// The leader surveys for at most a third of the time while it advances a rollout in batches.
+  package static func leaderPause(afterSurveyOf time: Duration) -> Duration {
+    min(time * 2, pauses.upperBound)
+  }
 }

@@ -121,6 +121,12 @@ package struct RolloutStatus: Hashable, Sendable {
   package var revision: UInt64?
   /// How long the member has held this query.
   package var heldTime: Duration = .zero
+  /// The rollouts in batches, by channel.
+  package var batches: [BatchProgress] = []
+  /// Why the group cannot roll out in batches.
+  package var batchObstacle: String?
+  /// The connected machines whose health check fails.
+  package var unhealthy: Int = 0
 
   package init() {}
 
@@ -130,9 +136,11 @@ package struct RolloutStatus: Hashable, Sendable {
   ///   - awaitsRetry: whether a machine's newest report is from before a retry that an operator has asked for.
   package init(
     _ reports: [HeldReport], versions: [VersionLog.Version], _ query: RolloutQuery,
-    awaitsRetry: (HeldReport) -> Bool = { _ in false }
+    rollouts: [BatchRollout] = [], awaitsRetry: (HeldReport) -> Bool = { _ in false }
   ) {
     let history: History = History(versions)
+    batches = rollouts.filter { query.channel == nil || query.channel == $0.channel.description }
+      .map(BatchProgress.init)
     var counted: [Position: Counts] = [:]
     var listed: [State: [Machine]] = [:]
     var warned: [MachineReport] = []
@@ -145,6 +153,8 @@ package struct RolloutStatus: Hashable, Sendable {
       let isExpiring = held.isLiveFollower && held.report.certificate?.isNear == true
       if held.report.hasEnded, held.isSilent { ended += 1 }
       if held.isNameShared { sharedNames += 1 }
+      if held.isLiveFollower, held.report.isHealthy == false { unhealthy += 1 }
+      for index in batches.indices { batches[index].count(held) }
       if isExpiring { expiringCertificates += 1 }
       if !held.report.warnings.isEmpty { warned.append(held.report) }
       var isListed: Bool =
@@ -162,6 +172,9 @@ package struct RolloutStatus: Hashable, Sendable {
 
   /// Whether the reports of every member are here, and it has had the time and the space for those of its clients.
   package var isComplete: Bool { members.allSatisfy { $0.gap == nil } }
+
+  /// As `isComplete`, but a member that has just started counts with the reports that it has saved.
+  var hasAllSavedReports: Bool { members.allSatisfy { $0.error == nil ? !$0.isRefusing : $0.isCovered } }
 
   package var warnings: [String] {
     members.compactMap(\.warning)
@@ -231,6 +244,8 @@ private struct History {
       } else if report.isRetrying {
         .behind
       } else if hasFailed || report.hasStopped {
+        .failed
+      } else if report.isHealthy == false || report.turn?.standing == .failed {
         .failed
       } else if isAtTarget {
         .current

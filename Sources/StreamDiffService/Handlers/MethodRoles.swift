@@ -77,6 +77,9 @@ enum MethodRoles {
     // These can destroy published versions, so a writer's role is not enough.
     "/streamdiff.v1.Versions/Move": versionAction { "tag \($0.version) \($0.tag) --move" },
     "/streamdiff.v1.Versions/Rollback": versionAction { "rollback \($0.tag)" },
+    "/streamdiff.v1.Versions/MoveInBatches": versionAction {
+      "tag \($0.version) \($0.tag) --move, in batches"
+    },
     "/streamdiff.v1.Versions/Untag": versionAction { "untag \($0.tag)" },
     "/streamdiff.v1.Versions/Keep": versionAction { "keep \($0.keep)" },
 

@@ -61,7 +61,7 @@ final class ReplicaWatch {
   private var lastSent = Duration.zero
   private var hasReserved = false
   private var hasSeenVersion = false
-  private var lastTagged: TagTarget?
+  private var lastTagged: WatchedTags.Target?
   private var lastInterval: Duration?
   private var hub: WatchHub { replica.watches }
   private var isProgressDue: Bool {
@@ -156,8 +156,9 @@ final class ReplicaWatch {
     update.kind = try await kind()
     update.group = group
     update.epoch = replica.store.epoch(at: update.reachedIndex)
-    update.tagged = try await tagged()
-    lastTagged = update.tagged
+    lastTagged = try await tagged()
+    update.tagged = lastTagged?.named
+    update.rollout = lastTagged?.rollout
     lastInterval = interval()
     update.interval = lastInterval
     try await visit(update)
@@ -165,7 +166,7 @@ final class ReplicaWatch {
     lastSent = replica.now
   }
 
-  private func tagged() async throws -> TagTarget? {
+  private func tagged() async throws -> WatchedTags.Target? {
     guard let tag = filter.tag else { return nil }
     return try await hub.tags.target(of: tag, in: filter.keyspace, on: replica, pool: pool)
   }

@@ -14,6 +14,9 @@ struct VersionHistory: Sendable {
   private let epochs: EpochHistory
   /// The latest moves of the tag that `init` was given, the oldest first.
   let moves: [TagMove]
+  /// Those of all channels.
+  let rollouts: [BatchRollout]
+  private let tag: VersionTag?
   /// That tag and its renewal, or else those of the newest version, with the indexes of their last moves.
   private let tags: [(name: VersionTag, moved: LogIndex?)]
 
@@ -30,6 +33,8 @@ struct VersionHistory: Sendable {
     self.records = records
     layerBytes = try view.layerBytes(of: name)
     moves = try tag.map { try view.moves(of: $0, in: name) } ?? []
+    rollouts = try view.rollouts(of: name)
+    self.tag = tag
     var names = tag.map { [$0] } ?? records.last?.tags ?? []
     if let tag, let version = records.version(.tag(tag)) {
       let renewal = ChannelMark(.renewed, version.number.rawValue, on: tag).tag
@@ -42,6 +47,10 @@ struct VersionHistory: Sendable {
     controls = view.controls
     epochs = view.epochs
   }
+
+  /// The rollout of the tag that `init` was given.
+  var rollout: BatchRollout? { rollouts.first { $0.channel == tag } }
+  var channel: StoredChannel { StoredChannel(versions: records, moves: moves, rollout: rollout) }
 
   /// Whether the tag that `init` was given, or else a tag of the newest version, has a recorded move.
   var hasMovedTag: Bool { tags.contains { $0.moved != nil } }
@@ -62,6 +71,7 @@ struct VersionHistory: Sendable {
     log.keep = state.keep
     log.index = index
     log.moves = moves.reversed().map(VersionLog.Move.init)
+    log.rollout = rollout
     log.ownNumbers = ownNumbers
     if state.hasUnpublishedChanges {
       log.draft = VersionLog.Draft(

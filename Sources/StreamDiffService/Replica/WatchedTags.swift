@@ -6,19 +6,24 @@ import Synchronization
 
 /// The tags of watched keyspaces. All watchers of a keyspace share one read after each change of its versions.
 final class WatchedTags: Sendable {
+  struct Target: Equatable, Sendable {
+    let named: TagTarget
+    var rollout: BatchRollout?
+  }
+
   private struct Reading {
     /// The read shows at least this log entry.
     let index: LogIndex
-    let targets: Task<[VersionTag: TagTarget], any Error>
+    let targets: Task<[VersionTag: Target], any Error>
   }
 
   private let readings = Mutex<[KeyspaceName: Reading]>([:])
 
   func target(of tag: VersionTag, in keyspace: KeyspaceName, on replica: Replica, pool: ReadPool) async throws
-    -> TagTarget
+    -> Target
   {
     let store: StateStore = replica.store
-    guard store.isVersioned(keyspace) else { return .missing }
+    guard store.isVersioned(keyspace) else { return Target(named: .missing) }
     let changed: LogIndex = replica.watches.feed.withBuffer { $0.lastVersionChange(of: keyspace) }
     let reading: Reading = readings.withLock { readings in
       if let known = readings[keyspace], known.index >= changed { return known }
@@ -28,18 +33,25 @@ final class WatchedTags: Sendable {
       readings[keyspace] = reading
       return reading
     }
-    do { return try await reading.targets.value[tag] ?? .missing } catch {
+    do { return try await reading.targets.value[tag] ?? Target(named: .missing) } catch {
       readings.withLock { $0[keyspace] = nil }
       throw error
     }
   }
 
   private static func targets(in keyspace: KeyspaceName, _ store: StateStore) throws -> [VersionTag:
-    TagTarget]
+    Target]
   {
-    var targets: [VersionTag: TagTarget] = [:]
-    for version in try store.storedVersions(of: keyspace)?.records() ?? [] {
-      for tag in version.tags { targets[tag] = .version(version.number.rawValue, root: version.root) }
+    guard let stored = try store.storedVersions(of: keyspace) else { return [:] }
+    var targets: [VersionTag: Target] = [:]
+    for version in try stored.records() {
+      for tag in version.tags {
+        targets[tag] = Target(named: .version(version.number.rawValue, root: version.root))
+      }
+    }
+    for rollout in try stored.entries.rollouts(in: stored.history, at: store.appliedIndex)
+    where rollout.holdsMachines {
+      targets[rollout.channel]?.rollout = rollout.withoutTexts
     }
     return targets
   }

@@ -394,14 +394,17 @@ public final class StreamDiffServer: Sendable {
     router.merge(BackupService(records: backups.repositories).router)
     router.merge(group.router)
     router.merge(ZoneService(replica: replica, zones: zones).router)
-    router.merge(VersionService(replica: replica, reads: keyValue.reads, pool: pool).router)
     let survey = RolloutSurvey(
       replica: replica, store: reports, reads: keyValue.reads, pool: pool, dialer: dialer,
       election: configuration.replica.timers.election)
+    let batches = BatchCoordinator(survey: survey, pool: pool, logger: logger)
+    router.merge(
+      VersionService(replica: replica, reads: keyValue.reads, pool: pool, onRolloutChange: batches.wake)
+        .router)
     monitoring.follow(rollouts: survey)
     sharingTask.withLock { task in
       task?.cancel()
-      task = ReportSharer(replica: replica, store: reports, dialer: dialer).start()
+      task = ReportSharer(replica: replica, store: reports, dialer: dialer).start(beside: batches)
     }
     router.merge(RolloutService(survey: survey).router)
     router.merge(ScrubService(replica: replica, pool: pool).router)

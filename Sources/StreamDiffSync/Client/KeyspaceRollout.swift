@@ -61,10 +61,10 @@ package struct KeyspaceRollout: Sendable {
   }
 
   /// Waits for a version that the caller has resolved.
-  /// - Parameter minimum: see `RolloutGate.minimum`.
   func wait(
     for version: VersionLog.Version, named tag: String? = nil, _ goal: RolloutGate.Goal, channel: String?,
-    minimum: Int = 0, until end: ContinuousClock.Instant, onProgress: (Outcome) -> Void
+    rules: RolloutGate.Rules = RolloutGate.Rules(), until end: ContinuousClock.Instant,
+    onProgress: (Outcome) -> Void
   ) async throws(ClientFailure) -> Outcome {
     let awaited = MachineReport.Content(version)
     var query = RolloutGate.query(for: goal, awaiting: awaited, on: channel ?? tag)
@@ -84,7 +84,7 @@ package struct KeyspaceRollout: Sendable {
           goal, awaiting: awaited, outcome.gate.status, after: outcome.gate, isLast: true)
       }
       outcome.gate.isWithheld = isWithheld
-      outcome.gate.minimum = minimum
+      outcome.gate.rules = rules
       guard outcome.gate.verdict == .timeout, !isLast else { return outcome }
       if goal.endsWithChannel, outcome.movedTag != nil { return outcome }
       onProgress(outcome)

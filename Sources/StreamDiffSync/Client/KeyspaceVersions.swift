@@ -131,8 +131,9 @@ public struct KeyspaceVersions: Sendable {
   func move(_ request: VersionRequest) async throws(ClientFailure) -> MovedTag {
     var request = request
     request.writer = WriterName.current
+    let method = request.version.isEmpty ? "Rollback" : "Move"
     let response: VersionChangeResponse = try await change(
-      request.version.isEmpty ? "Rollback" : "Move", request)
+      request.batches == nil ? method : "MoveInBatches", request)
     return MovedTag(
       log: response.log,
       number: response.version, version: response.log.versions.first { $0.number == response.version },
@@ -278,7 +279,7 @@ public struct KeyspaceVersions: Sendable {
         if method == "Discard" { return VersionChangeResponse(VersionLog(), hasChanged: true) }
       }
       guard ServerFailure(error) != nil else { throw Self.failure(error, in: method) }
-      let problem = "the outcome of the \(method.lowercased()) is unknown"
+      let problem = "the outcome of the \(request.batches == nil ? method.lowercased() : "move") is unknown"
       let cause = ClientFailure(error).detail
       throw ClientFailure(.unknown, "\(problem); `streamdiff version log` shows it: \(cause)")
         .with(.listVersions, after: "\(problem): \(cause)")
@@ -311,8 +312,8 @@ public struct KeyspaceVersions: Sendable {
 
   static func failure(_ error: any Error, in method: String = "") -> ClientFailure {
     guard let status = (error as? RPCError)?.status, status.code == .invalidArgument else {
-      return StreamDiffClient.failure(
-        error, of: ["Move", "Rollback"].contains(method) ? "moving tags" : "versions")
+      let features = ["Move": "moving tags", "Rollback": "moving tags", "MoveInBatches": "batches"]
+      return StreamDiffClient.failure(error, of: features[method] ?? "versions")
     }
     return ClientFailure(.refused, printable(status.message.utf8))
   }
@@ -321,7 +322,7 @@ public struct KeyspaceVersions: Sendable {
 /// The result of a request to move a tag.
 package struct MovedTag: Sendable {
   /// The history afterwards, with the tag's moves.
-  let log: VersionLog
+  package let log: VersionLog
   /// The version that the request has left the tag at.
   package let number: UInt64
   /// `nil` if later changes have forgotten it.

@@ -10,7 +10,42 @@ extension RolloutStatus {
       ("version_without_channel", versionWithoutChannel.map { .number($0) } ?? .null),
       ("groups", .array(groups.map { .object($0.position.members + [("counts", $0.counts.json)]) })),
       ("machines", .array(machines.map(\.json))), ("members", .array(members.map(\.json))),
+      ("batches", .array(batches.map(\.json))), ("unhealthy", .number(unhealthy)),
     ])
+  }
+}
+
+extension BatchProgress {
+  fileprivate var json: JSON {
+    let machines: [(String, JSON)] = TurnReport.Standing.allCases.map {
+      ($0.rawValue, .number(counts[$0] ?? 0))
+    }
+    let progress: [(String, JSON)] = [
+      ("phase", .string(rollout.phase.rawValue)), ("batch", .number(rollout.cursor.batch)),
+      ("batch_count", .number(rollout.cursor.batches)), ("machines", .object(machines)),
+      ("summary", .string(summary)),
+    ]
+    return .object(rollout.members + progress)
+  }
+}
+
+extension BatchRollout {
+  /// The fields that a status shares with the result of a release.
+  package var members: [(String, JSON)] {
+    let cause: JSON? = halt.map { halt in
+      .object([
+        ("cause", .string(halt.cause.rawValue)), ("name", .nonEmpty(halt.name)),
+        ("failures", .number(halt.failures)),
+        ("reason", .nonEmpty(haltReason)),
+      ])
+    }
+    return [
+      ("channel", .string(channel.description)), ("version", .number(content.version)),
+      ("size", .string(policy.size.description)), ("bake_seconds", .decimal(policy.bake.seconds)),
+      ("timeout_seconds", .decimal(policy.timeout.seconds)),
+      ("max_failures", .number(policy.maximumFailures)),
+      ("started", .number(note.time / 1000)), ("writer", .string(note.writer)), ("halt", cause ?? .null),
+    ]
   }
 }
 
@@ -55,7 +90,11 @@ extension RolloutStatus.Machine {
       ("remaining_delay_seconds", held.remainingDelay.map { .decimal($0.seconds) } ?? .null),
       ("retrying", .bool(report.isRetrying)), ("warnings", .array(report.warnings.map(\.json))),
     ]
-    return .object(names + position.members + details + remarks)
+    let batches: [(String, JSON)] = [
+      ("takes_turns", .bool(report.turn != nil)), ("turn", .nonEmpty(report.standing?.rawValue)),
+      ("healthy", report.isHealthy.map { .bool($0) } ?? .null),
+    ]
+    return .object(names + position.members + details + remarks + batches)
   }
 
   private func result(of stage: MachineReport.Failure.Stage, hasPassed: Bool) -> JSON {

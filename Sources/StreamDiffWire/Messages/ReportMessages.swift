@@ -111,6 +111,10 @@ extension MachineReport {
     takesRetries = message.takes_retries != 0
     retry = message.retry
     isRetrying = message.retrying != 0
+    turn = try TurnReport(message.turn)
+    if message.health != STREAMDIFF__V1__MACHINE_REPORT__HEALTH__UNKNOWN {
+      isHealthy = message.health == STREAMDIFF__V1__MACHINE_REPORT__HEALTH__HEALTHY
+    }
     if message.remaining_delay_ms > 0 { remainingDelay = ProtoCoding.age(message.remaining_delay_ms) }
     interval = ProtoCoding.interval(message.interval_ms)
     download = (message.download?.pointee).map {
@@ -149,6 +153,12 @@ extension MachineReport {
     message.ended = hasEnded ? 1 : 0
     message.starting = isStarting ? 1 : 0
     message.takes_retries = takesRetries ? 1 : 0
+    message.turn = turn?.encoded(in: &arena)
+    if let isHealthy {
+      message.health =
+        isHealthy
+        ? STREAMDIFF__V1__MACHINE_REPORT__HEALTH__HEALTHY : STREAMDIFF__V1__MACHINE_REPORT__HEALTH__UNHEALTHY
+    }
     message.retry = retry
     message.retrying = isRetrying ? 1 : 0
     message.remaining_delay_ms = UInt64(ProtoCoding.milliseconds(remainingDelay))

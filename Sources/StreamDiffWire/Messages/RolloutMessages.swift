@@ -101,6 +101,14 @@ extension RolloutStatus {
     for pointer in Array(message.warnings, count: message.n_warnings) {
       if let warning = try FleetWarning(pointer) { fleetWarnings.append(warning) }
     }
+    for pointer in Array(message.batches, count: message.n_batches) {
+      if let progress = try BatchProgress(pointer) { batches.append(progress) }
+    }
+    if message.takes_batches == 0 {
+      let obstacle = try ProtoCoding.string(message.batch_obstacle, "batch_obstacle")
+      batchObstacle = obstacle.isEmpty ? "its release is 0.6.0 or earlier: upgrade all members" : obstacle
+    }
+    unhealthy = Int(message.unhealthy)
     counts = Counts(message.counts)
     awaitedRunning = Int(message.awaited_running)
     awaitedFailed = Int(message.awaited_failed)
@@ -138,6 +146,11 @@ extension RolloutStatus {
     message.warnings = arena.messages(fleetWarnings, streamdiff__v1__fleet_warning__init) {
       $1.fill(&$0, &$2)
     }
+    message.n_batches = batches.count
+    message.batches = arena.messages(batches, streamdiff__v1__batch_progress__init) { $1.fill(&$0, &$2) }
+    message.takes_batches = batchObstacle == nil ? 1 : 0
+    message.batch_obstacle = arena.string(batchObstacle ?? "")
+    message.unhealthy = UInt32(clamping: unhealthy)
     message.awaited_running = UInt32(clamping: awaitedRunning)
     message.awaited_failed = UInt32(clamping: awaitedFailed)
     message.stale_versions = hasStaleVersions ? 1 : 0

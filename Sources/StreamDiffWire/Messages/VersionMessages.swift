@@ -23,6 +23,7 @@ package struct VersionRequest: WireMessage {
   package var wantsLineage = false
   package var isRollback: Bool = false
   package var readIndex: LogIndex = .zero
+  package var batches: BatchPolicy?
 
   package init(keyspace: String) { self.keyspace = keyspace }
 
@@ -37,6 +38,7 @@ package struct VersionRequest: WireMessage {
       request.wantsLineage = message.lineage != 0
       request.isRollback = message.rollback != 0
       request.readIndex = LogIndex(message.read_index)
+      request.batches = try BatchPolicy(message.batches)
       request.countsFiles = message.count_files != 0
       request.ifVersion = try ProtoCoding.string(message.if_version, "if_version")
       request.session = try ProtoCoding.session(message.session)
@@ -58,6 +60,7 @@ package struct VersionRequest: WireMessage {
       $0.lineage = wantsLineage ? 1 : 0
       $0.rollback = isRollback ? 1 : 0
       $0.read_index = readIndex.rawValue
+      $0.batches = batches?.encoded(in: &$1)
       $0.count_files = countsFiles ? 1 : 0
       $0.if_version = $1.string(ifVersion)
       $0.session = $1.bytes(session?.bytes ?? [])
@@ -222,6 +225,7 @@ extension VersionLog {
       move.message = try ProtoCoding.string(fields.message, "message")
       moves.append(move)
     }
+    rollout = try BatchRollout(message.rollout)
     guard let fields = message.lineage?.pointee else { return }
     let named = try ProtoCoding.index(fields.named_index, "named_index")
     lineage = Lineage(
@@ -242,6 +246,7 @@ extension VersionLog {
         $0.retained_bytes = UInt64(clamping: draft.retainedBytes)
       }
     }
+    message.rollout = rollout?.encoded(in: &arena)
     message.job = arena.string(job ?? "")
     message.own_numbers = arena.string(ownNumbers ?? "")
     message.index = index.rawValue

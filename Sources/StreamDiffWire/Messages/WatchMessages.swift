@@ -92,6 +92,7 @@ extension WatchUpdate: WireMessage {
       if let tagged = message.tagged?.pointee {
         update.tagged =
           try ProtoCoding.digest(tagged.root, "root").map { .version(tagged.version, root: $0) } ?? .missing
+        update.rollout = try BatchRollout(tagged.rollout)
       }
       return update
     }
@@ -113,6 +114,7 @@ extension WatchUpdate: WireMessage {
       $0.interval_ms = ProtoCoding.milliseconds(interval)
       if let tagged {
         $0.tagged = $1.message(streamdiff__v1__tagged_version__init) { message, arena in
+          message.rollout = rollout?.encoded(in: &arena)
           guard case .version(let number, let root) = tagged else { return }
           message.version = number
           message.root = arena.bytes(root.bytes)

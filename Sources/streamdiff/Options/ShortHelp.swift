@@ -85,25 +85,24 @@ extension StreamDiff {
 extension Publish: ShortHelpCommand {
   static let namesOtherOptions = false
   static let commonOptions = [
-    "--message", "--via", "--no-wait", "--timeout", "--expect", "--exclude", "--dry-run", "--delete-anyway",
-    "--copy-links",
-    "--no-keep-base", "--token-file", "--server", "--remote", "--json",
+    "--message", "--via", "--batch", "--bake", "--no-wait", "--timeout", "--exclude", "--dry-run",
+    "--delete-anyway", "--no-keep-base", "--token-file", "--server", "--remote", "--json",
   ]
 }
 
 extension Deploy: ShortHelpCommand {
   static let namesOtherOptions = false
   static let commonOptions = [
-    "--service", "--remove", "--once", "--check", "--exec", "--shared", "--disposable", "--keep", "--name",
-    "--spread",
-    "--token-file", "--server", "--remote", "--json",
+    "--service", "--remove", "--once", "--check", "--exec", "--health", "--shared", "--disposable", "--keep",
+    "--name", "--token-file", "--server", "--remote", "--json",
   ]
 }
 
 extension Promote: ShortHelpCommand {
   static let namesOtherOptions = false
   static let commonOptions = [
-    "--if-version", "--message", "--no-wait", "--timeout", "--expect", "--delete-anyway", "--token-file",
+    "--if-version", "--message", "--batch", "--bake", "--max-failures", "--no-wait", "--timeout", "--expect",
+    "--delete-anyway", "--token-file",
     "--server",
     "--remote", "--json",
   ]
@@ -112,7 +111,8 @@ extension Promote: ShortHelpCommand {
 extension RollbackCommand: ShortHelpCommand {
   static let namesOtherOptions = false
   static let commonOptions = [
-    "--to", "--message", "--if-version", "--no-wait", "--timeout", "--token-file", "--server", "--remote",
+    "--to", "--batch", "--message", "--if-version", "--no-wait", "--timeout", "--token-file", "--server",
+    "--remote",
     "--json",
   ]
 }

@@ -18,7 +18,9 @@ struct ChannelStatusOutput {
   private var keyspace: KeyspaceName { selection.keyspace }
 
   var lines: [String] {
-    let sections: [[String]] = [[headline], channelLines, attentionLines, moveLines, stepLines]
+    let sections: [[String]] = [
+      [headline], channelLines, overview.status.batchLines, attentionLines, moveLines, stepLines,
+    ]
     return Array(sections.filter { !$0.isEmpty }.joined(separator: [""]))
   }
 

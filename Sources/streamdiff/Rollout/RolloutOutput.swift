@@ -15,11 +15,13 @@ extension RolloutStatus {
     }
     var lines: [String] =
       ["\(keyspace): \(machineCount(counts.total)) (\(Tint.states(in: counts.text)))"] + warnings
-    lines += [""] + groupLines(on: STDOUT_FILENO)
+    lines += batchLines + [""] + groupLines(on: STDOUT_FILENO)
     if !machines.isEmpty { lines += [""] + self.lines(of: machines, on: STDOUT_FILENO) }
     if unlisted > 0 { lines.append("and \(unlisted) more; --all lists them") }
     return lines
   }
+
+  var batchLines: [String] { batches.map { Self.cell("\($0.rollout.channel): \($0.summary)") } }
 
   /// How many more machines need attention than `machines` has.
   var unlisted: Int { counts[.failed] + counts[.behind] + counts[.silent] - machines.count }
@@ -102,6 +104,13 @@ extension RolloutStatus.Machine {
     if let delay = held.remainingDelay {
       let end = Int64(time(nil)) + Int64(delay.seconds.rounded(.up))
       parts.append("waits until \(readable(unixTime: end)) (--spread)")
+    }
+    if report.isHealthy == false, report.failure?.stage != .health { parts.append("unhealthy") }
+    switch report.standing {
+    case .ready: parts.append("waits for its turn")
+    case .baking: parts.append("baking")
+    case .done: parts.append("has had its turn")
+    case .preparing, .switching, .failed, nil: break
     }
     if report.isPartial { parts.append("partial") }
     if let download = report.download {

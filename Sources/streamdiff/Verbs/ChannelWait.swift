@@ -20,7 +20,8 @@ struct ChannelWait {
 
   /// `nil` if the wait has succeeded, or was not wanted.
   var exitCode: ExitCode? {
-    switch result {
+    guard !step.stage.isHalted else { return Exit.failed }
+    return switch result {
     case nil: nil
     case .success(let outcome): outcome.gate.verdict == .done ? nil : Exit.failed
     case .failure(let failure): Exit.code(of: failure)
@@ -29,6 +30,7 @@ struct ChannelWait {
 
   /// Prints one line with `headline`, the count of machines and `closing`. What needs attention goes to standard error.
   func print(_ headline: String, closing: String? = nil) {
+    guard !step.stage.isHalted else { return printHalt() }
     if !connection.json {
       Output.print([headline, count, closing].compactMap(\.self).joined(separator: ". "))
     }
@@ -37,6 +39,20 @@ struct ChannelWait {
         "\(target.channel) has the version, but the state of its machines is unknown: \(failure.detail)")
     }
     if let outcome { explain(outcome) }
+  }
+
+  private func printHalt() {
+    let text = "\(target.keyspace) \(HaltOutput(step.stage, status: outcome?.gate.status).text)"
+    if connection.json { Output.complain(text) } else { Output.print(text) }
+    if step.stage.rollout?.phase == .halted {
+      let command = connection.hint(verb: ["rollback", "\(target)"])
+      Output.complain(
+        "the others stay where they are: `\(command)` lets them switch, and with --batch tries again")
+    }
+    guard let outcome else { return }
+    let notable = outcome.gate.status.machines.filter { $0.held.report.isOfFollower && $0.state != .current }
+    guard !notable.isEmpty else { return }
+    for line in outcome.table(of: notable, total: notable.count) { Output.note(line + "\n") }
   }
 
   var json: JSON {
@@ -73,21 +89,23 @@ struct ChannelWait {
     }
     list(gate.failures, under: "\(version) has failed on \(machineCount(gate.failed))")
     // The message of a hold names its own remedy.
-    if gate.failures.contains(where: { $0.held.report.failure?.stage != .held }) {
+    if gate.failures.contains(where: { ![.held, .health].contains($0.held.report.failure?.stage) }) {
       Output.complain(
         "to try \(version) again, run `\(connection.hint(["rollout", "retry"], in: target.keyspace))`")
-    } else if gate.failed > 0 {
+    } else if gate.failures.contains(where: { $0.held.report.failure?.stage == .held }) {
       Output.complain(
         "a command that releases a hold must run on that machine, with its service's user and flags")
     }
-    if gate.required < gate.minimum {
-      Output.complain("expected \(machineCount(gate.minimum)), but \(target.channel) has \(gate.required)")
+    if gate.required < gate.rules.minimum {
+      Output.complain(
+        "expected \(machineCount(gate.rules.minimum)), but \(target.channel) has \(gate.required)")
     }
     list(gate.lost, under: "\(machineCount(gate.lost.count)) fell silent during the rollout")
     if gate.verdict == .timeout, outcome.movedTag == nil {
       list(gate.pending, under: "timed out; the rollout goes on for \(machineCount(gate.pending.count))")
       if gate.pending.isEmpty { Output.complain("timed out without a complete list of machines") }
     }
+    if gate.verdict == .done { list(gate.pending, under: "\(machineCount(gate.pending.count)) timed out") }
     if !gate.silent.isEmpty {
       let names = KeyspaceRollout.Outcome.names(of: gate.silent)
       let advice = connection.advice(.forgetSilentMachines, in: target.keyspace)

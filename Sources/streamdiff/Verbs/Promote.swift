@@ -30,6 +30,8 @@ struct Promote: ReleaseCommand {
   var ifVersion: UInt64?
   @Option(name: .shortAndLong, help: ArgumentHelp("Describe the move.", valueName: "text")) var message:
     String?
+  @OptionGroup var batches: BatchOptions
+  @Option(help: BatchOptions.bakeHelp) var bake: TimeSpan?
   @OptionGroup var waiting: WaitOptions
   @Flag(help: "Allow deletion of more than half of the files.") var deleteAnyway: Bool = false
   @OptionGroup(title: "Connection") var server: ServerOptions
@@ -43,7 +45,8 @@ struct Promote: ReleaseCommand {
   }
 
   func run() async throws {
-    let options = try waiting.options(message: message, deletesAnyway: deleteAnyway)
+    let options = try waiting.options(
+      message: message, deletesAnyway: deleteAnyway, batches: batches.policy(bake: bake))
     try await release(.promote(from: source.channel, approved: ifVersion), options)
   }
 

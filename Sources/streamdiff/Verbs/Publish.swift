@@ -11,9 +11,11 @@ struct Publish: ReleaseCommand {
         streamdiff publish ./public site
         streamdiff publish ./public site:staging --message 'New prices'
         streamdiff publish ./public site --via canary
+        streamdiff publish ./build shop --batch 1 --bake 30s
 
       The version is SOURCE without .git. The exit code is 1 if a connected machine fails, falls silent or times out. The \
-      channel then keeps the version, and `streamdiff rollback` moves it back.
+      channel then keeps the version, and `streamdiff rollback` moves it back. With --batch or --bake, the channel moves \
+      last, and a failure takes the machines back. The server goes on if you end the command.
 
       A SOURCE that holds a token or a key of this command is refused, and so is one that would delete more than half of \
       the files. --via promotes only if every canary runs the version, there is at least one, and the channel has not \
@@ -30,6 +32,8 @@ struct Publish: ReleaseCommand {
   @Option(
     help: ArgumentHelp("Try the version on this channel first.", valueName: "channel"),
     transform: VersionTag.parse) var via: VersionTag?
+  @OptionGroup var batches: BatchOptions
+  @Option(help: BatchOptions.bakeHelp) var bake: TimeSpan?
   @OptionGroup var waiting: WaitOptions
   @OptionGroup var exclusions: ExcludeOptions
   @Flag(help: "Only list what would change.") var dryRun = false
@@ -60,7 +64,8 @@ struct Publish: ReleaseCommand {
   }
 
   func run() async throws {
-    let options = try waiting.options(message: message, deletesAnyway: deleteAnyway)
+    let options = try waiting.options(
+      message: message, deletesAnyway: deleteAnyway, batches: batches.policy(bake: bake))
     var files = ReleaseSource(source, exclude: try exclusions.patterns())
     files.copiesLinks = copyLinks
     files.isArchive = archive

@@ -5,24 +5,35 @@ import StreamDiffService
 /// The options with which `publish`, `promote` and `rollback` wait for the machines.
 struct WaitOptions: ParsableArguments {
   @Flag(help: "Do not wait for the machines.") var noWait: Bool = false
-  @Option(help: ArgumentHelp("How long to wait for a channel's machines. (default: 10m)", valueName: "time"))
+  @Option(
+    help: ArgumentHelp(
+      "How long to wait for a channel's machines, or for each batch. (default: 10m)", valueName: "time"))
   var timeout: TimeSpan?
   @Option(help: ArgumentHelp("Fail if fewer machines run the version.", valueName: "count")) var expect: Int?
 
   func validate() throws {
-    if noWait, timeout != nil { throw ValidationError("--timeout has no effect with --no-wait") }
     if noWait, expect != nil {
       throw ValidationError("--expect must wait for the machines: leave out --no-wait")
     }
     if let expect, expect < 0 { throw ValidationError("--expect takes a number of machines") }
   }
 
-  func options(message: String?, deletesAnyway: Bool = false) throws(ValidationError) -> ReleaseOptions {
+  func options(message: String?, deletesAnyway: Bool = false, batches: BatchPolicy?) throws(ValidationError)
+    -> ReleaseOptions
+  {
+    if noWait, timeout != nil, batches == nil {
+      throw ValidationError("--timeout has no effect with --no-wait")
+    }
+    if batches != nil, let time = timeout?.duration, time < .seconds(1) || time > BatchPolicy.longestTime {
+      throw ValidationError("--timeout: give each batch 1s to \(TimeSpan(BatchPolicy.longestTime))")
+    }
     if let message, message.utf8.count > VersionLimits.messageBytes {
       throw ValidationError("--message has at most \(VersionLimits.messageBytes) bytes")
     }
     var options = ReleaseOptions(message: message, waits: !noWait)
     options.timeout = timeout?.duration ?? options.timeout
+    options.batches = batches
+    if let timeout { options.batches?.timeout = timeout.duration }
     options.expectedMachines = expect ?? 0
     options.deletesAnyway = deletesAnyway
     return options

@@ -67,6 +67,15 @@ struct ReleaseOutput: Sendable {
 
   private func headline(_ stage: ReleaseMachine.Stage, of record: ReleaseRecord) -> String {
     let name = "\(target.keyspace) \(stage.version.name)"
+    if stage.change == .rollingOut {
+      let status = connection.hint(verb: ["status", "\(target)"])
+      return "\(name) is rolling out to \(stage.channel) in batches: see `\(status)`"
+    }
+    if stage.change == .unchanged, let ended = stage.ended {
+      return ended.isRollback
+        ? "continued the rollback to \(name) on \(stage.channel)"
+        : "dropped \(ended.content.name); \(name) stays on \(stage.channel)"
+    }
     if stage.change == .unchanged { return "\(name) is already on \(stage.channel): nothing changed" }
     if goal.canaries != nil { return "promoted \(name) to \(stage.channel)" }
     if let line = publication(stage, of: record) { return line }
@@ -154,8 +163,10 @@ struct ReleaseOutput: Sendable {
     }
     if goal.canaries != nil {
       members.append(("canary", record.canaries.map { wait(of: $0).json } ?? .null))
-      members.append(("promoted", isUnknown ? .null : .bool(record.target != nil)))
+      members.append(("promoted", isUnknown ? .null : .bool(record.target?.stage.hasReachedChannel == true)))
     }
+    let rollout = (record.target ?? record.canaries)?.stage.rollout
+    members.append(("batches", rollout.map { .object($0.members) } ?? .null))
     guard let step = record.target else { return .object(members) }
     if case .rollback = goal {
       let skipped = step.stage.rollback.map { $0.skippedAsFailed + $0.skippedAsEqual } ?? []

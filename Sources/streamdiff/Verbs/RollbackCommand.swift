@@ -10,11 +10,14 @@ struct RollbackCommand: ReleaseCommand {
       Examples:
         streamdiff rollback site
         streamdiff rollback site:canary --message 'Checkout fails'
-        streamdiff rollback site --to v12
+        streamdiff rollback site --to v12 --batch 1
 
       It skips versions that most machines have not run, and those with the same content as the present one. \
       The exit code is 1 if a connected machine fails, falls silent or times out. A second rollback in a row exits with 5, \
       because it would deploy the version that the first one has withdrawn.
+
+      During a release in batches, it drops the new version, and the channel stays where it is. During a rollback in batches, \
+      it lets all machines switch at once.
 
       \(Exit.table)
       """)
@@ -23,6 +26,7 @@ struct RollbackCommand: ReleaseCommand {
   @Option(help: ArgumentHelp("Go to this version instead of the last good one.", valueName: "v12")) var to:
     String?
   @OptionGroup var moving: MoveOptions
+  @OptionGroup var batches: BatchOptions
   @OptionGroup var waiting: WaitOptions
   @OptionGroup(title: "Connection") var server: ServerOptions
 
@@ -33,6 +37,6 @@ struct RollbackCommand: ReleaseCommand {
   func run() async throws {
     let goal = ReleaseMachine.Goal.rollback(
       to: to.flatMap { VersionSelector($0) }, condition: moving.condition.value)
-    try await release(goal, waiting.options(message: moving.message))
+    try await release(goal, waiting.options(message: moving.message, batches: batches.policy()))
   }
 }

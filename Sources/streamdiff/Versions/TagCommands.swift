@@ -118,6 +118,7 @@ extension VersionSubcommand {
 
 extension MovedTag {
   func warn() {
+    if let reason = log.rollout?.haltReason { Output.complain(RolloutStatus.cell(reason)) }
     if let warning = version?.warning { Output.complain(warning) }
     if let damage {
       Output.complain(

@@ -148,7 +148,7 @@ private func gate(
   @Test func tooFewMachinesFailTheWaitOnceAllHaveAnswered() {
     func verdict(_ reports: HeldReport...) -> RolloutGate.Verdict {
       var gate = gate(.connected, reports)
-      gate.minimum = 2
+      gate.rules.minimum = 2
       return gate.verdict
     }
     #expect(verdict() == .failed)

@@ -76,6 +76,8 @@ enum MessageSamples {
     report.remainingDelay = .seconds(20)
     report.takesRetries = true
     report.retry = 2
+    report.turn = TurnReport(place: 3)
+    report.isHealthy = false
     report.warnings = [MachineWarning(.leftBehind, paths: ["db", "uploads/"], hasMore: true)]
     let selection = ReportSelection(names: ["a", "b:/srv"], isSilent: true)
     var page: CollectResponse = CollectResponse()
@@ -85,6 +87,12 @@ enum MessageSamples {
     query.awaited = report.running
     var status: RolloutStatus = RolloutStatus(page.reports, versions: [], query)
     status.members = [RolloutStatus.Member(node: 1, address: "h:1")]
+    var batches = BatchRollout(
+      .returning, to: .init(version: 2, root: digest), on: .stable, policy: BatchPolicy(size: .percent(25)),
+      note: VersionNote(session: SessionID(high: 0, low: 0), time: 1, writer: "ci"), at: LogIndex(4))
+    batches.cursor.places = 1...2
+    batches.halt = .init(.failed, name: "web-1", detail: "exit 1")
+    status.batches = [BatchProgress(batches)]
     let machine = MachineKey(page.reports[0], in: .default)
     var batch = ReportBatch(from: DirectoryID(high: 1, low: 2), source: 3)
     batch.standing = .whole

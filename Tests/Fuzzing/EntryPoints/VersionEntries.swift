@@ -16,6 +16,10 @@ extension EntryPoints {
       seen.note(count: moves.count)
       try require(moves.encode() == input, "the moves of a tag change when they are encoded")
     }
+    if let rollout = BatchRollout(decoding: input) {
+      seen.note(count: BatchProgress(rollout).summary.utf8.count)
+      try require(rollout.encode() == input, "a rollout changes when it is encoded")
+    }
     if let record = UndoRecord(decoding: input) {
       seen.note(count: record.valueBytes ?? 0)
       try require(record.encode() == input, "an undo record changes when it is encoded")
@@ -31,7 +35,7 @@ extension EntryPoints {
     input, seen in
     var machine = StateMachine()
     var store = MapStore()
-    store.featureLevel = .versions
+    store.featureLevel = .batches
     var known: [LogIndex: [[UInt8]: [UInt8]]] = [:]
     for (index, part) in Shape.parts.split(input).enumerated() {
       guard let command = try? Command(decoding: Array(part.dropFirst(2))) else { continue }
@@ -92,6 +96,13 @@ private enum VersionSamples {
     add(.step(.revert), .finish(job: LogIndex(UInt64(commands.count)), position(1)))
     add(.move(TagChange(tag, to: .number(VersionNumber(2)), if: .version(.first), note: note(5))))
     add(.move(TagChange(tag, to: nil, note: note(6))))
+    let candidate = TagChange(tag, to: .number(VersionNumber(2)), note: note(7))
+    add(.batches(BatchChange(.release(candidate, BatchPolicy(size: .percent(25))))))
+    var cursor = BatchRollout.Cursor()
+    cursor.places = 1...2
+    for step in [BatchStep.open(cursor), .halt(.init(.failed, name: "web", detail: "exit 1")), .finish] {
+      add(.batches(BatchChange(.step(tag, revision: LogIndex(UInt64(commands.count)), step, time: 0))))
+    }
     _ = write(4)
     add(.discard(interrupts: true), .step(.discard), .keep(1), .step(.forget), .untag(tag), .step(.forget))
     return commands
@@ -103,7 +114,7 @@ private enum VersionSamples {
   static var records: [[UInt8]] {
     var machine = StateMachine()
     var store = MapStore()
-    store.featureLevel = .versions
+    store.featureLevel = .batches
     var values: Set<[UInt8]> = [Array("v12".utf8), Array("release-1.2".utf8)]
     for (index, command) in commands.enumerated() {
       _ = machine.apply(command, at: LogIndex(UInt64(index) + 1), to: &store)

@@ -28,10 +28,16 @@ extension VersionService {
     return (version.number, true)
   }
 
+  @Sendable func moveInBatches(_ request: VersionRequest, _ history: VersionHistory) async throws -> Outcome {
+    guard let policy = request.batches else { throw GRPCStatus(.invalidArgument, "batches is missing") }
+    return try await move(request, history, to: VersionSelector(requested: request.version), in: policy)
+  }
+
   /// - Parameter target: `nil` for a rollback.
-  func move(_ request: VersionRequest, _ history: VersionHistory, to target: VersionSelector?)
-    async throws -> Outcome
-  {
+  func move(
+    _ request: VersionRequest, _ history: VersionHistory, to target: VersionSelector?,
+    in batches: BatchPolicy? = nil
+  ) async throws -> Outcome {
     guard let condition = request.ifVersion.isEmpty ? .any : TagChange.Condition(request.ifVersion) else {
       throw GRPCStatus(.invalidArgument, "if_version is a version such as v12, or none")
     }
@@ -42,10 +48,12 @@ extension VersionService {
       history.moves.last { $0.note.session == change.note.session }
     }
     if let own = ownMove(in: history) { return (own.to, true) }
+    let current = history.records.version(.tag(change.tag))?.number
+    if history.channel.hasRollout(changedBy: change) { return (current, false) }
     let attempt: VersionAttempt = attempt(request, history)
-    let earlier = try await attempt.earlier {
-      if case .move(let logged) = $0 { logged.note.session == change.note.session } else { false }
-    }
+    let earlier = try await attempt.earlier { $0.tagChange?.note.session == change.note.session }
+    // The first attempt has started or ended a rollout that has been replaced since.
+    if earlier?.action != nil, history.rollout != nil { throw attempt.overtaken("move") }
     // An earlier attempt has had no effect if the recorded moves reach back to before it.
     if let earlier, !history.moves.contains(where: { $0.index <= earlier.start }) {
       if let own = ownMove(in: try await self.history(of: name, tag: change.tag)) { return (own.to, true) }
@@ -53,16 +61,23 @@ extension VersionService {
     }
     // A request that is refused, or has nothing to do, must not raise the feature level.
     let planned: VersionRecord
-    do { planned = try change.destination(among: history.records, after: history.moves) } catch {
+    do { planned = try history.channel.destination(of: change) } catch {
       throw VersionFailure(refusal: .version(name, error))
     }
-    if let reason = change.leaderRefusal(after: history.moves, readAt: request.readIndex) {
+    if let reason = history.channel.leaderRefusal(of: change, readAt: request.readIndex) {
       throw VersionFailure(refusal: .version(name, reason))
     }
-    guard !planned.tags.contains(change.tag) else { return (planned.number, false) }
-    if target != nil, !request.isRollback { try await checkWhole(planned.number, in: name) }
-    try await replica.require(.channels)
-    let named: VersionNumber? = try await attempt.run { try await propose(change, after: history) }
+    let stays = planned.number == current
+    if stays, history.rollout?.holdsMachines != true { return (current, false) }
+    if target != nil, !request.isRollback, !stays { try await checkWhole(planned.number, in: name) }
+    try await replica.require(batches == nil ? .channels : .batches)
+    defer { if batches != nil || history.rollout != nil { onRolloutChange(name) } }
+    let named: VersionNumber? = try await attempt.run {
+      guard let batches else { return try await propose(change, after: history) }
+      let kind: BatchChange.Kind = request.isRollback ? .rollBack(change, batches) : .release(change, batches)
+      try await replica.changeVersions(of: name, .batches(BatchChange(kind)))
+      return current
+    }
     if let own = ownMove(in: try await self.history(of: name, tag: change.tag)) { return (own.to, true) }
     return (named ?? planned.number, false)
   }
@@ -76,7 +91,7 @@ extension VersionService {
     guard change.target == nil, change.condition == .any, let last = history.moves.last else {
       return try await replica.move(change, in: name)
     }
-    if let reason = change.leaderRefusal(after: history.moves, readAt: .zero) {
+    if let reason = history.channel.leaderRefusal(of: change, readAt: .zero) {
       throw VersionFailure(refusal: .version(name, reason))
     }
     var pinned = change
@@ -127,6 +142,15 @@ extension VersionService {
 }
 
 extension VersionCommand.Action {
+  fileprivate var tagChange: TagChange? {
+    if case .move(let change) = self { return change }
+    guard case .batches(let batches) = self else { return nil }
+    switch batches.kind {
+    case .release(let change, _), .rollBack(let change, _): return change
+    case .step: return nil
+    }
+  }
+
   /// The log names a version by its number, so a request that names it by a tag matches any.
   fileprivate func adds(_ tag: VersionTag, to requested: VersionSelector) -> Bool {
     guard case .tag(let logged, tag, _) = self else { return false }

@@ -22,6 +22,8 @@ struct VersionService: Sendable {
   let replica: Replica
   let reads: ReadGate
   let pool: ReadPool
+  /// Is called after a request that may have changed a rollout in batches.
+  let onRolloutChange: @Sendable (KeyspaceName) -> Void
   /// After a tag has moved, all of its followers ask for the same history.
   let lastHistories = AsyncCondition<[VersionTag?: VersionHistory]>([:])
 
@@ -33,6 +35,7 @@ struct VersionService: Sendable {
       "/\(Self.name)/Tag": handler(tag),
       "/\(Self.name)/Move": handler { try await move($0, $1, to: VersionSelector(requested: $0.version)) },
       "/\(Self.name)/Rollback": handler(warnsOfDamage: true) { try await move($0, $1, to: nil) },
+      "/\(Self.name)/MoveInBatches": handler(moveInBatches),
       "/\(Self.name)/Untag": handler(untag),
       "/\(Self.name)/Discard": handler(discard),
       "/\(Self.name)/Keep": handler(keep),
@@ -76,6 +79,9 @@ struct VersionService: Sendable {
     var log = log
     let version = try request.version.isEmpty ? history.records.last : history.version(named: request.version)
     log.versions.removeAll { $0.number != version?.number.rawValue }
+    if request.tag.isEmpty {
+      log.rollout = history.rollouts.first { $0.channel.description == request.version }
+    }
     if request.wantsLineage {
       log.lineage = history.lineage(of: version)
       if request.tag != request.version { log.moves = [] }

@@ -19,9 +19,11 @@ struct ReportSharer: Sendable {
   let dialer: Dialer
 
   /// Shares until the task is cancelled. The ledger knows the group when this returns.
-  func start() -> Task<Void, any Error> {
+  /// - Parameter coordinator: runs for as long.
+  func start(beside coordinator: BatchCoordinator) -> Task<Void, any Error> {
     store.configure(for: replica)
     return Task {
+      async let _ = coordinator.run()
       var senders: [NodeID: Task<Void, any Error>] = [:]
       defer { for sender in senders.values { sender.cancel() } }
       while true {

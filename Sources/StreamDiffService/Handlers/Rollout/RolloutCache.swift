@@ -66,6 +66,35 @@ final class RolloutCache: Sendable {
     report.add(
       .gauge("rollout_complete", "0 while rollout_machines may lack the machines of some member."),
       status.isComplete, ["keyspace": keyspace.description])
+    report.add(
+      .gauge("rollout_unhealthy", "Connected machines whose health check fails."), status.unhealthy,
+      ["keyspace": keyspace.description])
+    for progress in status.batches { Self.report(progress, of: keyspace, to: &report) }
+  }
+
+  private static func report(
+    _ progress: BatchProgress, of keyspace: KeyspaceName, to report: inout StatusReport
+  ) {
+    let rollout = progress.rollout
+    let name = keyspace.description
+    let channel = rollout.channel.description
+    for phase in BatchRollout.Phase.allCases {
+      report.add(
+        .gauge("rollout_phase", "1 for the phase of a channel's rollout in batches."), phase == rollout.phase,
+        ["keyspace": name, "channel": channel, "phase": phase.rawValue])
+    }
+    report.add(
+      .gauge("rollout_batch", "The batch whose turn it is, from 1 in each phase."), rollout.cursor.batch,
+      ["keyspace": name, "channel": channel])
+    report.add(
+      .gauge("rollout_batches", "The expected number of batches in this phase."), rollout.cursor.batches,
+      ["keyspace": name, "channel": channel])
+    report.add(
+      .gauge("rollout_baking", "Machines that run the candidate, and have not finished their bake."),
+      progress.counts[.baking] ?? 0, ["keyspace": name, "channel": channel])
+    report.add(
+      .gauge("rollout_halted", "1 if the group has halted the rollout, until the next release or move."),
+      rollout.halt.map { $0.cause != .rollback } ?? false, ["keyspace": name, "channel": channel])
   }
 
   /// Keeps `listedMachines` machines, in their order. The states take turns, so that the many machines that are behind

@@ -117,9 +117,11 @@ final class RolloutSurvey: Sendable {
       let versions = history?.log().versions ?? []
       let reports = findings.answers.reports(in: keyspace)
       var status: RolloutStatus = RolloutStatus(
-        reports, versions: versions, query,
+        reports, versions: versions, query, rollouts: history?.rollouts ?? [],
         awaitsRetry: { findings.orders.awaitsRetry($0, in: keyspace, now: findings.start) })
+      if replica.store.featureLevel < .batches { status.batchObstacle = replica.obstacle(to: .batches) }
       if let history, let newest = versions.first,
+        !history.rollouts.contains(where: { $0.content.version == newest.number }),
         ChannelHints.lacksChannel(
           newest, hasMovedTag: history.hasMovedTag, pulled: Set(reports.lazy.map(\.report.channel)))
       {

@@ -1,5 +1,4 @@
 package import StreamDiffCore
-import Synchronization
 
 /// Performs the actions of a `ReleaseMachine`, and records their results.
 package struct ReleaseDriver {
@@ -18,6 +17,8 @@ package struct ReleaseDriver {
   private var checksRole: Bool
   /// The first push, which scans while the machine reads the channels.
   private var scanning: ReleasePush?
+  /// Whether a move has preceded the next `watch`.
+  private var hasMoved: Bool = false
 
   /// - Parameter source: what the goal `publish` pushes.
   package init(
@@ -28,7 +29,8 @@ package struct ReleaseDriver {
     self.source = source
     self.options = options
     self.observer = observer
-    machine = ReleaseMachine(goal, on: target.channel, guardsDeletions: !options.deletesAnyway)
+    machine = ReleaseMachine(
+      goal, on: target.channel, guardsDeletions: !options.deletesAnyway, batches: options.batches)
     checksRole = source.map { !$0.isDryRun } ?? (goal.canaries != nil)
   }
 
@@ -117,13 +119,16 @@ package struct ReleaseDriver {
     case .untag(let tag): try await channels.versions.untag(tag.description)
     case .move(let move):
       try Task.checkCancellation()
+      move.pacing.map(announce)
       let moved = try await channels.perform(move, message: options.message ?? "")
+      hasMoved = true
       record.damage = moved.damage
       return .moved(ChannelPosition(of: move.channel, in: moved.log))
     case .readNaming(let channel):
       return .named(try await channels.versions.log(of: channel.description, withLineage: true).lineage)
     case .renew(let mark): try await channels.renew(mark)
     case .retry(let labels, let channel): try await channels.retry(labels, on: channel)
+    case .watch(let rollout, let isOwn): return try await watch(rollout, isOwn: isOwn)
     case .wait(let stage, let goal): return try await wait(for: stage, goal)
     case .finish: preconditionFailure("a finished release has no action")
     }
@@ -133,15 +138,19 @@ package struct ReleaseDriver {
   private mutating func read(_ names: [VersionTag], withReports: Bool) async throws -> ReleaseMachine.Event {
     let channels = channels
     let target = machine.target
+    let listsAll = options.batches != nil
     let checksRole = exchange(&checksRole, with: false)
     try await channels.client.open()
     async let role: Void = checksRole ? channels.checkRole(toMove: target) : ()
-    async let reports: RolloutStatus? = withReports ? channels.reports() : nil
+    async let reports: RolloutStatus? = withReports ? channels.reports(listsAll: listsAll) : nil
     let positions = try await channels.positions(of: names, mayBeNew: machine.goal.pushes)
     try await role
     do { return .read(positions, reports: try await reports) } catch {
       try Task.checkCancellation()
-      observer.warn("going on without the machines' reports: \(ClientFailure(error).detail)")
+      let failure = ClientFailure(error)
+      if failure.missingKeyspace == nil {
+        observer.warn("going on without the machines' reports: \(failure.detail)")
+      }
       return .read(positions, reports: nil)
     }
   }
@@ -170,7 +179,7 @@ package struct ReleaseDriver {
     let updateCopy = record.pushed?.updateCopy.take()
     async let copy = updateCopy?()
     var result: Result<KeyspaceRollout.Outcome, ClientFailure>?
-    if options.waits || goal == .canaries {
+    if options.waits || goal == .canaries || stage.isHalted {
       do { result = .success(try await watchMachines(of: stage, goal)) } catch {
         result = .failure(ClientFailure(error))
       }
@@ -190,19 +199,43 @@ package struct ReleaseDriver {
     record.pushed?.resentFile = nil
   }
 
+  private var watcher: ReleaseWatcher {
+    ReleaseWatcher(channels: channels, options: options, observer: observer)
+  }
+
   private func watchMachines(of stage: ReleaseMachine.Stage, _ goal: RolloutGate.Goal) async throws
     -> KeyspaceRollout.Outcome
   {
-    let reading = Mutex(ProgressReading(.waitingForMachines))
-    return try await observer.show(.waiting { reading.withLock { $0 } }) {
-      try await channels.rollout.wait(
-        for: stage.version, goal, channel: stage.channel.description,
-        minimum: goal == .canaries ? 0 : options.expectedMachines, until: .now + options.timeout
-      ) { state in
-        let next = ProgressReading(
-          .waitingForMachines, done: UInt64(state.gate.running), of: UInt64(state.gate.required))
-        reading.withLock { $0 = next }
-      }
+    let outcome = try await watcher.machines(of: stage, goal)
+    guard outcome.gate.verdict == .done, let time = machine.dueBake else { return outcome }
+    try await watcher.bake(for: time)
+    return try await watcher.machines(of: stage, goal)
+  }
+
+  private mutating func watch(_ rollout: BatchRollout, isOwn: Bool) async throws -> ReleaseMachine.Event {
+    let name = "the rollout of \(rollout.content.name) on \(rollout.channel)"
+    if !isOwn { observer.warn("waiting for \(name) to end") }
+    guard options.waits || !isOwn else { return .done }
+    if isOwn, !exchange(&hasMoved, with: false) {
+      observer.warn("watching \(name), which has begun before, and keeps its own flags")
     }
+    let updateCopy = record.pushed?.updateCopy.take()
+    async let copy = updateCopy?()
+    do {
+      let last = try await watcher.end(of: rollout)
+      note(await copy)
+      return .watched(last)
+    } catch {
+      observer.warn("\(name) goes on without this command; `rollback` ends it")
+      throw error
+    }
+  }
+
+  private func announce(_ pacing: ReleaseMachine.Pacing) {
+    guard !pacing.unpaced.isEmpty else { return }
+    let time = pacing.movesFirst ? "now" : "at the end"
+    observer.warn(
+      "these machines switch together \(time), because they run release 0.6.0 or pull without --atomic: "
+        + ReleaseRefusal.names(pacing.unpaced))
   }
 }

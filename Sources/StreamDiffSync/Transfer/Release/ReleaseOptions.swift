@@ -13,6 +13,8 @@ public struct ReleaseOptions: Sendable {
   public var expectedMachines: Int = 0
   /// Lets a version lack more than half of the files that the channel has.
   public var deletesAnyway: Bool = false
+  /// `nil` if all machines switch at once.
+  package var batches: BatchPolicy?
 
   public init(message: String? = nil, waits: Bool = true, timeout: Duration = .seconds(600)) {
     self.message = message

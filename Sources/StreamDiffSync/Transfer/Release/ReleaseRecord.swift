@@ -35,6 +35,9 @@ package struct ReleaseRecord: Sendable {
       warnings.append(
         "the content of \(stage.version.name) was withdrawn from \(stage.channel) \(move.attribution)")
     }
+    if let ended = stage.ended, stage.change == .moved {
+      warnings.append("this move has ended the rollout of \(ended.content.name) in batches")
+    }
     if let number = stage.unretained {
       warnings.append(
         "no tag could be set on v\(number), the last good version of \(stage.channel), so the server may forget it; "

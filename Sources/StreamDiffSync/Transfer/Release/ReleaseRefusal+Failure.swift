@@ -4,6 +4,11 @@ extension ReleaseRefusal {
   /// Machines that a message names.
   private static let namedMachines: Int = 5
 
+  static func names(_ labels: [String]) -> String {
+    let names = labels.prefix(namedMachines).map { printable($0.utf8) }.joined(separator: ", ")
+    return labels.count > namedMachines ? "\(names) and \(labels.count - namedMachines) more" : names
+  }
+
   /// The cause in words, with its remedy.
   func failure(on target: ChannelReference) -> ClientFailure {
     let failure = ClientFailure(kind, problem(on: target), reason: isConflict ? .conflict : nil)
@@ -31,9 +36,7 @@ extension ReleaseRefusal {
     case .noVersion(let name): return "\(target.keyspace) has no version \(name)"
     case .noCanary(let canaries): return "nothing was published, because no machine follows \(canaries)"
     case .silentCanaries(let labels, let canaries):
-      var names = labels.prefix(Self.namedMachines).map { printable($0.utf8) }.joined(separator: ", ")
-      if labels.count > Self.namedMachines { names += " and \(labels.count - Self.namedMachines) more" }
-      return "nothing was published, because a canary is already silent on \(canaries): \(names)"
+      return "nothing was published, because a canary is already silent on \(canaries): \(Self.names(labels))"
     case .canariesFailed(let number): return "v\(number) was not promoted to \(channel)"
     case .rolledBackMeanwhile(let watched, let number, let move):
       let event = move.map { "rolled back to v\($0.to) \($0.attribution)" } ?? "removed"
@@ -52,6 +55,17 @@ extension ReleaseRefusal {
     case .neverMoved: return "\(target) has no previous version"
     case .noGoodVersion:
       return "each earlier version of \(target) has failed, has the same content, or is forgotten"
+    case .noBatches(let obstacle):
+      return
+        "\(channel) has not moved, because the server cannot roll out in batches: \(printable(obstacle.utf8))"
+    case .holding(let labels, let name):
+      return
+        "\(name) has not moved, because machines hold its version back, as after a restore (\(Self.names(labels))): "
+        + "first publish the content that they run, without --batch and --bake, which restarts nothing"
+    case .noTurns(let labels, let name):
+      return
+        "\(name) has not moved, because none of its machines can wait for its turn (\(Self.names(labels))): "
+        + "run `deploy` of a release after 0.6.0 on them, or leave out --batch and --bake"
     case .contended:
       return "\(channel) has not moved, because other jobs keep changing \(target.keyspace): try again"
     }
@@ -66,7 +80,7 @@ extension ReleaseRefusal {
     case .movedMeanwhile, .older: .showChannel(channel)
     case .withdrawn(let number, _): .approveVersion(number)
     case .alreadyRolledBack, .neverMoved, .noGoodVersion: .chooseVersion
-    case .canariesFailed, .contended: nil
+    case .canariesFailed, .contended, .noBatches, .holding, .noTurns: nil
     }
   }
 }

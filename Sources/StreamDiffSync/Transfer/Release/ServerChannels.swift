@@ -40,10 +40,13 @@ struct ServerChannels: Sendable {
     }
   }
 
-  /// Lists only the machines that do not run their channel's version, so a healthy fleet costs a few counts.
-  func reports() async throws -> RolloutStatus {
+  /// - Parameter listsAll: `false` lists only the machines that do not run their channel's version, so that a healthy fleet
+  ///   costs a few counts.
+  func reports(listsAll: Bool) async throws -> RolloutStatus {
     let status = try await withDeadline(.now + Self.reportsTimeout) {
-      try await rollout.status(RolloutQuery())
+      var query = RolloutQuery()
+      query.listsAll = listsAll
+      return try await rollout.status(query)
     }
     guard let status else { throw ClientFailure(.unreachable, "no member has answered in time") }
     return status
@@ -63,8 +66,9 @@ struct ServerChannels: Sendable {
   func perform(_ move: ReleaseMachine.Move, message: String) async throws -> MovedTag {
     var request = VersionRequest(keyspace: keyspace.description)
     request.tag = move.channel.description
-    request.version = move.kind == .rollback ? "" : "v\(move.version)"
-    request.isRollback = move.kind == .skippingRollback
+    request.version = move.kind == .rollback && move.pacing == nil ? "" : "v\(move.version)"
+    request.isRollback = move.pacing?.movesFirst ?? (move.kind == .skippingRollback)
+    request.batches = move.pacing?.policy
     request.ifVersion = move.condition.text
     request.readIndex = move.readIndex
     request.message = message

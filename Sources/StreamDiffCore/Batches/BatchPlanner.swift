@@ -1,0 +1,212 @@
+/// Decides on the leader when a rollout takes its next step. It performs no I/O.
+///
+/// Only the `BatchRollout` is replicated. A new leader makes a new planner, which finds the batch in the reports, and starts
+/// its bake and its timeout again.
+package struct BatchPlanner: Sendable {
+  /// A machine that can take turns.
+  private struct Participant {
+    let held: HeldReport
+    let turn: TurnReport
+    let knowsPhase: Bool
+    let standing: TurnReport.Standing
+
+    var hasLeft: Bool { held.report.hasEnded && held.age >= RolloutGate.restartTime }
+    var isPresent: Bool { !hasLeft && !held.isOverdue && !held.report.hasStopped }
+    var isWaiting: Bool { standing == .preparing || standing == .ready }
+    /// Includes the way back after the machine's own failure.
+    var isSwitching: Bool { standing == .switching || standing == .failed && held.report.isChanging }
+  }
+
+  /// What the planner knows of one phase. Its keys are those of `TurnReport`.
+  private struct Memory {
+    let phaseStart: LogIndex
+    /// `Cursor.lost` when this planner took over.
+    let inheritedLosses: Int
+    var batch: Int
+    /// The machines for which the batch waits, and since when.
+    var awaited: [UInt64: Duration] = [:]
+    /// A failure stays, because the report of a clone may replace it.
+    var failures: [UInt64: (halt: BatchRollout.Halt, order: Int)] = [:]
+    /// The machines for which no batch waits any more.
+    var abandoned: Set<UInt64> = []
+    var incompleteSince: Duration?
+    var bakeEnd: Duration?
+  }
+
+  private let start: Duration
+  private var memory: Memory
+
+  package init(for rollout: BatchRollout, now: Duration) {
+    start = now
+    memory = Self.memory(for: rollout)
+  }
+
+  /// When to ask again even if no report changes.
+  package var bakeEnd: Duration? { memory.bakeEnd }
+
+  /// - Parameter status: lists all machines of the channel.
+  /// - Returns: `nil` while the rollout has to wait.
+  package mutating func step(_ rollout: BatchRollout, by status: RolloutStatus, now: Duration) -> BatchStep? {
+    guard rollout.isRunning, !status.hasStaleVersions else { return nil }
+    follow(rollout)
+    let machines = status.machines.filter { $0.position.channel == rollout.channel.description }
+    let fleet = machines.compactMap { Self.participant($0, in: rollout) }
+    for machine in fleet where machine.standing == .failed { fail(machine, .failed) }
+    if let halt = halt(of: rollout, fleet) { return .halt(halt) }
+
+    let expectsReports = expectsReports(of: machines, fleet, for: rollout, status, now: now)
+    if rollout.phase == .advancing, expectsReports || !status.hasAllSavedReports {
+      return waitForList(of: rollout, fleet, now: now)
+    }
+    // Going back does not wait for a missing member, but must not take a reconnecting fleet for a silent one.
+    if expectsReports, now - start < RolloutLimits.silence { return nil }
+    memory.incompleteSince = nil
+
+    let unfinished = fleet.filter { isUnfinished($0, in: rollout, now: now) }
+    if let halt = halt(of: rollout, fleet) { return .halt(halt) }
+    guard unfinished.allSatisfy({ $0.standing == .baking }) else { return nil }
+    let bakeEnd = memory.bakeEnd ?? now + (memory.batch > 0 ? rollout.bake : .zero)
+    memory.bakeEnd = bakeEnd
+    guard unfinished.isEmpty, now >= bakeEnd else { return nil }
+    return nextBatch(of: rollout, fleet).map { .open($0) } ?? .finish
+  }
+
+  private static func memory(for rollout: BatchRollout) -> Memory {
+    Memory(phaseStart: rollout.phaseStart, inheritedLosses: rollout.cursor.lost, batch: rollout.cursor.batch)
+  }
+
+  private mutating func follow(_ rollout: BatchRollout) {
+    if rollout.phaseStart != memory.phaseStart { memory = Self.memory(for: rollout) }
+    guard rollout.cursor.batch != memory.batch else { return }
+    memory.batch = rollout.cursor.batch
+    memory.awaited = [:]
+    memory.bakeEnd = nil
+  }
+
+  // MARK: The list
+
+  private static func participant(_ machine: RolloutStatus.Machine, in rollout: BatchRollout) -> Participant?
+  {
+    let report = machine.held.report
+    guard let turn = report.turn, report.isOfFollower else { return nil }
+    let knowsPhase = turn.phaseStart == rollout.phaseStart
+    let hadLastTurn = rollout.cursor.batch == 0 && rollout.cursor.places?.contains(turn.place) == true
+    let standing: TurnReport.Standing =
+      if knowsPhase {
+        turn.standing
+      } else if rollout.phase == .advancing {
+        .preparing
+      } else if hadLastTurn || report.isChanging {
+        .switching
+      } else {
+        machine.state == .current ? .done : .preparing
+      }
+    return Participant(held: machine.held, turn: turn, knowsPhase: knowsPhase, standing: standing)
+  }
+
+  /// Whether some machines have not had the time to report since a restart or an election.
+  private func expectsReports(
+    of machines: [RolloutStatus.Machine], _ fleet: [Participant], for rollout: BatchRollout,
+    _ status: RolloutStatus,
+    now: Duration
+  ) -> Bool {
+    if machines.contains(where: { $0.held.hidesFollower && $0.held.age < RolloutLimits.silence }) {
+      return true
+    }
+    let overdue = fleet.filter { $0.held.isOverdue && !$0.held.report.hasEnded }
+    let lacksTime = overdue.contains {
+      $0.knowsPhase && now - start < min(RolloutLimits.silence, $0.held.report.silence)
+    }
+    if lacksTime { return true }
+    guard status.members.contains(where: { $0.isStarting && !$0.isCovered }) else { return false }
+    return fleet.count < max(1, rollout.cursor.machines) || overdue.contains(where: \.held.isReloaded)
+  }
+
+  private mutating func waitForList(of rollout: BatchRollout, _ fleet: [Participant], now: Duration)
+    -> BatchStep?
+  {
+    let since = memory.incompleteSince ?? now
+    memory.incompleteSince = since
+    guard now - since >= rollout.policy.timeout else { return nil }
+    var halt = BatchRollout.Halt(.incompleteList)
+    halt.switched = switched(in: fleet)
+    return .halt(halt)
+  }
+
+  // MARK: The present batch
+
+  /// Whether the batch has to wait for a machine. One that is silent or too slow fails instead.
+  private mutating func isUnfinished(_ machine: Participant, in rollout: BatchRollout, now: Duration) -> Bool
+  {
+    let key = machine.turn.key
+    let hasTurn = rollout.admits(machine.turn.place)
+    let hasBegun = machine.isSwitching || machine.standing == .baking
+    guard hasBegun || hasTurn && machine.isWaiting, !memory.abandoned.contains(key) else { return false }
+    guard machine.isPresent else {
+      // A batch begins and ends with a machine that was present, and may span others that were silent before.
+      let isBound = [rollout.cursor.places?.lowerBound, rollout.cursor.places?.upperBound].contains(
+        machine.turn.place)
+      let wasChosen = memory.awaited[key] != nil || isBound || hasBegun && machine.knowsPhase
+      let hasLeftCleanly = machine.held.report.hasEnded && !machine.isSwitching
+      if hasTurn, wasChosen, !hasLeftCleanly { abandon(machine, .silent) }
+      return false
+    }
+    let since = memory.awaited[key] ?? now
+    memory.awaited[key] = since
+    let limit = rollout.policy.timeout + (machine.standing == .baking ? rollout.bake : .zero)
+    if now - since < limit { return true }
+    abandon(machine, .timeout)
+    return false
+  }
+
+  private mutating func abandon(_ machine: Participant, _ cause: BatchRollout.Halt.Cause) {
+    memory.abandoned.insert(machine.turn.key)
+    fail(machine, cause)
+  }
+
+  private mutating func fail(_ machine: Participant, _ cause: BatchRollout.Halt.Cause) {
+    guard memory.failures[machine.turn.key] == nil else { return }
+    let halt = BatchRollout.Halt(cause, name: machine.held.report.label, detail: machine.turn.reason)
+    memory.failures[machine.turn.key] = (halt, memory.failures.count)
+  }
+
+  /// The return from a dropped candidate goes on whatever fails.
+  private func halt(of rollout: BatchRollout, _ fleet: [Participant]) -> BatchRollout.Halt? {
+    let failures = memory.inheritedLosses + memory.failures.count
+    guard !rollout.isDropped, failures > rollout.policy.maximumFailures else { return nil }
+    var halt = memory.failures.values.min { $0.order < $1.order }?.halt
+    halt?.failures = failures
+    halt?.switched = switched(in: fleet)
+    return halt
+  }
+
+  private func switched(in fleet: [Participant]) -> Int {
+    fleet.count { !$0.isWaiting && memory.failures[$0.turn.key] == nil }
+  }
+
+  // MARK: The next batch
+
+  /// The cursor passes over the places at most twice, so a rollout ends although machines keep joining.
+  private func nextBatch(of rollout: BatchRollout, _ fleet: [Participant]) -> BatchRollout.Cursor? {
+    let present = fleet.filter(\.isPresent)
+    let waiting = present.filter { $0.isWaiting && !memory.abandoned.contains($0.turn.key) }
+    let places = Set(waiting.map(\.turn.place)).sorted()
+    var cursor = rollout.cursor
+    var ahead = places
+    if cursor.batch > 0, let last = cursor.places?.upperBound { ahead.removeAll { $0 <= last } }
+    if ahead.isEmpty, !cursor.isSecondPass {
+      cursor.isSecondPass = true
+      ahead = places
+    }
+    cursor.machines = Set(present.map(\.turn.key)).count
+    let size = rollout.policy.size.count(of: cursor.machines)
+    guard let first = ahead.first else { return nil }
+    let possible = places.count > size ? waiting.filter { !$0.knowsPhase }.map(\.turn.otherPlace) : []
+    let end = Set(ahead + possible).filter { $0 >= first }.sorted().prefix(size).last ?? first
+    cursor.places = first...(ahead.last { $0 <= end } ?? first)
+    cursor.batches = cursor.batch + (ahead.count + size - 1) / size
+    cursor.batch += 1
+    cursor.lost = memory.inheritedLosses + memory.failures.values.count { $0.halt.cause != .failed }
+    return cursor
+  }
+}

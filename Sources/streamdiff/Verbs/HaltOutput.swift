@@ -1,0 +1,43 @@
+import StreamDiffCore
+
+/// The words for a rollout in batches that has halted: why, and where its machines are now.
+struct HaltOutput {
+  private let stage: ReleaseMachine.Stage
+  /// The connected machines of the channel.
+  private let machines: [RolloutStatus.Machine]
+
+  init(_ stage: ReleaseMachine.Stage, status: RolloutStatus?) {
+    self.stage = stage
+    machines = status?.machines.filter(\.held.isLiveFollower) ?? []
+  }
+
+  /// Such as "v8 failed on web-2: …. web-2 is back on v7, and the other 11 machines never left it".
+  var text: String {
+    let reason = stage.rollout?.haltReason ?? "\(stage.version.name) was dropped"
+    return RolloutStatus.cell("\(reason). \(outcome)")
+  }
+
+  private var outcome: String {
+    guard case .dropped(let number) = stage.change else {
+      let arrived = machines.count { $0.state == .current }
+      return
+        "The rollback has halted with \(arrived) of \(machineCount(machines.count)) on \(stage.version.name)"
+    }
+    guard let number else { return "Another command has removed \(stage.channel)" }
+    guard number == stage.previous else { return "Another command has moved \(stage.channel) to v\(number)" }
+    let back = machines.filter { $0.state == .current }
+    guard let halt = stage.rollout?.halt, halt.failures == 1, back.count == machines.count,
+      back.contains(where: { $0.held.report.label == halt.name })
+    else {
+      let count = machines.isEmpty ? "" : ", with \(back.count) of \(machineCount(machines.count))"
+      return "Channel \(stage.channel) stays on v\(number)\(count)"
+    }
+    let returned = halt.switched == 0 ? "\(halt.name) is" : "\(halt.name) and \(halt.switched) more are"
+    let start = "\(returned) back on v\(number)"
+    switch machines.count - 1 - halt.switched {
+    case ...0: return start
+    case 1: return "\(start), and the other machine never left it"
+    case let others: return "\(start), and the other \(others) machines never left it"
+    }
+  }
+}
