@@ -3,12 +3,25 @@ extension StatusPage {
   static let rolloutScript: String = #"""
     // The tone of each state, in the order of a bar's segments.
     const STATES = { current: "ok", unversioned: "ok", behind: "active", failed: "critical", silent: "unknown" };
+    // The tone and the label of each standing in a rollout in batches, in the order of a bar's segments.
+    const TURNS = {
+      done: ["ok", "done"], baking: ["active", "baking"], switching: ["active", "switching"], failed: ["critical", "failed"],
+      ready: ["unknown", "waiting"], preparing: ["unknown", "preparing"],
+    };
+    const isRunning = batches => ["advancing", "returning", "rolling_back"].includes(batches?.phase);
+    // A candidate that a person has dropped needs no attention.
+    const hasHalted = batches => Boolean(batches?.halt) && batches.halt.cause !== "rollback";
     const versionName = number => number ? `v${number}` : "–";
     const machineCount = groups => sum(groups.flatMap(each => Object.values(each.counts)));
     const message = text => text ? clipped("span.message", text) : element("span.message.absent", "No message");
 
     // The server's own health leaves the machines out, so that they cannot fail its checks. Null without machines.
     function rolloutHealth(rollouts) {
+      const batches = rollouts.flatMap(({ keyspace, batches }) => batches.map(each => ({ keyspace, ...each })));
+      const halted = batches.filter(hasHalted), running = batches.filter(isRunning);
+      const rolloutName = each => `the rollout of v${each.version} to ${each.keyspace}:${each.channel}`;
+      if (halted.length > 1) return { level: "warning", summary: `${count(halted.length)} rollouts have halted` };
+      if (halted.length) return { level: "warning", summary: `${rolloutName(halted[0])} has halted` };
       const total = sum(rollouts.map(each => each.total));
       if (!total) return null;
       const inState = state => sum(rollouts.map(each => each.counts[state]));
@@ -21,6 +34,7 @@ extension StatusPage {
         const affected = failed + silent + behind, verb = affected === 1 ? "needs" : "need";
         return { level: "warning", summary: `${count(affected)} of ${counted(total, "machine")} ${verb} attention: ${problems.join(", ")}` };
       }
+      if (running.length) return { level: "active", summary: `${counted(running.length, "channel")} ${are(running.length)} switching in batches` };
       if (behind) return { level: "active", summary: `${count(behind)} of ${counted(total, "machine")} ${are(behind)} behind` };
       if (!upToDate) return null;
       const subject = upToDate < total ? `${count(upToDate)} of ${count(total)} machines`
@@ -29,6 +43,9 @@ extension StatusPage {
     }
 
     // Channels
+
+    // The rollouts in batches of a keyspace; a channel has at most one.
+    const batchesOf = (keyspace, rollouts) => rollouts.find(each => each.keyspace === keyspace)?.batches ?? [];
 
     // Each tag, and each channel that machines ask for. The name is null for the newest version.
     function channelsOf(keyspace, fleet) {
@@ -44,12 +61,30 @@ extension StatusPage {
         return {
           keyspace, name, number, total: machineCount(groups), move: tag?.version === number ? tag.move : null,
           version: history?.versions.find(each => each.version === number),
+          batches: batchesOf(keyspace, fleet.rollouts).find(each => each.channel === name),
           counts: Object.fromEntries(Object.keys(STATES).map(state => [state, sum(groups.map(each => each.counts[state]))])),
         };
       });
     }
 
-    function release({ name, number, version, move }, now) {
+    function batchesBadge(batches) {
+      if (hasHalted(batches)) return badge("critical", "halted");
+      if (batches.halt) return badge("unknown", "dropped");
+      return badge("active", batches.phase === "advancing" ? "candidate" : "rolling back");
+    }
+
+    function batchesDetails(batches, now) {
+      const { summary, size, bake_seconds, max_failures, started, writer } = batches;
+      const policy = [
+        `batches of ${size}`, bake_seconds && `bake of ${duration(bake_seconds)}`,
+        max_failures && `tolerates ${counted(max_failures, "failure")}`,
+      ];
+      return element("div.batches", element("p", batchesBadge(batches), " ", element("bdi", summary)),
+        element("p.muted", "Started ", ago(started, now), writer ? [" by ", element("bdi", writer)] : [],
+          policy.filter(Boolean).map(each => ` · ${each}`)));
+    }
+
+    function release({ name, number, version, move, batches }, now) {
       if (!number) return element("div.release.absent", name === null ? "This keyspace has no versions." : "No version has this tag.");
       const event = (action, { time, writer }, reason) => element("p.muted", `${action} `, ago(time, now),
         writer ? [" by ", element("bdi", writer)] : [], reason ? clipped("span", reason) : []);
@@ -58,26 +93,43 @@ extension StatusPage {
       return element("div.release",
         element("p.title", element("b", versionName(number)), version ? message(version.message) : []),
         version ? event("Published", version) : [],
-        isSeparateMove ? event(move.rollback || move.from > number ? `Rolled back from v${move.from}` : "Promoted", move, move.message) : []);
+        isSeparateMove ? event(move.rollback || move.from > number ? `Rolled back from v${move.from}` : "Promoted", move, move.message) : [],
+        batches ? batchesDetails(batches, now) : []);
     }
 
-    function progress({ number, total, counts }) {
-      if (!total) return element("div.progress", element("div.bar"), element("p.muted", "No machine follows this channel."));
-      const states = Object.keys(STATES).filter(state => counts[state]);
-      const label = state => `${count(counts[state])} ${state}`;
-      const segment = state => {
-        const node = titled(element(`span.${STATES[state]}`), label(state));
-        node.style.flexGrow = counts[state];
+    // Each share has a tone, a name and a number of machines.
+    function progressBar(summary, allShares) {
+      const shares = allShares.filter(each => each.number);
+      const label = share => `${count(share.number)} ${share.name}`;
+      const segment = share => {
+        const node = titled(element(`span.${share.tone}`), label(share));
+        node.style.flexGrow = share.number;
         return node;
       };
-      const summary = number ? `${count(counts.current)} of ${count(total)} up to date` : counted(total, "machine");
-      return element("div.progress", element("div.bar", states.map(segment)),
+      return element("div.progress", element("div.bar", shares.map(segment)),
         element("p.legend", element("b", summary),
-          element("small", states.filter(state => STATES[state] !== "ok").map(state => element(`span.${STATES[state]}`, label(state))))));
+          element("small", shares.filter(each => each.tone !== "ok").map(each => element(`span.${each.tone}`, label(each))))));
+    }
+
+    function progress({ number, total, counts, batches }) {
+      if (!total) return element("div.progress", element("div.bar"), element("p.muted", "No machine follows this channel."));
+      // The states compare machines with the channel, so their bar would shrink while a candidate advances.
+      if (isRunning(batches)) {
+        const turns = Object.entries(TURNS).map(([turn, [tone, name]]) => ({ tone, name, number: batches.machines[turn] }));
+        const taking = sum(turns.map(each => each.number));
+        const others = { tone: "unknown", name: "without a turn", number: Math.max(0, total - taking) };
+        return progressBar(`${count(batches.machines.done)} of ${count(taking)} done`, [...turns, others]);
+      }
+      const summary = number ? `${count(counts.current)} of ${count(total)} up to date` : counted(total, "machine");
+      return progressBar(summary, Object.entries(STATES).map(([name, tone]) => ({ tone, name, number: counts[name] })));
     }
 
     function channelList(channels, fleet) {
-      const urgency = ({ counts, total }) => counts.failed ? 0 : counts.silent || counts.behind ? 1 : total ? 2 : 3;
+      const urgency = ({ counts, total, batches }) => {
+        if (counts.failed || hasHalted(batches)) return 0;
+        if (counts.silent || counts.behind || isRunning(batches)) return 1;
+        return total ? 2 : 3;
+      };
       const byName = (a, b) => a.keyspace.localeCompare(b.keyspace, "en", { numeric: true }) || b.total - a.total;
       const limit = Math.min(Math.max(channels.filter(each => each.total).length, 4), 8);
       // A short list keeps its order during a rollout. A long one must not fold its problems away.
@@ -92,26 +144,37 @@ extension StatusPage {
 
     // Machines
 
+    const TURN_REASONS = {
+      preparing: "Prepares for its turn", ready: "Waits for its turn", switching: "Switches in its turn", baking: "Baking",
+      done: "Has had its turn",
+    };
+
     function reasons(machine, now) {
       const { state, failure, download, target } = machine;
       const failed = ({ stage, version, message }) => {
         // The message about a failed command usually names the command and the version.
         if (message.includes(`--${stage}`)) return message;
-        const what = { pull: "Download failed", held: "Held back" }[stage] ?? `--${stage} failed`;
+        const what = { pull: "Download failed", held: "Held back", health: "Unhealthy" }[stage] ?? `--${stage} failed`;
         return `${what}${version ? ` (v${version})` : ""}: ${message}`;
       };
       const delay = () => {
         if (machine.retrying) return "Asked to try again";
         if (download) return `Downloading ${download.version ? `v${download.version}` : "changes"}: ${bytes(download.received_bytes)} received`;
         if (machine.remaining_delay_seconds) return `Switches in ${age(machine.remaining_delay_seconds)} (--spread)`;
+        if (machine.turn === "failed") return failure ? null : "Failed in its turn";
+        if (machine.turn) return TURN_REASONS[machine.turn];
         if (state !== "behind") return null;
         if (!target) return "Its channel has no version";
         if (machine.changing) return `Switching to v${target}`;
         return machine.follows ? `Has not switched to v${target} yet` : `Pulled once ${age(machine.age_seconds)} ago, and does not follow`;
       };
+      const health = () => {
+        if (machine.healthy === null || state === "silent" || failure?.stage === "health") return null;
+        return machine.healthy ? "Its health check passes" : "Its health check fails";
+      };
       return [
         state !== "silent" ? delay() : machine.ended ? `Ended cleanly ${age(machine.age_seconds)} ago` : `No report for ${age(machine.age_seconds)}`,
-        failure && failed(failure), machine.stopped && "The machine has stopped deploying",
+        failure && failed(failure), health(), machine.stopped && "The machine has stopped deploying",
         machine.name_shared && "Several followers share this name",
         machine.certificate_expiring && `Certificate ${machine.certificate_expiry < now ? "expired" : "expires"} ${dateTime(machine.certificate_expiry)}`,
       ].filter(Boolean).map(each => clipped("p.message", each));
@@ -173,9 +236,15 @@ extension StatusPage {
         const tags = channels.filter(channel => channel.version === each.version).map(channel => clipped("span.tag", channel.name));
         const machines = machineCount(groups.filter(group => group.version === each.version && !group.other_content));
         const isWithdrawn = channels.some(({ move }) => move?.rollback && move.from === each.version);
+        const batches = batchesOf(keyspace, fleet.rollouts).find(rollout => rollout.version === each.version);
+        const remark = () => {
+          if (batches) return batchesBadge(batches);
+          if (tags.length) return [];
+          if (isWithdrawn) return badge("unknown", "rolled back");
+          return !index && channels.length ? badge("warning", "on no channel") : [];
+        };
         return element("div.row.version",
-          element("div.line", element("b", versionName(each.version)), tags,
-            tags.length ? [] : isWithdrawn ? badge("unknown", "rolled back") : !index && channels.length ? badge("warning", "on no channel") : [],
+          element("div.line", element("b", versionName(each.version)), tags, remark(),
             each.unfinished_push ? badge("warning", "unfinished push") : []),
           message(each.message), element("small.writer", element("bdi", each.writer)),
           element("div.facts", element("small", machines ? counted(machines, "machine") : []),

@@ -81,6 +81,7 @@ extension StatusPage {
     .channel .name, .title { margin-bottom: 3px; font-size: 15px; }
     .title { display: flex; gap: 10px; }
     .title b { flex: none; }
+    .batches { display: grid; gap: 3px; margin-top: 10px; }
     .bar { display: flex; gap: 2px; height: 12px; margin: 5px 0 9px; border-radius: 4px; overflow: hidden; }
     .bar:empty { background: var(--line); }
     .bar span { min-width: 5px; background: var(--tone); }
