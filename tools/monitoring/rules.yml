@@ -200,8 +200,16 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} machines have failed to deploy {{ $labels.keyspace }}."
+          summary: "{{ $value }} machines have failed to deploy {{ $labels.keyspace }}, or fail their health check."
           description: Run `streamdiff rollout status` for their names and the causes.
+      # Machines that have returned from a dropped candidate count as current, so no other alert shows a halt.
+      - alert: StreamDiffRolloutHalted
+        expr: max by (job, keyspace, channel) (streamdiff_rollout_halted) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The rollout to {{ $labels.keyspace }}:{{ $labels.channel }} has halted."
+          description: Run `streamdiff status {{ $labels.keyspace }}` for the cause. The next release clears this alert.
       - alert: StreamDiffMachinesSilent
         expr: >-
           max by (job, keyspace)

@@ -335,3 +335,16 @@ tests:
       - expr: count(ALERTS{alertname="StreamDiffMachineCertificatesExpiring",alertstate="firing"})
         eval_time: 150m
         exp_samples: [{labels: "{}", value: 1}]
+
+  # A rollout advances for an hour, with the candidate's machines behind. Then it halts, until a release removes its series.
+  - interval: 1m
+    input_series:
+      - {series: 'streamdiff_rollout_machines{instance="a",job="streamdiff",keyspace="k",channel="c",state="behind"}', values: 1+1x60 0x60}
+      - {series: 'streamdiff_rollout_halted{instance="a",job="streamdiff",keyspace="k",channel="c"}', values: 0x60 1x30 stale}
+      - {series: 'streamdiff_rollout_halted{instance="b",job="streamdiff",keyspace="k",channel="c"}', values: 0x60 1x30 stale}
+    promql_expr_test:
+      - {expr: ALERTS, eval_time: 1h, exp_samples: []}
+      - expr: count(ALERTS{alertname="StreamDiffRolloutHalted",alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{labels: "{}", value: 1}]
+      - {expr: ALERTS, eval_time: 2h, exp_samples: []}

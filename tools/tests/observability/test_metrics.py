@@ -12,11 +12,13 @@ from math import inf
 import pytest
 
 from certificates import Authority
+from deployed_machine import DeployingMachine
 from manual_pages import MANUAL
 from migration_workload import migrate
 from mirrors import mirror_command
 from monitoring import HTTP_FLAGS, fetch, http_address, metrics, page_status
 from replica_group import Group
+from single_batch import start_rollout
 from snapshots import WHOLE_CHUNKS
 from stores import Redis
 from streamdiff_tools import ROOT, Server, free_port, ndjson, run, status, wait_until
@@ -89,6 +91,34 @@ def test_metrics_count_what_clients_did(tmp_path):
     assert not any("no.Such" in name for name in found)
     assert sum(name.startswith("keyspace_entries") for name in found) == 101
     assert found['keyspace_entries{keyspace="(other)"}'] == 21
+
+
+def test_a_rollout_in_batches_counts_as_halted_only_after_a_failure(tmp_path):
+    channel = 'channel="stable",keyspace="default"'
+
+    def shows(phase, **gauges):
+        expected = {f"rollout_{name}{{{channel}}}": value for name, value in gauges.items()}
+        expected[f'rollout_phase{{{channel},phase="{phase}"}}'] = 1
+        machine.wait(lambda: expected.items() <= metrics(server).items(), f"the metrics {expected}")
+
+    with Server(tmp_path / "data", *HTTP_FLAGS) as server, DeployingMachine(tmp_path, server) as machine:
+        machine.flags += [f"--health=test ! -e {tmp_path}/sick"]
+        machine.deploy(1)
+        start_rollout(machine, 2, "--bake=1h")
+        shows("advancing", batch=1, batches=1, baking=1, halted=0)
+        assert metrics(server)[f'rollout_machines{{{channel},state="failed"}}'] == 0
+        assert_lint_free(fetch(server, "/metrics").text)
+        assert_documented(fetch(server, "/metrics").text)
+        run("rollback", "default", server=server)
+        shows("dropped", baking=0, halted=0)
+        machine.mark("fail-check-3")
+        start_rollout(machine, 3)
+        shows("dropped", halted=1)
+        machine.deploy(4)
+        machine.wait(lambda: f"rollout_halted{{{channel}}}" not in metrics(server), "the end of the halt")
+        machine.mark("sick")
+        machine.wait(lambda: metrics(server).get('rollout_unhealthy{keyspace="default"}') == 1, "the failed check")
+        assert metrics(server)[f'rollout_machines{{{channel},state="failed"}}'] == 1
 
 
 def test_dead_member_has_unknown_and_then_growing_lag(group):

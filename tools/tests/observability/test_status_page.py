@@ -14,9 +14,11 @@ from playwright.sync_api import expect, sync_playwright
 
 from background_command import BackgroundCommand
 from certificates import Authority
+from deployed_machine import DeployingMachine
 from local_files import write_tree
 from monitoring import HTTP_FLAGS, fetch, http_address, page_status
 from replica_group import Group
+from single_batch import start_rollout
 from streamdiff_tools import BINARY, Server, keyspace, run
 from sync_client import generate_stubs
 from tcp_proxy import Proxy
@@ -167,6 +169,31 @@ def test_a_channel_through_a_failure_and_a_rollback_with_html_as_text(browser, t
         expect(channel).to_have_text(re.compile("v1First.*Rolled back from v2.*2 behind"))
         expect(page.locator(".reason").first).to_contain_text("does not follow")
         assert problems == []
+
+
+def test_a_rollout_shows_its_batch_its_bake_and_why_it_has_halted(browser, tmp_path):
+    with Server(tmp_path / "data", *HTTP_FLAGS) as server, DeployingMachine(tmp_path, server) as machine:
+        machine.flags += ["--name", MARKUP + "W" * 100, f"--health=test ! -e {tmp_path}/sick-$STREAMDIFF_VERSION"]
+        machine.deploy(1)
+        start_rollout(machine, 2, "--bake=1h")
+        with opened(browser, server) as (page, problems):
+            batches = page.locator(".channel .batches")
+            expect(batches).to_contain_text("rolling out v2, batch 1 of 1, baking for 1h")
+            expect(page.locator("h1.active")).to_have_text("1 channel is switching in batches.")
+            expect(page.locator(".legend > *")).to_have_text(["0 of 1 done", "1 baking"])
+            expect(page.locator(".reason p")).to_have_text(["Baking", "Its health check passes"])
+            expect(page.locator(".version .line")).to_have_text(["v2candidate", "v1stable"])
+            machine.mark("sick-2")
+            expect(batches).to_contain_text(f"v2 failed on {MARKUP}")
+            expect(batches).to_have_text(re.compile("health check.*the channel has not moved"))
+            expect(page.locator("h1.warning")).to_have_text("The rollout of v2 to default:stable has halted.")
+            assert page.locator("img").count() == 0
+            assert_fits_a_phone(page)
+            machine.deploy(3)
+            expect(batches).to_have_count(0)
+            machine.mark("sick-3")
+            expect(page.locator(".reason")).to_contain_text("Unhealthy (v3)")
+            assert problems == []
 
 
 def test_a_large_fleet_is_folded_and_hides_no_state(browser, tmp_path, all_stubs):
