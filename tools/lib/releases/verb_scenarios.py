@@ -52,3 +52,6 @@ def _verbs(outputs: Outputs, server: Server, work: Path) -> None:
         outputs.run("publish", site, "site", "--via=canary", server=server, code=1)
         outputs.run("rollout retry", "--keyspace=site", server=server)
         outputs.run("rollback", "site:canary", server=server)
+        write_tree(site, {"page": b"third"})
+        outputs.run("publish", site, "site:canary", "--batch=1", server=server, code=1)
+        outputs.run("rollout status", "--keyspace=site", server=server)

@@ -67,6 +67,7 @@ ALLOWED = {
     "Versions/Discard": WRITERS,
     "Versions/Move": OPERATORS,
     "Versions/Rollback": OPERATORS,
+    "Versions/MoveInBatches": OPERATORS,
     "Versions/Untag": OPERATORS,
     "Versions/Keep": OPERATORS,
     "Rollout/Report": READERS | {"scoped"},  # an empty request is invalid
