@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
 import mixed_atomic
+import mixed_batches
 import mixed_channels
 import mixed_damage
 import mixed_deadlines
@@ -287,6 +288,17 @@ CHECKS = [
         ("saved patches in either release", mixed_patches.check_continued_steps, (OLD, NEW)),
         ("backups with gaps: old client", mixed_damage.check_gaps, (OLD,)),
         ("files set aside in either release", mixed_deployments.check_files_set_aside, (OLD, NEW)),
+    ),
+    # These need a release with the verbs, but without rollouts in batches.
+    *for_releases(
+        V0_6,
+        V0_6,
+        ("batches: old machines", mixed_batches.check_old_machines, (OLD,)),
+        ("batches: an old client steps in", mixed_batches.check_old_client, (OLD,)),
+        ("batches: an old server refuses", mixed_batches.check_old_server, (OLD,)),
+        ("batches: a mixed group refuses", mixed_batches.check_old_member, (OLD, NEW)),
+        ("batches: downgrade before and after the first", mixed_batches.check_downgrade, (OLD,)),
+        ("batches: an old deploy takes over a trial", mixed_batches.check_trial, (OLD,)),
     ),
     # These need a release that lacks what 0.4.0 added.
     *for_releases(
