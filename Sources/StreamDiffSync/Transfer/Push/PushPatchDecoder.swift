@@ -100,8 +100,14 @@ final class PushPatchDecoder: Sendable {
       throw RootPatchError("none of its changes fits the keyspace")
     }
     tracer?.finish()
-    hooks.verified(try? state.spool.take().flatMap { try reusablePatch(in: $0, leadingTo: content) })
     return content
+  }
+
+  /// Offers the complete patch to later receivers. Blocks.
+  func handOver(leadingTo content: LayeredSource) {
+    state.withLock { state in
+      hooks.verified(try? state.spool.take().flatMap { try reusablePatch(in: $0, leadingTo: content) })
+    }
   }
 
   /// Without operations the local sender has no round to seal, or an empty one, which tells the sink that the push is complete.

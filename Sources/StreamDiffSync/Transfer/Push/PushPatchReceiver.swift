@@ -53,6 +53,8 @@ final class PushPatchReceiver: Sendable {
   private let hooks: PushPatchHooks
   private let state = Mutex(State())
   private let decoded = BoundedChannel<LayeredSource>(capacity: 1)
+  /// The seal waits while this is set, so that no receiver asks for the patch before the server has it.
+  private let isHandingOver: AsyncCondition<Bool> = AsyncCondition(false)
   private let toSender = BoundedChannel<SyncMessage>(capacity: SessionLimits.receiverMessages)
   private let toReceiver = BoundedChannel<SyncMessage>(capacity: 2)
 
@@ -167,7 +169,11 @@ final class PushPatchReceiver: Sendable {
         return state.withLock { $0.isWorking = false }
       }
       state.withLock { [hashed = decoder.hashedPieces] in $0.phase = .applying(hashed) }
+      isHandingOver.update { $0 = true }
+      defer { isHandingOver.update { $0 = false } }
       await decoded.put(content)
+      // The local sender has begun, so a failure here must not refuse the patch.
+      try? await pool.run { decoder.handOver(leadingTo: content) }
     } catch {
       try await refuse(error)
     }
@@ -289,7 +295,9 @@ extension PushPatchReceiver: SyncTransport {
       switch message {
       // The session has the client's hello.
       case .hello? where hasLocalChunks: continue
-      case .chunk(let chunk)?: state.withLock { $0.lastSequence = chunk.sequence }
+      case .chunk(let chunk)?:
+        state.withLock { $0.lastSequence = chunk.sequence }
+        if chunk.isLast { try await isHandingOver.waitUnlessCancelled { $0 ? nil : () } }
       case nil: if let failure = state.withLock({ $0.failure }) { throw failure }
       default: break
       }
