@@ -108,6 +108,19 @@ extension DeploymentMachine {
     yieldsToRollout ? "the channel's rollout has changed" : "a newer version takes its place"
   }
 
+  /// Skips the build when the channel has moved to the candidate that this process has deployed. The whole fleet would otherwise
+  /// compare its trees with the server at the same moment.
+  mutating func concludeRollout() -> Action? {
+    guard turns.rollout == nil, exchange(&turns.hasJoined, with: false) else { return nil }
+    guard site.current?.offer.content == round.target?.content, isServing, failure == nil,
+      audited.drift == nil
+    else {
+      return nil
+    }
+    round.next = .finish(.noTarget(isComplete: true))
+    return .prune(previous: nil)
+  }
+
   private mutating func withdrawDroppedCandidate() {
     guard round.isCandidate, let channel = turns.channel else { return }
     if ![channel.named, channel.goal].contains(round.target?.content) { round.isWithdrawn = true }

@@ -255,6 +255,7 @@ package struct DeploymentMachine: Sendable {
       site.record.attempts.secondChance = nil
     }
     guard hasTarget, !isHalted else { return .finish(.noTarget(isComplete: !owesExec)) }
+    if let end = concludeRollout() { return end }
     if let shortage, shortage.content == content, !shortage.isOver(free: free, now: now) {
       return finish(.refused(.diskFull, shortage.message), at: .pull, shortage.message)
     }

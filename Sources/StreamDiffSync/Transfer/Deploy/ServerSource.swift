@@ -16,6 +16,8 @@ package final class ServerSource: VersionSource {
     var history: FollowedHistory
     /// The latest target that the watch itself has reported, and so one of that history.
     var target: TagTarget?
+    /// The phase of the rollout that it has reported with that target.
+    var phaseStart: LogIndex?
     /// When the watch saw the tag get that target. The server keeps no record of a tag that is removed and created again.
     var naming: Lineage.Naming?
     /// The index of the last update from a server that cannot watch tags.
@@ -108,8 +110,8 @@ package final class ServerSource: VersionSource {
       return watched
     }
     guard machine.settings.isAtomic, seen.isTargetNew, case .version(let number, let root)? = seen.target,
-      following.news.withLock(\.followed.channel) == ChannelView(naming: seen.target?.content, rollout: nil),
-      let (log, history) = seen.lastRead
+      let view = following.news.withLock(\.followed.channel), view.named == seen.target?.content,
+      view.rollout?.phaseStart == seen.phaseStart, let (log, history) = seen.lastRead
     else { return nil }
     var position: DeploymentMachine.SourcePosition?
     if machine.needsPosition {
@@ -123,7 +125,10 @@ package final class ServerSource: VersionSource {
     }
     hasWarnedOfAbsence.store(false, ordering: .relaxed)
     let followed = VersionPin.Followed(kind: log.kind, history: seen.history, wasArchive: wasArchive)
-    return (reader(of: VersionLog.Version(number: number, root: root), followed: followed), position)
+    let candidate = machine.candidate(in: view)
+    var reader = reader(of: candidate ?? VersionLog.Version(number: number, root: root), followed: followed)
+    reader.isCandidate = candidate != nil
+    return (reader, position)
   }
 
   package func state(of tag: VersionTag, deploying content: MachineReport.Content) async throws -> TagState {
@@ -363,6 +368,8 @@ package final class ServerSource: VersionSource {
         watched.isTargetNew = true
         watched.naming = former == nil ? nil : .init(index: update.index, epoch: update.epoch?.low)
       }
+      let phaseStart = following.takesTurns ? update.rollout?.phaseStart : nil
+      if exchange(&watched.phaseStart, with: phaseStart) != phaseStart { watched.isTargetNew = true }
       return exchange(&watched.polled, with: update.tagged == nil ? update.index : nil)
     }
     if let target = update.tagged {
