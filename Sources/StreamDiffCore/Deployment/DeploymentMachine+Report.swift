@@ -60,7 +60,7 @@ extension DeploymentMachine {
     let version = rejection.content.name
     let cause =
       settings.hasHealth
-      ? "\(version): \(rejection.reason)" : "--exec failed for \(version) (\(rejection.reason))"
+      ? rejection.reason : "--exec failed for \(version) (\(rejection.reason))"
     guard !mustGoBack, let running = site.current?.offer.content else { return cause }
     let text = "\(cause), so this machine went back to \(running.name) and waits for another version"
     if case .edited(let edits, _) = audit { return "\(text). It runs an edited tree (\(edits.advice))" }

@@ -21,6 +21,9 @@ extension DeploymentMachine {
     var place: UInt64 = 0
     /// Whether a round has begun to deploy the candidate.
     var hasJoined: Bool = false
+    var channelRejection: DeploymentRecord.Rejection?
+    /// The tree of a dropped candidate that the machine has tried to leave. It tries once.
+    var abandonedTree: String?
 
     var rollout: BatchRollout? { channel?.rollout }
   }
@@ -67,7 +70,9 @@ extension DeploymentMachine {
 
   /// Whether the rollout needs another round at once, as after one that has dealt with the channel's version.
   package var needsRoundForRollout: Bool {
-    guard round.target != nil, turns.rollout != nil else { return false }
+    guard round.target != nil else { return false }
+    if owesReturn, obstacle == nil, !isHalted { return true }
+    guard turns.rollout != nil else { return false }
     return isRetryRequested || trialFailure != nil || !turns.hasJoined && wantedCandidate != nil
   }
 
@@ -88,7 +93,8 @@ extension DeploymentMachine {
 
   /// The leader does not count a failed machine into any batch.
   private var hasTurn: Bool {
-    turns.rollout?.admits(turns.place) == true && reasonOfFailure(at: turns.channel?.goal) == nil
+    guard turns.rollout?.admits(turns.place) == true else { return false }
+    return owesReturn || reasonOfFailure(at: turns.channel?.goal) == nil
   }
 
   /// A halt may last for days, so the machine does not wait with the lock on DEST.
@@ -132,7 +138,7 @@ extension DeploymentMachine {
     guard let rollout = turns.rollout else { return idleTurn }
     var report = TurnReport(place: turns.place)
     report.phaseStart = rollout.phaseStart
-    if let reason = reasonOfFailure(at: turns.channel?.goal) {
+    if !owesReturn, let reason = reasonOfFailure(at: turns.channel?.goal) {
       guard !isRetryRequested else { return report }
       report.standing = .failed
       report.reason = MachineReport.fit(reason.utf8, into: RolloutLimits.messageBytes)

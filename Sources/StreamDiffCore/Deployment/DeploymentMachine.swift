@@ -44,6 +44,7 @@ package struct DeploymentMachine: Sendable {
     /// Whether the target was a rollout's candidate when the round resolved it.
     var isCandidate: Bool = false
     var hasAwaitedTurn: Bool = false
+    var isLeavingCandidate: Bool = false
     var afterApproval: Action?
   }
 
@@ -148,6 +149,7 @@ package struct DeploymentMachine: Sendable {
     shortage = nil
     guarded = nil
     suspension = nil
+    turns.channelRejection = nil
   }
 
   /// Takes the content that a session of `resolve` or `build` has found.
@@ -201,7 +203,7 @@ package struct DeploymentMachine: Sendable {
       .discard
     case (.delay, _) where mustGiveWay, (.confirm, _) where mustGiveWay, (.confirmAgain, _) where mustGiveWay:
       .giveWay
-    case (.awaitTurn, _): delay(now)
+    case (.awaitTurn, _): round.isLeavingCandidate ? .finish(.withdrawn) : delay(now)
     case (.confirm, _) where awaitsTurn, (.confirmAgain, _) where awaitsTurn: delay(now)
     case (.approve, _): approved(event)
     case (.build, .overdue), (.check, .overdue): postponeTarget(now)
@@ -248,14 +250,14 @@ package struct DeploymentMachine: Sendable {
       obstacle = .init(.held, at: content, fitting: message)
       return .finish(.refused(.refusal, message))
     }
-    // If the candidate is dropped, the machine must still know that the channel's version has failed.
+    keepChannelRejection()
     if let rejection, !round.isCandidate || rejection.content != turns.channel?.named {
       guard rejection.content != content else { return keepRejecting(rejection) }
       site.record.rejection = nil
       site.record.attempts.secondChance = nil
     }
     guard hasTarget, !isHalted else { return .finish(.noTarget(isComplete: !owesExec)) }
-    if let end = concludeRollout() { return end }
+    if let end = concludeRollout() ?? leaveDroppedCandidate() { return end }
     if let shortage, shortage.content == content, !shortage.isOver(free: free, now: now) {
       return finish(.refused(.diskFull, shortage.message), at: .pull, shortage.message)
     }
