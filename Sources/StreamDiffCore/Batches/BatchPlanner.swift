@@ -33,6 +33,10 @@ package struct BatchPlanner: Sendable {
     var bakeEnd: Duration?
   }
 
+  /// How long the first batch waits for the other machines to learn of the candidate, and to check it.
+  private static let noticeTime: Duration = .seconds(1)
+  private static let checkTime: Duration = .seconds(10)
+
   private let start: Duration
   private var memory: Memory
 
@@ -51,7 +55,10 @@ package struct BatchPlanner: Sendable {
     follow(rollout)
     let machines = status.machines.filter { $0.position.channel == rollout.channel.description }
     let fleet = machines.compactMap { Self.participant($0, in: rollout) }
-    for machine in fleet where machine.standing == .failed { fail(machine, .failed) }
+    for machine in fleet where machine.standing == .failed {
+      let isBeforeSwitch = [.pull, .held, .check].contains(machine.held.report.failure?.stage)
+      fail(machine, isBeforeSwitch ? .notReady : .failed)
+    }
     if let halt = halt(of: rollout, fleet) { return .halt(halt) }
 
     let expectsReports = expectsReports(of: machines, fleet, for: rollout, status, now: now)
@@ -68,7 +75,21 @@ package struct BatchPlanner: Sendable {
     let bakeEnd = memory.bakeEnd ?? now + (memory.batch > 0 ? rollout.bake : .zero)
     memory.bakeEnd = bakeEnd
     guard unfinished.isEmpty, now >= bakeEnd else { return nil }
-    return nextBatch(of: rollout, fleet).map { .open($0) } ?? .finish
+    if waitsForChecks(of: fleet, in: rollout, now: now) { return nil }
+    if let cursor = nextBatch(of: rollout, fleet) { return .open(cursor) }
+    // However many failures the policy allows, some machine must have proved the candidate.
+    let isUnproven = rollout.phase == .advancing && !fleet.contains { $0.standing == .done }
+    if isUnproven, let halt = halt(of: rollout, fleet, tolerating: 0) { return .halt(halt) }
+    return .finish
+  }
+
+  /// A quick `--check` that fails on any machine then restarts no service.
+  private func waitsForChecks(of fleet: [Participant], in rollout: BatchRollout, now: Duration) -> Bool {
+    guard rollout.phase == .advancing, rollout.cursor.batch == 0 else { return false }
+    return fleet.contains { machine in
+      let limit = machine.knowsPhase ? Self.checkTime : Self.noticeTime
+      return machine.isPresent && machine.standing == .preparing && now - start < limit
+    }
   }
 
   private static func memory(for rollout: BatchRollout) -> Memory {
@@ -171,12 +192,14 @@ package struct BatchPlanner: Sendable {
   }
 
   /// The return from a dropped candidate goes on whatever fails.
-  private func halt(of rollout: BatchRollout, _ fleet: [Participant]) -> BatchRollout.Halt? {
+  private func halt(of rollout: BatchRollout, _ fleet: [Participant], tolerating limit: Int? = nil)
+    -> BatchRollout.Halt?
+  {
     let failures = memory.inheritedLosses + memory.failures.count
-    guard !rollout.isDropped, failures > rollout.policy.maximumFailures else { return nil }
-    var halt = memory.failures.values.min { $0.order < $1.order }?.halt
-    halt?.failures = failures
-    halt?.switched = switched(in: fleet)
+    guard !rollout.isDropped, failures > limit ?? rollout.policy.maximumFailures else { return nil }
+    var halt = memory.failures.values.min { $0.order < $1.order }?.halt ?? .init(.silent, name: "a machine")
+    halt.failures = failures
+    halt.switched = switched(in: fleet)
     return halt
   }
 
@@ -206,7 +229,8 @@ package struct BatchPlanner: Sendable {
     cursor.places = first...(ahead.last { $0 <= end } ?? first)
     cursor.batches = cursor.batch + (ahead.count + size - 1) / size
     cursor.batch += 1
-    cursor.lost = memory.inheritedLosses + memory.failures.values.count { $0.halt.cause != .failed }
+    cursor.lost =
+      memory.inheritedLosses + memory.failures.values.count { [.silent, .timeout].contains($0.halt.cause) }
     return cursor
   }
 }

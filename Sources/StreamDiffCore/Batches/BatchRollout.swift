@@ -46,6 +46,8 @@ package struct BatchRollout: Hashable, Sendable {
       case failed, silent, timeout, rollback
       case incompleteList = "incomplete_list"
       case tooManyTags = "too_many_tags"
+      /// A machine has failed before its switch, as at `--check`.
+      case notReady = "not_ready"
     }
 
     package var cause: Cause
@@ -150,7 +152,7 @@ extension BatchRollout {
     let failure = "\(version) failed on \(halt.name)\(others)"
     let timeout = TimeSpan(policy.timeout)
     switch halt.cause {
-    case .failed: return "\(failure): \(halt.detail)"
+    case .failed, .notReady: return "\(failure): \(halt.detail)"
     case .silent: return "\(failure): it fell silent in its turn"
     case .timeout: return "\(failure): its turn took longer than \(timeout)"
     case .rollback:

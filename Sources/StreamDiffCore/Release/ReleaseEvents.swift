@@ -156,6 +156,7 @@ package enum ReleaseRefusal: Hashable, Sendable {
   case older(UInt64, than: UInt64)
   case withdrawn(UInt64, by: VersionLog.Move)
   case alreadyRolledBack(to: UInt64)
+  case alreadyDropped(UInt64, for: UInt64)
   case neverMoved
   case noGoodVersion
   /// The group cannot roll out in batches, for this reason.

@@ -14,7 +14,9 @@ extension ReleaseMachine {
     guard let current = position.current else { return .finish(.refused(.noChannel(target))) }
     if let selector { return rollBack(to: selector, from: position) }
     if let rollout = position.rollout {
-      guard !rollout.isDropped else { return .finish(.refused(.alreadyRolledBack(to: current.number))) }
+      guard !rollout.isDropped else {
+        return .finish(.refused(.alreadyDropped(rollout.content.version, for: current.number)))
+      }
       if let ending = endRollout(on: target, as: rollout.isRollback ? .ordinary : .rollback) { return ending }
     }
     let isRepeated = position.isRolledBack || position.wasRolledBack(since: start[target] ?? position)

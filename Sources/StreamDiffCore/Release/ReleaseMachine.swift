@@ -185,6 +185,9 @@ package struct ReleaseMachine: Sendable {
     stage.rollback = rollback
     // The push may have made the server forget the withdrawn version.
     stage.withdrawal = position.withdrawal(of: version.root) ?? start[channel]?.withdrawal(of: version.root)
+    // Repeating a rollout is the way to try a failed candidate again.
+    let hasFailed = position.drop(of: version.root) != nil && position.rollout?.halt?.cause != .rollback
+    if pacing != nil, hasFailed { stage.withdrawal = nil }
     if position.current == nil { stage.followedInstead = reports?.followedChannels(insteadOf: channel) ?? [] }
     self.stage = stage
     return continuePlan()

@@ -59,6 +59,14 @@ package struct RolloutGate: Sendable {
   package var isWithheld: Bool = false
   package var rules: Rules = Rules()
   private let isLast: Bool
+  /// The rollout in batches of the awaited version, if the wait counts no other channel.
+  package var rollout: BatchRollout? {
+    status.batches.map(\.rollout).first { rollout in
+      rollout.content == awaited
+        && status.groups.allSatisfy { $0.position.channel == rollout.channel.description }
+    }
+  }
+  private let awaited: MachineReport.Content
 
   /// The client judges all machines itself, so that a member of release 0.4.0 can answer too.
   package static func query(for goal: Goal, awaiting awaited: MachineReport.Content, on channel: String?)
@@ -84,6 +92,7 @@ package struct RolloutGate: Sendable {
   ) {
     (self.goal, self.status) = (goal, status)
     self.isLast = isLast
+    self.awaited = awaited
     if goal == .connected || goal == .canaries {
       expected = earlier?.expected ?? []
       for machine in status.machines { judge(machine, awaiting: awaited, isLast: isLast) }
@@ -170,6 +179,7 @@ package struct RolloutGate: Sendable {
   package var verdict: Verdict {
     let lacksCanaries = goal == .canaries && (!silent.isEmpty || required == 0 && isListSufficient)
     if failed + lost.count > rules.tolerated || lacksCanaries || rules.isHalted { return .failed }
+    if rollout?.isDropped == true, !status.hasStaleVersions { return .failed }
     let excused = isLast ? rules.tolerated : failed + lost.count
     guard running + excused >= required, !isWithheld, isListSufficient else { return .timeout }
     return running >= rules.minimum ? .done : .failed

@@ -139,7 +139,7 @@ extension KeyspaceRollout.Outcome {
   private var status: RolloutStatus { gate.status }
 
   var tagWarnings: [String] {
-    guard let (tag, number) = movedTag else { return [] }
+    guard let (tag, number) = movedTag, gate.rollout == nil else { return [] }
     if number == 0 { return ["there is no tag \(tag)"] }
     let hasMoved = version.tags.contains(tag) || number > version.number
     return [
@@ -187,6 +187,8 @@ extension KeyspaceRollout.Outcome {
       Output.print(
         "\(machineCount(gate.running))\(channelPhrase(channel)) \(gate.running == 1 ? "runs" : "run") \(version.name)"
       )
+    case .failed where gate.rollout?.isDropped == true:
+      Output.complain(RolloutStatus.cell(gate.rollout?.haltReason ?? ""))
     case .failed:
       Output.complain("\(version.name) has failed on \(machineCount(gate.failed)); \(progress)")
       details = table(of: gate.failures, total: gate.failed)

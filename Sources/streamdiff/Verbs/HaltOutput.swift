@@ -3,12 +3,12 @@ import StreamDiffCore
 /// The words for a rollout in batches that has halted: why, and where its machines are now.
 struct HaltOutput {
   private let stage: ReleaseMachine.Stage
-  /// The connected machines of the channel.
+  /// The machines that follow the channel, including the silent ones.
   private let machines: [RolloutStatus.Machine]
 
   init(_ stage: ReleaseMachine.Stage, status: RolloutStatus?) {
     self.stage = stage
-    machines = status?.machines.filter(\.held.isLiveFollower) ?? []
+    machines = status?.machines.filter { $0.held.report.follows && !$0.held.report.hasEnded } ?? []
   }
 
   /// Such as "v8 failed on web-2: …. web-2 is back on v7, and the other 11 machines never left it".
@@ -26,10 +26,12 @@ struct HaltOutput {
     guard let number else { return "Another command has removed \(stage.channel)" }
     guard number == stage.previous else { return "Another command has moved \(stage.channel) to v\(number)" }
     let back = machines.filter { $0.state == .current }
-    guard let halt = stage.rollout?.halt, halt.failures == 1, back.count == machines.count,
+    guard let halt = stage.rollout?.halt, halt.failures == 1, halt.cause == .failed,
+      back.count == machines.count,
       back.contains(where: { $0.held.report.label == halt.name })
     else {
-      let count = machines.isEmpty ? "" : ", with \(back.count) of \(machineCount(machines.count))"
+      let count =
+        machines.isEmpty ? "" : ", which is live on \(back.count) of \(machineCount(machines.count))"
       return "Channel \(stage.channel) stays on v\(number)\(count)"
     }
     let returned = halt.switched == 0 ? "\(halt.name) is" : "\(halt.name) and \(halt.switched) more are"

@@ -647,7 +647,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__batch_rollout__places__descript
   (ProtobufCMessageInit) streamdiff__v1__batch_rollout__places__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCEnumValue streamdiff__v1__batch_rollout__halt__cause__enum_values_by_number[6] =
+static const ProtobufCEnumValue streamdiff__v1__batch_rollout__halt__cause__enum_values_by_number[7] =
 {
   { "FAILED", "STREAMDIFF__V1__BATCH_ROLLOUT__HALT__CAUSE__FAILED", 0 },
   { "SILENT", "STREAMDIFF__V1__BATCH_ROLLOUT__HALT__CAUSE__SILENT", 1 },
@@ -655,14 +655,16 @@ static const ProtobufCEnumValue streamdiff__v1__batch_rollout__halt__cause__enum
   { "ROLLBACK", "STREAMDIFF__V1__BATCH_ROLLOUT__HALT__CAUSE__ROLLBACK", 3 },
   { "INCOMPLETE_LIST", "STREAMDIFF__V1__BATCH_ROLLOUT__HALT__CAUSE__INCOMPLETE_LIST", 4 },
   { "TOO_MANY_TAGS", "STREAMDIFF__V1__BATCH_ROLLOUT__HALT__CAUSE__TOO_MANY_TAGS", 5 },
+  { "NOT_READY", "STREAMDIFF__V1__BATCH_ROLLOUT__HALT__CAUSE__NOT_READY", 6 },
 };
 static const ProtobufCIntRange streamdiff__v1__batch_rollout__halt__cause__value_ranges[] = {
-{0, 0},{0, 6}
+{0, 0},{0, 7}
 };
-static const ProtobufCEnumValueIndex streamdiff__v1__batch_rollout__halt__cause__enum_values_by_name[6] =
+static const ProtobufCEnumValueIndex streamdiff__v1__batch_rollout__halt__cause__enum_values_by_name[7] =
 {
   { "FAILED", 0 },
   { "INCOMPLETE_LIST", 4 },
+  { "NOT_READY", 6 },
   { "ROLLBACK", 3 },
   { "SILENT", 1 },
   { "TIMEOUT", 2 },
@@ -675,9 +677,9 @@ const ProtobufCEnumDescriptor streamdiff__v1__batch_rollout__halt__cause__descri
   "Cause",
   "Streamdiff__V1__BatchRollout__Halt__Cause",
   "streamdiff.v1",
-  6,
+  7,
   streamdiff__v1__batch_rollout__halt__cause__enum_values_by_number,
-  6,
+  7,
   streamdiff__v1__batch_rollout__halt__cause__enum_values_by_name,
   1,
   streamdiff__v1__batch_rollout__halt__cause__value_ranges,

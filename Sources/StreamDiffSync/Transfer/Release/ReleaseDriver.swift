@@ -217,7 +217,7 @@ package struct ReleaseDriver {
     if !isOwn { observer.warn("waiting for \(name) to end") }
     guard options.waits || !isOwn else { return .done }
     if isOwn, !exchange(&hasMoved, with: false) {
-      observer.warn("watching \(name), which has begun before, and keeps its own flags")
+      observer.warn("watching \(name), which is already under way with its own flags")
     }
     let updateCopy = record.pushed?.updateCopy.take()
     async let copy = updateCopy?()
@@ -226,7 +226,9 @@ package struct ReleaseDriver {
       note(await copy)
       return .watched(last)
     } catch {
-      observer.warn("\(name) goes on without this command; `rollback` ends it")
+      if ClientFailure(error).missingKeyspace == nil {
+        observer.warn("\(name) goes on without this command; `rollback` ends it")
+      }
       throw error
     }
   }

@@ -52,6 +52,8 @@ extension ReleaseRefusal {
       return
         "v\(number) was not promoted, because its content was withdrawn from \(channel) \(move.attribution)"
     case .alreadyRolledBack(let number): return "\(target) was already rolled back to v\(number)"
+    case .alreadyDropped(let candidate, let number):
+      return "\(target) was already rolled back to v\(number), when v\(candidate) was dropped"
     case .neverMoved: return "\(target) has no previous version"
     case .noGoodVersion:
       return "each earlier version of \(target) has failed, has the same content, or is forgotten"
@@ -65,7 +67,7 @@ extension ReleaseRefusal {
     case .noTurns(let labels, let name):
       return
         "\(name) has not moved, because none of its machines can wait for its turn (\(Self.names(labels))): "
-        + "run `deploy` of a release after 0.6.0 on them, or leave out --batch and --bake"
+        + "that needs `deploy` or `pull --atomic`, of a release after 0.6.0. Change them, or leave out --batch and --bake"
     case .contended:
       return "\(channel) has not moved, because other jobs keep changing \(target.keyspace): try again"
     }
@@ -79,7 +81,7 @@ extension ReleaseRefusal {
     case .rolledBackMeanwhile(let name, _, _), .unexpectedVersion(let name, _, _): .showChannel(name)
     case .movedMeanwhile, .older: .showChannel(channel)
     case .withdrawn(let number, _): .approveVersion(number)
-    case .alreadyRolledBack, .neverMoved, .noGoodVersion: .chooseVersion
+    case .alreadyRolledBack, .alreadyDropped, .neverMoved, .noGoodVersion: .chooseVersion
     case .canariesFailed, .contended, .noBatches, .holding, .noTurns: nil
     }
   }
