@@ -2,7 +2,7 @@
 a simulation of 2000 seeds find it. A rule that it does not miss is a rule that nothing checks.
 
 The rules of the Raft core are broken in the core's own simulation (CoreTests/Raft/Simulation), which builds in seconds; those of
-the replica around it in the simulation of groups; those of cutovers, mirrors, deltas, packs, deployments, routes and releases in a debug build of their unit tests.
+the replica around it in the simulation of groups; those of cutovers, mirrors, deltas, packs, deployments, routes, releases and batches in a debug build of their unit tests.
 Words choose the mutations whose names contain one of them. The sources are copied to .build/mutations, where later runs build
 incrementally; nothing in the tree changes.
 """
@@ -595,7 +595,7 @@ DEPLOYMENT_RULES = [
     ("a newer version waits anew", "Deployment/DeploymentMachine", "      deadline?.content = nil", "      deadline = nil"),
     ("releases starve a spread machine", "Deployment/DeploymentMachine", " && round.resolveTime < time", ""),
     ("service: a failed target leaves it stopped", "Deployment/DeploymentMachine+LiveTree", "where isExecDue(now):", "where isExecDue(now) && round.target == nil:"),
-    ("service: it waits for --spread", "Deployment/DeploymentMachine+LiveTree", ".delay where isExecUnfinished:", ".delay where !owesExec:"),
+    ("service: it waits for --spread", "Deployment/DeploymentMachine+LiveTree", ".delay where isExecUnfinished,", ".delay where !owesExec,"),
     ("service: an ended command rests like a failed one", "Deployment/DeploymentMachine+LiveTree", ", liveExec.failure != nil else", " else"),
     ("service: it waits for a slow version", "Deployment/DeploymentMachine+LiveTree", ".check: return Self.stepTimeLimit", ".check: return nil"),
     ("service: a hanging command holds a slow fix back", "Deployment/DeploymentMachine+LiveTree", "guard liveExec != nil, canGoBack,", "guard !needsExec,"),
@@ -679,7 +679,32 @@ class ReleaseTests(UnitTests):
     copied += ["Tests/CoreTests/Release", "Tests/CoreTests/TestSize.swift"]
 
 
-SIMULATIONS = (CoreSimulation, GroupSimulation, UnitTests, PackTests, DeploymentTests, RouteTests, ReleaseTests)
+# What breaks; the file in Core; the text of the source; what takes its place.
+BATCH_RULES = [
+    ("a batch has one machine more", "Batches/BatchPlanner", ".prefix(size)", ".prefix(size + 1)"),
+    ("the leader advances on an incomplete list", "Batches/BatchPlanner", " || !status.hasAllSavedReports", ""),
+    ("a new leader does not restart the bake", "Batches/BatchPlanner", ", now >= bakeEnd else", " else"),
+    ("one more failure is tolerated", "Batches/BatchPlanner", "?? rollout.policy.maximumFailures", "?? rollout.policy.maximumFailures + 1"),
+    ("a failure halts the return", "Batches/BatchPlanner", "guard !rollout.isDropped, failures", "guard failures"),
+    ("a second release does not wait", "Batches/StateMachine+Batches", "channel.rollout, running.isRunning {", "channel.rollout, running.isDropped {"),
+    ("the candidate is not retained", "Batches/StateMachine+Batches", "(in: history).filter(\\.isRunning)", "(in: history).filter(\\.isRollback)"),
+    ("a move leaves the rollout running", "Versions/StateMachine+Tags", "try endRollout(of: tag, by: move, in: &transaction, &hasher)", ""),
+    ("a rollback after a drop leaves the good version", "Batches/BatchChange", "change.target == nil, let rollout,", "change.target == nil, let rollout, !rollout.isDropped,"),
+    ("machines return all at once", "Deployment/DeploymentMachine+Turns", "rollout.candidate : isServing", "rollout.candidate : false"),
+    ("a machine switches to a dropped candidate", "Deployment/DeploymentMachine+Turns", "{ round.isWithdrawn = true }", "{}"),
+    ("a tree becomes good before the channel names it", "Deployment/DeploymentMachine+Health", "guard isOnTrial, !needsExec, isRunning(named)", "guard isOnTrial, !needsExec, named != nil"),
+]  # fmt: skip
+
+
+class BatchTests(UnitTests):
+    mutations = [
+        (f"batches: {name}", f"{CORE}/{file}.swift", line, broken, "BatchTests/histories")
+        for name, file, line, broken in BATCH_RULES
+    ]
+    copied = [*UnitTests.copied, "Tests/CoreTests/Batches"]
+
+
+SIMULATIONS = (CoreSimulation, GroupSimulation, UnitTests, PackTests, DeploymentTests, RouteTests, ReleaseTests, BatchTests)
 
 
 def stale_patterns(mutations: list[tuple[str, ...]]) -> list[str]:
