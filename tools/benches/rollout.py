@@ -1,9 +1,10 @@
-"""tools/bench rollout: a fleet follows a tag on a group of three; the tag moves, and then the leader is killed.
+"""tools/bench rollout: a fleet on a group of three takes a release at once and one in batches; then the leader dies.
 
 usage: rollout.py [--followers N] [--real N] [--tls] [--untimed]
 
-N light followers, each with its own connection, and a few real ones run beside the members, which have default
-settings. Wanted: all have fetched the patch and reported within 10 s of the start of the push, without an election;
+N followers, each with its own connection, run beside the members, which have default settings. A few are real, and the
+others light. Wanted: all have fetched the patch and reported within 10 s of the start of the push; `publish --batch
+10%` takes ten batches, at most three times as long, and at most three log entries for each batch; there is no election;
 each member stays under 1 GiB; and 30 s after the leader is killed, `rollout status` lists every machine again. A first
 step checks that a light follower makes the same calls as a real one.
 """
@@ -32,6 +33,9 @@ from tcp_proxy import Fault, Proxy, Stream
 
 FOLLOW = ("--atomic", "--follow", "--at", "stable", "--json")
 TIMEOUT = 300
+BATCHES = 10
+REPORT = "Rollout/Report"
+Call = tuple[str, list[str]]
 
 
 class Requests(Fault):
@@ -59,10 +63,13 @@ class Requests(Fault):
 
 
 def publish(source: pathlib.Path, version: int, server: Any) -> None:
-    """The first version has 100 files of 4 kB, and each later one replaces one of them."""
+    """The first version has 100 files of 4 kB, and each later one replaces one of them. The third has batches."""
     contents = random.Random(version)
     write_tree(source, {f"{number}.bin": contents.randbytes(4000) for number in range(100 if version == 1 else 1)})
-    run("push", source, "--atomic", "--tag", "stable", "--move", server=server)
+    if version == 3:
+        run("publish", source, "default", "--batch", f"{100 // BATCHES}%", server=server)
+    else:
+        run("push", source, "--atomic", "--tag", "stable", "--move", server=server)
 
 
 def machines_at(version: int, server: Any) -> int:
@@ -75,20 +82,32 @@ def compare_calls(work: pathlib.Path) -> None:
     with Server(work / "alone") as server, Proxy(server.port, real) as first, Proxy(server.port, light) as second:
         publish(work / "first", 1, server)
         with (
-            BackgroundCommand(work, "pull", work / "copy", *FOLLOW, server=first),
-            LightFollowers(work, 1, [second.port]),
+            BackgroundCommand(work, "pull", work / "copy", *FOLLOW, server=first) as follower,
+            LightFollowers(work, 1, [second.port]) as fleet,
         ):
             wait_until(lambda: machines_at(1, server) == 2, TIMEOUT, "both followers", pause=0.2)
-            before = [len(each.calls()) for each in (real, light)]
-            publish(work / "first", 2, server)
-            wait_until(lambda: machines_at(2, server) == 2, TIMEOUT, "both followers' reports", pause=0.2)
-    rounds = []
-    for each, start in zip((real, light), before, strict=True):
-        *calls, last = each.calls()[start:]
-        # A follower also repeats its report from time to time.
-        rounds.append([call for call in calls if call[0] != "Rollout/Report"] + [last])
-    require(rounds[0] == rounds[1], f"a real follower calls {rounds[0]}, but a light one {rounds[1]}")
-    print("a round of either follower:", ", ".join(method for method, _ in rounds[0]), flush=True)
+
+            def compare(version: int, title: str) -> None:
+                before = [len(each.calls()) for each in (real, light)]
+                publish(work / "first", version, server)
+                fleet.wait_for(version, TIMEOUT)
+                follower.wait_until(lambda: machines_at(version, server) == 2, "both followers' reports", pause=0.2)
+                require_same_calls(real.calls()[before[0] :], light.calls()[before[1] :], title)
+
+            compare(2, "a round")
+            compare(3, "a rollout in batches")
+
+
+def require_same_calls(real: list[Call], light: list[Call], title: str) -> None:
+    """The number of reports varies, because a follower merges quick changes, and repeats its report."""
+    reports = [[call for call in calls if call[0] == REPORT] for calls in (real, light)]
+    rounds = [[call for call in calls if call[0] != REPORT] for calls in (real, light)]
+    is_same = rounds[0] == rounds[1] and reports[0][-1] == reports[1][-1]
+    require(is_same, f"in {title}, a real follower calls {real},\nbut a light one {light}")
+    methods = ", ".join(method for method, _ in rounds[0])
+    print(
+        f"{title} of either follower: {methods}; reports: {len(reports[0])} real, {len(reports[1])} light", flush=True
+    )
 
 
 def peak_mib(member: Server) -> int:
@@ -124,23 +143,50 @@ def roll_out(source: pathlib.Path, group: Group, fleet: LightFollowers, real: li
     return seconds
 
 
+def roll_out_in_batches(source: pathlib.Path, group: Group, fleet: LightFollowers, machines: int) -> float:
+    """Returns the seconds from the start of `publish` until it has ended, and the followers are idle again."""
+    leader = group.leader()
+    applied = group.status(leader)["applied"]
+    pids = [member.pid for member in group.replicas] + [fleet.process.pid]
+    before, used = fleet.counters(), [processor_seconds(pid) for pid in pids]
+    start = time.monotonic()
+    publish(source, 3, group)
+    after = fleet.wait_for(3, TIMEOUT)
+    seconds = time.monotonic() - start
+    costs = ", ".join(f"{processor_seconds(pid) - earlier:.1f}" for pid, earlier in zip(pids, used, strict=True))
+    entries = group.status(leader)["applied"] - applied
+    events = {name: after[name] - before[name] for name in ("patches", "misses", "retries", "reconnects", "reports")}
+    sizes, most = after["batches"], after["most_switching"]
+    print(f"in batches: {seconds:.1f} s; processor seconds of the members and the driver: {costs}")
+    print(", ".join(f"{name} {value}" for name, value in events.items()))
+    print(f"light followers in each batch: {sizes}; at most {most} were switching")
+    print(f"{entries} log entries with the push, or {entries / BATCHES:.1f} for each batch", flush=True)
+    require(len(sizes) == BATCHES, f"there were {len(sizes)} batches")
+    require(sum(sizes) == fleet.count, "not every follower has switched in a batch")
+    require(max(*sizes, most) <= machines // BATCHES, "more than a batch has switched")
+    require(entries <= 3 * BATCHES, "more than three log entries for each batch")
+    require(events["patches"] == fleet.count and not events["misses"], "not every follower was given a patch")
+    require(machines_at(3, group) == machines, "not every machine runs the version")
+    return seconds
+
+
 def kill(leader: Server, group: Group, fleet: LightFollowers, machines: int) -> float:
     """Returns the seconds until the other members list all machines."""
     start, before = time.monotonic(), fleet.counters()
     leader.kill()
     fleet.wait_until(lambda seen: seen["reconnects"] > before["reconnects"], TIMEOUT, "followers to lose the leader")
-    after = fleet.wait_for(2, TIMEOUT)
-    wait_until(lambda: machines_at(2, group) == machines, TIMEOUT, "the complete list", pause=0.5)
+    after = fleet.wait_for(3, TIMEOUT)
+    wait_until(lambda: machines_at(3, group) == machines, TIMEOUT, "the complete list", pause=0.5)
     seconds = time.monotonic() - start
     moved, retries = (after[name] - before[name] for name in ("reconnects", "retries"))
     print(f"failover: {seconds:.1f} s; {moved} followers reconnected, with {retries} failed calls", flush=True)
     return seconds
 
 
-def measure(work: pathlib.Path, options: argparse.Namespace) -> tuple[float, float, int]:
+def measure(work: pathlib.Path, options: argparse.Namespace) -> tuple[float, float, float, int]:
     authority = Authority(work / "ca") if options.tls else None
     identity = authority.client("fleet") if authority else None
-    source, machines = work / "source", options.followers + options.real
+    source, machines = work / "source", options.followers
     with contextlib.ExitStack() as stack:
         group = stack.enter_context(Group(work, arguments=authority.node().flags if authority else (), election=None))
         group.client_flags = tuple(identity.flags) if identity else ()
@@ -153,7 +199,7 @@ def measure(work: pathlib.Path, options: argparse.Namespace) -> tuple[float, flo
             arguments = ("pull", work / name, *FOLLOW, "--name", name, *group.client_flags)
             real.append(stack.enter_context(BackgroundCommand(work, *arguments, server=group)))
         ports = [member.port for member in group.replicas]
-        fleet = stack.enter_context(LightFollowers(work, options.followers, ports, identity))
+        fleet = stack.enter_context(LightFollowers(work, machines - options.real, ports, identity))
         fleet.wait_for(1, TIMEOUT)
         wait_until(lambda: machines_at(1, group) == machines, TIMEOUT, "the first reports", pause=0.5)
         used = sum(processor_seconds(member.pid) for member in group.replicas)
@@ -162,6 +208,8 @@ def measure(work: pathlib.Path, options: argparse.Namespace) -> tuple[float, flo
         print(f"{machines} idle followers cost the members {idle:.0%} of a core", flush=True)
 
         rollout = roll_out(source, group, fleet, real)
+        ratio = roll_out_in_batches(source, group, fleet, machines) / rollout
+        print(f"{BATCHES} batches take {ratio:.2f} times as long as the plain rollout", flush=True)
         terms = [group.status(member)["term"] for member in group.replicas]
         require(set(terms) == {term}, f"an election has happened: term {term} became {terms}")
         for number in range(options.real):
@@ -172,25 +220,28 @@ def measure(work: pathlib.Path, options: argparse.Namespace) -> tuple[float, flo
         print("peak resident memory:", ", ".join(f"{peak} MiB" for peak in peaks.values()), flush=True)
         for follower in real:
             require(follower.process.poll() is None, f"a real follower has ended: {follower.stderr.read_text()}")
-    return rollout, failover, max(peaks.values())
+    return rollout, ratio, failover, max(peaks.values())
 
 
 def bench() -> str:
     parser = argparse.ArgumentParser(prog="tools/bench rollout")
-    parser.add_argument("--followers", type=int, default=10_000, help="light followers (10000)")
-    parser.add_argument("--real", type=int, default=3, help="real followers beside them (3)")
+    parser.add_argument("--followers", type=int, default=10_000, help="followers, a multiple of ten (10000)")
+    parser.add_argument("--real", type=int, default=3, help="real followers among them (3)")
     parser.add_argument("--tls", action="store_true", help="use TLS for clients and members")
     parser.add_argument("--untimed", action="store_true", help="do not check the times, as for a debug build")
     options = parser.parse_args()
-    require(options.followers >= 3, "--followers: choose at least 3, so that each member has one")
+    # A share is rounded down, so any rest would make another batch.
+    require(options.followers % BATCHES == 0, f"--followers: choose a multiple of {BATCHES}")
+    require(options.followers // BATCHES > options.real, "--followers: choose enough for a light one in each batch")
     # A follower that is redirected to the leader opens a second connection.
     require(connection_storm.allows(options.followers * 17 // 10), "raise the hard limit of open files")
     with scratch() as work:
         compare_calls(pathlib.Path(work))
-        rollout, failover, peak = measure(pathlib.Path(work), options)
-    told = f"{options.followers} followers in {rollout:.1f} s, listed again in {failover:.1f} s, at most {peak} MiB"
-    is_quick = options.untimed or (rollout <= 10 and failover <= 30)
-    require(is_quick and peak < 1024, f"{told}; wanted 10 s, 30 s and under 1024 MiB")
+        rollout, ratio, failover, peak = measure(pathlib.Path(work), options)
+    told = f"{options.followers} followers in {rollout:.1f} s, in batches {ratio:.2f} times as long, "
+    told += f"listed again in {failover:.1f} s, at most {peak} MiB"
+    is_quick = options.untimed or (rollout <= 10 and ratio <= 3 and failover <= 30)
+    require(is_quick and peak < 1024, f"{told}; wanted 10 s, 3 times, 30 s and under 1024 MiB")
     return told
 
 

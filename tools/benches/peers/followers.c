@@ -1,5 +1,6 @@
 // Many followers in one process. Each has its own connection and makes the calls of `pull --atomic --follow --at stable`, with
 // its keepalives, heartbeats and retries. It checks the checksums and roots of a patch instead of applying it.
+// In a rollout in batches it waits for its turn. It knows neither bakes nor halts.
 //
 //   followers COUNT PORT...
 //
@@ -7,12 +8,14 @@
 // counters as JSON five times a second, and ends with its standard input. With FOLLOWERS_CERT and FOLLOWERS_KEY it uses TLS.
 #include "followers.h"
 
-enum { SECOND = 1000, MAX_PORTS = 9 };
+enum { SECOND = 1000, MAX_PORTS = 9, MAX_BATCHES = 100 };
 
 static Follower *followers;
 static int count, ports[MAX_PORTS], port_count;
 static uint64_t newest;  // the highest version that a watch has named
-static struct { long patches, misses, retries, redirects, reconnects; } totals;
+static struct { long patches, misses, retries, redirects, reconnects, reports; } totals;
+// Of the first rollout in batches. A switch lasts from the start of the turn until the follower reports its end.
+static struct { int switching, most_switching, batches, sizes[MAX_BATCHES]; } turns;
 
 static int64_t jittered(int64_t delay) { return delay * (80 + rand() % 41) / 100; }
 
@@ -25,12 +28,59 @@ static uint32_t crc32c(Bytes bytes) {
   return ~crc;
 }
 
-static Content content_of(Bytes message) {
-  Content content = {.version = number_in(message, 1)};
-  Bytes root = bytes_in(message, 2);
+// The root follows the version's field.
+static Content content_of(Bytes message, unsigned field) {
+  Content content = {.version = number_in(message, field)};
+  Bytes root = bytes_in(message, field + 1);
   if (root.size != sizeof content.root) fail("a version has no root");
   memcpy(content.root, root.data, root.size);
   return content;
+}
+
+// MARK: Turns
+
+// Spreads the followers over the places of healthy machines.
+static uint64_t place_of(int number) { return (uint64_t)(number + 1) * 0x9E3779B97F4A7C15 >> 1 | 1ull << 63; }
+
+static Rollout rollout_of(Bytes message) {
+  if (!message.size) return (Rollout){0};
+  if (number_in(message, 7) != 0) fail("a rollout has stopped advancing");
+  Bytes places = bytes_in(message, 11);
+  return (Rollout){content_of(message, 2), number_in(message, 5), number_in(message, 9), fixed_in(places, 1), fixed_in(places, 2)};
+}
+
+// As in `TagFollowing`, the higher index decides between the watch and a read of the tag.
+static void observe(Follower *follower, Content tagged, Bytes record, uint64_t index) {
+  if (number_in(record, 6) > index) index = number_in(record, 6);
+  if (index < follower->observed) return;
+  Rollout rollout = rollout_of(record);
+  if (!follower->running.version) follower->running = follower->pulled = tagged;
+  if (rollout.phase_start != follower->rollout.phase_start) follower->standing = PREPARING;
+  follower->observed = index;
+  follower->target = rollout.phase_start ? rollout.candidate : tagged;
+  follower->rollout = rollout;
+}
+
+// - Returns: 0 while the follower has to wait with its next step.
+static int take_turn(Follower *follower) {
+  const Rollout *rollout = &follower->rollout;
+  if (follower->standing != READY || follower->has_turn) return 1;
+  if (!rollout->batch || follower->place < rollout->first_place || follower->place > rollout->last_place) return 0;
+  if (rollout->batch > MAX_BATCHES) fail("a rollout has too many batches");
+  follower->has_turn = 1;
+  turns.sizes[rollout->batch - 1]++;
+  if ((int)rollout->batch > turns.batches) turns.batches = (int)rollout->batch;
+  if (++turns.switching > turns.most_switching) turns.most_switching = turns.switching;
+  return 1;
+}
+
+static void switch_tree(Follower *follower) {
+  follower->running = follower->pulled;
+  if (follower->standing == SWITCHING) follower->standing = DONE;
+}
+
+static Progress progress_of(const Follower *follower) {
+  return (Progress){follower->running.version, follower->rollout.phase_start, follower->standing};
 }
 
 // MARK: Requests
@@ -63,18 +113,21 @@ static void put_hello(Message *request, const Follower *follower) {
 }
 
 static void put_report(Message *request, Follower *follower) {
-  Message report = {0}, running = {0};
+  Message report = {0}, running = {0}, turn = {0};
   char name[32];
   snprintf(name, sizeof name, "light-%d", (int)(follower - followers));
   put_number(&running, 1, follower->running.version);
   put_bytes(&running, 2, follower->running.root, 32);
   put_text(&report, 1, name);
   put_text(&report, 3, "stable");
-  memcpy(report.data + report.size, "\x21\1\0\0\0\0\0\0\0", 9);  // the process, a fixed64
-  report.size += 9;
+  put_fixed(&report, 4, 1);  // the process
   put_number(&report, 5, ++follower->sequence);
   put_number(&report, 6, 1);
   put_bytes(&report, 7, running.data, running.size);
+  put_fixed(&turn, 1, follower->place);
+  put_number(&turn, 2, follower->rollout.phase_start);
+  put_number(&turn, 3, follower->standing);
+  put_bytes(&report, 25, turn.data, turn.size);
   put_text(request, 1, "default");
   put_bytes(request, 2, report.data, report.size);
 }
@@ -105,7 +158,12 @@ static void begin(Follower *follower, Method method) {
   if (method == REPORT) {
     put_report(&request, follower);
     add_header(&headers, "grpc-timeout", "5000000u");
-    follower->reporting = follower->running.version;
+    follower->reporting = progress_of(follower);
+    totals.reports++;
+    if (follower->standing == DONE && follower->has_turn) {
+      follower->has_turn = 0;
+      turns.switching--;
+    }
   }
   add_header(&headers, "streamdiff-redirect", "yes");
   char version[24], root[65];
@@ -154,19 +212,15 @@ static void received(Call *call, Bytes message) {
   Follower *follower = call->follower;
   if (call->method == WATCH) {
     note_history(follower, message);
-    Content tagged = content_of(bytes_in(message, 8));
+    Content tagged = content_of(bytes_in(message, 8), 1);
     int64_t gap = now - follower->updated < 10 * SECOND ? now - follower->updated : 10 * SECOND;
     follower->gap = !call->has_answer ? 0 : gap > follower->gap * 3 / 4 ? gap : follower->gap * 3 / 4;
     follower->updated = now;
     call->has_answer = 1;
-    if (!follower->running.version) follower->running = tagged;
     if (tagged.version > newest) newest = tagged.version;
-    if (tagged.version == follower->running.version || follower->step != WATCH) return;
-    follower->pulled = tagged;
-    follower->step = SYNC;
-    follower->due[PULLING] = now;
-  } else if (call->method == LOG) {
-    follower->pulled = content_of(bytes_in(message, 1));
+    observe(follower, tagged, bytes_in(bytes_in(message, 8), 3), number_in(message, 1));
+  } else if (call->method == LOG || call->method == CONFIRM) {
+    observe(follower, content_of(bytes_in(message, 1), 1), bytes_in(message, 10), number_in(message, 6));
   } else if (call->method == SYNC) {
     receive_patch(follower, call, message);
   }
@@ -195,7 +249,9 @@ static void ended(Call *call, Connection *connection) {
     if (spread > follower->due[WATCHING]) follower->due[WATCHING] = spread;
   } else if (call->method == REPORT) {
     if (call->status > 0 && call->status != 14 && call->status != 4) fail("a report was refused: %s", last_error);
-    follower->reported = call->status == 0 ? follower->reporting : 0;
+    follower->reported = call->status == 0 ? follower->reporting : (Progress){0};
+    // A real switch writes to the disk, which takes about as long as a report.
+    if (follower->reporting.standing == SWITCHING) switch_tree(follower);
     follower->reported_on = connection->number;
     follower->due[REPORTING] = now + (call->status == 0 ? 10 : 5) * (800 + rand() % 100);
   } else if (call->status != 0) {
@@ -203,13 +259,15 @@ static void ended(Call *call, Connection *connection) {
     // A round that has failed reads the tag instead of trusting the watch.
     if (call->method == SYNC && !call->leader) follower->step = LOG;
   } else if (call->method == LOG) {
+    follower->pulled = follower->target;
     follower->step = SYNC;
   } else if (call->method == SYNC) {
     if (follower->missing != 0) fail("a pull has ended without its whole patch");
     totals.patches++;
     follower->step = CONFIRM;
+    if (follower->rollout.phase_start) follower->standing = READY;
   } else {
-    follower->running = follower->pulled;
+    if (follower->standing == READY) follower->standing = SWITCHING; else switch_tree(follower);
     follower->step = WATCH;
   }
 }
@@ -219,13 +277,20 @@ static void advance(Follower *follower) {
   Call *calls = follower->calls;
   if (!follower->current && !may_dial()) return;
   if (!calls[WATCHING].connection && now >= follower->due[WATCHING]) begin(follower, WATCH);
-  if (!calls[PULLING].connection && follower->step != WATCH && now >= follower->due[PULLING]) begin(follower, follower->step);
+  if (follower->step == WATCH && follower->target.version != follower->pulled.version) {
+    follower->pulled = follower->target;
+    follower->step = SYNC;
+    follower->due[PULLING] = now;
+  }
+  int is_step_due = !calls[PULLING].connection && follower->step != WATCH && now >= follower->due[PULLING];
+  if (is_step_due && take_turn(follower)) begin(follower, follower->step);
   if (calls[PULLING].connection && calls[PULLING].method == SYNC && now >= follower->heartbeat_due) {
     if (calls[PULLING].has_head) send_empty_message(&calls[PULLING]);
     follower->heartbeat_due = now + SECOND / 2;
   }
   if (calls[REPORTING].connection || !follower->running.version || !follower->current || !follower->current->is_greeted) return;
-  if (follower->reporting != follower->running.version || follower->reported_on != follower->current->number ||
+  Progress progress = progress_of(follower);
+  if (memcmp(&follower->reporting, &progress, sizeof progress) || follower->reported_on != follower->current->number ||
       now >= follower->due[REPORTING])
     begin(follower, REPORT);
 }
@@ -234,13 +299,16 @@ static void print_counters(void) {
   int watching = 0, reported = 0;
   for (Follower *each = followers; each < followers + count; each++) {
     watching += each->calls[WATCHING].connection && each->calls[WATCHING].has_answer;
-    reported += newest && each->reported == newest && each->current && each->reported_on == each->current->number;
+    int is_settled = newest && each->reported.version == newest && !each->reported.phase_start;
+    reported += is_settled && each->current && each->reported_on == each->current->number;
   }
   printf(
       "{\"time\":%.3f,\"version\":%lu,\"watching\":%d,\"reported\":%d,\"patches\":%ld,\"misses\":%ld,\"retries\":%ld,"
-      "\"redirects\":%ld,\"reconnects\":%ld}\n",
+      "\"redirects\":%ld,\"reconnects\":%ld,\"reports\":%ld,\"most_switching\":%d,\"batches\":[",
       (double)now / SECOND, newest, watching, reported, totals.patches, totals.misses, totals.retries, totals.redirects,
-      totals.reconnects);
+      totals.reconnects, totals.reports, turns.most_switching);
+  for (int i = 0; i < turns.batches; i++) printf("%s%d", i ? "," : "", turns.sizes[i]);
+  puts("]}");
   fflush(stdout);
 }
 
@@ -251,7 +319,7 @@ int main(int argc, char **argv) {
   followers = calloc((size_t)count, sizeof *followers);
   if (!followers) fail("no memory");
   // Machines start one after the other.
-  for (int i = 0; i < count; i++) followers[i] = (Follower){.member = i % port_count, .due[WATCHING] = now + i};
+  for (int i = 0; i < count; i++) followers[i] = (Follower){.member = i % port_count, .due[WATCHING] = now + i, .place = place_of(i)};
   for (int64_t next_scan = 0, next_line = 0; poll_connections(10);) {
     if (now >= next_scan) {
       for (int i = 0; i < count; i++) advance(&followers[i]);

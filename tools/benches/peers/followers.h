@@ -24,6 +24,12 @@ typedef struct Follower Follower;
 typedef enum { WATCH, LOG, SYNC, CONFIRM, REPORT } Method;
 enum { WATCHING, PULLING, REPORTING, SLOTS };
 
+// A BatchRollout; all zero if the channel has none.
+typedef struct { Content candidate; uint64_t phase_start, batch, first_place, last_place; } Rollout;
+typedef enum { PREPARING, READY, SWITCHING, BAKING, DONE } Standing;
+// A change of any field causes a report.
+typedef struct { uint64_t version, phase_start, standing; } Progress;
+
 typedef struct Connection {
   struct Connection *next;
   Follower *follower;
@@ -53,10 +59,16 @@ struct Follower {
   int64_t due[SLOTS], heartbeat_due;
   int64_t updated, gap;  // of the watch, as in `WatchPace`
   Method step;  // WATCH between rounds
-  Content running, pulled;
+  Content running, pulled, target;
+  Rollout rollout;
+  uint64_t observed;  // the log index of `target` and `rollout`
+  int has_turn;
+  uint64_t place;
+  Standing standing;
+  Progress reporting, reported;
   int64_t patch_bytes, missing;
   uint8_t group[16], epoch[16];
-  uint64_t index, sequence, reporting, reported;
+  uint64_t index, sequence;
   long reported_on;
 };
 
@@ -90,6 +102,12 @@ static void put_varint(Message *message, uint64_t value) {
 static void put_number(Message *message, unsigned field, uint64_t value) {
   put_varint(message, field << 3);
   put_varint(message, value);
+}
+
+static void put_fixed(Message *message, unsigned field, uint64_t value) {
+  put_varint(message, field << 3 | 1);
+  memcpy(message->data + message->size, &value, 8);
+  message->size += 8;
 }
 
 static void put_bytes(Message *message, unsigned field, const void *data, size_t size) {
@@ -133,6 +151,13 @@ static Bytes bytes_in(Bytes message, unsigned field) {
 static uint64_t number_in(Bytes message, unsigned field) {
   Bytes value = bytes_in(message, field);
   return value.size ? take_varint(&value) : 0;
+}
+
+static uint64_t fixed_in(Bytes message, unsigned field) {
+  Bytes value = bytes_in(message, field);
+  uint64_t number = 0;
+  if (value.size == 8) memcpy(&number, value.data, 8);
+  return number;
 }
 
 // MARK: Calls
