@@ -1,6 +1,11 @@
 /// The way back from a dropped candidate if the channel's version has failed too, as when the candidate was meant to fix it.
 /// The machine neither keeps the candidate nor starts that version again, but returns to its good tree, in its turn.
 extension DeploymentMachine {
+  package var runsDroppedCandidate: Bool {
+    guard isOnTrial, let channel = turns.channel else { return false }
+    return !isRunning(channel.named) && !isRunning(channel.goal)
+  }
+
   var owesReturn: Bool {
     guard isOnTrial, isServing, canGoBack, turns.abandonedTree != site.current?.name else { return false }
     guard let channel = turns.channel, let named = channel.named, channel.goal == named, !isRunning(named)

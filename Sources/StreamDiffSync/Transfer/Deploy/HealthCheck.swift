@@ -24,25 +24,22 @@ package struct HealthCheck: Sendable {
   }
 
   /// Runs `activate`, and then the check until it succeeds.
-  func start(_ tree: DeployedTree, by activate: (@Sendable (DeployedTree) async throws -> Void)?) async throws
-  {
+  /// - Parameter isDropped: whether the tree is a dropped candidate, which need not be given more time.
+  func start(
+    _ tree: DeployedTree, by activate: (@Sendable (DeployedTree) async throws -> Void)?, isDropped: () -> Bool
+  ) async throws {
     let end = ContinuousClock.now + startTimeout
     do { try await activate?(tree) } catch {
       throw ClientFailure(.failed, "--exec failed (\(ClientFailure(error).detail))")
     }
     while let reason = try await failure(on: tree) {
+      guard !isDropped() else {
+        throw ClientFailure(.failed, "it was not healthy yet when its rollout ended (\(reason))")
+      }
       guard .now < end else {
         throw ClientFailure(.failed, "it did not become healthy within \(TimeSpan(startTimeout)) (\(reason))")
       }
       try await Task.sleep(for: ServiceHealth.startInterval)
     }
-  }
-}
-
-extension DeploymentOptions {
-  /// What a round runs after a switch.
-  var startService: (@Sendable (DeployedTree) async throws -> Void)? {
-    guard let health else { return activate }
-    return { [activate] in try await health.start($0, by: activate) }
   }
 }

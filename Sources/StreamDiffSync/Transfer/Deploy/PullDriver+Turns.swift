@@ -21,6 +21,13 @@ extension PullDriver {
     }
   }
 
+  /// What a round runs after a switch.
+  func serviceStart(_ options: DeploymentOptions?) -> (@Sendable (DeployedTree) async throws -> Void)? {
+    guard let health = options?.health else { return options?.activate }
+    return { tree in try await health.start(tree, by: options?.activate) { self.machine.runsDroppedCandidate }
+    }
+  }
+
   /// - Parameter check: `nil` without `--health`. The machine then only asks for the end of a bake.
   func watchHealth(by check: HealthCheck?, _ following: Following) async throws {
     while true {

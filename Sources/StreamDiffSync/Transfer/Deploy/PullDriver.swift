@@ -47,7 +47,7 @@ package final class PullDriver: Sendable {
     (settings.isAtomic, settings.follows) = (site != nil && !options.isDryRun, source.following != nil)
     if settings.isAtomic, let site, let deploying = options.deployment {
       (settings.hasTag, settings.hasCheck, settings.hasExec) = (
-        source.tag != nil, deploying.check != nil, deploying.startService != nil
+        source.tag != nil, deploying.check != nil, deploying.activate != nil || deploying.health != nil
       )
       settings.isUnattended = settings.follows ? deploying.isUnattended : deploying.keepsHolds
       settings.rollsBack = deploying.rollsBackOnFailure && settings.hasExec

@@ -377,7 +377,7 @@ struct PullRound: Sendable {
     let round = self
     async let survey: Void = round.surveyAfterSwitch()
     let flags = machine.settings.hasHealth ? "--exec or --health" : "--exec"
-    let end = try await run(options.deployment?.startService, named: flags, on: tree)
+    let end = try await run(driver.serviceStart(options.deployment), named: flags, on: tree)
     if case .done = end, !machine.isOnTrial {
       try await FileThreads.run { try deployment.noteActivation(of: name) }
     }
