@@ -1,6 +1,6 @@
 // The stored and logged forms of rollouts in batches. VersionCoding.swift describes the basic fields.
 //
-//     policy   size text | bake ms u64 | timeout ms u64 | failures u64
+//     policy   size text | bake ms u64 | timeout ms u64 | failures u64 | optional next channel text
 //     cursor   batch u64 | batches u64 | machines u64 | optional first and last place, u64 each | second pass u8 | lost u64
 //     halt     cause u8 | name text | detail text | failures u64 | switched u64 | optional session 16
 
@@ -82,6 +82,7 @@ extension FieldWriter {
     add(policy.size.description)
     for time in [policy.bake, policy.timeout] { add(UInt64((time.seconds * 1000).rounded())) }
     add(UInt64(policy.maximumFailures))
+    optional(policy.nextChannel) { $0.add($1.description) }
   }
 
   fileprivate mutating func add(_ cursor: BatchRollout.Cursor) {
@@ -127,10 +128,12 @@ extension LittleEndianReader {
   fileprivate mutating func policy() -> BatchPolicy? {
     guard let size = encodedText().flatMap({ BatchSize($0) }), let bake = smallCount(),
       let timeout = smallCount(),
-      let failures = smallCount()
+      let failures = smallCount(), let nextChannel = optional({ $0.tag() })
     else { return nil }
-    return BatchPolicy(
+    var policy = BatchPolicy(
       size: size, bake: .milliseconds(bake), timeout: .milliseconds(timeout), maximumFailures: failures)
+    policy.nextChannel = nextChannel
+    return policy
   }
 
   fileprivate mutating func cursor() -> BatchRollout.Cursor? {

@@ -78,9 +78,11 @@ package struct BatchPlanner: Sendable {
     if waitsForChecks(of: fleet, in: rollout, now: now) { return nil }
     if let cursor = nextBatch(of: rollout, fleet) { return .open(cursor) }
     // However many failures the policy allows, some machine must have proved the candidate.
-    let isUnproven = rollout.phase == .advancing && !fleet.contains { $0.standing == .done }
-    if isUnproven, let halt = halt(of: rollout, fleet, tolerating: 0) { return .halt(halt) }
-    return .finish
+    guard rollout.phase == .advancing, !fleet.contains(where: { $0.standing == .done }) else {
+      return .finish
+    }
+    if let halt = halt(of: rollout, fleet, tolerating: 0) { return .halt(halt) }
+    return rollout.cursor.batch > 0 ? .halt(.init(.unproven)) : .finish
   }
 
   /// A quick `--check` that fails on any machine then restarts no service.

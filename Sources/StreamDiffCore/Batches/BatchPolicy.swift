@@ -40,6 +40,8 @@ package struct BatchPolicy: Hashable, Sendable {
   /// Limits a machine's turn without its bake, and the wait for a complete list of reports.
   package var timeout: Duration
   package var maximumFailures: Int
+  /// For canaries, the channel that is to get the version next. A drop counts as a rollback there too.
+  package var nextChannel: VersionTag?
 
   package init(
     size: BatchSize, bake: Duration = .zero, timeout: Duration = .seconds(600), maximumFailures: Int = 0

@@ -48,6 +48,7 @@ package struct BatchRollout: Hashable, Sendable {
       case tooManyTags = "too_many_tags"
       /// A machine has failed before its switch, as at `--check`.
       case notReady = "not_ready"
+      case unproven
     }
 
     package var cause: Cause
@@ -159,6 +160,8 @@ extension BatchRollout {
       return "\(version) was dropped by \(halt.name)\(halt.detail.isEmpty ? "" : " (\(halt.detail))")"
     case .incompleteList:
       return "\(version) was dropped, because the list of machines was incomplete for \(timeout)"
+    case .unproven:
+      return "\(version) was dropped, because all machines stopped before any had finished its turn"
     case .tooManyTags:
       return "\(version) was dropped, because the keyspace has too many tags to move \(channel)"
     }

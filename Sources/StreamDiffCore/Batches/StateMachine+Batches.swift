@@ -79,7 +79,7 @@ extension StoredChannel {
   {
     let stays = move.from == move.to
     if stays, var dropped = rollout, dropped.phase == .advancing, move.isRollback || policy != nil {
-      dropped.policy = policy ?? dropped.policy
+      dropped.policy.size = policy?.size ?? dropped.policy.size
       dropped.halt = BatchRollout.Halt(rollback: move.note)
       dropped.enter(.returning, at: move.index)
       return dropped

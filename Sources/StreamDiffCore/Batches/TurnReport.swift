@@ -65,7 +65,9 @@ package struct BatchProgress: Hashable, Sendable {
     case .rollingBack: return "rolling back to \(rollout.content.name), \(progress)"
     case .returning: return "\(reason); \(progress)"
     case .dropped: return "\(reason); the channel has not moved"
-    case .halted: return "\(reason); the rollback has halted, and the waiting machines stay where they are"
+    case .halted:
+      return
+        "\(reason); the rollback has halted, and the waiting machines stay until the next rollback or release"
     }
   }
 

@@ -34,8 +34,11 @@ extension ReleaseMachine {
     guard var policy = batches, position(of: channel).current != nil, machines?.isEmpty != true else {
       return nil
     }
-    // Every canary must run the version.
-    if channel != target { policy.maximumFailures = 0 }
+    if channel != target {
+      // Every canary must run the version.
+      policy.maximumFailures = 0
+      policy.nextChannel = target
+    }
     let unpaced = (machines ?? []).filter { $0.turn == nil }.map(\.label)
     return Pacing(policy: policy, movesFirst: movesFirst, unpaced: unpaced)
   }
@@ -65,6 +68,16 @@ extension ReleaseMachine {
     stay(awaiting: own, on: channel, .rollingOut)
     stage?.rollout = rollout
     return .watch(rollout, isOwn: true)
+  }
+
+  /// The candidate that was dropped on its way to `target`, there or at its canaries, if no newer version has arrived since.
+  var droppedCandidate: UInt64? {
+    let position = position(of: target)
+    if let rollout = position.rollout { return rollout.isDropped ? rollout.content.version : nil }
+    let canaries = (reports?.batches ?? []).map(\.rollout).filter {
+      $0.isDropped && $0.policy.nextChannel == target
+    }
+    return canaries.map(\.content.version).first { $0 > position.version ?? 0 }
   }
 
   /// Ends the channel's rollout in favour of the version that the channel names.

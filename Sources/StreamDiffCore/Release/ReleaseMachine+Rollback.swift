@@ -13,12 +13,11 @@ extension ReleaseMachine {
     // A move would create a channel whose name is mistyped, and leave the real one as it is.
     guard let current = position.current else { return .finish(.refused(.noChannel(target))) }
     if let selector { return rollBack(to: selector, from: position) }
-    if let rollout = position.rollout {
-      guard !rollout.isDropped else {
-        return .finish(.refused(.alreadyDropped(rollout.content.version, for: current.number)))
-      }
-      if let ending = endRollout(on: target, as: rollout.isRollback ? .ordinary : .rollback) { return ending }
+    if let droppedCandidate {
+      return .finish(.refused(.alreadyDropped(droppedCandidate, for: current.number)))
     }
+    let kind: Move.Kind = position.rollout?.isRollback == true ? .ordinary : .rollback
+    if let ending = endRollout(on: target, as: kind) { return ending }
     let isRepeated = position.isRolledBack || position.wasRolledBack(since: start[target] ?? position)
     guard !isRepeated else { return .finish(.refused(.alreadyRolledBack(to: current.number))) }
     // If a running job has moved the channel just now, the user still wants to go before the version that was live.

@@ -119,7 +119,7 @@ package struct ChannelOverview: Sendable {
     }
     let failed = reports.machines.filter { $0.state == .failed }
     let canRetry = failed.contains { machine in
-      machine.held.isLiveFollower && machine.position.target > 0
+      machine.held.isLiveFollower && machine.position.target > 0 && machine.held.report.standing == nil
         && ![.held, .health].contains(machine.held.report.failure?.stage)
     }
     if canRetry { steps.append(.retry) }
@@ -131,7 +131,7 @@ package struct ChannelOverview: Sendable {
 
   private func suggestsRollback(_ channel: Channel) -> Bool {
     if let rollout = reports.batches.map(\.rollout).first(where: { $0.channel.description == channel.name }) {
-      return rollout.phase == .advancing || rollout.phase == .halted
+      return rollout.phase == .advancing
     }
     guard let last = channel.moves.first, last.from != nil, !last.withdraws else { return false }
     return hasFailures(last.to, on: channel.name)

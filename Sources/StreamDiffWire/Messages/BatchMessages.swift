@@ -8,6 +8,7 @@ extension BatchPolicy {
       throw WireError(.malformed, "the size of a batch is a count such as 2, or a share such as 25%")
     }
     self.init(size: size, bake: .milliseconds(message.bake_ms), maximumFailures: Int(message.max_failures))
+    nextChannel = VersionTag(try ProtoCoding.string(message.next_channel, "next_channel"))
     if message.timeout_ms > 0 { timeout = .milliseconds(message.timeout_ms) }
   }
 
@@ -16,6 +17,7 @@ extension BatchPolicy {
       message.size = arena.string(size.description)
       message.bake_ms = ProtoCoding.milliseconds(bake)
       message.timeout_ms = ProtoCoding.milliseconds(timeout)
+      message.next_channel = arena.string(nextChannel?.description ?? "")
       message.max_failures = UInt32(clamping: maximumFailures)
     }
   }

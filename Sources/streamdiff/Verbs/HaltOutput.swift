@@ -25,7 +25,7 @@ struct HaltOutput {
     }
     guard let number else { return "Another command has removed \(stage.channel)" }
     guard number == stage.previous else { return "Another command has moved \(stage.channel) to v\(number)" }
-    let back = machines.filter { $0.state == .current }
+    let back = machines.filter { $0.position.version == number }
     guard let halt = stage.rollout?.halt, halt.failures == 1, halt.cause == .failed,
       back.count == machines.count,
       back.contains(where: { $0.held.report.label == halt.name })

@@ -102,6 +102,17 @@ import Testing
     #expect(running == [1, 1, 1, 1] && fleet.hosts.map { $0.starts - starts }.sorted() == [0, 2, 2, 2])
   }
 
+  @Test("a version is dropped if all machines stop before any has baked it")
+  func unproven() throws {
+    try release(untilBatch: 1)
+    for host in fleet.hosts.indices {
+      fleet.hosts[host].hasEnded = true
+      fleet.report(host)
+    }
+    try fleet.finish()
+    #expect(halt?.cause == .unproven)
+  }
+
   @Test("one failed check is no failure")
   func hiccup() throws {
     let host = try release(untilBatch: 1)

@@ -120,6 +120,15 @@ def test_another_command_ends_a_bake(fleet, words, content):
     assert [version for _, version in fleet.starts()].count(2) == 1
 
 
+def test_a_rollback_ends_the_wait_for_a_candidate_that_never_becomes_healthy(fleet, tmp_path):
+    machine = fleet.add("web")["web"]
+    (tmp_path / "sick-web-v2").touch()
+    fleet.held_release(1, "two")
+    fleet.resume()
+    assert "dropped v2; site v1 stays on stable. 1 of 1" in command("rollback", "site").stdout
+    machine.wait_until(lambda: "not healthy yet" in machine.stderr.read_text(), "the machine's reason")
+
+
 def test_a_failed_rollback_holds_the_machines_until_the_next_one(fleet, tmp_path):
     fleet.publish("two")
     fleet.add("a", "b")
@@ -157,6 +166,7 @@ def test_a_canary_that_crashes_in_its_bake_is_not_promoted(fleet, tmp_path):
     (tmp_path / "sick-canary-v2").touch()
     code, said = output(job)
     assert code == 1 and "canary is back on v1" in said and "not promoted" in said
+    assert "when v2 was dropped" in command("rollback", "site", code=5).stderr
     fleet.publish("three", to="site:canary")
     assert "promoted site v3 to stable" in command("promote", "site", "--batch=50%").stdout
     assert fleet.starts() == [("canary", 2), ("canary", 1), ("canary", 3), ("web", 3)]

@@ -519,7 +519,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__link_quality__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__link_quality__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__batch_policy__field_descriptors[4] =
+static const ProtobufCFieldDescriptor streamdiff__v1__batch_policy__field_descriptors[5] =
 {
   {
     "size",
@@ -569,17 +569,30 @@ static const ProtobufCFieldDescriptor streamdiff__v1__batch_policy__field_descri
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "next_channel",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__BatchPolicy, next_channel),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__batch_policy__field_indices_by_name[] = {
   1,   /* field[1] = bake_ms */
   3,   /* field[3] = max_failures */
+  4,   /* field[4] = next_channel */
   0,   /* field[0] = size */
   2,   /* field[2] = timeout_ms */
 };
 static const ProtobufCIntRange streamdiff__v1__batch_policy__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 4 }
+  { 0, 5 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__batch_policy__descriptor =
 {
@@ -589,7 +602,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__batch_policy__descriptor =
   "Streamdiff__V1__BatchPolicy",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__BatchPolicy),
-  4,
+  5,
   streamdiff__v1__batch_policy__field_descriptors,
   streamdiff__v1__batch_policy__field_indices_by_name,
   1,  streamdiff__v1__batch_policy__number_ranges,
@@ -647,7 +660,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__batch_rollout__places__descript
   (ProtobufCMessageInit) streamdiff__v1__batch_rollout__places__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCEnumValue streamdiff__v1__batch_rollout__halt__cause__enum_values_by_number[7] =
+static const ProtobufCEnumValue streamdiff__v1__batch_rollout__halt__cause__enum_values_by_number[8] =
 {
   { "FAILED", "STREAMDIFF__V1__BATCH_ROLLOUT__HALT__CAUSE__FAILED", 0 },
   { "SILENT", "STREAMDIFF__V1__BATCH_ROLLOUT__HALT__CAUSE__SILENT", 1 },
@@ -656,11 +669,12 @@ static const ProtobufCEnumValue streamdiff__v1__batch_rollout__halt__cause__enum
   { "INCOMPLETE_LIST", "STREAMDIFF__V1__BATCH_ROLLOUT__HALT__CAUSE__INCOMPLETE_LIST", 4 },
   { "TOO_MANY_TAGS", "STREAMDIFF__V1__BATCH_ROLLOUT__HALT__CAUSE__TOO_MANY_TAGS", 5 },
   { "NOT_READY", "STREAMDIFF__V1__BATCH_ROLLOUT__HALT__CAUSE__NOT_READY", 6 },
+  { "UNPROVEN", "STREAMDIFF__V1__BATCH_ROLLOUT__HALT__CAUSE__UNPROVEN", 7 },
 };
 static const ProtobufCIntRange streamdiff__v1__batch_rollout__halt__cause__value_ranges[] = {
-{0, 0},{0, 7}
+{0, 0},{0, 8}
 };
-static const ProtobufCEnumValueIndex streamdiff__v1__batch_rollout__halt__cause__enum_values_by_name[7] =
+static const ProtobufCEnumValueIndex streamdiff__v1__batch_rollout__halt__cause__enum_values_by_name[8] =
 {
   { "FAILED", 0 },
   { "INCOMPLETE_LIST", 4 },
@@ -669,6 +683,7 @@ static const ProtobufCEnumValueIndex streamdiff__v1__batch_rollout__halt__cause_
   { "SILENT", 1 },
   { "TIMEOUT", 2 },
   { "TOO_MANY_TAGS", 5 },
+  { "UNPROVEN", 7 },
 };
 const ProtobufCEnumDescriptor streamdiff__v1__batch_rollout__halt__cause__descriptor =
 {
@@ -677,9 +692,9 @@ const ProtobufCEnumDescriptor streamdiff__v1__batch_rollout__halt__cause__descri
   "Cause",
   "Streamdiff__V1__BatchRollout__Halt__Cause",
   "streamdiff.v1",
-  7,
+  8,
   streamdiff__v1__batch_rollout__halt__cause__enum_values_by_number,
-  7,
+  8,
   streamdiff__v1__batch_rollout__halt__cause__enum_values_by_name,
   1,
   streamdiff__v1__batch_rollout__halt__cause__value_ranges,

@@ -37,7 +37,11 @@ typedef enum _Streamdiff__V1__BatchRollout__Halt__Cause {
   /*
    * a machine has failed before its switch
    */
-  STREAMDIFF__V1__BATCH_ROLLOUT__HALT__CAUSE__NOT_READY = 6
+  STREAMDIFF__V1__BATCH_ROLLOUT__HALT__CAUSE__NOT_READY = 6,
+  /*
+   * all machines have left before any finished its turn
+   */
+  STREAMDIFF__V1__BATCH_ROLLOUT__HALT__CAUSE__UNPROVEN = 7
     PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__BATCH_ROLLOUT__HALT__CAUSE)
 } Streamdiff__V1__BatchRollout__Halt__Cause;
 typedef enum _Streamdiff__V1__BatchRollout__Phase {
@@ -175,10 +179,14 @@ struct  Streamdiff__V1__BatchPolicy
    * one more halts the rollout
    */
   uint32_t max_failures;
+  /*
+   * for canaries: after a drop, the command `rollback` leaves that channel alone too
+   */
+  char *next_channel;
 };
 #define STREAMDIFF__V1__BATCH_POLICY__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__batch_policy__descriptor) \
-    , (char *)protobuf_c_empty_string, 0, 0, 0 }
+    , (char *)protobuf_c_empty_string, 0, 0, 0, (char *)protobuf_c_empty_string }
 
 
 struct  Streamdiff__V1__BatchRollout__Places
