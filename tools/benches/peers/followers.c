@@ -254,6 +254,7 @@ static void ended(Call *call, Connection *connection) {
     if (follower->reporting.standing == SWITCHING) switch_tree(follower);
     follower->reported_on = connection->number;
     follower->due[REPORTING] = now + (call->status == 0 ? 10 : 5) * (800 + rand() % 100);
+    if (connection->is_closed && connection == follower->current) retry(call, connection, &follower->due[REPORTING]);
   } else if (call->status != 0) {
     retry(call, connection, &follower->due[PULLING]);
     // A round that has failed reads the tag instead of trusting the watch.
@@ -288,7 +289,10 @@ static void advance(Follower *follower) {
     if (calls[PULLING].has_head) send_empty_message(&calls[PULLING]);
     follower->heartbeat_due = now + SECOND / 2;
   }
-  if (calls[REPORTING].connection || !follower->running.version || !follower->current || !follower->current->is_greeted) return;
+  if (calls[REPORTING].connection || !follower->running.version) return;
+  // After a redirect the watch stays on its own connection, so a report has to replace a broken one.
+  if (!follower->current && calls[WATCHING].connection && now >= follower->due[REPORTING]) return begin(follower, REPORT);
+  if (!follower->current || !follower->current->is_greeted) return;
   Progress progress = progress_of(follower);
   if (memcmp(&follower->reporting, &progress, sizeof progress) || follower->reported_on != follower->current->number ||
       now >= follower->due[REPORTING])
