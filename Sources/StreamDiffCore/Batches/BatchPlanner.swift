@@ -226,7 +226,9 @@ package struct BatchPlanner: Sendable {
     cursor.machines = Set(present.map(\.turn.key)).count
     let size = rollout.policy.size.count(of: cursor.machines)
     guard let first = ahead.first else { return nil }
-    let possible = places.count > size ? waiting.filter { !$0.knowsPhase }.map(\.turn.otherPlace) : []
+    // A machine that does not know the phase may need a turn whatever it has last reported, and may change its place.
+    let unsure = cursor.machines > size ? present.filter { !$0.knowsPhase } : []
+    let possible = unsure.flatMap { [$0.turn.place, $0.turn.otherPlace] }
     let end = Set(ahead + possible).filter { $0 >= first }.sorted().prefix(size).last ?? first
     cursor.places = first...(ahead.last { $0 <= end } ?? first)
     cursor.batches = cursor.batch + (ahead.count + size - 1) / size

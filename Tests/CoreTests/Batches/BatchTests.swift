@@ -113,6 +113,13 @@ import Testing
     #expect(halt?.cause == .unproven)
   }
 
+  @Test("a late report does not let a machine into a full batch of a rollback")
+  func lateReport() throws {
+    var simulation = try BatchSimulation(seed: 1151, machines: 5)
+    try simulation.runHistory(seconds: 40)
+    #expect(simulation.seen.contains("rolling_back"))
+  }
+
   @Test("one failed check is no failure")
   func hiccup() throws {
     let host = try release(untilBatch: 1)
