@@ -14,7 +14,7 @@ static Follower *followers;
 static int count, ports[MAX_PORTS], port_count;
 static uint64_t newest;  // the highest version that a watch has named
 static struct { long patches, misses, retries, redirects, reconnects, reports; } totals;
-// Of the first rollout in batches. A switch lasts from the start of the turn until the follower reports its end.
+// Describes the first rollout in batches. A switch lasts from the start of the turn until the follower reports its end.
 static struct { int switching, most_switching, batches, sizes[MAX_BATCHES]; } turns;
 
 static int64_t jittered(int64_t delay) { return delay * (80 + rand() % 41) / 100; }
