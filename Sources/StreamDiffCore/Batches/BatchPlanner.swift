@@ -53,7 +53,8 @@ package struct BatchPlanner: Sendable {
   package mutating func step(_ rollout: BatchRollout, by status: RolloutStatus, now: Duration) -> BatchStep? {
     guard rollout.isRunning, !status.hasStaleVersions else { return nil }
     follow(rollout)
-    let machines = status.machines.filter { $0.position.channel == rollout.channel.description }
+    let channel = rollout.channel.description
+    let machines = status.machines.filter { $0.position.channel == channel }
     let fleet = machines.compactMap { Self.participant($0, in: rollout) }
     for machine in fleet where machine.standing == .failed {
       let isBeforeSwitch = [.pull, .held, .check].contains(machine.held.report.failure?.stage)

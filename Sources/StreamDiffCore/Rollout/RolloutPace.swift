@@ -21,8 +21,8 @@ package enum RolloutPace {
     return min(polling, pausePerReport * reports)
   }
 
-  /// The leader surveys for at most a third of the time while it advances a rollout in batches.
+  /// The leader surveys for at most half of the time while it advances a rollout in batches.
   package static func leaderPause(afterSurveyOf time: Duration) -> Duration {
-    min(time * 2, pauses.upperBound)
+    min(time, pauses.upperBound)
   }
 }

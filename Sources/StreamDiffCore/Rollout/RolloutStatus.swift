@@ -147,6 +147,10 @@ package struct RolloutStatus: Hashable, Sendable {
     for var held in HeldReport.withoutReplacedTokens(HeldReport.newest(of: reports))
     where query.channel == nil || query.channel == held.report.channel {
       if awaitsRetry(held) { held.report.isRetrying = true }
+      // A machine does not hurry to report the end of a rollout.
+      if let turn = held.report.turn, !rollouts.contains(where: { $0.phaseStart == turn.phaseStart }) {
+        held.report.turn = TurnReport(place: turn.place)
+      }
       let machine: Machine = history.judge(held)
       counts[machine.state] += 1
       counted[machine.position, default: Counts()][machine.state] += 1
@@ -166,7 +170,11 @@ package struct RolloutStatus: Hashable, Sendable {
     groups = counted.map(Group.init).sorted { $0.counts.total > $1.counts.total }
       .prefix(RolloutLimits.groups).sorted { $0.order < $1.order }
     for state in State.allCases where machines.count < query.limit {
-      machines += (listed[state] ?? []).sorted { $0.order < $1.order }.prefix(query.limit - machines.count)
+      // A machine is large, so the sort moves only its index.
+      let list = listed[state] ?? []
+      let orders = list.map(\.order)
+      let indices = list.indices.sorted { orders[$0] < orders[$1] }
+      machines += indices.prefix(query.limit - machines.count).map { list[$0] }
     }
   }
 

@@ -113,7 +113,7 @@ final class ReplicaWatch {
     if filter.tag != nil {
       try checkDrops()
       cursor = WatchCursor(after: max(cursor.index, applied))
-      guard try await tagged() != lastTagged || isProgressDue else {
+      if !isProgressDue, try await tagged() == lastTagged {
         return false
       }
       try await send(WatchUpdate(index: cursor.index), visit)

@@ -6,9 +6,17 @@ import Synchronization
 
 /// The tags of watched keyspaces. All watchers of a keyspace share one read after each change of its versions.
 final class WatchedTags: Sendable {
-  struct Target: Equatable, Sendable {
+  /// A class, because each watcher compares it with its last one at each wake-up.
+  final class Target: Equatable, Sendable {
     let named: TagTarget
-    var rollout: BatchRollout?
+    let rollout: BatchRollout?
+
+    init(named: TagTarget, rollout: BatchRollout? = nil) {
+      self.named = named
+      self.rollout = rollout
+    }
+
+    static func == (a: Target, b: Target) -> Bool { a === b || (a.named, a.rollout) == (b.named, b.rollout) }
   }
 
   private struct Reading {
@@ -51,7 +59,9 @@ final class WatchedTags: Sendable {
     }
     for rollout in try stored.entries.rollouts(in: stored.history, at: store.appliedIndex)
     where rollout.holdsMachines {
-      targets[rollout.channel]?.rollout = rollout.withoutTexts
+      targets[rollout.channel] = targets[rollout.channel].map {
+        Target(named: $0.named, rollout: rollout.withoutTexts)
+      }
     }
     return targets
   }
