@@ -5,7 +5,7 @@ extension DeploymentMachine {
 
   var needsExec: Bool {
     guard settings.hasExec, let current = site.current else { return false }
-    if site.record.trial == TrialRecord(tree: current.name, hasStarted: true) { return false }
+    if isOnTrial, site.record.trial?.hasStarted == true { return false }
     return current.name != site.activated?.name || current.name == site.record.attempts.displacedTree
   }
 
@@ -20,8 +20,10 @@ extension DeploymentMachine {
       || current.offer.content.root == nil && version > 0 && version == rejection.content.version
   }
 
-  var canGoBack: Bool {
-    guard settings.rollsBack, let good = site.activated else { return false }
+  var canGoBack: Bool { settings.rollsBack && hasOtherGoodTree }
+
+  var hasOtherGoodTree: Bool {
+    guard let good = site.activated else { return false }
     return !isRunning(good.offer.content)
   }
 
@@ -125,7 +127,10 @@ extension DeploymentMachine {
     case (.fetch, _) where round.goodEdits != nil: return .goBack(.editedTree)
     case (.fetch, .failed(_, let detail, _)): return cannotGoBack(detail)
     case (_, .failed(_, let detail, _)):
-      guard let rejection else { preconditionFailure("a machine goes back without a rejection") }
+      guard let rejection else {
+        precondition(round.isLeavingCandidate, "a machine goes back without a reason")
+        return round.next
+      }
       let text = "\(message(for: rejection)), and the rollback has failed: \(detail)"
       failure = .init(.exec, at: rejection.content, fitting: text)
       // A failed rollback must not stand in the way of a fix.
@@ -147,7 +152,7 @@ extension DeploymentMachine {
     execFailure?.hasGoneBack = true
     failure = nil
     suspension = nil
-    return .exec
+    return settings.hasExec ? .exec : .prune(previous: round.previous)
   }
 
   /// The next failure of the command tries again, since the source may be back by then.

@@ -7,7 +7,9 @@ extension DeploymentMachine {
   }
 
   var owesReturn: Bool {
-    guard isOnTrial, isServing, canGoBack, turns.abandonedTree != site.current?.name else { return false }
+    guard isOnTrial, isServing, hasOtherGoodTree, turns.abandonedTree != site.current?.name else {
+      return false
+    }
     guard let channel = turns.channel, let named = channel.named, channel.goal == named, !isRunning(named)
     else {
       return false
@@ -32,9 +34,11 @@ extension DeploymentMachine {
     round.isLeavingCandidate = true
     if awaitsTurn { return .awaitTurn }
     turns.abandonedTree = current.name
-    site.record.trial?.hasStarted = false
-    site.record.rejection = .init(
-      content: current.offer.content, tree: current.name, reason: "its rollout has ended")
+    if settings.rollsBack {
+      site.record.trial?.hasStarted = false
+      site.record.rejection = .init(
+        content: current.offer.content, tree: current.name, reason: "its rollout has ended")
+    }
     round.next = .finish(.withdrawn)
     return .goBack(.link)
   }

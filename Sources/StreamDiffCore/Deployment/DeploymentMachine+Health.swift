@@ -39,6 +39,18 @@ extension DeploymentMachine {
     health = ServiceHealth(of: tree, hasPassed: hasExecuted || !settings.hasHealth, now: now)
   }
 
+  /// Starts or ends the trial when a round has accepted the current tree.
+  /// - Parameter good: the last tree that was current without being on trial.
+  mutating func updateTrial(of tree: String, replacing good: Tree?) {
+    if action == .switchTree { site.record.trial = nil }
+    if needsExec {
+      site.record.trial = round.isCandidate ? TrialRecord(tree: tree) : nil
+    } else if !settings.hasExec, action == .switchTree, round.isCandidate, let good {
+      site.record.trial = TrialRecord(tree: tree, former: good.name)
+      site.activated = good
+    }
+  }
+
   /// Treats an unhealthy candidate as one whose `--exec` has failed.
   mutating func failTrial(_ now: Duration) -> Action? {
     guard let reason = trialFailure else { return nil }
@@ -50,6 +62,10 @@ extension DeploymentMachine {
   mutating func approving(before planned: Action) -> Action {
     let named = round.isCandidate ? turns.channel?.named : round.target?.content
     guard isOnTrial, !needsExec, isRunning(named) else { return planned }
+    guard settings.hasExec else {
+      site.record.trial = nil
+      return planned
+    }
     round.afterApproval = planned
     return .approve
   }

@@ -354,6 +354,7 @@ package struct DeploymentMachine: Sendable {
   /// Notes that the current tree has the target's content.
   private mutating func accept(tree: String) -> Action {
     let content = round.target?.content
+    let good = isOnTrial ? site.activated : site.current
     if action == .switchTree {
       round.previous = site.current?.name
       warnings.noteSwitch()
@@ -362,8 +363,7 @@ package struct DeploymentMachine: Sendable {
       if settings.hasExec { site.record.attempts.displacedTree = site.activated?.name }
     }
     site.current = round.target.map { Tree(tree, $0) }
-    if action == .switchTree { site.record.trial = nil }
-    if needsExec { site.record.trial = round.isCandidate ? TrialRecord(tree: tree) : nil }
+    updateTrial(of: tree, replacing: good)
     audit = .intact(other: nil)
     if !needsExec || failure?.stage != .exec || failure?.content != content { failure = nil }
     (isWriting, shortage, guarded, deadline, execFailure) = (false, nil, nil, nil, nil)

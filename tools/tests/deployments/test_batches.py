@@ -201,3 +201,20 @@ def test_a_health_check_fails_a_start_but_only_marks_a_good_version(fleet, serve
     machine.wait_until(lambda: fleet.states() == {"web": "current"}, "the recovery", pause=0.5)
     assert [version for _, version in fleet.starts()] == [2, 1, 3] and "answer" not in machine.stderr.read_text()
     assert (server.data_dir / "format").read_text() == "streamdiff data 10\n"
+
+
+def test_a_machine_without_exec_leaves_a_dropped_candidate_although_the_channel_fails_its_check(fleet, tmp_path):
+    words = ["deploy", "site", tmp_path / "a", "--keep=1", "--check", '! grep -q bad "$STREAMDIFF_TREE/index.html"']
+    machine = fleet.start(*words)
+    command("rollout", "wait", "v1", "--count=1", "--keyspace=site")
+    fleet.publish("bad", code=1)
+    fleet.publish("three", "--batch=1", "--bake=10m", "--no-wait")
+    wait_until(lambda: '"baking"' in json.dumps(ask("rollout", "status")["machines"]), 90, "the bake", pause=0.2)
+    assert fleet.live("a") == "three"
+    machine.process.terminate()
+    machine.process.wait()
+    fleet.start(*words)
+    command("rollback", "site", code=None)
+    fleet.wait_for("one", "a")
+    fleet.publish("four", "--batch=1")
+    assert fleet.live("a") == "four"

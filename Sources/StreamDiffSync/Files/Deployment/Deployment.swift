@@ -131,7 +131,9 @@ final class Deployment: Sendable {
 
   /// `nil` before the first switch, and if someone has removed the tree.
   var current: TreeName? { target(of: Self.currentLink).flatMap { has(Self.place(of: $0)) ? $0 : nil } }
-  var activated: TreeName? { target(of: Self.activatedLink) }
+  var activated: TreeName? {
+    RecordFile(ofDeploymentAt: path).treeBeforeTrial(of: current) ?? target(of: Self.activatedLink)
+  }
   /// See `baseTree`.
   var base: TreeName? { current ?? Self.baseTree(at: path) }
   var statePath: String { "\(path)/\(Self.state)" }

@@ -2,7 +2,7 @@ import Glibc
 import StreamDiffCore
 
 /// The files of a `DeploymentRecord`: `record`, `attempts` for its `AttemptRecord`, and `trial` for its `TrialRecord`; also
-/// `channel`, for `ChannelMemory`. Calls block.
+/// `channel`, for `ChannelMemory`, and `machine`, for `MachineReport.machineID` in hexadecimal. Calls block.
 ///
 /// Each has a second file with the suffix `.new`. A write overwrites that one and then exchanges the two, so it needs no new
 /// block on a full disk. They are readable for all who can enter their directory, so that a pull under `sudo` does not lock
@@ -11,6 +11,7 @@ struct RecordFile {
   private static let maximumBytes: Int = 1 << 20
   private static let names: (record: String, attempts: String) = ("record", "attempts")
   private static let channelName: String = "channel"
+  private static let machineName: String = "machine"
   private static let trialName: String = "trial"
 
   private let directory: String
@@ -26,10 +27,19 @@ struct RecordFile {
       : read(Self.names.record, as: DeploymentRecord.init(decoding:))
         ?? DeploymentRecord(unreadableAt: PathText.display(path))
     record.attempts = read(Self.names.attempts, as: AttemptRecord.init(decoding:)) ?? AttemptRecord()
-    if PathText.exists("\(directory)/\(Self.trialName)") {
-      record.trial = read(Self.trialName, as: TrialRecord.init(decoding:))
-    }
+    record.trial = readTrial()
     return record
+  }
+
+  private func readTrial() -> TrialRecord? {
+    guard PathText.exists("\(directory)/\(Self.trialName)") else { return nil }
+    return read(Self.trialName, as: TrialRecord.init(decoding:))
+  }
+
+  /// The good tree, if `current` is on trial on a machine without `--exec`.
+  func treeBeforeTrial(of current: TreeName?) -> TreeName? {
+    guard let trial = readTrial(), trial.tree == current?.description else { return nil }
+    return trial.former.flatMap { TreeName($0.utf8) }
   }
 
   /// Replaces the files atomically and durably. The caller holds the lock of the deployment.
@@ -50,10 +60,21 @@ struct RecordFile {
   func readChannel() -> [UInt8]? { try? bytes(of: Self.channelName) }
 
   /// The caller holds the lock of the deployment.
-  func write(channel: [UInt8]) throws {
+  func write(channel: [UInt8]) throws { try replace(Self.channelName, by: channel) }
+
+  func readMachineID() -> UInt64? {
+    read(Self.machineName) { UInt64(String(decoding: $0, as: UTF8.self), radix: 16) }
+  }
+
+  /// The caller holds the lock of the deployment.
+  func write(machineID: UInt64) throws {
+    try replace(Self.machineName, by: Array(String(machineID, radix: 16).utf8))
+  }
+
+  private func replace(_ name: String, by bytes: [UInt8]) throws {
     let parent = try TreeLocation(directory: directory).openDirectory(O_RDONLY)
     defer { extendLifetime(parent) }
-    try replace(Self.channelName, by: channel, in: parent)
+    try replace(name, by: bytes, in: parent)
   }
 
   private func read<Value>(_ name: String, as decode: ([UInt8]) -> Value?) -> Value? {

@@ -16,7 +16,9 @@ final class DeploymentSite: Sendable {
     var record: DeploymentRecord
 
     init(at path: String) {
-      (current, activated) = Deployment.liveTrees(at: path)
+      let live = Deployment.liveTrees(at: path)
+      current = live.current
+      activated = RecordFile(ofDeploymentAt: path).treeBeforeTrial(of: live.current) ?? live.activated
       publisher = current.flatMap { TreeOrigin.publisher(of: $0, at: path) }
       record = RecordFile(ofDeploymentAt: path).read()
     }
@@ -92,6 +94,19 @@ final class DeploymentSite: Sendable {
   func saveCache() async {
     guard let deployment = state.withLock(\.deployment) else { return }
     await FileThreads.run { deployment.saveCache() }
+  }
+
+  /// Writes the id if the round has the lock, and DEST has none. Call it before `unlock`.
+  func save(machineID: UInt64, warn: (String) -> Void) async {
+    guard state.withLock(\.deployment) != nil else { return }
+    do {
+      try await FileThreads.run { [path] in
+        let file = RecordFile(ofDeploymentAt: path)
+        if file.readMachineID() == nil { try file.write(machineID: machineID) }
+      }
+    } catch {
+      warn("\(error); with a new token, the status may list this machine twice")
+    }
   }
 
   func unlock() async {

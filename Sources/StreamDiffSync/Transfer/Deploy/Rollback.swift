@@ -49,11 +49,11 @@ struct Rollback {
       }
       if way == .link, let seal {
         let linked = try await trees.relink(inspection, seal, in: deployment)
-        warn("going back to \(version), for which --exec has succeeded")
+        warn("going back to \(version), \(merit)")
         return try await switchToNext(linked)
       }
       let state =
-        inspection.edits.map { "although it has changed (\($0))" } ?? "for which --exec has succeeded"
+        inspection.edits.map { "although it has changed (\($0))" } ?? merit
       warn("going back to the kept tree of \(version), \(state)")
       try await trees.switchInPlace(to: name, seal, in: deployment)
       return (.switched(to: good.name), seal)
@@ -102,7 +102,7 @@ struct Rollback {
 
   private func fetch(_ offer: DeploymentMachine.Offer, named name: TreeName) async throws -> Outcome {
     let seal = try await pull(offer, repairing: name)
-    warn("going back to \(offer.content.name), for which --exec has succeeded")
+    warn("going back to \(offer.content.name), \(merit)")
     return try await switchToNext(seal)
   }
 
@@ -143,6 +143,11 @@ struct Rollback {
 
   private func switchToNext(_ seal: TreeSeal) async throws -> Outcome {
     (try await trees.switchToNext(seal, excludedFiles: nil, in: deployment), seal)
+  }
+
+  private var merit: String {
+    driver.machine.settings.hasExec
+      ? "for which --exec has succeeded" : "which ran before the dropped candidate"
   }
 
   private func warn(_ message: String) { driver.observer.warn(message) }
