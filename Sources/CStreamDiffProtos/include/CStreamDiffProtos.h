@@ -17,6 +17,7 @@
 #include "streamdiff/v1/rollout.pb-c.h"
 #include "streamdiff/v1/snapshot.pb-c.h"
 #include "streamdiff/v1/streamdiff.pb-c.h"
+#include "streamdiff/v1/tokens.pb-c.h"
 #include "streamdiff/v1/tuning.pb-c.h"
 #include "streamdiff/v1/versions.pb-c.h"
 #include "streamdiff/v1/zones.pb-c.h"

@@ -2719,7 +2719,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__status_request__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__status_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__status_response__field_descriptors[19] =
+static const ProtobufCFieldDescriptor streamdiff__v1__status_response__field_descriptors[20] =
 {
   {
     "node_id",
@@ -2949,10 +2949,23 @@ static const ProtobufCFieldDescriptor streamdiff__v1__status_response__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "caller_may_write",
+    70,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__StatusResponse, caller_may_write),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__status_response__field_indices_by_name[] = {
   13,   /* field[13] = alarm */
   5,   /* field[5] = applied */
+  19,   /* field[19] = caller_may_write */
   4,   /* field[4] = commit */
   16,   /* field[16] = compared_index */
   10,   /* field[10] = counters */
@@ -2971,12 +2984,13 @@ static const unsigned streamdiff__v1__status_response__field_indices_by_name[] =
   3,   /* field[3] = term */
   11,   /* field[11] = version */
 };
-static const ProtobufCIntRange streamdiff__v1__status_response__number_ranges[3 + 1] =
+static const ProtobufCIntRange streamdiff__v1__status_response__number_ranges[4 + 1] =
 {
   { 1, 0 },
   { 30, 15 },
   { 65, 17 },
-  { 0, 19 }
+  { 70, 19 },
+  { 0, 20 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__status_response__descriptor =
 {
@@ -2986,10 +3000,10 @@ const ProtobufCMessageDescriptor streamdiff__v1__status_response__descriptor =
   "Streamdiff__V1__StatusResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__StatusResponse),
-  19,
+  20,
   streamdiff__v1__status_response__field_descriptors,
   streamdiff__v1__status_response__field_indices_by_name,
-  3,  streamdiff__v1__status_response__number_ranges,
+  4,  streamdiff__v1__status_response__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__status_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };

@@ -1607,7 +1607,7 @@ const ProtobufCEnumDescriptor streamdiff__v1__machine_report__health__descriptor
   streamdiff__v1__machine_report__health__value_ranges,
   NULL,NULL,NULL,NULL   /* reserved[1234] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__field_descriptors[26] =
+static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__field_descriptors[27] =
 {
   {
     "name",
@@ -1921,6 +1921,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__field_desc
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "machine_id",
+    27,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_FIXED64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport, machine_id),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__machine_report__field_indices_by_name[] = {
   18,   /* field[18] = certificate_expiring */
@@ -1936,6 +1948,7 @@ static const unsigned streamdiff__v1__machine_report__field_indices_by_name[] = 
   5,   /* field[5] = follows */
   25,   /* field[25] = health */
   15,   /* field[15] = interval_ms */
+  26,   /* field[26] = machine_id */
   0,   /* field[0] = name */
   7,   /* field[7] = partial */
   3,   /* field[3] = process */
@@ -1953,7 +1966,7 @@ static const unsigned streamdiff__v1__machine_report__field_indices_by_name[] = 
 static const ProtobufCIntRange streamdiff__v1__machine_report__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 26 }
+  { 0, 27 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__machine_report__descriptor =
 {
@@ -1963,7 +1976,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__machine_report__descriptor =
   "Streamdiff__V1__MachineReport",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MachineReport),
-  26,
+  27,
   streamdiff__v1__machine_report__field_descriptors,
   streamdiff__v1__machine_report__field_indices_by_name,
   1,  streamdiff__v1__machine_report__number_ranges,

@@ -520,10 +520,14 @@ struct  Streamdiff__V1__StatusResponse
    * the last leadership transfer away from this member
    */
   Streamdiff__V1__TransferTimes *last_transfer;
+  /*
+   * the caller has the role writer in some keyspace; release 0.6.0 never sets it
+   */
+  protobuf_c_boolean caller_may_write;
 };
 #define STREAMDIFF__V1__STATUS_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__status_response__descriptor) \
-    , 0, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, 0,NULL, 0,NULL, 0,NULL, 0,NULL, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, NULL, 0,NULL, 0, (char *)protobuf_c_empty_string, NULL }
+    , 0, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, 0,NULL, 0,NULL, 0,NULL, 0,NULL, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, NULL, 0,NULL, 0, (char *)protobuf_c_empty_string, NULL, 0 }
 
 
 /*

@@ -382,10 +382,14 @@ struct  Streamdiff__V1__MachineReport
    */
   Streamdiff__V1__MachineReport__Turn *turn;
   Streamdiff__V1__MachineReport__Health health;
+  /*
+   * random, and saved in DEST; tells a machine's new token from a namesake. 0 for none
+   */
+  uint64_t machine_id;
 };
 #define STREAMDIFF__V1__MACHINE_REPORT__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__machine_report__descriptor) \
-    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, 0, 0, NULL, 0, 0, 0, NULL, 0, 0, 0, 0, 0, NULL, 0, 0, 0, 0, 0, 0, 0,NULL, NULL, STREAMDIFF__V1__MACHINE_REPORT__HEALTH__UNKNOWN }
+    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, 0, 0, NULL, 0, 0, 0, NULL, 0, 0, 0, 0, 0, NULL, 0, 0, 0, 0, 0, 0, 0,NULL, NULL, STREAMDIFF__V1__MACHINE_REPORT__HEALTH__UNKNOWN, 0 }
 
 
 struct  Streamdiff__V1__RolloutRequest
