@@ -7,6 +7,7 @@ package struct TurnReport: Hashable, Sendable {
 
   /// Set in the place of a healthy machine, so that the others go first.
   private static let healthyBit: UInt64 = 1 << 63
+  private static let quickStep: Duration = .milliseconds(250)
 
   /// Orders the machines. It stays the same within a phase, unless the process restarts.
   package var place: UInt64
@@ -22,6 +23,14 @@ package struct TurnReport: Hashable, Sendable {
   package init(of name: String, isHealthy: Bool) {
     place = SHA256.digest(Array(name.utf8)).shortened & ~Self.healthyBit
     if isHealthy { place |= Self.healthyBit }
+  }
+
+  /// How long a machine may keep this change to itself; `nil` if the leader may be waiting for it. A quick step then costs
+  /// the group no report of its own.
+  package func delay(after sent: TurnReport?) -> Duration? {
+    guard let sent, sent.place == place, sent.standing != .failed else { return nil }
+    if phaseStart == .zero { return RolloutLimits.repetition }
+    return [.preparing, .switching].contains(standing) ? Self.quickStep : nil
   }
 
   /// Where the machine would be if its health changed before it learns of the phase.

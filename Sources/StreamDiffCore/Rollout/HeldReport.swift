@@ -41,8 +41,10 @@ package struct HeldReport: Hashable, Sendable {
     }
     var places: [Key: Int] = Dictionary(minimumCapacity: reports.count)
     var newest: [HeldReport] = []
+    newest.reserveCapacity(reports.count)
+    let ages = reports.map(\.age)
     // In this order, a starting process inherits only from its direct predecessor.
-    for index in reports.indices.sorted(by: { reports[$0].age > reports[$1].age }) {
+    for index in reports.indices.sorted(by: { ages[$0] > ages[$1] }) {
       let held = reports[index]
       let key = Key(identity: held.identity.key, name: held.report.name, destination: held.report.destination)
       if let place = places[key] {
@@ -57,15 +59,30 @@ package struct HeldReport: Hashable, Sendable {
   }
 
   /// Leaves out what a machine has reported with a token that it has since replaced. Each token is an identity of its own, so
-  /// the machine would otherwise be listed twice.
+  /// the machine would otherwise be listed twice. A report with an id gives way only to one with that id.
   /// - Parameter reports: the newest of each identity and machine.
   static func withoutReplacedTokens(_ reports: [HeldReport]) -> [HeldReport] {
-    var latest: [String: HeldReport] = [:]
-    for held in reports where held.report.isOfFollower && held.identity.key != nil {
-      if latest[held.report.label].map({ held.age < $0.age }) ?? true { latest[held.report.label] = held }
+    struct Key: Hashable {
+      let label: String
+      /// `nil` for any.
+      let machineID: UInt64?
     }
-    return reports.filter { held in latest[held.report.label]?.replacesToken(of: held) != true }
+    guard reports.contains(where: { $0.identity != reports[0].identity }) else { return reports }
+    var latest: [Key: Int] = [:]
+    for (index, held) in reports.enumerated() where held.report.isOfFollower && held.identity.key != nil {
+      let label = held.report.label
+      for key in [Key(label: label, machineID: nil), Key(label: label, machineID: held.report.machineID)] {
+        if latest[key].map({ held.age < reports[$0].age }) ?? true { latest[key] = index }
+      }
+    }
+    return reports.filter { held in
+      guard let index = latest[Key(label: held.report.label, machineID: held.lastingID)] else { return true }
+      return !reports[index].replacesToken(of: held)
+    }
   }
+
+  /// A pull that has ended before its first version may not have saved its id.
+  private var lastingID: UInt64? { report.hasEnded && report.running == nil ? nil : report.machineID }
 
   private func replacesToken(of earlier: HeldReport) -> Bool {
     guard identity != earlier.identity, TokenName(identity.name) != nil,

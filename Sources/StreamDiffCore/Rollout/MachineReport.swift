@@ -96,6 +96,8 @@ package struct MachineReport: Hashable, Sendable {
   package var destination: String = ""
   /// A tag; empty for the newest version.
   package var channel: String = ""
+  /// Stays the same when the machine gets a new token; `nil` if the pull saves none.
+  package var machineID: UInt64?
   package var process: UInt64 = 0
   package var sequence: UInt64 = 0
   package var follows: Bool = false

@@ -97,6 +97,7 @@ extension MachineReport {
     guard channel.isEmpty || VersionTag(channel) != nil else {
       throw WireError(.malformed, "channel: \(VersionTag.fault(of: channel))")
     }
+    if message.machine_id != 0 { machineID = message.machine_id }
     process = message.process
     sequence = message.sequence
     follows = message.follows != 0
@@ -141,6 +142,7 @@ extension MachineReport {
     message.name = arena.string(name)
     message.destination = arena.string(destination)
     message.channel = arena.string(channel)
+    message.machine_id = machineID ?? 0
     message.process = process
     message.sequence = sequence
     message.follows = follows ? 1 : 0

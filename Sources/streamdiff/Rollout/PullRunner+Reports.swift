@@ -54,7 +54,9 @@ extension PullRunner {
     try await credentials.watchFiles {
       guard let token = credentials.files.token, token.isFile else { return }
       var problems = credentials.reloadProblems
-      if problems.isEmpty, let current = try? LoadedToken(file: token.place),
+      let current = try? LoadedToken(file: token.place)
+      if let current { TokenWarnings.warnIfEnding(current) }
+      if problems.isEmpty, let current,
         current.value.servers != token.value.servers
       {
         problems.append(
@@ -62,6 +64,13 @@ extension PullRunner {
       }
       let earlier = reported.withLock { exchange(&$0, with: problems) }
       for problem in problems where !earlier.contains(problem) { Output.complain(problem) }
+    }
+  }
+
+  private func checkRights(of client: StreamDiffClient) async throws {
+    guard expectsReader else { return }
+    try await client.watchWriteAccess(follows: follows) {
+      TokenWarnings.warn(ofWriter: $0, deploying: keyspace)
     }
   }
 
@@ -75,9 +84,13 @@ extension PullRunner {
       let reporter = PullReporter(
         name: name, of: keyspace, channel: tag, to: location, follows: follows
       ) { Output.complain($0) }
+      if isAtomic, client.tls?.files.token != nil { await reporter.identifyMachine(by: location) }
       let watcher = Task { try await Self.watch(client.tls) }
       defer { watcher.cancel() }
-      return try await reporter.reporting(to: client) { try await body(client, reporter) }
+      async let check: Void? = try? checkRights(of: client)
+      let value = try await reporter.reporting(to: client) { try await body(client, reporter) }
+      if !follows { await check }
+      return value
     }
   }
 }

@@ -200,6 +200,21 @@ import Testing
     #expect(fleet.switches.last?.host == 4)
   }
 
+  @Test("a machine reports at once only what the leader may be waiting for")
+  func urgentReports() {
+    let idle = TurnReport(place: 1)
+    var turn = idle
+    turn.phaseStart = LogIndex(9)
+    let urgent = TurnReport.Standing.allCases.filter { standing in
+      turn.standing = standing
+      return turn.delay(after: idle) == nil
+    }
+    #expect(urgent == [.ready, .baking, .done, .failed])
+    #expect(idle.delay(after: turn) == nil)
+    turn.standing = .done
+    #expect(idle.delay(after: turn) == RolloutLimits.repetition)
+  }
+
   @Test("clones switch together")
   func clones() throws {
     fleet.addHost(named: "web-0")

@@ -114,6 +114,24 @@ private func gate(
     #expect(gate(.canaries, [machine(age: 99, as: "web-1"), restarted]).silent.count == 1)
   }
 
+  @Test func namesakesWithTheirOwnTokensAreToldApartByTheirIDs() {
+    func canary(id: UInt64?, token: Int, age: Int) -> HeldReport {
+      machine(age: age, as: "token-site-\(token)0000000") { held in
+        held.report.machineID = id
+        held.report.process = UInt64(token)
+      }
+    }
+    let dead = [canary(id: 1, token: 1, age: 99), canary(id: 2, token: 2, age: 98)]
+    #expect(gate(.canaries, dead + [canary(id: 3, token: 3, age: 0)]).silent.count == 2)
+    #expect(gate(.canaries, dead + [canary(id: nil, token: 3, age: 0)]).silent.count == 2)
+    #expect(
+      gate(.canaries, dead + [canary(id: 1, token: 3, age: 1), canary(id: 2, token: 4, age: 0)]).silent.count
+        == 0)
+    #expect(
+      gate(.canaries, [canary(id: nil, token: 1, age: 99), canary(id: 1, token: 2, age: 0)]).silent.count == 0
+    )
+  }
+
   @Test(arguments: [5, 30]) func aMachineThatStopsCleanlyLeavesTheFleet(age: Int) {
     func verdict(
       _ goal: RolloutGate.Goal, beside others: [HeldReport],

@@ -76,7 +76,7 @@ static int take_turn(Follower *follower) {
 
 static void switch_tree(Follower *follower) {
   follower->running = follower->pulled;
-  if (follower->standing == SWITCHING) follower->standing = DONE;
+  if (follower->standing == READY) follower->standing = DONE;
 }
 
 static Progress progress_of(const Follower *follower) {
@@ -250,8 +250,6 @@ static void ended(Call *call, Connection *connection) {
   } else if (call->method == REPORT) {
     if (call->status > 0 && call->status != 14 && call->status != 4) fail("a report was refused: %s", last_error);
     follower->reported = call->status == 0 ? follower->reporting : (Progress){0};
-    // A real switch writes to the disk, which takes about as long as a report.
-    if (follower->reporting.standing == SWITCHING) switch_tree(follower);
     follower->reported_on = connection->number;
     follower->due[REPORTING] = now + (call->status == 0 ? 10 : 5) * (800 + rand() % 100);
     if (connection->is_closed && connection == follower->current) retry(call, connection, &follower->due[REPORTING]);
@@ -268,7 +266,7 @@ static void ended(Call *call, Connection *connection) {
     follower->step = CONFIRM;
     if (follower->rollout.phase_start) follower->standing = READY;
   } else {
-    if (follower->standing == READY) follower->standing = SWITCHING; else switch_tree(follower);
+    switch_tree(follower);
     follower->step = WATCH;
   }
 }
@@ -294,8 +292,13 @@ static void advance(Follower *follower) {
   if (!follower->current && calls[WATCHING].connection && now >= follower->due[REPORTING]) return begin(follower, REPORT);
   if (!follower->current || !follower->current->is_greeted) return;
   Progress progress = progress_of(follower);
-  if (memcmp(&follower->reporting, &progress, sizeof progress) || follower->reported_on != follower->current->number ||
-      now >= follower->due[REPORTING])
+  int has_news = memcmp(&follower->reporting, &progress, sizeof progress) != 0;
+  // As in `TurnReport.delay`, the start and the end of a rollout are not urgent.
+  if (has_news && progress.version == follower->reporting.version && progress.standing == PREPARING) {
+    has_news = 0;
+    if (progress.phase_start && follower->due[REPORTING] > now + SECOND / 4) follower->due[REPORTING] = now + SECOND / 4;
+  }
+  if (has_news || follower->reported_on != follower->current->number || now >= follower->due[REPORTING])
     begin(follower, REPORT);
 }
 
@@ -303,7 +306,7 @@ static void print_counters(void) {
   int watching = 0, reported = 0;
   for (Follower *each = followers; each < followers + count; each++) {
     watching += each->calls[WATCHING].connection && each->calls[WATCHING].has_answer;
-    int is_settled = newest && each->reported.version == newest && !each->reported.phase_start;
+    int is_settled = newest && each->reported.version == newest && !each->rollout.phase_start;
     reported += is_settled && each->current && each->reported_on == each->current->number;
   }
   printf(

@@ -128,6 +128,7 @@ package final class PullDriver: Sendable {
       await site?.saveCache()
       await round.reader?.close()
       if interruption == nil, !options.isDryRun, (try? result(of: round)) != nil { await channel?.save() }
+      if let id = reporter?.machineID { await site?.save(machineID: id, warn: observer.warn) }
       await site?.unlock()
       if let interruption, !(interruption is DeploymentSite.Changed) { throw interruption }
       if interruption == nil, machine.action != .finish(.withdrawn) { return round }

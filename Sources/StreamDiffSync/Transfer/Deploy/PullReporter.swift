@@ -47,6 +47,13 @@ package final class PullReporter: Sendable {
       retry.describe(in: &report)
       return report
     }
+
+    /// How long the changes since `sent` may wait; `nil` if they are urgent.
+    func delay(after sent: State) -> Duration? {
+      var rest = self
+      rest.described.turn = sent.described.turn
+      return rest == sent ? described.turn?.delay(after: sent.described.turn) : nil
+    }
   }
 
   /// What became of one report.
@@ -93,6 +100,16 @@ package final class PullReporter: Sendable {
       report.destination = Self.label(of: PathText.bytes(place))
     }
     state = AsyncCondition(State(described: report))
+  }
+
+  /// `nil` until `identifyMachine` is called.
+  var machineID: UInt64? { state.withLock(\.described.machineID) }
+
+  /// Takes the id that an atomic pull has saved, or chooses one for the driver to save. Call it before `reporting`.
+  package func identifyMachine(by destination: TransferLocation) async {
+    guard case .path(let path) = destination else { return }
+    let saved = await FileThreads.run { RecordFile(ofDeploymentAt: path).readMachineID() }
+    state.update { $0.described.machineID = saved ?? .random(in: 1 ... .max) }
   }
 
   /// Identifies this pull's own report in a status.
@@ -239,7 +256,11 @@ package final class PullReporter: Sendable {
     }
     let rpc: RPCClient? = connection.current
     let isNewConnection: Bool = rpc != nil && rpc !== repetition.used
-    let hasNews: Bool = repetition.isSupported && next != sent
+    var hasNews: Bool = repetition.isSupported && next != sent
+    if hasNews, let delay = sent.flatMap(next.delay(after:)) {
+      repetition.due = min(repetition.due, .now + delay)
+      hasNews = false
+    }
     // The pull makes the first connection. Later its watch may stay on another one, so a report has to replace a broken one.
     guard isNewConnection || sent != nil && (hasNews || .now >= repetition.due) else { return }
     var report = next.report
