@@ -33,14 +33,36 @@ struct NamePattern: Hashable, Sendable {
     tail = parts.count == 2 ? parts[1] : nil
   }
 
+  init(_ token: TokenName) {
+    head = token.description
+    text = Kind.common.rawValue + head
+    kind = .common
+    tail = nil
+  }
+
+  /// A name that the pattern matches has one of these among its `indexKeys(of:)`; `nil` for a pattern with a `*`.
+  var indexKeys: [String]? { tail == nil ? Self.spellings(of: head) : nil }
+
+  static func indexKeys(of name: CallerIdentity.Name) -> [String] {
+    spellings(of: ConfigurationText.withPlainSpaces(name.value))
+  }
+
+  /// Lower case alone is not enough, because it changes a decomposed letter and leaves the composed one.
+  private static func spellings(of text: String) -> [String] {
+    let lower = lowercased(text)
+    return lower == text ? [text] : [text, lower]
+  }
+
+  private static func lowercased(_ text: String) -> String {
+    guard text.utf8.contains(where: { (0x41...0x5a).contains($0) }) else { return text }
+    return String(decoding: text.utf8.map { (0x41...0x5a).contains($0) ? $0 | 0x20 : $0 }, as: UTF8.self)
+  }
+
   /// - Parameter ignoringCase: of ASCII letters. The case of a host name never counts.
   func matches(_ name: CallerIdentity.Name, ignoringCase: Bool) -> Bool {
     guard kind == nil || kind == name.kind else { return false }
     let folds = ignoringCase || name.kind == .dns
-    func folded(_ text: String) -> String {
-      let bytes = text.utf8.map { folds && (0x41...0x5a).contains($0) ? $0 | 0x20 : $0 }
-      return String(decoding: bytes, as: UTF8.self)
-    }
+    func folded(_ text: String) -> String { folds ? Self.lowercased(text) : text }
     let value = folded(ConfigurationText.withPlainSpaces(name.value))
     let start = folded(head)
     guard let end = tail.map(folded) else { return value == start }

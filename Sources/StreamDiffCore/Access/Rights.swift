@@ -23,9 +23,11 @@ package struct Permission: Hashable, Sendable, CustomStringConvertible {
   package let role: AccessRole
   package let scope: Scope
 
+  /// Only an unrestricted operator may change the reserved keyspace, where a deleted grant would lock machines out.
   package init(_ role: AccessRole, in scope: Scope = .allKeyspaces) {
-    self.role = role
-    self.scope = scope
+    let changesAccess = scope == .keyspace(.reserved) && role != .reader
+    self.role = changesAccess ? .operator : role
+    self.scope = changesAccess ? .allKeyspaces : scope
   }
 
   package var description: String {
@@ -72,7 +74,7 @@ package struct Rights: Hashable, Sendable, CustomStringConvertible {
   package func covers(_ other: Rights) -> Bool {
     everywhere.isSuperset(of: other.everywhere)
       && other.keyspaces.allSatisfy { name, roles in
-        roles.allSatisfy { allows(Permission($0, in: .keyspace(name))) }
+        roles.allSatisfy { everywhere.contains($0) || keyspaces[name]?.contains($0) == true }
       }
   }
 

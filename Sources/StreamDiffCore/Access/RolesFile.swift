@@ -18,7 +18,22 @@ package struct RolesFile: Hashable, Sendable {
     }
   }
 
+  /// The position of a pattern in `rules`.
+  private struct Position: Hashable, Sendable {
+    let rule: Int
+    let pattern: Int
+  }
+
   private var rules: [Rule] = []
+  /// The patterns without a `*`, so that a caller's rights cost the same for any number of them.
+  private var exact: [String: [Position]] = [:]
+  private var wildcards: [Position] = []
+  /// The lines that have the form of `invite`, in order and without repetitions.
+  private(set) var tokenRules: [TokenRule] = []
+  private var tokenRuleSet: Set<TokenRule> = []
+  /// The last stamp in the file. Without one, no replicated grant applies.
+  package private(set) var stamp: RolesStamp?
+  private(set) var stampLines: Set<Int> = []
 
   package init() {}
 
@@ -28,19 +43,55 @@ package struct RolesFile: Hashable, Sendable {
       guard content.allSatisfy({ $0 >= 0x20 }) else {
         throw Problem(line: number, detail: "this is not text; save the file as UTF-8")
       }
-      if content.isEmpty || content.first == UInt8(ascii: "#") { continue }
-      rules.append(try Self.rule(content, line: number))
+      let text = String(decoding: content, as: UTF8.self)
+      if let found = RolesStamp(text) {
+        stamp = found
+        stampLines.insert(number)
+      } else if let rule = TokenRule(text) {
+        add(rule, line: number)
+      } else if !content.isEmpty, content.first != UInt8(ascii: "#") {
+        append(try Self.rule(content, line: number))
+      }
     }
   }
 
+  func contains(_ rule: TokenRule) -> Bool { tokenRuleSet.contains(rule) }
+
+  /// - Parameter line: 0 for a rule that is not from the file.
+  mutating func add(_ rule: TokenRule, line: Int = 0) {
+    if tokenRuleSet.insert(rule).inserted { tokenRules.append(rule) }
+    append(Rule(line: line, role: rule.role, keyspaces: rule.keyspaces, patterns: [NamePattern(rule.name)]))
+  }
+
+  private mutating func append(_ rule: Rule) {
+    for (index, pattern) in rule.patterns.enumerated() {
+      let position = Position(rule: rules.count, pattern: index)
+      if let keys = pattern.indexKeys {
+        for key in keys { exact[key, default: []].append(position) }
+      } else {
+        wildcards.append(position)
+      }
+    }
+    rules.append(rule)
+  }
+
   package var count: Int { rules.count }
+
+  /// Ignores comments and the numbers of lines.
+  package func hasSameRules(as other: RolesFile) -> Bool {
+    rules.elementsEqual(other.rules) {
+      ($0.role, $0.keyspaces, $0.patterns) == ($1.role, $1.keyspaces, $1.patterns)
+    }
+  }
 
   /// Whether a rule limits `operator` to keyspaces. Release 0.4.0 rejects such a file.
   package var hasKeyspaceOperators: Bool { rules.contains { $0.role == .operator && !$0.keyspaces.isEmpty } }
 
   package func rights(of identity: CallerIdentity) -> Rights {
-    let matching = rules.filter { rule in
-      rule.patterns.contains { rule.matches($0, anyOf: identity.names) }
+    let named = identity.names.flatMap(NamePattern.indexKeys(of:)).flatMap { exact[$0] ?? [] }
+    let matching = (named + wildcards).compactMap { position -> Rule? in
+      let rule = rules[position.rule]
+      return rule.matches(rule.patterns[position.pattern], anyOf: identity.names) ? rule : nil
     }
     var rights = Rights()
     if let role = identity.role, matching.isEmpty || role == .node { rights.grant(role, in: []) }

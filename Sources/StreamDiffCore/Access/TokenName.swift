@@ -12,7 +12,7 @@ package struct TokenName: Hashable, Sendable, CustomStringConvertible {
 
   /// What the operator calls the token. Several tokens may have the same label.
   package let label: String
-  private let suffix: String
+  let suffix: String
 
   /// - Parameter label: a valid label or the name of a keyspace, which is cut to fit.
   package init(label: String, using random: inout some RandomNumberGenerator) {
@@ -23,16 +23,23 @@ package struct TokenName: Hashable, Sendable, CustomStringConvertible {
   /// - Returns: `nil` for the name of any other certificate.
   package init?(_ text: String) {
     guard text.hasPrefix(Self.prefix) else { return nil }
-    label = String(text.dropFirst(Self.prefix.count).dropLast(Self.suffixDigits + 1))
-    suffix = String(text.suffix(Self.suffixDigits))
-    guard Self.isLabel(label), suffix.allSatisfy("0123456789abcdef".contains), description == text else {
+    label = String(
+      decoding: text.utf8.dropFirst(Self.prefix.count).dropLast(Self.suffixDigits + 1), as: UTF8.self)
+    suffix = String(decoding: text.utf8.suffix(Self.suffixDigits), as: UTF8.self)
+    guard Self.isLabel(label), suffix.utf8.allSatisfy("0123456789abcdef".utf8.contains), description == text
+    else {
       return nil
     }
   }
 
   package static func isLabel(_ text: String) -> Bool {
     (1...labelBytes).contains(text.utf8.count)
-      && text.allSatisfy { $0.isASCII && ($0.isLetter || $0.isNumber || "._-@".contains($0)) }
+      && text.utf8.allSatisfy { byte in
+        switch Unicode.Scalar(byte) {
+        case "A"..."Z", "a"..."z", "0"..."9", ".", "_", "-", "@": true
+        default: false
+        }
+      }
   }
 
   package var description: String { "\(Self.prefix)\(label)-\(suffix)" }

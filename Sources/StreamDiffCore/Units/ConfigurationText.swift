@@ -24,7 +24,7 @@ package enum ConfigurationText {
       guard let line = String(validating: part, as: UTF8.self), !part.contains(0) else {
         throw Problem(line: number, detail: "this is not UTF-8 text; save the file as UTF-8")
       }
-      if let end = masking(trimmed(line)).unicodeScalars.first(where: isLineEnd) {
+      if !isPlainASCII(line), let end = masking(trimmed(line)).unicodeScalars.first(where: isLineEnd) {
         throw Problem(
           line: number,
           detail: "\(name(of: end)) is not a supported line end; save the file with LF or CRLF line ends")
@@ -50,7 +50,8 @@ package enum ConfigurationText {
 
   /// Replaces each kind of space with an ASCII space.
   package static func withPlainSpaces(_ text: some StringProtocol) -> String {
-    String(String.UnicodeScalarView(String(text).unicodeScalars.map { isSpace($0) ? " " : $0 }))
+    if isPlainASCII(String(text)) { return String(text) }
+    return String(String.UnicodeScalarView(String(text).unicodeScalars.map { isSpace($0) ? " " : $0 }))
   }
 
   /// Describes the first invisible character; `nil` if there is none. Joiners and variation selectors are part of the
@@ -79,6 +80,10 @@ package enum ConfigurationText {
   package static func name(of scalar: Unicode.Scalar) -> String {
     let digits = String(scalar.value, radix: 16, uppercase: true)
     return "U+" + String(repeating: "0", count: max(0, 4 - digits.count)) + digits
+  }
+
+  private static func isPlainASCII(_ text: String) -> Bool {
+    text.utf8.allSatisfy { (0x20...0x7e).contains($0) }
   }
 
   private static func isSpace(_ scalar: Unicode.Scalar) -> Bool { scalar.properties.isWhitespace }

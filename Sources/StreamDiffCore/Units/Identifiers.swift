@@ -118,6 +118,8 @@ public enum KeyspaceKind: UInt8, Hashable, Sendable {
 public struct KeyspaceName: Hashable, Comparable, Sendable, CustomStringConvertible {
   public static let maximumBytes = 128
   public static let `default` = KeyspaceName(checked: "default")
+  /// Holds the group's grants, revocations and announced addresses. It is an ordinary keyspace, which listings skip.
+  package static let reserved: KeyspaceName = KeyspaceName(checked: "_streamdiff.access")
   public let description: String
 
   private init(checked: String) { description = checked }
