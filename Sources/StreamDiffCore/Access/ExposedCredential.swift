@@ -7,6 +7,8 @@ package struct ExposedCredential: Equatable, Sendable {
     case besideAuthority(String)
     /// A file that holds a token for any group.
     case token
+    /// The private key of one of the command's CAs.
+    case authorityKey
   }
 
   /// The path in the keyspace.
@@ -28,11 +30,21 @@ package struct ExposedCredential: Equatable, Sendable {
     return canBeExcluded ? "\(fact): move it out of SOURCE, or add --exclude \(shellQuoted(pattern))" : fact
   }
 
+  /// The refusal of a file that has the credential somewhere in its bytes.
+  package func refusalOfContent(canBeExcluded: Bool) -> String {
+    let fact = "\(printable(path)) contains \(what), and every machine would get it, so nothing was published"
+    let remedy =
+      canBeExcluded
+      ? "remove it from SOURCE, or add --exclude \(shellQuoted(pattern))" : "remove it from the file"
+    return "\(fact): \(remedy)"
+  }
+
   private var what: String {
     switch kind {
     case .own(let name): name.hasPrefix("--") ? "the file of \(name)" : name
     case .besideAuthority(let authority): "a private key beside the CA file \(authority)"
     case .token: "a StreamDiff token"
+    case .authorityKey: "the private key of the CA"
     }
   }
 

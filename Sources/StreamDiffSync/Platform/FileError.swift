@@ -27,6 +27,8 @@ public struct FileError: Error, Equatable, Sendable, CustomStringConvertible {
   public var detail: String
   /// `errno` of the system call that failed; 0 where none did.
   var errorNumber: Int32 = 0
+  /// Whether a scan has found a secret, which ends it.
+  var isExposure = false
 
   public init(_ code: Code, path: String? = nil, _ detail: String) {
     self.code = code

@@ -17,10 +17,10 @@ struct Publish: ReleaseCommand {
       channel then keeps the version, and `streamdiff rollback` moves it back. With --batch or --bake, the channel moves \
       last, and a failure takes the machines back. The server goes on if you end the command.
 
-      A SOURCE that holds a token or a key of this command is refused, and so is one that would delete more than half of \
-      the files. --via promotes only if every canary runs the version, there is at least one, and the channel has not \
-      moved meanwhile. If the channel is rolled back during the upload, it stays there, and the exit code is 5. \
-      `streamdiff push --help-hidden` describes patterns and patches.
+      A SOURCE that holds this command's token or key, or the key of its CA, is refused, and so is one that would delete \
+      more than half of the files. --via promotes only if every canary runs the version, there is at least one, and the \
+      channel has not moved meanwhile. If the channel is rolled back during the upload, it stays there, and the exit code \
+      is 5. `streamdiff push --help-hidden` describes patterns and patches.
 
       \(Exit.table)
       """)

@@ -13,6 +13,9 @@ public struct ScanCache: Sendable {
   package var watched: WatchedTree?
   /// Set for the pull into the next tree of a deployment.
   var next: NextTreeScan?
+  /// Makes the scan of a source fail at a file with one of these secrets. Such scans have a cache file of their own, so they
+  /// skip only files that the same search has passed.
+  var secrets: SecretSearch?
 
   public init(directory: String?) { self.directory = directory }
 
@@ -43,6 +46,8 @@ struct ScanCacheFile: Sendable {
 
   let directory: String
   private let path: String
+  /// For a base, the file from the time when it was a searched source. A base is not searched, so it never writes that file.
+  private var searchedPath: String?
   let appliedPaths: AppliedPaths
   let lastPull: LastPull
 
@@ -62,7 +67,15 @@ struct ScanCacheFile: Sendable {
       (options.cache.isOfDeployment ? [] : root + [manner]) + [UInt8](littleEndian: geteuid()) + selected
     self.directory = directory
     let name = SHA256.digest(identity)
-    path = "\(directory)/\(name)\(Self.suffix)"
+    let searched = options.cache.secrets.map {
+      "\(directory)/\(SHA256.digest(name.bytes + $0.id.bytes))\(Self.suffix)"
+    }
+    if let searched, options.isSource {
+      path = searched
+    } else {
+      path = "\(directory)/\(name)\(Self.suffix)"
+      searchedPath = searched
+    }
     appliedPaths = AppliedPaths(in: directory, named: name)
     lastPull = LastPull(in: directory, named: name)
   }
@@ -78,6 +91,10 @@ struct ScanCacheFile: Sendable {
   var exists: Bool { PathText.exists(path) }
 
   func load() -> CachedScan? {
+    searchedPath.flatMap(Self.load(from:)) ?? Self.load(from: path)
+  }
+
+  private static func load(from path: String) -> CachedScan? {
     PrivateDirectory.read(path, limit: Self.maximumBytes).flatMap { CachedScan(decoding: $0) }
   }
 

@@ -16,6 +16,7 @@ final class RootedDirectory {
   /// The root's path as the user wrote it, for messages.
   let name: String
   let singleFile: TreeLocation.SingleFile?
+  let secrets: SecretSearch?
   private let links: LinkResolver?
   /// Open directories, each in the one before.
   private var chain: [(name: ArraySlice<UInt8>, directory: OpenFile)] = []
@@ -26,6 +27,7 @@ final class RootedDirectory {
     self.root = root
     name = location.path
     singleFile = location.file
+    secrets = location.secrets
     links = location.copiedLinks.map(LinkResolver.init)
   }
 

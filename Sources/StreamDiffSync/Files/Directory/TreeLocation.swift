@@ -24,6 +24,8 @@ struct TreeLocation: Sendable {
   let file: SingleFile?
   /// Set for a source or a base whose links stand for their targets.
   private(set) var copiedLinks: CopiedLinks?
+  /// What a scan of this location must not find in a file.
+  var secrets: SecretSearch?
   /// The directory to which `path` led when it was pinned. Without it, each use resolves `path` again.
   private var pin: OpenFile?
 

@@ -232,9 +232,10 @@ struct PushBases: Sendable {
       return kept
     }
     guard let record, record.root != source.tree.root else { throw Fallback.noKnownBase }
+    var cache = ScanCache(directory: options.cache.directory)
+    cache.secrets = options.cache.secrets
     let scan = ScanOptions(
-      exclusions: exclusions, isArchive: format == .archive,
-      cache: ScanCache(directory: options.cache.directory))
+      exclusions: exclusions, isArchive: format == .archive, cache: cache)
     let former = FormerSource(record: record, options: scan)
     guard record.path != choice.path.map(PathText.bytes) else {
       guard client.sendsPatches else { throw Fallback.baseOverwritten }

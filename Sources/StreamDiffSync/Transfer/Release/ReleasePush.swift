@@ -1,4 +1,5 @@
 import StreamDiffCore
+import StreamDiffTransport
 
 /// The push of a release. It scans the source at once, but calls the server only after it has its baseline.
 final class ReleasePush: Sendable {
@@ -14,6 +15,7 @@ final class ReleasePush: Sendable {
     task = Task {
       var pushing = try source.pushOptions(options)
       pushing.channel = channel
+      pushing.cache.secrets = channels.client.tls?.secretSearch()
       pushing.baseline = { try await baseline.waitUnlessCancelled { $0 } }
       return try await channels.client.push(
         .path(source.path), to: channels.keyspace, options: pushing, observer: observer)

@@ -45,6 +45,8 @@ public struct DirectorySource: SyncSource {
     -> DirectorySource
   {
     let changes = SourceChanges()
+    var location = location
+    if options.isSource { location.secrets = options.cache.secrets }
     return source(
       of: try await DirectoryScan.run(location, options, meter: meter), location, options, changes)
   }

@@ -40,7 +40,7 @@ struct FileReader: ~Copyable {
       guard status.st_mode & S_IFMT == S_IFREG else { throw tree.changed(path) }
       let level = trust.level(of: file, status)
       let current = FoundEntry(path, status, isArchive: found.attributes != nil)
-      confirmed = written.confirm(file, current.stamp)
+      if tree.secrets == nil { confirmed = written.confirm(file, current.stamp) }
       entry = DirectoryEntry(current, content: .file(confirmed ?? FileContent(pieces: [])))
       entry.isCacheable = level != .none
       entry.showsMappedWrites = level == .allWrites
@@ -65,6 +65,20 @@ struct FileReader: ~Copyable {
     let path = opened.entry.path
     let count = try opened.file?.read(into: buffer, at: offset, path: tree.display(path)) ?? 0
     guard count == buffer.count else { throw tree.changed(path) }
+  }
+
+  /// How far `refuseSecrets` must see beyond a piece before that may be sent.
+  var lookahead: Int { tree.secrets == nil ? 0 : SecretSearch.reach }
+
+  /// - Throws: an error that ends the scan, if this part of a file has one of the location's secrets.
+  func refuseSecrets(in part: UnsafeMutableRawBufferPointer, of opened: OpenedEntry) throws(FileError) {
+    guard let secrets = tree.secrets, let kind = secrets.find(in: UnsafeRawBufferPointer(part).bytes) else {
+      return
+    }
+    let exposed = ExposedCredential(path: opened.entry.path, kind: kind)
+    var error = FileError(.refused, exposed.refusalOfContent(canBeExcluded: tree.singleFile == nil))
+    error.isExposure = true
+    throw error
   }
 
   /// - Throws: `.changed` when the file was written to since it was opened; `.io`.

@@ -71,10 +71,12 @@ final class LargeFile: Sendable {
     let bytes = Int(min(opened.bytes - offset, UInt64(hasher.room)))
     let isEnd = offset + UInt64(bytes) == opened.bytes
     let isChecked = isEnd || (current.blocks + 1).isMultiple(of: Self.blocksPerCheck)
-    current.rest = try hasher.add(bytes: bytes, at: offset, isEnd: isEnd) { buffer throws(FileError) in
+    current.rest = try hasher.add(bytes: bytes, at: offset, isEnd: isEnd, lookahead: reader.lookahead) {
+      buffer throws(FileError) in
       rest.withUnsafeBytes { buffer.copyMemory(from: $0) }
       let unread = UnsafeMutableRawBufferPointer(rebasing: buffer[rest.count...])
       try reader.read(opened, into: unread, at: offset + UInt64(rest.count))
+      try reader.refuseSecrets(in: buffer, of: opened)
       if isChecked { try reader.checkUnchanged(opened) }
     }
     let block = Block(number: current.blocks, entry: isEnd ? opened.entry : nil)

@@ -28,10 +28,11 @@ struct PieceHasher: Sendable {
   /// Adds the pieces of a part of a file that begins at a cut.
   /// - Parameters:
   ///   - isEnd: the part reaches the end of the file.
+  ///   - lookahead: the least number of bytes that stay behind the last cut, unless the file ends. It moves no cut.
   ///   - read: fills the buffer with the part.
   /// - Returns: the bytes behind the last cut, with which the next part must begin.
   mutating func add(
-    bytes: Int, at offset: UInt64, isEnd: Bool,
+    bytes: Int, at offset: UInt64, isEnd: Bool, lookahead: Int = 0,
     read: (UnsafeMutableRawBufferPointer) throws(FileError) -> Void
   ) throws(FileError) -> [UInt8] {
     precondition(bytes <= room, "\(bytes) bytes exceed the room of \(room)")
@@ -39,7 +40,7 @@ struct PieceHasher: Sendable {
     let end = first + bytes
     try read(UnsafeMutableRawBufferPointer(rebasing: buffer[first..<end]))
     var start = first
-    while start < end, isEnd || end - start >= FastCDC.maximum {
+    while start < end, isEnd || end - start >= FastCDC.maximum + lookahead {
       let length = FastCDC.cut(UnsafeRawBufferPointer(rebasing: buffer[start..<end]).bytes)
       ranges.append(start..<start + length)
       offsets.append(offset + UInt64(start - first))
@@ -52,6 +53,7 @@ struct PieceHasher: Sendable {
   mutating func add(_ opened: OpenedEntry, from reader: borrowing FileReader) throws(FileError) {
     _ = try add(bytes: Int(opened.bytes), at: 0, isEnd: true) { buffer throws(FileError) in
       try reader.read(opened, into: buffer, at: 0)
+      try reader.refuseSecrets(in: buffer, of: opened)
       try reader.checkUnchanged(opened)
     }
   }

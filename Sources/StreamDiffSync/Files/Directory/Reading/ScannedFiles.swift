@@ -213,5 +213,5 @@ extension FileError {
   private static let generalErrors: Set<Int32> = [EMFILE, ENFILE, ENOMEM, ENODEV, ENOTCONN, ETIMEDOUT]
 
   /// Whether the error concerns only the entry that was read.
-  var concernsOneSource: Bool { !Self.generalErrors.contains(errorNumber) }
+  var concernsOneSource: Bool { !isExposure && !Self.generalErrors.contains(errorNumber) }
 }
