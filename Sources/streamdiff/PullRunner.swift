@@ -21,6 +21,8 @@ struct PullRunner: Sendable {
   var pinned: String?
   var waitsForKeyspace = false
   var followsDeadlines = false
+  /// Whether to warn of a token that can write.
+  var expectsReader = false
   var beforeRound: @Sendable () async throws -> Void = {}
   var repositoryURL: String?
   /// Returns `nil` for a pull from a server.

@@ -49,8 +49,9 @@ struct StatusSnapshot {
 }
 
 extension StatusResponse {
-  /// Removes what concerns keyspaces that the caller may not read.
+  /// Removes what concerns keyspaces that the caller may not read, and says whether it may write.
   mutating func restrict(to rights: Rights) {
+    callerMayWrite = rights.allows(Permission(.writer, in: .anyKeyspace))
     keyspaces.removeAll { !rights.maySee($0.name) }
     sessions.removeAll { !rights.maySee($0.keyspace) }
     readOnly = rights.concealingDamage(in: readOnly)

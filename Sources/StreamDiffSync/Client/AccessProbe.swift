@@ -43,6 +43,11 @@ package struct AccessProbe: Sendable {
     }
   }
 
+  /// Whether the server says that the client may write to some keyspace.
+  package func mayWrite(at server: ServerAddress) async -> Bool {
+    (try? await dialer.connect(to: server).mayWrite()) ?? false
+  }
+
   /// Asks until the server allows the client or denies it, as `isAllowed` expects.
   /// - Returns: `nil` once it does, or its last answer after `deadline`.
   package func wait(for server: ServerAddress, isAllowed: Bool, until deadline: ContinuousClock.Instant) async

@@ -33,6 +33,7 @@ enum Remotes {
       remote.servers = try ServerOptions.addresses(in: String(cString: text))
     }
     try remote.use(token)
+    TokenWarnings.warnIfEnding(token)
     return remote
   }
 
@@ -58,6 +59,7 @@ enum Remotes {
     if var remote = remotes.first(where: { $0.name == name }) {
       guard let tokenPath = remote.tokenPath else { return remote }
       do { try remote.use(LoadedToken(file: tokenPath)) } catch { throw ValidationError("\(error)") }
+      if let token = remote.token { TokenWarnings.warnIfEnding(token) }
       return remote
     }
     let known = remotes.isEmpty ? "none" : remotes.map(\.name).joined(separator: ", ")

@@ -67,16 +67,21 @@ enum DefaultToken {
 
 extension LoadedToken {
   /// Asks the servers whether they accept the token. It only warns if none can be reached, as while an image is being built.
-  /// - Parameter keyspace: a keyspace that the token must be allowed to read.
+  /// - Parameter keyspace: the keyspace to deploy. The token must be allowed to read it, and should not be able to write.
   /// - Returns: whether a server has answered.
   @discardableResult
   func confirm(at servers: [ServerAddress], for keyspace: KeyspaceName? = nil) async throws -> Bool {
-    _ = try validCertificate()
+    let name = try validCertificate().name
+    TokenWarnings.warnIfEnding(self)
     let probe = try AccessProbe(files)
     var failures: [ClientFailure] = []
     for server in servers {
       switch await probe.ask(server, about: keyspace) {
-      case .allowed: return true
+      case .allowed:
+        if let keyspace, await probe.mayWrite(at: server) {
+          TokenWarnings.warn(ofWriter: name, deploying: keyspace)
+        }
+        return true
       case .denied(let failure), .failed(let failure): failures.append(failure)
       }
     }

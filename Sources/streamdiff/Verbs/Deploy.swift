@@ -155,7 +155,7 @@ struct Deploy: AsyncParsableCommand {
       connection: connection, keyspace: target.keyspace, tag: target.channel,
       dest: LocationArgument(argument: dest), options: options(excluding: patterns),
       observer: connection.observer(in: target.keyspace), follows: !once, name: name,
-      interval: interval?.duration)
+      interval: interval?.duration, expectsReader: connection.token != nil)
     MisplacedPatterns.warn(of: patterns, in: runner.dest, subdirectory: "current")
     do {
       if !PathText.exists(dest) { try CredentialFile.createParents(of: dest) }

@@ -141,7 +141,7 @@ struct FollowerInstaller {
     var list = ArgumentList()
     let addresses = connection.addresses
     let files = connection.files
-    if addresses != (try files?.token?.addresses()) {
+    if !connection.usesFallbacks {
       list.add("--server", addresses.map(\.description).joined(separator: ","))
     }
     list.add("--zone", connection.zone)

@@ -130,6 +130,7 @@ def test_each_change_is_printed_and_lost_flags_can_be_pasted(service):
 def test_another_keyspace_does_not_inherit_flags(service):
     service.install("--exec true < old.token", "site:none")
     said = service.deploy("--service < operator.token", "shop")
+    assert "can write to the server" in said
     assert "changed the keyspace from site to shop" in said and "loses these:\n  --exec true\n" in said
 
 
