@@ -106,7 +106,7 @@ struct Check: AsyncParsableCommand {
     if let state = report.state {
       lines.append(
         "state    applied \(state.applied), \(state.files) files of \(readable(bytes: state.fileBytes))")
-      for keyspace in state.keyspaces {
+      for keyspace in state.listedKeyspaces {
         let content = keyspace.position.map {
           "\(EntryCount(keyspace.record.kind, entries: $0.entries, files: nil)), "
             + "\(readable(bytes: $0.bytes)), root \($0.root)"
@@ -185,7 +185,7 @@ struct Check: AsyncParsableCommand {
       (
         "keyspaces",
         .array(
-          state.keyspaces.map { keyspace in
+          state.listedKeyspaces.map { keyspace in
             .object([
               ("name", .string(keyspace.record.name.description)),
               ("kind", .string(keyspace.record.kind.name)),

@@ -64,6 +64,9 @@ public struct SnapshotManifest: Hashable, Sendable {
     self.keyspaces = keyspaces
   }
 
+  /// The keyspaces that listings show.
+  package var listedKeyspaces: [Keyspace] { keyspaces.filter { $0.name != .reserved } }
+
   public var entries: Int { keyspaces.reduce(0) { $0 &+ $1.entries } }
   public var bytes: Int { keyspaces.reduce(0) { $0 &+ $1.bytes } }
 

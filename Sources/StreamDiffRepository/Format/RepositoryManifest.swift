@@ -75,7 +75,9 @@ package struct RepositoryManifest: Hashable, Sendable {
   /// Sorted by name. It includes `NAME@deadlines` for each keyspace that has deadlines.
   package var storedKeyspaces: [Keyspace]
 
-  /// The keyspaces that users see.
+  /// The keyspaces that listings show.
+  package var listedKeyspaces: [Keyspace] { keyspaces.filter { $0.name != .reserved } }
+  /// The keyspaces that users can name.
   package var keyspaces: [Keyspace] { storedKeyspaces.filter { !$0.name.isHidden } }
 
   package init(version: UInt64, time: UInt64, message: String, origin: Origin, keyspaces: [Keyspace]) {

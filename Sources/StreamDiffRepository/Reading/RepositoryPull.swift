@@ -57,9 +57,9 @@ package struct RepositoryPull: Sendable {
   func choose(in catalog: Catalog) async throws -> Choice {
     if let root { return try await find(root, in: catalog) }
     let manifest = try await catalog.manifest(at: version ?? .latest)
-    let only = manifest.keyspaces.count == 1 ? manifest.keyspaces[0].name : nil
+    let only = manifest.listedKeyspaces.count == 1 ? manifest.listedKeyspaces[0].name : nil
     guard let listed = manifest[keyspace ?? only ?? .default] else {
-      let names = manifest.keyspaces.map(\.name.description)
+      let names = manifest.listedKeyspaces.map(\.name.description)
       let list = names.prefix(Self.listedNames).joined(separator: ", ")
       let more = names.count > Self.listedNames ? " and \(names.count - Self.listedNames) more" : ""
       if let keyspace, manifest.gaps[keyspace].contains(.keyspace) {

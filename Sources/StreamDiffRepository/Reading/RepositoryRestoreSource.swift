@@ -45,7 +45,7 @@ package struct RepositoryRestoreSource: RestoreSource {
   }
 
   package var versionedKeyspaces: [KeyspaceName] {
-    version.keyspaces.filter { $0.keptVersions != nil }.map(\.name)
+    version.listedKeyspaces.filter { $0.keptVersions != nil }.map(\.name)
   }
 
   package func readChanges(

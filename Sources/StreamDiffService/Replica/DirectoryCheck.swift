@@ -201,6 +201,11 @@ public struct CheckReport: Sendable {
     public let files: Int
     public let fileBytes: UInt64
     public let keyspaces: [Keyspace]
+
+    /// The reserved keyspace is listed only if it cannot be read.
+    package var listedKeyspaces: [Keyspace] {
+      keyspaces.filter { $0.record.name != .reserved || $0.position == nil }
+    }
   }
 
   /// The first of `damageCount` damages.

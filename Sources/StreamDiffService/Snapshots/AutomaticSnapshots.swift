@@ -57,7 +57,8 @@ struct AutomaticSnapshots {
     reading.stateBytes = files.totalBytes + files.bufferedBytes
     reading.isUnderLoad = context.areCommitsLate || files.isBusy
     reading.isPushRunning = replica.store.hasRunningPush
-    reading.isBackupDue = context.backups.isDue(context.settings, hasData: !replica.store.keyspaces.isEmpty)
+    let hasData = replica.store.keyspaces.contains { $0.name != .reserved }
+    reading.isBackupDue = context.backups.isDue(context.settings, hasData: hasData)
     var random = SystemRandomNumberGenerator()
     if case .wait(let reason) = trigger.decide(reading, context.settings, now: catalog.now, using: &random) {
       return reason

@@ -73,8 +73,10 @@ public enum DirectoryRestore {
       }
       var random = SystemRandomNumberGenerator()
       let base = EntryID(source.manifest.index.afterGap(using: &random), term: Term(1))
+      // A versioned keyspace would refuse the writes of `invite`.
+      let histories = source.histories.filter { $0.key != .reserved }
       let result = try await writeState(
-        source, histories: withVersions ? source.histories : [:], at: base,
+        source, histories: withVersions ? histories : [:], at: base,
         to: DataDirectory.statePath(stateNumber, in: path), layout: layout, meter)
       try await FileThreads.run { () throws in
         let log = try WriteAheadLog(

@@ -70,14 +70,15 @@ struct ReplicaMetrics {
   private func addKeyspaces(to report: inout StatusReport) {
     // A versioned keyspace counts from its first version on, when the status begins to list it.
     let visible = Set(status.keyspaces.map(\.name))
-    let count = replica.store.keyspaces.count {
+    let count = replica.store.keyspaces.filter { $0.name != .reserved }.count {
       replica.store.isVersioned($0.name) ? visible.contains($0.name.description) : !$0.name.isHidden
     }
     report.add(.gauge("keyspaces", "Keyspaces in the state."), count)
     report.add(
       .gauge("unfinished_pushes", "Keyspaces that a running or interrupted directory push has half changed."),
       status.keyspaces.count(where: \.hasUnfinishedPush))
-    let known = status.keyspaces.filter(\.damage.isEmpty).sorted { ($1.bytes, $0.name) < ($0.bytes, $1.name) }
+    let own = status.keyspaces.filter { $0.name != KeyspaceName.reserved.description }
+    let known = own.filter(\.damage.isEmpty).sorted { ($1.bytes, $0.name) < ($0.bytes, $1.name) }
     var listed = Array(known.prefix(Self.keyspaceLimit))
     if known.count > listed.count {
       var rest = StatusResponse.KeyspaceStatus()

@@ -123,7 +123,7 @@ public struct ServerStatus: Sendable {
     snapshots = response.snapshots
     readOnly = response.readOnly.isEmpty ? nil : response.readOnly
     alarm = response.alarm.isEmpty ? nil : response.alarm
-    keyspaces = response.keyspaces.map {
+    keyspaces = response.keyspaces.filter { $0.name != KeyspaceName.reserved.description }.map {
       Keyspace(
         name: $0.name, root: $0.root, entries: $0.entries, files: $0.files, bytes: $0.bytes, kind: $0.kind,
         index: $0.index.rawValue, damage: $0.damage.isEmpty ? nil : $0.damage,

@@ -114,15 +114,16 @@ extension BackupResult {
   fileprivate var text: String {
     guard let manifest else { return "the server has no keyspaces, so there is nothing to back up" }
     guard isNew else { return "unchanged since v\(manifest.version), at index \(index.rawValue)" }
-    let bytes = manifest.keyspaces.reduce(0) { $0 + $1.position.bytes }
+    let bytes = manifest.listedKeyspaces.reduce(0) { $0 + $1.position.bytes }
+    let count = changed.count { $0 != .reserved }
     return
-      "backed up v\(manifest.version) at index \(index.rawValue): \(changed.count) of \(manifest.keyspaces.count) "
+      "backed up v\(manifest.version) at index \(index.rawValue): \(count) of \(manifest.listedKeyspaces.count) "
       + "keyspaces changed, \(readable(bytes: bytes)) in all; uploaded \(readable(bytes: bytesUploaded)) "
       + "in \(fixed(duration.seconds, digits: 2)) s"
   }
 
   fileprivate var json: JSON {
-    let keyspaces = (manifest?.keyspaces ?? []).map { keyspace in
+    let keyspaces = (manifest?.listedKeyspaces ?? []).map { keyspace in
       let isChanged = changed.contains(keyspace.name)
       let patch = isChanged ? keyspace.patches.last : nil
       return JSON.object(

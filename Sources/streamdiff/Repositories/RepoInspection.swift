@@ -76,10 +76,10 @@ extension Repo {
       let start = ["v\(version.number)", readable(timestamp: version.time)]
       if case .unavailable = state { return start + ["-", "-", "(unavailable)"] }
       guard let manifest = state.manifest else { return start + ["-", "-", "(damaged)"] }
-      let names = manifest.keyspaces.map(\.name.description)
+      let names = manifest.listedKeyspaces.map(\.name.description)
       let shown =
         names.prefix(3).joined(separator: ",") + (names.count > 3 ? " and \(names.count - 3) more" : "")
-      let bytes = manifest.keyspaces.reduce(0) { $0 + $1.position.bytes }
+      let bytes = manifest.listedKeyspaces.reduce(0) { $0 + $1.position.bytes }
       return start + [index(of: manifest).map { "\($0)" } ?? "-", readable(bytes: bytes), shown]
         + (manifest.userMessage.isEmpty ? [] : [printable(manifest.userMessage.utf8)])
         + manifest.gaps.warnings(about: "it")
@@ -87,7 +87,7 @@ extension Repo {
 
     private static func json(_ version: RepositoryHead.Version, _ state: ManifestState) -> JSON {
       let manifest = state.manifest
-      let keyspaces = manifest?.keyspaces.map {
+      let keyspaces = manifest?.listedKeyspaces.map {
         JSON.object(
           [
             ("name", .string($0.name.description)), ("root", .string($0.position.root.description)),

@@ -45,6 +45,7 @@ extension Repo {
           meter: meter)
       }
       report(source, from: opened, result)
+      RestoreNotice.warnOfRevocations(since: source.manifest)
       let gaps = source.version.gaps.affectingRestore(withVersions: history.versions)
       let lacksTags = history.versions && source.versionedKeyspaces.contains { result.versions[$0] == nil }
       if !gaps.isEmpty || lacksTags { throw Exit.partial }

@@ -139,8 +139,9 @@ extension Snapshot {
         }
       }
       summary.versionsOutput.warnAfterRestore(
-        of: summary.versions.keys.sorted(), withVersions: history.versions)
+        of: summary.versions.keys.filter { $0 != .reserved }.sorted(), withVersions: history.versions)
       summary.print("restored \(dataDir) from \(export.name)", isJSON: json)
+      RestoreNotice.warnOfRevocations(since: summary.manifest)
       if !summary.omissions.isEmpty { throw Exit.partial }
     }
   }

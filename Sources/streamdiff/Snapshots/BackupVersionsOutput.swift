@@ -8,6 +8,17 @@ struct RestoreVersionsOption: ParsableArguments {
   var versions = false
 }
 
+/// What the restore of a server with tokens says.
+enum RestoreNotice {
+  static let revocations =
+    "warning: revocations since this backup may be lost: once the server runs, check `streamdiff invite --list`, "
+    + "and repeat them with `streamdiff invite --revoke NAME`"
+
+  static func warnOfRevocations(since backup: SnapshotManifest) {
+    if backup[.reserved] != nil { Output.complain(revocations) }
+  }
+}
+
 /// What the commands for backups say about versions and tags.
 struct BackupVersionsOutput {
   /// What the backup holds.
@@ -17,7 +28,7 @@ struct BackupVersionsOutput {
 
   /// The tags of the restored keyspace, or else those in the backup.
   private var tags: [(name: KeyspaceName, list: TagList)] {
-    histories.sorted { $0.key < $1.key }.compactMap { name, history in
+    histories.filter { $0.key != .reserved }.sorted { $0.key < $1.key }.compactMap { name, history in
       TagList(restored[name] ?? history.versions).map { (name, $0) }
     }
   }

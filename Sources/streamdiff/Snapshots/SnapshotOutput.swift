@@ -3,7 +3,7 @@ import StreamDiffService
 
 extension SnapshotManifest {
   var json: [(String, JSON)] {
-    let list: [JSON] = keyspaces.map {
+    let list: [JSON] = listedKeyspaces.map {
       .object(
         [
           ("name", .string($0.name.description)), ("kind", .string($0.kind.name)),
@@ -27,7 +27,7 @@ extension SnapshotManifest {
   }
 
   func text(_ headline: String) -> String {
-    let lines = keyspaces.map {
+    let lines = listedKeyspaces.map {
       "keyspace \($0.name)   \($0.kind.name), \(EntryCount($0.kind, entries: $0.entries, files: $0.files)), "
         + ($0.deadlines.map { "\($0.entries) with a deadline, " } ?? "")
         + "\(readable(bytes: $0.bytes)), root \($0.root)"
@@ -46,9 +46,10 @@ extension SnapshotManifest {
   func json(ofDueKeys due: Int) -> [(String, JSON)] { deadlineCount > 0 ? [("due_keys", .number(due))] : [] }
 
   fileprivate var contents: String {
-    EntryCount.total(of: keyspaces.map { EntryCount($0.kind, entries: $0.entries, files: $0.files) })
+    EntryCount.total(of: listedKeyspaces.map { EntryCount($0.kind, entries: $0.entries, files: $0.files) })
   }
 
+  fileprivate var listedBytes: Int { listedKeyspaces.reduce(0) { $0 &+ $1.bytes } }
   fileprivate var timestamp: String { readable(timestamp: created) }
 }
 
@@ -88,8 +89,9 @@ extension SnapshotInfo {
 
   var row: [String] {
     let cells: [String] = [
-      "\(manifest.index.rawValue)", "\(manifest.kind)", manifest.timestamp, "\(manifest.keyspaces.count)",
-      manifest.contents, readable(bytes: manifest.bytes), readable(bytes: pinnedBytes),
+      "\(manifest.index.rawValue)", "\(manifest.kind)", manifest.timestamp,
+      "\(manifest.listedKeyspaces.count)",
+      manifest.contents, readable(bytes: manifest.listedBytes), readable(bytes: pinnedBytes),
     ]
     return damage.map { cells + [printable($0.utf8)] } ?? cells
   }
@@ -142,7 +144,7 @@ extension ExportSummary {
     manifest.warnOfUnfinishedPushes(in: "this export")
     gaps.warn(about: "this export")
     var own: [(String, JSON)] = [("partial", .bool(isPartial)), ("file_bytes", .number(fileBytes))]
-    let versions = versions.sorted { $0.key < $1.key }
+    let versions = versions.filter { $0.key != .reserved }.sorted { $0.key < $1.key }
     if !versions.isEmpty {
       own.append(("versions", .object(versions.map { ($0.key.description, .number($0.value.rawValue)) })))
     }

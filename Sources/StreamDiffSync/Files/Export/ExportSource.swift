@@ -26,7 +26,7 @@ final class ExportSource: SyncSource {
     _ reader: ExportReader, keyspace name: KeyspaceName, excluding exclusions: Exclusions, meter: ScanMeter
   ) throws {
     guard let keyspace = reader.manifest[name] else {
-      let names = reader.manifest.keyspaces.prefix(20).map(\.name.description).joined(separator: ", ")
+      let names = reader.manifest.listedKeyspaces.prefix(20).map(\.name.description).joined(separator: ", ")
       let problem =
         reader.gaps.warnings(about: "the export", in: name).first ?? "the export has no keyspace \(name)"
       throw FileError(.incomplete, path: reader.path, "\(problem); it has: \(names)")
