@@ -13,6 +13,12 @@ package final class Certificate: @unchecked Sendable, Equatable {
   /// `streamdiff certs` writes a role, or `authorityUnit` for a CA, as the subject's organizational unit.
   static func unit(for role: AccessRole) -> String { "streamdiff:\(role.rawValue)" }
   static let authorityUnit = "streamdiff:ca"
+  /// A certificate that starts in 1970 has a comment with this text and its time of issue, in seconds since 1970.
+  static let issueComment = "issued "
+  /// 9999-12-31 23:59:59, the expiry of a certificate without an end (RFC 5280 §4.1.2.5).
+  package static let noExpiry: UInt64 = 253_402_300_799
+  /// The time by which libcrypto judges certificates, in seconds since 1970.
+  package static var currentTime: UInt64 { UInt64(clamping: time(nil)) }
 
   let pointer: OpaquePointer
 
@@ -43,6 +49,11 @@ package final class Certificate: @unchecked Sendable, Equatable {
     }
     guard !found.isEmpty else { throw TLSError("\(path) holds no certificate in PEM format") }
     return found
+  }
+
+  /// Blocks.
+  package static func all(inFile path: String) throws(TLSError) -> [Certificate] {
+    try all(in: try CredentialFile.read(path), path: path)
   }
 
   package static func == (a: Certificate, b: Certificate) -> Bool { X509_cmp(a.pointer, b.pointer) == 0 }
@@ -117,18 +128,30 @@ package final class Certificate: @unchecked Sendable, Equatable {
 
   /// Negative once the certificate has expired.
   package var secondsLeft: Int { Self.seconds(until: X509_get0_notAfter(pointer)) }
-  var lifetime: CertificateLifetime {
+  /// Counts from the recorded time of issue, or else from the start of the validity.
+  package var lifetime: CertificateLifetime {
     CertificateLifetime(
-      seconds: Self.seconds(from: X509_get0_notBefore(pointer), until: X509_get0_notAfter(pointer)),
-      secondsLeft: secondsLeft)
+      seconds: Int(expiryTime) - Int(recordedIssueTime ?? startTime), secondsLeft: secondsLeft)
   }
   /// The end of the validity, as `2031-01-02 03:04:05Z`.
   package var expiry: String { Self.text(X509_get0_notAfter(pointer)) }
 
   /// The end of the validity, in seconds since 1970.
-  var expiryTime: UInt64 {
-    var fields = tm()
-    return ASN1_TIME_to_tm(X509_get0_notAfter(pointer), &fields) == 1 ? UInt64(clamping: timegm(&fields)) : 0
+  package var expiryTime: UInt64 { Self.unixTime(X509_get0_notAfter(pointer)) }
+  /// The start of the validity, in seconds since 1970.
+  package var startTime: UInt64 { Self.unixTime(X509_get0_notBefore(pointer)) }
+  /// When StreamDiff issued the certificate, in seconds since 1970.
+  package var issueTime: UInt64 { recordedIssueTime ?? startTime + UInt64(CertificateRequest.clockSkew) }
+
+  private var recordedIssueTime: UInt64? {
+    guard let value = X509_get_ext_d2i(pointer, NID_netscape_comment, nil, nil) else { return nil }
+    let string = value.assumingMemoryBound(to: ASN1_STRING.self)
+    defer { ASN1_STRING_free(string) }
+    let bytes = UnsafeBufferPointer(
+      start: ASN1_STRING_get0_data(string), count: Int(ASN1_STRING_length(string)))
+    let comment = String(decoding: bytes, as: UTF8.self)
+    guard comment.hasPrefix(Self.issueComment) else { return nil }
+    return UInt64(comment.dropFirst(Self.issueComment.count)).map { min($0, expiryTime) }
   }
 
   /// Why the certificate is not valid at this time, as the predicate of a sentence.
@@ -165,13 +188,15 @@ package final class Certificate: @unchecked Sendable, Equatable {
     return X509_verify(pointer, X509_get0_pubkey(authority.pointer)) == 1
   }
 
-  /// - Parameter start: `nil` for the current time.
-  private static func seconds(
-    from start: UnsafePointer<ASN1_TIME>? = nil, until time: UnsafePointer<ASN1_TIME>?
-  ) -> Int {
+  private static func unixTime(_ time: UnsafePointer<ASN1_TIME>?) -> UInt64 {
+    var fields = tm()
+    return ASN1_TIME_to_tm(time, &fields) == 1 ? UInt64(clamping: timegm(&fields)) : 0
+  }
+
+  private static func seconds(until time: UnsafePointer<ASN1_TIME>?) -> Int {
     var days: CInt = 0
     var seconds: CInt = 0
-    guard ASN1_TIME_diff(&days, &seconds, start, time) == 1 else { return -1 }
+    guard ASN1_TIME_diff(&days, &seconds, nil, time) == 1 else { return -1 }
     return Int(days) * 86_400 + Int(seconds)
   }
 

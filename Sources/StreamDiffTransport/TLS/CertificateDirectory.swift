@@ -20,8 +20,13 @@ package struct CertificateDirectory {
   }
 
   private let path: String
+  private let startsIn1970: Bool
 
-  package init(_ path: String) { self.path = path.hasSuffix("/") ? String(path.dropLast()) : path }
+  /// - Parameter startsIn1970: whether new certificates are valid however far a machine's clock is behind.
+  package init(_ path: String, startsIn1970: Bool = false) {
+    self.path = path.hasSuffix("/") ? String(path.dropLast()) : path
+    self.startsIn1970 = startsIn1970
+  }
 
   /// Whether `name` can be both a common name and a file name.
   package static func isName(_ name: String) -> Bool {
@@ -42,13 +47,30 @@ package struct CertificateDirectory {
       && text.allSatisfy { $0.isASCII && ($0.isLetter || $0.isNumber || punctuation.contains($0)) }
   }
 
-  package func createAuthority(lifetime: Duration) throws(TLSError) -> Issued {
+  /// - Parameters:
+  ///   - lifetime: `nil` for no end.
+  ///   - keyHoldsCertificate: whether `ca.key` also gets the certificate, so that this one file can restore the CA.
+  package func createAuthority(lifetime: Duration?, keyHoldsCertificate: Bool = false) throws(TLSError)
+    -> Issued
+  {
     // During a rotation two CAs share a file, and verifiers look an issuer up by its name.
     let name = "StreamDiff CA \(String(UInt32.random(in: 0x1000_0000 ... .max), radix: 16))"
     let key = try PrivateKey()
-    let request = CertificateRequest(name: name, lifetimeSeconds: Int(lifetime.components.seconds))
-    return try store(try request.sign(key, issuer: nil), key, as: "ca")
+    let request = makeRequest(name, at: Certificate.currentTime, lifetime: lifetime)
+    let certificate = try request.sign(key, issuer: nil)
+    return try store(certificate, key: keyHoldsCertificate ? key.pem + certificate.pem : key.pem, as: "ca")
   }
+
+  /// Writes a missing `ca.crt` from the certificate in `ca.key`.
+  package func recoverAuthority() throws(TLSError) {
+    guard let certificate = try? Certificate.all(inFile: "\(path)/ca.key").first else {
+      throw TLSError("this ca.key does not hold the CA's certificate: give a directory that also has ca.crt")
+    }
+    try CredentialFile.replace("\(path)/ca.crt", certificate.pem, access: .init(mode: 0o644))
+  }
+
+  /// - Throws: unless the CA can issue certificates now.
+  package func checkAuthority() throws(TLSError) { _ = try signingAuthority() }
 
   /// Issues a certificate that expires after `lifetime`, or with the CA if that is earlier.
   /// - Parameter output: where the files go, if not here.
@@ -56,7 +78,7 @@ package struct CertificateDirectory {
     _ name: String, role: AccessRole, hosts: [String] = [], lifetime: Duration, into output: Self? = nil
   ) throws(TLSError) -> Issued {
     let (certificate, key) = try sign(name, role: role, hosts: hosts, lifetime: lifetime)
-    return try (output ?? self).store(certificate, key, as: name)
+    return try (output ?? self).store(certificate, key: key.pem, as: name)
   }
 
   /// Replaces the certificate and the key of a server. The files keep their permissions, and the certificate its hosts.
@@ -82,6 +104,25 @@ package struct CertificateDirectory {
     guard Self.isName(name), hosts.allSatisfy(Self.isHost) else {
       throw TLSError("the name or a host is not valid")
     }
+    let (authority, signer) = try signingAuthority()
+    var now = Certificate.currentTime
+    // A clock that has fallen back must not give a server a certificate that its clients see as expired.
+    if startsIn1970, role == .node { now = max(now, authority.issueTime) }
+    var request = makeRequest(name, at: now, lifetime: lifetime)
+    request.role = role
+    request.hosts = hosts
+    request.expiryTime = min(request.expiryTime, authority.expiryTime)
+    let key = try PrivateKey()
+    return (try request.sign(key, issuer: (authority, signer)), key)
+  }
+
+  private func makeRequest(_ name: String, at now: UInt64, lifetime: Duration?) -> CertificateRequest {
+    let expiry = lifetime.map { now + UInt64(clamping: $0.components.seconds) } ?? Certificate.noExpiry
+    return CertificateRequest(name: name, issueTime: now, expiryTime: expiry, startsIn1970: startsIn1970)
+  }
+
+  /// The CA to which `ca.key` belongs, and that key.
+  func signingAuthority() throws(TLSError) -> (certificate: Certificate, key: PrivateKey) {
     guard let pem = try CredentialFile.readIfPresent("\(path)/ca.key") else {
       throw TLSError("\(path)/ca.key does not exist; `streamdiff certs init \(path)` creates a CA")
     }
@@ -94,10 +135,7 @@ package struct CertificateDirectory {
         "\(path)/ca.crt was not made by `streamdiff certs init`; use that CA's own tools and roles.conf")
     }
     if let problem = authority.timeProblem { throw TLSError("the CA in \(path)/ca.crt \(problem)") }
-    let key = try PrivateKey()
-    let seconds = min(lifetime.map { Int($0.components.seconds) } ?? .max, authority.secondsLeft)
-    let request = CertificateRequest(name: name, role: role, hosts: hosts, lifetimeSeconds: seconds)
-    return (try request.sign(key, issuer: (authority, signer)), key)
+    return (authority, signer)
   }
 
   /// Describes each CA in `ca.crt` and the first certificate of every other `.crt` file.
@@ -135,13 +173,13 @@ package struct CertificateDirectory {
   }
 
   /// Writes both files or neither.
-  private func store(_ certificate: Certificate, _ key: PrivateKey, as name: String) throws(TLSError)
+  private func store(_ certificate: Certificate, key: [UInt8], as name: String) throws(TLSError)
     -> Issued
   {
     let issued = Issued(
       certificate: certificate, certificatePath: "\(path)/\(name).crt", keyPath: "\(path)/\(name).key")
     try CredentialFile.createParents(of: issued.keyPath)
-    try CredentialFile.create(issued.keyPath, key.pem, mode: 0o600)
+    try CredentialFile.create(issued.keyPath, key, mode: 0o600)
     do {
       try CredentialFile.create(issued.certificatePath, certificate.pem, mode: 0o644)
     } catch {

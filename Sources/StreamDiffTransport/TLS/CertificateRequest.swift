@@ -1,9 +1,9 @@
 import CX509
 import StreamDiffCore
 
-/// The content of a certificate that `streamdiff certs` issues.
+/// The content of a certificate that `certs`, `init` or `invite` issues.
 struct CertificateRequest {
-  /// Certificates start this many seconds in the past, so that a machine with a slow clock accepts them at once.
+  /// `certs` starts a certificate this many seconds in the past, so that a machine with a slow clock accepts it at once.
   static let clockSkew = 3600
 
   var name: String
@@ -11,7 +11,10 @@ struct CertificateRequest {
   var role: AccessRole?
   /// Valid DNS names and IP addresses.
   var hosts: [String] = []
-  var lifetimeSeconds: Int
+  /// In seconds since 1970.
+  var issueTime: UInt64
+  var expiryTime: UInt64
+  var startsIn1970: Bool
 
   /// - Parameter issuer: `nil` for a self-signed certificate.
   func sign(_ key: PrivateKey, issuer: (certificate: Certificate, key: PrivateKey)?) throws(TLSError)
@@ -27,8 +30,9 @@ struct CertificateRequest {
     try check(X509_set_version(new, Int(X509_VERSION_3)) == 1, "version")
     try check(
       ASN1_INTEGER_set_uint64(X509_get_serialNumber(new), .random(in: 1 ... .max)) == 1, "serial number")
-    try check(X509_gmtime_adj(X509_getm_notBefore(new), -Self.clockSkew) != nil, "start")
-    try check(X509_gmtime_adj(X509_getm_notAfter(new), lifetimeSeconds) != nil, "expiry")
+    let start = startsIn1970 ? 0 : Int(issueTime) - Self.clockSkew
+    try check(ASN1_TIME_set(X509_getm_notBefore(new), start) != nil, "start")
+    try check(ASN1_TIME_set(X509_getm_notAfter(new), Int(clamping: expiryTime)) != nil, "expiry")
     try check(X509_set_pubkey(new, key.pointer) == 1, "public key")
     let isAuthority = issuer == nil && role == nil
     let unit = isAuthority ? Certificate.authorityUnit : role.map(Certificate.unit)
@@ -40,7 +44,9 @@ struct CertificateRequest {
     try check(X509_set_issuer_name(new, X509_get_subject_name(parent)) == 1, "issuer")
     var context = X509V3_CTX()
     X509V3_set_ctx(&context, parent, new, nil, nil, 0)
-    for (field, text) in extensions(isAuthority: isAuthority) {
+    var fields = extensions(isAuthority: isAuthority)
+    if startsIn1970 { fields.append(("nsComment", "\(Certificate.issueComment)\(issueTime)")) }
+    for (field, text) in fields {
       let value = X509V3_EXT_nconf(nil, &context, field, text)
       defer { X509_EXTENSION_free(value) }
       try check(value != nil && X509_add_ext(new, value, -1) == 1, field)

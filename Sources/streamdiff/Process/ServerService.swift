@@ -137,7 +137,8 @@ struct ServerService: Service {
     hooked.hooks = hooks.hooks(directory: configuration.replica.directory, started: started)
     hooked.hooks.onWaiting = announce
     let server = try await cancelWhenGracefulShutdown { [hooked] in
-      try await StreamDiffServer.start(hooked, logger: logger)
+      if let tls = hooked.tls { try await CertificateWait.run(for: tls, logger: logger) }
+      return try await StreamDiffServer.start(hooked, logger: logger)
     }
     announce(server.address)
     started.update { $0 = server }

@@ -8,8 +8,13 @@ enum ServiceManager {
     case stopping = "STOPPING"
   }
 
+  static func notify(_ state: State, status: String) { send("\(state.rawValue)=1", status: status) }
+
+  /// Keeps a unit's `TimeoutStartSec` from ending the server within the next 90 seconds, which is its default.
+  static func extendStart(status: String) { send("EXTEND_TIMEOUT_USEC=90000000", status: status) }
+
   /// Does nothing without a service manager, and waits at most a second for one.
-  static func notify(_ state: State, status: String) {
+  private static func send(_ assignment: String, status: String) {
     guard let variable = getenv("NOTIFY_SOCKET") else { return }
     var path = Array(String(cString: variable).utf8)
     var address = sockaddr_un()
@@ -23,7 +28,7 @@ enum ServiceManager {
     defer { close(descriptor) }
     var timeout = timeval(tv_sec: 1, tv_usec: 0)
     setsockopt(descriptor, SOL_SOCKET, SO_SNDTIMEO, &timeout, socklen_t(MemoryLayout<timeval>.size))
-    let message = "\(state.rawValue)=1\nSTATUS=\(status.prefix { !$0.isNewline })\n"
+    let message = "\(assignment)\nSTATUS=\(status.prefix { !$0.isNewline })\n"
     let length = socklen_t(MemoryLayout<sa_family_t>.size + path.count)
     withUnsafePointer(to: address) { pointer in
       pointer.withMemoryRebound(to: sockaddr.self, capacity: 1) {
