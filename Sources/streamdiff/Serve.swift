@@ -319,6 +319,12 @@ struct Serve: AsyncParsableCommand {
       replica.nodeID = flags.nodeID.map { NodeID($0) }
       replica.peers = try Self.peers(flags.peers)
       replica.joins = flags.join
+      if flags.nodeID == nil, flags.peers == nil, !ServerSetup.hasData(in: directory),
+        let node = try setup?.joinedNode()
+      {
+        replica.nodeID = node
+        replica.joins = true
+      }
       replica.zone = zones.zone
       replica.lostGroup = flags.forceNewGroup.flatMap { GroupID($0) }
       let keepsAddress = flags.peers == nil && address.port == setup?.listen.port

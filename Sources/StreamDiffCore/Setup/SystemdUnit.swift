@@ -99,6 +99,14 @@ package enum SystemdUnit {
     }
   }
 
+  /// Whether a server's unit or drop-in names this data directory, as those from `init` do.
+  package static func serves(_ dataDirectory: String, unit: String) -> Bool {
+    let option = " --data-dir \(word(dataDirectory, escapesVariables: true)) "
+    return unit.split(whereSeparator: \.isNewline).contains { line in
+      !line.hasPrefix("#") && " \(line) ".firstRange(of: option) != nil
+    }
+  }
+
   /// systemd expands variables in the arguments of a command, but not in the path of its program.
   private static func commandLine(_ program: String, _ arguments: [String]) -> String {
     ([word(program)] + arguments.map { word($0, escapesVariables: true) }).joined(separator: " ")

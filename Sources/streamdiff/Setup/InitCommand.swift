@@ -12,18 +12,27 @@ struct InitCommand: AsyncParsableCommand {
         sudo streamdiff init deploy.example.com
         sudo streamdiff init deploy.example.com:8443 10.0.0.1
         sudo streamdiff init --renew
+        sudo streamdiff init --join
+        sudo streamdiff init --restore /mnt/backups ./streamdiff-copy
 
       It creates a CA, the server's certificate and roles.conf, and overwrites nothing. As root under systemd, it also \
       enables and starts the service. Otherwise run `streamdiff serve`, which needs no flags.
 
       Standard output has only the token. Give it to `streamdiff login`.
 
+      --join sets up a further member. It reads the line of `streamdiff invite --member` from standard input, a prompt or \
+      --token-file. On a host that has joined, it renews the certificate.
+
+      --restore BACKUP COPY brings a lost server back, with its channels and tokens. BACKUP is a repository or an export. \
+      COPY is a copy of the setup directory of any age, or its ca.key with --address. Leave out COPY if the setup is in \
+      place, and BACKUP too if the data is. It overwrites no data, and rebuilds the certificate, the owners and the unit.
+
       \(Exit.table)
       """)
 
   @Argument(
     help: ArgumentHelp(
-      "The name or IP address by which other machines reach this one, with a port if not 7400. Further hosts are added to the certificate.",
+      "The name or IP address by which other machines reach this one, with a port if not 7400. Further hosts are added to the certificate. With --restore: the backup, and the copy of the setup.",
       valueName: "host"))
   var hosts: [String] = []
   @Option(
@@ -40,10 +49,29 @@ struct InitCommand: AsyncParsableCommand {
   @OptionGroup var location: SetupOption
   @Flag(help: "Replace the server's certificate and key, adding any hosts. Tokens stay valid.") var renew =
     false
+  @Flag(help: "Set up a further member, with the line from `streamdiff invite --member`.") var join = false
+  @Option(
+    help: ArgumentHelp("With --join: read the line from this file.", valueName: "file"), completion: .file())
+  var tokenFile: String?
+  @Flag(help: "Bring a server back from a backup and a copy of its setup, or from the files in place.")
+  var restore = false
+  @Option(
+    help: ArgumentHelp(
+      "With --restore: where other machines reach this one. Default: as in the setup.", valueName: "host:port"
+    ))
+  var address: String?
   @Flag(help: "Print the result as one JSON object.") var json = false
+  @OptionGroup(title: "Restoring from a repository") var backup: ServerBackupOptions
+
+  /// 2026-01-01. A clock that shows an earlier time has not been set.
+  private static let earliestTime: UInt64 = 1_767_225_600
+
+  private var dataDirectory: String? { dataDir.map(PathIdentity.canonical) }
 
   func validate() throws {
-    guard renew || !hosts.isEmpty else {
+    let modes = [renew, join, restore].count(where: \.self)
+    guard modes <= 1 else { throw ValidationError("give only one of --renew, --join and --restore") }
+    guard modes == 1 || !hosts.isEmpty else {
       throw ValidationError(
         "name the host by which other machines reach this one, as in `streamdiff init deploy.example.com`")
     }
@@ -51,41 +79,121 @@ struct InitCommand: AsyncParsableCommand {
       throw ValidationError(
         "--renew changes only the certificate: edit \(ServerSetup.fileName) for other settings")
     }
+    if join, !hosts.isEmpty {
+      throw ValidationError("--join takes no arguments: the line from `invite --member` names this host")
+    }
+    if !join, tokenFile != nil { throw ValidationError("--token-file needs --join") }
+    if !restore, address != nil { throw ValidationError("--address needs --restore") }
+    if backup.areGiven, !restore || hosts.isEmpty {
+      throw ValidationError("the options for a repository need --restore BACKUP")
+    }
     if let dataDir, dataDir.isEmpty || printable(dataDir.utf8) != dataDir {
       throw ValidationError("--data-dir needs a path of printable characters")
     }
-    _ = try listen.map(Self.address)
-    for (position, host) in try hosts.map({ try Self.address($0).host }).enumerated() {
-      guard CertificateDirectory.isHost(host), position > 0 || renew || !host.contains("*") else {
-        throw ValidationError("'\(host)' is not a DNS name or an IP address that other machines can reach")
+    if restore, hosts.count > 2 || hosts.contains("") {
+      throw ValidationError("--restore takes a backup, and then a copy of the setup directory")
+    }
+    _ = try listen.map(ServerAddress.withPort)
+    _ = try addresses()
+  }
+
+  private func addresses() throws -> [ServerAddress] {
+    let words: [String] = restore ? [address].compactMap(\.self) : hosts
+    return try ServerAddress.certifiable(words, isFirstReached: !renew)
+  }
+
+  func run() async throws {
+    let addresses = try addresses()
+    let listen = try listen.map(ServerAddress.withPort)
+    if !join, Certificate.currentTime < Self.earliestTime {
+      Output.complain(
+        "warning: the clock says \(readable(unixTime: Int64(Certificate.currentTime))), so new certificates end too early: "
+          + "set it, and then run `streamdiff init --renew`")
+    }
+    do {
+      if renew { return try await renewCertificate(adding: addresses.map(\.host)) }
+      if join { return try await joinGroup(listen: listen) }
+      if restore { return try await restoreServer(at: addresses.first, listen: listen) }
+      let installer = ServerInstaller(
+        in: location.directories[0], address: addresses[0], listen: listen,
+        dataDirectory: dataDirectory)
+      let installed = try await installer.install(otherHosts: addresses.dropFirst().map(\.host))
+      warnOfBareAddress(addresses[0])
+      try await start(installer) { report(installed, of: installer, isRunning: $0) }
+    } catch {
+      throw Exit.because(of: error)
+    }
+  }
+
+  /// The files exist now, so the result is printed even if the service fails to start.
+  private func start(_ installer: ServerInstaller, report: (_ isRunning: Bool) -> Void) async throws {
+    var failure: (any Error)?
+    do { try await installer.startService() } catch { failure = error }
+    report(installer.usesSystemd && failure == nil)
+    if let failure { throw Exit.because(of: failure, adding: "; `journalctl -u streamdiff` has the cause") }
+  }
+
+  private func warnOfBareAddress(_ address: ServerAddress) {
+    guard IPAddress(address.host) != nil, !address.isLoopback else { return }
+    Output.complain(
+      "warning: tokens hold the IP address \(address.host), so machines lose the server if it moves unannounced: prefer a "
+        + "DNS name, or run `streamdiff member announce HOST:PORT` before a move")
+  }
+
+  private func joinGroup(listen: ServerAddress?) async throws {
+    let line = try TokenInput.fromFile(tokenFile ?? "-")
+    let member = try MemberJoin(
+      line, in: location.directories[0], listen: listen, dataDirectory: dataDirectory)
+    try await member.run()
+    let setup = member.installer.setup
+    let node = member.credentials.name.node.rawValue
+    let certificate = member.credentials.certificate
+    try await start(member.installer) { isRunning in
+      if json {
+        let own: [(String, JSON)] = [("node_id", .number(node)), ("expires", .string(certificate.expiry))]
+        Output.print(JSON.object(fields(of: setup, isRunning: isRunning) + own).text)
+      } else if member.isRenewal {
+        Output.print(renewalText(certificate))
+      } else {
+        Output.print("set up node \(node) for \(setup.address) in \(setup.directory), with the group's roles")
+        if isRunning { Output.print(serviceText(setup)) }
+        noteSteps(
+          for: member.installer,
+          then: ["On the first host:  `invite --member` adds this member; run it again if it has ended"])
       }
     }
   }
 
-  private static func address(_ text: String) throws -> ServerAddress {
-    guard !text.contains("/") else { throw ValidationError("write HOST or HOST:PORT, not a URL") }
-    guard let address = ServerAddress(text), address.port > 0 else {
-      throw ValidationError(ServerAddress.fault(of: text))
+  private func restoreServer(at address: ServerAddress?, listen: ServerAddress?) async throws {
+    let server = try ServerRestore(
+      in: location.directories[0], copy: hosts.dropFirst().first.map { try SetupCopy($0) }, address: address,
+      listen: listen, dataDirectory: dataDirectory)
+    var restored: ServerBackup.Restored?
+    if let source = hosts.first {
+      restored = try await server.restore(from: source, options: backup, showsProgress: !json)
+    } else {
+      try await server.adopt()
     }
-    return address
-  }
-
-  func run() async throws {
-    let addresses = try hosts.map(Self.address)
-    do {
-      if renew { return try await renewCertificate(adding: addresses.map(\.host)) }
-      let installer = ServerInstaller(
-        in: location.directories[0], address: addresses[0], listen: try listen.map(Self.address),
-        dataDirectory: dataDir)
-      let installed = try await installer.install(otherHosts: addresses.dropFirst().map(\.host))
-      // The files exist now, so the token is printed even if the service fails to start.
-      var failure: (any Error)?
-      do { try await installer.startService() } catch { failure = error }
-      report(installed, of: installer, isRunning: installer.usesSystemd && failure == nil)
-      if let failure { throw Exit.because(of: failure, adding: "; `journalctl -u streamdiff` has the cause") }
-    } catch {
-      throw Exit.because(of: error)
+    let setup = server.installer.setup
+    if setup.hasMemberData {
+      Output.complain(
+        "this is a member of a group, and serves only with a quorum; if that is lost, see `serve --force-new-group`"
+      )
+    } else {
+      Output.complain(RestoreNotice.revocations)
     }
+    try await start(server.installer) { isRunning in
+      guard !json else {
+        return Output.print(
+          JSON.object(fields(of: setup, isRunning: isRunning) + (restored?.json ?? [])).text)
+      }
+      for line in restored?.lines ?? ["adopted the data in \(setup.dataDirectory)"] { Output.print(line) }
+      Output.print("set up \(setup.address) in \(setup.directory), with its former CA and tokens")
+      if isRunning { Output.print(serviceText(setup)) }
+      noteSteps(
+        for: server.installer, then: ["For the machines:   \(setup.address.host) must lead to this host"])
+    }
+    if restored?.isComplete == false { throw Exit.partial }
   }
 
   private func renewCertificate(adding hosts: [String]) async throws {
@@ -94,52 +202,90 @@ struct InitCommand: AsyncParsableCommand {
       throw ClientFailure(
         .refused, "`init` has not set up \(directory): renew its certificates with `streamdiff certs node`")
     }
-    let certificate = try CertificateDirectory(directory).renewNode(
-      ServerSetup.nodeName, adding: ServerInstaller.certifiedHosts(of: setup, adding: hosts),
-      lifetime: ServerInstaller.lifetime)
+    let certificate = try ServerInstaller.renewCertificate(of: setup, adding: hosts)
     try await Task.sleep(for: MemberSurvey.reloadTime)
     let result = JSON.object([
       ("hosts", .array(certificate.hosts.map { .string($0) })), ("expires", .string(certificate.expiry)),
     ])
-    Output.print(
-      json
-        ? result.text
-        : "renewed the certificate for \(certificate.hosts.joined(separator: ", ")), until \(certificate.expiryDay); a running server loads it by itself"
-    )
+    Output.print(json ? result.text : renewalText(certificate))
+  }
+
+  private func renewalText(_ certificate: Certificate) -> String {
+    "renewed the certificate for \(certificate.hosts.joined(separator: ", ")), "
+      + "\(Certificate.validity(until: certificate.expiryTime)); a running server loads it by itself"
+  }
+
+  private func serviceText(_ setup: ServerSetup) -> String {
+    "enabled and started streamdiff.service, with its data in \(setup.dataDirectory)"
+  }
+
+  private func fields(of setup: ServerSetup, isRunning: Bool) -> [(String, JSON)] {
+    [
+      ("address", .string("\(setup.address)")), ("listen", .string("\(setup.listen)")),
+      ("setup", .string(setup.directory)), ("data_dir", .string(setup.dataDirectory)),
+      ("running", .bool(isRunning)),
+    ]
   }
 
   private func report(_ installed: ServerInstaller.Installed, of installer: ServerInstaller, isRunning: Bool)
   {
     let setup = installer.setup
+    let advice =
+      "keep a secret copy of \(setup.caKeyPath) on another host: no backup holds it, and a restore needs it"
     guard !json else {
-      let members: [(String, JSON)] = [
-        ("token", .string(installed.token.text)), ("address", .string("\(setup.address)")),
-        ("listen", .string("\(setup.listen)")),
-        ("setup", .string(setup.directory)), ("data_dir", .string(setup.dataDirectory)),
-        ("running", .bool(isRunning)),
-      ]
+      Output.complain(advice)
+      let members = [("token", JSON.string(installed.token.text))] + fields(of: setup, isRunning: isRunning)
       return Output.print(JSON.object(members + installed.entry.members).text)
     }
     var lines = ["created a CA, a certificate and roles for \(setup.address) in \(setup.directory)"]
     if let unit = installed.unitPath { lines.append("wrote \(unit)") }
-    if isRunning {
-      lines.append("enabled and started streamdiff.service, with its data in \(setup.dataDirectory)")
-    }
+    if isRunning { lines.append(serviceText(setup)) }
     if installed.user == nil {
       lines.append("a server that runs as you can read ca.key; run it as another user to prevent that")
     }
     lines += [
+      advice,
       "",
-      "This token gives full access until \(installed.entry.certificate.expiryDay), and is shown only once:",
+      "This token gives full access \(Certificate.validity(until: installed.entry.expiryTime)), and is shown only once:",
       "",
     ]
     Output.note(lines.joined(separator: "\n") + "\n")
     Output.print(installed.token.text)
+    noteSteps(
+      for: installer,
+      then: ["On your computer:   streamdiff login", "                    streamdiff publish ./public site"])
+  }
 
+  private func noteSteps(for installer: ServerInstaller, then further: [String]) {
+    let setup = installer.setup
     var steps: [String] = []
     if !installer.usesSystemd { steps.append("Start the server:   \(location.hint(["serve"]))") }
     if !setup.listen.isLoopback { steps.append("In any firewall:    open TCP port \(setup.address.port)") }
-    steps += ["On your computer:   streamdiff login", "                    streamdiff publish ./public site"]
-    Output.note("\n" + steps.joined(separator: "\n") + "\n")
+    Output.note("\n" + (steps + further).joined(separator: "\n") + "\n")
+  }
+}
+
+extension ServerAddress {
+  fileprivate static func withPort(_ text: String) throws -> ServerAddress {
+    guard !text.contains("/") else { throw ValidationError("write HOST or HOST:PORT, not a URL") }
+    guard let address = ServerAddress(text), address.port > 0 else {
+      throw ValidationError(ServerAddress.fault(of: text))
+    }
+    return address
+  }
+
+  /// Reads the hosts of a server's certificate.
+  /// - Parameter isFirstReached: whether the first one is the server's address, which cannot be a pattern.
+  static func certifiable(_ words: [some StringProtocol], isFirstReached: Bool = true) throws
+    -> [ServerAddress]
+  {
+    let addresses = try words.map { try withPort(String($0)) }
+    for (position, host) in addresses.map(\.host).enumerated() {
+      let mayBePattern = position > 0 || !isFirstReached
+      guard CertificateDirectory.isHost(host), mayBePattern || !host.contains("*") else {
+        throw ValidationError("'\(host)' is not a DNS name or an IP address that other machines can reach")
+      }
+    }
+    return addresses
   }
 }

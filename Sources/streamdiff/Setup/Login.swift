@@ -30,6 +30,10 @@ struct Login: AsyncParsableCommand {
     do {
       let usesVariable = tokenFile == nil && TokenInput.variable != nil
       let token = try usesVariable ? TokenInput.fromVariable() : TokenInput.fromFile(tokenFile ?? "-")
+      guard MemberName(try token.validCertificate().name) == nil else {
+        throw ClientFailure(
+          .refused, "this line invites a member: give it to `streamdiff init --join` on that host")
+      }
       try await token.confirm(at: token.addresses())
       try keepTokenOfOtherGroup(at: path, replacedBy: token)
       try token.save(to: path)
@@ -44,7 +48,7 @@ struct Login: AsyncParsableCommand {
       Output.print(
         json
           ? result.text
-          : "logged in to \(token.value.servers[0]) as \(certificate.name), until \(certificate.expiryDay)\nsaved the token in \(path)"
+          : "logged in to \(token.value.servers[0]) as \(certificate.name), \(Certificate.validity(until: certificate.expiryTime))\nsaved the token in \(path)"
       )
     } catch {
       throw Exit.because(of: error)
@@ -73,6 +77,11 @@ extension LoadedToken {
 }
 
 extension Certificate {
-  /// The date of `expiry`, with the time only if that is less than two days away.
-  var expiryDay: String { abs(secondsLeft) < 2 * 86_400 ? expiry : String(expiry.prefix { $0 != " " }) }
+  /// `until 2028-01-02`, with the time if that is less than two days away, or `without an end`.
+  static func validity(until expiry: UInt64) -> String {
+    guard expiry < noExpiry else { return "without an end" }
+    let parts = readable(unixTime: Int64(expiry)).split(separator: "T")
+    let isNear = abs(Int(expiry) - Int(currentTime)) < 2 * 86_400
+    return "until " + parts.prefix(isNear ? 2 : 1).joined(separator: " ")
+  }
 }

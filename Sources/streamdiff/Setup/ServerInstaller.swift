@@ -1,5 +1,6 @@
 import Glibc
 import StreamDiffCore
+import StreamDiffReplica
 import StreamDiffService
 import StreamDiffTransport
 
@@ -14,11 +15,11 @@ struct ServerInstaller {
     let unitPath: String?
   }
 
-  /// The server's certificate lasts as long as its CA, because its expiry would stop every machine.
+  /// The server's certificate lasts ten years, because its expiry would stop every machine.
   static let lifetime = Duration.seconds(3650 * 86_400)
 
   private static let unit = "streamdiff.service"
-  private static let systemDataDirectory = "/var/lib/streamdiff"
+  static let systemDataDirectory = "/var/lib/streamdiff"
   private static let environmentFile = "/etc/default/streamdiff"
   private static let rolesHeader =
     "# ROLE [KEYSPACE, ...] = NAME, ...\n# `streamdiff invite` adds a line for each token and each revocation.\n"
@@ -35,15 +36,23 @@ struct ServerInstaller {
     let host = !address.isLoopback ? everywhere : address.host == "localhost" ? "127.0.0.1" : address.host
     setup = ServerSetup(
       directory: directory, address: address, listen: listen ?? ServerAddress(host: host, port: address.port),
-      dataDirectory: dataDirectory.map(PathIdentity.canonical)
+      dataDirectory: dataDirectory
         ?? (isSystemWide ? Self.systemDataDirectory : directory + "/data"))
   }
 
-  static func certifiedHosts(of setup: ServerSetup, adding others: [String]) -> [String] {
+  static func certifiedHosts(_ hosts: [String]) -> [String] {
     var seen: Set<String> = []
-    return ([setup.address.host] + others + [setup.localAddress.host, "localhost"]).filter {
-      seen.insert($0).inserted
-    }
+    return (hosts + ["localhost"]).filter { seen.insert($0).inserted }
+  }
+
+  private static func certifiedHosts(of setup: ServerSetup, adding others: [String]) -> [String] {
+    certifiedHosts([setup.address.host] + others + [setup.localAddress.host])
+  }
+
+  static func renewCertificate(of setup: ServerSetup, adding hosts: [String]) throws(TLSError) -> Certificate
+  {
+    try CertificateDirectory(setup.directory, startsIn1970: true).renewNode(
+      ServerSetup.nodeName, adding: certifiedHosts(of: setup, adding: hosts), lifetime: lifetime)
   }
 
   private var hasPackagedUnit: Bool {
@@ -58,24 +67,30 @@ struct ServerInstaller {
     return setup.dataDirectory == Self.systemDataDirectory ? nil : path + ".d/data-dir.conf"
   }
 
-  private var files: [String] {
-    ["ca.key", "ca.crt", "\(ServerSetup.nodeName).crt"].map { "\(setup.directory)/\($0)" }
-      + [setup.keyPath, setup.rolesPath, setup.path] + [unitPath].compactMap(\.self)
-  }
+  private var files: [String] { setup.files + [unitPath].compactMap(\.self) }
 
   /// Creates all files or none.
   func install(otherHosts: [String]) async throws -> Installed {
     SystemTools.useStandardUmask()
-    try await checkMachine()
-    var user = isSystemWide ? SystemUser(named: DeploymentService.serverUser) : nil
-    if usesSystemd || isSystemWide && SystemTools.path(of: "useradd") != nil {
-      user = try await SystemUser.ensure(DeploymentService.serverUser, home: Self.systemDataDirectory)
+    guard !PathText.exists(setup.path) else {
+      throw ClientFailure.unchanged(
+        "\(setup.directory) is already set up: `streamdiff invite --operator` prints another token, and "
+          + "`streamdiff init --restore` starts a setup that you have copied here")
     }
+    try checkAbsent(files + (usesSystemd ? ["\(SystemTools.unitDirectory)/\(Self.unit)"] : []))
+    try checkSettings()
+    try await checkService()
+    if setup.hasData {
+      Output.complain(
+        "warning: making a new CA for the existing data in \(setup.dataDirectory), so no earlier token will work. To keep "
+          + "those, put the former setup's files into \(setup.directory) instead, and run `streamdiff init --restore`"
+      )
+    }
+    let user = try await serverUser()
     try await prepareDataDirectory(for: user)
-    let program = unitPath == nil ? nil : try await user?.program()
-    let authority = CertificateDirectory(setup.directory)
+    let authority = CertificateDirectory(setup.directory, startsIn1970: true)
     // If a concurrent `init` has created the CA, this call fails before the cleanup below could remove its files.
-    _ = try authority.createAuthority(lifetime: Self.lifetime)
+    _ = try authority.createAuthority(lifetime: nil, keyHoldsCertificate: true)
     do {
       _ = try authority.issue(
         ServerSetup.nodeName, role: .node, hosts: Self.certifiedHosts(of: setup, adding: otherHosts),
@@ -83,13 +98,7 @@ struct ServerInstaller {
       if let user { try CredentialFile.Access(mode: 0o640, group: user.group).apply(to: setup.keyPath) }
       try CredentialFile.create(setup.rolesPath, Array(Self.rolesHeader.utf8), mode: 0o644)
       try CredentialFile.create(setup.path, Array(setup.text.utf8), mode: 0o644)
-      // A server that cannot see these files would start without TLS.
-      if usesSystemd, let user, await !user.canRun(["test", "-r", setup.keyPath]) {
-        throw ClientFailure(
-          .refused,
-          "the user \(user.name) cannot enter \(setup.directory): allow that, and run this command again")
-      }
-      if let unitPath, let program { try writeUnit(to: unitPath, program: program) }
+      try await installUnit(for: user)
       let purpose = TokenPurpose.operating
       let issued = try TokenIssuer(setup.directory).issue(
         for: purpose, label: purpose.defaultLabel, lifetime: purpose.defaultLifetime,
@@ -105,49 +114,98 @@ struct ServerInstaller {
     if usesSystemd { try await SystemTools.activate(Self.unit, restarting: false) }
   }
 
-  private func checkMachine() async throws {
-    func refuse(_ reason: String) -> ClientFailure {
-      ClientFailure(.refused, "nothing was changed, because \(reason)")
+  /// Finds or creates the server's user account.
+  /// - Returns: `nil` for the current user.
+  func serverUser() async throws -> SystemUser? {
+    guard isSystemWide else { return nil }
+    guard usesSystemd || SystemTools.path(of: "useradd") != nil else {
+      return SystemUser(named: DeploymentService.serverUser)
     }
-    guard !PathText.exists(setup.path) else {
-      throw refuse(
-        "\(setup.directory) is already set up: `streamdiff invite --operator` prints another token")
+    return try await SystemUser.ensure(DeploymentService.serverUser, home: Self.systemDataDirectory)
+  }
+
+  /// Gives existing files the owners and modes of a new setup, and writes the unit if it is missing.
+  func complete(for user: SystemUser?) async throws {
+    let root: UInt32? = isSystemWide ? 0 : nil
+    func set(_ mode: UInt32, _ path: String, group: UInt32? = nil) throws {
+      guard PathText.exists(path) else { return }
+      try CredentialFile.Access(mode: mode, user: root, group: group ?? root).apply(to: path)
     }
+    try set(0o600, setup.caKeyPath)
+    // A server that root starts runs as the owner of its data.
+    let reader = user ?? SystemUser(ownerOf: setup.dataDirectory)
+    if let reader, reader.id != geteuid() {
+      try set(0o640, setup.keyPath, group: reader.group)
+    } else {
+      try set(0o600, setup.keyPath)
+    }
+    for path in setup.files where ![setup.caKeyPath, setup.keyPath].contains(path) { try set(0o644, path) }
+    for name in try ServerSetup.tokenFiles(in: setup.directory) {
+      try set(0o644, "\(setup.directory)/\(name)")
+    }
+    for name in ["tokens", "invitations"] { try set(0o755, "\(setup.directory)/\(name)") }
+    if isSystemWide { try set(0o755, setup.directory) }
+    try await installUnit(for: user)
+  }
+
+  func checkAbsent(_ paths: [String]) throws(ClientFailure) {
     var status = stat()
-    let ownUnit = usesSystemd ? ["\(SystemTools.unitDirectory)/\(Self.unit)"] : []
-    if let path = (files + ownUnit).first(where: { lstat($0, &status) == 0 }) {
-      throw refuse("\(path) already exists: move it away, or choose another directory with --setup")
+    if let path = paths.first(where: { lstat($0, &status) == 0 }) {
+      throw .unchanged("\(path) already exists: move it away, or choose another directory with --setup")
     }
+  }
+
+  func checkSettings() throws {
     let dataPrefix = setup.dataDirectory.hasSuffix("/") ? setup.dataDirectory : setup.dataDirectory + "/"
     guard !(PathIdentity.canonical(setup.directory) + "/").hasPrefix(dataPrefix) else {
-      throw refuse("the CA's key would be inside the data directory: choose another --data-dir")
+      throw ClientFailure.unchanged(
+        "the CA's key would be inside the data directory: choose another --data-dir")
     }
     guard !isSystemWide || setup.listen.port >= 1024 else {
-      throw refuse(
+      throw ClientFailure.unchanged(
         "the service may not listen on a port below 1024: choose another, or forward the port and add --listen 0.0.0.0:7400"
       )
     }
-    if usesSystemd {
-      if await SystemTools.succeeds(["systemctl", "--quiet", "is-active", Self.unit]) {
-        throw refuse(
-          "\(Self.unit) is running: stop it first; its data stays, and its clients will need tokens")
-      }
-      let settings = String(
-        decoding: try CredentialFile.readIfPresent(Self.environmentFile) ?? [], as: UTF8.self)
-      if hasPackagedUnit, let setting = SystemdUnit.serverSetting(inEnvironmentFile: settings) {
-        throw refuse("\(Self.environmentFile) sets \(setting): remove that first")
-      }
-      do {
-        try ListeningSockets.shared.checkAvailable(
-          name: "grpc", host: setup.listen.host, port: setup.listen.port)
-      } catch {
-        throw refuse("the server could not start: \(ClientFailure(error).detail)")
+    guard usesSystemd else { return }
+    let ownUnit = "\(SystemTools.unitDirectory)/\(Self.unit)"
+    // A server with another data directory would ignore the setup, and start without TLS.
+    for path in [ownUnit, ownUnit + ".d/data-dir.conf"] {
+      guard let bytes = try CredentialFile.readIfPresent(path) else { continue }
+      guard SystemdUnit.serves(setup.dataDirectory, unit: String(decoding: bytes, as: UTF8.self)) else {
+        throw ClientFailure.unchanged(
+          "\(path) does not serve \(setup.dataDirectory): move it away, or choose another --data-dir")
       }
     }
   }
 
+  /// Checks that no server uses the data directory, and that the service could start.
+  func checkStopped() async throws {
+    try await checkService()
+    try DataDirectory.checkUnlocked(setup.dataDirectory)
+  }
+
+  private func checkService() async throws {
+    guard usesSystemd else { return }
+    let isNew = !PathText.exists(setup.path)
+    if await SystemTools.succeeds(["systemctl", "--quiet", "is-active", Self.unit]) {
+      let effect = isNew ? ", and its clients will need tokens" : ""
+      throw ClientFailure.unchanged("\(Self.unit) is running: stop it first; its data stays\(effect)")
+    }
+    let settings = String(
+      decoding: try CredentialFile.readIfPresent(Self.environmentFile) ?? [], as: UTF8.self)
+    if isNew, hasPackagedUnit, let setting = SystemdUnit.serverSetting(inEnvironmentFile: settings) {
+      throw ClientFailure.unchanged("\(Self.environmentFile) sets \(setting): remove that first")
+    }
+    do {
+      try ListeningSockets.shared.checkAvailable(
+        name: "grpc", host: setup.listen.host, port: setup.listen.port)
+    } catch {
+      throw ClientFailure.unchanged("the server could not start: \(ClientFailure(error).detail)")
+    }
+  }
+
   /// Existing data keeps its owner and its mode.
-  private func prepareDataDirectory(for user: SystemUser?) async throws {
+  func prepareDataDirectory(for user: SystemUser?) async throws {
     let path = setup.dataDirectory
     try CredentialFile.createParents(of: path + "/")
     if try CredentialFile.names(in: path).allSatisfy([".", "..", "lost+found"].contains) {
@@ -160,7 +218,16 @@ struct ServerInstaller {
     }
   }
 
-  private func writeUnit(to path: String, program: String) throws {
+  private func installUnit(for user: SystemUser?) async throws {
+    guard usesSystemd, let user else { return }
+    // A server that cannot see these files would start without TLS.
+    guard await user.canRun(["test", "-r", setup.keyPath]) else {
+      throw ClientFailure(
+        .refused,
+        "the user \(user.name) cannot enter \(setup.directory): allow that, and run this command again")
+    }
+    guard let path = unitPath, !PathText.exists(path) else { return }
+    let program = try await user.program()
     let text =
       hasPackagedUnit
       ? SystemdUnit.serverOverride(program: program, dataDirectory: setup.dataDirectory)
@@ -168,5 +235,12 @@ struct ServerInstaller {
         program: program, user: DeploymentService.serverUser, dataDirectory: setup.dataDirectory)
     try CredentialFile.createParents(of: path)
     try CredentialFile.create(path, Array(text.utf8), mode: 0o644)
+  }
+}
+
+extension ClientFailure {
+  /// A refusal of `init` that has left the host as it was.
+  static func unchanged(_ reason: String) -> ClientFailure {
+    ClientFailure(.refused, "nothing was changed, because \(reason)")
   }
 }

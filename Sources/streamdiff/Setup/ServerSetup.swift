@@ -33,12 +33,20 @@ struct SetupOption: ParsableArguments {
       throw ClientFailure(
         .refused,
         "there is no ca.key in \(directories.joined(separator: " or ")): run this command where `streamdiff init` ran, "
-          + "as the same user, or name the CA's directory with --setup")
+          + "as the same user, or name the CA's directory with --setup" + memberAdvice)
     }
     guard access(directory + "/ca.key", R_OK) == 0 else {
       throw ClientFailure(.refused, "only its owner can use \(directory)/ca.key: run the command with sudo")
     }
     return directory
+  }
+
+  private var memberAdvice: String {
+    guard directories.contains(where: { PathText.exists("\($0)/\(ServerSetup.memberName)") }) else {
+      return ""
+    }
+    return ". If that host is lost, put your copy of ca.key here. To renew this member's certificate, repeat "
+      + "`invite --member` and `init --join`"
   }
 
   /// The setup that applies to a server. A server with another data directory takes none, unless `--setup` names it.
@@ -61,9 +69,11 @@ struct SetupOption: ParsableArguments {
 }
 
 /// The settings of the server that `init` has set up, from `server.conf`. Its TLS files are in the same directory.
-struct ServerSetup {
+struct ServerSetup: Equatable {
   static let systemDirectory = "/etc/streamdiff"
   static let fileName = "server.conf"
+  /// Holds the node id from `init --join`, because release 0.6.0 refuses further settings in `server.conf`.
+  static let memberName = "member.conf"
   static let nodeName = "node"
 
   let directory: String
@@ -75,6 +85,30 @@ struct ServerSetup {
   var path: String { "\(directory)/\(Self.fileName)" }
   var rolesPath: String { TokenIssuer(directory).rolesPath }
   var keyPath: String { "\(directory)/\(Self.nodeName).key" }
+  var certificatePath: String { "\(directory)/\(Self.nodeName).crt" }
+  var caPath: String { "\(directory)/ca.crt" }
+  var caKeyPath: String { "\(directory)/ca.key" }
+  var memberPath: String { "\(directory)/\(Self.memberName)" }
+  var files: [String] { [caKeyPath, caPath, certificatePath, keyPath, rolesPath, memberPath, path] }
+
+  var hasData: Bool { Self.hasData(in: dataDirectory) }
+  var hasMemberData: Bool { PathText.exists(dataDirectory + "/members") }
+
+  /// A server that waits to be added has no log yet, and an unfinished restore has no format.
+  static func hasData(in path: String) -> Bool {
+    PathText.exists(path + "/format") && PathText.exists(path + "/wal")
+  }
+
+  /// The paths of the records of tokens, relative to a setup directory.
+  static func tokenFiles(in directory: String) throws(TLSError) -> [String] {
+    guard PathText.exists(directory + "/tokens") else { return [] }
+    return try CredentialFile.names(in: directory + "/tokens").filter { !$0.hasPrefix(".") }.map {
+      "tokens/" + $0
+    }
+  }
+
+  /// - Returns: `nil` if the server moves to another address, for which the stored one may not suit.
+  func listen(for newAddress: ServerAddress) -> ServerAddress? { newAddress == address ? listen : nil }
 
   /// Where a command on the same machine reaches the server. Its public name may not resolve there.
   var localAddress: ServerAddress {
@@ -84,10 +118,14 @@ struct ServerSetup {
   /// The TLS files, as defaults that flags override.
   var credentials: Remote {
     var remote = Remote(name: directory)
-    remote.ca = "\(directory)/ca.crt"
-    remote.certificate = "\(directory)/\(Self.nodeName).crt"
+    remote.ca = caPath
+    remote.certificate = certificatePath
     remote.key = keyPath
     return remote
+  }
+
+  func save() throws(TLSError) {
+    try CredentialFile.replace(path, Array(text.utf8), access: .init(mode: 0o644))
   }
 
   var text: String {
@@ -107,6 +145,30 @@ extension ServerSetup {
   init?(in directory: String) throws(TLSError) {
     let path = "\(directory)/\(Self.fileName)"
     guard PathText.exists(path) else { return nil }
+    let values = try Self.settings(in: path)
+    guard values.count == 3, let address = values["address"].flatMap({ ServerAddress($0) }),
+      let listen = values["listen"].flatMap({ ServerAddress($0) }), let data = values["data-dir"],
+      data.hasPrefix("/")
+    else {
+      throw TLSError("\(path) must set exactly address = HOST:PORT, listen = HOST:PORT and data-dir = /PATH")
+    }
+    self.init(directory: directory, address: address, listen: listen, dataDirectory: data)
+  }
+
+  static func memberText(_ node: NodeID) -> String {
+    "# With an empty data directory, `streamdiff serve` waits to be added to the group as this node.\nnode-id = \(node.rawValue)\n"
+  }
+
+  /// - Returns: `nil` unless `init --join` has filled the directory.
+  func joinedNode() throws(TLSError) -> NodeID? {
+    guard PathText.exists(memberPath) else { return nil }
+    guard let number = try Self.settings(in: memberPath)["node-id"].flatMap({ UInt64($0) }), number > 0 else {
+      throw TLSError("\(memberPath) must set node-id = N")
+    }
+    return NodeID(number)
+  }
+
+  private static func settings(in path: String) throws(TLSError) -> [String: String] {
     let bytes = try CredentialFile.read(path)
     var values: [String: String] = [:]
     do {
@@ -118,12 +180,6 @@ extension ServerSetup {
     } catch {
       throw TLSError("\(path): \(error)")
     }
-    guard values.count == 3, let address = values["address"].flatMap({ ServerAddress($0) }),
-      let listen = values["listen"].flatMap({ ServerAddress($0) }), let data = values["data-dir"],
-      data.hasPrefix("/")
-    else {
-      throw TLSError("\(path) must set exactly address = HOST:PORT, listen = HOST:PORT and data-dir = /PATH")
-    }
-    self.init(directory: directory, address: address, listen: listen, dataDirectory: data)
+    return values
   }
 }

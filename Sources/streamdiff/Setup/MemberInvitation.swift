@@ -1,0 +1,184 @@
+import ArgumentParser
+import Glibc
+import StreamDiffCore
+import StreamDiffService
+import StreamDiffTransport
+
+/// `invite --member`: prints the line for `init --join`, waits for that host, and then adds and promotes it.
+///
+/// Each step can be repeated, so a second run continues an interrupted one.
+struct MemberInvitation {
+  /// The limit for the new member's start, and again for its addition and for its promotion.
+  private static let timeout = Duration.seconds(3600)
+  private static let pollInterval = Duration.milliseconds(500)
+
+  /// `HOST[:PORT]`, and further names for the certificate after commas.
+  let host: String
+  let directory: String
+  /// The addresses of `--server`, if it is given.
+  let servers: [ServerAddress]?
+  let location: SetupOption
+  let json: Bool
+
+  func run() async throws {
+    let names = try ServerAddress.certifiable(host.split(separator: ",", omittingEmptySubsequences: false))
+    let address = names[0]
+    let setup = try ServerSetup(in: directory)
+    guard let asked = servers ?? setup.map({ [$0.localAddress] }) else {
+      throw ValidationError("`init` has not set up \(directory), so name the servers with --server")
+    }
+    let members = try await currentMembers(at: asked)
+    var group = members.map { PeerAddress(node: NodeID($0.nodeID), address: $0.address) }
+    // A single server reports the address on which it listens.
+    if group.count == 1, let reached = servers?.first ?? setup?.address {
+      group = [PeerAddress(node: group[0].node, address: "\(reached)")]
+    }
+    let node = try reserveNode(at: address, in: group)
+    let others = group.filter { $0.node != node }.map(\.address)
+    let credentials = try MemberCredentials(
+      for: node, hosts: ServerInstaller.certifiedHosts(names.map(\.host) + ["127.0.0.1"]),
+      servers: others + ["\(address)"], lifetime: ServerInstaller.lifetime,
+      signedBy: CertificateDirectory(directory, startsIn1970: true))
+    show(credentials, for: address)
+
+    let name = "node \(node.rawValue) (\(address))"
+    if members.contains(where: { $0.nodeID == node.rawValue && $0.role == "voter" && !$0.isUnreachable }) {
+      return Output.note("\(name) is a member already, so the line renews its certificate\n")
+    }
+    Output.note("waiting for \(name); if you interrupt this command, run it again to continue\n")
+    let known = asked + others.compactMap { ServerAddress($0) }.filter { !asked.contains($0) }
+    try await repeatUntilDone { try await checkStarted(address) }
+    let isListed = group.contains { $0.node == node }
+    do {
+      try await repeatUntilDone {
+        try await asOperator(at: known) { try await $0.add([PeerAddress(node: node, address: "\(address)")]) }
+      }
+    } catch let failure as ClientFailure where failure.kind == .refused && isListed {
+      throw Exit.because(
+        of: failure,
+        adding:
+          "; if it has lost its data, run `streamdiff member remove \(node.rawValue)`, and this command again"
+      )
+    }
+    Output.note("added \(name), which votes once it has the group's data\n")
+    try await repeatUntilDone { try await asOperator(at: known) { try await $0.promote([node]) } }
+    reportPromotion(of: name, in: try await asOperator(at: known) { try await $0.members() })
+  }
+
+  private func currentMembers(at asked: [ServerAddress]) async throws -> [ServerStatus.Member] {
+    do { return try await asOperator(at: asked) { try await $0.members() } } catch {
+      let failure = ClientFailure(error)
+      guard failure.kind == .unreachable else { throw failure }
+      throw ClientFailure(
+        .unreachable, "\(failure.detail); start the server, or name the running members with --server")
+    }
+  }
+
+  /// Records the id in `invitations/ID`, so that two hosts that have not joined yet get different ones.
+  private func reserveNode(at address: ServerAddress, in group: [PeerAddress]) throws -> NodeID {
+    guard group.contains(where: { $0.address.lowercased() != "\(address)".lowercased() }) else {
+      throw ClientFailure(.refused, "\(address) is this server: name the host of the new member")
+    }
+    if let other = group.first(where: { ServerAddress($0.address)?.isLoopback == true }), !address.isLoopback
+    {
+      throw ClientFailure(
+        .refused,
+        "another host cannot reach node \(other.node.rawValue) at \(other.address): give that server a public address first"
+      )
+    }
+    let folder = "\(directory)/invitations"
+    try CredentialFile.createParents(of: folder + "/")
+    let lock = open(folder, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
+    defer { close(lock) }
+    guard flock(lock, LOCK_EX) == 0 else { throw ClientFailure(.failed, "cannot lock \(folder)") }
+    var invited: [PeerAddress] = []
+    for name in try CredentialFile.names(in: folder) {
+      guard let number = UInt64(name), number > 0 else { continue }
+      let line = try CredentialFile.read("\(folder)/\(name)").prefix { $0 != UInt8(ascii: "\n") }
+      invited.append(PeerAddress(node: NodeID(number), address: String(decoding: line, as: UTF8.self)))
+    }
+    let node = MemberName.node(at: "\(address)", members: group, invited: invited)
+    try CredentialFile.replace(
+      "\(folder)/\(node.rawValue)", Array("\(address)\n".utf8), access: .init(mode: 0o644))
+    return node
+  }
+
+  private func show(_ credentials: MemberCredentials, for address: ServerAddress) {
+    let line = credentials.token.value.text
+    if json {
+      let fields: [(String, JSON)] = [
+        ("token", .string(line)), ("name", .string("\(credentials.name)")),
+        ("node_id", .number(credentials.name.node.rawValue)), ("address", .string("\(address)")),
+        ("expires", .string(credentials.certificate.expiry)),
+      ]
+      Output.print(JSON.object(fields).text)
+    } else {
+      Output.note("This line holds the key of \(credentials.name). Keep it secret:\n\n")
+      Output.print(line)
+      Output.note("\nRun this on \(address.host), and paste the line:\n  sudo streamdiff init --join\n\n")
+    }
+    // Closes a pipe, whose reader may wait for its end before it starts the member.
+    dup2(STDERR_FILENO, STDOUT_FILENO)
+  }
+
+  private func checkStarted(_ address: ServerAddress) async throws {
+    let probe = try AccessProbe(TokenIssuer(directory).probe(role: .node, servers: ["\(address)"]))
+    switch await probe.ask(address) {
+    case .allowed, .denied: return
+    // `init --join` also replaces a certificate that has expired.
+    case .failed(let failure): throw ClientFailure(.unreachable, failure.detail, isTransient: true)
+    }
+  }
+
+  /// The operator's certificate exists only in this process, and is made for each attempt because it is short-lived.
+  private func asOperator<Value>(
+    at servers: [ServerAddress], _ body: nonisolated(nonsending) (StreamDiffClient) async throws -> Value
+  ) async throws -> Value {
+    let files = try TokenIssuer(directory).probe(role: .operator, servers: servers.map(\.description))
+    return try await StreamDiffClient.once(to: servers, files: files).closing(after: body)
+  }
+
+  private func repeatUntilDone(_ step: () async throws -> Void) async throws {
+    let start = ContinuousClock.now
+    var nextNote = Duration.seconds(30)
+    while true {
+      do { return try await step() } catch let failure as ClientFailure
+        where failure.isTransient || failure.kind == .unknown
+      {
+        let waited = ContinuousClock.now - start
+        guard waited < Self.timeout else {
+          throw ClientFailure(.unreachable, "\(failure.detail); run this command again to continue")
+        }
+        if waited >= nextNote {
+          Output.complain("still waiting: \(failure.detail)")
+          nextNote *= 2
+        }
+      }
+      try await Task.sleep(for: Self.pollInterval)
+    }
+  }
+
+  private func reportPromotion(of name: String, in members: [ServerStatus.Member]) {
+    let voters = members.count { $0.role != "learner" }
+    Output.note("\(name) is one of \(voters) voters\n")
+    if voters == 2 {
+      Output.complain(
+        "warning: a group of two stops if either member fails: add a third with `\(location.hint(["invite", "--member", "HOST"]))`"
+      )
+    }
+    for member in members where member.isUnreachable {
+      Output.complain(
+        "warning: node \(member.nodeID) does not answer: if it is lost, run `streamdiff member remove \(member.nodeID)`"
+      )
+    }
+  }
+}
+
+extension StreamDiffClient {
+  /// A client that tries each server once.
+  static func once(to servers: [ServerAddress], files: TLSFiles) async throws -> StreamDiffClient {
+    let dialer = try Dialer(allowsCleartext: false, files: files)
+    let client = try StreamDiffClient(servers, dialer: dialer, isPatient: false, readsLocally: false) { _ in }
+    return try await client.opened(awaitingAcceptance: true)
+  }
+}

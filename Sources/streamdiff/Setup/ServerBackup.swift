@@ -1,0 +1,106 @@
+import ArgumentParser
+import Glibc
+import StreamDiffCore
+import StreamDiffRepository
+import StreamDiffService
+
+/// The options of `init --restore` for a repository.
+struct ServerBackupOptions: ParsableArguments {
+  @Option(
+    help: ArgumentHelp(
+      "A version such as v12, or the last one up to a time (UTC by default). Default: the latest.",
+      valueName: "version|time"), transform: RepositoryHead.Selector.parse)
+  var at: RepositoryHead.Selector?
+  @OptionGroup var keys: RepositoryReadKeys
+  @OptionGroup var web: WebServerOptions
+
+  var areGiven: Bool { at != nil || keys.areGiven || keys.acceptDisk != nil || web.headerFile != nil }
+}
+
+/// The export, or the version of a repository, from which `init --restore` takes the data.
+struct ServerBackup {
+  struct Restored {
+    let lines: [String]
+    let json: [(String, JSON)]
+    /// Whether the backup had all keyspaces and all tagged versions.
+    let isComplete: Bool
+  }
+
+  private let source: any RestoreSource
+  private let gaps: BackupGaps
+  private let name: String
+  private let isRepository: Bool
+
+  init(_ argument: String, options: ServerBackupOptions) async throws {
+    isRepository = argument.firstRange(of: "://") != nil || PathText.exists(argument + "/.")
+    guard isRepository else {
+      guard argument != StandardStream.name || isatty(STDIN_FILENO) == 0 else {
+        throw ClientFailure.unchanged("standard input is a terminal: redirect it, or name a file")
+      }
+      let reader = try await FileThreads.run { () throws in try ExportReader(argument: argument) }
+      guard !options.areGiven else {
+        throw ClientFailure.unchanged(
+          "an export has no keys and one version: leave out the options for a repository")
+      }
+      source = reader
+      gaps = reader.gaps
+      name = "the export"
+      return
+    }
+    let repository = try options.keys.open(argument, headerFile: options.web.headerFile)
+    guard !repository.store.address.isWeb || repository.keys.authenticates else {
+      throw ClientFailure.unchanged(
+        "a web server is not trusted: add --trust with the repository's public key")
+    }
+    let opened = try await RepositoryRestoreSource(repository, at: options.at ?? .latest, needsVersions: true)
+    source = opened
+    gaps = opened.version.gaps
+    name = "backup v\(opened.version.version)"
+    if let (names, previous) = await opened.omittedKeyspaces() {
+      let list = names.map(\.description).joined(separator: ", ")
+      Output.complain(
+        "\(name) lacks keyspaces that v\(previous) has (\(list)): --at v\(previous) restores that one")
+    }
+  }
+
+  /// The signed grants and revocations, not verified yet.
+  func tokenRecords() async throws -> [[UInt8]] {
+    guard let keyspace = source.manifest.keyspaces.first(where: { $0.name == .reserved }) else { return [] }
+    var records: [[UInt8]] = []
+    try await source.readBatches(of: keyspace, meter: ScanMeter()) { batch in
+      records += try await FileThreads.run { () throws -> [[UInt8]] in
+        var values: [[UInt8]] = []
+        try batch { key, value, _ in
+          guard key.withUnsafeBufferPointer({ $0.starts(with: "token/".utf8) }) else { return }
+          values.append(value.withUnsafeBufferPointer { Array($0) })
+        }
+        return values
+      }
+    }
+    return records
+  }
+
+  func restore(into directory: String, showsProgress: Bool) async throws -> Restored {
+    Allocator.reuseLargeBlocks()
+    let meter = ScanMeter()
+    let result = try await TerminalObserver(showsProgress: showsProgress).show(.scan(meter)) {
+      // A backup of release 0.3.0 has no versions.
+      try await DirectoryRestore.run(
+        source, into: directory, withVersions: !source.histories.isEmpty, layout: .packsWithHistory,
+        meter: meter)
+    }
+    let manifest = source.manifest
+    let versioned = source.versionedKeyspaces.filter { $0 != .reserved }
+    let tags = BackupVersionsOutput(histories: source.histories, restored: result.versions)
+    tags.warnAfterRestore(of: versioned, withVersions: true)
+    manifest.warnOfUnfinishedPushes(in: name)
+    gaps.warn(about: name)
+    var lines = [manifest.text("restored \(PathText.display(directory)) from \(name)")]
+    if let line = manifest.text(ofDueKeys: result.dueKeys) { lines.append(line) }
+    lines += versioned.compactMap(tags.text(ofRestored:))
+    if isRepository { lines.append("to continue the backups, add --after-restore to the next `repo backup`") }
+    return Restored(
+      lines: lines, json: manifest.json + gaps.json + tags.json,
+      isComplete: gaps.isEmpty && versioned.allSatisfy { result.versions[$0] != nil })
+  }
+}
