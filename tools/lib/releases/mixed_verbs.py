@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import shutil
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -10,6 +11,8 @@ from unittest import mock
 from background_command import BackgroundCommand
 from deployed_machine import release
 from file_trees import read_tree
+from initialized_server import InitializedServer
+from invited_member import InvitedMember
 from local_files import write_tree
 from retries import eventually
 from streamdiff_tools import Server, free_port, require, require_data, run, wait_until
@@ -183,3 +186,24 @@ def check_tokens(work: Path, issuer: Path, other: Path) -> None:
             listed = json.loads(run("invite", "--list", "--json", setup, binary=client).stdout)["tokens"]
             states = sorted(each["state"] for each in listed)
             require(states == ["revoked", "valid", "valid", "valid"], f"the tokens are {listed}")
+
+
+def check_later_setups(work: Path, old: Path) -> None:
+    """The old release serves from the directories of `init --join` and `init --restore`."""
+    with contextlib.ExitStack() as running:
+        first = running.enter_context(InitializedServer(work))
+        shutil.copytree(first.setup, work / "copy", ignore=shutil.ignore_patterns("data"))
+        first.operate("put", "key", "value")
+        (work / "later.token").write_text(first.invite("default")["token"])
+        read = ("get", "key", f"--token-file={work}/later.token")
+        member = running.push(InvitedMember(work / "member"))
+        member.join(first.setup)
+        first.operate("snapshot", "export", work / "backup.sdx")
+        member.stop()
+        member.binary = old
+        member.start()
+        require_data("value" in run(*read, server=member, binary=old).stdout, "the member lacks the key")
+    setup = f"--setup={work}/restored"
+    run("init", "--restore", work / "backup.sdx", work / "copy", setup)
+    with Server(work / "restored/data", setup, binary=old) as restored:
+        require_data("value" in run(*read, server=restored, binary=old).stdout, "the restore lacks the key")

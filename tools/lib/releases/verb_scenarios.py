@@ -5,6 +5,7 @@ from pathlib import Path
 
 from background_command import BackgroundCommand
 from initialized_server import command
+from invited_member import InvitedMember
 from local_files import write_tree
 from public_interface import Outputs
 from streamdiff_tools import Server, free_port, run
@@ -31,8 +32,13 @@ def _tokens(outputs: Outputs, work: Path) -> None:
         login = command("login", "--json", STREAMDIFF_TOKEN=token, XDG_CONFIG_HOME=work / "config")
         outputs.add("login", json.loads(login.stdout))
         outputs.run("invite --check", "site", setup)
+        member = InvitedMember(work / "member")
+        with member.invitation(work / "setup") as invite:
+            outputs.add("invite --member", invite.lines()[0])
+            outputs.run("init --join", "--token-file", invite.stdout, "--setup", member.setup)
     outputs.run("invite --revoke", "site", setup, code=4)
     outputs.run("invite --list", setup)
+    outputs.run("init --restore", setup)
 
 
 def _verbs(outputs: Outputs, server: Server, work: Path) -> None:
