@@ -41,6 +41,9 @@ public struct Failover<Server: Hashable & Sendable>: Sendable {
   /// Limit of named leaders that are followed in one round.
   public static var followedLeaders: Int { 3 }
 
+  /// Further servers, which a round tries after all of the list. They may change between attempts.
+  package var fallbacks: [Server] = []
+
   private let servers: [Server]
   private let isPatient: Bool
   private var progress: UInt64 = 0
@@ -126,13 +129,18 @@ public struct Failover<Server: Hashable & Sendable>: Sendable {
     guard isPatient, now - lastHeard < Self.silencePatience, let wait = endRound(now: now, using: &random)
     else { return .giveUp }
     // Rounds that end early start at each server in turn, so that none is left out.
-    let previous = round.pushback == nil ? server : first
+    let hasEndedEarly = round.pushback != nil
     round = Round()
-    return .connect(untried(after: previous) ?? server, after: wait)
+    let next = hasEndedEarly ? untried(in: servers + fallbacks, after: first) : untried(after: server)
+    return .connect(next ?? server, after: wait)
   }
 
-  /// The first server of the list, from the one behind `server` on and around, that this round has not tried.
   private func untried(after server: Server) -> Server? {
+    untried(in: servers, after: server) ?? untried(in: fallbacks, after: server)
+  }
+
+  /// The first server of a list, from the one behind `server` on and around, that this round has not tried.
+  private func untried(in servers: [Server], after server: Server) -> Server? {
     let next = (servers.firstIndex(of: server) ?? -1) + 1
     return (servers[next...] + servers[..<next]).first {
       !round.tried.contains($0) && !round.slow.contains($0)

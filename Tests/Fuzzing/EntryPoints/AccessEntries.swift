@@ -2,7 +2,7 @@ import StreamDiffCore
 
 extension EntryPoints {
   /// `roles.conf`, which operators write, the identities that nodes forward, pasted tokens, and the variables that name a proxy.
-  static let access = [rolesFile, forwardedIdentity, accessToken, proxyVariables]
+  static let access = [rolesFile, forwardedIdentity, accessToken, proxyVariables, addressList, tokenRecord]
 
   static let accessToken = EntryPoint(
     "access-token", shape: .lines,
@@ -23,6 +23,21 @@ extension EntryPoints {
     let quoted = token.text.utf8.flatMap { [$0] + "\r\n> ".utf8 }
     try require((try? AccessToken(in: quoted)) == token, "wrapping changes the token")
     try require((try? AccessToken(in: Array(token.text.utf8.dropLast()))) == nil, "a cut token is accepted")
+  }
+
+  static let addressList = EntryPoint(
+    "address-list", shape: .lines, dictionary: [" ", "\n", ":7400", "[::1]"].map { Array($0.utf8) },
+    seeds: { ["\(GroupID(high: 1, low: 2)) a:1 b:2", "a:1\nb:2\n"].map { Array($0.utf8) } }
+  ) { input, seen in
+    let announcement = Announcement(value: input)
+    seen.note(count: announcement.addresses.count)
+    try require(Announcement(value: announcement.value) == announcement, "storing changes the announcement")
+    guard let list = AddressList(file: input) ?? AddressList(text: String(decoding: input, as: UTF8.self))
+    else {
+      return seen.note("malformed")
+    }
+    seen.note(count: list.addresses.count)
+    try require(AddressList(file: list.file) == list, "saving changes the list")
   }
 
   static let proxyVariables = EntryPoint(
@@ -94,6 +109,7 @@ private enum AccessSamples {
   static let files = [
     "operator = alice, \"CN=Site Reliability\"\nwriter photos, docs = spiffe://corp/*\ndeny = bob # left\n",
     "\u{feff}# members\r\nnode = DNS:*.db.test, IP:::1\r\nreader = *\r\n",
+    "# streamdiff setup abc serial 3 pending 5f0c29ab\nreader site = CN=token-web-5f0c29ab\n",
   ].map { Array($0.utf8) }
 
   static let identities = [
