@@ -18,7 +18,7 @@ struct Member: AsyncParsableCommand {
 
       \(Exit.table)
       """,
-    subcommands: [List.self, Add.self, Promote.self, Remove.self, Drain.self, Undrain.self],
+    subcommands: [List.self, Add.self, Promote.self, Remove.self, Drain.self, Undrain.self, Announce.self],
     defaultSubcommand: List.self)
 
   struct List: ClientCommand {

@@ -117,8 +117,12 @@ struct MirrorCommand: AsyncParsableCommand {
 
   private func client(_ side: Side) throws -> StreamDiffClient {
     let (servers, files, insecure) = try endpoint(side)
+    let (given, remote) = side == .from ? (from, fromRemote) : (to, toRemote)
+    let usesFallbacks = given == nil && files?.token != nil
+    let addressBook = usesFallbacks ? try remote.map(Remotes.named)?.loadAddressBook() : nil
     return try StreamDiffClient(
-      servers, dialer: Dialer(allowsCleartext: insecure, files: files), readsLocally: false
+      servers, addressBook: addressBook, dialer: Dialer(allowsCleartext: insecure, files: files),
+      readsLocally: false
     ) { _ in }
   }
 

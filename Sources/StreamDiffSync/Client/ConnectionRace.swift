@@ -9,6 +9,11 @@ import Synchronization
 final class ConnectionRace: Sendable {
   /// The head start that each server has over the next.
   private static let stagger = Duration.milliseconds(250)
+  /// The head start that the client's own servers have over fallbacks. A distant server must not lose to the nearby rest of the
+  /// group that it has replaced.
+  private static let fallbackDelay = Duration.seconds(2)
+  /// How often the client's own servers are tried again while a fallback does not answer.
+  private static let retryInterval = Duration.seconds(1)
 
   private typealias Dial = AsyncCondition<Result<RPCClient, any Error>?>
   private let dials = Mutex<[ServerAddress: Dial]>([:])
@@ -19,14 +24,26 @@ final class ConnectionRace: Sendable {
 
   /// - Throws: why `preferred` cannot be reached, as soon as that is known.
   func run(
-    _ preferred: ServerAddress, or others: [ServerAddress]
+    _ preferred: ServerAddress, or others: [ServerAddress], fallbacks: [ServerAddress] = []
   ) async throws -> (server: ServerAddress, rpc: RPCClient) {
     try await withThrowingTaskGroup(of: (server: ServerAddress, rpc: RPCClient)?.self) { group in
       defer { group.cancelAll() }
       group.addTask { (preferred, try await self.connection(to: preferred)) }
+      let prefersFallback = fallbacks.contains(preferred)
       for (position, server) in others.enumerated() {
         group.addTask {
           try await Task.sleep(for: Self.stagger * (position + 1))
+          while true {
+            if let rpc = try? await self.connection(to: server) { return (server, rpc) }
+            guard prefersFallback else { return nil }
+            try await Task.sleep(for: Self.retryInterval)
+          }
+        }
+      }
+      let delay = prefersFallback ? Self.stagger : Self.fallbackDelay
+      for (position, server) in fallbacks.filter({ $0 != preferred }).enumerated() {
+        group.addTask {
+          try await Task.sleep(for: delay + Self.stagger * (others.count + position))
           return try? await (server, self.connection(to: server))
         }
       }

@@ -19,6 +19,8 @@ final class FailoverConnection: Sendable {
   private struct Attempt {
     let rpc: RPCClient
     let server: ServerAddress
+    /// Whether the connection was made for this attempt.
+    var isNew: Bool = false
     private let sent: UInt64
     private let received: UInt64
 
@@ -37,6 +39,8 @@ final class FailoverConnection: Sendable {
     var connections: Int = 0
     /// The server in use, or the last that was.
     var server: ServerAddress
+    /// Whether the connection to `server` has failed.
+    var hasFailed: Bool = false
     /// The latest redirect that was followed.
     var redirect: Redirect?
     var relays: RelayChoice<ServerAddress> = RelayChoice()
@@ -70,6 +74,8 @@ final class FailoverConnection: Sendable {
   private static let redialInterval: Duration = .seconds(2)
 
   let servers: [ServerAddress]
+  /// `nil` unless `servers` are those of a token.
+  let addressBook: AddressBook?
   private let race: ConnectionRace
   let dialer: Dialer
   /// The version that all calls read.
@@ -86,7 +92,7 @@ final class FailoverConnection: Sendable {
   ///   - isPatient: whether operations are tried again after every server has failed once.
   /// - Throws: `.refused` for a server that is not allowed.
   init(
-    _ servers: [ServerAddress], dialer: Dialer, isPatient: Bool,
+    _ servers: [ServerAddress], addressBook: AddressBook?, dialer: Dialer, isPatient: Bool,
     notify: @escaping @Sendable (ClientNotice) -> Void
   ) throws(ClientFailure) {
     (self.servers, self.isPatient, self.notify) = (servers, isPatient, notify)
@@ -97,6 +103,7 @@ final class FailoverConnection: Sendable {
         awaitsAcceptance: state.withLock(\.awaitsAcceptance))
     }
     self.dialer = dialer
+    self.addressBook = addressBook
     version = nil
     for server in servers { try dialer.check(server) }
   }
@@ -105,6 +112,7 @@ final class FailoverConnection: Sendable {
   init(reading version: VersionPin, on owner: FailoverConnection) {
     (servers, isPatient, notify) = (owner.servers, owner.isPatient, owner.notify)
     (race, dialer, state) = (owner.race, owner.dialer, owner.state)
+    addressBook = owner.addressBook
     self.version = version
   }
 
@@ -137,7 +145,8 @@ final class FailoverConnection: Sendable {
     -> FailoverConnection
   {
     try FailoverConnection(
-      servers, dialer: dialer, isPatient: isPatient && self.isPatient, notify: notify)
+      servers, addressBook: addressBook, dialer: dialer, isPatient: isPatient && self.isPatient,
+      notify: notify)
   }
 
   var snapshot: SnapshotManifest? { state.withLock { $0.pin?.snapshot } }
@@ -167,6 +176,7 @@ final class FailoverConnection: Sendable {
       guard state.server != target.leader, !state.relays.unreachable.contains(target.leader) else { return }
       state.leave()
       state.server = target.leader
+      state.hasFailed = false
       state.redirect = target
     }
   }
@@ -176,6 +186,7 @@ final class FailoverConnection: Sendable {
     race.abandon()
     let rpc = state.withLock { $0.leave() }
     await rpc?.leave()
+    await addressBook?.waitUntilSaved()
   }
 
   /// Makes attempts at an operation until one succeeds, another cannot help, or patience is over.
@@ -209,7 +220,8 @@ final class FailoverConnection: Sendable {
     var failover = Failover(servers, isPatient: isPatient && self.isPatient)
     var server = state.withLock { state in
       if state.relays.wasUsed, state.relays.expire(now: .uptime) { updateMetadata(state) }
-      return state.server
+      let returnsToToken = state.hasFailed && addressBook != nil && !servers.contains(state.server)
+      return returnsToToken && state.pin == nil ? servers[0] : state.server
     }
     var redirected: (by: ServerAddress, to: ServerAddress)?
     var relayed: Set<ServerAddress> = []
@@ -231,6 +243,9 @@ final class FailoverConnection: Sendable {
           if failover.hasFollowedAllLeaders, !servers.contains(server) { requestRelay(to: server) }
         }
         (attempt, last, server) = (connected, connected.rpc, connected.server)
+        if connected.isNew, redirected?.to != server, isFallback(server) {
+          addressBook?.startProbing(with: dialer)
+        }
         return try await body(version.map { connected.rpc.adding($0.fields) } ?? connected.rpc)
       } catch var error {
         if let rpc = attempt?.rpc, rpc.isRefused || rpc.isUnconfirmed && ServerFailure(error) == .broken {
@@ -245,7 +260,7 @@ final class FailoverConnection: Sendable {
         }
         // The next operation must not reach the same error page, if the address leads to the server by then.
         if case RPCError.refused = error, let attempt { leave(attempt.rpc) }
-        let isNamedByGroup = redirected?.to == server || !servers.contains(server)
+        let isNamedByGroup = redirected?.to == server || isChosenByGroup(server)
         let needsRelay =
           isNamedByGroup && Self.isOutOfReach(error, in: attempt) && relayed.insert(server).inserted
         if needsRelay {
@@ -253,7 +268,15 @@ final class FailoverConnection: Sendable {
           if let redirected { failover.retry(redirected.by) }
         }
         // One server with a bad certificate must not hide the others.
-        guard var failure = needsRelay || error is TLSError ? .unreachable : classify(error) else {
+        var isUnusable = needsRelay || error is TLSError
+        if let addressBook, redirected?.to != server, isFallback(server),
+          let obstacle = round.obstacle(
+            error, atFallback: server, isConfirmed: addressBook.isConfirmed(server))
+        {
+          error = obstacle
+          isUnusable = true
+        }
+        guard var failure = isUnusable ? .unreachable : classify(error) else {
           throw error
         }
         if let redirect = (error as? RPCError).flatMap(Redirect.init) {
@@ -275,6 +298,7 @@ final class FailoverConnection: Sendable {
         }
         let reason = round.add(error, failure, at: server)
         if failure.isResponse, let delay = (error as? RPCError)?.pushback { failover.pushedBack(by: delay) }
+        failover.fallbacks = fallbacks
         let step = failover.failed(
           failure, at: server, progress: progress(), now: ContinuousClock.now - start, using: &random)
         guard case .connect(let next, let wait) = step, end.map({ .now + wait < $0 }) ?? true else {
@@ -299,24 +323,47 @@ final class FailoverConnection: Sendable {
     // A lease is valid on one server, and another may run a release that would ignore the snapshot.
     let lessor = state.withLock { $0.pin == nil ? nil : $0.server }
     let winner = try await race.run(
-      lessor ?? server, or: lessor == nil ? servers.filter { $0 != server } : [])
+      lessor ?? server, or: lessor == nil ? servers.filter { $0 != server } : [], fallbacks: fallbacks)
     return state.update { state in
       // Another call may have connected meanwhile.
       if let open = state.open(to: server, after: failed) { return open }
       state.leave()
       winner.rpc.attach(metadata(for: winner.server, state))
+      let group = requiredGroup(at: winner.server, state).flatMap { GroupID($0) }
+      addressBook?.listen(to: winner.rpc, at: winner.server, requiring: group)
+      state.hasFailed = false
       state.rpc = winner.rpc
       state.connections += 1
       state.server = winner.server
-      return Attempt(winner.rpc, winner.server)
+      var attempt = Attempt(winner.rpc, winner.server)
+      attempt.isNew = true
+      return attempt
     }
   }
 
+  /// Empty while calls read a snapshot, whose lease is valid on one server.
+  private var fallbacks: [ServerAddress] { snapshot == nil ? addressBook?.fallbacks ?? [] : [] }
+
+  private func isFallback(_ server: ServerAddress) -> Bool { fallbacks.contains(server) }
+
+  /// Whether an earlier redirect has led to this server.
+  private func isChosenByGroup(_ server: ServerAddress) -> Bool {
+    guard isFallback(server) else { return !servers.contains(server) }
+    return state.withLock { $0.redirect?.leader == server }
+  }
+
+  /// An address that the caller did not name is used only for the group that named it.
+  private func requiredGroup(at server: ServerAddress, _ state: State) -> String? {
+    if servers.contains(server) { return nil }
+    return addressBook?.group?.description ?? state.redirect?.group
+  }
+
   private func metadata(for server: ServerAddress, _ state: State) -> Metadata {
-    // An address that the caller did not name is used only for the group that named it.
-    let redirect = servers.contains(server) ? nil : state.redirect
+    var fields = [Redirect.request]
+    if let group = requiredGroup(at: server, state) { fields.append(HeaderField(Redirect.groupField, group)) }
+    if addressBook != nil { fields.append(AddressSource.request) }
     let relays = state.relays.unreachable.map { HeaderField(Redirect.relayField, $0.description) }
-    return state.pin?.metadata ?? Metadata(fields: (redirect?.metadata.fields ?? [Redirect.request]) + relays)
+    return state.pin?.metadata ?? Metadata(fields: fields + relays)
   }
 
   private func updateMetadata(_ state: State) { state.rpc?.attach(metadata(for: state.server, state)) }
@@ -359,7 +406,9 @@ final class FailoverConnection: Sendable {
 
   private func leave(_ failed: RPCClient) {
     state.withLock { state in
-      if state.rpc === failed { state.leave() }
+      guard state.rpc === failed else { return }
+      state.leave()
+      state.hasFailed = true
     }
   }
 }

@@ -16,13 +16,16 @@ package struct Remote: Equatable, Sendable {
   /// The file of a token, which stands for the TLS files and gives a default for `servers`.
   package var tokenPath: String?
   package private(set) var token: LoadedToken?
+  /// Whether no setting has replaced the token's addresses.
+  package private(set) var hasServersOfToken = false
 
   package init(name: String) { self.name = name }
 
   /// Takes the credentials of a token, and its servers unless the remote has its own.
   package mutating func use(_ token: LoadedToken) throws(TLSError) {
     self.token = token
-    if servers.isEmpty { servers = try token.addresses() }
+    hasServersOfToken = servers.isEmpty
+    if hasServersOfToken { servers = try token.addresses() }
   }
 }
 

@@ -9,9 +9,30 @@ struct RoundFailures {
   private var response: (any Error)?
   private var unreachable: [(server: ServerAddress, error: any Error)] = []
   private var refusal: TLSError?
+  /// The denial by a fallback that has not shown its group. It is the result only if no other server responds.
+  private var denial: (any Error)?
 
-  /// Whether only certificates stood in the way, so that waiting does not help.
-  var hasOnlyRefusals: Bool { refusal != nil && response == nil && unreachable.isEmpty }
+  /// Whether only certificates or roles stood in the way, so that waiting does not help.
+  var hasOnlyRefusals: Bool {
+    guard response == nil else { return false }
+    return denial != nil || refusal != nil && unreachable.isEmpty
+  }
+
+  /// Returns the error to report for a fallback that leads to a stranger, or to a server that may be one; otherwise `nil`.
+  /// - Parameter isConfirmed: whether the server has shown the client's group. Release 0.6.0 checks roles before the group.
+  mutating func obstacle(_ error: any Error, atFallback server: ServerAddress, isConfirmed: Bool) -> RPCError?
+  {
+    switch error {
+    case let error as TLSError where error.isFromUntrustedPeer: return .unreachable(error.description)
+    case RPCError.refused(let status): return .unreachable("\(server): \(status.message)")
+    case RPCError.status(let status, _) where status.reason == .otherGroup:
+      return .unreachable("\(server): it belongs to another group than the one last seen")
+    case RPCError.status(let status, _) where status.code == .permissionDenied && !isConfirmed:
+      denial = error
+      return .unreachable("\(server): \(status.message)")
+    default: return nil
+    }
+  }
 
   /// - Returns: what a server responded last; if none did, why each cannot be reached.
   mutating func add(
@@ -24,6 +45,7 @@ struct RoundFailures {
     case .broken, .silent, .unavailable: response = error
     }
     if let response { return response }
+    if let denial { return denial }
     if let refusal { return refusal }
     guard unreachable.count > 1 else { return unreachable.first?.error ?? error }
     return RPCError.unreachable(

@@ -21,14 +21,16 @@ public final class StreamDiffClient: Sendable {
 
   /// Makes a client that has not connected yet.
   package init(
-    _ servers: [ServerAddress], dialer: Dialer, isPatient: Bool = true, readsLocally: Bool,
+    _ servers: [ServerAddress], addressBook: AddressBook? = nil, dialer: Dialer, isPatient: Bool = true,
+    readsLocally: Bool,
     zone: ZoneName? = nil,
     notify: @escaping @Sendable (ClientNotice) -> Void
   ) throws(ClientFailure) {
     guard !servers.isEmpty else {
       throw ClientFailure(.refused, "the list of servers is empty: name at least one")
     }
-    connection = try FailoverConnection(servers, dialer: dialer, isPatient: isPatient, notify: notify)
+    connection = try FailoverConnection(
+      servers, addressBook: addressBook, dialer: dialer, isPatient: isPatient, notify: notify)
     reads =
       zone == nil || readsLocally ? ReadRouter(connection) : ReadRouter(try connection.sibling(), zone: zone)
     pool = ReadPool(threads: 2, queued: 64)
@@ -288,8 +290,7 @@ public final class StreamDiffClient: Sendable {
     request.isForReader = true
     let response: StatusResponse = try await call("Group/Status", request, over: reads.connection)
     if !readsLocally { reads.follow(response) }
-    let keyspaces = ServerStatus(response).keyspaces
-    guard let kind = keyspaces.first(where: { $0.name == keyspace.description })?.kind else {
+    guard let kind = response.keyspaces.first(where: { $0.name == keyspace.description })?.kind else {
       // The status omits keyspaces that the caller may not read. A read tells the two cases apart.
       if tls != nil { _ = try await get([0], in: keyspace) }
       throw ClientFailure(missing: keyspace)

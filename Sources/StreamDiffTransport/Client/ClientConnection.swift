@@ -18,6 +18,8 @@ final class ClientConnection: HTTP2Connection {
   /// The value of `startedCalls` when this side last reset a call, until the server has answered a later one.
   private var unconfirmedReset: Int?
   private var onShutDown: [() -> Void] = []
+  var onNewAddresses: (@Sendable (String) -> Void)?
+  private var addresses: String?
 
   init(limits: RPCLimits, queue: EventLoopQueue, bytes: ByteCounters) throws(WireError) {
     try super.init(role: .client, limits: limits, queue: queue, bytes: bytes)
@@ -196,6 +198,10 @@ final class ClientConnection: HTTP2Connection {
   }
 
   private func receiveHead(_ fields: [HeaderField], on stream: StreamID) {
+    if let onNewAddresses, let list = fields[first: AddressSource.field], list != addresses {
+      addresses = list
+      onNewAddresses(list)
+    }
     guard let call = calls[stream], !call.hasEnded else { return }
     switch GRPCResponseHead(fields) {
     case .head(let metadata):

@@ -208,6 +208,30 @@ public final class RPCClient: Sendable {
   /// Sends `metadata` with every later call.
   package func attach(_ metadata: Metadata) { commonMetadata.withLock { $0 = metadata } }
 
+  /// Calls `body` on the connection's loop when a response has another list of addresses than the one before; see `AddressSource`.
+  package func onNewAddresses(_ body: @escaping @Sendable (String) -> Void) {
+    queue.post { [connection] in connection.value.onNewAddresses = body }
+  }
+
+  /// Whether this side would accept the same server at another host.
+  package func acceptsServer(as host: String) -> Bool {
+    handshake?.serverCertificate?.isValid(forHost: host) ?? true
+  }
+
+  /// Can close a connection without keeping it open. A call may outlive the client that began it.
+  package struct Handle: Sendable {
+    fileprivate let channel: any Channel
+    package let abort: @Sendable () -> Void
+
+    package var isOpen: Bool { channel.isActive }
+  }
+
+  package var handle: Handle {
+    Handle(channel: channel) { [queue, connection] in
+      queue.post { connection.value.closeNow("the client moves to another server") }
+    }
+  }
+
   /// A client on the same connection whose calls also carry `fields`.
   package func adding(_ fields: [HeaderField]) -> RPCClient {
     let client = RPCClient(

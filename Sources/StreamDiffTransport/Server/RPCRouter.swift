@@ -25,6 +25,7 @@ public struct RPCRouter: Sendable {
   public var otherwise: (@Sendable () -> GRPCStatus)?
   /// Called once for each connection that sends bulk data to another machine, on its event loop.
   package var onBulk: (@Sendable (ConnectionLink, _ peer: String) -> Void)?
+  package var addresses: AddressSource?
 
   public init(_ methods: [String: RPCHandler] = [:]) {
     for path in methods.keys { Self.check(path) }

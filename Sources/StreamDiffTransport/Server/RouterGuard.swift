@@ -23,6 +23,7 @@ extension RPCRouter {
     var router = RPCRouter()
     router.otherwise = otherwise
     router.onBulk = onBulk
+    router.addresses = addresses
     for path in paths {
       guard let original = self[path] else { continue }
       let handler: RPCHandler =

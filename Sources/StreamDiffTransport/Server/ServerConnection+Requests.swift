@@ -19,6 +19,11 @@ extension ServerConnection {
     } catch {
       return reject(error, stream)
     }
+    if let refusal = refusalOfGroup(in: head.metadata) {
+      shared.counters.callEnded(refusal.status.code)
+      submit(GRPCResponse.trailersOnly(refusal.status, refusal.trailers), on: stream, endStream: true)
+      return
+    }
     var admission = AccessControl.Admission(caller: caller)
     if let access = shared.access {
       do {

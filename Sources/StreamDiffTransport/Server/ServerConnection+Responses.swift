@@ -16,7 +16,7 @@ extension ServerConnection {
     guard
       !limits.exceedsFairShare(unsent, of: heldByOthers + unsent, limit: limits.serverSendBytes)
     else { return end(call, Self.tooManyUnread) }
-    guard submit(Self.plainHead, on: stream) else { return }
+    guard submit(addingAddresses(to: Self.plainHead, of: call), on: stream) else { return }
     session.writeMessage(message, on: stream)
     session.finish(
       stream, trailers: trailers.isEmpty ? Self.plainTrailers : GRPCResponse.trailers(.ok, trailers))
@@ -99,7 +99,7 @@ extension ServerConnection {
   private func sendHead(_ call: ServerCall, _ metadata: Metadata) -> Bool {
     if call.hasSentHead { return true }
     call.hasSentHead = true
-    return submit(GRPCResponse.head(metadata), on: call.stream)
+    return submit(addingAddresses(to: GRPCResponse.head(metadata), of: call), on: call.stream)
   }
 
   /// Ends a call with a status: in trailers after what was sent, or alone.
@@ -115,7 +115,8 @@ extension ServerConnection {
     if call.hasSentHead {
       session.finish(call.stream, trailers: GRPCResponse.trailers(status, trailers))
     } else {
-      submit(GRPCResponse.trailersOnly(status, trailers), on: call.stream, endStream: true)
+      let head = addingAddresses(to: GRPCResponse.trailersOnly(status, trailers), of: call)
+      submit(head, on: call.stream, endStream: true)
     }
     cancel(call, status)
     scheduleFlush()

@@ -47,9 +47,10 @@ final class TLSConnector: ChannelInboundHandler {
     // certificate for the address to which a name resolved in place of one for the name.
     let handler = try NIOSSLClientHandler(
       context: (isControl ? contexts.controlContext : nil) ?? contexts.context, serverHostname: serverName,
-      customVerificationCallback: { presented, result in
+      customVerificationCallback: { [handshake] presented, result in
         do throws(TLSError) {
           monitor.chain = try contexts.authorities.verify(presented, host: host)
+          handshake.serverCertificate = monitor.chain.first
           result.succeed(.certificateVerified)
         } catch {
           result.succeed(.failed)

@@ -1,4 +1,5 @@
 import StreamDiffCore
+import Synchronization
 
 /// How far a client's TLS handshake has come. `TLSConnector` advances it, and any task may read it.
 final class TLSHandshake: Sendable {
@@ -14,6 +15,7 @@ final class TLSHandshake: Sendable {
   private let credentials: TLSCredentials
   private let contexts: TLSContexts
   private let state: AsyncCondition<(isServerTrusted: Bool, outcome: Outcome?)> = AsyncCondition((false, nil))
+  private let certificate: Mutex<Certificate?> = Mutex(nil)
 
   /// - Parameter contexts: the version of the credentials with which the handshake is made.
   init(_ credentials: TLSCredentials, _ contexts: TLSContexts) {
@@ -22,6 +24,12 @@ final class TLSHandshake: Sendable {
   }
 
   var outcome: Outcome? { state.withLock { $0.outcome } }
+
+  /// `nil` until it has been verified.
+  var serverCertificate: Certificate? {
+    get { certificate.withLock { $0 } }
+    set { certificate.withLock { $0 = newValue } }
+  }
 
   /// Notes that this side has accepted the server, and may send.
   func noteTrust() { state.update { $0.isServerTrusted = true } }

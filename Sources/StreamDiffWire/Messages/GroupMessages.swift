@@ -82,6 +82,8 @@ public struct StatusResponse: WireMessage {
   /// The group's id; empty for a single server.
   package var group = ""
   package var lastTransfer: TransferTimes?
+  /// Whether the caller is a writer of some keyspace. Release 0.6.0 never sets it.
+  package var callerMayWrite = false
 
   public init() {}
 
@@ -168,6 +170,7 @@ extension StatusResponse {
       if let snapshots = message.snapshots { status.snapshots = try SnapshotStatus(snapshots.pointee) }
       status.group = try ProtoCoding.string(message.group, "group")
       status.lastTransfer = message.last_transfer.map { TransferTimes($0.pointee) }
+      status.callerMayWrite = message.caller_may_write != 0
       status.comparedIndex = LogIndex(message.compared_index)
       for index in 0..<message.n_tables {
         status.tables.append(try StatusTable(message.tables[index]!.pointee))
@@ -206,6 +209,7 @@ extension StatusResponse {
       message.snapshots = snapshots?.message(in: &arena)
       message.group = arena.string(group)
       message.last_transfer = lastTransfer?.message(in: &arena)
+      message.caller_may_write = callerMayWrite ? 1 : 0
       message.compared_index = comparedIndex.rawValue
       message.n_tables = tables.count
       message.tables = arena.messages(tables, streamdiff__v1__status_table__init) { $1.fill(&$0, &$2) }

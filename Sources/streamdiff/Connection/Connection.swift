@@ -14,6 +14,8 @@ struct Connection: Sendable {
   let profile: ConnectionSettings.Profile?
   let remote: Remote?
   private(set) var addresses: [ServerAddress]
+  /// Whether `addresses` come from a token. Only then does a client learn others, and fall back to them.
+  private(set) var usesFallbacks = false
   /// `nil` for cleartext.
   let files: TLSFiles?
   let zone: ZoneName?
@@ -34,6 +36,7 @@ struct Connection: Sendable {
     files = try options.security.files(remote: remote)
     if options.server == nil, let remote {
       addresses = remote.servers
+      usesFallbacks = remote.hasServersOfToken && files?.token != nil
     } else {
       let text = options.server ?? Self.variable("STREAMDIFF_SERVER") ?? "127.0.0.1"
       addresses = try ServerOptions.addresses(in: text)
@@ -82,6 +85,7 @@ struct Connection: Sendable {
   func redirected(to addresses: [ServerAddress]) -> Connection {
     var connection = self
     connection.addresses = addresses
+    connection.usesFallbacks = false
     return connection
   }
 
@@ -106,7 +110,8 @@ struct Connection: Sendable {
     let isTold = !json && Output.isTerminal
     let last = Mutex("")
     return try StreamDiffClient(
-      addresses, dialer: Dialer(allowsCleartext: allowsCleartext, files: files),
+      addresses, addressBook: usesFallbacks ? remote?.loadAddressBook() : nil,
+      dialer: Dialer(allowsCleartext: allowsCleartext, files: files),
       readsLocally: consistency == .local,
       zone: zone
     ) { notice in
@@ -136,4 +141,12 @@ struct Connection: Sendable {
   }
 
   private static func variable(_ name: String) -> String? { getenv(name).map { String(cString: $0) } }
+}
+
+extension Remote {
+  /// - Returns: `nil` unless the servers are those of a token.
+  func loadAddressBook() -> AddressBook? {
+    guard let token, hasServersOfToken else { return nil }
+    return AddressBook(for: token) { Output.complain("warning: \($0)") }
+  }
 }

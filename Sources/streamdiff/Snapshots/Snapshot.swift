@@ -81,7 +81,9 @@ struct Snapshot: AsyncParsableCommand {
       guard !local || connection.addresses.count == 1 else {
         throw ValidationError("--local takes one --server")
       }
-      try await connection.withClient { try await $0.deleteSnapshot(LogIndex(index), locally: local) }
+      // A fallback would be another replica.
+      let target = local ? connection.redirected(to: connection.addresses) : connection
+      try await target.withClient { try await $0.deleteSnapshot(LogIndex(index), locally: local) }
       Output.print(server.json ? JSON.object([("index", .number(index))]).text : "deleted snapshot \(index)")
     }
   }

@@ -26,7 +26,7 @@ final class LeaderForwarding: Sendable {
   /// The request's fields that describe one hop.
   private static let hopFields: Set<String> = [
     Redirect.request.name, Redirect.relayField, Redirect.groupField, Caller.header, "traceparent",
-    "tracestate",
+    "tracestate", AddressSource.field,
   ]
   /// The longest time that a unary call holds its place, also if its client has gone. A relayed call may set a later deadline.
   private static let maximumTime = Duration.seconds(120)
@@ -268,10 +268,16 @@ extension Replica {
   func refusal(ofCallWith metadata: Metadata) -> RPCError? {
     guard let wanted = metadata[Redirect.groupField] else { return nil }
     let own = members.map { "\($0.group)" }
-    guard wanted != own else { return nil }
+    guard wanted != own, !continuesSingleServer(wanted) else { return nil }
     let message =
       "the call is for group \(printable(wanted.utf8.prefix(64))), but this address belongs to "
       + "\(own.map { "group \($0)" } ?? "a single server"): check the addresses in `streamdiff member list`"
     return .status(GRPCStatus(.unavailable, message, reason: .otherGroup), trailers: RPCError.notApplied)
+  }
+
+  /// Clients know a single server by the id of its directory, and may have missed that it has grown into a group.
+  private func continuesSingleServer(_ id: String) -> Bool {
+    guard let members else { return watches.directoryID.withLock { $0 }?.description == id }
+    return members.members.contains { $0.directory.description == id }
   }
 }
