@@ -7,7 +7,7 @@ import StreamDiffWire
 /// Finds out whether a connection to the leader has ended because its process has.
 extension PeerNetwork {
   /// The waits before the probes. A dying process may close its listening socket after its connections.
-  private static let probeDelays: [Duration] = [0, 10, 40, 150].map { .milliseconds($0) }
+  private static let probeDelays: [Duration] = [0, 10, 40, 150, 800].map { .milliseconds($0) }
   private static let probeTimeout: Duration = .seconds(2)
 
   /// Call it when a link has delivered its last message. That includes the bulk lane, because an append that arrives after the

@@ -18,7 +18,10 @@ extension Reconnection {
       return .accepted
     } catch {
       let causes = (error as? NIOConnectionError)?.connectionErrors.map(\.error) ?? [error]
-      return causes.contains { ($0 as? IOError)?.errnoCode == ECONNREFUSED } ? .refused : .unanswered
+      let codes = causes.compactMap { ($0 as? IOError)?.errnoCode }
+      if codes.contains(ECONNREFUSED) { return .refused }
+      // The kernel resets the connections in the backlog of a listener that closes, so the next probe will tell.
+      return codes.contains(ECONNRESET) ? .accepted : .unanswered
     }
   }
 }
