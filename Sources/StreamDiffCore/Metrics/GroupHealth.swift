@@ -29,6 +29,8 @@ package struct GroupHealth: Sendable {
     package var members: [Member] = []
     /// `nil` from a release that does not report alarms.
     package var alarms: [Alarm]?
+    /// `nil` without TLS, and from a release that does not replicate tokens.
+    package var tokenDigest: UInt64?
 
     package init(node: NodeID) { self.node = node }
 
@@ -101,6 +103,7 @@ package struct GroupHealth: Sendable {
     }
     judgeContact()
     collectAlarms()
+    compareTokens()
     for stranger in all where !belongs(stranger) {
       add(
         Alarm(
@@ -172,6 +175,24 @@ package struct GroupHealth: Sendable {
         if let subject, subject.isNotServing, alarm.problem.contains(" is unreachable") { continue }
         add(alarm, about: subject?.member.node ?? report.node, by: report.node)
       }
+    }
+  }
+
+  private mutating func compareTokens() {
+    let reports = rows.compactMap(\.report).filter { $0.tokenDigest != nil }
+    let alike = Dictionary(grouping: reports, by: \.tokenDigest)
+    guard
+      let usual = reports.max(by: {
+        alike[$0.tokenDigest, default: []].count < alike[$1.tokenDigest, default: []].count
+      })
+    else { return }
+    for report in reports where report.tokenDigest != usual.tokenDigest {
+      let alarm = Alarm(
+        .warning, "node \(report.node.rawValue) differs from node \(usual.node.rawValue) in its tokens",
+        remedy:
+          "Run `streamdiff invite --check` with any token's name. If they still differ, copy roles.conf from the host with ca.key to the others."
+      )
+      add(alarm, about: report.node)
     }
   }
 

@@ -21,6 +21,10 @@ extension StreamDiffClient {
         }
       }
       guard let health = GroupHealth(answers) else {
+        if answers.count == connection.servers.count, let member = await respondingFallback() {
+          pending = [member.description]
+          continue
+        }
         if failures.count == 1 { throw failures[0] }
         let kind = failures.first { $0.kind != .unreachable }?.kind ?? .unreachable
         throw ClientFailure(kind, failures.map(\.detail).joined(separator: "; "))
@@ -89,6 +93,7 @@ extension ServerStatus {
     report.applied = applied
     report.version = version
     report.alarms = alarms
+    report.tokenDigest = counters.first { $0.name == "tokens_digest" }?.value
     report.members = members.map {
       GroupHealth.Member(
         node: NodeID($0.nodeID), address: $0.address, votes: $0.role != "learner",
