@@ -1,7 +1,8 @@
 /// The rules of `roles.conf`, one on each line: `ROLE [KEYSPACE, …] = NAME, …` or `deny = NAME, …`.
 ///
 /// The order of lines has no effect. `deny` overrides every other rule. Otherwise the rules that match a caller add up
-/// and replace the role in its certificate. Only `deny` removes the role `node`, so `reader = *` cannot stop a group.
+/// and replace the role in its certificate. Only `deny` removes the role `node` or that of `invite`, so `reader = *`
+/// cannot stop a group or its growth.
 package struct RolesFile: Hashable, Sendable {
   package typealias Problem = ConfigurationText.Problem
 
@@ -94,7 +95,8 @@ package struct RolesFile: Hashable, Sendable {
       return rule.matches(rule.patterns[position.pattern], anyOf: identity.names) ? rule : nil
     }
     var rights = Rights()
-    if let role = identity.role, matching.isEmpty || role == .node { rights.grant(role, in: []) }
+    let keepsRole = identity.role == .node || identity.names.first?.value == TokenName.issuer
+    if let role = identity.role, matching.isEmpty || keepsRole { rights.grant(role, in: []) }
     for rule in matching {
       guard let role = rule.role else { return .lockedOut }
       rights.grant(role, in: rule.keyspaces)

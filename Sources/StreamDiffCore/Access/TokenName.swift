@@ -4,6 +4,8 @@
 /// the rules of an old one.
 package struct TokenName: Hashable, Sendable, CustomStringConvertible {
   package static let labelRule = "1 to \(labelBytes) of A-Z a-z 0-9 . _ - @"
+  /// The name under which `invite` itself calls the members.
+  package static let issuer: String = "streamdiff-invite"
 
   /// With the prefix and the suffix, this stays within the 64 characters of a common name.
   private static let labelBytes = 48

@@ -96,16 +96,10 @@ package struct TokenLedger: Sendable {
     stamp?.addPending(name)
   }
 
-  package mutating func revoke(_ name: TokenName, sign: ([UInt8]) -> [UInt8]) {
-    let rule = TokenRule(revoking: name)
-    add(rule)
-    if !records.contains(where: { $0.rule == rule }) { records.append(TokenRecord(rule, signedBy: sign)) }
-  }
+  /// Adds the token's `deny` line. `signRevocations` makes its record.
+  package mutating func revoke(_ name: TokenName) { add(TokenRule(revoking: name)) }
 
-  /// Whether the file is from release 0.6.0, which revokes a token with nothing but its line.
-  package var isUnstamped: Bool { file.stamp == nil }
-
-  /// Makes the `deny` lines of tokens permanent.
+  /// Makes a record for each `deny` line of a token. Release 0.6.0 revokes with nothing but that line.
   package mutating func signRevocations(by sign: ([UInt8]) -> [UInt8]) {
     let signed = Set(records.map(\.rule))
     for rule in file.tokenRules where rule.isRevocation && !signed.contains(rule) {

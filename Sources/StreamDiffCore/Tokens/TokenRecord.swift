@@ -70,7 +70,7 @@ package struct TokenRecord: Hashable, Sendable {
   }
 
   package static func == (a: TokenRecord, b: TokenRecord) -> Bool { a.bytes == b.bytes }
-  package func hash(into hasher: inout Hasher) { hasher.combine(rule.name) }
+  package func hash(into hasher: inout Hasher) { hasher.combine(bytes) }
 
   /// A file has one record on each line, in Base64, so damage to one line loses no other.
   package static func file(of records: [TokenRecord]) -> [UInt8] {

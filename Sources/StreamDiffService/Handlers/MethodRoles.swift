@@ -114,6 +114,10 @@ enum MethodRoles {
     "/streamdiff.v1.Mirror/ReceiveAtomically": MirrorService.rule(.writer),
     "/streamdiff.v1.Mirror/Detach": .inKeyspace(.writer) { try MirrorMessage.Start(opening: $0).keyspace },
 
+    // The CA's signature authorizes each record.
+    "/streamdiff.v1.Tokens/Add": .needs(Permission(.node)),
+    "/streamdiff.v1.Tokens/Roles": .needs(Permission(.node)),
+
     "/streamdiff.v1.Peer/Exchange": .needs(Permission(.node)),
     "/streamdiff.v1.Peer/Copy": .needs(Permission(.node)),
     "/streamdiff.v1.Peer/Patch": .needs(Permission(.node)),

@@ -34,6 +34,7 @@ public final class StreamDiffServer: Sendable {
   private let sweepTask = Mutex<Task<Void, any Error>?>(nil)
   private let traces: TraceDirectory?
   private let tls: TLSCredentials?
+  private let tokens: TokenKeeper?
   private let logger: Logger
   /// `nil` until the port is bound.
   private let listening = Mutex<RPCServer?>(nil)
@@ -82,6 +83,7 @@ public final class StreamDiffServer: Sendable {
     self.monitoring = monitoring
     health = HealthMonitor(timers: configuration.replica.timers, logger: logger)
     tls = dialer.tls
+    tokens = dialer.tls.map { TokenKeeper($0, configuration.replica, logger: logger) }
     self.dialer = dialer
     bulk = BulkStreams(governor: governor, clients: SendGovernor(within: governor), tuning: tuning)
     forwarding = LeaderForwarding(dialer: dialer, bulk: bulk)
@@ -148,6 +150,7 @@ public final class StreamDiffServer: Sendable {
     }
     server.reportStatus()
     do {
+      try await NIOThreadPool.singleton.runIfActive { try server.tokens?.load(beside: replica) }
       let bound = try await RPCServer.bind(
         host: configuration.host, port: configuration.port, router: server.router(for: replica),
         access: tls.map { AccessControl(credentials: $0, rules: MethodRoles.table) },
@@ -174,6 +177,7 @@ public final class StreamDiffServer: Sendable {
     }
     server.startSnapshots()
     server.reports.startSaving()
+    server.tokens?.start(on: server.pool) { [supervisor = server.supervisor] in supervisor.replica }
     try await server.startHooks()
     return server
   }
@@ -204,6 +208,7 @@ public final class StreamDiffServer: Sendable {
     statusSources.add { [forwarding] report, _ in forwarding.report(to: &report) }
     statusSources.add { [tuning] report, _ in tuning.advice.report(to: &report) }
     statusSources.add { [migrations] report, _ in migrations.report(to: &report) }
+    statusSources.add { [tokens] report, _ in tokens?.report(to: &report) }
     statusSources.add { [reports] report, _ in reports.report(to: &report) }
     statusSources.add { [weak self, health, supervisor] report, _ in
       metrics.report(
@@ -239,20 +244,7 @@ public final class StreamDiffServer: Sendable {
       _ = await Task { try await stop() }.result
       throw error
     }
-    let task = Task { [snapshots, backups, supervisor] in
-      guard hooks.onSnapshotSave != nil else { return }
-      for await manifest in snapshots.saved.stream where !Task.isCancelled {
-        let index = manifest.index
-        let isAlone = supervisor.replica.map { $0.members == nil } ?? false
-        let origin: SnapshotReplay.Origin? = isAlone ? .live : try? await snapshots.replay.origin(of: index)
-        guard let origin, origin != .superseded else { continue }
-        // A replayed snapshot holds the current state if no entry follows it.
-        let isDated = origin == .live || supervisor.replica?.applied == index
-        await backups.runHook(for: manifest, isDated: isDated, isKept: snapshots.catalog[index] != nil) {
-          _ = try await hooks.saving(manifest)
-        }
-      }
-    }
+    let task = Task { [snapshots, backups, supervisor] in await hooks.follow(snapshots, backups, supervisor) }
     hookTask.withLock { $0 = task }
   }
 
@@ -319,6 +311,7 @@ public final class StreamDiffServer: Sendable {
     if let server = listening.withLock({ $0 }) { await drain(server) }
     await monitoring.stop()
     sharingTask.withLock { $0.take() }?.cancel()
+    tokens?.stop()
     await reports.stop()
     await migrations.stop()
     let (pool, background) = (pool, background)
@@ -362,6 +355,7 @@ public final class StreamDiffServer: Sendable {
         GRPCStatus(.unavailable, membership?.peers.waiting ?? "this replica opens: try again")
       }
     }
+    if let replica, tls != nil { router.addresses = AddressPublisher.source(for: replica, pool: pool) }
     return bulk.wrap(router)
   }
 
@@ -392,6 +386,7 @@ public final class StreamDiffServer: Sendable {
     )
     router.merge(FileService(keyValue: keyValue).router)
     router.merge(BackupService(records: backups.repositories).router)
+    router.merge(TokenService(replica: replica, keeper: tokens, pool: pool).router)
     router.merge(group.router)
     router.merge(ZoneService(replica: replica, zones: zones).router)
     let survey = RolloutSurvey(

@@ -52,7 +52,8 @@ package final class AccessControl: Sendable {
       admission.pending = nil
     case .inKeyspace(let role, _):
       // Most callers have their role everywhere, and their requests need not be decoded twice.
-      if caller.rights.allows(Permission(role)) { return Admission(caller: caller) }
+      let everywhere = [Permission(role), Permission(role, in: .keyspace(.reserved))]
+      if everywhere.allSatisfy(caller.rights.allows) { return Admission(caller: caller) }
       needed = Permission(role, in: .anyKeyspace)
     case .byOpening: break
     case .operatorAction: needed = Permission(.operator)

@@ -12,6 +12,10 @@ package enum CredentialFile {
   }
 
   package static func readIfPresent(_ path: String) throws(TLSError) -> [UInt8]? {
+    try readIfPresent(path, maximumBytes: maximumBytes)
+  }
+
+  package static func readIfPresent(_ path: String, maximumBytes: Int) throws(TLSError) -> [UInt8]? {
     let descriptor = open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK)
     if descriptor < 0, errno == ENOENT { return nil }
     guard descriptor >= 0 else { throw failure("read", path) }

@@ -11,7 +11,9 @@ package final class TLSCredentials: Sendable {
 
   private struct State {
     var contexts: TLSContexts
+    /// Includes the replicated grants and revocations.
     var roles: RolesFile
+    var tokenDigest: UInt64
     var reloadProblems: [String] = []
     var finding: RenewalCheck.Finding?
     var reloads: UInt64 = 0
@@ -24,6 +26,8 @@ package final class TLSCredentials: Sendable {
   private struct Sources {
     var certificates: WatchedSource<TLSContexts.Source>
     var roles: WatchedSource<[UInt8]>
+    var fileRoles: RolesFile
+    var replicated: [TokenRecord] = []
     var renewal: RenewalCheck
     var schedule: ReloadSchedule = ReloadSchedule()
     var certifiedHosts: @Sendable () -> [String]? = { nil }
@@ -66,10 +70,10 @@ package final class TLSCredentials: Sendable {
     self.files = files
     self.purpose = purpose
     log = AccessLog(logger)
-    state = Mutex(State(contexts: contexts, roles: roles))
+    state = Mutex(State(contexts: contexts, roles: roles, tokenDigest: roles.tokenDigest))
     sources = Mutex(
       Sources(
-        certificates: WatchedSource(certificates), roles: WatchedSource(rules),
+        certificates: WatchedSource(certificates), roles: WatchedSource(rules), fileRoles: roles,
         renewal: RenewalCheck(contexts, files: files)))
     guard purpose == .server else { return }
     report("TLS is \(files.mode.rawValue)")
@@ -156,9 +160,10 @@ package final class TLSCredentials: Sendable {
     } parse: {
       try TLSContexts($0, files: files, purpose: purpose)
     }
+    let hasRules = sources.fileRoles.count > 0
     let roles = sources.roles.update(onlyIfSettled: onlyIfSettled) {
       // A file that disappears must not lift its lockouts.
-      try Self.readRoles(files, purpose, isRequired: self.roles.count > 0)
+      try Self.readRoles(files, purpose, isRequired: hasRules)
     } parse: {
       try RolesFile($0, path: files.rolesPath)
     }
@@ -177,14 +182,25 @@ package final class TLSCredentials: Sendable {
       log.logger.error("\(finding)")
     }
     guard contexts != nil || roles != nil else { return }
+    if let roles { sources.fileRoles = roles }
+    install(contexts, sources.fileRoles.applying(sources.replicated))
+    state.withLock { $0.reloads += 1 }
+    report("reloaded the TLS files")
+  }
+
+  /// Has each connection check its peer again, unless the rules and the certificates are the same.
+  private func install(_ contexts: TLSContexts?, _ roles: RolesFile) {
+    guard contexts != nil || !roles.hasSameRules(as: self.roles) else {
+      return state.withLock { $0.roles = roles }
+    }
+    let digest = roles.tokenDigest
     let observers = state.withLock { state in
       state.contexts = contexts ?? state.contexts
-      state.roles = roles ?? state.roles
-      state.reloads += 1
+      state.roles = roles
+      state.tokenDigest = digest
       return Array(state.observers.values)
     }
     for observer in observers { observer() }
-    report("reloaded the TLS files")
   }
 
   private static func readRoles(_ files: TLSFiles, _ purpose: Certificate.Purpose, isRequired: Bool) throws
@@ -198,6 +214,27 @@ package final class TLSCredentials: Sendable {
   /// Has `observer` called on any thread after each reload; `nil` ends that.
   func setObserver(_ id: ObjectIdentifier, _ observer: (@Sendable () -> Void)?) {
     state.withLock { $0.observers[id] = observer }
+  }
+
+  // MARK: Replicated tokens
+
+  package var tokenVerifier: TokenVerifier { TokenVerifier(contexts.authorities) }
+  package var tokenDigest: UInt64 { state.withLock { $0.tokenDigest } }
+
+  /// Replaces the verified records that apply beside the roles file. Blocks.
+  package func use(replicated records: [TokenRecord]) {
+    sources.withLock { sources in
+      guard exchange(&sources.replicated, with: records) != records else { return }
+      install(nil, sources.fileRoles.applying(records))
+    }
+  }
+
+  /// The roles file in use, with a line for each replicated record that applies. Blocks.
+  package func rolesText() throws -> [UInt8] {
+    let (text, records) = sources.withLock { ($0.roles.inUse, $0.replicated) }
+    var ledger = try TokenLedger(roles: text, records: [])
+    ledger.merge(records, isAuthentic: { _ in true }, isIssued: { _ in false })
+    return ledger.text
   }
 
   // MARK: Status
@@ -278,7 +315,7 @@ package final class TLSCredentials: Sendable {
 
 /// Tracks the content of files from one poll to the next.
 private struct WatchedSource<Content: Equatable & Sendable>: Sendable {
-  private var inUse: Content
+  private(set) var inUse: Content
   /// `nil` if the files could not be read.
   private var lastSeen: Content?
   /// Why the files on disk are not in use.

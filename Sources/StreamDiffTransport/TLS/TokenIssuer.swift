@@ -3,22 +3,21 @@ package import StreamDiffCore
 
 /// Issues and revokes tokens with the CA of a directory. All functions block.
 ///
-/// `roles.conf` holds the rights of each token, and `tokens/NAME.crt` its certificate for the list. No key of a token is stored.
+/// `roles.conf` holds the rights of each token, `tokens/NAME.crt` its certificate for the list, and `tokens/records` what the
+/// group replicates. No key of a token is stored.
 package struct TokenIssuer {
   package struct Entry {
     package let name: TokenName
-    package let certificate: Certificate
     package let rights: Rights
+    fileprivate let dates: TokenRecord.Dates
 
     /// Seconds since 1970.
-    package var issueTime: UInt64 {
-      UInt64(
-        clamping: Int(certificate.expiryTime) - certificate.lifetime.seconds + CertificateRequest.clockSkew)
-    }
+    package var issueTime: UInt64 { dates.issued }
+    package var expiryTime: UInt64 { dates.expires }
   }
 
   /// The lifetime of a certificate that only serves to ask the members. It allows for members whose clocks are ahead.
-  private static let probeLifetime = Duration.seconds(3600)
+  private static let probeLifetime = Duration.seconds(86_400)
   /// The part of the limit for `roles.conf` that grants may fill. The rest is left for revocations, whose lines are shorter.
   private static let grantBytes = CredentialFile.maximumBytes / 2
 
@@ -27,60 +26,179 @@ package struct TokenIssuer {
   package init(_ path: String) { self.path = path }
 
   package var rolesPath: String { "\(path)/\(TLSFiles.rolesName)" }
+  private var recordsPath: String { "\(path)/tokens/records" }
+  private func certificatePath(of name: TokenName) -> String { "\(path)/tokens/\(name).crt" }
 
-  package func roles() throws(TLSError) -> RolesFile {
-    try RolesFile(try CredentialFile.readIfPresent(rolesPath) ?? [], path: rolesPath)
-  }
+  // MARK: Changes
 
-  /// - Parameter lifetime: `nil` for that of the CA.
-  package func issue(for purpose: TokenPurpose, label: String, lifetime: Duration?, servers: [String])
-    throws(TLSError)
-    -> (token: AccessToken, entry: Entry)
-  {
+  /// - Parameters:
+  ///   - lifetime: `nil` for that of the CA.
+  ///   - group: the group's records, if they are known.
+  /// - Returns: also the records that this group lacks.
+  package func issue(
+    for purpose: TokenPurpose, label: String, lifetime: Duration?, servers: [String],
+    group: [TokenRecord]? = nil
+  ) throws(TLSError) -> (token: AccessToken, entry: Entry, missing: [TokenRecord]) {
     var random = SystemRandomNumberGenerator()
     let name = TokenName(label: label, using: &random)
-    guard try !roles().rights(of: name.identity).isLockedOut else {
-      throw TLSError("a deny rule in \(rolesPath) would match the new token \(name): choose another --name")
-    }
     let (token, certificate) = try sign(name.description, role: nil, lifetime: lifetime, servers: servers)
-    let record = "\(path)/tokens/\(name).crt"
+    let record = certificatePath(of: name)
     try CredentialFile.createParents(of: record)
     // Creating the record fails if the name has ever been used.
     try CredentialFile.create(record, certificate.pem, mode: 0o644)
-    do { try append(purpose.grant(to: name), limit: Self.grantBytes) } catch {
+    let ledger: TokenLedger
+    do throws(TLSError) {
+      ledger = try edit(merging: group, limit: Self.grantBytes) { ledger throws(TLSError) in
+        guard !ledger.roles.rights(of: name.identity).isLockedOut else {
+          throw TLSError(
+            "a deny rule in \(rolesPath) would match the new token \(name): choose another --name")
+        }
+        ledger.grant(name, for: purpose)
+      }
+    } catch {
       unlink(record)
       throw error
     }
-    return (token, Entry(name: name, certificate: certificate, rights: try roles().rights(of: name.identity)))
+    let entry = Entry(name: name, rights: ledger.roles.rights(of: name.identity), dates: .init(certificate))
+    guard let group else { return (token, entry, []) }
+    return (token, entry, try records(of: ledger, missingFrom: group))
   }
 
   package func revoke(_ name: TokenName) throws(TLSError) {
-    try append(name.denial, limit: CredentialFile.maximumBytes)
+    try edit(merging: nil) { ledger in ledger.revoke(name) }
+  }
+
+  /// Adds the verified ones of a group's grants and revocations to `roles.conf`. A lost file gets all of them.
+  package func adopt(_ values: [[UInt8]]) throws(TLSError) {
+    let records = values.compactMap(TokenRecord.init(decoding:))
+    if try CredentialFile.readIfPresent(rolesPath) == nil {
+      let grants = records.filter { !$0.rule.isRevocation }.sorted { $0.dates.issued > $1.dates.issued }
+      let own = try read().records.last { !$0.rule.isRevocation }
+      let newest = grants.first(where: try verifier().isAuthentic)
+      if let setup = (own ?? newest)?.setup {
+        try replace(rolesPath, by: Array("\(RolesStamp(setup: setup, serial: 0))\n".utf8))
+      }
+    }
+    try synchronize(with: records)
+  }
+
+  /// Takes in the group's records, and signs the grants that were issued without it.
+  /// - Returns: the records that the group lacks.
+  @discardableResult
+  package func synchronize(with group: [TokenRecord]) throws(TLSError) -> [TokenRecord] {
+    let ledger = try edit(merging: group) { _ in }
+    return try records(of: ledger, missingFrom: group)
+  }
+
+  private func records(of ledger: TokenLedger, missingFrom group: [TokenRecord]) throws(TLSError)
+    -> [TokenRecord]
+  {
+    ledger.records(missingFrom: group).filter(try verifier().isAuthentic)
+  }
+
+  /// A lock on the directory keeps two commands from losing each other's change.
+  /// - Parameter limit: for the size of `roles.conf`.
+  @discardableResult
+  private func edit(
+    merging group: [TokenRecord]?, limit: Int = CredentialFile.maximumBytes,
+    _ change: (inout TokenLedger) throws(TLSError) -> Void
+  ) throws(TLSError) -> TokenLedger {
+    let lock = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
+    guard lock >= 0 else { throw CredentialFile.failure("lock", path) }
+    defer { close(lock) }
+    guard flock(lock, LOCK_EX) == 0 else { throw CredentialFile.failure("lock", path) }
+    let signer = try TokenSigner(keyAt: "\(path)/ca.key")
+    let before = try read()
+    var ledger = try merging(group, into: before)
+    try change(&ledger)
+    ledger.signRevocations(by: signer.sign)
+    // A line without a readable certificate stays local.
+    ledger.signGrants(newSetup: .random(in: 1 << 60 ... .max), dates: { try? dates(of: $0) }, by: signer.sign)
+    let text = ledger.text
+    guard text.count <= limit else {
+      throw TLSError(
+        "\(rolesPath) is full: remove the lines of expired tokens, or let machines share a token")
+    }
+    // After a crash between the two files, the next command signs or merges the missing records again.
+    if text != before.text { try replace(rolesPath, by: text) }
+    if ledger.records != before.records { try replace(recordsPath, by: TokenRecord.file(of: ledger.records)) }
+    return ledger
+  }
+
+  private func replace(_ file: String, by bytes: [UInt8]) throws(TLSError) {
+    try CredentialFile.createParents(of: file)
+    try CredentialFile.replace(file, bytes, access: .init(of: file) ?? .init(mode: 0o644))
+  }
+
+  // MARK: Reading
+
+  /// - Parameter group: the group's records, if they are known. They change no file.
+  package func ledger(with group: [TokenRecord]? = nil) throws(TLSError) -> TokenLedger {
+    try merging(group, into: try read())
   }
 
   /// The tokens that have been issued, in the order of their names.
-  package func names() throws(TLSError) -> [TokenName] {
-    if access("\(path)/tokens", F_OK) != 0, errno == ENOENT { return [] }
-    return try CredentialFile.names(in: "\(path)/tokens").filter { $0.hasSuffix(".crt") }.compactMap {
-      TokenName(String($0.dropLast(".crt".count)))
+  package func names(in ledger: TokenLedger) throws(TLSError) -> [TokenName] {
+    var names = Set(ledger.records.filter { !$0.rule.isRevocation }.map(\.rule.name))
+    if access("\(path)/tokens", F_OK) == 0 || errno != ENOENT {
+      let files = try CredentialFile.names(in: "\(path)/tokens").filter { $0.hasSuffix(".crt") }
+      names.formUnion(files.compactMap { TokenName(String($0.dropLast(".crt".count))) })
+    }
+    return names.map { (name: $0, text: $0.description) }.sorted { $0.text < $1.text }.map(\.name)
+  }
+
+  package func entries(in ledger: TokenLedger) throws(TLSError) -> [Entry] {
+    let roles = ledger.roles
+    var signed: [TokenName: TokenRecord.Dates] = [:]
+    for record in ledger.records where !record.rule.isRevocation { signed[record.rule.name] = record.dates }
+    return try names(in: ledger).map { name throws(TLSError) in
+      let rights = roles.rights(of: name.identity)
+      if let dates = signed[name] { return Entry(name: name, rights: rights, dates: dates) }
+      return Entry(name: name, rights: rights, dates: try dates(of: name))
     }
   }
 
-  package func entries() throws(TLSError) -> [Entry] {
-    let roles = try roles()
-    return try names().map { name throws(TLSError) in
-      let record = "\(path)/tokens/\(name).crt"
-      let certificate = try Certificate.all(in: try CredentialFile.read(record), path: record)[0]
-      return Entry(name: name, certificate: certificate, rights: roles.rights(of: name.identity))
+  /// The group and `roles.conf` replace a damaged line of `tokens/records`.
+  private func read() throws(TLSError) -> TokenLedger {
+    let text = try CredentialFile.readIfPresent(rolesPath) ?? []
+    let file = try CredentialFile.readIfPresent(recordsPath, maximumBytes: TokenRecord.maximumFileBytes) ?? []
+    do { return try TokenLedger(roles: text, records: TokenRecord.all(inFile: file).records) } catch {
+      throw TLSError("\(rolesPath), \(error)")
     }
   }
 
-  /// Makes credentials that exist only in memory, with which the issuer asks the members.
-  /// - Parameter name: a token, to learn how the members treat it; `nil` for a node's rights, which no other grant replaces.
-  package func probe(as name: TokenName?, servers: [String]) throws(TLSError) -> TLSFiles {
-    let signed = try sign(
-      name?.description ?? "streamdiff-invite", role: name == nil ? .node : nil, lifetime: Self.probeLifetime,
-      servers: servers)
+  private func merging(_ group: [TokenRecord]?, into ledger: TokenLedger) throws(TLSError) -> TokenLedger {
+    guard let group else { return ledger }
+    var ledger = ledger
+    ledger.merge(group, isAuthentic: try verifier().isAuthentic) {
+      access(certificatePath(of: $0), F_OK) == 0
+    }
+    return ledger
+  }
+
+  private func verifier() throws(TLSError) -> TokenVerifier {
+    TokenVerifier(try CertificateDirectory(path).authorities())
+  }
+
+  private func dates(of name: TokenName) throws(TLSError) -> TokenRecord.Dates {
+    let file = certificatePath(of: name)
+    return TokenRecord.Dates(try Certificate.all(in: try CredentialFile.read(file), path: file)[0])
+  }
+
+  // MARK: Certificates
+
+  /// Makes credentials that exist only in memory, with which the issuer calls the members. No grant replaces their role.
+  package func probe(role: AccessRole, servers: [String]) throws(TLSError) -> TLSFiles {
+    try probe(TokenName.issuer, role: role, servers: servers)
+  }
+
+  /// Makes credentials with the name of a token, to learn how the members treat it.
+  package func probe(as name: TokenName, servers: [String]) throws(TLSError) -> TLSFiles {
+    try probe(name.description, role: nil, servers: servers)
+  }
+
+  private func probe(_ name: String, role: AccessRole?, servers: [String]) throws(TLSError) -> TLSFiles {
+    let signed = try sign(name, role: role, lifetime: Self.probeLifetime, servers: servers)
     return LoadedToken(signed.token, from: "\(path)/ca.crt").files
   }
 
@@ -88,7 +206,7 @@ package struct TokenIssuer {
     throws(TLSError)
     -> (token: AccessToken, certificate: Certificate)
   {
-    let directory = CertificateDirectory(path)
+    let directory = CertificateDirectory(path, startsIn1970: true)
     let (certificate, key) = try directory.sign(name, role: role, hosts: [], lifetime: lifetime)
     let authorities = try directory.authorities().certificates.map(\.der)
     guard
@@ -99,24 +217,10 @@ package struct TokenIssuer {
     }
     return (token, certificate)
   }
+}
 
-  /// Adds a line to `roles.conf` unless it is there. A lock on the directory keeps two commands from losing each other's line.
-  private func append(_ rule: String, limit: Int) throws(TLSError) {
-    let lock = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
-    guard lock >= 0 else { throw CredentialFile.failure("lock", path) }
-    defer { close(lock) }
-    guard flock(lock, LOCK_EX) == 0 else { throw CredentialFile.failure("lock", path) }
-    let lineFeed = UInt8(ascii: "\n")
-    var bytes = try CredentialFile.readIfPresent(rolesPath) ?? []
-    // A server ignores the whole file if one line is wrong.
-    _ = try RolesFile(bytes, path: rolesPath)
-    guard !bytes.split(separator: lineFeed).contains(where: { $0.elementsEqual(rule.utf8) }) else { return }
-    if let last = bytes.last, last != lineFeed { bytes.append(lineFeed) }
-    bytes += Array(rule.utf8) + [lineFeed]
-    guard bytes.count <= limit else {
-      throw TLSError(
-        "\(rolesPath) is full: remove the lines of expired tokens, or let machines share a token")
-    }
-    try CredentialFile.replace(rolesPath, bytes, access: .init(of: rolesPath) ?? .init(mode: 0o644))
+extension TokenRecord.Dates {
+  fileprivate init(_ certificate: Certificate) {
+    self.init(issued: certificate.issueTime, expires: certificate.expiryTime)
   }
 }

@@ -15,11 +15,12 @@ struct Invite: AsyncParsableCommand {
         sudo streamdiff invite --operator --name alice
         sudo streamdiff invite --list
         sudo streamdiff invite --revoke web-1
+        sudo streamdiff invite --member b.example.com
 
       Run it where `streamdiff init` ran. By default a token reads only NAME, lasts as long as the CA, and may be shared by \
       many machines. Standard output has only the token.
 
-      The command returns when the server has the change. Each member of a group has its own roles.conf: the command names \
+      The group replicates each grant and revocation, and the command returns when all members have it. Otherwise it names \
       those that lack the change, and exits with 2.
 
       \(Exit.table)
@@ -43,8 +44,13 @@ struct Invite: AsyncParsableCommand {
   @Option(help: ArgumentHelp("Revoke the token with this name or label.", valueName: "label")) var revoke:
     String?
   @Option(
-    help: ArgumentHelp("Check that all members have this token's grant or revocation.", valueName: "label"))
+    help: ArgumentHelp(
+      "Replicate any pending changes, and check that all members agree on this token.", valueName: "label"))
   var check: String?
+  @Option(
+    help: ArgumentHelp(
+      "Add a server to the group: print the line for its `init --join`, and wait.", valueName: "host"))
+  var member: String?
   @Option(
     help: ArgumentHelp(
       "Addresses for the token. Default: that of `init`, and the other members.", valueName: "host:port,…"))
@@ -57,8 +63,10 @@ struct Invite: AsyncParsableCommand {
   }
 
   func validate() throws {
-    guard [target != nil, isOperator, list, revoke != nil, check != nil].count(where: \.self) == 1 else {
-      throw ValidationError("give exactly one of NAME, --operator, --list, --revoke and --check")
+    guard
+      [target != nil, isOperator, list, revoke != nil, check != nil, member != nil].count(where: \.self) == 1
+    else {
+      throw ValidationError("give exactly one of NAME, --operator, --list, --revoke, --check and --member")
     }
     if publish, target == nil { throw ValidationError("--publish needs NAME") }
     if publish, let target, target.description.contains(":") {
@@ -75,21 +83,29 @@ struct Invite: AsyncParsableCommand {
     do {
       let directory = try location.authorityDirectory()
       let issuer = TokenIssuer(directory)
-      if list { return try printList(issuer.entries()) }
+      let named = try server.map(ServerOptions.addresses(in:))
+      if list { return try await printList(issuer.entries(in: knownTokens(in: directory, named: named))) }
       // A new file would replace the rules that a running server has kept in memory, including its deny rules.
-      guard try PathText.exists(issuer.rolesPath) || issuer.names().isEmpty else {
+      guard try PathText.exists(issuer.rolesPath) || issuer.names(in: issuer.ledger()).isEmpty else {
         throw ClientFailure(
           .refused,
           "\(issuer.rolesPath) is missing: restore it, or create it empty, which ends the rights of all tokens"
         )
       }
-      let named = try server.map(ServerOptions.addresses(in:))
-      if let purpose {
+      if let member {
+        var replication = await TokenReplication(
+          issuer, at: try MemberSurvey(of: directory, named: named).addresses)
+        try await replication.synchronize()
+        try await MemberInvitation(
+          host: member, directory: directory, servers: named, location: location, json: json
+        ).run()
+      } else if let purpose {
         let survey = try await MemberSurvey(of: directory, named: named)
         try await survey.checkCertificates(at: named ?? [])
         try await issue(for: purpose, issuer, survey)
       } else {
-        let token = try find(revoke ?? check ?? "", issuer)
+        let token = try await find(
+          revoke ?? check ?? "", in: knownTokens(in: directory, named: named), issuer)
         // The revocation must not wait for a server that does not answer.
         if revoke != nil { try issuer.revoke(token) }
         try await confirm(token, issuer, MemberSurvey(of: directory, named: named))
@@ -100,18 +116,21 @@ struct Invite: AsyncParsableCommand {
   }
 
   private func issue(for purpose: TokenPurpose, _ issuer: TokenIssuer, _ survey: MemberSurvey) async throws {
-    let (token, entry) = try issuer.issue(
+    var replication = await TokenReplication(issuer, at: survey.addresses)
+    let (token, entry, missing) = try issuer.issue(
       for: purpose, label: name ?? purpose.defaultLabel,
       lifetime: validFor?.duration ?? purpose.defaultLifetime,
-      servers: survey.publicAddresses)
+      servers: survey.publicAddresses, group: replication.records)
+    await replication.send(missing)
     if !json {
       Output.note(
-        "\(entry.name) is \(entry.rights) until \(entry.certificate.expiryDay), and is shown only once:\n\n")
+        "\(entry.name) is \(entry.rights) \(Certificate.validity(until: entry.expiryTime)), and is shown only once:\n\n"
+      )
       Output.print(token.text)
       Output.note("\n\(nextStep(for: purpose))\n")
     }
-    let gaps = try await survey.gaps(for: entry.name)
-    try finish(entry.name, [("token", .string(token.text))] + entry.members, gaps, survey)
+    let gaps = try await survey.gaps(for: entry.name, with: entry.rights)
+    try finish(entry.name, [("token", .string(token.text))] + entry.members, gaps, survey, replication)
   }
 
   private func nextStep(for purpose: TokenPurpose) -> String {
@@ -126,32 +145,47 @@ struct Invite: AsyncParsableCommand {
   }
 
   private func confirm(_ token: TokenName, _ issuer: TokenIssuer, _ survey: MemberSurvey) async throws {
-    let rights = try issuer.roles().rights(of: token.identity)
-    let gaps = try await survey.gaps(for: token)
+    var replication = await TokenReplication(issuer, at: survey.addresses)
+    try await replication.synchronize()
+    let rights = try issuer.ledger().roles.rights(of: token.identity)
+    let gaps = try await survey.gaps(for: token, with: rights)
     if !json, gaps.isEmpty {
       Output.print(
         revoke != nil
           ? "revoked \(token)"
           : "all members agree on \(token): \(rights.isLockedOut ? "revoked" : "\(rights)")")
     }
-    try finish(token, [("name", .string("\(token)")), ("revoked", .bool(rights.isLockedOut))], gaps, survey)
+    try finish(
+      token, [("name", .string("\(token)")), ("revoked", .bool(rights.isLockedOut))], gaps, survey,
+      replication)
   }
 
   private func finish(
-    _ token: TokenName, _ members: [(String, JSON)], _ gaps: [MemberSurvey.Gap], _ survey: MemberSurvey
+    _ token: TokenName, _ members: [(String, JSON)], _ gaps: [MemberSurvey.Gap], _ survey: MemberSurvey,
+    _ replication: TokenReplication
   ) throws {
     let lacking = gaps.map { JSON.object([("member", .string($0.member)), ("reason", .string($0.reason))]) }
-    if json { Output.print(JSON.object(members + [("lacking", .array(lacking))]).text) }
+    let isReplicated = replication.records != nil && replication.failure == nil
+    let outcome: [(String, JSON)] = [("lacking", .array(lacking)), ("replicated", .bool(isReplicated))]
+    if json { Output.print(JSON.object(members + outcome).text) }
     try survey.report(
-      gaps,
+      gaps, unreplicated: replication.failure,
       check: location.hint(["invite", "--check", "\(token)"] + (server.map { ["--server", $0] } ?? [])))
   }
 
-  private func find(_ text: String, _ issuer: TokenIssuer) throws -> TokenName {
-    let roles = try issuer.roles()
+  /// Includes the tokens that only the group knows, as after a restore, if it answers quickly.
+  private func knownTokens(in directory: String, named: [ServerAddress]?) async throws -> TokenLedger {
+    let issuer = TokenIssuer(directory)
+    // A damaged server.conf must not prevent a revocation.
+    let servers = MemberSurvey.contacts(of: try? ServerSetup(in: directory), named: named)
+    return try issuer.ledger(with: await TokenReplication(issuer, at: servers, waitsForLeader: false).records)
+  }
+
+  private func find(_ text: String, in ledger: TokenLedger, _ issuer: TokenIssuer) throws -> TokenName {
+    let roles = ledger.roles
     // A token whose record is lost still has its rights, so it can be revoked by its full name.
     if let name = TokenName(text), roles.rights(of: name.identity) != Rights() { return name }
-    let matches = TokenName.matching(text, among: try issuer.names(), roles: roles)
+    let matches = TokenName.matching(text, among: try issuer.names(in: ledger), roles: roles)
     guard matches.count != 1 else { return matches[0] }
     let problem = matches.isEmpty ? "no token is" : "\(matches.count) tokens are"
     throw ClientFailure(
@@ -166,7 +200,7 @@ struct Invite: AsyncParsableCommand {
     }
     let rows = entries.map { entry in
       [
-        "\(entry.name)", entry.issued, entry.certificate.expiryDay,
+        "\(entry.name)", entry.issued, entry.expiryDay,
         entry.state == .valid ? "\(entry.rights)" : entry.state.rawValue,
       ]
     }
@@ -179,16 +213,23 @@ extension TokenIssuer.Entry {
 
   fileprivate var state: State {
     if rights.isLockedOut { return .revoked }
-    if certificate.secondsLeft < 0 { return .expired }
+    if expiryTime < Certificate.currentTime { return .expired }
     return rights == Rights() ? .ungranted : .valid
   }
 
   fileprivate var issued: String { readable(timestamp: issueTime) }
 
+  private var expiry: String { readable(timestamp: expiryTime).split(separator: "T").joined(separator: " ") }
+
+  fileprivate var expiryDay: String {
+    guard expiryTime < Certificate.noExpiry else { return "never" }
+    return String(Certificate.validity(until: expiryTime).trimmingPrefix("until "))
+  }
+
   var members: [(String, JSON)] {
     [
       ("name", .string("\(name)")), ("label", .string(name.label)), ("rights", .string("\(rights)")),
-      ("issued", .string(issued)), ("expires", .string(certificate.expiry)),
+      ("issued", .string(issued)), ("expires", .string(expiry)),
       ("state", .string(state.rawValue)),
     ]
   }

@@ -9,6 +9,7 @@ struct MemberSurvey {
   struct Gap {
     let member: String
     let reason: String
+    var isUnreachable: Bool = false
   }
 
   /// A server reloads its roles and its certificate within this time.
@@ -20,6 +21,8 @@ struct MemberSurvey {
   /// The addresses that new tokens hold.
   private(set) var publicAddresses: [String]
   private var members: [(name: String, address: ServerAddress)] = []
+  /// The member that has answered, and then the others; empty if none has.
+  private(set) var addresses: [ServerAddress] = []
   /// Why the members are unknown.
   private var failure: ClientFailure?
 
@@ -31,8 +34,9 @@ struct MemberSurvey {
     }
     issuer = TokenIssuer(directory)
     publicAddresses = addresses.map(\.description)
-    let asked = (setup.map { [$0.localAddress] } ?? []) + (named ?? []).filter { $0 != setup?.localAddress }
-    let dialer = try Dialer(allowsCleartext: false, files: issuer.probe(as: nil, servers: publicAddresses))
+    let asked = Self.contacts(of: setup, named: named)
+    let dialer = try Dialer(
+      allowsCleartext: false, files: issuer.probe(role: .node, servers: publicAddresses))
     for server in asked where members.isEmpty {
       do {
         let client = try StreamDiffClient([server], dialer: dialer, isPatient: false, readsLocally: false) {
@@ -42,6 +46,7 @@ struct MemberSurvey {
           try await $0.status(roots: false)
         }
         list(status, answeredAt: server, isLocal: server == setup?.localAddress, addsAddresses: named == nil)
+        self.addresses = [server] + members.map(\.address).filter { $0 != server && $0.port > 0 }
       } catch {
         failure = failure ?? ClientFailure(error)
       }
@@ -51,6 +56,11 @@ struct MemberSurvey {
       $0.hasPrefix(".")
     }
     if !members.isEmpty || hasNeverRun == true { failure = nil }
+  }
+
+  /// The servers to ask first.
+  static func contacts(of setup: ServerSetup?, named: [ServerAddress]?) -> [ServerAddress] {
+    (setup.map { [$0.localAddress] } ?? []) + (named ?? []).filter { $0 != setup?.localAddress }
   }
 
   private mutating func list(
@@ -70,7 +80,7 @@ struct MemberSurvey {
 
   /// Refuses an address at which the holder of a token could not verify the server, such as that of a new load balancer.
   func checkCertificates(at addresses: [ServerAddress]) async throws {
-    let probe = try AccessProbe(issuer.probe(as: nil, servers: publicAddresses))
+    let probe = try AccessProbe(issuer.probe(role: .node, servers: publicAddresses))
     for address in addresses {
       guard case .failed(let failure) = await probe.ask(address), failure.kind == .refused else { continue }
       throw ClientFailure(
@@ -80,9 +90,9 @@ struct MemberSurvey {
   }
 
   /// Waits until each member admits the token, or refuses it, as this machine's `roles.conf` says.
-  func gaps(for name: TokenName) async throws -> [Gap] {
+  func gaps(for name: TokenName, with rights: Rights) async throws -> [Gap] {
     if let failure { return [Gap(member: "the server", reason: "cannot be asked: \(failure.detail)")] }
-    let isAllowed = try issuer.roles().rights(of: name.identity).allows(Permission(.reader, in: .anyKeyspace))
+    let isAllowed = rights.allows(Permission(.reader, in: .anyKeyspace))
     let probe = try AccessProbe(issuer.probe(as: name, servers: publicAddresses))
     // The server would log an earlier call as denied.
     if isAllowed, !members.isEmpty { try await Task.sleep(for: Self.reloadTime) }
@@ -97,22 +107,34 @@ struct MemberSurvey {
       case .allowed: gaps.append(Gap(member: member.name, reason: "still accepts the token"))
       case .denied: gaps.append(Gap(member: member.name, reason: "does not accept the token yet"))
       case .failed(let failure):
-        gaps.append(Gap(member: member.name, reason: "cannot be asked: \(failure.detail)"))
+        gaps.append(
+          Gap(member: member.name, reason: "cannot be asked: \(failure.detail)", isUnreachable: true))
       }
     }
     return gaps
   }
 
   /// Names the members that lack a change.
-  /// - Parameter check: the command that asks them again.
+  /// - Parameters:
+  ///   - unreplicated: why the group has not stored the change.
+  ///   - check: the command that replicates it, and asks the members again.
   /// - Throws: an exit code, unless there are none.
-  func report(_ gaps: [Gap], check: String) throws(ExitCode) {
+  func report(_ gaps: [Gap], unreplicated: ClientFailure?, check: String) throws(ExitCode) {
+    if let unreplicated {
+      Output.complain(
+        "warning: the change is not replicated, so backups lack it until you run `\(check)`: \(unreplicated.detail)"
+      )
+    }
     guard !gaps.isEmpty else { return }
     for gap in gaps { Output.complain("\(gap.member) \(gap.reason)") }
     let remedy =
-      failure == nil
-      ? "copy it to each of these members"
-      : "the server reads it when it starts. Other members of a group do not have it: copy it to them, and name them with --server"
+      if failure != nil {
+        "the server reads it when it starts. To reach other members of a group, name them with --server"
+      } else if unreplicated == nil, gaps.allSatisfy(\.isUnreachable) {
+        "all members that answer obey it, and the others get it from the group when they return"
+      } else {
+        "copy it to each of these members"
+      }
     Output.complain("the change is in \(issuer.rolesPath); \(remedy). Then run `\(check)`")
     throw failure == nil ? Exit.partial : Exit.unreachable
   }

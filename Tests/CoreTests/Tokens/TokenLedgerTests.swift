@@ -21,6 +21,12 @@ final class TokenLedgerTests {
     #expect(try copy.admitted() == [1, 2])
   }
 
+  @Test func aRevocationByTheFormerReleaseIsReplicatedWithTheNextGrant() throws {
+    setup.text += "\(TokenSetup.name(1).denial)\ndeny = \(TokenSetup.name(2))\n"
+    group += try setup.invite(3, in: group)
+    #expect(try copy.admitted(by: group) == [0, 2, 3])
+  }
+
   @Test func aRemovedLineStaysRemoved() throws {
     setup.removeLines(of: 2)
     #expect(try setup.admitted(by: group) == [0, 1])
@@ -135,6 +141,13 @@ final class TokenLedgerTests {
     group += try setup.invite(in: group)
     #expect(try setup.admitted() == valid)
     for member in copies { #expect(try member.admitted(by: group) == valid) }
+  }
+
+  @Test func aRuleForAllNamesLeavesInviteItsRole() throws {
+    let roles = try RolesFile(Array("reader = *".utf8))
+    let names = [CallerIdentity.Name(.common, TokenName.issuer.utf8)]
+    #expect(roles.rights(of: CallerIdentity(names: names, role: .operator)) == Rights([.operator]))
+    #expect(roles.rights(of: CallerIdentity(names: names, role: nil)) == Rights([.reader]))
   }
 
   @Test func onlyAnUnrestrictedOperatorChangesTheReservedKeyspace() throws {

@@ -23,8 +23,8 @@ struct TokenSetup {
   {
     var ledger = try TokenLedger(roles: Array(text.utf8), records: records)
     if let group { ledger.merge(group, isAuthentic: hasTokenSignature) { issued.contains($0) } }
-    if ledger.isUnstamped { ledger.signRevocations(by: tokenSignature) }
-    if let revoked { ledger.revoke(Self.name(revoked), sign: tokenSignature) }
+    if let revoked { ledger.revoke(Self.name(revoked)) }
+    ledger.signRevocations(by: tokenSignature)
     if let granted {
       issued.insert(Self.name(granted))
       ledger.grant(Self.name(granted), for: .operating)

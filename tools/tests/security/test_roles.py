@@ -87,6 +87,8 @@ ALLOWED = {
     "Mirror/Receive": ANY_ROLE,  # until its start
     "Mirror/ReceiveAtomically": ANY_ROLE,  # until its start
     "Mirror/Detach": WRITERS | {"scoped"},  # an empty request is invalid
+    "Tokens/Add": {"node"},
+    "Tokens/Roles": {"node"},
     "Peer/Exchange": {"node"},
     "Peer/Copy": {"node"},
     "Peer/Patch": {"node"},

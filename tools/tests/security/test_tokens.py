@@ -239,8 +239,8 @@ def test_invite_names_the_members_that_lack_a_change(tmp_path):
     with InitializedServer(tmp_path) as first:
         files = tmp_path / "member"
         command("certs", "node", first.setup, "127.0.0.1", "--name=node", "--out", files)
-        for name in ["ca.crt", "roles.conf"]:
-            shutil.copy(first.setup / name, files)
+        # Without a copy of roles.conf, a member takes no replicated grant.
+        shutil.copy(first.setup / "ca.crt", files)
         tls = [f"--tls-ca={files}/ca.crt", f"--tls-cert={files}/node.crt", f"--tls-key={files}/node.key"]
         with Server(tmp_path / "second", "--node-id=2", "--join", *tls) as second:
             first.operate("member", "add", f"2={second.address}", "--promote")
@@ -251,8 +251,11 @@ def test_invite_names_the_members_that_lack_a_change(tmp_path):
             assert first.invite("--check=site")["lacking"] == []
             login = json.loads(command("login", "--json", stdin=invited["token"]).stdout)
             assert login["servers"] == [first.address, second.address]
-            revoked = first.invite("--revoke=site", code=2)
-            assert revoked["lacking"] == [{"member": member, "reason": "still accepts the token"}]
+            roles = first.setup / "roles.conf"
+            roles.write_text(roles.read_text().replace(f"reader site = CN={invited['name']}\n", ""))
+            removed = first.invite("--check=site", code=2)
+            assert removed["lacking"] == [{"member": member, "reason": "still accepts the token"}]
+            assert "in its tokens" in first.operate("health", code=1).stdout
 
 
 def test_a_stored_token_and_setup_of_format_1_still_work(tmp_path, monkeypatch):

@@ -1,0 +1,179 @@
+import Logging
+import StreamDiffCore
+import StreamDiffReplica
+import StreamDiffStorage
+import StreamDiffTransport
+import StreamDiffWire
+import Synchronization
+
+/// Makes a server obey the replicated grants and revocations, and saves them in its data directory. It outlives the server's
+/// replicas.
+final class TokenKeeper: Sendable {
+  /// Everything that decides which records apply.
+  private struct Inputs: Equatable {
+    let stamp: RolesStamp?
+    let verifier: TokenVerifier
+    let isReplayed: Bool
+    let entries: [DigestRecord]
+  }
+
+  private struct State {
+    var tokens: MemberTokens = MemberTokens(saved: [])
+    var saved: [TokenRecord] = []
+    var isSaved: Bool = true
+    var inputs: Inputs?
+    /// Saves verifying each signature again at each change.
+    var verdicts: [TokenRecord: Bool] = [:]
+    var lost: [TokenRecord] = []
+    weak var replica: Replica?
+    /// The end of the log when the replica first knew a leader.
+    var replayEnd: LogIndex?
+    /// The applied index at which `inputs.entries` were read.
+    var index: LogIndex?
+  }
+
+  private static let pollInterval: Duration = .milliseconds(500)
+  /// The pause before the leader tries again to store lost revocations.
+  private static let repairInterval: Duration = .seconds(30)
+
+  let tls: TLSCredentials
+  private let path: String
+  private let files: any FileSystem
+  private let logger: Logger
+  /// Held while the disk is used. Event loops never take this lock.
+  private let state: Mutex<State> = Mutex(State())
+  private let problem: Mutex<String?> = Mutex(nil)
+  private let task: Mutex<Task<Void, any Error>?> = Mutex(nil)
+
+  init(_ tls: TLSCredentials, _ configuration: ReplicaConfiguration, logger: Logger) {
+    self.tls = tls
+    self.logger = logger
+    path = "\(configuration.directory)/token-records"
+    files = configuration.fileSystem
+  }
+
+  /// Call it before the server listens. Blocks.
+  /// - Throws: if the saved revocations cannot be read, because the server would admit their tokens.
+  func load(beside replica: Replica?) throws {
+    let file = TokenRecord.all(inFile: try files.readFile(path, limit: TokenRecord.maximumFileBytes) ?? [])
+    if file.damagedLines > 0 {
+      logger.error(
+        "\(path) has \(file.damagedLines) damaged lines; `streamdiff invite --check` restores revocations")
+    }
+    state.withLock { state in
+      state.tokens = MemberTokens(saved: file.records)
+      state.saved = file.records
+    }
+    tls.use(replicated: file.records)
+    if let replica { refresh(from: replica) }
+  }
+
+  /// Follows the open replica until `stop`. The leader also puts back revocations that the state has lost, for later backups
+  /// and members.
+  func start(on pool: ReadPool, _ current: @escaping @Sendable () -> Replica?) {
+    let following = Task {
+      var nextRepair = ContinuousClock.now
+      while true {
+        try await Task.sleep(for: Self.pollInterval)
+        guard let replica = current(), let lost = try? await pool.run({ self.refresh(from: replica) }) else {
+          continue
+        }
+        guard !lost.isEmpty, replica.refusalToLead == nil, .now >= nextRepair else { continue }
+        do { try await replica.replicate(lost) } catch {
+          logger.warning("cannot replicate \(lost.count) revocations again: \(error)")
+          nextRepair = .now + Self.repairInterval
+        }
+      }
+    }
+    task.withLock { $0 = following }
+  }
+
+  func stop() { task.withLock { $0.take() }?.cancel() }
+
+  func report(to report: inout StatusReport) {
+    report.add(
+      .gauge("tokens_digest", "Equal on members that grant and revoke the same tokens."),
+      tls.tokenDigest)
+    guard let problem = problem.withLock({ $0 }) else { return }
+    report.alarm(
+      .warning, "cannot keep the replicated tokens up to date: \(problem)",
+      remedy: "Check this member's disk. Until then, copy roles.conf to it after each `invite`.")
+  }
+
+  /// Applies and saves what has changed. Blocks.
+  /// - Returns: the revocations that the state has lost.
+  @discardableResult
+  func refresh(from replica: Replica) -> [TokenRecord] {
+    state.withLock { state in
+      var failure: String?
+      var hasChanged = false
+      do {
+        hasChanged = try update(&state, from: replica)
+        try save(&state)
+      } catch is ReplicaError {
+        // A replica that serves no reads has an alarm of its own.
+      } catch {
+        failure = "\(replica.noting(error))"
+      }
+      // After the save, so that `invite` sees only revocations that survive a crash. A full disk must not prevent one.
+      if hasChanged { tls.use(replicated: state.tokens.records) }
+      let known = problem.withLock { exchange(&$0, with: failure) }
+      if let failure, failure != known { logger.error("cannot read or save the tokens: \(failure)") }
+      return state.lost
+    }
+  }
+
+  /// - Returns: whether an input has changed.
+  private func update(_ state: inout State, from replica: Replica) throws -> Bool {
+    if state.replica !== replica {
+      state.replica = replica
+      state.replayEnd = nil
+      state.index = nil
+    }
+    let raft = replica.raft
+    if state.replayEnd == nil, raft.leader != .none { state.replayEnd = raft.lastIndex }
+    let index = replica.store.appliedIndex
+    var entries = state.inputs?.entries ?? []
+    if replica.store.keyspace(named: .reserved) == nil {
+      entries = []
+    } else if index != state.index {
+      entries = try replica.view().tokenEntries()
+    }
+    let inputs = Inputs(
+      stamp: tls.roles.stamp, verifier: tls.tokenVerifier,
+      isReplayed: state.replayEnd.map { $0 <= index } ?? false,
+      entries: entries)
+    let hasChanged = inputs != state.inputs
+    if hasChanged { apply(entries.isEmpty ? [] : try replica.view().tokenRecords(), inputs, to: &state) }
+    state.index = index
+    return hasChanged
+  }
+
+  private func apply(_ values: [[UInt8]], _ inputs: Inputs, to state: inout State) {
+    let earlier = inputs.verifier == state.inputs?.verifier ? state.verdicts : [:]
+    var verdicts: [TokenRecord: Bool] = [:]
+    state.lost = state.tokens.update(
+      from: values.compactMap(TokenRecord.init(decoding:)), isReplayed: inputs.isReplayed, stamp: inputs.stamp
+    ) { record in
+      let verdict = earlier[record] ?? inputs.verifier.isAuthentic(record)
+      verdicts[record] = verdict
+      return verdict
+    }
+    let forged = verdicts.count { !$0.value && earlier[$0.key] == nil }
+    if forged > 0 {
+      logger.warning(
+        "ignoring \(forged) records in keyspace \(KeyspaceName.reserved) that no trusted CA has signed")
+    }
+    state.verdicts = verdicts
+    state.inputs = inputs
+    state.isSaved = false
+  }
+
+  private func save(_ state: inout State) throws {
+    guard !state.isSaved else { return }
+    let records = state.tokens.records
+    if records != state.saved { try files.replaceFile(path, with: TokenRecord.file(of: records)) }
+    state.saved = records
+    state.isSaved = true
+  }
+}
