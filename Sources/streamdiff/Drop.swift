@@ -32,6 +32,11 @@ struct Drop: ClientCommand {
         let log = try? await client.versions(of: keyspace).log()
         let status = try? await client.status().keyspaces.first { $0.name == keyspace.description }
         let description = describe(plan, log, status)
+        if keyspace == .reserved {
+          Output.complain(
+            "warning: without this keyspace, members may refuse tokens until you run `streamdiff invite --check`"
+          )
+        }
         if !yes { try confirm(description) }
         let index = try await client.drop(plan)
         guard server.json else { return Output.print("dropped \(description)") }

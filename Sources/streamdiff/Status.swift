@@ -86,7 +86,10 @@ struct Status: ClientCommand {
     let client = try connection.client()
     if wait { try await client.waitForLeader(timeout: timeout?.duration ?? .seconds(60)) }
     try await client.open()
-    for warning in client.tls?.warnings ?? [] { Output.complain(warning) }
+    // A token has had its warning when it was loaded.
+    for warning in client.tls?.warnings ?? [] where client.tls?.files.token == nil {
+      Output.complain(warning)
+    }
     return client
   }
 

@@ -179,8 +179,12 @@ struct InitCommand: AsyncParsableCommand {
       Output.complain(
         "this is a member of a group, and serves only with a quorum; if that is lost, see `serve --force-new-group`"
       )
-    } else {
+    } else if restored != nil {
       Output.complain(RestoreNotice.revocations)
+    } else {
+      Output.complain(
+        "revocations since this setup and data were saved may be lost: once the server runs, check "
+          + "`\(location.hint(["invite", "--list"]))`, and run `invite --check` with any token's name")
     }
     try await start(server.installer) { isRunning in
       guard !json else {
@@ -188,10 +192,12 @@ struct InitCommand: AsyncParsableCommand {
           JSON.object(fields(of: setup, isRunning: isRunning) + (restored?.json ?? [])).text)
       }
       for line in restored?.lines ?? ["adopted the data in \(setup.dataDirectory)"] { Output.print(line) }
-      Output.print("set up \(setup.address) in \(setup.directory), with its former CA and tokens")
+      Output.print(
+        "set up \(setup.address) in \(setup.directory), with a new certificate from the existing CA")
       if isRunning { Output.print(serviceText(setup)) }
       noteSteps(
-        for: server.installer, then: ["For the machines:   \(setup.address.host) must lead to this host"])
+        for: server.installer,
+        then: ["For the machines:   the address in their tokens must lead to \(setup.address) on this host"])
     }
     if restored?.isComplete == false { throw Exit.partial }
   }

@@ -28,7 +28,8 @@ struct ServerRestore {
     let stored = try present ?? copy?.settings()
     guard let address = address ?? stored?.address else {
       throw ClientFailure.unchanged(
-        "there is no \(ServerSetup.fileName): give --address with the host and port that the tokens hold")
+        "there is no \(ServerSetup.fileName): give --address with the host and port that the tokens hold, or name the copy after the backup"
+      )
     }
     var storedData = stored?.dataDirectory
     if present == nil, let path = storedData {
@@ -73,6 +74,9 @@ struct ServerRestore {
       restored = try await backup.restore(into: setup.dataDirectory, showsProgress: showsProgress)
     } catch {
       try inventory.removeAdditions()
+      if error is TLSError, copy != nil {
+        throw Exit.because(of: error, adding: "; check that file in the copy")
+      }
       throw error
     }
     do {
@@ -139,10 +143,23 @@ struct ServerRestore {
     let issuer = TokenIssuer(setup.directory)
     try issuer.adopt(records)
     let offered = Set(records.compactMap(TokenRecord.init(decoding:)))
-    if !offered.isEmpty, offered.isDisjoint(with: try issuer.ledger().records) {
+    let ledger = try issuer.ledger()
+    let roles = ledger.roles
+    let names = try issuer.names(in: ledger)
+    let ungranted = names.filter { roles.rights(of: $0.identity) == Rights() }
+    if offered.isEmpty {
+      Output.complain(
+        "warning: the backup holds no tokens, so grants and revocations since the copy of the setup are lost; "
+          + "`repo backup --all` and exports hold them")
+    } else if offered.isDisjoint(with: ledger.records) {
       Output.complain(
         "warning: the backup's tokens are from another setup, and will not work: check that the copy is the right one"
       )
+    }
+    if let first = ungranted.first {
+      Output.complain(
+        "warning: roles.conf has no line for \(ungranted.count) of \(names.count) tokens, such as \(first), so they "
+          + "will not work: if that file is damaged, restore again from a copy without it")
     }
   }
 

@@ -48,6 +48,8 @@ struct SetupCopy {
     guard let directory else { return }
     for name in try Self.files + ServerSetup.tokenFiles(in: directory) {
       guard let bytes = try Self.read("\(directory)/\(name)") else { continue }
+      // The restore makes an empty certificate file again. An empty roles.conf has a meaning.
+      if bytes.isEmpty, name.hasSuffix(".crt") { continue }
       let target = "\(setup.directory)/\(name)"
       if let present = try Self.read(target) {
         if target == setup.rolesPath, present != bytes {

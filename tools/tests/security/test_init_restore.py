@@ -117,6 +117,16 @@ def test_a_failed_restore_changes_nothing(lost, tmp_path):
         assert read_entries(tmp_path) == before
 
 
+def test_a_half_written_copy_gets_a_warning_for_its_lost_grants(lost, tmp_path):
+    copy = shutil.copytree(lost.copy, tmp_path / "copy")
+    for name in ("ca.crt", "roles.conf"):
+        (copy / name).write_text("")
+    assert "has no line for 2 of 3 tokens" in restore(tmp_path / "cut", lost.export, copy).stderr
+    (copy / "roles.conf").unlink()
+    restore(tmp_path / "setup", lost.export, copy)
+    check_restored(lost, tmp_path / "setup")
+
+
 def test_a_killed_restore_can_be_repeated(lost, tmp_path):
     setup = tmp_path / "setup"
     restore(setup, lost.export, lost.copy)
