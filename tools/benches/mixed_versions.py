@@ -28,6 +28,7 @@ import mixed_patches
 import mixed_reports
 import mixed_repositories
 import mixed_tagged_backups
+import mixed_tokens
 import mixed_verbs
 import snapshots
 from altered_state import Alteration
@@ -285,6 +286,8 @@ CHECKS = [
         ("verbs and shared reports: new leader", mixed_verbs.check_group, (OLD, NEW)),
         ("tokens: old setup", mixed_verbs.check_tokens, (OLD, NEW)),
         ("tokens: new setup", mixed_verbs.check_tokens, (NEW, OLD)),
+        ("tokens: records beside an old member", mixed_tokens.check_old_member, (OLD,)),
+        ("tokens: joined and restored setups", mixed_verbs.check_later_setups, (OLD,)),
         ("saved patches in either release", mixed_patches.check_continued_steps, (OLD, NEW)),
         ("backups with gaps: old client", mixed_damage.check_gaps, (OLD,)),
         ("files set aside in either release", mixed_deployments.check_files_set_aside, (OLD, NEW)),
