@@ -65,6 +65,8 @@ def bench() -> str:
         identity = Identity(server.setup / "fleet.crt", server.setup / "fleet.key", server.setup / "ca.crt")
         with LightFollowers(work, count, [server.port], identity) as fleet:
             before = fleet.wait_for(1, 300)
+            # The server first saves the new reports, which is no cost of `invite`.
+            time.sleep(15)
             grant = cost(server, [["default", f"--name=new{number}"] for number in range(ROUNDS)])
             revocation = cost(server, [[f"--revoke=new{number}"] for number in range(ROUNDS)])
             require(fleet.counters()["reconnects"] == before["reconnects"], "followers have lost their connections")

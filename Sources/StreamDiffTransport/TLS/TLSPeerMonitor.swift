@@ -103,10 +103,13 @@ final class TLSPeerMonitor: ChannelInboundHandler {
       return refuse(TLSError("\(current) needs the role node"))
     }
     caller = current
-    timer?.cancel()
-    let seconds = min(certificate.secondsLeft + 1, Self.longestCheckInterval)
-    timer = loop.assumeIsolated().scheduleTask(in: .seconds(Int64(seconds))) { [weak self] in
-      self?.check(on: loop)
+    // A reload keeps the timer, because cancelling one searches all timers of the loop.
+    if timer == nil {
+      let seconds = min(certificate.secondsLeft + 1, Self.longestCheckInterval)
+      timer = loop.assumeIsolated().scheduleTask(in: .seconds(Int64(seconds))) { [weak self] in
+        self?.timer = nil
+        self?.check(on: loop)
+      }
     }
     onEvent(.accepted(current))
   }

@@ -4,13 +4,21 @@ import StreamDiffStorage
 import StreamDiffWire
 
 extension StateView {
-  /// The values that may be `TokenRecord`s. Blocks.
-  func tokenRecords() throws -> [[UInt8]] {
-    guard let keyspace = keyspace(named: .reserved) else { return [] }
-    return try tokenEntries().compactMap { try get($0.key, in: keyspace) }
+  /// Blocks.
+  /// - Parameter known: the result of an earlier call. Only other entries are read.
+  /// - Returns: the records by the digests of their entries, not verified.
+  func tokenRecords(of entries: [DigestRecord], known: [Digest: TokenRecord]) throws -> [Digest: TokenRecord]
+  {
+    guard let keyspace = keyspace(named: .reserved) else { return [:] }
+    var records: [Digest: TokenRecord] = Dictionary(minimumCapacity: entries.count)
+    for entry in entries {
+      records[entry.digest] =
+        try known[entry.digest] ?? get(entry.key, in: keyspace).flatMap(TokenRecord.init(decoding:))
+    }
+    return records
   }
 
-  /// Blocks.
+  /// The entries that may hold `TokenRecord`s. Blocks.
   func tokenEntries() throws -> [DigestRecord] {
     guard let keyspace = keyspace(named: .reserved) else { return [] }
     let start = TokenRecord.keyPrefix

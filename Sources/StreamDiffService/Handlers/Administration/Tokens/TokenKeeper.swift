@@ -22,6 +22,7 @@ final class TokenKeeper: Sendable {
     var saved: [TokenRecord] = []
     var isSaved: Bool = true
     var inputs: Inputs?
+    var stored: [Digest: TokenRecord] = [:]
     /// Saves verifying each signature again at each change.
     var verdicts: [TokenRecord: Bool] = [:]
     var lost: [TokenRecord] = []
@@ -137,23 +138,28 @@ final class TokenKeeper: Sendable {
     if replica.store.keyspace(named: .reserved) == nil {
       entries = []
     } else if index != state.index {
-      entries = try replica.view().tokenEntries()
+      let view = try replica.view()
+      entries = try view.tokenEntries()
+      if entries != state.inputs?.entries {
+        state.stored = try view.tokenRecords(of: entries, known: state.stored)
+      }
     }
     let inputs = Inputs(
       stamp: tls.roles.stamp, verifier: tls.tokenVerifier,
       isReplayed: state.replayEnd.map { $0 <= index } ?? false,
       entries: entries)
     let hasChanged = inputs != state.inputs
-    if hasChanged { apply(entries.isEmpty ? [] : try replica.view().tokenRecords(), inputs, to: &state) }
+    if hasChanged { apply(inputs, to: &state) }
     state.index = index
     return hasChanged
   }
 
-  private func apply(_ values: [[UInt8]], _ inputs: Inputs, to state: inout State) {
+  private func apply(_ inputs: Inputs, to state: inout State) {
     let earlier = inputs.verifier == state.inputs?.verifier ? state.verdicts : [:]
     var verdicts: [TokenRecord: Bool] = [:]
+    let stored = inputs.entries.compactMap { state.stored[$0.digest] }
     state.lost = state.tokens.update(
-      from: values.compactMap(TokenRecord.init(decoding:)), isReplayed: inputs.isReplayed, stamp: inputs.stamp
+      from: stored, isReplayed: inputs.isReplayed, stamp: inputs.stamp
     ) { record in
       let verdict = earlier[record] ?? inputs.verifier.isAuthentic(record)
       verdicts[record] = verdict
