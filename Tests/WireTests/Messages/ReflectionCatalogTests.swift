@@ -14,7 +14,7 @@ struct ReflectionCatalogTests {
         "streamdiff.v1.Group", "streamdiff.v1.KeyValue",
         "streamdiff.v1.Migration", "streamdiff.v1.Mirror",
         "streamdiff.v1.Peer", "streamdiff.v1.Rollout",
-        "streamdiff.v1.Snapshots", "streamdiff.v1.StreamDiff", "streamdiff.v1.Tuning",
+        "streamdiff.v1.Snapshots", "streamdiff.v1.StreamDiff", "streamdiff.v1.Tokens", "streamdiff.v1.Tuning",
         "streamdiff.v1.Versions", "streamdiff.v1.Zones",
       ])
   }
