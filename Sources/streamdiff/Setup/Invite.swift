@@ -84,7 +84,10 @@ struct Invite: AsyncParsableCommand {
       let directory = try location.authorityDirectory()
       let issuer = TokenIssuer(directory)
       let named = try server.map(ServerOptions.addresses(in:))
-      if list { return try await printList(issuer.entries(in: knownTokens(in: directory, named: named))) }
+      if list {
+        let records = await groupRecords(of: directory, named: named)
+        return try printList(issuer.entries(in: issuer.ledger(with: records)))
+      }
       // A new file would replace the rules that a running server has kept in memory, including its deny rules.
       guard try PathText.exists(issuer.rolesPath) || issuer.names(in: issuer.ledger()).isEmpty else {
         throw ClientFailure(
@@ -104,11 +107,11 @@ struct Invite: AsyncParsableCommand {
         try await survey.checkCertificates(at: named ?? [])
         try await issue(for: purpose, issuer, survey)
       } else {
-        let token = try await find(
-          revoke ?? check ?? "", in: knownTokens(in: directory, named: named), issuer)
+        let records = await groupRecords(of: directory, named: named)
+        let token = try find(revoke ?? check ?? "", in: issuer.ledger(with: records), issuer)
         // The revocation must not wait for a server that does not answer.
         if revoke != nil { try issuer.revoke(token) }
-        try await confirm(token, issuer, MemberSurvey(of: directory, named: named))
+        try await confirm(token, issuer, MemberSurvey(of: directory, named: named), records: records)
       }
     } catch  where !(error is ValidationError) {
       throw Exit.because(of: error)
@@ -144,8 +147,10 @@ struct Invite: AsyncParsableCommand {
     }
   }
 
-  private func confirm(_ token: TokenName, _ issuer: TokenIssuer, _ survey: MemberSurvey) async throws {
-    var replication = await TokenReplication(issuer, at: survey.addresses)
+  private func confirm(
+    _ token: TokenName, _ issuer: TokenIssuer, _ survey: MemberSurvey, records: [TokenRecord]?
+  ) async throws {
+    var replication = await TokenReplication(issuer, at: survey.addresses, known: records)
     try await replication.synchronize()
     let rights = try issuer.ledger().roles.rights(of: token.identity)
     let gaps = try await survey.gaps(for: token, with: rights)
@@ -173,12 +178,12 @@ struct Invite: AsyncParsableCommand {
       check: location.hint(["invite", "--check", "\(token)"] + (server.map { ["--server", $0] } ?? [])))
   }
 
-  /// Includes the tokens that only the group knows, as after a restore, if it answers quickly.
-  private func knownTokens(in directory: String, named: [ServerAddress]?) async throws -> TokenLedger {
-    let issuer = TokenIssuer(directory)
+  /// After a restore, only the group may know a token.
+  /// - Returns: `nil` unless it answers quickly.
+  private func groupRecords(of directory: String, named: [ServerAddress]?) async -> [TokenRecord]? {
     // A damaged server.conf must not prevent a revocation.
     let servers = MemberSurvey.contacts(of: try? ServerSetup(in: directory), named: named)
-    return try issuer.ledger(with: await TokenReplication(issuer, at: servers, waitsForLeader: false).records)
+    return await TokenReplication(TokenIssuer(directory), at: servers, waitsForLeader: false).records
   }
 
   private func find(_ text: String, in ledger: TokenLedger, _ issuer: TokenIssuer) throws -> TokenName {

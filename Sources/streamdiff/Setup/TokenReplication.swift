@@ -18,12 +18,17 @@ struct TokenReplication {
   /// Why the group may lack a change.
   private(set) var failure: ClientFailure?
 
-  /// Reads the group's records.
+  /// Reads the group's records, unless they are `known` from a moment ago.
   /// - Parameter servers: empty if none is running.
-  init(_ issuer: TokenIssuer, at servers: [ServerAddress], waitsForLeader: Bool = true) async {
+  init(
+    _ issuer: TokenIssuer, at servers: [ServerAddress], known: [TokenRecord]? = nil,
+    waitsForLeader: Bool = true
+  ) async {
     self.issuer = issuer
     self.servers = servers
     guard !servers.isEmpty else { return }
+    records = known
+    guard known == nil else { return }
     do {
       records = try await call(
         within: waitsForLeader ? Self.timeout : Self.shortTimeout, retries: waitsForLeader
