@@ -4,16 +4,19 @@ extension RepositoryAddress {
   /// Returns the store at this address, without making a request.
   /// - Parameter headerFile: holds the headers that a private web server demands.
   /// - Throws: `ClientFailure` if the settings for S3 or the headers are invalid.
-  package func open(headerFile: String? = nil, warn: @escaping @Sendable (String) -> Void = { _ in }) throws
+  package func open(
+    headerFile: String? = nil, caching: HeadCaching = HeadCaching(),
+    warn: @escaping @Sendable (String) -> Void = { _ in }
+  ) throws
     -> any ObjectStore
   {
     var environment = StorageEnvironment.process
     environment.warn = warn
-    return try open(in: environment, headerFile: headerFile)
+    return try open(in: environment, headerFile: headerFile, caching: caching)
   }
 
   package func open(
-    in environment: StorageEnvironment, headerFile: String? = nil,
+    in environment: StorageEnvironment, headerFile: String? = nil, caching: HeadCaching = HeadCaching(),
     sender makeSender: (CertificateAuthorities) -> any HTTPSender = CurlSender.init
   ) throws -> any ObjectStore {
     guard headerFile == nil || isWeb else {
@@ -31,7 +34,7 @@ extension RepositoryAddress {
       if let headerFile {
         sender = try PrivateHeaderSender(headersAt: headerFile, in: environment, sender: sender)
       }
-      return WebStore(address: self, url: url, sender: sender)
+      return WebStore(address: self, url: url, sender: sender, caching: caching)
     case .s3(let bucket, let prefix):
       let settings = try AWSSettings(environment)
       let sender = routedSender(CertificateAuthorities(environment, preferred: settings.certificateFile))
@@ -58,7 +61,7 @@ extension RepositoryAddress {
       let dialect = S3Dialect(
         bucket: bucket, prefix: prefix, settings: settings, environment: environment, issued: issued,
         fallback: fallback)
-      return S3Store(address: self, dialect: dialect, sender: fallback ?? sender)
+      return S3Store(address: self, dialect: dialect, sender: fallback ?? sender, caching: caching)
     }
   }
 }

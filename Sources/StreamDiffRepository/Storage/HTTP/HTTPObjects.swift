@@ -24,11 +24,16 @@ protocol HTTPDialect: Sendable {
 final class HTTPObjects: Sendable {
   let address: RepositoryAddress
   let meter = StorageMeter()
+  let caching: HeadCaching
   private let dialect: any HTTPDialect
   private let sender: any HTTPSender
   private let hasResponded = Atomic(false)
 
-  init(address: RepositoryAddress, dialect: any HTTPDialect, sender: any HTTPSender) {
+  init(
+    address: RepositoryAddress, dialect: any HTTPDialect, sender: any HTTPSender,
+    caching: HeadCaching = HeadCaching()
+  ) {
+    self.caching = caching
     (self.address, self.dialect, self.sender) = (address, dialect, sender)
   }
 
@@ -69,8 +74,7 @@ final class HTTPObjects: Sendable {
   func request(_ method: HTTPRequest.Method, _ name: String) throws(ObjectStoreError) -> HTTPRequest {
     try address.validate(name)
     var request = HTTPRequest(method: method, url: dialect.url(of: name))
-    // A cache must ask the origin before it answers, whatever headers the origin has sent (RFC 9111 §5.2.1.4).
-    if method == .get, ObjectName.isMutable(name) { request.headers["Cache-Control"] = "no-cache" }
+    if method == .get { request.headers["Cache-Control"] = caching.requestHeader(for: name) }
     return request
   }
 

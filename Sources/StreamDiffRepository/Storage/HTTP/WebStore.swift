@@ -4,10 +4,10 @@ import Synchronization
 struct WebStore: ObjectStore {
   private let objects: HTTPObjects
 
-  init(address: RepositoryAddress, url: String, sender: any HTTPSender) {
+  init(address: RepositoryAddress, url: String, sender: any HTTPSender, caching: HeadCaching) {
     objects = HTTPObjects(
       address: address, dialect: WebDialect(base: url, hasHeaders: sender is PrivateHeaderSender),
-      sender: sender)
+      sender: sender, caching: caching)
   }
 
   var address: RepositoryAddress { objects.address }

@@ -13,9 +13,9 @@ final class S3Store: ObjectStore {
   /// `nil` until the server has refused a true condition.
   private let tagForm = Mutex<TagForm?>(nil)
 
-  init(address: RepositoryAddress, dialect: S3Dialect, sender: any HTTPSender) {
+  init(address: RepositoryAddress, dialect: S3Dialect, sender: any HTTPSender, caching: HeadCaching) {
     self.dialect = dialect
-    objects = HTTPObjects(address: address, dialect: dialect, sender: sender)
+    objects = HTTPObjects(address: address, dialect: dialect, sender: sender, caching: caching)
   }
 
   var address: RepositoryAddress { objects.address }
@@ -56,8 +56,7 @@ final class S3Store: ObjectStore {
     request.addChecksum()
     request.isRepeatable = condition == .none
     request.headers["Content-Type"] = "application/octet-stream"
-    // S3 stores this header, and sends it to the caches that read the object.
-    request.headers["Cache-Control"] = ObjectName.isMutable(name) ? "no-cache" : "max-age=31536000, immutable"
+    request.headers["Cache-Control"] = objects.caching.storedHeader(for: name)
     switch condition {
     case .none: break
     case .absent: request.headers["If-None-Match"] = "*"
