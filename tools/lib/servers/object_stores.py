@@ -231,6 +231,13 @@ class Bucket:
                 return sorted(found)
             query["continuation-token"] = page.findtext("{*}NextContinuationToken", "")
 
+    def make_public(self) -> None:
+        """Lets anybody read the objects of the whole bucket, but not list them."""
+        objects = f"arn:aws:s3:::{self.name}/*"
+        statement = {"Effect": "Allow", "Principal": {"AWS": ["*"]}, "Action": ["s3:GetObject"], "Resource": [objects]}
+        policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+        self.server.request("PUT", f"/{self.name}", policy.encode(), query={"policy": ""})
+
     def copy(self, prefix: str) -> "Bucket":
         """Copies the objects to another prefix of the bucket."""
         other = dataclasses.replace(self, prefix=prefix)
@@ -262,6 +269,7 @@ http {{
   uwsgi_temp_path temporary;
   scgi_temp_path temporary;
   sendfile on;
+  {shared}
   server {{
     listen 127.0.0.1:{port} backlog=1024 {ssl};
     root "{root}";
@@ -274,29 +282,84 @@ http {{
 class Nginx(LoopbackServer):
     """Serves the directory `root`. `directives` are added to its server block."""
 
+    _http_directives = ""
+
     def __init__(self, directory: Path, root: Path, tls: Identity | None = None, directives: str = "") -> None:
         super().__init__(directory)
         self.root, self.tls, self.directives = root, tls, directives
         self.scheme = "https" if tls else "http"
-        self._reported = 0
+        self._reported: dict[str, int] = {}
 
     def _command(self) -> Sequence[str | Path]:
         directives = self.directives
         if self.tls:
             directives += f'ssl_certificate "{self.tls.certificate}"; ssl_certificate_key "{self.tls.key}";'
-        text = NGINX.format(port=self.port, ssl="ssl" if self.tls else "", root=self.root, directives=directives)
+        ssl = "ssl" if self.tls else ""
+        text = NGINX.format(
+            port=self.port, ssl=ssl, root=self.root, directives=directives, shared=self._http_directives
+        )
         # Without a master process, nginx keeps its user but gives its temporary folder to this one.
         (self.directory / "conf").write_text(("user root;" if os.geteuid() == 0 else "") + text)
         return ["nginx", "-p", self.directory, "-e", self.directory / "output", "-c", self.directory / "conf"]
 
     def take_requests(self) -> list[WebRequest]:
         """The requests that were answered since the last call."""
+        return self._take_log("access")
+
+    def _take_log(self, name: str) -> list[WebRequest]:
         # nginx logs a request after it responds. Its one process has done so by the time it answers another.
         with socket.create_connection(("127.0.0.1", self.port), timeout=60) as barrier:
             barrier.sendall(b"OPTIONS / HTTP/1.0\r\n\r\n")
             while barrier.recv(4096):
                 pass
-        lines = (self.directory / "access").read_text().split("\n")[self._reported : -1]
-        self._reported += len(lines)
+        first = self._reported.get(name, 0)
+        lines = (self.directory / name).read_text().split("\n")[first:-1]
+        self._reported[name] = first + len(lines)
         rows = [line.split() for line in lines if not line.startswith(("OPTIONS", "-"))]
         return [WebRequest(method, path, *map(int, numbers)) for method, path, *numbers in rows]
+
+
+CACHE = """
+    access_log access fields;
+    access_log origin origin if=$upstream_status;
+    if ($request_method = OPTIONS) {{ return 204; }}
+    proxy_http_version 1.1;
+    proxy_cache objects;
+    proxy_cache_lock on;
+    proxy_cache_lock_age 60s;
+    proxy_cache_lock_timeout 60s;
+    proxy_cache_revalidate on;
+    # The lock covers only new entries. This keeps requests from the origin while one of them revalidates an entry.
+    proxy_cache_use_stale updating;
+    location / {{ proxy_pass {origin}; }}
+    location ~ /head$ {{ proxy_pass {origin}; {head} }}
+"""
+
+
+class CachingNginx(Nginx):
+    """A cache in front of the URL `origin`. Like many CDNs, it obeys the origin's Cache-Control and ignores a client's.
+
+    With `head_lifetime`, it keeps each `head` for so many seconds, whatever the origin says.
+    """
+
+    _http_directives = """
+      proxy_cache_path cache keys_zone=objects:4m inactive=1d;
+      log_format origin '$request_method $request_uri $upstream_status $upstream_response_length $connection';
+    """
+
+    def __init__(
+        self, directory: Path, origin: str, tls: Identity | None = None, head_lifetime: int | None = None
+    ) -> None:
+        head = ""
+        if head_lifetime is not None:
+            head = f"proxy_ignore_headers Cache-Control Expires; proxy_cache_valid 200 {head_lifetime}s;"
+        super().__init__(directory, directory, tls, CACHE.format(origin=origin, head=head))
+
+    def take_origin_requests(self) -> list[WebRequest]:
+        """The requests that reached the origin since the last call, each with the origin's status and bytes."""
+        return self._take_log("origin")
+
+    def purge(self) -> None:
+        """Empties the cache."""
+        for entry in (self.directory / "cache").iterdir():
+            entry.unlink(missing_ok=True)
