@@ -5,15 +5,16 @@ struct MovePlan: Sendable {
   /// The last good version, if the table of tags has no space for its mark.
   private(set) var unretained: UInt64?
 
+  /// - Parameter census: `nil` without reports. No version is then known to have failed, so none needs a mark.
   init(
     from position: ChannelPosition, to version: VersionLog.Version, as kind: ReleaseMachine.Move.Kind,
-    by census: FleetCensus, pacing: ReleaseMachine.Pacing?
+    by census: FleetCensus?, pacing: ReleaseMachine.Pacing?
   ) {
     let move = ReleaseMachine.Move(
       channel: position.channel, version: version.number, kind: kind, condition: position.condition,
       readIndex: position.index, pacing: pacing)
     // A rollback leaves the marks to the next release, so that it takes one call.
-    guard version.number > position.version ?? 0 else {
+    guard let census, version.number > position.version ?? 0 else {
       actions = [.move(move)]
       return
     }

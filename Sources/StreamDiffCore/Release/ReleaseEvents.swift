@@ -18,7 +18,7 @@ extension ReleaseMachine {
       }
     }
 
-    var isRollback: Bool { if case .rollback = self { true } else { false } }
+    package var isRollback: Bool { if case .rollback = self { true } else { false } }
     package var pushes: Bool { if case .publish = self { true } else { false } }
   }
 

@@ -24,7 +24,7 @@ extension ReleaseMachine {
         return .finish(.refused(.older(version.number, than: current.number)))
       }
       // A repeated job only waits.
-      if version.root == current.root {
+      if version.root == current.root, !current.isUnusable {
         if let ending = endRollout(on: target) { return ending }
         stay(awaiting: current, on: target, .unchanged)
         return wait()
@@ -35,6 +35,10 @@ extension ReleaseMachine {
     }
     guard position.find(version) != nil else { return expired(version) }
     if let comparison = dueComparison(with: version) { return comparison }
+    guard hasReports else {
+      channel = target
+      return advance()
+    }
     stay(awaiting: version, on: source, .unchanged)
     return wait()
   }
@@ -48,7 +52,7 @@ extension ReleaseMachine {
       let isRepublished = start[channel]?.version == current.number
       if isRepublished, let ending = endRollout(on: channel) { return ending }
       stay(awaiting: current, on: channel, .unchanged)
-      return renewal == .needsVersion ? wait() : checkNaming()
+      return renewal == .needsVersion || !hasReports ? wait() : checkNaming()
     }
     if let refusal = interference(with: candidate) { return .finish(.refused(refusal)) }
     if let newer = position.version, newer > candidate.number {
@@ -63,7 +67,7 @@ extension ReleaseMachine {
 
   private func standsIn(_ current: Version, for candidate: Version) -> Bool {
     guard current.root == candidate.root else { return false }
-    let needsNewerNumber = current.hasUnfinishedPush || renewal == .needsVersion
+    let needsNewerNumber = !current.standsForItsRoot || renewal == .needsVersion
     return current.number >= candidate.number || !needsNewerNumber
   }
 

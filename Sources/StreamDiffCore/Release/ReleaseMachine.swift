@@ -9,7 +9,9 @@
 /// A move in batches is followed by `watch` and another read.
 ///
 /// Each move is conditional on the read before it. If it fails, the machine reads and decides again. The process may be killed
-/// after any action, since all lasting state is in the server's tags.
+/// after any action, since all lasting state is in the tags.
+///
+/// A repository has no reports. There the machine only reads, pushes, compares and moves, and its last wait ends at once.
 package struct ReleaseMachine: Sendable {
   /// What the running `read` is for.
   private enum Purpose {
@@ -35,6 +37,8 @@ package struct ReleaseMachine: Sendable {
   package private(set) var undo: RollbackTarget?
 
   let guardsDeletions: Bool
+  /// `false` for a repository, whose machines tell nobody what they run.
+  let hasReports: Bool
   /// `nil` if all machines switch at once.
   let batches: BatchPolicy?
   /// The channel that is to move next.
@@ -55,8 +59,13 @@ package struct ReleaseMachine: Sendable {
   private var recoveries: Int = 0
   private var pushes: Int = 0
 
-  package init(_ goal: Goal, on target: VersionTag, guardsDeletions: Bool = true, batches: BatchPolicy? = nil)
-  {
+  package init(
+    _ goal: Goal, on target: VersionTag, guardsDeletions: Bool = true, batches: BatchPolicy? = nil,
+    hasReports: Bool = true
+  ) {
+    let needsReports = batches != nil || goal.pushes && goal.canaries != nil
+    precondition(hasReports || !needsReports, "batches and canaries need reports")
+    self.hasReports = hasReports
     precondition(goal.canaries != target, "\(target) cannot be its own canary")
     self.goal = goal
     self.target = target
@@ -177,7 +186,7 @@ package struct ReleaseMachine: Sendable {
     let position = position(of: channel)
     if let refusal = batchRefusal(on: channel) { return .finish(.refused(refusal)) }
     let pacing = pacing(on: channel, movesFirst: goal.isRollback)
-    plan = MovePlan(from: position, to: version, as: kind, by: census, pacing: pacing)
+    plan = MovePlan(from: position, to: version, as: kind, by: hasReports ? census : nil, pacing: pacing)
     var stage = Stage(channel: channel, version: version, change: .moved, previous: position.version)
     if pacing?.movesFirst == false { stage.change = .rollingOut }
     if position.rollout?.phase == .advancing { stage.ended = position.rollout }

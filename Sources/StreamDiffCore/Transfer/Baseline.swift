@@ -31,7 +31,7 @@ package struct Baseline: Hashable, Sendable {
 
   /// - Parameter condition: what the caller itself requires of the newest version. A session has only one condition.
   package func route(forSource root: Digest, if condition: RootCondition) -> Route {
-    if let substitute = substitutes.first(where: { $0.root == root && !$0.hasUnfinishedPush }) {
+    if let substitute = substitutes.first(where: { $0.root == root && $0.standsForItsRoot }) {
       return .substitute(substitute)
     }
     guard let version else { return .direct(condition) }

@@ -20,6 +20,8 @@ public struct VersionLog: Hashable, Sendable {
     public package(set) var hasUnfinishedPush = false
     /// Whether this is the content that the keyspace had before it became versioned.
     package var isAdopted = false
+    /// Whether a repository lists it although machines cannot deploy it, as after the loss of an object.
+    package var isUnusable: Bool = false
     /// The tags whose last move has left this version.
     package var formerTags: [String] = []
 
@@ -27,6 +29,9 @@ public struct VersionLog: Hashable, Sendable {
       self.number = number
       self.root = root
     }
+
+    /// Whether a release of the same content can do without a new version.
+    var standsForItsRoot: Bool { !hasUnfinishedPush && !isUnusable }
 
     /// The name that selects this version, such as `v12`.
     public var name: String { "v\(number)" }
