@@ -5,10 +5,9 @@ import Synchronization
 struct BaselinePush {
   private var baseline: Baseline
   private let options: PushOptions
-  private let versions: KeyspaceVersions
+  private let versions: any RetainedVersions
   private let observer: any TransferObserver
-
-  private var client: StreamDiffClient { versions.client }
+  private let client: any PushClient
 
   /// - Returns: `nil` unless the push is that of a release.
   init?(
@@ -18,6 +17,7 @@ struct BaselinePush {
     self.baseline = baseline
     self.options = options
     self.observer = observer
+    self.client = client
     versions = try client.channelVersions(of: keyspace)
   }
 
@@ -50,7 +50,9 @@ struct BaselinePush {
     attempt.options.retainedSizes = { [versions] in try await versions.fileSizes(of: $0, in: version) }
     var result = try await attempt.run(client)
     // A session that resumes a draft sees only a part of the change. The draft's first session has passed the guard.
-    if attempt.receiverRoot != version.root { result.takeCounts(from: try await judge(attempt).result) }
+    if versions.onServer != nil, attempt.receiverRoot != version.root {
+      result.takeCounts(from: try await judge(attempt).result)
+    }
     return result
   }
 
@@ -84,7 +86,7 @@ struct BaselinePush {
     session.publish = PublishRequest()
     session.publish?.needsIntact = options.refusesDamage
     var check = PushAttempt(attempt.local, options: session, observer: observer)
-    var result = try await versions.reading(version) { try await check.run($0) }
+    var result = try await versions.comparing(with: version) { try await check.run($0) }
     if let refusal = result.refusal { throw refusal }
     if let plan { result.takeCounts(from: plan) }
     result.version = PublishedVersion(number: version.number, isNew: false)
@@ -124,7 +126,7 @@ struct BaselinePush {
     if let version {
       dryRun.options.publish?.condition = .any
       dryRun.options.retainedSizes = { [versions] in try await versions.fileSizes(of: $0, in: version) }
-      result = try await versions.reading(version) { try await dryRun.run($0) }
+      result = try await versions.comparing(with: version) { try await dryRun.run($0) }
     } else {
       result = try await dryRun.run(client)
     }
@@ -144,7 +146,8 @@ struct BaselinePush {
   private func restoredFiles(
     from version: VersionLog.Version, _ difference: Restoration.Difference, for attempt: PushAttempt
   ) async throws -> RestoredFiles? {
-    guard case .directory(let source) = attempt.local, options.settings.delta != .never,
+    guard let versions = versions.onServer, case .directory(let source) = attempt.local,
+      options.settings.delta != .never,
       source.tree.bytes >= PatchFootprint.leastBytes
     else { return nil }
     let base = attempt.options.base?.content(forPatchTo: source.tree.position)

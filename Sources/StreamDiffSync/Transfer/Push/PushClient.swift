@@ -32,7 +32,7 @@ package protocol PushClient: TransferClient, ComparedReceiver {
   /// The history of a versioned keyspace; `nil` for any other, and for a repository.
   func versionLog(of keyspace: KeyspaceName) async -> VersionLog?
   /// The versions that the channels of a keyspace name, for a push with a `Baseline`.
-  func channelVersions(of keyspace: KeyspaceName) throws(ClientFailure) -> KeyspaceVersions
+  func channelVersions(of keyspace: KeyspaceName) throws(ClientFailure) -> any RetainedVersions
   /// The sizes of files in the content that a push is about to replace.
   /// - Parameter paths: in key order.
   /// - Returns: `nil` unless the push is atomic, and that content stays retained as a version.
@@ -79,7 +79,7 @@ extension StreamDiffClient: PushClient {
     try? await versions(of: keyspace).log()
   }
 
-  package func channelVersions(of keyspace: KeyspaceName) throws(ClientFailure) -> KeyspaceVersions {
+  package func channelVersions(of keyspace: KeyspaceName) throws(ClientFailure) -> any RetainedVersions {
     versions(of: keyspace)
   }
 
@@ -120,7 +120,7 @@ extension PushClient {
     throw ClientFailure(.refused, "\(destination) is not a server, so it cannot be healed")
   }
 
-  package func channelVersions(of keyspace: KeyspaceName) throws(ClientFailure) -> KeyspaceVersions {
+  package func channelVersions(of keyspace: KeyspaceName) throws(ClientFailure) -> any RetainedVersions {
     throw ClientFailure(.refused, "\(destination) is not a server, so it has no channels")
   }
 

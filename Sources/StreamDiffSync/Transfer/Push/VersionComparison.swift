@@ -54,7 +54,9 @@ extension KeyspaceVersions {
     }
   }
 
-  func fileSizes(of paths: [[UInt8]], in version: VersionLog.Version) async throws -> [[UInt8]: UInt64] {
+  package func fileSizes(of paths: [[UInt8]], in version: VersionLog.Version) async throws -> [[UInt8]:
+    UInt64]
+  {
     try await records(of: paths, in: version).mapValues(\.size)
   }
 

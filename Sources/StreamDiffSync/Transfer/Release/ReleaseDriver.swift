@@ -5,7 +5,9 @@ package struct ReleaseDriver {
   /// How long a job whose version has arrived waits for the group, as when the push has started a member's repair.
   private static let outageTimeout: Duration = .seconds(60)
 
-  private let channels: ServerChannels
+  private let store: any ChannelStore
+  /// The same store with its reports, roles and marks; `nil` for a repository.
+  private let server: ServerChannels?
   private let source: ReleaseSource?
   private let options: ReleaseOptions
   private let observer: any TransferObserver
@@ -25,13 +27,39 @@ package struct ReleaseDriver {
     _ goal: ReleaseMachine.Goal, on target: ChannelReference, source: ReleaseSource? = nil,
     options: ReleaseOptions, client: StreamDiffClient, observer: any TransferObserver
   ) {
-    channels = ServerChannels(client: client, keyspace: target.keyspace)
+    let server = ServerChannels(client: client, keyspace: target.keyspace)
+    self.init(goal, on: target.channel, source, options, server, server, observer)
+  }
+
+  /// Releases through a store whose machines send no reports.
+  package init(
+    _ goal: ReleaseMachine.Goal, on channel: VersionTag, source: ReleaseSource?, options: ReleaseOptions,
+    store: any ChannelStore, observer: any TransferObserver
+  ) {
+    var options = options
+    options.waits = false
+    self.init(goal, on: channel, source, options, store, nil, observer)
+  }
+
+  private init(
+    _ goal: ReleaseMachine.Goal, on channel: VersionTag, _ source: ReleaseSource?, _ options: ReleaseOptions,
+    _ store: any ChannelStore, _ server: ServerChannels?, _ observer: any TransferObserver
+  ) {
+    self.store = store
+    self.server = server
     self.source = source
     self.options = options
     self.observer = observer
     machine = ReleaseMachine(
-      goal, on: target.channel, guardsDeletions: !options.deletesAnyway, batches: options.batches)
+      goal, on: channel, guardsDeletions: !options.deletesAnyway, batches: options.batches,
+      hasReports: server != nil)
     checksRole = source.map { !$0.isDryRun } ?? (goal.canaries != nil)
+    record.isOnServer = server != nil
+  }
+
+  private var channels: ServerChannels {
+    guard let server else { preconditionFailure("\(machine.action) needs a server") }
+    return server
   }
 
   /// - Parameter afterCanaries: is called when their wait is over, before the promotion.
@@ -62,7 +90,7 @@ package struct ReleaseDriver {
           hint: "; v\(version.number) is published, but is not on \(machine.target): repeat the job")
       }
     case .refused(let refusal):
-      record.failure = refusal.failure(on: ChannelReference(machine.target, of: channels.keyspace))
+      record.failure = refusal.failure(on: ChannelReference(machine.target, of: store.keyspace))
       if case .rollback = machine.goal, let denial = await missingRole() { record.failure = denial }
     }
     return record
@@ -70,7 +98,7 @@ package struct ReleaseDriver {
 
   /// A rollback asks only after a refusal, because the answer takes a second while another job uploads.
   private func missingRole() async -> ClientFailure? {
-    do { try await channels.checkRole(toMove: machine.target) } catch {
+    do { try await server?.checkRole(toMove: machine.target) } catch {
       let failure = ClientFailure(error)
       if failure.isChangeDenied { return failure }
     }
@@ -111,7 +139,7 @@ package struct ReleaseDriver {
     case .survey(let channel): return .surveyed(try await channels.machines(of: channel))
     case .push(let baseline): return try await push(against: baseline)
     case .compare(let old, let new):
-      let comparison = try await channels.versions.comparison(from: old, to: new)
+      let comparison = try await store.comparison(from: old, to: new)
       if let refusal = comparison.refusal { throw refusal }
       record.pushed?.summary.entriesChanged = comparison.changed
       record.pushed?.deleted = comparison.deleted
@@ -120,10 +148,10 @@ package struct ReleaseDriver {
     case .move(let move):
       try Task.checkCancellation()
       move.pacing.map(announce)
-      let moved = try await channels.perform(move, message: options.message ?? "")
+      let moved = try await store.perform(move, message: options.message ?? "")
       hasMoved = true
       record.damage = moved.damage
-      return .moved(ChannelPosition(of: move.channel, in: moved.log))
+      return .moved(moved.position)
     case .readNaming(let channel):
       return .named(try await channels.versions.log(of: channel.description, withLineage: true).lineage)
     case .renew(let mark): try await channels.renew(mark)
@@ -136,7 +164,9 @@ package struct ReleaseDriver {
   }
 
   private mutating func read(_ names: [VersionTag], withReports: Bool) async throws -> ReleaseMachine.Event {
-    let channels = channels
+    guard let channels = server else {
+      return .read(try await store.positions(of: names, mayBeNew: machine.goal.pushes), reports: nil)
+    }
     let target = machine.target
     let listsAll = options.batches != nil
     let checksRole = exchange(&checksRole, with: false)
@@ -157,7 +187,7 @@ package struct ReleaseDriver {
 
   private func beginPush() -> ReleasePush {
     guard let source else { preconditionFailure("a release without a source has nothing to push") }
-    return ReleasePush(source, for: machine.target, of: channels, options: options, observer: observer)
+    return ReleasePush(source, for: machine.target, of: store, options: options, observer: observer)
   }
 
   private mutating func push(against baseline: Baseline) async throws -> ReleaseMachine.Event {

@@ -1,13 +1,13 @@
 import StreamDiffCore
 import StreamDiffTransport
 
-/// The push of a release. It scans the source at once, but calls the server only after it has its baseline.
+/// The push of a release. It scans the source at once, but sends only after it has its baseline.
 final class ReleasePush: Sendable {
   private let baseline: AsyncCondition<Baseline?>
   private let task: Task<PushResult, any Error>
 
   init(
-    _ source: ReleaseSource, for channel: VersionTag, of channels: ServerChannels, options: ReleaseOptions,
+    _ source: ReleaseSource, for channel: VersionTag, of channels: any ChannelStore, options: ReleaseOptions,
     observer: any TransferObserver
   ) {
     let baseline = AsyncCondition<Baseline?>(nil)
@@ -15,9 +15,9 @@ final class ReleasePush: Sendable {
     task = Task {
       var pushing = try source.pushOptions(options)
       pushing.channel = channel
-      pushing.cache.secrets = channels.client.tls?.secretSearch()
+      pushing.cache.secrets = channels.secretSearch()
       pushing.baseline = { try await baseline.waitUnlessCancelled { $0 } }
-      return try await channels.client.push(
+      return try await channels.pushClient.push(
         .path(source.path), to: channels.keyspace, options: pushing, observer: observer)
     }
   }

@@ -28,6 +28,8 @@ package struct ReleaseRecord: Sendable {
   /// Why the release has ended before the target channel had its version.
   package internal(set) var failure: ClientFailure?
 
+  var isOnServer: Bool = true
+
   /// The warnings about one channel's move.
   package func warnings(for stage: ReleaseMachine.Stage) -> [String] {
     var warnings: [String] = []
@@ -45,7 +47,7 @@ package struct ReleaseRecord: Sendable {
     }
     if let damage {
       warnings.append(
-        "only machines that still have \(stage.version.name) can go back to it, because the server cannot read it: \(damage)"
+        "only machines that still have \(stage.version.name) can go back to it, because \(isOnServer ? "the server cannot read it" : "it is damaged"): \(damage)"
       )
     }
     return warnings
@@ -55,6 +57,8 @@ package struct ReleaseRecord: Sendable {
 extension VersionLog.Move {
   /// Such as "by ci@runner (Checkout fails)".
   var attribution: String {
+    // A repository does not record who has moved a tag.
+    guard !writer.isEmpty || time > 0 else { return "by another command" }
     let reason = message.isEmpty ? "" : " (\(printable(message.utf8)))"
     return "by \(printable(writer.utf8))\(reason)"
   }

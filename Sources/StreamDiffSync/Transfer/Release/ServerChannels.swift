@@ -3,7 +3,7 @@ import StreamDiffTransport
 import StreamDiffWire
 
 /// The calls with which a release reads and changes the channels of a keyspace on a server.
-struct ServerChannels: Sendable {
+struct ServerChannels: ChannelStore {
   /// A member that does not answer must not hold up a rollback, which the marks can decide alone.
   private static let reportsTimeout: Duration = .seconds(10)
 
@@ -12,6 +12,15 @@ struct ServerChannels: Sendable {
 
   var versions: KeyspaceVersions { client.versions(of: keyspace) }
   var rollout: KeyspaceRollout { client.rollout(of: keyspace) }
+
+  var pushClient: any PushClient { client }
+
+  func secretSearch() -> SecretSearch? { client.tls?.secretSearch() }
+
+  func comparison(from old: VersionLog.Version, to new: VersionLog.Version) async throws -> VersionComparison
+  {
+    try await versions.comparison(from: old, to: new)
+  }
 
   /// Fails unless the server would let this client move a channel. It changes nothing, and adds no line to the audit log.
   func checkRole(toMove channel: VersionTag) async throws {
@@ -24,7 +33,6 @@ struct ServerChannels: Sendable {
   }
 
   /// Reads all channels in one round trip.
-  /// - Parameter mayBeNew: whether a keyspace that is missing or has no versions counts as empty.
   func positions(of channels: [VersionTag], mayBeNew: Bool) async throws -> [ChannelPosition] {
     try await withThrowingTaskGroup { group in
       for channel in channels {
@@ -63,7 +71,9 @@ struct ServerChannels: Sendable {
     }
   }
 
-  func perform(_ move: ReleaseMachine.Move, message: String) async throws -> MovedTag {
+  func perform(_ move: ReleaseMachine.Move, message: String) async throws -> (
+    position: ChannelPosition, damage: String?
+  ) {
     var request = VersionRequest(keyspace: keyspace.description)
     request.tag = move.channel.description
     request.version = move.kind == .rollback && move.pacing == nil ? "" : "v\(move.version)"
@@ -72,7 +82,8 @@ struct ServerChannels: Sendable {
     request.ifVersion = move.condition.text
     request.readIndex = move.readIndex
     request.message = message
-    return try await versions.move(request)
+    let moved = try await versions.move(request)
+    return (ChannelPosition(of: move.channel, in: moved.log), moved.damage)
   }
 
   /// A tag that stays where it is records no move, so an earlier mark has to go first.

@@ -1,0 +1,83 @@
+package import StreamDiffCore
+
+/// The earlier versions of a keyspace, against which the push of a release is judged.
+package protocol RetainedVersions: Sendable {
+  /// Runs `body` with a client whose comparisons see one version.
+  /// - Throws: `.refused` with the reason `.conflict` if the version has expired.
+  func comparing(with version: VersionLog.Version, _ body: (any PushClient) async throws -> PushResult)
+    async throws -> PushResult
+  /// - Parameter paths: in key order.
+  func fileSizes(of paths: [[UInt8]], in version: VersionLog.Version) async throws -> [[UInt8]: UInt64]
+  /// The same versions on a server, which keeps drafts and can restore files from them; `nil` for a repository.
+  var onServer: KeyspaceVersions? { get }
+}
+
+extension KeyspaceVersions: RetainedVersions {
+  package var onServer: KeyspaceVersions? { self }
+
+  package func comparing(
+    with version: VersionLog.Version, _ body: (any PushClient) async throws -> PushResult
+  ) async throws -> PushResult {
+    try await reading(version) { try await body($0) }
+  }
+}
+
+extension PushClient {
+  /// Runs the deletion guard as a push of a stored version would.
+  /// - Parameter name: what a refusal calls that version.
+  package func comparison(
+    with content: some SyncSource, named name: String, of keyspace: KeyspaceName, kind: KeyspaceKind
+  ) async throws -> VersionComparison {
+    let plan = PlanSummary(kind)
+    var options = SyncOptions(keyspace: keyspace, kind: kind, session: .random())
+    options.isCompareOnly = true
+    options.deletions = .guarded
+    options.deletionGuard = DeletionGuard(source: name)
+    options.retainedSizes = { try await retainedSizes(of: $0, in: keyspace, after: PublishRequest()) }
+    var refusal: ClientFailure?
+    do {
+      let source = GuardedVersion(content: content, kind: kind)
+      _ = try await push(source, options: options.reporting(to: plan, SyncMeter(), onChange: nil))
+    } catch {
+      guard error.reason == .tooManyDeletions else { throw error }
+      refusal = error
+    }
+    return VersionComparison(changed: plan.changed, deleted: plan.deleted, refusal: refusal)
+  }
+}
+
+/// A stored version whose links out of the tree count as deletions, as those of a directory on disk do.
+private struct GuardedVersion<Content: SyncSource>: SyncSource {
+  let content: Content
+  let kind: KeyspaceKind
+
+  var index: LogIndex { content.index }
+  var tree: MerkleTree { content.tree }
+  var countedEntries: Int { content.countedEntries }
+
+  func readRecords(from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord])
+    throws
+  {
+    try content.readRecords(from: lower, to: upper, limit: limit, into: &records)
+  }
+
+  func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {
+    try content.readValues(of: keys, visit)
+  }
+
+  func sorter(_ options: SyncOptions) -> any OperationSorter {
+    guard kind == .directory else { return EntrySorter(options) }
+    return DirectorySorter(content, options, isOutsideLink: isOutsideLink)
+  }
+
+  /// An unreadable record counts as such a link, which only makes the guard stricter.
+  private func isOutsideLink(_ path: [UInt8]) -> Bool {
+    var isOutside = true
+    try? content.readValues(of: [DirectoryKey.record(path)]) { _, value in
+      let record = try DirectoryRecord(decoding: value.withUnsafeBytes { Array($0) }, path: path)
+      isOutside = false
+      if case .link(let target) = record.content { isOutside = LinkTarget.leavesTree(target, from: path) }
+    }
+    return isOutside
+  }
+}
