@@ -238,6 +238,7 @@ struct Push: KeyspaceCommand {
     options.settleTime = flags.settle?.duration ?? .zero
     versions.apply(to: &options)
     if repository.repo != nil { options.isAtomic = true }
+    options.warnsOfGit = repository.repo != nil
     if flags.follow { options.deletionTally = flags.massDeletion.makeTally() }
     return options
   }

@@ -31,6 +31,8 @@ public struct PushOptions: Sendable {
   /// Marks the push of a release, which has no `tag`. The deletion guard, the counts and the base then come from the channel.
   /// The scan runs while this function waits for the release to read its channel.
   package var baseline: (@Sendable () async throws -> Baseline)?
+  /// Whether to warn if the source includes `.git`, because anybody may be able to read the destination.
+  package var warnsOfGit: Bool = false
   /// The channel of that release.
   var channel: VersionTag?
   public var cache = ScanCache.standard

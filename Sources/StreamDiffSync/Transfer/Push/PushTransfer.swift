@@ -140,7 +140,20 @@ struct PushTransfer {
     try await client.open()
     if format == .automatic, local.omitsAttributes, try await client.isArchive(keyspace) { return nil }
     local.warnOfOmissions(observer)
+    if options.warnsOfGit { warnOfGit(in: local) }
     return PushAttempt(local, options: session, observer: observer, onChange: options.onChange, early: early)
+  }
+
+  private func warnOfGit(in local: LocalSource) {
+    guard case .directory(let directory) = local else { return }
+    let name = Array(".git".utf8)
+    let isIncluded = directory.content.entries.contains {
+      $0.path.split(separator: UInt8(ascii: "/")).contains(name[...])
+    }
+    guard isIncluded, warnings.credentials.withLock({ $0.insert(name).inserted }) else { return }
+    observer.warn(
+      "warning: the push includes .git, so every reader of the repository gets its history and credentials: "
+        + "add --exclude .git, or use `streamdiff publish`, which leaves it out")
   }
 
   /// - Parameter mayOverlap: false if a draft may be complete already, so that the session's hello would publish it.
