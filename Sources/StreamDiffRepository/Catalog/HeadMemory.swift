@@ -71,6 +71,7 @@ final class HeadMemory: Sendable {
   private let address: RepositoryAddress
   /// Holds the files of all keys for this address.
   private let directory: PrivateDirectory?
+  private let directoryPath: String?
   private let name: Digest
   /// The file of a command that has only the encryption key, if this one also checks a signature.
   private let weakerName: Digest?
@@ -84,9 +85,8 @@ final class HeadMemory: Sendable {
   ) {
     address = store.address
     (self.local, self.warn) = (local, warn)
-    directory = local.stateDirectory.map {
-      PrivateDirectory("\($0)/\(SHA256.digest(Self.identity(of: store)))", suffix: Self.suffix)
-    }
+    directoryPath = local.stateDirectory.map { "\($0)/\(SHA256.digest(Self.identity(of: store)))" }
+    directory = directoryPath.map { PrivateDirectory($0, suffix: Self.suffix) }
     // Each key has its own file, so that a head which nobody authenticated cannot displace one that was.
     name = SHA256.digest(keys.signer?.raw ?? keys.encryption?.fingerprint ?? [])
     weakerName = keys.signer == nil ? nil : keys.encryption.map { SHA256.digest($0.fingerprint) }
@@ -117,6 +117,9 @@ final class HeadMemory: Sendable {
   private func shownPath(_ name: Digest) -> String? {
     directory.map { printable(PathText.bytes($0.path(of: name))) }
   }
+
+  /// Whether this user has seen a repository at the address, under any key.
+  var hasRecords: Bool { directoryPath.map { access(PathText.cString($0), F_OK) == 0 } ?? false }
 
   /// What this process and the disk remember. Call it before fetching the head, because another process may see a newer one
   /// meanwhile.

@@ -1,4 +1,4 @@
-import StreamDiffCore
+package import StreamDiffCore
 import StreamDiffSync
 import Synchronization
 
@@ -46,9 +46,23 @@ package final class Repository: Sendable {
     return catalog
   }
 
+  /// - Returns: `nil` if there is no head, whatever this machine has seen before.
+  package func readIfPresent() async throws -> Catalog? {
+    let recalled = try await CodecThreads.pool.run { try self.memory.recall() }
+    return try await read(reusing: nil, after: recalled)
+  }
+
+  /// The failure of a verb whose NAME has no repository.
+  package func absence(of name: KeyspaceName) -> RepositoryError {
+    RepositoryError(
+      .notFound,
+      "there is no repository at \(store.address): check --repo, to which the command adds /\(name), or publish a first version"
+    )
+  }
+
   private func read(reusing known: Catalog?) async throws -> Catalog {
     let recalled = try await CodecThreads.pool.run { try self.memory.recall() }
-    guard let catalog = try await fetch(reusing: known) else {
+    guard let catalog = try await read(reusing: known, after: recalled) else {
       throw recalled.isEmpty
         ? RepositoryError(
           .notFound,
@@ -57,6 +71,11 @@ package final class Repository: Sendable {
         )
         : lostHead
     }
+    return catalog
+  }
+
+  private func read(reusing known: Catalog?, after recalled: [HeadMemory.Record]) async throws -> Catalog? {
+    guard let catalog = try await fetch(reusing: known) else { return nil }
     try await CodecThreads.pool.run { try self.memory.check(catalog.head, catalog.seen, against: recalled) }
     await remember(catalog)
     return catalog

@@ -21,6 +21,9 @@ package struct EncryptionKey: Hashable, Sendable, CustomStringConvertible {
 
   package var description: String { "an encryption key" }
 
+  /// What a `SecretSearch` looks for: the key, and its digits in the key's file.
+  var marks: [[UInt8]] { [secret, Array(Base64.encode(secret).utf8)] }
+
   /// Tells keys apart without revealing them.
   var fingerprint: [UInt8] { derived(salt: [0], info: Array("streamdiff repository 1 fingerprint".utf8)) }
 

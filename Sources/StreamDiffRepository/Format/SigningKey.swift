@@ -27,6 +27,12 @@ package struct SigningKey: Hashable, Sendable, CustomStringConvertible {
 
   package var description: String { "the signing key of \(verifyingKey)" }
 
+  /// What a `SecretSearch` looks for: the key, and its digits in a PEM file, which Kubernetes encodes once more.
+  var marks: [[UInt8]] {
+    // PKCS #8 puts 16 bytes before the key, so a group of Base64 begins at its third byte.
+    [seed, Array(Base64.encode(Array(seed.dropFirst(2))).utf8)]
+  }
+
   func signature(of message: [UInt8]) -> [UInt8] {
     let key = Ed25519(secret: seed)
     let context = EVP_MD_CTX_new()

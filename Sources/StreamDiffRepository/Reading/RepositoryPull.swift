@@ -34,8 +34,25 @@ package struct RepositoryPull: Sendable {
   package var version: RepositoryHead.Selector?
   /// The root that the keyspace must have. Without a trusted key, nothing else is believed.
   package var root: Digest?
+  /// The NAME of `deploy`, which must be the repository's only keyspace.
+  private(set) var application: KeyspaceName?
 
   package init(_ repository: Repository) { self.repository = repository }
+
+  package init(of target: ChannelReference, in repository: Repository) {
+    self.repository = repository
+    application = target.keyspace
+    keyspace = target.keyspace
+    version = .tag(target.channel)
+  }
+
+  func readHead() async throws -> Catalog {
+    guard let application else { return try await repository.read() }
+    guard let catalog = try await repository.readIfPresent() else {
+      throw repository.absence(of: application)
+    }
+    return catalog
+  }
 
   package func run(
     to destination: TransferLocation, options: PullOptions, observer: any TransferObserver
@@ -56,7 +73,17 @@ package struct RepositoryPull: Sendable {
 
   func choose(in catalog: Catalog) async throws -> Choice {
     if let root { return try await find(root, in: catalog) }
+    if let application, case .tag(let channel)? = version, catalog.head.tag(named: channel) == nil {
+      if let newest = try await catalog.latestManifest() {
+        _ = try catalog.soleKeyspace(application, in: newest)
+      }
+      throw RepositoryError(
+        .notFound,
+        "\(application) has no channel \(channel): `streamdiff status \(application)` with these flags lists them"
+      )
+    }
     let manifest = try await catalog.manifest(at: version ?? .latest)
+    if let application { _ = try catalog.soleKeyspace(application, in: manifest) }
     let only = manifest.listedKeyspaces.count == 1 ? manifest.listedKeyspaces[0].name : nil
     guard let listed = manifest[keyspace ?? only ?? .default] else {
       let names = manifest.listedKeyspaces.map(\.name.description)

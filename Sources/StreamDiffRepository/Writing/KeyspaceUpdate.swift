@@ -64,6 +64,20 @@ struct KeyspaceUpdate: Sendable {
     return entry
   }
 
+  /// Adds a patch from the previous content to an entry that another update has written.
+  func addingPatch(
+    to entry: RepositoryManifest.Keyspace, for content: RepositoryContent, uploader: ObjectUploader
+  )
+    async throws -> RepositoryManifest.Keyspace
+  {
+    guard let previous, previous.position.root != entry.position.root,
+      let patch = try await patch(from: previous, to: content, uploader: uploader)
+    else { return entry }
+    var entry = entry
+    entry.patches += patch.entries
+    return entry
+  }
+
   /// Merges the previous version's layers below those that `entry` adds, if that is due. It reads the previous content,
   /// since the source of a push may lack entries that the keyspace keeps.
   func mergingEarlierLayers(of entry: RepositoryManifest.Keyspace, uploader: ObjectUploader, pool: ReadPool)

@@ -4,18 +4,35 @@ package import StreamDiffSync
 /// Takes pushes in place of a server, and publishes each as a version. Other keyspaces stay as they are.
 package final class RepositoryPush: PushClient {
   private let writer: VersionWriter
-  private let pool = ReadPool(threads: 2, queued: 64)
+  private let pool: ReadPool
+  /// `nil` unless the push is that of `publish`.
+  private let release: RepositoryRelease?
+  /// The version that comparisons see in place of the latest one.
+  private let pin: VersionWriter.Latest?
 
-  private init(to repository: Repository, warn: @escaping @Sendable (String) -> Void) {
-    writer = VersionWriter(repository, warn: warn)
+  private init(
+    _ writer: VersionWriter, pool: ReadPool = ReadPool(threads: 2, queued: 64),
+    release: RepositoryRelease? = nil,
+    pin: VersionWriter.Latest? = nil
+  ) {
+    self.writer = writer
+    self.pool = pool
+    self.release = release
+    self.pin = pin
   }
+
+  convenience init(for release: RepositoryRelease) {
+    self.init(VersionWriter(release.repository, warn: release.warn), release: release)
+  }
+
+  func close() async { await FileThreads.run { self.pool.stop() } }
 
   /// Runs `body` once the head has been read, so that a wrong URL or key fails before any source is scanned.
   package static func with<Value>(
     _ repository: Repository, warn: @escaping @Sendable (String) -> Void,
     _ body: (RepositoryPush) async throws -> Value
   ) async throws -> Value {
-    let push = RepositoryPush(to: repository, warn: warn)
+    let push = RepositoryPush(VersionWriter(repository, warn: warn))
     let outcome: Result<Value, any Error>
     do {
       try await push.open()
@@ -24,7 +41,7 @@ package final class RepositoryPush: PushClient {
     } catch {
       outcome = .failure(error)
     }
-    await FileThreads.run { push.pool.stop() }
+    await push.close()
     return try outcome.get()
   }
 
@@ -84,6 +101,8 @@ package final class RepositoryPush: PushClient {
   {
     do {
       if options.publish?.isIncomplete == true { throw PublishRequest.incompleteSource }
+      if let pin { return try await compare(source, with: pin, options) }
+      if !options.isCompareOnly { try await release?.createIfVacant() }
       return try await writer.retryingLostSwaps {
         // Each attempt starts from a published version, so its deletions are counted anew.
         var session = options
@@ -103,9 +122,14 @@ package final class RepositoryPush: PushClient {
   }
 
   private func latest(isFresh: Bool = false) async throws -> VersionWriter.Latest {
+    if let pin { return pin }
+    if let vacancy = release?.vacancy { return VersionWriter.Latest(catalog: vacancy, manifest: nil) }
     let latest = if !isFresh, let known = writer.remembered { known } else { try await writer.read() }
     if case .backup? = latest.manifest?.origin {
       throw Succession.mixture(in: writer.repository.store.address, holdsBackups: true)
+    }
+    if let release, let manifest = latest.manifest {
+      _ = try latest.catalog.soleKeyspace(release.target.keyspace, in: manifest)
     }
     return latest
   }
@@ -136,20 +160,26 @@ package final class RepositoryPush: PushClient {
       }
       try Self.check(report.outcome, content, against: source, options)
       var entry = try await update.entry(for: content, patches: true, uploader: uploader)
+      entry = try await addingPatchFromChannel(
+        to: entry, for: content, of: source, options, after: latest, uploader)
       entry.hasUnfinishedPush = source.pushState.isUnfinished
       return (report, try await update.mergingEarlierLayers(of: entry, uploader: uploader, pool: pool))
     }
     if let entry {
       let others =
         latest.manifest?.storedKeyspaces.filter { ($0.name.deadlinesOwner ?? $0.name) != entry.name } ?? []
+      // Beside a release's keyspace there can only be emptied ones.
       let manifest = try await writer.publish(
-        others + [entry], after: latest, origin: .push, message: options.publish?.message ?? "",
+        release == nil ? others + [entry] : [entry], after: latest, origin: .push,
+        message: options.publish?.message ?? "",
         tags: Self.tags(for: options, after: latest, addsVersion: true))
       options.resumeState.note(PublishedVersion(number: manifest.version, isNew: true))
+      release?.pushedVersion = manifest.version
     } else if !options.isCompareOnly, let manifest = latest.manifest {
       try await writer.replaceTags(
         Self.tags(for: options, after: latest, addsVersion: false), in: latest.catalog)
       options.resumeState.note(PublishedVersion(number: manifest.version, isNew: false))
+      release?.pushedVersion = manifest.version
     }
     return report
   }
@@ -173,7 +203,11 @@ package final class RepositoryPush: PushClient {
     update.stage = options.meter.stage
     guard let base = options.base, previous?.position.root != source.tree.root else { return update }
     update.localCopies = [LocalCopy(source)]
-    if let content = base.content(standingInFor: previous?.position ?? .empty) {
+    let live = release.flatMap { catalog.head.tag(named: $0.target.channel) }
+    if let live, live.version != catalog.head.versions.last?.number, let content = base.content {
+      // The release writes two patches, and the copy can serve only one.
+      update.localCopies.append(LocalCopy(content) { base.step(.unusable(.baseUnreadable($0))) })
+    } else if let content = base.content(standingInFor: previous?.position ?? .empty) {
       update.localCopies.append(LocalCopy(content) { base.step(.unusable(.baseUnreadable($0))) })
     }
     return update
@@ -188,10 +222,14 @@ package final class RepositoryPush: PushClient {
       lost.keyspaces.contains(previous.name)
     else { return previous }
     if options.deletions == .allowed, Self.isExact(source, options) { return nil }
+    let remedy =
+      release == nil
+      ? "push a directory or a file with --delete-anyway and without --exclude"
+      : "publish with --delete-anyway"
     throw RepositoryError(
       .damaged,
       "keyspace \(previous.name) cannot be read any more, because \(lost.symptom). Put the object back, or replace the "
-        + "keyspace: push a directory or a file with --delete-anyway and without --exclude")
+        + "keyspace: \(remedy)")
   }
 
   /// Whether the push leaves no entries in place that the source lacks.
@@ -221,7 +259,8 @@ package final class RepositoryPush: PushClient {
     } else {
       return
     }
-    throw ClientFailure(.refused, "keyspace \(previous.name) \(difference): choose another --keyspace")
+    let setting = release == nil ? "--keyspace" : "NAME"
+    throw ClientFailure(.refused, "keyspace \(previous.name) \(difference): choose another \(setting)")
   }
 
   /// Compares the root of what was written with the source's, unless the push leaves other entries in place.
@@ -232,5 +271,69 @@ package final class RepositoryPush: PushClient {
     if case .sealed = outcome, !isExact(source, options) { return }
     guard content.position.root != source.tree.root else { return }
     throw ClientFailure(.verification, "what was written still differs from SOURCE, so nothing was published")
+  }
+}
+
+/// The push of a release is judged against the channel's version, which need not be the latest.
+extension RepositoryPush: RetainedVersions {
+  package var onServer: KeyspaceVersions? { nil }
+
+  package func channelVersions(of keyspace: KeyspaceName) throws(ClientFailure) -> any RetainedVersions {
+    self
+  }
+
+  package func comparing(
+    with version: VersionLog.Version, _ body: (any PushClient) async throws -> PushResult
+  )
+    async throws -> PushResult
+  {
+    try await body(pinned(to: version))
+  }
+
+  package func fileSizes(of paths: [[UInt8]], in version: VersionLog.Version) async throws -> [[UInt8]:
+    UInt64]
+  {
+    guard let keyspace = release?.target.keyspace else {
+      preconditionFailure("only a release has a baseline")
+    }
+    return try await pinned(to: version).retainedSizes(of: paths, in: keyspace, after: PublishRequest())
+      ?? [:]
+  }
+
+  /// A client that only compares, with one version.
+  func pinned(to version: VersionLog.Version) async throws -> RepositoryPush {
+    let catalog = try await writer.repository.read()
+    let pin = VersionWriter.Latest(
+      catalog: catalog, manifest: try await catalog.manifest(ofListed: version.number))
+    // A new writer looks for lost objects again.
+    let reader = VersionWriter(writer.repository) { _ in }
+    return RepositoryPush(reader, pool: pool, release: release, pin: pin)
+  }
+
+  private func compare(_ source: some SyncSource, with pin: VersionWriter.Latest, _ options: SyncOptions)
+    async throws -> SyncReport
+  {
+    precondition(options.isCompareOnly, "a push builds only on the latest version")
+    var session = options
+    session.publish = nil
+    return try await push(source, options, in: session, after: pin)
+  }
+
+  /// Spares the channel's machines the patches of withdrawn versions and of other channels.
+  private func addingPatchFromChannel(
+    to entry: RepositoryManifest.Keyspace, for content: RepositoryContent, of source: some SyncSource,
+    _ options: SyncOptions, after latest: VersionWriter.Latest, _ uploader: ObjectUploader
+  ) async throws -> RepositoryManifest.Keyspace {
+    guard let release, let tag = latest.catalog.head.tag(named: release.target.channel) else { return entry }
+    do {
+      let live = try await latest.catalog.manifest(ofListed: tag.version)[entry.name]
+      guard live?.position != latest.manifest?[entry.name]?.position else { return entry }
+      let update = update(from: live, to: source, options, in: latest.catalog)
+      return try await update.addingPatch(to: entry, for: content, uploader: uploader)
+    } catch {
+      guard let damage = RepositoryError(damageIn: error) else { throw error }
+      release.warn("no patch from v\(tag.version), because \(damage.symptom)")
+      return entry
+    }
   }
 }

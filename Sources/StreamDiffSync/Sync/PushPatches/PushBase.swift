@@ -11,7 +11,7 @@ package protocol ComparedReceiver: Sendable {
 package final class PushBase: Sendable {
   let receiver: any ComparedReceiver
   /// `nil` if the copy could not be read.
-  let content: (any SyncSource)?
+  package let content: (any SyncSource)?
   /// Whether neither the user nor a sample has suggested that the changes resemble the base. A patch that saves little is
   /// then given up, because a comparison sends new content faster, and can resume.
   let isUnproven: Bool

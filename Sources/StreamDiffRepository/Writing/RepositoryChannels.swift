@@ -1,0 +1,145 @@
+package import StreamDiffCore
+package import StreamDiffSync
+import Synchronization
+
+/// The channels of a NAME in its repository, for one release. A channel is a tag, which knows only its previous version.
+package final class RepositoryChannels: ChannelStore {
+  /// How often a move loses the head to other writers before it gives up.
+  private static let swapAttempts: Int = 16
+
+  package let keyspace: KeyspaceName
+  private let goal: ReleaseMachine.Goal
+  private let release: RepositoryRelease
+  private let push: RepositoryPush
+  private let writer: VersionWriter
+  /// The head of the latest read, and the versions that the release may still ask about.
+  private let known: Mutex<(head: RepositoryHead?, numbers: Set<UInt64>)> = Mutex((nil, []))
+
+  private var repository: Repository { release.repository }
+
+  /// Makes no request. Call `close` at the end.
+  package init(for goal: ReleaseMachine.Goal, _ release: RepositoryRelease) throws(RepositoryError) {
+    _ = try RepositoryHead.Tagging(release.target.channel, moves: true)
+    self.goal = goal
+    self.release = release
+    keyspace = release.target.keyspace
+    push = RepositoryPush(for: release)
+    writer = VersionWriter(release.repository, warn: release.warn)
+  }
+
+  package func close() async { await push.close() }
+
+  package var pushClient: any PushClient { push }
+
+  package func secretSearch() -> SecretSearch? { SecretSearch(for: repository.secrets) }
+
+  // MARK: Reading
+
+  package func positions(of channels: [VersionTag], mayBeNew: Bool) async throws -> [ChannelPosition] {
+    guard let catalog = try await release.read(mayBeNew: mayBeNew) else {
+      return channels.map { ChannelPosition(of: $0, in: nil) }
+    }
+    var versions = try await catalog.versions(numbers(for: channels, in: catalog.head), of: keyspace)
+    // Publishing the same content again is the way to replace lost objects.
+    let current = catalog.head.tag(named: release.target.channel)?.version
+    if goal.pushes, let index = versions.firstIndex(where: { $0.number == current && !$0.isUnusable }) {
+      versions[index].isUnusable = try await loss(in: versions[index].number, of: catalog) != nil
+    }
+    return channels.map { Self.position(of: $0, among: versions, in: catalog.head) }
+  }
+
+  /// The versions that a decision can depend on. A repository may have thousands of others.
+  private func numbers(for channels: [VersionTag], in head: RepositoryHead) -> Set<UInt64> {
+    var wanted: [UInt64?] = channels.compactMap(head.tag(named:)).flatMap { [$0.version, $0.previous] }
+    wanted.append(head.versions.last?.number)
+    switch goal {
+    case .rollback(.number(let number)?, _): wanted.append(number.rawValue)
+    case .rollback(.tag(let tag)?, _): wanted.append(head.tag(named: tag)?.version)
+    case .publish: wanted.append(release.pushedVersion)
+    case .rollback, .promote: break
+    }
+    return known.withLock { known in
+      known.head = head
+      known.numbers.formUnion(wanted.compactMap(\.self))
+      return known.numbers
+    }
+  }
+
+  private static func position(
+    of channel: VersionTag, among versions: [VersionLog.Version], in head: RepositoryHead
+  )
+    -> ChannelPosition
+  {
+    var log = VersionLog()
+    log.versions = versions
+    if let tag = head.tag(named: channel), tag.previous != nil {
+      log.moves = [VersionLog.Move(from: tag.previous, to: tag.version)]
+    }
+    return ChannelPosition(of: channel, in: log)
+  }
+
+  /// - Returns: what the storage has lost of a version's content; `nil` if nothing.
+  private func loss(in number: UInt64, of catalog: Catalog) async throws -> String? {
+    let listed = try catalog.soleKeyspace(keyspace, in: try await catalog.manifest(ofListed: number))
+    let lost = try await LostObjects.find(in: [listed], of: catalog)
+    return lost.flatMap { $0.keyspaces.isEmpty ? nil : $0.symptom }
+  }
+
+  package func comparison(from old: VersionLog.Version, to new: VersionLog.Version) async throws
+    -> VersionComparison
+  {
+    let catalog = try await repository.read()
+    let listed = try catalog.soleKeyspace(keyspace, in: try await catalog.manifest(ofListed: new.number))
+    return try await push.pinned(to: old).comparison(
+      with: catalog.content(of: listed), named: new.name, of: keyspace, kind: listed.kind)
+  }
+
+  // MARK: Moving
+
+  package func perform(_ move: ReleaseMachine.Move, message: String) async throws -> (
+    position: ChannelPosition, damage: String?
+  ) {
+    guard goal.isRollback else {
+      return try await writer.retryingLostSwaps {
+        try await swap(for: move, in: writer.read { _, _ in nil }.catalog)
+      }
+    }
+    // A rollback does not wait for the turn of another writer, whose upload may take hours.
+    for _ in 1..<Self.swapAttempts {
+      do { return try await swap(for: move, in: repository.readForWriting()) } catch let error
+        as RepositoryError
+        where error.code == .conflict
+      {
+        continue
+      }
+    }
+    return try await swap(for: move, in: repository.readForWriting())
+  }
+
+  private func swap(for move: ReleaseMachine.Move, in catalog: Catalog) async throws -> (
+    position: ChannelPosition, damage: String?
+  ) {
+    let (read, numbers) = known.withLock { $0 }
+    let isListed = catalog.head.versions.contains { $0.number == move.version }
+    guard isListed, catalog.head.tag(named: move.channel) == read?.tag(named: move.channel) else {
+      throw ClientFailure(
+        .refused, "another writer has changed \(move.channel) meanwhile: try again", reason: .conflict)
+    }
+    let damage = try await loss(in: move.version, of: catalog)
+    if let damage, !goal.isRollback {
+      throw ClientFailure(
+        .verification,
+        "\(move.channel) has not moved, because v\(move.version) cannot be read: \(damage). "
+          + "Publish its content again with --delete-anyway")
+    }
+    // Nothing may fail after the swap, so the versions are read before it.
+    var versions = try await catalog.versions(numbers, of: keyspace)
+    let request = try RepositoryHead.Tagging(move.channel, moves: true, if: move.condition)
+    let head = try await catalog.replaceTags(catalog.head.tags(after: request, naming: move.version)).head
+    for index in versions.indices {
+      let number = versions[index].number
+      versions[index].tags = head.tags.filter { $0.version == number }.map(\.name.description)
+    }
+    return (Self.position(of: move.channel, among: versions, in: head), damage)
+  }
+}
