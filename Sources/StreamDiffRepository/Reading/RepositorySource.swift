@@ -31,10 +31,18 @@ package final class RepositorySource: VersionSource {
     /// Those of the choice that the latest round has read.
     var warnings: [String] = []
     var unfinishedSince: ContinuousClock.Instant?
+    /// Since when each poll has got an older head than `catalog`.
+    var staleSince: ContinuousClock.Instant?
+    /// The followed tag in the head of the latest round.
+    var resolvedTag: RepositoryHead.Tag?
   }
 
   /// Each pause is the interval times a random factor, so that clients which start together drift apart.
   private static let jitter: ClosedRange<Double> = 0.75...1.25
+
+  /// The caches of a CDN expire at different times, so `deploy` takes older heads for no news this long.
+  private static let staleTolerance: Duration = HeadCaching.standardAge * 3
+  package static let standardInterval: Duration = .seconds(10)
 
   package let tag: VersionTag?
   package let following: Following?
@@ -44,7 +52,7 @@ package final class RepositorySource: VersionSource {
   package init(_ pull: RepositoryPull, following: Following? = nil, interval: Duration? = nil) {
     tag = if case .tag(let name)? = pull.version, pull.root == nil { name } else { nil }
     self.following = following
-    self.interval = interval ?? .seconds(10)
+    self.interval = interval ?? Self.standardInterval
     state = Mutex(State(pull: pull))
   }
 
@@ -65,12 +73,14 @@ package final class RepositorySource: VersionSource {
       let objection = seen.objection(to: catalog.head, catalog.seen)
     {
       state.withLock { $0.catalog = nil }
+      let remedy = objection.code == .stale ? "a cache may be out of date, and otherwise " : ""
       throw ClientFailure(
         .refused,
         "\(repository.store.address) does not continue the history that this pull has followed: \(objection); "
-          + "one pull without --unattended releases the hold"
+          + remedy + machine.settings.lossAdvice
       ).caused(by: .switchHeld)
     }
+    state.withLock { $0.resolvedTag = tag.flatMap(catalog.head.tag(named:)) }
     let position = DeploymentMachine.SourcePosition.repository(
       head: String(decoding: catalog.seen.line, as: UTF8.self))
     guard let choice = try await choose(in: catalog), !waits(for: choice) else { return (nil, position) }
@@ -131,7 +141,13 @@ package final class RepositorySource: VersionSource {
     var needsRound = true
     try await loop.run {
       let counts = repository.store.meter.counts
-      let choice = try await choose(in: readHead())
+      let catalog = try await readHead()
+      let choice = try await choose(in: catalog)
+      // A round records the head in DEST. Otherwise an older head could bring a version that came and went between two polls.
+      let named = tag.flatMap(catalog.head.tag(named:))
+      if following.isUnattended, state.withLock({ exchange(&$0.resolvedTag, with: named) }) != named {
+        needsRound = true
+      }
       if let choice, waits(for: choice) { return .complete }
       let content = choice.map(Content.init)
       let isNew = state.withLock { exchange(&$0.announced, with: content) } != content
@@ -159,8 +175,8 @@ package final class RepositorySource: VersionSource {
   private func readHead() async throws -> Catalog {
     let read =
       if let known = state.withLock(\.catalog) {
-        try await repository.read(ifChangedSince: known) ?? known
-      } else { try await repository.read() }
+        try await readHead(after: known)
+      } else { try await state.withLock(\.pull).readHead() }
     return state.withLock { state in
       // The poll and a round may read at the same time.
       if let other = state.catalog, other.head.id == read.head.id,
@@ -170,6 +186,22 @@ package final class RepositorySource: VersionSource {
       }
       state.catalog = read
       return read
+    }
+  }
+
+  private func readHead(after known: Catalog) async throws -> Catalog {
+    do {
+      let changed = try await repository.read(ifChangedSince: known)
+      state.withLock { $0.staleSince = nil }
+      return changed ?? known
+    } catch let error as RepositoryError where error.code == .stale {
+      let isTolerated = state.withLock { state in
+        let since = state.staleSince ?? .now
+        state.staleSince = since
+        return state.pull.application != nil && .now < since + Self.staleTolerance
+      }
+      guard isTolerated else { throw error }
+      return known
     }
   }
 

@@ -60,9 +60,12 @@ extension Pull {
     // A head that nothing authenticates must neither be remembered nor stand in the way of a root.
     if reading.root != nil, repository.keys.trust == nil { local.stateDirectory = nil }
     local.keepsToOneRepository = flags.follow
+    let interval = reading.interval?.duration ?? RepositorySource.standardInterval
+    let caching = flags.follow ? HeadCaching(pollingEvery: interval) : HeadCaching()
     var pull = RepositoryPull(
-      try repository.keys.open(url, headerFile: repository.web.headerFile, local: local).limited(
-        to: tunables.rateMax))
+      try repository.keys.open(url, headerFile: repository.web.headerFile, local: local, caching: caching)
+        .limited(
+          to: tunables.rateMax))
     let name = flags.keyspace.name
     pull.keyspace = flags.keyspace.given == nil && name == .default ? nil : name
     pull.version = try flags.at.map(RepositoryHead.Selector.parse)

@@ -33,13 +33,14 @@ extension Repo {
     @Flag(help: "Erase the content of removed versions. This uploads data again, and ends all grace periods.")
     var repack = false
     @Flag(help: "Only report what would be removed and deleted.") var dryRun = false
+    @OptionGroup var head: HeadAgeOption
     @OptionGroup var output: JSONOption
 
     func execute() async throws {
       var policy = retention.rules
       policy.forgottenVersions = Set(forget.joined())
       if repack { policy.grace = 0 }
-      let target = try repository.openToWrite()
+      let target = try repository.openToWrite(caching: head.caching)
       var result = try await Pruner(policy).prune(target.read(), now: UInt64(time(nil)), isDryRun: dryRun)
       if let warning = result.warning { Output.complain(warning) }
       let repacked: Int? = repack && !dryRun ? try await repack(target, after: &result) : nil

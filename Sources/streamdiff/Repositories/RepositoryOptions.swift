@@ -21,7 +21,10 @@ struct RepositoryReadKeys: ParsableArguments {
   var areGiven: Bool { trust != nil || encryptKey != nil }
 
   /// Reads the key files, but makes no request.
-  func open(_ url: String, signKey: String? = nil, headerFile: String? = nil, local: LocalState = .standard)
+  func open(
+    _ url: String, signKey: String? = nil, headerFile: String? = nil, local: LocalState = .standard,
+    caching: HeadCaching = HeadCaching()
+  )
     throws
     -> Repository
   {
@@ -33,7 +36,8 @@ struct RepositoryReadKeys: ParsableArguments {
     var local = local
     local.acceptedDisk = acceptDisk
     return Repository(
-      try address.open(headerFile: headerFile) { Output.complain($0) }, keys: keys, local: local
+      try address.open(headerFile: headerFile, caching: caching) { Output.complain($0) }, keys: keys,
+      local: local
     ) {
       Output.complain($0)
     }
@@ -60,8 +64,8 @@ struct RepositoryKeyOptions: ParsableArguments {
   func open(_ url: String) throws -> Repository { try reading.open(url, signKey: signKey) }
 
   /// Refuses a web server, also if the command would find nothing to write.
-  func openToWrite(_ url: String) throws -> Repository {
-    let repository = try open(url)
+  func openToWrite(_ url: String, caching: HeadCaching = HeadCaching()) throws -> Repository {
+    let repository = try reading.open(url, signKey: signKey, caching: caching)
     let address = repository.store.address
     guard !address.isWeb else { throw address.unsupportedOverHTTP("written").clientFailure }
     return repository
@@ -87,7 +91,26 @@ struct RepositoryOptions: ParsableArguments {
     return settings.rateMax
   }
 
-  func openToWrite() throws -> Repository { try keys.openToWrite(url).limited(to: rateMax) }
+  func openToWrite(caching: HeadCaching = HeadCaching()) throws -> Repository {
+    try keys.openToWrite(url, caching: caching).limited(to: rateMax)
+  }
+}
+
+/// `--head-max-age`, for the commands that would otherwise store the head with `no-cache`.
+struct HeadAgeOption: ParsableArguments {
+  @Option(
+    help: ArgumentHelp("In S3, let caches keep the head this long. `publish` stores 5s.", valueName: "time"))
+  var headMaxAge: TimeSpan?
+
+  var caching: HeadCaching { HeadCaching(lifetime: headMaxAge?.duration ?? .zero) }
+
+  func validate() throws {
+    guard let age = headMaxAge?.duration, age > .seconds(3600) || age.components.attoseconds != 0 else {
+      return
+    }
+    throw ValidationError(
+      "--head-max-age takes whole seconds up to 1h, because it delays each release and rollback")
+  }
 }
 
 /// `--header-file`, for the commands that can read from a web server.
@@ -135,8 +158,13 @@ struct PushRepositoryOptions: ParsableArguments {
   @Option(help: ArgumentHelp("Publish to this repository instead of a server.", valueName: "url"))
   var repo: String?
   @OptionGroup var keys: RepositoryKeyOptions
+  @OptionGroup var head: HeadAgeOption
 
   func validate() throws {
+    guard head.headMaxAge == nil || repo?.lowercased().hasPrefix("s3://") == true else {
+      throw ValidationError(
+        "--head-max-age needs --repo s3://…: for a directory, set the header in your web server")
+    }
     guard repo != nil || keys.reading.acceptDisk == nil else {
       throw ValidationError("--accept-disk needs --repo")
     }
@@ -145,7 +173,7 @@ struct PushRepositoryOptions: ParsableArguments {
     }
   }
 
-  func open() throws -> Repository? { try repo.map(keys.openToWrite) }
+  func open() throws -> Repository? { try repo.map { try keys.openToWrite($0, caching: head.caching) } }
 }
 
 /// `pull --repo`.
