@@ -3,7 +3,7 @@ import StreamDiffCore
 import StreamDiffService
 import StreamDiffTransport
 
-struct Status: ClientCommand {
+struct Status: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
     commandName: "status",
     abstract: "Show what runs where, or the state of a server.",
@@ -17,7 +17,7 @@ struct Status: ClientCommand {
         streamdiff status --sessions --watch
 
       With NAME, it shows the channels, the machines that need attention and the last five moves, and finds its token as \
-      `publish` does. Without NAME, it shows the server's state, keyspaces and sessions.
+      `publish` does. With --repo, it shows only the channels. Without NAME, it shows the server's state, keyspaces and sessions.
 
       \(Exit.table)
       """)
@@ -27,6 +27,11 @@ struct Status: ClientCommand {
     transform: ChannelSelection.parse)
   var target: ChannelSelection?
   @OptionGroup var server: ServerOptions
+  @OptionGroup(title: "Repository") var repository: ChannelReaderOptions
+  @Option(
+    help: ArgumentHelp("With --repo, the private key in place of --trust.", valueName: "file"),
+    completion: .file())
+  var signKey: String?
   @Flag(
     help: """
       List only open sessions, one per line: round-trip times, loss, rates on the wire and before compression, chunk \
@@ -57,10 +62,18 @@ struct Status: ClientCommand {
     if target != nil, sessions || forgetRepository != nil {
       throw ValidationError("--sessions and --forget-repository concern the whole server: leave out NAME")
     }
+    if target == nil, let flag = repositorySettings.flags.first {
+      throw ValidationError("\(flag.name) needs NAME")
+    }
   }
 
-  func run(on connection: Connection) async throws {
-    if let target { return try await showChannels(target, on: connection.withDefaultToken()) }
+  private var repositorySettings: RepositorySettings {
+    RepositorySettings(signKey: signKey).completed(by: repository.settings)
+  }
+
+  func run() async throws {
+    if let target { return try await showChannels(target, on: .forVerb(server, or: repositorySettings)) }
+    let connection = try Connection(server)
     do {
       let client = try await open(connection)
       if let forgetRepository { try await client.repositoryBackup(named: forgetRepository).forget() }
@@ -72,7 +85,13 @@ struct Status: ClientCommand {
   }
 
   private func showChannels(_ target: ChannelSelection, on connection: Connection) async throws {
+    try connection.repository?.checkForReading(target.keyspace, on: target.channel)
+    if wait, connection.repository != nil { throw ValidationError("--wait needs a server, not --repo") }
     do {
+      if let source = connection.repository {
+        var status = try RepositoryStatus(of: target, in: source, on: connection)
+        return try await show { try await status.lines() }
+      }
       try await open(connection).closing { client in
         var status = ChannelStatus(of: target, from: client, on: connection)
         try await show { try await status.lines() }

@@ -3,7 +3,7 @@ package struct ServiceCommand: Hashable, Sendable {
   package struct Flag: Hashable, Sendable, CustomStringConvertible {
     private static let connectionNames: Set = [
       "--server", "--remote", "--token-file", "--login", "--zone", "--insecure", "--tls", "--tls-cert",
-      "--tls-key", "--tls-ca",
+      "--tls-key", "--tls-ca", "--repo", "--trust", "--encrypt-key", "--header-file",
     ]
 
     package let name: String

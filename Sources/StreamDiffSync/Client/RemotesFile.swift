@@ -1,7 +1,7 @@
 package import StreamDiffCore
 package import StreamDiffTransport
 
-/// How to reach one group, as a section of the user's configuration file describes it.
+/// How to reach one group or the repositories at one address, as a section of the user's configuration file describes it.
 package struct Remote: Equatable, Sendable {
   package let name: String
   package var servers: [ServerAddress] = []
@@ -18,6 +18,8 @@ package struct Remote: Equatable, Sendable {
   package private(set) var token: LoadedToken?
   /// Whether no setting has replaced the token's addresses.
   package private(set) var hasServersOfToken = false
+
+  package var repository: RepositorySettings = RepositorySettings()
 
   package init(name: String) { self.name = name }
 
@@ -104,6 +106,12 @@ extension Remote {
   private typealias Fault = SettingsLine.Fault
 
   fileprivate var fault: String? {
+    if !repository.isEmpty {
+      guard repository.address != nil else { return "needs a line such as repo = s3://BUCKET" }
+      var bare = Remote(name: name)
+      bare.repository = repository
+      return self == bare ? nil : "has a repo, and so takes only sign-key, trust, encrypt-key and header-file"
+    }
     if tokenPath != nil {
       return [ca, certificate, key, tls].allSatisfy { $0 == nil }
         ? nil : "has a token, and so takes no ca, cert, key or tls"
@@ -133,6 +141,15 @@ extension Remote {
     case "cert": certificate = try Self.path(value, directory: directory, home: home)
     case "key": key = try Self.path(value, directory: directory, home: home)
     case "token": tokenPath = try Self.path(value, directory: directory, home: home)
+    case "repo":
+      let isURL = value.firstRange(of: ":") != nil
+      repository.address = isURL ? value : try Self.path(value, directory: directory, home: home)
+    case "trust":
+      let isKey = value.hasPrefix("ed25519:")
+      repository.trust = isKey ? value : try Self.path(value, directory: directory, home: home)
+    case "sign-key": repository.signKey = try Self.path(value, directory: directory, home: home)
+    case "encrypt-key": repository.encryptKey = try Self.path(value, directory: directory, home: home)
+    case "header-file": repository.headerFile = try Self.path(value, directory: directory, home: home)
     case "tls":
       guard value == "off" || TLSFiles.Mode(rawValue: value) != nil else {
         throw Fault("tls is required, optional or off")
@@ -143,7 +160,8 @@ extension Remote {
       allowsCleartext = isAllowed
     default:
       throw Fault(
-        "unknown setting; the settings are server, keyspace, token, ca, cert, key, tls, insecure and zone")
+        "unknown setting; the settings are server, keyspace, token, ca, cert, key, tls, insecure and zone, "
+          + "or repo, sign-key, trust, encrypt-key and header-file")
     }
   }
 

@@ -17,6 +17,7 @@ extension Connection {
     list.add("--tls-key", options.security.tlsKey)
     list.add("--tls-ca", options.security.tlsCa)
     list.add("--tls", options.security.tls)
+    for flag in repository?.given.flags ?? [] { list.add(flag.name, flag.value) }
     return list.words
   }
 
@@ -58,10 +59,11 @@ extension Connection {
     func verb(_ words: String...) -> String { "`\(hint(verb: words))`" }
     func command(_ words: String...) -> String { "`\(hint(words, in: keyspace))`" }
     let name = keyspace.description
+    let log = repository.map { "`\($0.logCommand(for: keyspace))`" } ?? verb("version", "log", name)
     return switch remedy {
-    case .listVersions: "\(verb("version", "log", name)) lists the versions and channels"
+    case .listVersions: "\(log) lists the versions and channels"
     case .showChannel(let channel): "see \(verb("status", "\(name):\(channel)"))"
-    case .chooseVersion: "add --to with a version from \(verb("version", "log", name))"
+    case .chooseVersion: "add --to with a version from \(log)"
     case .approveVersion(let number): "add --if-version v\(number) to promote it anyway"
     case .publishFirstVersion: "\(verb("publish", "SOURCE", name)) creates one, unless it holds plain keys"
     case .deployMachine(let channel): "run \(verb("deploy", "\(name):\(channel)", "DEST")) on one"

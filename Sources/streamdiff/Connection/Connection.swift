@@ -21,12 +21,44 @@ struct Connection: Sendable {
   let zone: ZoneName?
   /// Whether the command has looked for a token that no setting names.
   private(set) var isForVerb = false
+  /// What a verb uses in place of servers.
+  private(set) var repository: ChannelRepository?
 
   /// - Throws: a `ValidationError`, or the `ExitCode` of a failure that it has reported.
   init(_ options: ServerOptions) throws {
     do { try self.init(options, remote: Remotes.chosen(by: options)) } catch let error as TLSError {
       throw Exit.because(of: error)
     }
+  }
+
+  /// Resolves the options of a verb. `--repo` takes precedence over the variables.
+  /// - Throws: a `ValidationError`, or the `ExitCode` of a failure that it has reported.
+  init(_ options: ServerOptions, or settings: RepositorySettings) throws {
+    let ignoresRemote = settings.address != nil && options.remote == nil
+    let remote = ignoresRemote ? nil : try Remotes.ofRepositories(chosenBy: options)
+    guard let repository = try ChannelRepository(settings, remote: remote) else {
+      try self.init(options)
+      return
+    }
+    let forServers: [(flag: String, isGiven: Bool)] = [
+      ("--server", options.server != nil), ("--remote", options.remote != nil && remote == nil),
+      ("--token-file", options.tokenFile != nil), ("--login", options.login), ("--zone", options.zone != nil),
+      ("--insecure", options.insecure), ("a TLS flag", options.security.overridesToken),
+    ]
+    if let flag = forServers.first(where: \.isGiven)?.flag {
+      throw ValidationError("\(flag) is for a server, and has no effect with a repository: leave it out")
+    }
+    try self.init(options, repository, remote: remote)
+  }
+
+  private init(_ options: ServerOptions, _ repository: ChannelRepository, remote: Remote?) throws {
+    self.options = options
+    self.repository = repository
+    self.remote = remote
+    profile = remote == nil ? nil : try options.profile()
+    addresses = []
+    files = nil
+    zone = nil
   }
 
   private init(_ options: ServerOptions, remote: Remote?) throws {
@@ -46,15 +78,17 @@ struct Connection: Sendable {
 
   /// Resolves the options, and looks for a token if they name no credentials.
   /// - Throws: a `ValidationError`, or the `ExitCode` of a failure that it has reported.
-  static func forVerb(_ options: ServerOptions) async throws -> Connection {
-    try await Connection(options).withDefaultToken()
+  static func forVerb(_ options: ServerOptions, or repository: RepositorySettings = RepositorySettings())
+    async throws -> Connection
+  {
+    try await Connection(options, or: repository).withDefaultToken()
   }
 
   /// - Parameter servicePath: where `deploy --service` keeps its token.
   func withDefaultToken(servicePath: String? = nil) async throws -> Connection {
     var connection = self
     do {
-      if let token = try await DefaultToken.find(for: options, servicePath: servicePath) {
+      if repository == nil, let token = try await DefaultToken.find(for: options, servicePath: servicePath) {
         connection = try Connection(options, remote: Remotes.remote(of: token))
       }
     } catch  where !(error is ValidationError) {

@@ -43,7 +43,30 @@ enum Remotes {
   }
   static var path: String? { directory.map { $0 + "/config" } }
 
+  /// The chosen remote, if it names repositories. It reads no token.
+  static func ofRepositories(chosenBy options: ServerOptions) throws(ValidationError) -> Remote? {
+    guard [.remoteFlag, .remoteVariable].contains(try options.profile()),
+      let name = options.remote ?? variable,
+      !name.isEmpty
+    else { return nil }
+    let remote = try defined(name)
+    return remote.repository.isEmpty ? nil : remote
+  }
+
   static func named(_ name: String) throws(ValidationError) -> Remote {
+    var remote = try defined(name)
+    guard remote.repository.isEmpty else {
+      throw ValidationError(
+        "the remote \(name) names repositories, so only publish, promote, rollback, deploy and `status NAME` take it"
+      )
+    }
+    guard let tokenPath = remote.tokenPath else { return remote }
+    do { try remote.use(LoadedToken(file: tokenPath)) } catch { throw ValidationError("\(error)") }
+    if let token = remote.token { TokenWarnings.warnIfEnding(token) }
+    return remote
+  }
+
+  private static func defined(_ name: String) throws(ValidationError) -> Remote {
     guard let directory, let path else {
       throw ValidationError(
         "set HOME or XDG_CONFIG_HOME to the absolute path under which remotes are defined")
@@ -56,12 +79,7 @@ enum Remotes {
     do { remotes = try RemotesFile(parsing: bytes, directory: directory, home: home).remotes } catch {
       throw ValidationError("\(path), \(error)")
     }
-    if var remote = remotes.first(where: { $0.name == name }) {
-      guard let tokenPath = remote.tokenPath else { return remote }
-      do { try remote.use(LoadedToken(file: tokenPath)) } catch { throw ValidationError("\(error)") }
-      if let token = remote.token { TokenWarnings.warnIfEnding(token) }
-      return remote
-    }
+    if let remote = remotes.first(where: { $0.name == name }) { return remote }
     let known = remotes.isEmpty ? "none" : remotes.map(\.name).joined(separator: ", ")
     throw ValidationError("\(path) has no remote '\(printable(name.utf8))'; it defines \(known)")
   }

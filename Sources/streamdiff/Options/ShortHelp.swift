@@ -86,7 +86,7 @@ extension Publish: ShortHelpCommand {
   static let namesOtherOptions = false
   static let commonOptions = [
     "--message", "--via", "--batch", "--bake", "--no-wait", "--timeout", "--exclude", "--dry-run",
-    "--delete-anyway", "--no-keep-base", "--token-file", "--server", "--remote", "--json",
+    "--delete-anyway", "--no-keep-base", "--token-file", "--server", "--remote", "--repo", "--json",
   ]
 }
 
@@ -94,7 +94,7 @@ extension Deploy: ShortHelpCommand {
   static let namesOtherOptions = false
   static let commonOptions = [
     "--service", "--remove", "--once", "--check", "--exec", "--health", "--shared", "--disposable", "--keep",
-    "--name", "--token-file", "--server", "--remote", "--json",
+    "--name", "--token-file", "--server", "--remote", "--repo", "--json",
   ]
 }
 
@@ -103,8 +103,7 @@ extension Promote: ShortHelpCommand {
   static let commonOptions = [
     "--if-version", "--message", "--batch", "--bake", "--max-failures", "--no-wait", "--timeout", "--expect",
     "--delete-anyway", "--token-file",
-    "--server",
-    "--remote", "--json",
+    "--server", "--remote", "--repo", "--json",
   ]
 }
 
@@ -112,8 +111,7 @@ extension RollbackCommand: ShortHelpCommand {
   static let namesOtherOptions = false
   static let commonOptions = [
     "--to", "--batch", "--message", "--if-version", "--no-wait", "--timeout", "--token-file", "--server",
-    "--remote",
-    "--json",
+    "--remote", "--repo", "--json",
   ]
 }
 

@@ -123,7 +123,7 @@ struct ChannelStatusOutput {
   }
 
   /// Shortens a message, which may be a whole commit message, to the start of its first line.
-  private static func subject(of message: String) -> String {
+  static func subject(of message: String) -> String {
     let line = message.split(whereSeparator: \.isNewline).first ?? ""
     return line.count > messageLength ? "\(line.prefix(messageLength - 1))…" : String(line)
   }
@@ -136,13 +136,13 @@ struct ChannelStatusOutput {
     return String(writer[..<comma])
   }
 
-  private static func age(_ timestamp: UInt64) -> String {
+  static func age(_ timestamp: UInt64) -> String {
     let seconds = Double(time(nil)) - Double(timestamp)
     let unit: Double = [86400, 3600, 60].first { seconds >= $0 } ?? 1
     return "\(readable(seconds: (seconds / unit).rounded(.down) * unit)) ago"
   }
 
-  private static func table(_ headings: [String], _ rows: [[String]], minor: Set<Int>) -> [String] {
+  static func table(_ headings: [String], _ rows: [[String]], minor: Set<Int>) -> [String] {
     let cells: [[String]] = rows.map { row in row.map { $0.isEmpty ? "-" : RolloutStatus.cell($0) } }
     return TextTable.lines([headings] + cells, minor: minor)
   }

@@ -61,6 +61,7 @@ struct ChannelWait {
   }
 
   private var count: String? {
+    if connection.repository != nil { return "Machines poll for it, and send no reports" }
     guard let outcome else { return nil }
     let gate = outcome.gate
     guard gate.required > 0 else {

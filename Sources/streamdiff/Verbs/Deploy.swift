@@ -1,5 +1,6 @@
 import ArgumentParser
 import StreamDiffCore
+import StreamDiffRepository
 import StreamDiffService
 import StreamDiffTransport
 
@@ -13,6 +14,7 @@ struct Deploy: AsyncParsableCommand {
         sudo streamdiff deploy site /srv/site --service
         streamdiff deploy site:canary ./site --exec ./restart --health ./probe
         streamdiff deploy model /models/bert --once
+        streamdiff deploy app ./app --repo https://cdn.example --trust sign.key.pub
 
       It asks for the token from `streamdiff invite` unless it has one. It verifies each version before the switch, retries \
       after every failure, and goes back to the last good version if --exec fails or --health never succeeds.
@@ -59,11 +61,14 @@ struct Deploy: AsyncParsableCommand {
     String?
   @Option(help: ArgumentHelp("Spread the machines' switches over this time.", valueName: "time")) var spread:
     TimeSpan?
-  @Option(help: ArgumentHelp("The time between reports to the server. (default: 10s)", valueName: "time"))
+  @Option(
+    help: ArgumentHelp(
+      "The time between reports to the server, or polls of --repo. (default: 10s)", valueName: "time"))
   var interval: TimeSpan?
   @Flag(help: "Allow deletion of more than half of the files.") var deleteAnyway = false
-  @Flag(help: "With --once, deploy the version even if the server was restored or replaced.") var acceptLoss =
+  @Flag(help: "With --once, deploy the version even if its source was restored or replaced.") var acceptLoss =
     false
+  @OptionGroup(title: "Repository") var repository: ChannelReaderOptions
   @OptionGroup(title: "Connection") var server: ServerOptions
 
   func validate() throws {
@@ -149,13 +154,21 @@ struct Deploy: AsyncParsableCommand {
 
   func run() async throws {
     let patterns = try patterns()
-    if remove || service { return try await changeService(on: Connection(server)) }
-    let connection = try await Connection.forVerb(server)
-    let runner = PullRunner(
+    if remove || service { return try await changeService() }
+    let connection = try await Connection.forVerb(server, or: repository.settings)
+    try connection.repository?.checkForReading(target.keyspace, on: target.channel)
+    var options = options(excluding: patterns)
+    options.inputs += connection.repository?.inputs ?? []
+    var runner = PullRunner(
       connection: connection, keyspace: target.keyspace, tag: target.channel,
-      dest: LocationArgument(argument: dest), options: options(excluding: patterns),
+      dest: LocationArgument(argument: dest), options: options,
       observer: connection.observer(in: target.keyspace), follows: !once, name: name,
       interval: interval?.duration, expectsReader: connection.token != nil)
+    if let source = connection.repository {
+      let polls = once ? nil : interval?.duration ?? RepositorySource.standardInterval
+      runner.repositoryURL = try source.url(of: target.keyspace)
+      runner.openRepository = { [target] in try source.pull(of: target, pollingEvery: polls) }
+    }
     MisplacedPatterns.warn(of: patterns, in: runner.dest, subdirectory: "current")
     do {
       if !PathText.exists(dest) { try CredentialFile.createParents(of: dest) }
@@ -170,7 +183,8 @@ struct Deploy: AsyncParsableCommand {
 
   /// A server gives no typed reason for an unknown channel, and its advice lacks this connection's flags.
   private func explained(_ error: any Error, on connection: Connection) async -> any Error {
-    guard once, let failure = error as? ClientFailure, failure.kind == .failed, failure.missingKeyspace == nil
+    guard once, connection.repository == nil, let failure = error as? ClientFailure, failure.kind == .failed,
+      failure.missingKeyspace == nil
     else { return error }
     let log: VersionLog? = try? await withDeadline(.now + .seconds(2)) {
       try await connection.withClient {
@@ -181,11 +195,16 @@ struct Deploy: AsyncParsableCommand {
     return ClientFailure(.failed, "\(target.keyspace) has no channel \(target.channel)").with(.listVersions)
   }
 
-  private func changeService(on connection: Connection) async throws {
+  private func changeService() async throws {
+    var connection = try Connection(server, or: repository.settings)
     do {
       if remove { return try await FollowerRemover(of: target.keyspace, at: dest).remove(json: server.json) }
       let installer = try FollowerInstaller(of: target, at: dest, resets: reset)
       let options = try installer.options(given: forwarded, fault: fault(ofSaved:))
+      if server.settings.isEmpty, repository.settings.isEmpty, let saved = installer.savedRepository {
+        connection = try Connection(server, or: saved)
+      }
+      try connection.repository?.checkForReading(target.keyspace, on: target.channel)
       try await installer.install(with: options, on: connection)
     } catch  where !(error is ValidationError) {
       throw Exit.because(of: error)

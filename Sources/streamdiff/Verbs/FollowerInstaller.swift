@@ -44,6 +44,16 @@ struct FollowerInstaller {
     return words
   }
 
+  /// The repository that the installed service reads; `nil` if it has none.
+  var savedRepository: RepositorySettings? {
+    guard let unit = installed.unit, let command = try? ServiceCommand(of: unit),
+      let address = command.value(of: "--repo")
+    else { return nil }
+    return RepositorySettings(
+      address: address, trust: command.value(of: "--trust"), encryptKey: command.value(of: "--encrypt-key"),
+      headerFile: command.value(of: "--header-file"))
+  }
+
   /// - Parameter options: the flags of the follower, without those of its connection.
   func install(with options: [String], on given: Connection) async throws {
     SystemTools.useStandardUmask()
@@ -59,7 +69,10 @@ struct FollowerInstaller {
     let connection = try await given.withDefaultToken(servicePath: service.tokenPath)
     let token = connection.token
     var isReachable = true
-    if let token {
+    var repository: RepositoryService?
+    if let source = connection.repository {
+      repository = try await RepositoryService(of: target, in: source)
+    } else if let token {
       isReachable = try await token.confirm(at: connection.addresses, for: target.keyspace)
     } else {
       do {
@@ -78,7 +91,9 @@ struct FollowerInstaller {
       user = try await SystemUser.ensure(service.ownUser, home: "/var/lib/\(service.directoryName)")
     }
     let arguments =
-      ["deploy"] + options + (try await flags(of: connection, for: user)) + ["--", "\(target)", destination]
+      ["deploy"] + options + (try await flags(of: connection, repository, for: user)) + [
+        "--", "\(target)", destination,
+      ]
     let unit = SystemdUnit.deployment(
       service, user: user.name, program: try await user.program(), arguments: arguments)
     try await prepareDestination(for: user, from: owner)
@@ -86,7 +101,8 @@ struct FollowerInstaller {
     let start = ContinuousClock.now
     try await SystemTools.activate(service.unit, restarting: report.restarts)
     try InstalledService.delete(service.restartMarker)
-    await show(report, restart: report.restarts ? start : nil, isReachable: isReachable, on: connection)
+    await show(
+      report, restart: report.restarts ? start : nil, isReachable: isReachable, on: connection, repository)
   }
 
   private func save(_ unit: [UInt8], _ token: LoadedToken?, for user: SystemUser) async throws
@@ -137,8 +153,15 @@ struct FollowerInstaller {
   }
 
   /// Spells out the connection, because the service has neither this command's variables nor its remotes.
-  private func flags(of connection: Connection, for user: SystemUser) async throws -> [String] {
+  private func flags(of connection: Connection, _ repository: RepositoryService?, for user: SystemUser)
+    async throws -> [String]
+  {
     var list = ArgumentList()
+    if let repository {
+      for path in repository.paths { try await require(user, toRead: path) }
+      for flag in repository.settings.flags { list.add(flag.name, flag.value) }
+      return list.words
+    }
     let addresses = connection.addresses
     let files = connection.files
     if !connection.usesFallbacks {
@@ -166,7 +189,7 @@ struct FollowerInstaller {
 
   private func show(
     _ report: InstallationReport, restart: ContinuousClock.Instant?, isReachable: Bool,
-    on connection: Connection
+    on connection: Connection, _ repository: RepositoryService?
   ) async {
     if !connection.json { Output.print(report.summary) }
     if let token = connection.token, token.place == TokenInput.loginPath {
@@ -182,6 +205,8 @@ struct FollowerInstaller {
     let round: FirstRound
     if !report.overrides.isEmpty {
       round = .unknown(reason: "a drop-in replaces its command")
+    } else if let repository {
+      round = await repository.firstRound(of: report.change.command)
     } else if isReachable {
       let wait = FirstRoundWait(for: report.change.command, token: report.tokenName, restart: restart)
       round = await wait.result(from: connection)

@@ -15,6 +15,8 @@ struct Promote: ReleaseCommand {
       Every machine of FROM must run the version, and there must be at least one; otherwise the exit code is 1. It is 5 if \
       the version is older than that of TO, was withdrawn from TO, or would delete more than half of its files.
 
+      With --repo, machines send no reports, so check those of FROM yourself.
+
       \(Exit.table)
       """)
 
@@ -34,6 +36,7 @@ struct Promote: ReleaseCommand {
   @Option(help: BatchOptions.bakeHelp) var bake: TimeSpan?
   @OptionGroup var waiting: WaitOptions
   @Flag(help: "Allow deletion of more than half of the files.") var deleteAnyway: Bool = false
+  @OptionGroup(title: "Repository") var repository: ChannelWriterOptions
   @OptionGroup(title: "Connection") var server: ServerOptions
 
   var target: ChannelReference { ChannelReference(to ?? .stable, of: source.keyspace) }

@@ -12,6 +12,7 @@ struct Publish: ReleaseCommand {
         streamdiff publish ./public site:staging --message 'New prices'
         streamdiff publish ./public site --via canary
         streamdiff publish ./build shop --batch 1 --bake 30s
+        streamdiff publish ./build app --repo s3://releases --sign-key sign.key
 
       The version is SOURCE without .git. The exit code is 1 if a connected machine fails, falls silent or times out. The \
       channel then keeps the version, and `streamdiff rollback` moves it back. With --batch or --bake, the channel moves \
@@ -21,6 +22,9 @@ struct Publish: ReleaseCommand {
       more than half of the files. --via promotes only if every canary runs the version, there is at least one, and the \
       channel has not moved meanwhile. If the channel is rolled back during the upload, it stays there, and the exit code \
       is 5. `streamdiff push --help-hidden` describes patterns and patches.
+
+      With --repo, the first version creates the repository. Its machines send no reports, so the command does not wait for \
+      them, and refuses --via, --batch, --bake and --expect.
 
       \(Exit.table)
       """)
@@ -47,6 +51,7 @@ struct Publish: ReleaseCommand {
   var base: String?
   @Flag(help: "Read every file, even if the scan cache shows it unchanged.") var checksum = false
   @Flag(help: "Include times, owners, extended attributes, hard links and special files.") var archive = false
+  @OptionGroup(title: "Repository") var repository: ChannelWriterOptions
   @OptionGroup(title: "Connection") var server: ServerOptions
 
   func validate() throws {

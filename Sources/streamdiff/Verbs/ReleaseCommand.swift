@@ -1,5 +1,6 @@
 import ArgumentParser
 import StreamDiffCore
+import StreamDiffRepository
 import StreamDiffService
 
 /// The options with which `publish`, `promote` and `rollback` wait for the machines.
@@ -44,19 +45,24 @@ struct WaitOptions: ParsableArguments {
 protocol ReleaseCommand: AsyncParsableCommand {
   var target: ChannelReference { get }
   var server: ServerOptions { get }
+  var repository: ChannelWriterOptions { get }
 }
 
 extension ReleaseCommand {
   func release(_ goal: ReleaseMachine.Goal, of source: ReleaseSource? = nil, _ options: ReleaseOptions)
     async throws
   {
-    let connection = try await Connection.forVerb(server)
+    let connection = try await Connection.forVerb(server, or: repository.settings)
+    try connection.repository?.check(goal, on: target.keyspace, of: source, options)
     let output = ReleaseOutput(goal: goal, target: target, source: source, connection: connection)
     var source = source
-    source?.secrets = connection.secrets
+    source?.secrets = connection.secrets + (connection.repository?.inputs ?? [])
     do {
       // The task prints, so that an interrupted command still says what it has changed.
       try await SignalHandler.ending { [source, target] in
+        if let repository = connection.repository {
+          return try await repository.release(source, options, output: output)
+        }
         try await connection.client().closing { client in
           let driver = ReleaseDriver(
             goal, on: target, source: source, options: options, client: client,
@@ -67,6 +73,29 @@ extension ReleaseCommand {
     } catch {
       throw connection.exit(after: error, in: target.keyspace)
     }
+  }
+}
+
+extension ChannelRepository {
+  fileprivate func release(_ source: ReleaseSource?, _ options: ReleaseOptions, output: ReleaseOutput)
+    async throws
+  {
+    let target = output.target
+    if options.message != nil, !output.goal.pushes {
+      Output.complain("warning: a repository does not record the --message of a move")
+    }
+    let release = try release(of: target)
+    let channels = try RepositoryChannels(for: output.goal, release)
+    let driver = ReleaseDriver(
+      output.goal, on: target.channel, source: source, options: options, store: channels,
+      observer: output.connection.observer(in: target.keyspace))
+    let record = await driver.run()
+    await channels.close()
+    var output = output
+    output.repositoryMembers = [
+      ("repository", .string(try url(of: target.keyspace))), ("created", .bool(release.hasCreatedRepository)),
+    ]
+    try output.finish(record)
   }
 }
 

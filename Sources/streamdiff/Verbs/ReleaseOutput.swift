@@ -11,6 +11,8 @@ struct ReleaseOutput: Sendable {
   let target: ChannelReference
   let source: ReleaseSource?
   let connection: Connection
+  /// What the JSON of a release to a repository has in addition.
+  var repositoryMembers: [(String, JSON)] = []
 
   func printCanaries(of record: ReleaseRecord) {
     guard let step = record.canaries else { return }
@@ -54,7 +56,9 @@ struct ReleaseOutput: Sendable {
   }
 
   private func printBase(of record: ReleaseRecord) {
-    if !connection.json { record.pushed?.baseLines(isToRepository: false).forEach(Output.complain) }
+    if !connection.json {
+      record.pushed?.baseLines(isToRepository: connection.repository != nil).forEach(Output.complain)
+    }
   }
 
   private func print(plan: PushResult, of source: ReleaseSource) {
@@ -156,6 +160,7 @@ struct ReleaseOutput: Sendable {
       ("keyspace", .string("\(target.keyspace)")), ("channel", .string("\(target.channel)")),
       ("version", .number(version)), ("previous_version", previous.map { .number($0) } ?? .null),
     ]
+    members += repositoryMembers
     let isUnknown = record.failure?.kind == .unknown
     members.append(("moved", isUnknown ? .null : .bool(record.target?.stage.change == .moved)))
     if isUnknown, let failure = record.failure {

@@ -19,6 +19,8 @@ struct RollbackCommand: ReleaseCommand {
       During a release in batches, it drops the new version, and the channel stays where it is. During a rollback in batches, \
       it lets all machines switch at once.
 
+      With --repo, machines send no reports, so it goes to the previous version, and does not wait.
+
       \(Exit.table)
       """)
 
@@ -28,6 +30,7 @@ struct RollbackCommand: ReleaseCommand {
   @OptionGroup var moving: MoveOptions
   @OptionGroup var batches: BatchOptions
   @OptionGroup var waiting: WaitOptions
+  @OptionGroup(title: "Repository") var repository: ChannelWriterOptions
   @OptionGroup(title: "Connection") var server: ServerOptions
 
   func validate() throws {

@@ -186,3 +186,17 @@ def test_remove_takes_only_its_own_unit_and_token(host, service):
     assert not list(service.unit.parent.rglob(f"{service.unit.name}*")) and not service.token.exists()
     assert (service.current / "page").read_text() == shell(host, "cat public/page")
     assert "nothing was removed" in service.deploy("--remove")
+
+
+def test_a_service_follows_a_repository_without_a_token(host, service):
+    publish = "streamdiff publish public site --repo /srv/releases --sign-key sign.key"
+    shell(host, f"streamdiff repo keygen sign.key && streamdiff repo keygen other.key && {publish}")
+    assert "nothing was saved" in service.deploy("--service --repo /srv/releases --trust other.key.pub", code=3)
+    assert not service.unit.exists()
+
+    assert service.install("--repo /srv/releases --trust sign.key.pub")["token_file"] is None
+    shell(host, "rm sign.key.pub")
+    assert "/srv/releases" in service.install("--interval 1s --exec true")["kept_flags"]
+    assert service.first_round()["outcome"] == "current"
+    shell(host, f"cp -r public next && echo new > next/added && {publish.replace('public', 'next')}")
+    wait_until((service.current / "added").exists, 120, "the next version")

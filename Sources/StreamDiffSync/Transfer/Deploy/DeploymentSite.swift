@@ -1,4 +1,4 @@
-import StreamDiffCore
+package import StreamDiffCore
 import StreamDiffTransport
 import Synchronization
 
@@ -145,5 +145,15 @@ final class DeploymentSite: Sendable {
       guard state.withLock({ exchange(&$0.unsaved, with: record) }) == nil else { return }
       warn("\(error); until it can be saved, a restart forgets the latest history, hold or failed version")
     }
+  }
+}
+
+extension MachineReport.Content {
+  /// Whether the deployment at `path` has switched to this content. Another process may ask, since it takes no lock.
+  /// - Parameter afterCommand: whether the command after the switch must have succeeded too.
+  package func isLive(at path: String, afterCommand: Bool) -> Bool {
+    let live = Deployment.liveTrees(at: path)
+    guard let root, live.current?.matches(root) == true else { return false }
+    return !afterCommand || live.activated == live.current
   }
 }
