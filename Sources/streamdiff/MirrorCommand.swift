@@ -10,6 +10,7 @@ struct MirrorCommand: AsyncParsableCommand {
     discussion: """
       Examples:
         streamdiff mirror --from a1,a2,a3 --to b1,b2,b3 --keyspace users --follow
+        streamdiff mirror --from a1 --to b1 --keyspace app --atomic --at stable
         streamdiff mirror --detach --to b1,b2,b3 --keyspace users
 
       Only what differs is sent, deletions and deadlines included. The target stores its position, so the same command resumes from \
@@ -17,7 +18,9 @@ struct MirrorCommand: AsyncParsableCommand {
 
       Name the keyspace with --keyspace: a mirror does not take it from a remote or from STREAMDIFF_KEYSPACE.
 
-      With --atomic, the target becomes versioned and publishes each round as one version. It keeps its own history.
+      With --atomic, the target becomes versioned and publishes each round as one version. It keeps its own history. \
+      Add --at for a target from which machines deploy: its channel then follows the source's releases and rollbacks. That needs the \
+      role operator in the target's keyspace.
 
       The mirror stops with exit code 5 if it would erase writes that the source never received: those of a detached \
       target, of a former source, or of a source that was rolled back or replaced. It also stops at a loop, and if a \
@@ -36,6 +39,11 @@ struct MirrorCommand: AsyncParsableCommand {
   @Flag(help: "Keep copying changes until interrupted.") var follow = false
   @Flag(help: "Publish each round as one version of the target. The target remembers this.") var atomic =
     false
+  @Option(
+    help: ArgumentHelp(
+      "With --atomic, copy what this channel names, and move the same channel on the target.",
+      valueName: "channel"))
+  var at: [String] = []
   @Flag(help: "Make the target writable and stop its mirror. Does not contact the source.") var detach = false
   @Flag(help: "Allow a comparison to delete more than half of the target.") var deleteAnyway = false
   @Flag(help: "Take a snapshot of the target, then overwrite writes that the source never received.")
@@ -72,11 +80,24 @@ struct MirrorCommand: AsyncParsableCommand {
       throw ValidationError(
         "--detach copies nothing: leave out --follow, --atomic, --delete-anyway and --accept-loss")
     }
+    try validateChannel()
     try massDeletion.validate(follows: follow, deletesAnyway: deleteAnyway)
     if !detach { _ = try endpoint(.from) }
     _ = try endpoint(.to)
     _ = try tunables.requested()
   }
+
+  private func validateChannel() throws {
+    guard let name = at.first else { return }
+    guard !detach else { throw ValidationError("--detach copies nothing: leave out --at") }
+    guard at.count == 1 else { throw ValidationError("a mirror follows one channel: give --at once") }
+    guard atomic else { throw ValidationError("--at needs --atomic, which makes the target versioned") }
+    guard channel != nil else {
+      throw ValidationError("--at takes a channel, such as stable. \(VersionTag.fault(of: name))")
+    }
+  }
+
+  private var channel: VersionTag? { at.first.flatMap { VersionTag($0) } }
 
   func run() async throws {
     tunables.warnWithoutEffect(isRequest: true)
@@ -96,6 +117,7 @@ struct MirrorCommand: AsyncParsableCommand {
     var options = MirrorOptions(follows: follow, deletesAnyway: deleteAnyway)
     options.acceptsLoss = acceptLoss
     options.isAtomic = atomic
+    options.channel = channel
     options.stopsOnMassDeletion = massDeletion.stopOnMassDeletion
     options.requestedSettings = tunables.given
     options.onWarning = { Output.complain($0) }
@@ -103,7 +125,8 @@ struct MirrorCommand: AsyncParsableCommand {
     if follow {
       options.onRound = { round in
         rounds.add(1)
-        if rounds.value == 1 || round.compared || json && round.entriesChanged > 0 { report(round) }
+        let isNotable = rounds.value == 1 || round.compared || round.hasMovedChannel
+        if isNotable || json && round.entriesChanged > 0 { report(round) }
       }
     }
     let meter = SyncMeter()
@@ -160,9 +183,10 @@ struct MirrorCommand: AsyncParsableCommand {
         \(round.expiringKeys > 0 ? ", \(round.expiringKeys) with deadlines" : "")
         sent \(readable(bytes: round.bytesSent)), received \(readable(bytes: round.bytesReceived)) in \
         \(fixed(round.seconds, digits: 2)) s
-        root \(round.root)\(round.version.map { ", version v\($0)" } ?? "")
+        root \(round.root)\(round.version.map { ", version v\($0)" } ?? "")\(channelLine(of: round))
         """)
     }
+    let channelName: JSON = channel.map { .string($0.description) } ?? .null
     let mode = round.entriesChanged == 0 ? "equal" : round.compared ? "merkle" : "tail"
     Output.print(
       JSON.object([
@@ -177,7 +201,14 @@ struct MirrorCommand: AsyncParsableCommand {
         ("seconds", .decimal(round.seconds)), ("root", .string(round.root.description)),
         ("snapshot", round.snapshot.map { .number($0.rawValue) } ?? .null),
         ("version", round.version.map { .number($0) } ?? .null),
+        ("channel", channelName), ("moved", .bool(round.hasMovedChannel)),
       ]).text)
+  }
+
+  private func channelLine(of round: MirrorResult) -> String {
+    guard let channel, let version = round.version else { return "" }
+    let verb = round.hasMovedChannel ? "now names" : "already names"
+    return "\nchannel \(channel) of the target \(verb) v\(version)"
   }
 
   private func report(detachedAt index: LogIndex?) {

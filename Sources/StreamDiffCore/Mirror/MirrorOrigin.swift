@@ -54,6 +54,8 @@ package struct MirrorOrigin: Hashable, Sendable {
   package var deadlines: DeadlineSummary?
   /// With `count`, if the previous round had deadlines: the deletions since then, without those of keys that were due.
   package var deletedCount: Int?
+  /// Set if `root` is that of the version which this channel names.
+  package var channel: VersionTag?
 
   package init(_ identity: MirrorIdentity, keyspaceID: UInt32, kind: KeyspaceKind, index: LogIndex) {
     self.identity = identity
@@ -72,6 +74,17 @@ package struct MirrorOrigin: Hashable, Sendable {
     }
     if upstream.count >= Self.longestChain { return "a chain has at most \(Self.longestChain) mirrors" }
     return record.flatMap(mismatch(with:)).map(Self.refusal(ofLoss:))
+  }
+
+  /// The target's version that its channel is to name; `nil` if the content has to be copied first.
+  ///
+  /// Among equal versions, those that the channel has named come first, so that machines recognize a rollback.
+  /// - Parameter versions: those that the target retains, oldest first.
+  package func channelVersion(among versions: [VersionRecord]) -> VersionRecord? {
+    guard let channel else { return nil }
+    let equal = versions.filter { $0.root == root && !$0.hasUnfinishedPush }
+    let previous = equal.first { $0.formerTags.contains(channel) }
+    return equal.version(.tag(channel)) ?? previous ?? equal.last
   }
 
   /// Adds the remedy to the description of a loss.

@@ -112,6 +112,7 @@ enum MethodRoles {
     "/streamdiff.v1.Mirror/Send": MirrorService.rule(.reader),
     "/streamdiff.v1.Mirror/Receive": MirrorService.rule(.writer),
     "/streamdiff.v1.Mirror/ReceiveAtomically": MirrorService.rule(.writer),
+    "/streamdiff.v1.Mirror/ReceiveChannel": MirrorService.rule(.operator),
     "/streamdiff.v1.Mirror/Detach": .inKeyspace(.writer) { try MirrorMessage.Start(opening: $0).keyspace },
 
     // The CA's signature authorizes each record.

@@ -15,6 +15,7 @@ struct MirrorAttachment: Sendable {
   private let identity: MirrorIdentity
 
   var keyspace: KeyspaceName { start.keyspace }
+  var channel: VersionTag? { start.channel }
 
   /// Makes the keyspace a mirror of `origin`, or takes an existing mirror over.
   /// - Parameter isAtomic: whether the first round makes the keyspace versioned.
@@ -33,6 +34,7 @@ struct MirrorAttachment: Sendable {
     _ = try acceptedLoss(of: state, copying: origin)
     if origin.deadlines != nil { try await host.replica.require(.deadlines) }
     if isAtomic { try await host.replica.require(.versions) }
+    if start.channel != nil { try await host.replica.require(.channels) }
     // The first draft creates a versioned keyspace, which readers see only once it is published.
     if !isAtomic || host.replica.store.keyspace(named: keyspace) != nil {
       try await host.commit(.createKeyspace(keyspace, kind))
@@ -101,6 +103,9 @@ struct MirrorAttachment: Sendable {
 
   /// Checks the source of a round, and stores its upstream groups if they have changed.
   func accept(_ origin: MirrorOrigin) async throws {
+    guard origin.channel == channel else {
+      throw SyncProtocolError(.refused, "the source does not send the channel that the mirror has requested")
+    }
     try checkDeadlines(of: origin, targetHasDeadlines: false)
     try await host.changeRecord(of: keyspace) { _ in
       var record = try record()
@@ -155,7 +160,12 @@ extension MirrorMessage.Start {
       throw SyncProtocolError(.refused, "keyspace \(keyspace) was detached")
     }
     guard record.client == client else {
-      throw SyncProtocolError(.refused, "another mirror process has taken over keyspace \(keyspace)")
+      var reason = "another mirror process has taken over keyspace \(keyspace)"
+      if let channel {
+        reason +=
+          ": a keyspace has one mirror at a time, so channel \(channel) moves only if that one has --at \(channel)"
+      }
+      throw SyncProtocolError(.refused, reason)
     }
     return record
   }

@@ -1,4 +1,5 @@
 import StreamDiffCore
+import StreamDiffStorage
 import StreamDiffTransport
 import StreamDiffWire
 
@@ -18,7 +19,7 @@ struct MirrorHandshake {
     attached.takesDeadlines = true
     if start.counts, progress.index > .zero {
       let view = try await host.replica.refreshedView(of: start.keyspace)
-      attached.count = try await ReplicaContent(view, keyspace: start.keyspace).userEntries(
+      attached.count = try await mirroredContent(in: view).userEntries(
         by: host.replica.fileCounter, on: host.pool)
       attached.dueKeys = try await host.dueKeys(of: start.keyspace, in: view)
     }
@@ -46,6 +47,17 @@ struct MirrorHandshake {
     }
     let attachment = try await attach(to: origin)
     return MirrorTarget(attachment, stream: stream, unread: unread)
+  }
+
+  /// What the last round has left. After a rollback, a channel's version is not the newest.
+  private func mirroredContent(in view: StateView) async throws -> ReplicaContent {
+    let keyspace = start.keyspace
+    guard let channel = start.channel else { return try ReplicaContent(view, keyspace: keyspace) }
+    return try await host.pool.run {
+      let version = try view.versions(of: keyspace)?.version(.tag(channel))
+      let pinned = try version.flatMap { try view.pinned(to: $0.number, of: keyspace) }
+      return try ReplicaContent(pinned ?? view, keyspace: keyspace)
+    }
   }
 
   private func attach(to origin: MirrorOrigin) async throws -> MirrorAttachment {

@@ -35,9 +35,14 @@ struct MirrorPatches<Transport: SyncTransport>: Sendable {
     else {
       return .session(opening: opening)
     }
-    let old = try await pool.run { try base.map { try ReplicaContent($0, keyspace: keyspace.name) } }
     guard root != content.tree.root, root != KeyspacePosition.empty.root else {
       return .session(opening: opening)
+    }
+    let old: ReplicaContent? = try await pool.run {
+      guard let base else { return nil }
+      // After the rollback of a channel, the target's newest version is the withdrawn one.
+      let pinned = try base.pinned(to: root, of: keyspace.name)
+      return try ReplicaContent(pinned ?? base, keyspace: keyspace.name)
     }
     let abilities = hello.pullRequest?.abilities ?? []
     var waiter = PatchWaiter(options.tuning.settings, follows: base != nil, targetBytes: content.tree.bytes)

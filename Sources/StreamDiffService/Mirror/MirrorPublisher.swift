@@ -1,6 +1,8 @@
+import Logging
 import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffStorage
+import StreamDiffWire
 
 /// Publishes the rounds of a mirror as versions of its target, each together with its position.
 ///
@@ -54,11 +56,46 @@ struct MirrorPublisher: Sendable {
       try await attachment.commit(position, fence: max(writer.fence, attachment.fence))
       return head
     }
-    let note = VersionNote(
-      session: attachment.session, time: UnixTime.milliseconds,
-      writer: writerText(for: try attachment.record()),
-      message: "source index \(position.index.rawValue)")
+    let note = try makeNote(at: position, session: attachment.session)
     return try await writer.publish(content, note: note, mirrorPosition: position).version.number
+  }
+
+  /// Ends a round by pointing the channel at the retained version that has the origin's content.
+  /// - Returns: `nil` if there is no such version.
+  func move(_ channel: VersionTag, to origin: MirrorOrigin, at position: MirrorPosition) async throws
+    -> (version: VersionRecord, hasMoved: Bool)?
+  {
+    let (replica, keyspace) = (writer.replica, writer.keyspace)
+    let retained = try await attachment.host.pool.run { try replica.view().versions(of: keyspace) ?? [] }
+    guard let version = origin.channelVersion(among: retained) else { return nil }
+    try await attachment.willReceive(origin)
+    // This comes first, because it fails if the keyspace was detached or taken over.
+    try await attachment.commit(position, fence: max(writer.fence, attachment.fence))
+    let current = retained.version(.tag(channel))?.number
+    guard current != version.number else { return (version, false) }
+    let condition: TagChange.Condition = current.map { .version($0) } ?? .absent
+    // A second move with the same session would count as a retry.
+    let note = try makeNote(at: position, session: .random())
+    do {
+      _ = try await replica.move(
+        TagChange(channel, to: .number(version.number), if: condition, note: note), in: keyspace)
+    } catch let failure as VersionFailure {
+      switch failure.refusal {
+      // Another client has changed the versions meanwhile, and the mirror's next attempt reads them again.
+      case .version(_, .tagMismatch), .version(_, .unknownVersion):
+        throw GRPCStatus(.unavailable, "\(failure)")
+      default: throw failure
+      }
+    }
+    attachment.host.logger.notice(
+      "the mirror moved channel \(channel) of keyspace \(keyspace) to \(version.number)")
+    return (version, true)
+  }
+
+  private func makeNote(at position: MirrorPosition, session: SessionID) throws -> VersionNote {
+    VersionNote(
+      session: session, time: UnixTime.milliseconds, writer: writerText(for: try attachment.record()),
+      message: "source index \(position.index.rawValue)")
   }
 
   private func versions() async throws -> VersionState? {

@@ -22,7 +22,10 @@ struct MirrorSource: Sendable {
   /// Runs rounds until the call fails or is cancelled.
   func run(_ options: SyncOptions) async throws {
     let identity = try await replica.mirrorIdentity(on: pool)
-    try await stream.send(.origin(try origin(of: try await currentView(), identity, withPast: true)))
+    let channel = start.channel.map {
+      MirroredChannel(tag: $0, keyspace: start.keyspace, pool: pool, currentView: currentView)
+    }
+    try await greet(as: identity, channel)
     guard case .progress(let target) = try await stream.next() else { throw MirrorStream.outOfTurn }
     let position = start.compares ? .zero : target.index
     let feed = MirrorFeed()
@@ -30,6 +33,14 @@ struct MirrorSource: Sendable {
     try await withThrowingTaskGroup(of: Void.self) { group in
       defer { group.cancelAll() }
       group.addTask { try await series.adapt(to: stream.call.link) }
+      if let channel {
+        group.addTask { try await channel.watch(on: replica) }
+        group.addTask {
+          try await sendRounds(of: channel, series, MirrorIdentity(group: identity.group), to: target)
+        }
+        try await group.next()
+        return
+      }
       group.addTask { try await feed.follow(start.keyspace, after: position, on: replica, pool: pool) }
       group.addTask { try await feed.followDeadlines(of: start.keyspace, on: replica, pool: pool) }
       group.addTask {
@@ -38,6 +49,55 @@ struct MirrorSource: Sendable {
           attached: target.attached)
       }
       try await group.next()
+    }
+  }
+
+  private func greet(as identity: MirrorIdentity, _ channel: MirroredChannel?) async throws {
+    let view: StateView
+    if let channel {
+      view = try await channel.read(hasExisted: start.resumes).view
+    } else {
+      view = try await currentView()
+    }
+    try await stream.send(.origin(try origin(of: view, identity, withPast: true)))
+  }
+
+  /// Names the channel's version to the target. If the target lacks it, this copies it and then names it again, unless a
+  /// rollback has withdrawn it meanwhile.
+  private func sendRounds(
+    of channel: MirroredChannel, _ series: SessionSeries, _ identity: MirrorIdentity,
+    to target: MirrorMessage.Progress
+  ) async throws {
+    var isGuarded = start.compares || target.index == .zero
+    var base: StateView?
+    var copied: MirroredChannel.Reading?
+    while true {
+      let began = ContinuousClock.now
+      var reading = try await channel.read()
+      if let copied, !reading.hasWithdrawn(copied) { reading = copied }
+      var origin = try origin(of: reading.view, identity, withPast: base == nil)
+      origin.compares = copied.take() != nil
+      if start.counts { origin.count = try await channel.userEntries(in: reading, by: replica.fileCounter) }
+      try await stream.send(.origin(origin))
+      guard case .progress(let reply) = try await stream.next() else { throw MirrorStream.outOfTurn }
+      if reply.isChannelPending {
+        try await channel.unlessWithdrawn(reading) { [base, isGuarded, view = reading.view] in
+          // The tree of an older version may take long to build.
+          for each in [base, view].compactMap(\.self) { _ = try await channel.content(of: each) }
+          var counter = MirrorCounter()
+          try await send(
+            isGuarded ? .gap : .overflow, from: base, to: view, identity, series, &counter,
+            MirrorClock(target: target.attached?.clock), attached: target.attached)
+        }
+        copied = reading
+      }
+      base = reading.view
+      isGuarded = false
+      guard copied == nil else { continue }
+      try await series.idle { [index = reading.view.index] in
+        try await Task.sleep(until: began + Self.shortestRound)
+        try await channel.waitForMove(after: index, until: began + Self.longestPause)
+      }
     }
   }
 
@@ -179,7 +239,6 @@ struct MirrorSource: Sendable {
     let keyspace = try keyspace(in: view)
     var origin = MirrorOrigin(identity, keyspaceID: keyspace.id, kind: keyspace.kind, index: view.index)
     origin.upstream = view.controls.mirror(of: keyspace.name).map { [$0.source] + $0.upstream } ?? []
-    origin.root = try view.tree(of: keyspace).root
     origin.isVersioned = view.isVersioned(keyspace.name)
     origin.epoch = view.epoch(at: view.index)
     origin.history = MirrorHistory.current(
@@ -188,6 +247,13 @@ struct MirrorSource: Sendable {
       origin.past = MirrorPast(view.epochs, term: view.term)
       origin.carriesDeadlines = start.carriesDeadlines
     }
+    if let channel = start.channel {
+      // A version has no deadlines, and its record has the root, so an idle round builds no tree.
+      origin.channel = channel
+      origin.root = try view.version(of: keyspace.name)?.root
+      return origin
+    }
+    origin.root = try view.tree(of: keyspace).root
     origin.deadlines = try ReplicaContent(view, keyspace: keyspace.name).deadlineSummary
     guard origin.deadlines == nil || start.carriesDeadlines else {
       throw SyncProtocolError(

@@ -63,7 +63,13 @@ final class MirrorTarget: Sendable {
     // The session ends with this call, so its draft has no writer. A cancelled task could not propose that.
     defer { if publisher?.hasDraft == true { Task { [sink] in await sink.leave() } } }
     do {
-      while true { try await stream.send(.progress(try await receiveRound(options, pool: pool))) }
+      while true {
+        if let channel = attachment.channel {
+          try await stream.send(.progress(try await receiveRound(of: channel, options, pool: pool)))
+        } else {
+          try await stream.send(.progress(try await receiveRound(options, pool: pool)))
+        }
+      }
     } catch let error as SyncProtocolError where error.code == .busy {
       // The session was revoked, and the record tells why.
       _ = try attachment.record()
@@ -71,6 +77,33 @@ final class MirrorTarget: Sendable {
     } catch let failure as VersionFailure {
       _ = try attachment.record()
       throw SyncProtocolError(failure.refusal)
+    }
+  }
+
+  /// Copies versions until the source names one that the target retains, and moves the channel there.
+  private func receiveRound(of channel: VersionTag, _ options: SyncOptions, pool: ReadPool) async throws
+    -> MirrorMessage.Progress
+  {
+    guard let publisher else { preconditionFailure("the mirror of channel \(channel) is not atomic") }
+    var progress = MirrorMessage.Progress(index: .zero)
+    while true {
+      guard case .origin(let origin) = try await next() else { throw MirrorStream.outOfTurn }
+      let position = MirrorPosition(index: origin.index, time: UnixTime.milliseconds)
+      try await attachment.accept(origin)
+      if let (version, hasMoved) = try await publisher.move(channel, to: origin, at: position) {
+        progress.index = position.index
+        progress.content = version.position
+        progress.version = version.number.rawValue
+        progress.hasMovedChannel = hasMoved
+        if attachment.kind == .directory { progress.files = await files(withRoot: version.root, on: pool) }
+        return progress
+      }
+      var pending = MirrorMessage.Progress(index: try attachment.record().position.index)
+      pending.isChannelPending = true
+      try await stream.send(.progress(pending))
+      progress = try await receiveRound(options, pool: pool)
+      pending.index = progress.index
+      try await stream.send(.progress(pending))
     }
   }
 

@@ -22,6 +22,7 @@ package enum MirrorMessage: WireMessage {
     package var acceptsLoss = false
     package var counts = false
     package var carriesDeadlines = false
+    package var channel: VersionTag?
 
     package init(_ keyspace: KeyspaceName, client: SessionID) {
       self.keyspace = keyspace
@@ -45,6 +46,10 @@ package enum MirrorMessage: WireMessage {
     package var needsDeadlines = false
     /// The number of keys that have a deadline.
     package var deadlines = 0
+    package var isChannelPending = false
+    package var hasMovedChannel = false
+
+    package var endsRound: Bool { !needsDeadlines && !isChannelPending }
 
     package init(index: LogIndex) { self.index = index }
   }
@@ -124,6 +129,7 @@ extension MirrorMessage.Start {
     settings = try [Setting](message.settings, message.n_settings)
     acceptsLoss = message.accepts_loss != 0
     counts = message.counts != 0
+    channel = try decodeChannel(ProtoCoding.string(message.channel, "channel"))
     carriesDeadlines = message.carries_deadlines != 0
   }
 
@@ -135,6 +141,7 @@ extension MirrorMessage.Start {
     message.compares = compares ? 1 : 0
     message.accepts_loss = acceptsLoss ? 1 : 0
     message.counts = counts ? 1 : 0
+    message.channel = arena.string(channel?.description ?? "")
     message.carries_deadlines = carriesDeadlines ? 1 : 0
     message.n_settings = settings.count
     message.settings = arena.messages(settings, streamdiff__v1__setting__init) { $1.fill(&$0, &$2) }
@@ -167,6 +174,7 @@ extension MirrorOrigin {
     guardedCount = try decodeCount(message.guarded)
     carriesDeadlines = message.carries_deadlines != 0
     deletedCount = try decodeCount(message.deleted)
+    channel = try decodeChannel(ProtoCoding.string(message.channel, "channel"))
     guard let summary = message.deadlines?.pointee else { return }
     guard let root = try ProtoCoding.digest(summary.root, "deadlines") else {
       throw WireError(.malformed, "the deadlines of an origin have no root")
@@ -201,6 +209,7 @@ extension MirrorOrigin {
     message.count = encodeCount(count, &arena)
     message.carries_deadlines = carriesDeadlines ? 1 : 0
     message.deleted = encodeCount(deletedCount, &arena)
+    message.channel = arena.string(channel?.description ?? "")
     guard let deadlines else { return }
     message.deadlines = arena.message(streamdiff__v1__mirror_deadlines__init) { message, arena in
       message.root = arena.bytes(deadlines.root.bytes)
@@ -219,6 +228,8 @@ extension MirrorMessage.Progress {
     isUnfinished = message.unfinished != 0
     version = message.version
     needsDeadlines = message.needs_deadlines != 0
+    isChannelPending = message.channel_pending != 0
+    hasMovedChannel = message.channel_moved != 0
     deadlines = try ProtoCoding.count(message.deadlines, "deadlines")
     if let fields = message.attached?.pointee { attached = try MirrorMessage.Attached(fields) }
     guard let root = try ProtoCoding.digest(message.root, "root") else { return }
@@ -239,6 +250,8 @@ extension MirrorMessage.Progress {
     message.unfinished = isUnfinished ? 1 : 0
     message.version = version
     message.needs_deadlines = needsDeadlines ? 1 : 0
+    message.channel_pending = isChannelPending ? 1 : 0
+    message.channel_moved = hasMovedChannel ? 1 : 0
     message.deadlines = UInt64(deadlines)
     guard let attached else { return }
     message.attached = arena.message(streamdiff__v1__mirror_attached__init) { attached.fill(&$0, &$1) }
@@ -266,6 +279,12 @@ extension MirrorMessage.Attached {
     message.versioned = isVersioned ? 1 : 0
     message.count = encodeCount(count, &arena)
   }
+}
+
+private func decodeChannel(_ text: String) throws(WireError) -> VersionTag? {
+  guard !text.isEmpty else { return nil }
+  guard let channel = VersionTag(text) else { throw WireError(.malformed, VersionTag.fault(of: text)) }
+  return channel
 }
 
 private func decodeCount(_ message: UnsafeMutablePointer<Streamdiff__V1__MirrorCount>?) throws(WireError)

@@ -5,11 +5,12 @@ import shutil
 from pathlib import Path
 
 from altered_state import Alteration
+from local_files import write_tree
 from mirrors import Addressed, FollowingMirror, mirror_command
 from replica_group import Group
 from retries import eventually
 from stores import Redis
-from streamdiff_tools import Server, require, run, run_json
+from streamdiff_tools import Server, require, require_data, run, run_json
 from versions import mixed_group, repair
 
 
@@ -170,3 +171,28 @@ def check_deadlines_with_old_member(work: Path, old: Path, new: Path) -> None:
         eventually("transfer-leader", 1, server=group)
         require_refusal(source, group, new, "upgrade")
         run("put", "still", "writable", server=group)
+
+
+def check_channel(work: Path, old: Path) -> None:
+    """An old source or target is refused before any change. An old machine follows a mirrored rollback."""
+    at = ("--atomic", "--at", "stable")
+    with Server(work / "east") as east, Server(work / "west") as west, Server(work / "old", binary=old) as former:
+
+        def publish(name: bytes, server: Server) -> None:
+            run("publish", write_tree(work / "source", {"name": name}), "default", server=server)
+
+        def require_deployment(name: bytes) -> None:
+            run(*mirror_command(east, west, *at))
+            run("deploy", "default", work / "app", "--once", server=west, binary=old)
+            require_data((work / "app/current/name").read_bytes() == name, f"the machine does not run {name!r}")
+
+        publish(b"good", east)
+        for source, target, reason in ((east, former, "without mirror --at"), (former, west, "would ignore --at")):
+            message = run(*mirror_command(source, target, *at), codes=(5,)).stderr
+            require(reason in message, f"expected {reason!r}, not: {message}")
+            publish(b"still writable", target)
+        require_deployment(b"good")
+        publish(b"bad", east)
+        require_deployment(b"bad")
+        run("rollback", "default", server=east)
+        require_deployment(b"good")

@@ -86,6 +86,7 @@ ALLOWED = {
     "Mirror/Send": ANY_ROLE,  # until its start
     "Mirror/Receive": ANY_ROLE,  # until its start
     "Mirror/ReceiveAtomically": ANY_ROLE,  # until its start
+    "Mirror/ReceiveChannel": ANY_ROLE,  # until its start
     "Mirror/Detach": WRITERS | {"scoped"},  # an empty request is invalid
     "Tokens/Add": {"node"},
     "Tokens/Roles": {"node"},
@@ -188,6 +189,14 @@ def test_a_sync_is_authorized_by_its_hello(secured, authority):
     ]:
         call = (leader, "/streamdiff.v1.StreamDiff/Sync", b"", field(6, field(2, 1) + hello))
         assert admitted(authority, *call, metadata=[("streamdiff-heartbeat", "yes")]) == allowed, hello
+
+
+def test_only_an_operator_of_the_keyspace_mirrors_a_channel(secured, authority):
+    leader, service = secured.leader(), "/streamdiff.v1.Mirror"
+    start = field(1, field(1, b"photos") + field(2, b"sixteen bytes id") + field(10, b"stable"))
+    assert admitted(authority, leader, f"{service}/ReceiveChannel", start) == OPERATORS | {"scoped"}
+    for method in ("Receive", "ReceiveAtomically"):
+        assert outcome(authority["writer"], leader, f"{service}/{method}", start) == grpc.StatusCode.INVALID_ARGUMENT
 
 
 def test_only_a_node_forwards_an_identity_and_the_call_has_its_rights(secured, authority):

@@ -399,7 +399,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_message__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__mirror_message__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__mirror_start__field_descriptors[9] =
+static const ProtobufCFieldDescriptor streamdiff__v1__mirror_start__field_descriptors[10] =
 {
   {
     "keyspace",
@@ -509,10 +509,23 @@ static const ProtobufCFieldDescriptor streamdiff__v1__mirror_start__field_descri
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "channel",
+    10,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorStart, channel),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__mirror_start__field_indices_by_name[] = {
   6,   /* field[6] = accepts_loss */
   8,   /* field[8] = carries_deadlines */
+  9,   /* field[9] = channel */
   1,   /* field[1] = client */
   4,   /* field[4] = compares */
   7,   /* field[7] = counts */
@@ -524,7 +537,7 @@ static const unsigned streamdiff__v1__mirror_start__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__mirror_start__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 9 }
+  { 0, 10 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__mirror_start__descriptor =
 {
@@ -534,14 +547,14 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_start__descriptor =
   "Streamdiff__V1__MirrorStart",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MirrorStart),
-  9,
+  10,
   streamdiff__v1__mirror_start__field_descriptors,
   streamdiff__v1__mirror_start__field_indices_by_name,
   1,  streamdiff__v1__mirror_start__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__mirror_start__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__mirror_origin__field_descriptors[16] =
+static const ProtobufCFieldDescriptor streamdiff__v1__mirror_origin__field_descriptors[17] =
 {
   {
     "groups",
@@ -735,10 +748,23 @@ static const ProtobufCFieldDescriptor streamdiff__v1__mirror_origin__field_descr
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "channel",
+    17,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorOrigin, channel),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__mirror_origin__field_indices_by_name[] = {
   1,   /* field[1] = aliases */
   13,   /* field[13] = carries_deadlines */
+  16,   /* field[16] = channel */
   5,   /* field[5] = compares */
   10,   /* field[10] = count */
   14,   /* field[14] = deadlines */
@@ -757,7 +783,7 @@ static const unsigned streamdiff__v1__mirror_origin__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__mirror_origin__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 16 }
+  { 0, 17 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__mirror_origin__descriptor =
 {
@@ -767,7 +793,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_origin__descriptor =
   "Streamdiff__V1__MirrorOrigin",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MirrorOrigin),
-  16,
+  17,
   streamdiff__v1__mirror_origin__field_descriptors,
   streamdiff__v1__mirror_origin__field_indices_by_name,
   1,  streamdiff__v1__mirror_origin__number_ranges,
@@ -863,7 +889,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_count__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__mirror_count__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__mirror_progress__field_descriptors[13] =
+static const ProtobufCFieldDescriptor streamdiff__v1__mirror_progress__field_descriptors[15] =
 {
   {
     "index",
@@ -1021,6 +1047,30 @@ static const ProtobufCFieldDescriptor streamdiff__v1__mirror_progress__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "channel_pending",
+    14,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorProgress, channel_pending),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "channel_moved",
+    15,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorProgress, channel_moved),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__mirror_progress__field_indices_by_name[] = {
   6,   /* field[6] = attached */
@@ -1028,6 +1078,8 @@ static const unsigned streamdiff__v1__mirror_progress__field_indices_by_name[] =
   5,   /* field[5] = bytes_reused */
   4,   /* field[4] = changed */
   10,   /* field[10] = changed_files */
+  14,   /* field[14] = channel_moved */
+  13,   /* field[13] = channel_pending */
   12,   /* field[12] = deadlines */
   2,   /* field[2] = entries */
   9,   /* field[9] = files */
@@ -1040,7 +1092,7 @@ static const unsigned streamdiff__v1__mirror_progress__field_indices_by_name[] =
 static const ProtobufCIntRange streamdiff__v1__mirror_progress__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 13 }
+  { 0, 15 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__mirror_progress__descriptor =
 {
@@ -1050,7 +1102,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_progress__descriptor =
   "Streamdiff__V1__MirrorProgress",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MirrorProgress),
-  13,
+  15,
   streamdiff__v1__mirror_progress__field_descriptors,
   streamdiff__v1__mirror_progress__field_indices_by_name,
   1,  streamdiff__v1__mirror_progress__number_ranges,
@@ -1173,17 +1225,19 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_attached__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__mirror_attached__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCMethodDescriptor streamdiff__v1__mirror__method_descriptors[4] =
+static const ProtobufCMethodDescriptor streamdiff__v1__mirror__method_descriptors[5] =
 {
   { "Send", &streamdiff__v1__mirror_message__descriptor, &streamdiff__v1__mirror_message__descriptor },
   { "Receive", &streamdiff__v1__mirror_message__descriptor, &streamdiff__v1__mirror_message__descriptor },
   { "ReceiveAtomically", &streamdiff__v1__mirror_message__descriptor, &streamdiff__v1__mirror_message__descriptor },
+  { "ReceiveChannel", &streamdiff__v1__mirror_message__descriptor, &streamdiff__v1__mirror_message__descriptor },
   { "Detach", &streamdiff__v1__mirror_message__descriptor, &streamdiff__v1__mirror_message__descriptor },
 };
 const unsigned streamdiff__v1__mirror__method_indices_by_name[] = {
-  3,        /* Detach */
+  4,        /* Detach */
   1,        /* Receive */
   2,        /* ReceiveAtomically */
+  3,        /* ReceiveChannel */
   0         /* Send */
 };
 const ProtobufCServiceDescriptor streamdiff__v1__mirror__descriptor =
@@ -1193,7 +1247,7 @@ const ProtobufCServiceDescriptor streamdiff__v1__mirror__descriptor =
   "Mirror",
   "Streamdiff__V1__Mirror",
   "streamdiff.v1",
-  4,
+  5,
   streamdiff__v1__mirror__method_descriptors,
   streamdiff__v1__mirror__method_indices_by_name
 };
@@ -1221,13 +1275,21 @@ void streamdiff__v1__mirror__receive_atomically(ProtobufCService *service,
   assert(service->descriptor == &streamdiff__v1__mirror__descriptor);
   service->invoke(service, 2, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
+void streamdiff__v1__mirror__receive_channel(ProtobufCService *service,
+                                             const Streamdiff__V1__MirrorMessage *input,
+                                             Streamdiff__V1__MirrorMessage_Closure closure,
+                                             void *closure_data)
+{
+  assert(service->descriptor == &streamdiff__v1__mirror__descriptor);
+  service->invoke(service, 3, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+}
 void streamdiff__v1__mirror__detach(ProtobufCService *service,
                                     const Streamdiff__V1__MirrorMessage *input,
                                     Streamdiff__V1__MirrorMessage_Closure closure,
                                     void *closure_data)
 {
   assert(service->descriptor == &streamdiff__v1__mirror__descriptor);
-  service->invoke(service, 3, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+  service->invoke(service, 4, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__mirror__init (Streamdiff__V1__Mirror_Service *service,
                                    Streamdiff__V1__Mirror_ServiceDestroy destroy)

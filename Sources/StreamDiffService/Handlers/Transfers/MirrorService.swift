@@ -29,6 +29,7 @@ struct MirrorService: Sendable {
       "/\(Self.name)/Send": .stream(send),
       "/\(Self.name)/Receive": .stream { try await receive($0, isAtomic: false) },
       "/\(Self.name)/ReceiveAtomically": .stream { try await receive($0, isAtomic: true) },
+      "/\(Self.name)/ReceiveChannel": .stream { try await receive($0, isAtomic: true, movesChannel: true) },
       "/\(Self.name)/Detach": .unary(detach),
     ])
   }
@@ -37,7 +38,9 @@ struct MirrorService: Sendable {
   static func rule(_ role: AccessRole) -> AccessRule {
     .byOpening { message in
       guard message.readableBytes > 0 else { return nil }
-      return ([Permission(role, in: .keyspace(try MirrorMessage.Start(opening: message).keyspace))], nil)
+      let start = try MirrorMessage.Start(opening: message)
+      let action = start.channel.map { "mirror --at \($0) --keyspace \(start.keyspace)" }
+      return ([Permission(role, in: .keyspace(start.keyspace))], role == .operator ? action : nil)
     }
   }
 
@@ -51,8 +54,12 @@ struct MirrorService: Sendable {
     }
   }
 
-  private func receive(_ call: ServerStream, isAtomic: Bool) async throws {
+  private func receive(_ call: ServerStream, isAtomic: Bool, movesChannel: Bool = false) async throws {
     try await serve(call, isSending: false) { start, stream, options in
+      // The method decides which role the caller needs.
+      guard movesChannel == (start.channel != nil) else {
+        throw GRPCStatus(.invalidArgument, "ReceiveChannel needs a channel, and the other methods take none")
+      }
       let handshake = MirrorHandshake(host: host, start: start, stream: stream, isAtomic: isAtomic)
       try await handshake.run().run(options, pool: pool)
     }

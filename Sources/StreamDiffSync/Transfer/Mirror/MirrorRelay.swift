@@ -29,14 +29,22 @@ final class MirrorRelay: Sendable {
   ) async throws {
     let source = try await MirrorCall("Send", on: from, side: "source", opening: [.start(start)])
     if case .origin(let origin) = source.greeting {
+      guard origin.channel == start.channel else {
+        throw ClientFailure(
+          .refused,
+          "source: its release would ignore --at and send the newest version: upgrade all members of its group"
+        )
+      }
       try deletions?.check(origin)
       hasVersionedSource.store(origin.isVersioned, ordering: .relaxed)
       sourceHasDeadlines = origin.deadlines != nil
     } else {
       sourceHasDeadlines = false
     }
+    var method = isAtomic ? MirrorCall.atomicMethod : "Receive"
+    if start.channel != nil { method = MirrorCall.channelMethod }
     let target = try await MirrorCall(
-      isAtomic ? MirrorCall.atomicMethod : "Receive", on: to, side: "target",
+      method, on: to, side: "target",
       opening: [.start(start), source.greeting])
     guard case .progress(let progress) = target.greeting else {
       throw ClientFailure(.failed, "target: the server did not report its position")
@@ -72,7 +80,7 @@ final class MirrorRelay: Sendable {
           if case .sync(let inner) = message, case .ack? = try? SyncMessage(decoding: inner) {
             meter.appliedOperations.add(1)
           }
-          if case .progress(let progress) = message, !progress.needsDeadlines,
+          if case .progress(let progress) = message, progress.endsRound,
             let value = try onRound(progress, isComparing.load(ordering: .relaxed))
           {
             return value
@@ -110,6 +118,7 @@ final class MirrorRelay: Sendable {
 /// A call to one of the two groups. Its failures name the side.
 private final class MirrorCall: Sendable {
   static let atomicMethod = "ReceiveAtomically"
+  static let channelMethod = "ReceiveChannel"
 
   let stream: ClientStream
   /// The server's first message.
@@ -129,7 +138,8 @@ private final class MirrorCall: Sendable {
         }
       }
     } catch {
-      throw Self.failure(error, of: side, command: method == Self.atomicMethod ? "mirror --atomic" : "mirror")
+      let commands = [Self.atomicMethod: "mirror --atomic", Self.channelMethod: "mirror --at"]
+      throw Self.failure(error, of: side, command: commands[method] ?? "mirror")
     }
     self.side = side
     stream = opened.stream

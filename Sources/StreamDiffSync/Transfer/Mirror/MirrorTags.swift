@@ -22,8 +22,8 @@ final class MirrorTags: Sendable {
     guard !tags.isSubset(of: known.withLock { exchange(&$0, with: tags) }), let list else { return }
     warn(
       "the mirror copies only the newest version of keyspace \(versions.keyspace), and does not carry the source's tags "
-        + "\(list): set tags on the target with `version tag`, or copy the keyspace with `snapshot export` and "
-        + "`snapshot restore --versions`")
+        + "\(list): follow one with `--atomic --at CHANNEL`, set tags on the target with `version tag`, or copy the "
+        + "keyspace with `snapshot export` and `snapshot restore --versions`")
   }
 
   /// Checks at intervals until the task is cancelled.

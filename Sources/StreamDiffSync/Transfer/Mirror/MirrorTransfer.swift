@@ -15,6 +15,8 @@ public struct MirrorOptions: Sendable {
   public var stopsOnMassDeletion = false
   /// Makes the target versioned, so that its readers see only complete rounds. The target remembers this.
   public var isAtomic = false
+  /// Copies the version that this channel names, and moves the target's channel. Implies `isAtomic`.
+  package var channel: VersionTag?
   /// Tunables to request from the source.
   public var requestedSettings: [Setting] = []
   /// Called after each round; at least once a second while both groups are available and the mirror keeps up.
@@ -54,6 +56,8 @@ public struct MirrorResult: Sendable {
   public let snapshot: LogIndex?
   /// The number of the target's version with this root; `nil` if the target is not versioned.
   public let version: UInt64?
+  /// Whether the round has moved the target's channel to `version`.
+  package let hasMovedChannel: Bool
 }
 
 extension StreamDiffClient {
@@ -118,7 +122,8 @@ private struct MirrorTransfer {
   private let sentBefore: UInt64
   private let receivedBefore: UInt64
   private let deletions: MirrorDeletions?
-  private let tags: MirrorTags
+  /// `nil` if the mirror follows a channel.
+  private let tags: MirrorTags?
   private let loop: FollowLoop
   private var start: MirrorMessage.Start
   private var snapshot: LogIndex?
@@ -137,13 +142,15 @@ private struct MirrorTransfer {
     self.options = options
     self.meter = meter
     loop = FollowLoop(.mirror, pauses: .reconnect, warn: options.onWarning)
-    tags = MirrorTags(of: source.versions(of: keyspace), warn: options.onWarning)
+    tags =
+      options.channel == nil ? MirrorTags(of: source.versions(of: keyspace), warn: options.onWarning) : nil
     sentBefore = target.bytesSent
     receivedBefore = target.bytesReceived
     start = MirrorMessage.Start(keyspace, client: .random())
     start.deletesAnyway = options.deletesAnyway
     start.acceptsLoss = options.acceptsLoss
     start.carriesDeadlines = true
+    start.channel = options.channel
     start.counts = options.follows && !options.deletesAnyway
     deletions =
       start.counts ? MirrorDeletions(stops: options.stopsOnMassDeletion, warn: options.onWarning) : nil
@@ -189,8 +196,9 @@ private struct MirrorTransfer {
     }
     if start.acceptsLoss { try await reportLoss(relay.attached) }
     if relay.isSourceVersioned, relay.attached?.isVersioned != true { warnOfOrdinaryTarget() }
-    if relay.isSourceVersioned, !options.follows { await tags.check() }
-    let watching: Task<Void, Never>? = options.follows ? Task { [tags] in await tags.watch(relay) } : nil
+    if relay.isSourceVersioned, !options.follows { await tags?.check() }
+    var watching: Task<Void, Never>?
+    if options.follows, let tags { watching = Task { await tags.watch(relay) } }
     defer { watching?.cancel() }
     return try await relay.run { progress, compared in
       guard let content = progress.content else {
@@ -210,7 +218,7 @@ private struct MirrorTransfer {
         bytesLogical: content.bytes, bytesReused: progress.bytesReused,
         bytesSent: target.bytesSent - sentBefore, bytesReceived: target.bytesReceived - receivedBefore,
         seconds: began.duration(to: .now).seconds, snapshot: snapshot,
-        version: progress.version > 0 ? progress.version : nil)
+        version: progress.version > 0 ? progress.version : nil, hasMovedChannel: progress.hasMovedChannel)
       options.onRound(result)
       return options.follows ? nil : result
     }

@@ -95,10 +95,14 @@ struct  Streamdiff__V1__MirrorStart
    * the client supports keys that expire
    */
   protobuf_c_boolean carries_deadlines;
+  /*
+   * copy the version with this tag, and move the target's tag
+   */
+  char *channel;
 };
 #define STREAMDIFF__V1__MIRROR_START__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__mirror_start__descriptor) \
-    , (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, 0, 0,NULL, 0, 0, 0 }
+    , (char *)protobuf_c_empty_string, {0,NULL}, 0, 0, 0, 0,NULL, 0, 0, 0, (char *)protobuf_c_empty_string }
 
 
 struct  Streamdiff__V1__MirrorOrigin
@@ -165,10 +169,14 @@ struct  Streamdiff__V1__MirrorOrigin
    * with `count`, if the last round had deadlines: the deletions since, without expired keys
    */
   Streamdiff__V1__MirrorCount *deleted;
+  /*
+   * that of the start. A source that omits it has ignored it.
+   */
+  char *channel;
 };
 #define STREAMDIFF__V1__MIRROR_ORIGIN__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__mirror_origin__descriptor) \
-    , {0,NULL}, {0,NULL}, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, 0, {0,NULL}, {0,NULL}, {0,NULL}, {0,NULL}, NULL, 0, NULL, 0, NULL, NULL }
+    , {0,NULL}, {0,NULL}, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, 0, {0,NULL}, {0,NULL}, {0,NULL}, {0,NULL}, NULL, 0, NULL, 0, NULL, NULL, (char *)protobuf_c_empty_string }
 
 
 struct  Streamdiff__V1__MirrorDeadlines
@@ -244,10 +252,18 @@ struct  Streamdiff__V1__MirrorProgress
    * at the end of a round: the keys that have a deadline
    */
   uint64_t deadlines;
+  /*
+   * the target's channel does not name the origin's root yet, and the round continues
+   */
+  protobuf_c_boolean channel_pending;
+  /*
+   * at the end of a round: it has moved the target's channel to `version`
+   */
+  protobuf_c_boolean channel_moved;
 };
 #define STREAMDIFF__V1__MIRROR_PROGRESS__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__mirror_progress__descriptor) \
-    , 0, {0,NULL}, 0, 0, 0, 0, NULL, 0, 0, NULL, 0, 0, 0 }
+    , 0, {0,NULL}, 0, 0, 0, 0, NULL, 0, 0, NULL, 0, 0, 0, 0, 0 }
 
 
 struct  Streamdiff__V1__MirrorAttached
@@ -462,6 +478,10 @@ struct Streamdiff__V1__Mirror_Service
                              const Streamdiff__V1__MirrorMessage *input,
                              Streamdiff__V1__MirrorMessage_Closure closure,
                              void *closure_data);
+  void (*receive_channel)(Streamdiff__V1__Mirror_Service *service,
+                          const Streamdiff__V1__MirrorMessage *input,
+                          Streamdiff__V1__MirrorMessage_Closure closure,
+                          void *closure_data);
   void (*detach)(Streamdiff__V1__Mirror_Service *service,
                  const Streamdiff__V1__MirrorMessage *input,
                  Streamdiff__V1__MirrorMessage_Closure closure,
@@ -477,6 +497,7 @@ void streamdiff__v1__mirror__init (Streamdiff__V1__Mirror_Service *service,
       function_prefix__ ## send,\
       function_prefix__ ## receive,\
       function_prefix__ ## receive_atomically,\
+      function_prefix__ ## receive_channel,\
       function_prefix__ ## detach  }
 void streamdiff__v1__mirror__send(ProtobufCService *service,
                                   const Streamdiff__V1__MirrorMessage *input,
@@ -490,6 +511,10 @@ void streamdiff__v1__mirror__receive_atomically(ProtobufCService *service,
                                                 const Streamdiff__V1__MirrorMessage *input,
                                                 Streamdiff__V1__MirrorMessage_Closure closure,
                                                 void *closure_data);
+void streamdiff__v1__mirror__receive_channel(ProtobufCService *service,
+                                             const Streamdiff__V1__MirrorMessage *input,
+                                             Streamdiff__V1__MirrorMessage_Closure closure,
+                                             void *closure_data);
 void streamdiff__v1__mirror__detach(ProtobufCService *service,
                                     const Streamdiff__V1__MirrorMessage *input,
                                     Streamdiff__V1__MirrorMessage_Closure closure,
