@@ -4,13 +4,13 @@
   bulk     time and memory to back up and restore 1 GB
   resume   what a push of 1 GB uploads after it was killed at two thirds, and the CPU time of a push of new data
   rounds   a round of ten changed keys in a small and a large keyspace
-  clients  200 clients update through nginx while the server is down
+  pollers  a release to 10 and to 1,000 pollers behind two caches: the load on the bucket and on a site's link
 
 Both programs encrypt in `bulk`. Every result is compared with its source. Exits with 1 if a target is missed.
 """
 
 import argparse
-import concurrent.futures
+import collections
 import contextlib
 import json
 import os
@@ -28,12 +28,15 @@ from typing import NamedTuple
 sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
 from background_command import BackgroundCommand
 from faulty_proxy import FaultyProxy
+from head_pollers import HeadPollers
 from memory import MIB, Sampler, write_files
-from object_stores import Bucket, MinIO, Nginx, required_program
-from streamdiff_tools import BINARY, Server, keyspace, main, ndjson, require, run, scratch
+from object_stores import Bucket, CachingNginx, MinIO, WebRequest, required_program
+from streamdiff_tools import BINARY, Server, keyspace, main, ndjson, require, run, scratch, wait_until
 from update_data import fresh_copy, source_tree
 
 Command = Sequence[str | Path]
+REAL_MACHINES = 5
+POLL_SECONDS = 1
 
 
 class Traffic(NamedTuple):
@@ -227,41 +230,96 @@ def rounds(work: Path, minio: MinIO, options: argparse.Namespace) -> list[bool]:
     ]
 
 
-def clients(work: Path, _: MinIO, options: argparse.Namespace) -> list[bool]:
-    """Each client is a process with its own directory and cache. The tree is Django's `db` package."""
-    old, new = (tree / "django/db" for tree in source_tree(work))
-    repository, key = work / "repository", signing_key(work)
-    run("repo", "init", repository, *key)
-    homes = [work / f"client-{number}" for number in range(options.clients)]
-    with Nginx(work / "nginx", repository) as nginx:
+class FleetLoad(NamedTuple):
+    """The requests during one release, and the time around it."""
 
-        def pull(home: Path) -> None:
-            command: Command = [BINARY, "pull", home / "tree", "--repo", nginx.url, "--trust", work / "sign.key.pub"]
-            own = {"STREAMDIFF_CACHE_DIR": str(home / "cache"), "XDG_STATE_HOME": str(home / "state")}
-            home.mkdir(exist_ok=True)
-            done = subprocess.run(command, env=os.environ | own, capture_output=True, text=True)
-            require(done.returncode == 0, f"{home.name}: exit {done.returncode}: {done.stderr}")
+    clients: list[WebRequest]
+    site_link: list[WebRequest]
+    bucket: list[WebRequest]
+    seconds_to_switch: float
 
-        for tree in (old, new):
-            with Server(work / "data") as server:
-                run("push", tree, server=server)
-                run("repo", "backup", repository, "--all", *key, server=server)
-                server.stop()
-            start = time.monotonic()
-            with concurrent.futures.ThreadPoolExecutor(len(homes)) as pool:
-                list(pool.map(pull, homes))
-            seconds, requests = time.monotonic() - start, nginx.take_requests()
+
+def is_poll(request: WebRequest) -> bool:
+    return request.path.endswith("/head")
+
+
+def deploying_machine(home: Path, url: str, trusted: Path) -> BackgroundCommand:
+    home.mkdir()
+    own = ["env", f"STREAMDIFF_CACHE_DIR={home}/cache", f"XDG_STATE_HOME={home}/state"]
+    flags: Command = ["--repo", url, "--trust", trusted, f"--interval={POLL_SECONDS}s", "--json"]
+    return BackgroundCommand(home, "deploy", "app", home / "app", *flags, prefix=own)
+
+
+def fleet_load(work: Path, minio: MinIO, trees: Sequence[Path], count: int, seconds: int) -> FleetLoad:
+    """The real machines and half of the other pollers are behind the site's cache. The rest ask the CDN."""
+    work.mkdir()
+    bucket, key = minio.new_bucket("app"), signing_key(work)
+    bucket.make_public()
+    destination: Command = ["app", "--repo", f"s3://{bucket.name}", *key]
+    homes = [work / f"machine-{number}" for number in range(REAL_MACHINES)]
+    run("publish", trees[0], *destination)
+    with contextlib.ExitStack() as stack:
+        cdn = stack.enter_context(CachingNginx(work / "cdn", minio.url))
+        site = stack.enter_context(CachingNginx(work / "site", cdn.url))
+        url = f"{site.url}/{bucket.name}"
+        machines = [stack.enter_context(deploying_machine(home, url, work / "sign.key.pub")) for home in homes]
+        for each in machines:
+            wait_for_line(each, 0)
+        ports = [(site.port, cdn.port)[number % 2] for number in range(count - REAL_MACHINES)]
+        others = stack.enter_context(HeadPollers(ports, f"/{bucket.name}/app/head", POLL_SECONDS))
+        wait_until(others.have_polled, 60, "the first polls")
+        for cache in (site, cdn):
+            cache.take_requests()
+            cache.take_origin_requests()
+
+        end = time.monotonic() + seconds
+        run("publish", trees[1], *destination)
+        published = time.monotonic()
+        for each in machines:
+            wait_for_line(each, 1)
+        seconds_to_switch = time.monotonic() - published
+        clients = site.take_requests()
+        others.update = sorted({each.path for each in clients if not is_poll(each)})
+        wait_until(others.are_updated, 120, "the downloads of all pollers")
+        require(time.monotonic() < end, f"the release took over {seconds} s; raise --seconds")
+        time.sleep(max(0, end - time.monotonic()))
+        reached_bucket, site_link = cdn.take_origin_requests(), site.take_origin_requests()
+        clients += site.take_requests() + cdn.take_requests()
     for home in homes:
-        require_equal(new, home / "tree")
-    return [
-        report(f"clients: {len(homes)} updates, with no server running", seconds, "s"),
-        report("clients: requests of each", len(requests) / len(homes), "", 4),
-        report("clients: fetched by each", sum(each.body_bytes for each in requests) / len(homes) / 1e3, "kB"),
-    ]
+        require_equal(trees[1], home / "app/current")
+    return FleetLoad(clients, site_link, reached_bucket, seconds_to_switch)
+
+
+def pollers(work: Path, minio: MinIO, options: argparse.Namespace) -> list[bool]:
+    """The tree is Django's `db` package. Each fleet has its own bucket and caches."""
+    trees = [tree / "django/db" for tree in source_tree(work)]
+    results: list[bool] = []
+    most_requests: float | None = None
+    most_kilobytes: float | None = None
+    for count in options.pollers:
+        load = fleet_load(work / f"fleet-{count}", minio, trees, count, options.seconds)
+        kilobytes = sum(each.body_bytes for each in load.bucket) / 1e3
+        downloads = [each for each in load.site_link if not is_poll(each)]
+        crossings = collections.Counter(each.path for each in downloads)
+        what = f"{count:,} pollers:"
+        results += [
+            report(f"{what} requests to the caches", len(load.clients) / options.seconds, "a second"),
+            report(f"{what} sent by the caches", sum(each.body_bytes for each in load.clients) / 1e6, "MB"),
+            report(f"{what} requests to the bucket", len(load.bucket), f"in {options.seconds} s", most_requests),
+            report(f"{what} of these, for the head", sum(map(is_poll, load.bucket)), ""),
+            report(f"{what} sent by the bucket", kilobytes, "kB", most_kilobytes),
+            report(f"{what} update on the site's link", sum(each.body_bytes for each in downloads) / 1e3, "kB"),
+            report(f"{what} each object crossed it", max(crossings.values()), "times", 1),
+            report(f"{what} last real machine switched", load.seconds_to_switch, "s"),
+        ]
+        # One more expiry of the head may fall into the period, and manifests differ by a few bytes.
+        most_requests = len(load.bucket) + 1
+        most_kilobytes = kilobytes * 1.01
+    return results
 
 
 PARTS: dict[str, Callable[[Path, MinIO, argparse.Namespace], list[bool]]] = {
-    part.__name__: part for part in (update, bulk, resume, rounds, clients)
+    part.__name__: part for part in (update, bulk, resume, rounds, pollers)
 }
 
 
@@ -271,7 +329,10 @@ def bench() -> None:
     parser.add_argument("--megabytes", type=int, default=1000)
     parser.add_argument("--keys", type=int, nargs=2, default=[100_000, 1_000_000])
     parser.add_argument("--rounds", type=int, default=15)
-    parser.add_argument("--clients", type=int, default=200)
+    parser.add_argument(
+        "--pollers", type=int, nargs=2, default=[10, 1000], help=f"{REAL_MACHINES} of them run `deploy`"
+    )
+    parser.add_argument("--seconds", type=int, default=48, help="how long each fleet of pollers is observed")
     options = parser.parse_args()
     if unknown := set(options.parts) - set(PARTS):
         parser.error(f"no part {', '.join(sorted(unknown))}; choose from {', '.join(PARTS)}")
