@@ -184,7 +184,7 @@ struct Serve: AsyncParsableCommand {
     @Option(
       parsing: .unconditional,
       help: ArgumentHelp(
-        "Pushes and pulls that run at once; fewer if memory does not suffice. Further ones wait in a queue.",
+        "Pushes and pulls that run at once; fewer if memory does not suffice. Further ones wait in a queue. Pulls of patches do not count.",
         valueName: "n"))
     var maxTransfers = SessionLimits.sessions
 

@@ -37,7 +37,7 @@ from mixed_backups import check_backups, check_exports_with_deadlines
 from mixed_formats import check_downgrade, check_history_in_packs, check_packs
 from mixed_health import check_health
 from mixed_history import check_history, check_restore
-from mixed_pulls import check_pulls, check_queued_pulls
+from mixed_pulls import check_pulls, check_queued_pulls, check_slow_downloads
 from mixed_pushes import check_leader_without_marks, check_unfinished_pushes
 from replica_group import Group
 from retries import eventually
@@ -278,12 +278,15 @@ CHECKS = [
     *for_releases(
         V0_6,
         None,
+        ("slow downloads: old slow machines", check_slow_downloads, (OLD, NEW)),
+        ("slow downloads: old fast machine and publisher", check_slow_downloads, (NEW, OLD)),
         ("verbs: old server", mixed_verbs.check_verbs, (OLD, NEW)),
         ("verbs: new server", mixed_verbs.check_verbs, (NEW, OLD)),
         ("verbs and marks: old server", mixed_verbs.check_marks, (OLD, OLD, NEW)),
         ("verbs and marks: new server", mixed_verbs.check_marks, (NEW, OLD, NEW)),
         ("verbs and shared reports: old leader", mixed_verbs.check_group, (NEW, OLD)),
         ("verbs and shared reports: new leader", mixed_verbs.check_group, (OLD, NEW)),
+        ("verbs with a repository: old readers", mixed_repositories.check_old_readers, (OLD,)),
         ("tokens: old setup", mixed_verbs.check_tokens, (OLD, NEW)),
         ("tokens: new setup", mixed_verbs.check_tokens, (NEW, OLD)),
         ("tokens: records beside an old member", mixed_tokens.check_old_member, (OLD,)),
@@ -296,6 +299,7 @@ CHECKS = [
     *for_releases(
         V0_6,
         V0_6,
+        ("mirror: a channel and an old server or machine", mixed_mirrors.check_channel, (OLD,)),
         ("batches: old machines", mixed_batches.check_old_machines, (OLD,)),
         ("batches: an old client steps in", mixed_batches.check_old_client, (OLD,)),
         ("batches: an old server refuses", mixed_batches.check_old_server, (OLD,)),

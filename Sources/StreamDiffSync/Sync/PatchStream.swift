@@ -7,6 +7,8 @@ package enum PatchStream {
   private static let messageBytes = 64 << 10
   /// Bytes of a patch that a sender holds for each receiver.
   private static let readBytes = 4 * messageBytes
+  /// Replaces both sizes while a server has more receivers than slots.
+  private static let crowdedBytes = 32 << 10
   private static let checksumBytes = 4
   /// How long a sender waits for the settings that a receiver requests right behind its hello.
   private static let settingsWait = Duration.seconds(1)
@@ -17,16 +19,14 @@ package enum PatchStream {
   /// The longest chain that a receiver takes. It keeps a file open for each patch.
   package static let maximumPatches = 128
 
-  /// Answers a receiver's hello with a chain of patches that leads from its root to `source`.
+  /// Sends the chain of patches that `greet` has announced.
   /// - Parameters:
   ///   - start: the bytes that the receiver has already.
-  ///   - transport: announces the sizes of the patches in the hello.
+  ///   - isCrowded: whether so many receivers get patches now that each may have only one small message in memory.
   package static func send(
-    _ patches: [RootPatch], from start: Int = 0, to peer: Hello, source: some SyncContent,
-    over transport: some SyncTransport,
-    options: SyncOptions
+    _ patches: [RootPatch], from start: Int, to peer: Hello, over transport: ServerSyncTransport,
+    options: SyncOptions, isCrowded: @escaping @Sendable () -> Bool
   ) async throws {
-    try await greet(peer, from: source, over: transport, options: options)
     let adaptation = SenderAdaptation(options)
     defer { adaptation.flow.leave() }
     // One message leaves the controller nothing to measure, but its reports keep a session alive that waits for its turn.
@@ -45,7 +45,7 @@ package enum PatchStream {
       let (reports, reportInput) = AsyncStream<AdaptationReport>.makeStream(
         bufferingPolicy: .bufferingNewest(1))
       group.addTask {
-        try await adaptation.run(transport.link) { report in
+        try await adaptation.run(transport.link, isCrowded: isCrowded) { report in
           if let report, adaptation.now >= reportDelay { reportInput.yield(report) }
         }
       }
@@ -55,7 +55,11 @@ package enum PatchStream {
           if case .hint(let hint) = message { adaptation.receive(hint) }
         }
       }
-      try await sendParts(of: patches, from: start, over: transport, adaptation, options.meter)
+      try await sendParts(of: patches, from: start, over: transport, adaptation, options.meter) {
+        let savesMemory = isCrowded()
+        transport.queueOneMessage(savesMemory)
+        return savesMemory ? crowdedBytes : readBytes
+      }
     }
     if let report = await adaptation.lastReport(transport.link) { try await transport.send(.report(report)) }
   }
@@ -76,17 +80,21 @@ package enum PatchStream {
   }
 
   /// Sends the bytes of the patches, within the sender's rate limit.
+  /// - Parameter nextReadBytes: how much to read next.
   /// - Throws: `.dataLoss` if the file of a patch is gone, which makes the receiver compare instead.
   static func sendParts(
     of patches: [RootPatch], from start: Int = 0, over transport: some SyncTransport,
     _ adaptation: SenderAdaptation,
-    _ meter: SyncMeter
+    _ meter: SyncMeter, nextReadBytes: () -> Int = { readBytes }
   ) async throws {
     var skipped = start
     for patch in patches {
       defer { skipped = max(0, skipped - patch.byteCount) }
-      for offset in stride(from: skipped, to: patch.byteCount, by: readBytes) {
-        for part in parts(of: try await read(patch, from: offset)) {
+      var offset = skipped
+      while offset < patch.byteCount {
+        let bytes = try await read(patch, from: offset, count: nextReadBytes())
+        offset += bytes.count
+        for part in parts(of: bytes) {
           try await adaptation.sendPatchPart(of: part.count) { try await transport.send(message(part)) }
           meter.payloadBytes.add(part.count)
           meter.plainBytes.add(part.count)
@@ -95,10 +103,10 @@ package enum PatchStream {
     }
   }
 
-  private static func read(_ patch: RootPatch, from offset: Int) async throws -> [UInt8] {
-    guard patch.file != nil else { return try patch.read(from: offset, count: readBytes) }
+  private static func read(_ patch: RootPatch, from offset: Int, count: Int) async throws -> [UInt8] {
+    guard patch.file != nil else { return try patch.read(from: offset, count: count) }
     do {
-      return try await FileThreads.run { () throws in try patch.read(from: offset, count: readBytes) }
+      return try await FileThreads.run { () throws in try patch.read(from: offset, count: count) }
     } catch {
       throw SyncProtocolError(.dataLoss, "the sender no longer has the patch: \(error)")
     }

@@ -13,6 +13,8 @@ final class SenderAdaptation: Sendable {
   /// response, is not idle yet.
   static let idleInterval = Duration.milliseconds(500)
   static let samplesUntilIdle = 60
+  /// A thousand sessions at this interval cost as much as fifty at the usual one.
+  private static let crowdInterval = Duration.seconds(1)
 
   private struct State {
     var controller: TransferController
@@ -189,9 +191,11 @@ final class SenderAdaptation: Sendable {
   // MARK: Sampling and deciding
 
   /// Samples the connection and asks the controller, until cancelled.
+  /// - Parameter isCrowded: whether so many sessions run that each has to sample rarely.
   /// - Parameter decided: continues tasks that waited for another decision, and sends a report if there is one.
   func run(
-    _ link: ConnectionLink?, decided: @Sendable (AdaptationReport?) -> Void
+    _ link: ConnectionLink?, isCrowded: (@Sendable () -> Bool)? = nil,
+    decided: @Sendable (AdaptationReport?) -> Void
   ) async throws {
     var holdsCongestion = false
     defer { if holdsCongestion { link?.releaseCongestion() } }
@@ -209,6 +213,7 @@ final class SenderAdaptation: Sendable {
       let isIdle = state.withLock { $0.tally.chunks == 0 && [.source, .seal].contains($0.waiting?.reason) }
       idleSamples = isIdle ? idleSamples + 1 : 0
       pause = idleSamples > Self.samplesUntilIdle ? Self.idleInterval : next
+      if isCrowded?() == true { pause = Self.crowdInterval }
       next = min(Self.interval, next * 2)
       decided(await adapt(to: sample, link))
     }

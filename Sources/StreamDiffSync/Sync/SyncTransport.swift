@@ -51,6 +51,8 @@ package struct ServerSyncTransport: SyncTransport {
   package var patchEffort: PatchEffort = .thorough
   /// Whether the client has the server's hello already, so that the session's own is left out.
   package var hasGreeted = false
+  /// Called before the session gets a request of a comparison. It throws to refuse that.
+  package var admitRequest: (@Sendable () throws -> Void)?
   /// The client's latest hint, if it has arrived before an answer and the session has not received it yet.
   private let unread: AsyncCondition<AdaptationHint?> = AsyncCondition(nil)
 
@@ -77,8 +79,13 @@ package struct ServerSyncTransport: SyncTransport {
 
   package func receive() async throws -> SyncMessage? {
     if let hint = unread.withLock({ $0.take() }) { return .hint(hint) }
-    return try await next()
+    let message = try await next()
+    if case .expand? = message { try admitRequest?() }
+    return message
   }
+
+  /// See `ServerStream.queueOneMessage`.
+  func queueOneMessage(_ isOn: Bool) { stream.queueOneMessage(isOn) }
 
   private func next() async throws -> SyncMessage? {
     guard let bytes = try await StreamHeartbeat.next(of: stream, splitting: true) else { return nil }

@@ -58,6 +58,8 @@ final class CallPipe: Sendable {
     /// Unsent bytes that the loop has taken over, as of its last visit.
     var sessionBytes = 0
     var isSessionFull = false
+    /// Whether the queue counts as full until the loop has taken its messages.
+    var awaitsLoop = false
     var sendEnd: RPCError?
     var writers: [Writer] = []
     var lastTicket: UInt64 = 0
@@ -67,7 +69,7 @@ final class CallPipe: Sendable {
     init(sendQueueBytes: Int) { self.sendQueueBytes = sendQueueBytes }
 
     var isSendQueueFull: Bool {
-      sendEnd == nil && (isSessionFull || sessionBytes + work.bytes >= sendQueueBytes)
+      sendEnd == nil && (isSessionFull || awaitsLoop || sessionBytes + work.bytes >= sendQueueBytes)
     }
 
     /// - Returns: whether the loop must be woken: it is not when a visit is due anyway.
@@ -115,6 +117,8 @@ final class CallPipe: Sendable {
   let isResumable = Atomic(false)
   /// See `ServerStream.dropEmptyMessages`.
   let dropsEmptyMessages = Atomic(false)
+  /// See `ServerStream.queueOneMessage`.
+  let queuesOneMessage = Atomic(false)
   /// See `ClientStream.partialReads`.
   let partialReads: Atomic<UInt64> = Atomic(0)
   /// Whether the task asked for split messages when it last read.
@@ -186,6 +190,7 @@ final class CallPipe: Sendable {
       if let end = state.sendEnd { return .failure(end) }
       state.work.messages.append(message)
       state.work.bytes += message.readableBytes
+      if queuesOneMessage.load(ordering: .relaxed) { state.awaitsLoop = true }
       if isLast { state.endSending(with: .halfClose) }
       return .success((state.isSendQueueFull, state.requestWake()))
     }
@@ -313,6 +318,7 @@ final class CallPipe: Sendable {
   func sessionQueue(holds bytes: Int, isFull: Bool? = nil) {
     update { state in
       state.sessionBytes = bytes
+      if state.work.messages.isEmpty { state.awaitsLoop = false }
       if let isFull { state.isSessionFull = isFull }
     }
   }

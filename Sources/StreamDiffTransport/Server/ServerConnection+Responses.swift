@@ -4,6 +4,7 @@ import NIOCore
 import StreamDiffCore
 public import StreamDiffWire
 import Synchronization
+import Synchronization
 
 /// Responses: messages and statuses that go out, and who may make the next message.
 extension ServerConnection {
@@ -66,6 +67,9 @@ extension ServerConnection {
   private func mustPause(_ stream: StreamID, _ limit: Int) -> Bool {
     let own = session.queuedBytes(on: stream)
     if own == 0 || own >= limit { return own > 0 }
+    if case .stream(let pipe, _) = calls[stream]?.kind, pipe.queuesOneMessage.load(ordering: .relaxed) {
+      return true
+    }
     return session.queuedBytes >= limits.connectionSendBytes
       || limits.exceedsFairShare(heldToSend, of: heldByOthers + heldToSend, limit: limits.serverSendBytes)
   }

@@ -139,6 +139,9 @@ public final class ServerStream: Sendable {
   /// Discards the empty messages that arrive from now on, so that they do not pile up while the handler does not read.
   package func dropEmptyMessages() { pipe.dropsEmptyMessages.store(true, ordering: .relaxed) }
 
+  /// Makes `send` wait until the connection has taken its message, which saves memory and costs throughput.
+  package func queueOneMessage(_ isOn: Bool) { pipe.queuesOneMessage.store(isOn, ordering: .relaxed) }
+
   /// Waits while the server is short of memory for unsent responses, and this connection has some.
   package func waitWhileSendSpaceIsScarce() async throws {
     while server.isSendSpaceScarce, await link.unsentBytes() > 0 {

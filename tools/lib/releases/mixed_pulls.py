@@ -9,8 +9,9 @@ from pathlib import Path
 
 from held_slot import HeldSlot
 from local_files import wait_until_cacheable, write_tree
+from slow_fleet import check_slow_fleet
 from streamdiff_tools import BINARY, Server, require, run, status, wait_until
-from versions import V0_3, release_of
+from versions import V0_3, V0_4, release_of
 
 
 def check_pulls(work: Path, client: Path, serving: Path) -> None:
@@ -46,8 +47,15 @@ def check_pulls(work: Path, client: Path, serving: Path) -> None:
             require(status(server)["counters"]["patch_hits"] == 0, "an old client was given a patch")
 
 
+def check_slow_downloads(work: Path, slow: Path, fast: Path) -> None:
+    """Releases overtake slow first copies and slow patches, whichever machines are old."""
+    for name in ("first", "patched"):
+        (work / name).mkdir()
+        check_slow_fleet(work / name, name == "patched", slow, fast)
+
+
 def check_queued_pulls(work: Path, client: Path) -> None:
-    """A first pull and one with a patch wait for a slot for longer than their release accepts silence."""
+    """Pulls wait for a slot for longer than their release accepts silence. From 0.4.0 on, a patch needs none."""
     contents = random.Random(1)
     # It must fit the held pull's HTTP/2 window of 64 KiB, because the server resets a stream that stalls for a minute.
     source = write_tree(work / "source", {str(number): contents.randbytes(2000) for number in range(20)})
@@ -57,19 +65,20 @@ def check_queued_pulls(work: Path, client: Path) -> None:
         run("push", write_tree(source, {"0": b"changed"}), "--atomic", server=server)
         before = status(server)["counters"]["transfers_queued"]
         pulls = []
+        waiters = 2 if release_of(client) < V0_4 else 1
         with HeldSlot(server) as slot:
             for name in ("first", "patched"):
                 command = [str(client), "pull", str(work / name), "--json", "--server", server.address]
                 pulls.append(stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE)))
                 stack.callback(pulls[-1].kill)
-            wait_until(lambda: slot.waiting() == 2, 60, "the pulls to queue")
+            wait_until(lambda: slot.waiting() == waiters, 60, "the pulls to queue")
             end = time.monotonic() + 90
             while time.monotonic() < end:
-                require(slot.waiting() == 2, "a pull has left the queue")
+                require(slot.waiting() == waiters, "a pull has left the queue")
                 time.sleep(1)
         outputs = [pull.communicate(timeout=60)[0] for pull in pulls]
         require([pull.returncode for pull in pulls] == [0, 0], "a pull has failed")
         require(release_of(client) < V0_3 or json.loads(outputs[1])["patches"] == 1, f"no patch: {outputs[1]!r}")
-        require(status(server)["counters"]["transfers_queued"] == before + 2, "a pull has called again")
+        require(status(server)["counters"]["transfers_queued"] == before + waiters, "a pull has called again")
         for name in ("first", "patched"):
             run("verify", work / name, server=server)

@@ -23,6 +23,8 @@ struct PatchSearch {
   let pool: ReadPool
   /// Whether this member has confirmed that it is up to date, as saved steps require.
   let isCurrent: Bool
+  /// `nil` if the pull has had a slot from its start.
+  let light: LightRead?
   var waiter: PatchWaiter
   /// The saved steps that were looked up, by the forgotten root at which each starts.
   var saved: [Digest: RootPatch] = [:]
@@ -56,6 +58,8 @@ struct PatchSearch {
       case .lookUp(let roots):
         for start in roots {
           steps[start] = try await self.steps(from: start)
+          let paths = steps.values.joined().reduce(0) { $0 + $1.footprint.entries.count }
+          if paths > PullCost.lightPaths { try light?.requireShortSlot() }
           situation.record(steps[start].map(way), from: start)
         }
       case .ask(let question):
@@ -63,6 +67,13 @@ struct PatchSearch {
         situation.record(held: held, for: question)
       }
     }
+  }
+
+  /// Whether the whole patch from this root is known not to pay.
+  func hasEncoderGivenUp(from root: Digest) -> Bool {
+    let key = RootPatchCache.Key(
+      keyspace: keyspace.id, from: root, to: content.tree.root, abilities: request.abilities)
+    return keeper.state.withLock { $0.cache.knows(key) && $0.cache.chain(key, atMost: 1) == nil }
   }
 
   private mutating func partialPatches(along steps: [FootprintCache.Step], _ way: PatchChoice.Way)
@@ -78,8 +89,10 @@ struct PatchSearch {
       guard shared.isEmpty || saved[step.from] == nil || step.to == content.tree.root else {
         throw Fallback.lackingFiles
       }
-      guard shared.isEmpty || way.wanted.hasBase(omitting: lacking) else {
-        throw lacking.isEmpty ? Fallback.smallGain : .otherFiles
+      if !shared.isEmpty, !way.wanted.hasBase(omitting: lacking) {
+        guard lacking.isEmpty else { throw Fallback.otherFiles }
+        // A patch that saves few bytes is still better than the wait for a slot.
+        if light?.takeShortSlot() ?? true { throw Fallback.smallGain }
       }
       let common = try await chain(of: step, omitting: shared)
       // A patch that cannot be read fails in the usual way when it is sent.

@@ -5,12 +5,7 @@ import Synchronization
 
 /// Sync sessions of a server: queues those beyond its limit, and lists the running ones for `Group.Status`.
 public final class SyncRegistry: Sendable {
-  enum Kind {
-    case pull
-    case comparison
-    /// A push, a mirror or a repair.
-    case other
-  }
+  typealias Kind = TransferQueue.Kind
 
   /// A session's place in the queue, and then its slot.
   struct Ticket: Sendable {
@@ -39,6 +34,8 @@ public final class SyncRegistry: Sendable {
     var id: SessionID?
     var link: ConnectionLink?
     var writer: String?
+    /// The identity of the patches that it has pinned.
+    var patches: Digest?
   }
 
   private struct State {
@@ -48,17 +45,37 @@ public final class SyncRegistry: Sendable {
     var waitingOthers = 0
     /// The sessions of each connection that run or wait.
     var counts: [String: Int] = [:]
+    var pinned = PinnedPatches()
     var next: UInt64 = 0
 
-    /// - Returns: the signal for the session that starts in its place.
-    mutating func remove(_ number: UInt64) -> AsyncCondition<Bool>? {
-      guard let session = sessions.removeValue(forKey: number) ?? dequeue(number)?.session else { return nil }
+    mutating func enqueue(_ session: Session, _ number: UInt64, as kind: Kind) -> Ticket {
+      if queue.add(number, kind) {
+        sessions[number] = session
+        return Ticket(number: number, hasStarted: nil)
+      }
+      let hasStarted = AsyncCondition(false)
+      waiting[number] = (session, kind, hasStarted)
+      if kind == .other { waitingOthers += 1 }
+      return Ticket(number: number, hasStarted: hasStarted)
+    }
+
+    /// - Returns: the signals for the sessions that start in its place.
+    mutating func remove(_ number: UInt64) -> [AsyncCondition<Bool>] {
+      guard let session = sessions.removeValue(forKey: number) ?? dequeue(number)?.session else { return [] }
       let count = counts[session.peer, default: 1] - 1
       counts[session.peer] = count > 0 ? count : nil
-      guard let next = queue.remove(number), let started = dequeue(next) else { return nil }
-      started.session.timeout.touch()
-      sessions[next] = started.session
-      return started.hasStarted
+      if let patches = session.patches { pinned.release(patches) }
+      return start(queue.remove(number))
+    }
+
+    /// - Returns: the signals for these waiting sessions.
+    mutating func start(_ numbers: [UInt64]) -> [AsyncCondition<Bool>] {
+      numbers.map { number in
+        guard let started = dequeue(number) else { preconditionFailure("session \(number) is not waiting") }
+        started.session.timeout.touch()
+        sessions[number] = started.session
+        return started.hasStarted
+      }
     }
 
     private mutating func dequeue(_ number: UInt64) -> (session: Session, hasStarted: AsyncCondition<Bool>)? {
@@ -88,6 +105,12 @@ public final class SyncRegistry: Sendable {
   /// The number of sessions that wait for a slot.
   var waiting: Int { state.withLock { $0.waiting.count } }
 
+  /// Whether more sessions run without a slot than there are slots. They then have to use small buffers.
+  var isCrowded: Bool { state.withLock { $0.queue.light.count > $0.queue.limit } }
+
+  /// The error for a session that cannot wait any longer.
+  var refusal: GRPCStatus { Self.refusal(limit: state.withLock { $0.queue.limit }) }
+
   /// Adds a session, which may run once `wait` has said so. The caller must `remove` it.
   /// - Throws: UNAVAILABLE when too many pushes wait; RESOURCE_EXHAUSTED when too many sessions are on this connection.
   func add(
@@ -106,23 +129,61 @@ public final class SyncRegistry: Sendable {
       }
       state.next += 1
       state.counts[peer, default: 0] += 1
-      if state.queue.add(state.next, kind == .pull ? .pull : .other) {
-        state.sessions[state.next] = session
-        return Ticket(number: state.next, hasStarted: nil)
-      }
-      let hasStarted = AsyncCondition(false)
-      state.waiting[state.next] = (session, kind, hasStarted)
-      if kind == .other { state.waitingOthers += 1 }
-      counters.queuedTransfers.add(1)
-      return Ticket(number: state.next, hasStarted: hasStarted)
+      let ticket = state.enqueue(session, state.next, as: kind)
+      if ticket.hasStarted != nil { counters.queuedTransfers.add(1) }
+      return ticket
     }
+  }
+
+  /// Gives a running session another kind, if that needs no wait. The slot of a long pull also serves a short one.
+  /// - Returns: whether the session may go on as that kind.
+  func change(_ number: UInt64, to kind: Kind) -> Bool {
+    let started: [AsyncCondition<Bool>]? = state.withLock { state in
+      let current = state.queue.kind(of: number)
+      if current == kind { return [] }
+      if current == .longPull, kind.isPull { return [] }
+      guard let numbers = state.queue.change(number, to: kind) else { return nil }
+      return state.start(numbers)
+    }
+    signal(started ?? [])
+    return started != nil
+  }
+
+  /// Moves a running session to the end of the queue, as another kind.
+  /// - Throws: UNAVAILABLE if the session has been ended as idle.
+  func requeue(_ number: UInt64, as kind: Kind) throws(GRPCStatus) -> Ticket {
+    let moved: (ticket: Ticket, started: [AsyncCondition<Bool>])? = state.withLock { state in
+      guard let session = state.sessions.removeValue(forKey: number) else { return nil }
+      let started = state.start(state.queue.remove(number))
+      return (state.enqueue(session, number, as: kind), started)
+    }
+    guard let moved else { throw refusal }
+    signal(moved.started)
+    if moved.ticket.hasStarted != nil { counters.queuedTransfers.add(1) }
+    return moved.ticket
+  }
+
+  /// Counts the memory of a session's patches until the session is removed.
+  /// - Returns: whether they fit `PinnedPatches`.
+  func pin(_ patches: Digest, bytes: Int, for number: UInt64) -> Bool {
+    state.withLock { state in
+      guard let session = state.sessions[number] else { return false }
+      precondition(session.patches == nil, "session \(number) has patches already")
+      guard state.pinned.pin(patches, bytes: bytes) else { return false }
+      state.sessions[number]?.patches = patches
+      return true
+    }
+  }
+
+  private func signal(_ started: [AsyncCondition<Bool>]) {
+    for hasStarted in started { hasStarted.update { $0 = true } }
   }
 
   /// Waits for a session's slot, for as long as a client accepts silence.
   /// - Throws: UNAVAILABLE after that time, or when the server drains.
   func wait(for ticket: Ticket, on call: ServerStream) async throws {
     guard try await !wait(for: ticket, on: call, atMost: Self.longestSilence) else { return }
-    throw Self.refusal(limit: state.withLock { $0.queue.limit })
+    throw refusal
   }
 
   /// Waits for a session's slot, and meanwhile ends sessions that hold theirs without using it.
@@ -218,7 +279,7 @@ public final class SyncRegistry: Sendable {
     }
   }
 
-  func remove(_ number: UInt64) { state.withLock { $0.remove(number) }?.update { $0 = true } }
+  func remove(_ number: UInt64) { signal(state.withLock { $0.remove(number) }) }
 
   /// The running sessions, in the order in which they were opened.
   var statuses: [StatusResponse.SessionStatus] {

@@ -10,7 +10,7 @@ extension SyncService {
   ///   - isCurrent: whether this member has confirmed that it has every acknowledged write.
   /// - Returns: the patches that lead from the client's root to `source`; none if the session has to compare.
   func answerPullRequest(
-    in hello: Hello, from source: ReplicaContent, part: some SyncContent, isCurrent: Bool,
+    in hello: Hello, from source: ReplicaContent, part: some SyncContent, isCurrent: Bool, light: LightRead?,
     _ transport: inout ServerSyncTransport,
     _ options: inout SyncOptions
   ) async throws -> [RootPatch] {
@@ -20,10 +20,18 @@ extension SyncService {
     var response = PullResponse(isArchive: isArchive)
     if hello.isPartial { response.completeRoot = source.tree.root }
     var patches: [RootPatch] = []
+    var hasSearched = false
+    var isKnownLarge = false
     do {
-      if let found = try await findPatches(
-        for: hello, request, to: source, part: part.tree.root, isCurrent: isCurrent, transport, options.tuning
-      ) {
+      if let root = hello.root,
+        var search = try patchSearch(
+          for: hello, request, to: source, part: part.tree.root, isCurrent: isCurrent, light: light,
+          transport,
+          options.tuning)
+      {
+        hasSearched = true
+        defer { isKnownLarge = patches.isEmpty && search.hasEncoderGivenUp(from: root) }
+        let found = try await search.run(from: root, isFiltered: part.tree.root != source.tree.root)
         patches = found.patches
         response.patchSizes = patches.map { UInt64($0.byteCount) }
         (response.isPartial, response.fallback) = (found.isPartial, found.leavesRest ? .otherFiles : nil)
@@ -34,6 +42,13 @@ extension SyncService {
     } catch let fallback as Fallback {
       response.fallback = fallback
     }
+    if let start = response.start, !patches.isEmpty {
+      try light?.admit(patches, from: start, isRateShared: options.governor.rate != nil)
+    } else {
+      try light?.admitPull(of: part.tree, isKnownLarge: isKnownLarge)
+    }
+    // A pull that has had to wait searches twice, and counts once.
+    if hasSearched { replica.patches.counts.count(patches) }
     transport.pullResponse = response
     options.pullRequest = request
     return patches
@@ -50,10 +65,10 @@ extension SyncService {
 
   /// - Returns: `nil` if the client takes no patches, needs a first copy, or is up to date.
   /// - Throws: `Fallback`, or a failure of the call.
-  private func findPatches(
+  private func patchSearch(
     for hello: Hello, _ request: PullRequest, to source: ReplicaContent, part: Digest, isCurrent: Bool,
-    _ transport: ServerSyncTransport, _ tuning: SessionTuning
-  ) async throws -> PatchSearch.Found? {
+    light: LightRead?, _ transport: ServerSyncTransport, _ tuning: SessionTuning
+  ) throws -> PatchSearch? {
     guard let root = hello.root, let keyspace = source.keyspace, !hello.keyspace.isHidden else { return nil }
     let (keeper, exclusions) = (replica.patches, try Exclusions(requestedIn: hello))
     if request.takesPartialPatches || root == KeyspacePosition.empty.root
@@ -67,13 +82,10 @@ extension SyncService {
     var waiter = PatchWaiter(tuning.settings, follows: request.follows, targetBytes: source.tree.bytes)
     if request.takesSignsOfLife { waiter.sign = { try await transport.send(.rootPatch([])) } }
     if request.takesPartialPatches { waiter.measure = { try await transport.measureReceiver(tuning) } }
-    var search = PatchSearch(
+    if let light { waiter.takeSlot = { light.take(.longPull) } }
+    return PatchSearch(
       keeper: keeper, content: source, keyspace: keyspace, request: request, exclusions: exclusions,
-      transport: transport, pool: pool, isCurrent: isCurrent, waiter: waiter)
-    var found: PatchSearch.Found?
-    defer { keeper.counts.count(found?.patches ?? []) }
-    found = try await search.run(from: root, isFiltered: part != source.tree.root)
-    return found
+      transport: transport, pool: pool, isCurrent: isCurrent, light: light, waiter: waiter)
   }
 
   /// Counts a comparison that has sent much in place of a patch.

@@ -48,14 +48,18 @@ struct SyncService: Sendable {
       let meter = SyncMeter()
       follow(meter, of: stream.peer, opening)
       let timeout = IdleTimeout()
+      let kind: TransferQueue.Kind =
+        read == nil ? .other : LightRead.firstKind(of: opening, on: stream, readsSnapshot: snapshot != nil)
       let ticket = try registry.add(
-        read == nil ? .other : opening.role == .receiver ? .pull : .comparison, peer: stream.peer,
+        kind, peer: stream.peer,
         keyspace: opening.governingKeyspace, isSending: opening.role == .receiver,
         meter: meter,
         timeout: timeout)
       let number = ticket.number
       defer { registry.remove(number) }
       let queued = try await waitForSlot(ticket, for: opening, on: stream, readsSnapshot: snapshot != nil)
+      let light =
+        kind.isLight ? LightRead(registry: registry, number: number, hello: opening, call: stream) : nil
       let isNamedPush: Bool = read == nil && opening.role == .sender && opening.writer != stream.peer
       registry.attach(stream.link, writer: isNamedPush ? opening.writer : nil, to: number)
       let totals = opening.role == .receiver ? counters.sent : counters.received
@@ -71,29 +75,25 @@ struct SyncService: Sendable {
         try await timeout.run(limit: SessionLimits.idle, timeout: status, on: stream) {
           if let snapshot {
             return try await snapshot.run(treeOf: opening.governingKeyspace, progress: timeout) { view in
-              try await serve(
+              let rest = try await serve(
                 snapshot: view, at: VersionRead(inView: stream.metadata), isFixed: true, opening, transport,
-                meter, tuning, peer: stream.peer)
+                meter, tuning)
+              try await rest?()
             }
           }
           // The leader runs a comparison with an ordinary keyspace as a push that writes nothing.
           let isVersioned = read?.version != nil || replica.store.isVersioned(opening.keyspace)
           if let read, opening.role == .receiver || replica.redirect != nil || isVersioned {
-            let view = try await reads.refreshedView(for: read)
-            if let request = opening.publish, let version = read.version {
-              let gate = DamageGate(replica: replica, keyspace: opening.keyspace, pool: pool)
-              try await gate.check(version, in: view, for: request)
-            }
-            return try await serve(
-              snapshot: view, at: read.version, opening, transport, meter, tuning, peer: stream.peer,
-              queued: queued)
+            return try await serve(read, opening, transport, meter, tuning, queued: queued, light: light)
           }
           switch opening.role {
           case .sender:
             try await routePush(opening, transport, meter, tuning) {
               try await receive(opening, transport, meter, tuning)
             }
-          case .receiver: try await send(opening, transport, meter, tuning, traces?.begin(peer: stream.peer))
+          case .receiver:
+            let rest = try await send(opening, transport, meter, tuning)
+            try await rest?()
           }
         }
       }
@@ -217,13 +217,35 @@ struct SyncService: Sendable {
     }
   }
 
+  /// Sends the patches that a pull's hello has announced. That may take hours, so it holds neither a view nor a tree.
+  private typealias PatchDelivery = @Sendable () async throws -> Void
+
+  /// Runs a pull from the current state, or a comparison with it.
+  private func serve(
+    _ read: ReadCall, _ hello: Hello, _ transport: ServerSyncTransport, _ meter: SyncMeter,
+    _ tuning: SessionTuning, queued: QueuedPull?, light: LightRead?
+  ) async throws {
+    func attempt() async throws -> PatchDelivery? {
+      let view = try await reads.refreshedView(for: read)
+      if let request = hello.publish, let version = read.version {
+        let gate = DamageGate(replica: replica, keyspace: hello.keyspace, pool: pool)
+        try await gate.check(version, in: view, for: request)
+      }
+      return try await serve(
+        snapshot: view, at: read.version, hello, transport, meter, tuning, queued: queued, light: light)
+    }
+    let rest: PatchDelivery?
+    if let light { rest = try await light.run(over: transport, attempt) } else { rest = try await attempt() }
+    try await rest?()
+  }
+
   /// Runs a pull from a snapshot or an admitted view, or a comparison with it.
   /// - Parameter isFixed: the client has named the view, so its keys do not expire.
   private func serve(
     snapshot view: StateView, at version: VersionRead? = nil, isFixed: Bool = false, _ hello: Hello,
     _ transport: ServerSyncTransport, _ meter: SyncMeter,
-    _ tuning: SessionTuning, peer: String, queued: QueuedPull? = nil
-  ) async throws {
+    _ tuning: SessionTuning, queued: QueuedPull? = nil, light: LightRead? = nil
+  ) async throws -> PatchDelivery? {
     let served = try await ServedView(withTree: view, of: hello.keyspace, at: version, pool: pool)
     let view = served.view
     if view.mayHaveDeadlines(hello.governingKeyspace) {
@@ -235,22 +257,24 @@ struct SyncService: Sendable {
     if hello.isPartial { transport.versionRoot = served.root }
     if hello.role == .receiver {
       return try await send(
-        hello, transport, meter, tuning, traces?.begin(peer: peer), from: view, isCurrent: !isFixed,
-        queued: queued)
+        hello, transport, meter, tuning, from: view, isCurrent: !isFixed, queued: queued, light: light)
     }
     guard hello.isCompareOnly else { throw SnapshotRead.writeRefusal }
     let content = try ReplicaContent(view, keyspace: hello.keyspace)
     let (kind, expiring) = (content.keyspace?.kind, isFixed ? nil : replica)
     let part: any SyncContent = try await contentWithoutExcluded(hello, of: content) ?? content
+    try light?.admitComparison(with: part.tree, over: &transport)
     try await compare(hello, part, of: kind, expiringOn: expiring, transport, meter, tuning)
+    return nil
   }
 
-  /// Runs a pull.
+  /// Runs a pull, up to its patches if it has any.
   /// - Parameter snapshot: `nil` for a repair, which reads the stored entries at its mark.
   private func send(
     _ hello: Hello, _ transport: ServerSyncTransport, _ meter: SyncMeter, _ tuning: SessionTuning,
-    _ trace: TraceFile?, from snapshot: StateView? = nil, isCurrent: Bool = false, queued: QueuedPull? = nil
-  ) async throws {
+    from snapshot: StateView? = nil, isCurrent: Bool = false, queued: QueuedPull? = nil,
+    light: LightRead? = nil
+  ) async throws -> PatchDelivery? {
     let view = try snapshot ?? replica.marked(hello.mark).view
     let pool = hello.mark > .zero ? background : pool
     let source =
@@ -265,7 +289,6 @@ struct SyncService: Sendable {
     options.keepsFileOrder = snapshot != nil || replica.store.usesPacks
     options.carriesDeadlines = hello.carriesDeadlines
     (options.meter, options.tuning) = (meter, tuning)
-    options.trace = trace?.trace
     options.knownLink = replica.patches.link(to: transport.peer)
     options.governor = hello.mark == .zero ? clientGovernor : governor
     options.refusals = self.tuning.refusals
@@ -275,17 +298,27 @@ struct SyncService: Sendable {
     sent.places = replica.store.usesPacks ? FilePlaces() : nil
     let part: any SyncSource = try await contentWithoutExcluded(hello, of: sent) ?? sent
     let patches = try await answerPullRequest(
-      in: hello, from: source, part: part, isCurrent: isCurrent, &transport, &options)
+      in: hello, from: source, part: part, isCurrent: isCurrent, light: light, &transport, &options)
+    // Each trace takes a descriptor and a buffer.
+    let trace = patches.isEmpty || !registry.isCrowded ? traces?.begin(peer: transport.peer) : nil
+    defer { extendLifetime(trace) }
+    options.trace = trace?.trace
     if let queued { try await greetAndWait(queued, hello, source, &transport, options) }
     if !patches.isEmpty {
-      let start = Int(transport.pullResponse?.start?.offset ?? 0)
-      try await PatchStream.send(
-        patches, from: start, to: hello, source: part, over: transport, options: options)
-      return counters.pull.add(1)
+      try await PatchStream.greet(hello, from: part, over: transport, options: options)
+      return { [transport, options] in
+        defer { extendLifetime(trace) }
+        let start = Int(transport.pullResponse?.start?.offset ?? 0)
+        try await PatchStream.send(patches, from: start, to: hello, over: transport, options: options) {
+          registry.isCrowded
+        }
+        counters.pull.add(1)
+      }
     }
     defer { countFallback(of: hello, transport, meter) }
     _ = try await SyncSession.runSender(
       source: part, over: transport, options: options, pool: pool, opening: .hello(hello))
     counters.pull.add(1)
+    return nil
   }
 }

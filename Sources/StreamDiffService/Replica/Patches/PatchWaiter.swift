@@ -12,6 +12,8 @@ struct PatchWaiter {
   var sign: (() async throws -> Void)?
   /// Measures the receiver's link, which costs some bytes. It is called at most once, in place of giving up.
   var measure: (() async throws -> RootPatchWait.Receiver)?
+  /// Takes the slot that a comparison needs, if one is free. Without it, giving up would only lead to a longer wait.
+  var takeSlot: () -> Bool = { true }
   private var receiver: RootPatchWait.Receiver
   private let targetBytes: Int
   private let began: ContinuousClock.Instant = .now
@@ -32,6 +34,9 @@ struct PatchWaiter {
   mutating func judge(_ prospect: PatchProspect?, steps: UInt64) async throws {
     stalled = (steps, steps == stalled.steps ? stalled.looks + 1 : 0)
     if prospect != nil { lastRunning = .now }
+    if stalled.looks < Self.stalledLooks, !isWorthwhile(prospect), !takeSlot() {
+      return try await keepAlive()
+    }
     if !isWorthwhile(prospect), let measure = measure.take() {
       var measured = try await measure()
       measured.follows = receiver.follows

@@ -19,6 +19,8 @@ extension RootPatchKeeper {
   typealias Judge = (_ prospect: PatchProspect?, _ steps: UInt64) async throws -> Void
 
   private static let waitPeriod: Duration = .milliseconds(250)
+  /// Further receivers poll, because each one that waits on the state makes all others look again.
+  private static let maximumListeners: Int = 64
 
   /// The patches that lead a receiver from `root` to `content`, all of them from the keyspace of `content`.
   /// - Parameter omitted: paths to leave out. There is then one patch.
@@ -151,14 +153,22 @@ extension RootPatchKeeper {
     _ look: @escaping @Sendable (inout PatchJobs) -> (value: Value?, jobs: [PatchJob])
   ) async throws -> Value {
     if let value = state.withLock({ look(&$0).value }) { return value }
+    let polls = waitingReceivers.add(1, ordering: .relaxed).newValue > Self.maximumListeners
+    defer { waitingReceivers.subtract(1, ordering: .relaxed) }
     while true {
       // A step runs in the background, unless no other job makes what the receiver needs.
       let awaited = isAwaited ? state.withLock { look(&$0).jobs.map { (id: $0.id, isStep: $0.isStep) } } : []
       if !awaited.isEmpty, awaited.allSatisfy(\.isStep) {
         hurry { job in awaited.contains { $0.id == job.id } }
       }
-      let value = try await withDeadline(.now + Self.waitPeriod) { [state] in
-        try await state.waitUnlessCancelled { look(&$0).value }
+      let value: Value?
+      if polls {
+        try await Task.sleep(for: Self.waitPeriod)
+        value = state.withLock { look(&$0).value }
+      } else {
+        value = try await withDeadline(.now + Self.waitPeriod) { [state] in
+          try await state.waitUnlessCancelled { look(&$0).value }
+        }
       }
       if let value { return value }
       let (prospect, steps) = state.withLock { state in

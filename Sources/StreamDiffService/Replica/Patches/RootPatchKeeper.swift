@@ -33,6 +33,8 @@ final class RootPatchKeeper: Sendable {
   /// The last change of each watched tag, or keyspace, for which a job was added.
   let anticipated: Mutex<[WatchedName: LogIndex]> = Mutex([:])
   let audience: Mutex<PatchAudience> = Mutex(PatchAudience())
+  /// The number of receivers that are waiting for a job.
+  let waitingReceivers: Atomic<Int> = Atomic(0)
   let started: ContinuousClock.Instant = .now
   let replica: SteppedReplica
   let steps: SavedSteps
