@@ -28,8 +28,8 @@ def measure(options: argparse.Namespace, has_base: bool) -> tuple[float, int]:
     """The longest delay, and the growth of the server's memory in MiB."""
     with (
         scratch() as work,
-        Server(work / "data", binary=options.server) as server,
-        SlowFleet(work, server, options.fast) as fleet,
+        Server(pathlib.Path(work, "data"), binary=options.server) as server,
+        SlowFleet(pathlib.Path(work), server, options.fast) as fleet,
     ):
         fleet.begin()
         idle = {name: fleet.release(size) for name, size in RELEASES.items()}

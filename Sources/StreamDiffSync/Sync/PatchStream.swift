@@ -7,8 +7,8 @@ package enum PatchStream {
   private static let messageBytes = 64 << 10
   /// Bytes of a patch that a sender holds for each receiver.
   private static let readBytes = 4 * messageBytes
-  /// Replaces both sizes while a server has more receivers than slots.
-  private static let crowdedBytes = 32 << 10
+  /// Replaces both sizes while a server has more receivers than slots. A buffer rounds its size up to a power of two.
+  private static let crowdedBytes = (32 << 10) - SessionLimits.chunkEnvelope
   private static let checksumBytes = 4
   /// How long a sender waits for the settings that a receiver requests right behind its hello.
   private static let settingsWait = Duration.seconds(1)

@@ -1,14 +1,17 @@
 """Slow downloads delay neither a publisher nor a fast machine. `tools/bench slow_machines` has the full size."""
 
 import random
+import time
 
 import pytest
 
 from background_command import BackgroundCommand
 from held_slot import HeldSlot
 from local_files import write_tree
+from raw_http2 import EMPTY_ROOT
 from slow_fleet import SlowFleet, check_slow_fleet
-from streamdiff_tools import Server, run, run_json, status
+from slow_pulls import SlowPulls
+from streamdiff_tools import Server, run, run_json, status, wait_until
 
 
 def queued(server):
@@ -31,6 +34,17 @@ def test_small_pulls_without_a_patch_overtake_long_ones(tmp_path):
         run("publish", write_tree(tmp_path / "small", {"a": b"a"}), "small", server=server)
         run("pull", tmp_path / "first", "--keyspace", "small", server=server)
         assert queued(server) == 2 and fleet.crowd.unfinished == 4
+
+
+def test_a_pull_whose_chunks_take_long_is_not_idle(tmp_path):
+    source = write_tree(tmp_path / "source", {"file": random.Random(1).randbytes(4_000_000)})
+    with Server(tmp_path / "data", "--max-transfers", "2", "--chunk-min", "256KiB") as server:
+        run("push", source, "--atomic", server=server)
+        with SlowPulls(server, 2, "default", "v1", EMPTY_ROOT) as pulls:
+            wait_until(lambda: queued(server), 60, "a pull to queue")
+            time.sleep(9)  # A chunk takes 13 s, and an idle pull loses its slot after 5 s.
+            pulls.speed_up()
+            assert min(pulls.finish()) >= 4_000_000
 
 
 @pytest.mark.main_rows("excluding")

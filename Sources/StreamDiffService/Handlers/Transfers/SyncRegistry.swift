@@ -36,6 +36,18 @@ public final class SyncRegistry: Sendable {
     var writer: String?
     /// The identity of the patches that it has pinned.
     var patches: Digest?
+    /// The bytes that the client has acknowledged, and when that number was first seen.
+    var delivered: (bytes: UInt64, since: ContinuousClock.Instant)?
+
+    /// Whether a slow link is still taking earlier messages, which can last far longer than `idleGrace`.
+    mutating func isDelivering(_ sample: LinkSample) -> Bool {
+      guard isSending, sample.bytesNotSent > 0 else { return false }
+      if let delivered, delivered.bytes == sample.bytesAcknowledged {
+        return .now - delivered.since < SyncRegistry.stallGrace
+      }
+      delivered = (sample.bytesAcknowledged, .now)
+      return true
+    }
   }
 
   private struct State {
@@ -89,6 +101,8 @@ public final class SyncRegistry: Sendable {
   static let longestSilence = Duration.seconds(45)
   /// Pushes, mirrors and repairs that may wait. Each may have sent a window of data already.
   private static let maximumWaitingOthers = 16
+  /// How long a link with a backlog may acknowledge nothing. A proxy reopens its window in large steps.
+  private static let stallGrace = Duration.seconds(15)
   /// How often a waiting session looks for an idle one to end.
   private static let checkInterval = Duration.milliseconds(500)
 
@@ -208,7 +222,7 @@ public final class SyncRegistry: Sendable {
         var lastSign = start
         while limit.map({ .now < start + $0 }) ?? true {
           try await Task.sleep(for: CrowdInterval.stretching(Self.checkInterval, for: self.waiting))
-          self.evictIdleSession()
+          await self.evictIdleSession()
           guard .now >= lastSign + PatchStream.signInterval else { continue }
           try await sign()
           lastSign = .now
@@ -219,14 +233,23 @@ public final class SyncRegistry: Sendable {
     }
   }
 
-  private func evictIdleSession() {
-    let evicted: (number: UInt64, timeout: IdleTimeout?)? = state.withLock { state in
+  private func evictIdleSession() async {
+    let candidate: (number: UInt64, session: Session?)? = state.withLock { state in
       let idle = state.queue.blocking.map { (id: $0, idle: state.sessions[$0]?.timeout.idle ?? .zero) }
-      return Self.evictionCandidate(among: idle).map { ($0, state.sessions[$0]?.timeout) }
+      return Self.evictionCandidate(among: idle).map { ($0, state.sessions[$0]) }
     }
-    guard let evicted else { return }
-    evicted.timeout?.end(GRPCStatus(.unavailable, "the session was idle, and others wait: begin again"))
-    remove(evicted.number)
+    guard let number = candidate?.number, let session = candidate?.session else { return }
+    if let sample = await session.link?.sample(measuring: false).kernel {
+      let isDelivering = state.withLock { $0.sessions[number]?.isDelivering(sample) ?? false }
+      if isDelivering { session.timeout.touch() }
+    }
+    let started: [AsyncCondition<Bool>]? = state.withLock { state in
+      guard state.sessions[number] != nil, session.timeout.idle >= SessionLimits.idleGrace else { return nil }
+      return state.remove(number)
+    }
+    guard let started else { return }
+    session.timeout.end(GRPCStatus(.unavailable, "the session was idle, and others wait: begin again"))
+    signal(started)
   }
 
   private static func refusal(limit: Int) -> GRPCStatus {
