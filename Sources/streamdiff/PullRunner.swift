@@ -111,6 +111,7 @@ struct PullRunner: Sendable {
     async throws -> PullResult
   {
     if let stored = try openRepository() {
+      Allocator.returnMemoryAtOnce()
       let result = try await stored.run(to: location, options: options, observer: observer.counting(stored))
       report(result)
       return result.pulled
@@ -136,6 +137,7 @@ struct PullRunner: Sendable {
       waitsForKeyspace, followsDeadlines, true
     )
     if let stored = try await waitingForCredentials(openRepository) {
+      Allocator.returnMemoryAtOnce()
       let source = RepositorySource(stored, following: following, interval: interval)
       return try await PullDriver(
         source, to: location, options, observer.counting(stored), beforeRound: beforeRound

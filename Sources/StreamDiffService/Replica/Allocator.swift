@@ -29,6 +29,15 @@ public enum Allocator {
     write("arena.\(heap).oversize_threshold", UInt.max)
   }
 
+  /// Returns freed memory to the system without delay, at the cost of more page faults. The reader of a repository passes
+  /// large buffers between many threads, whose heaps would together keep more than it uses.
+  package static func returnMemoryAtOnce() {
+    write("arenas.dirty_decay_ms", 0)
+    var (heaps, size) = (CUnsignedInt(0), MemoryLayout<CUnsignedInt>.size)
+    guard mallctl("arenas.narenas", &heaps, &size, nil, 0) == 0 else { return }
+    for heap in 0..<heaps { write("arena.\(heap).dirty_decay_ms", 0) }
+  }
+
   /// Bytes that are allocated now.
   static var bytesInUse: Int {
     // Figures are those of the last epoch.
