@@ -28,15 +28,16 @@ enum CodecThreads {
     return try handoff.take()
   }
 
-  /// Transforms `count` inputs at a time, and passes the results to `consume` in the order of the inputs.
+  /// Transforms `limit` inputs at a time, and passes the results to `consume` in the order of the inputs.
   static func pipeline<Input: Sendable, Output: Sendable>(
-    _ inputs: [Input], _ transform: @escaping @Sendable (Input) async throws -> Output,
+    _ inputs: [Input], atOnce limit: Int = count,
+    _ transform: @escaping @Sendable (Input) async throws -> Output,
     isolation: isolated (any Actor)? = #isolation, consume: (Output) async throws -> Void
   ) async throws {
     var (waiting, running) = (inputs[...], Deque<Task<Output, any Error>>())
     defer { for task in running { task.cancel() } }
     while true {
-      while running.count < count, let input = waiting.popFirst() {
+      while running.count < limit, let input = waiting.popFirst() {
         running.append(start { try await transform(input) })
       }
       guard let task = running.popFirst() else { return }
@@ -51,10 +52,11 @@ enum CodecThreads {
   }
 
   static func map<Input: Sendable, Output: Sendable>(
-    _ inputs: [Input], _ transform: @escaping @Sendable (Input) async throws -> Output
+    _ inputs: [Input], atOnce limit: Int = count,
+    _ transform: @escaping @Sendable (Input) async throws -> Output
   ) async throws -> [Output] {
     var outputs: [Output] = []
-    try await pipeline(inputs, transform) { outputs.append($0) }
+    try await pipeline(inputs, atOnce: limit, transform) { outputs.append($0) }
     return outputs
   }
 }

@@ -9,12 +9,12 @@ enum IndexPack: Sendable {
 
   private static let memoryBytes = 256 << 10
 
-  init(_ stored: [UInt8]) throws {
+  init(_ stored: [UInt8], in space: SpoolSpace = .temporary) throws {
     guard stored.count > Self.memoryBytes else {
       self = .memory(stored)
       return
     }
-    let spill = try SpillFile()
+    let spill = try space.makeFile(for: stored.count)
     try stored.withUnsafeBytes { try spill.file.write($0, at: 0, path: spill.path) }
     self = .file(spill)
   }
@@ -23,18 +23,6 @@ enum IndexPack: Sendable {
     switch self {
     case .memory(let stored): stored[range]
     case .file(let spill): try spill.bytes(in: range)[...]
-    }
-  }
-}
-
-extension SpillFile {
-  func bytes(in range: Range<Int>) throws -> [UInt8] {
-    try [UInt8](unsafeUninitializedCapacity: range.count) { buffer, count in
-      let space = UnsafeMutableRawBufferPointer(start: buffer.baseAddress, count: range.count)
-      count = try file.read(into: space, at: UInt64(range.lowerBound), path: path)
-      guard count == range.count else {
-        throw FileError(.changed, path: path, "a temporary file was cut short")
-      }
     }
   }
 }
@@ -63,8 +51,8 @@ package final class LayerReader: Sendable {
     async throws
   {
     let table = try await Self.table(of: layer, source, codec)
-    let index = try await CodecThreads.map(table.index.all) {
-      try IndexPack(await source.cachedObject($0.object))
+    let index = try await CodecThreads.map(table.index.all, atOnce: source.memory.indexPacks) {
+      try IndexPack(await source.cachedObject($0.object), in: source.spool)
     }
     self.init(layer, table: table, index: index, source, codec)
   }
@@ -93,6 +81,13 @@ package final class LayerReader: Sendable {
     return page
   }
 
+  /// How many blocks of this layer a reader may fetch ahead.
+  var aheadBlocks: Int {
+    let memory = source.memory
+    let largest = table.values.all.lazy.flatMap(\.blocks).map(\.plainBytes).max() ?? 1
+    return min(memory.aheadBlocks, memory.aheadBytes / largest)
+  }
+
   func cachedBlock(_ number: Int) -> [UInt8]? {
     source.blocks.value(for: ObjectSource.Key(layer: id, number: number))
   }
@@ -106,15 +101,17 @@ package final class LayerReader: Sendable {
     guard let first = run.blocks.first, let last = run.blocks.last else { return [:] }
     let pack = table.values.all[table.values.locate(first).pack]
     let start = table.values[first].range.lowerBound
-    let stored = try await source.uncheckedRange(start..<table.values[last].range.upperBound, of: pack.object)
-    var blocks: [Int: [UInt8]] = [:]
-    for number in run.blocks {
-      let block = table.values.locate(number).block
-      let range = pack.blocks[block].range
-      blocks[number] = try codec.block(
-        block, of: pack, as: .values, stored: stored.dropFirst(range.lowerBound - start).prefix(range.count))
+    return try await source.range(start..<table.values[last].range.upperBound, of: pack.object) { stored in
+      var blocks: [Int: [UInt8]] = [:]
+      for number in run.blocks {
+        let block = table.values.locate(number).block
+        let range = pack.blocks[block].range
+        blocks[number] = try codec.block(
+          block, of: pack, as: .values, stored: stored.dropFirst(range.lowerBound - start).prefix(range.count)
+        )
+      }
+      return blocks
     }
-    return blocks
   }
 }
 

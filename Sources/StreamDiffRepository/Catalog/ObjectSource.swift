@@ -1,5 +1,26 @@
 package import StreamDiffCore
 import StreamDiffSync
+import Synchronization
+
+/// The memory in which layers are read.
+struct ReadMemory {
+  static let standard: ReadMemory = ReadMemory(
+    pageBytes: 24 << 20, blockBytes: 28 << 20, aheadBlocks: 48, aheadBytes: 16 << 20,
+    indexPacks: CodecThreads.count)
+  /// A pull may run on a small machine.
+  static let pull: ReadMemory = ReadMemory(
+    pageBytes: 12 << 20, blockBytes: 4 << 20, aheadBlocks: 32, aheadBytes: 10 << 20, indexPacks: 1)
+
+  /// The cache of decoded index pages.
+  let pageBytes: Int
+  /// The cache of decoded blocks that have been used.
+  let blockBytes: Int
+  /// The most blocks that are fetched before their use, and their decoded size.
+  let aheadBlocks: Int
+  let aheadBytes: Int
+  /// The packs of one index that are fetched at once.
+  let indexPacks: Int
+}
 
 /// Fetches immutable objects, and checks them before anything decodes or caches them.
 package final class ObjectSource: Sendable {
@@ -14,23 +35,52 @@ package final class ObjectSource: Sendable {
 
   let store: any ObjectStore
   /// Decoded pages and blocks of all layers, so that memory does not grow with the number of keyspaces.
-  package let pages = RecentCache<Key, IndexPage>(bytes: 24 << 20)
-  let blocks = RecentCache<Key, [UInt8]>(bytes: 40 << 20)
+  package let pages = RecentCache<Key, IndexPage>(bytes: ReadMemory.standard.pageBytes)
+  let blocks = RecentCache<Key, [UInt8]>(bytes: ReadMemory.standard.blockBytes)
+  private let cacheDirectory: String?
   private let cache: IndexCache?
+  private let downloader: Downloader
+  /// `nil` unless a pull reads the repository.
+  private let pullSpace: Mutex<PullSpace?> = Mutex(nil)
 
   init(_ store: any ObjectStore, cacheDirectory: String?) {
     self.store = store
+    self.cacheDirectory = cacheDirectory
     cache = cacheDirectory.map(IndexCache.init)
+    downloader = Downloader(store)
+  }
+
+  var memory: ReadMemory { pullSpace.withLock { $0 == nil ? .standard : .pull } }
+  var spool: SpoolSpace { pullSpace.withLock { $0?.spool ?? .temporary } }
+
+  /// Prepares for a round of a pull. Blocks.
+  func beginRound(in space: PullSpace) {
+    pullSpace.withLock { $0 = space }
+    pages.reset(bytes: memory.pageBytes)
+    blocks.reset(bytes: memory.blockBytes)
+    guard downloader.saved == nil, !store.address.isDirectory else { return }
+    downloader.saved = space.openDownloads(cacheDirectory: cacheDirectory)
+  }
+
+  /// Frees the caches until the next round. Blocks.
+  func endRound(keepingDownloads: Bool) {
+    pages.reset(bytes: 0)
+    blocks.reset(bytes: 0)
+    if !keepingDownloads { downloader.saved.take()?.close() }
   }
 
   package func object(_ object: ObjectReference) async throws -> [UInt8] {
-    let stored = try await request(object) { try await store.get(object.name, limit: object.bytes).bytes }
-    try await CodecThreads.pool.run { try object.check(stored) }
-    return stored
+    try await request(object) {
+      try await downloader.fetch(object) { stored in
+        try await CodecThreads.pool.run { try object.check(stored) }
+        return stored
+      }
+    }
   }
 
   /// Prefers the local cache.
   func cachedObject(_ object: ObjectReference) async throws -> [UInt8] {
+    downloader.pin(object.digest)
     guard let cache else { return try await self.object(object) }
     if let stored = try await CodecThreads.pool.run({ cache.load(object) }) { return stored }
     let stored = try await self.object(object)
@@ -38,12 +88,20 @@ package final class ObjectSource: Sendable {
     return stored
   }
 
+  /// - Parameter decode: checks the blocks in the range.
+  func range<Value>(_ range: Range<Int>, of object: ObjectReference, decode: ([UInt8]) throws -> Value)
+    async throws -> Value
+  {
+    try await request(object) { try await downloader.fetch(object, range: range) { try decode($0) } }
+  }
+
   /// The caller checks the blocks in the range.
   func uncheckedRange(_ range: Range<Int>, of object: ObjectReference) async throws -> [UInt8] {
     try await request(object) { try await store.get(object.name, range: range) }
   }
 
-  private func request(_ object: ObjectReference, _ body: () async throws -> [UInt8]) async throws -> [UInt8]
+  private func request<Value>(_ object: ObjectReference, _ body: () async throws -> Value) async throws
+    -> Value
   {
     do {
       return try await body()

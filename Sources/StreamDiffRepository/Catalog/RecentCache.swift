@@ -3,15 +3,18 @@ import Synchronization
 /// Keeps the most recently used values, up to a total size.
 package final class RecentCache<Key: Hashable & Sendable, Value: Sendable>: Sendable {
   private struct State {
+    let capacity: Int
     var entries: [Key: (value: Value, bytes: Int, lastUse: UInt64)] = [:]
     var bytes = 0
     var clock: UInt64 = 0
   }
 
-  private let capacity: Int
-  private let state = Mutex(State())
+  private let state: Mutex<State>
 
-  init(bytes: Int) { capacity = bytes }
+  init(bytes: Int) { state = Mutex(State(capacity: bytes)) }
+
+  /// Empties the cache, and sets its size.
+  func reset(bytes: Int) { state.withLock { $0 = State(capacity: bytes) } }
 
   package func value(for key: Key) -> Value? {
     state.withLock { state in
@@ -28,10 +31,10 @@ package final class RecentCache<Key: Hashable & Sendable, Value: Sendable>: Send
     state.withLock { state in
       state.clock += 1
       state.bytes += bytes - (state.entries.updateValue((value, bytes, state.clock), forKey: key)?.bytes ?? 0)
-      guard state.bytes > capacity else { return }
+      guard state.bytes > state.capacity else { return }
       // Freeing an eighth at once spreads the cost of sorting over many insertions.
       for (key, entry) in state.entries.sorted(by: { $0.value.lastUse < $1.value.lastUse }) {
-        guard state.bytes > capacity - capacity / 8 else { break }
+        guard state.bytes > state.capacity - state.capacity / 8 else { break }
         state.entries[key] = nil
         state.bytes -= entry.bytes
       }

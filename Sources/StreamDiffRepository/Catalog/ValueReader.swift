@@ -21,30 +21,34 @@ final class ValueReader: Sendable {
     var isExpected: Set<BlockID> = []
     /// Blocks that were fetched ahead and have not been used yet.
     var ahead: Set<BlockID> = []
+    /// The blocks of `ahead` that have arrived. In the cache, used blocks would displace them.
+    var arrived: [BlockID: [UInt8]] = [:]
     /// For each layer, the blocks that were last read without a gap.
     var streaks: [Int: Range<Int>] = [:]
     var isCancelled = false
   }
 
-  /// The most blocks that are fetched ahead: 12 MiB, well below the size of the block cache.
-  private static let aheadBlocks = 48
   /// Blocks that are read in sequence before the following ones are fetched unannounced.
   private static let streakBlocks = 32
   /// Announcements beyond this number of blocks are dropped.
   private static let expectedBlocks = 1 << 16
 
   private let readers: [LayerReader]
+  /// The most blocks that are fetched ahead.
+  private let aheadBlocks: Int
   private let state = Mutex(State())
 
-  init(_ readers: [LayerReader]) { self.readers = readers }
+  init(_ readers: [LayerReader]) {
+    self.readers = readers
+    aheadBlocks = readers.map(\.aheadBlocks).min() ?? 0
+  }
 
   deinit { cancel() }
 
   /// Makes present and later reads throw `CancellationError`.
   func cancel() {
     let fetches = state.withLock { state in
-      state.isCancelled = true
-      return state.fetches.values
+      exchange(&state, with: State(isCancelled: true)).fetches.values
     }
     for fetch in fetches { fetch.cancel() }
   }
@@ -99,7 +103,7 @@ final class ValueReader: Sendable {
     // Reading ahead by at most half of a streak bounds the share of wasted bytes.
     for layer in Set(blocks.map(\.layer)) {
       guard let streak = state.streaks[layer], streak.count >= Self.streakBlocks else { continue }
-      let window = min(streak.count / 2, Self.aheadBlocks)
+      let window = min(streak.count / 2, aheadBlocks)
       // Moving the window with every block would cost a request for each.
       if state.ahead.contains(BlockID(layer: layer, number: streak.upperBound + window / 2)) { continue }
       let end = min(streak.upperBound + window, readers[layer].table.values.blockCount)
@@ -114,17 +118,16 @@ final class ValueReader: Sendable {
     }
     let found: Found = try state.withLock { state in
       guard !state.isCancelled else { throw CancellationError() }
-      state.ahead.remove(block)
-      let cached = readers[block.layer].cachedBlock(block.number)
+      let cached = release(block, &state) ?? readers[block.layer].cachedBlock(block.number)
       let isMissed = cached == nil && state.fetches[block] == nil
       // What was fetched ahead for nothing must not stop later fetches. A single look back, such as at a page of a file's
       // list, keeps the window: moving it would evict blocks before they are used.
       if isMissed {
         let unused = state.ahead.filter { state.fetches[$0] == nil && (!following.isEmpty || $0 < block) }
-        state.ahead.subtract(unused)
+        for other in unused { _ = release(other, &state) }
       }
       // Waiting until much of the window is free keeps requests large.
-      if isMissed || state.ahead.count <= Self.aheadBlocks * 2 / 3 {
+      if isMissed || state.ahead.count <= aheadBlocks * 2 / 3 {
         startFetches(of: isMissed ? block : nil, then: following, &state)
       }
       if let cached { return .cached(cached) }
@@ -140,20 +143,39 @@ final class ValueReader: Sendable {
     }
   }
 
+  /// Takes a block out of the window.
+  /// - Returns: the block if it has arrived. It is then in the cache.
+  private func release(_ block: BlockID, _ state: inout State) -> [UInt8]? {
+    state.ahead.remove(block)
+    guard let plain = state.arrived.removeValue(forKey: block) else { return nil }
+    readers[block.layer].cache(plain, asBlock: block.number)
+    return plain
+  }
+
+  private func keep(_ plain: [UInt8], as block: BlockID) {
+    state.withLock { state in
+      if state.ahead.contains(block) {
+        state.arrived[block] = plain
+      } else {
+        readers[block.layer].cache(plain, asBlock: block.number)
+      }
+    }
+  }
+
   private func startFetches(of missed: BlockID?, then following: ArraySlice<BlockID>, _ state: inout State) {
     var wanted: Set<BlockID> = missed.map { [$0] } ?? []
-    var upcoming = following.prefix(Self.aheadBlocks)
-    while state.ahead.count < Self.aheadBlocks {
+    var upcoming = following.prefix(aheadBlocks)
+    while state.ahead.count < aheadBlocks {
       let block: BlockID
       if let next = upcoming.popFirst() {
         block = next
-      } else if following.count <= Self.aheadBlocks, let next = state.expected.popFirst() {
+      } else if following.count <= aheadBlocks, let next = state.expected.popFirst() {
         guard state.isExpected.remove(next) != nil else { continue }
         block = next
       } else {
         break
       }
-      guard block != missed, state.fetches[block] == nil,
+      guard block != missed, state.fetches[block] == nil, state.arrived[block] == nil,
         readers[block.layer].cachedBlock(block.number) == nil
       else { continue }
       wanted.insert(block)
@@ -172,7 +194,7 @@ final class ValueReader: Sendable {
       let fetch = CodecThreads.start { [weak self, reader = readers[layer]] in
         defer { self?.state.withLock { state in for block in blocks { state.fetches[block] = nil } } }
         let plain = try await reader.blocks(run)
-        for (number, bytes) in plain { reader.cache(bytes, asBlock: number) }
+        for (number, bytes) in plain { self?.keep(bytes, as: BlockID(layer: layer, number: number)) }
         return plain
       }
       for block in blocks { state.fetches[block] = fetch }

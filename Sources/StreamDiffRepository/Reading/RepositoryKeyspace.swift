@@ -44,6 +44,7 @@ final class RepositoryKeyspace: StoredKeyspace {
   var deadlineSummary: DeadlineSummary? {
     listedDeadlines.map { DeadlineSummary(root: $0.position.root, count: $0.position.entries) }
   }
+  var spool: SpoolSpace { catalog.repository.source.spool }
   var bytesFetched: UInt64 { UInt64(catalog.repository.store.meter.counts.bytesRead) - bytesBefore }
 
   /// The newest content whose indexes are at hand.

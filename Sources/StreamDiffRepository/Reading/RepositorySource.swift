@@ -62,6 +62,15 @@ package final class RepositorySource: VersionSource {
 
   // MARK: Rounds
 
+  package func beginRound(in space: PullSpace) async {
+    await FileThreads.run { self.repository.source.beginRound(in: space) }
+  }
+
+  package func endRound(keepingDownloads: Bool) async {
+    state.withLock(\.opened)?.keyspace.cancelReads()
+    await FileThreads.run { self.repository.source.endRound(keepingDownloads: keepingDownloads) }
+  }
+
   package func resolve(for machine: DeploymentMachine) async throws -> (
     reader: VersionReader?, position: DeploymentMachine.SourcePosition?
   ) {

@@ -17,6 +17,10 @@ package protocol ObjectStore: Sendable {
   /// Reads exactly the bytes in `range`, or throws `.truncated`.
   func get(_ name: String, range: Range<Int>) async throws -> [UInt8]
 
+  /// Reads an immutable object from the position of `download` up to `end`, and continues a response that breaks off.
+  /// After an error, `download` keeps what has arrived.
+  func advance(_ download: Download, to end: Int) async throws
+
   /// Creates or replaces an object, which is durable on return.
   /// - Returns: the tag of the new content, if the store reports one.
   /// - Throws: `.preconditionFailed` only if the put had no effect; `.outcomeUnknown` if a conditional put may have had one.
@@ -103,6 +107,8 @@ package final class StorageMeter: Sendable {
   package var bytesArrived: UInt64 { arrived.load(ordering: .relaxed) }
 
   func countArrival(of bytes: Int) { arrived.add(UInt64(bytes), ordering: .relaxed) }
+
+  func countRead(of bytes: Int) { state.withLock { $0.bytesRead += bytes } }
 
   package func countRequest(read: Int = 0, written: Int = 0) {
     state.withLock { counts in

@@ -18,6 +18,10 @@ package enum StorageLimits {
   static let connectTimeout = Duration.seconds(10)
   /// How long a request may make no progress.
   static let stallTimeout = Duration.seconds(30)
+  /// A broken response that has brought this many new bytes does not count against the retries of its download.
+  static let progressBytes = 4 << 10
+  /// The pause before such a download continues.
+  static let continuationPause = Duration.milliseconds(50)
   /// How long a writer waits for the lock of a directory. Its holder only compares and renames a file.
   static let lockTimeout = Duration.seconds(30)
   /// The largest file that a directory reads to check the condition of a put. No head is this large.

@@ -43,6 +43,16 @@ package struct SpillFile: Sendable {
     return UInt64(volume.f_bavail) * UInt64(volume.f_frsize)
   }
 
+  package func bytes(in range: Range<Int>) throws -> [UInt8] {
+    try [UInt8](unsafeUninitializedCapacity: range.count) { buffer, count in
+      let space = UnsafeMutableRawBufferPointer(start: buffer.baseAddress, count: range.count)
+      count = try file.read(into: space, at: UInt64(range.lowerBound), path: path)
+      guard count == range.count else {
+        throw FileError(.changed, path: path, "a temporary file was cut short")
+      }
+    }
+  }
+
   /// Takes a file that has a name and is written the same way.
   init(_ file: OpenFile, path: String) { (self.file, self.path) = (file, path) }
 }

@@ -1,4 +1,4 @@
-/// Where the receiver of a patch may keep temporary files: in `TMPDIR`, or else on the disk that takes the result. Calls block.
+/// Where a transfer may keep temporary files: in `TMPDIR`, or else on the disk that takes the result. Calls block.
 package struct SpoolSpace: Sendable {
   struct Place: Sendable {
     /// `nil` for `TMPDIR`.
@@ -20,6 +20,20 @@ package struct SpoolSpace: Sendable {
   ///   - freeBytes: reads how much of that disk may be used, if that is less than its free space.
   package init(home: String?, freeBytes: @escaping @Sendable () -> Int = { .max }) {
     (self.home, limit) = (home, freeBytes)
+  }
+
+  /// For a result at `path`, which may be a file, or not exist yet.
+  init(near path: String) {
+    var directory = path
+    while !PathText.exists("\(directory)/."), PathText.split(directory).directory != directory {
+      directory = PathText.split(directory).directory
+    }
+    self.init(home: directory)
+  }
+
+  /// Creates an unnamed file where `bytes` fit best.
+  package func makeFile(for bytes: Int) throws(FileError) -> SpillFile {
+    try SpillFile(in: home == nil ? nil : place(for: bytes, result: 0).directory)
   }
 
   /// The space that the result may take; 0 if the directory is not writable.

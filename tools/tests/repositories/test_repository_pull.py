@@ -65,7 +65,7 @@ def test_an_edited_copy_fetches_only_the_blocks_that_it_lacks(repo, dest):
 
 
 def test_a_large_file_is_fetched_once_and_in_long_ranges(repo, dest):
-    # The client caches 40 MiB of blocks, each of 256 KiB.
+    # The client holds about 12 MiB of blocks, each of 256 KiB.
     files = {"large": random.Random(0).randbytes(48 << 20)}
     repo.push(files)
     result = repo.pull(dest)

@@ -15,6 +15,10 @@ final class CurlConnection: @unchecked Sendable {
     var exceedsLimit = false
     var chargedBytes = 0
     var meter: StorageMeter?
+    var consume: (@Sendable (HTTPResponse) -> Bool)?
+    var consumedBytes = 0
+
+    var receivedBytes: Int { consumedBytes + body.count }
 
     init(easy: UnsafeMutableRawPointer, limit: Int, errorLimit: Int) {
       (self.easy, self.limit, self.errorLimit) = (easy, limit, errorLimit)
@@ -23,7 +27,7 @@ final class CurlConnection: @unchecked Sendable {
     /// - Returns: the number of bytes taken. libcurl ends the transfer if that is not all of them.
     func receive(_ bytes: UnsafeRawBufferPointer) -> Int {
       let isSuccess = (200..<300).contains(streamdiff_curl_get_long(easy, CURLINFO_RESPONSE_CODE))
-      let taken = bytes.prefix(max(0, (isSuccess ? limit : errorLimit) - body.count))
+      let taken = bytes.prefix(max(0, (isSuccess ? limit : errorLimit) - receivedBytes))
       body.append(contentsOf: UnsafeRawBufferPointer(rebasing: taken))
       meter?.countArrival(of: taken.count)
       exceedsLimit = taken.count < bytes.count
@@ -79,6 +83,7 @@ final class CurlConnection: @unchecked Sendable {
     let receiver = Receiver(
       easy: easy, limit: request.responseLimit, errorLimit: StorageLimits.errorBodyBytes)
     receiver.meter = request.meter
+    receiver.consume = request.consume
     // libcurl keeps all trailers in memory, and older releases all headers, however many a server sends.
     let fields = Receiver(
       easy: easy, limit: StorageLimits.overheadBytes, errorLimit: StorageLimits.overheadBytes)
@@ -121,9 +126,28 @@ final class CurlConnection: @unchecked Sendable {
     guard code == CURLE_OK || code == CURLE_WRITE_ERROR && receiver.exceedsLimit else {
       throw failure(code, proxy: request.proxy)
     }
+    let complete = response(in: receiver)
+    if request.consume != nil, complete.isSuccess, complete.isCloseDelimited, receiver.receivedBytes == 0 {
+      throw HTTPFailure(cause: .network, wasSent: true, detail: "the connection closed before the body")
+    }
+    return complete
+  }
+
+  /// Passes the body so far on, so that a broken connection or a kill does not lose it.
+  private func offerBody(in receiver: Receiver) {
+    guard let consume = receiver.consume, receiver.body.count >= StorageLimits.progressBytes else { return }
+    let partial = response(in: receiver)
+    guard partial.isSuccess, consume(partial) else { return }
+    receiver.consumedBytes += receiver.body.count
+    receiver.body = []
+  }
+
+  private func response(in receiver: Receiver) -> HTTPResponse {
     var response = HTTPResponse(
       status: streamdiff_curl_get_long(easy, CURLINFO_RESPONSE_CODE), body: receiver.body,
       exceedsLimit: receiver.exceedsLimit)
+    response.consumedBytes = receiver.consumedBytes
+    response.isCloseDelimited = header("content-length") == nil && header("transfer-encoding") == nil
     for name in HTTPResponse.Header.allCases { response.headers[name] = header(name.rawValue) }
     response.headers[.location] = streamdiff_curl_get_text(easy, CURLINFO_REDIRECT_URL).map {
       String(cString: $0)
@@ -185,7 +209,7 @@ final class CurlConnection: @unchecked Sendable {
   /// Waits until the bytes of this transfer are within the rate. TCP then slows the server down as well.
   private func pace(_ receiver: Receiver) {
     guard let throttle = receiver.meter?.throttle, throttle.rate != nil else { return }
-    let moved: Int = streamdiff_curl_get_long(easy, CURLINFO_SIZE_UPLOAD_T) + receiver.body.count
+    let moved: Int = streamdiff_curl_get_long(easy, CURLINFO_SIZE_UPLOAD_T) + receiver.receivedBytes
     guard moved > max(Throttle.exemptBytes, receiver.chargedBytes) else { return }
     let end: ContinuousClock.Instant = throttle.charge(moved - exchange(&receiver.chargedBytes, with: moved))
     while .now < end, !isCancelled.load(ordering: .sequentiallyConsistent) {
@@ -209,9 +233,10 @@ final class CurlConnection: @unchecked Sendable {
     while !isCancelled.load(ordering: .sequentiallyConsistent) {
       var count: Int32 = 0
       guard curl.multi_perform(multi, &count) == CURLM_OK else { return CURLE_FAILED_INIT }
+      offerBody(in: receiver)
       pace(receiver)
       if let done = curl.multi_info_read(multi, &count) { return done.pointee.data.result }
-      let discarded = streamdiff_curl_get_long(easy, CURLINFO_SIZE_DOWNLOAD_T) - receiver.body.count
+      let discarded = streamdiff_curl_get_long(easy, CURLINFO_SIZE_DOWNLOAD_T) - receiver.receivedBytes
       guard discarded <= StorageLimits.overheadBytes else { return nil }
       guard curl.multi_poll(multi, nil, 0, 1000, nil) == CURLM_OK else { return CURLE_FAILED_INIT }
     }

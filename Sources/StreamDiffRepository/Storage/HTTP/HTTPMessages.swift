@@ -26,6 +26,8 @@ package struct HTTPRequest: Sendable {
   package var proxy: String?
   /// Counts the bytes of the response as they arrive.
   var meter: StorageMeter?
+  /// Is offered a successful response while its body arrives. If it returns `true`, the sender drops that part of the body.
+  package var consume: (@Sendable (HTTPResponse) -> Bool)?
 }
 
 package struct HTTPResponse: Sendable {
@@ -46,6 +48,10 @@ package struct HTTPResponse: Sendable {
   package var body: [UInt8] = []
   /// Whether the body went on beyond the request's limit.
   package var exceedsLimit = false
+  /// The bytes before `body`, which `HTTPRequest.consume` has taken.
+  var consumedBytes = 0
+  /// Whether only the end of the connection ends the body, so that a cut looks like success (RFC 9112 §6.3).
+  package var isCloseDelimited = false
 
   package init(status: Int, headers: [Header: String] = [:], body: [UInt8] = [], exceedsLimit: Bool = false) {
     (self.status, self.headers, self.body, self.exceedsLimit) = (status, headers, body, exceedsLimit)

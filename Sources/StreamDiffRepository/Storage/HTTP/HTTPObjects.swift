@@ -51,24 +51,63 @@ final class HTTPObjects: Sendable {
 
   func get(_ name: String, range: Range<Int>) async throws -> [UInt8] {
     if range.isEmpty { return [] }
+    let download = Download(name, range: range)
+    try await advance(download, to: range.upperBound)
+    return download.bytes
+  }
+
+  /// Asks for the rest for as long as each response brings more. An object never changes, so it needs no `If-Range`.
+  func advance(_ download: Download, to end: Int) async throws {
+    while true {
+      let part = RangeRequest(for: download, upTo: end)
+      do {
+        let response = try await send(part)
+        if part.isServed { return }
+        guard response.isCloseDelimited, part.hasProgressed else {
+          // The caller's check reports an object that is too short.
+          if part.header == nil { return }
+          throw address.truncated(download.name, range: download.range)
+        }
+      } catch let error as ObjectStoreError where error.code == .transient {
+        if part.isServed { return }
+        guard part.hasProgressed else { throw part.explain(error) }
+      }
+      try await Task.sleep(for: StorageLimits.continuationPause)
+    }
+  }
+
+  private func send(_ part: RangeRequest) async throws -> HTTPResponse {
+    let name = part.download.name
+    let subject = address.describe(name)
     var request = try request(.get, name)
     // A server may ignore the header, and send the object from its start.
-    request.responseLimit = range.upperBound
-    request.headers["Range"] = "bytes=\(range.lowerBound)-\(range.upperBound - 1)"
-    let response = try await send(request, subject: address.describe(name)) { [200, 206, 416].contains($0) }
-    guard response.status != 416 else { throw address.truncated(name, range: range) }
-    guard response.isPartial else {
-      if response.body.count == range.upperBound { return Array(response.body[range]) }
-      throw address.truncated(name, range: range)
+    request.responseLimit = part.range.upperBound
+    request.headers["Range"] = part.header
+    request.consume = { [self, request] response in
+      guard interception(in: response, to: request, subject: subject) == nil, part.take(response) else {
+        return false
+      }
+      hasResponded.store(true, ordering: .relaxed)
+      meter.countRead(of: response.body.count)
+      return true
     }
-    guard response.headers[.contentRange]?.hasPrefix("bytes \(range.lowerBound)-") == true,
-      response.body.count <= range.count, !response.exceedsLimit
-    else {
-      throw ObjectStoreError(
-        .failed, "\(address.describe(name)): the server sent another range than requested")
+    var policy = RetryPolicy(isRepeatable: true)
+    let response = try await send(
+      request, subject: subject, expecting: part.statuses.contains, following: &policy,
+      isOutdated: { part.hasProgressed || part.isServed })
+    guard response.status != 416 else { throw address.truncated(name, range: part.download.range) }
+    if part.header == nil, response.exceedsLimit { throw address.tooLarge(name, limit: part.range.count) }
+    guard part.take(response) else {
+      throw ObjectStoreError(.failed, "\(subject): the server sent another range than requested")
     }
-    guard response.body.count == range.count else { throw address.truncated(name, range: range) }
-    return response.body
+    return response
+  }
+
+  /// Only the start of a body can reveal a web page.
+  private func interception(in response: HTTPResponse, to request: HTTPRequest, subject: String)
+    -> ObjectStoreError?
+  {
+    response.consumedBytes > 0 ? nil : dialect.interception(in: response, to: request, subject: subject)
   }
 
   func request(_ method: HTTPRequest.Method, _ name: String) throws(ObjectStoreError) -> HTTPRequest {
@@ -89,8 +128,10 @@ final class HTTPObjects: Sendable {
     }
   }
 
+  /// - Parameter isOutdated: whether the request asks for bytes that have arrived meanwhile. It is then not repeated.
   private func send(
-    _ request: HTTPRequest, subject: String, expecting: (Int) -> Bool, following policy: inout RetryPolicy
+    _ request: HTTPRequest, subject: String, expecting: (Int) -> Bool, following policy: inout RetryPolicy,
+    isOutdated: () -> Bool = { false }
   ) async throws -> HTTPResponse {
     var random = SystemRandomNumberGenerator()
     var mayRenew = true
@@ -103,7 +144,7 @@ final class HTTPObjects: Sendable {
       let error: ObjectStoreError
       switch try await sendOnce(attempt) {
       case .success(let response):
-        if let interception = dialect.interception(in: response, to: attempt, subject: subject) {
+        if let interception = interception(in: response, to: attempt, subject: subject) {
           (error, delay) = (interception, policy.delayAfterForeignReply(using: &random))
           break
         }
@@ -120,7 +161,7 @@ final class HTTPObjects: Sendable {
           after: failure, hasResponded: hasResponded.load(ordering: .relaxed), using: &random)
         error = explain(failure, of: attempt, subject: subject)
       }
-      guard let delay else { throw error }
+      guard let delay, !isOutdated() else { throw error }
       try await Task.sleep(for: delay)
     }
   }

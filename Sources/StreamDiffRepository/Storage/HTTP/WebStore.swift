@@ -21,6 +21,10 @@ struct WebStore: ObjectStore {
     try await confirmingLoss(of: name) { try await objects.get(name, range: range) }
   }
 
+  func advance(_ download: Download, to end: Int) async throws {
+    try await confirmingLoss(of: download.name) { try await objects.advance(download, to: end) }
+  }
+
   /// Nothing tells a web server's 404 or 416 from a firewall's. It counts only if the same server still delivers the head.
   private func confirmingLoss<Value>(of name: String, _ read: () async throws -> Value) async throws -> Value
   {

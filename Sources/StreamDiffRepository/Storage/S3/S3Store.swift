@@ -30,6 +30,10 @@ final class S3Store: ObjectStore {
     try await objects.get(name, range: range)
   }
 
+  func advance(_ download: Download, to end: Int) async throws {
+    try await objects.advance(download, to: end)
+  }
+
   func put(_ name: String, _ bytes: [UInt8], if condition: PutCondition) async throws -> EntityTag? {
     let known = tagForm.withLock { $0 }
     do {

@@ -41,7 +41,9 @@ struct EntryFile: Sendable {
       throw error
     }
     guard before == FileStamp(try file.status(path: path)) else { throw changed }
-    let entries = try await FileThreads.run { () throws(FileError) in try SortedEntries(merging: runs) }
+    let entries = try await FileThreads.run { () throws(FileError) in
+      try SortedEntries(merging: runs, in: bounds.directory)
+    }
     return Content(
       entries: entries, stamp: before, lines: lines.parsed.load(ordering: .relaxed),
       isCut: lines.isCut.load(ordering: .relaxed))

@@ -9,6 +9,8 @@ package struct SortBounds: Sendable {
   package var heldBytes = 64 << 20
   /// A block of lines, and the longest line: a value of 1 MiB in which every byte is a `\u` escape fits.
   package var blockBytes = 8 << 20
+  /// Where the rest is written; `nil` for `TMPDIR`.
+  var directory: String?
 
   package init() {}
 }
@@ -49,7 +51,10 @@ struct RunSorter {
   private var maximumReferences: Int { arenaBytes / 64 }
 
   /// - Parameter sorters: the number of sorters that share `bounds.heldBytes`.
-  init(_ bounds: SortBounds, sharedBy sorters: Int = 2) { arenaBytes = bounds.heldBytes / sorters }
+  init(_ bounds: SortBounds, sharedBy sorters: Int = 2) {
+    arenaBytes = bounds.heldBytes / sorters
+    directory = bounds.directory
+  }
 
   /// - Parameters:
   ///   - sequence: greater than that of every entry with the same key added before.

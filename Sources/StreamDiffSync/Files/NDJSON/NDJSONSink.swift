@@ -84,6 +84,11 @@ public final class NDJSONSink: SyncSink {
         TreeLocation(file: path, named: Array("lines".utf8)).pinned(), isDryRun: rules.isDryRun)
       return try EntryFileWriter(path)
     }
+    let bounds = await FileThreads.run { [bounds] in
+      var placed = bounds
+      if !isStream { placed.directory = SpoolSpace(near: path).directoryForOperations }
+      return placed
+    }
     let file = EntryFile(
       path: path, format: rules.lines, isDestination: true, dropsCutLine: rules.dropsCutLine, meter: meter,
       bounds: bounds)
@@ -93,12 +98,15 @@ public final class NDJSONSink: SyncSink {
     // Lines without keys cannot be compared, so all of them are replaced.
     let isKeyless = valuesGuard?.isKeyless ?? false
     return try await FileThreads.run { () throws(FileError) in
-      let complete = if let old, !isKeyless { old.entries } else { try SortedEntries(merging: []) }
+      let complete =
+        if let old, !isKeyless { old.entries } else { try SortedEntries(merging: [], in: bounds.directory) }
       return NDJSONSink(
         writer, try complete.without(rules.exclusions), complete: hasMore ? complete : nil, old,
         isKeyless: isKeyless, valuesGuard, rules, bounds)
     }
   }
+
+  var spool: SpoolSpace { SpoolSpace(home: bounds.directory) }
 
   private static func target(of path: String) throws(FileError) -> String {
     var status = stat()
@@ -173,9 +181,11 @@ public final class NDJSONSink: SyncSink {
         try state.sorter.spill()
         try state.puts?.spill()
         if !state.sorter.runs.isEmpty {
-          state.reported = try SortedEntries(merging: [state.reported.asRun] + state.sorter.runs)
+          state.reported = try SortedEntries(
+            merging: [state.reported.asRun] + state.sorter.runs, in: self.bounds.directory)
           if let complete = state.complete {
-            state.complete = try SortedEntries(merging: [complete.asRun] + (state.puts ?? state.sorter).runs)
+            state.complete = try SortedEntries(
+              merging: [complete.asRun] + (state.puts ?? state.sorter).runs, in: self.bounds.directory)
           }
           state.sorter = RunSorter(self.bounds)
           if state.puts != nil { state.puts = RunSorter(self.bounds) }

@@ -11,11 +11,15 @@ struct SortedEntries: SyncContent, DeltaBase {
   /// The first key and the offset of each block.
   private let blocks: [(key: [UInt8], offset: UInt64)]
   let tree: MerkleTree
+  /// Where the file is; `nil` for `TMPDIR`.
+  let directory: String?
   var index: LogIndex { .zero }
 
   /// Merges runs, and drops deleted and excluded keys.
-  init(merging runs: [Run], excluding exclusions: Exclusions = .none) throws(FileError) {
-    try self.init(merging: runs, in: nil) { exclusions.contains($0) }
+  init(merging runs: [Run], excluding exclusions: Exclusions = .none, in directory: String? = nil)
+    throws(FileError)
+  {
+    try self.init(merging: runs, in: directory) { exclusions.contains($0) }
   }
 
   /// - Parameters:
@@ -49,11 +53,12 @@ struct SortedEntries: SyncContent, DeltaBase {
     try writer.flush()
     run = Run(spill: writer.spill, byteCount: writer.offset)
     self.blocks = blocks
+    self.directory = directory
     tree = builder.finish()
   }
 
   func without(_ exclusions: Exclusions) throws(FileError) -> SortedEntries {
-    exclusions.isEmpty ? self : try SortedEntries(merging: [run], excluding: exclusions)
+    exclusions.isEmpty ? self : try SortedEntries(merging: [run], excluding: exclusions, in: directory)
   }
 
   /// The same entries as a run for the next merge.

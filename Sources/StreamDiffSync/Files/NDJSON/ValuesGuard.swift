@@ -87,6 +87,7 @@ struct ValuesGuard: Sendable {
     try checkLoss(of: old.lines - fetched.tree.count, among: old.lines)
     if let file = try? EntryFile.open(path), ValuesMark.isPresent(on: file, for: format.keyspace) { return }
     var removals = RunSorter(SortBounds())
+    removals.directory = fetched.directory
     try fetched.visitAll { entry throws(FileError) in
       guard let value = entry.value else { return }
       let key = ValuesFormat.StandIn.keyless.key(of: LineFormat.withoutCarriageReturn(value))
@@ -97,7 +98,7 @@ struct ValuesGuard: Sendable {
       if removals.isFull { try removals.spill() }
     }
     try removals.spill()
-    let lost = try SortedEntries(merging: [old.entries.asRun] + removals.runs)
+    let lost = try SortedEntries(merging: [old.entries.asRun] + removals.runs, in: fetched.directory)
     try checkLoss(of: lost.tree.count, among: old.entries.tree.count)
   }
 

@@ -124,15 +124,23 @@ package final class PullDriver: Sendable {
       noteChannel()
       update { $0.begin(at: found, now: now) }
       var interruption: (any Error)?
+      await source.beginRound(in: PullSpace(of: destination, options))
       do { try await step(&round, isOffline: isOffline) } catch { interruption = error }
       await site?.saveCache()
       await round.reader?.close()
+      await source.endRound(keepingDownloads: interruption != nil || needsDownloads(after: round))
       if interruption == nil, !options.isDryRun, (try? result(of: round)) != nil { await channel?.save() }
       if let id = reporter?.machineID { await site?.save(machineID: id, warn: observer.warn) }
       await site?.unlock()
       if let interruption, !(interruption is DeploymentSite.Changed) { throw interruption }
       if interruption == nil, machine.action != .finish(.withdrawn) { return round }
     }
+  }
+
+  /// Whether the next round may continue the downloads of this one. A full disk needs their space.
+  private func needsDownloads(after round: PullRound) -> Bool {
+    guard let error = round.error else { return round.pulled == nil }
+    return ClientFailure(error).cause != .diskFull
   }
 
   private func step(_ round: inout PullRound, isOffline: Bool) async throws {

@@ -13,6 +13,13 @@ package protocol VersionSource: Sendable {
   /// Adds to `following.news` until the task is cancelled. An error ends the follower.
   func watch(_ following: Following) async throws
 
+  /// Tells the source where the next round may keep files.
+  func beginRound(in space: PullSpace) async
+
+  /// Frees the memory of a round.
+  /// - Parameter keepingDownloads: whether a later round may need what has arrived so far.
+  func endRound(keepingDownloads: Bool) async
+
   /// Finds what to pull now. Only a follower's source returns without a reader; any other throws.
   /// - Parameter machine: says which history to continue, and whether the position is needed.
   func resolve(for machine: DeploymentMachine) async throws -> (
@@ -38,6 +45,9 @@ package protocol VersionSource: Sendable {
 }
 
 extension VersionSource {
+  package func beginRound(in space: PullSpace) async {}
+  package func endRound(keepingDownloads: Bool) async {}
+
   /// A source without reports knows nothing of other machines.
   package func fallback(from content: MachineReport.Content, for process: UInt64?) async throws
     -> MachineReport.Content?

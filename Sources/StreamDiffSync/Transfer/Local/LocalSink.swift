@@ -5,6 +5,13 @@ enum LocalSink {
   case directory(DirectorySink)
   case entries(NDJSONSink)
 
+  var spool: SpoolSpace {
+    switch self {
+    case .directory(let sink): sink.spool
+    case .entries(let sink): sink.spool
+    }
+  }
+
   /// Reads the present content. Creates a missing directory, and changes nothing else.
   static func open(
     _ path: String, _ kind: KeyspaceKind, _ rules: PullRules, _ client: any PullClient,

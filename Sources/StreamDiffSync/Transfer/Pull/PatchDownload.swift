@@ -33,7 +33,10 @@ final class PatchDownload: Sendable {
   private let state: Mutex<State>
 
   /// - Throws: `SyncProtocolError` if the source skips bytes that are not here.
-  init(_ response: PullResponse, over base: PatchBase, into sink: LocalSink, stage: StageMeter) throws {
+  init(
+    _ response: PullResponse, over base: PatchBase, into sink: LocalSink, stage: StageMeter,
+    decodesAhead: Bool
+  ) throws {
     guard response.patchSizes.count <= PatchStream.maximumPatches,
       response.patchSizes.allSatisfy({ $0 < 1 << 48 }),
       !response.isPartial || sink.kind == .directory
@@ -43,8 +46,8 @@ final class PatchDownload: Sendable {
     byteCount = response.patchSizes.reduce(0, +)
     baseRoot = base.content.tree.root
     (self.sink, self.stage) = (sink.directory, stage)
-    var options = PatchChainDecoder.Options(readsAhead: true, isPartial: response.isPartial)
-    options.space = sink.directory?.spool ?? .temporary
+    var options = PatchChainDecoder.Options(readsAhead: decodesAhead, isPartial: response.isPartial)
+    options.space = sink.spool
     options.admit = { try base.admits($0, isPartial: response.isPartial) }
     decoder = PatchChainDecoder(over: base.content, kind: sink.kind, sizes: response.patchSizes, options)
 

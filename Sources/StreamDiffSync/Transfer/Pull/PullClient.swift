@@ -15,6 +15,8 @@ protocol PullClient: TransferClient {
   var wasArchive: Bool? { get }
   /// Earlier roots for which patches are known to exist.
   var patchedRoots: [Digest] { get }
+  /// Whether several frames of a patch are decoded at once, which takes memory for each.
+  var decodesAhead: Bool { get }
 
   /// Names the keyspace and the history or repository that has published a version; `nil` if no push has published it.
   func publisher(of keyspace: KeyspaceName, version: UInt64) async throws -> String?
@@ -96,6 +98,7 @@ extension StreamDiffClient: PullClient {
   }
   var wasArchive: Bool? { connection.version?.followed?.wasArchive.withLock { $0 } }
   var patchedRoots: [Digest] { [] }
+  var decodesAhead: Bool { true }
 
   func compare(_ content: ComparedContent, options: SyncOptions) async throws -> SyncReport {
     try await push(content, options: options)

@@ -23,12 +23,14 @@ final class PullPatches: Sendable {
 
   private let sink: LocalSink
   private let options: SyncOptions
+  private let decodesAhead: Bool
   private let download: Mutex<PatchDownload?> = Mutex(nil)
   private let bytes: Count = Count()
 
-  init(into sink: LocalSink, options: SyncOptions) {
+  init(into sink: LocalSink, options: SyncOptions, decodesAhead: Bool) {
     self.sink = sink
     self.options = options
+    self.decodesAhead = decodesAhead
   }
 
   /// The bytes of patches that have travelled.
@@ -59,7 +61,8 @@ final class PullPatches: Sendable {
       let current = try await FileThreads.run { [self] () throws in
         let current =
           try download.withLock { $0 }
-          ?? PatchDownload(response, over: base, into: sink, stage: options.meter.stage)
+          ?? PatchDownload(
+            response, over: base, into: sink, stage: options.meter.stage, decodesAhead: decodesAhead)
         download.withLock { $0 = current }
         current.showArrival()
         return current

@@ -49,7 +49,7 @@ final class PullSession: Sendable {
     self.client = client
     progress = PullProgress(into: sink, options.meter)
     gate = PullGate(sink, progress)
-    patches = PullPatches(into: sink, options: options)
+    patches = PullPatches(into: sink, options: options, decodesAhead: client.decodesAhead)
   }
 
   /// Whether the destination may have changed.

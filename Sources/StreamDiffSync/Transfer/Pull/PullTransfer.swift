@@ -320,7 +320,7 @@ struct PullTransfer {
     AdviceNotice.follow(meter, isSending: false, to: observer)
     sync.handshake = options.handshake
     sync.tuning = SessionTuning(requested: options.requestedSettings)
-    sync.spool = sink.directory?.spool ?? .temporary
+    sync.spool = sink.spool
     sync.follows = options.follows
     sync.exclusionsThere = rules.exclusions
     let session = PullSession(

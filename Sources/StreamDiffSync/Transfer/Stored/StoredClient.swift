@@ -37,6 +37,8 @@ struct StoredClient: PullClient {
   func kind(of keyspace: KeyspaceName) -> KeyspaceKind { stored.kind }
   func isArchive(_ keyspace: KeyspaceName) async throws -> Bool { try await stored.isArchive() }
   var knownRoot: Digest? { stored.position.root }
+  /// Each part of a stored patch is in memory as a whole, which leaves space for one frame.
+  var decodesAhead: Bool { false }
   var wasArchive: Bool? { nil }
   var patchedRoots: [Digest] { stored.patchedRoots }
 

@@ -20,6 +20,8 @@ package protocol StoredKeyspace: Sendable {
   var patchedRoots: [Digest] { get }
   /// Bytes fetched from the storage so far, including those that finding this state took.
   var bytesFetched: UInt64 { get }
+  /// Where reading this state may keep temporary files.
+  var spool: SpoolSpace { get }
 
   func isArchive() async throws -> Bool
 

@@ -36,6 +36,7 @@ struct StoredSession {
     let planned = PlannedReads(content, kind: stored.kind, pushState: stored.pushState)
     let source = try await part(of: planned, selectedBy: hello)
     var options = SyncOptions(keyspace: stored.name, kind: stored.kind, session: .random())
+    options.spool = stored.spool
     options.handshake.completeHello = { [response] in complete(&$0, for: hello, with: response) }
     guard hello.role == .receiver else {
       return try await compare(with: source, options, opening: hello)
