@@ -98,9 +98,9 @@ class SlowPulls:
                 if kind in (h2.SETTINGS, h2.PING) and not has_first_flag:
                     link.sendall(h2.frame(kind, 1, 0, payload if kind == h2.PING else b""))
                 elif kind == h2.HEADERS:
-                    headers = dict(decoder.decode(payload))
+                    headers = dict(decoder.decode(payload, raw=True))
                     if has_first_flag:
-                        require(headers["grpc-status"] == "0", f"a slow pull has failed: {headers}")
+                        require(headers[b"grpc-status"] == b"0", f"a slow pull has failed: {headers}")
                         return
                 elif kind == h2.DATA:
                     body += payload
