@@ -78,6 +78,8 @@ struct MirrorSource: Sendable {
       var origin = try origin(of: reading.view, identity, withPast: base == nil)
       origin.compares = copied.take() != nil
       if start.counts { origin.count = try await channel.userEntries(in: reading, by: replica.fileCounter) }
+      // A rollback is no accident, and stopping at it would leave the site on the withdrawn version.
+      if start.counts, reading.moves.first?.withdraws == true { origin.deletedCount = 0 }
       try await stream.send(.origin(origin))
       guard case .progress(let reply) = try await stream.next() else { throw MirrorStream.outOfTurn }
       if reply.isChannelPending {

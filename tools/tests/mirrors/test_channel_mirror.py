@@ -184,6 +184,9 @@ def test_a_restarted_mirror_counts_deletions_from_the_channel_and_not_from_the_n
     mirror(server, target)
     with FollowingMirror(tmp_path, server, target, *AT, "--stop-on-mass-deletion") as running:
         assert running.rounds[0]["version"] == 1
+        for number in (2, 1):
+            run("rollback", "default", f"--to=v{number}", server=server)
+            wait_until(lambda number=number: tags(target) == {"stable": number}, 60, f"the move to v{number}")
 
 
 def test_keys_follow_a_rollback_on_a_new_leader_and_a_plain_mirror_continues(server, group, tmp_path):
