@@ -61,7 +61,8 @@ extension RepositoryAddress {
       let dialect = S3Dialect(
         bucket: bucket, prefix: prefix, settings: settings, environment: environment, issued: issued,
         fallback: fallback)
-      return S3Store(address: self, dialect: dialect, sender: fallback ?? sender, caching: caching)
+      return S3Store(
+        address: self, dialect: dialect, sender: fallback ?? sender, caching: caching, warn: environment.warn)
     }
   }
 }

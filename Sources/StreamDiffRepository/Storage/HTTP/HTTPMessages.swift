@@ -34,6 +34,7 @@ package struct HTTPResponse: Sendable {
   /// The only headers that are kept.
   package enum Header: String, CaseIterable {
     case etag
+    case cacheControl = "cache-control"
     case contentRange = "content-range"
     case contentType = "content-type"
     case retryAfter = "retry-after"

@@ -25,6 +25,8 @@ final class HTTPObjects: Sendable {
   let address: RepositoryAddress
   let meter = StorageMeter()
   let caching: HeadCaching
+  /// Whether the head had a lifetime when it was last fetched.
+  let isHeadCacheable: Mutex<Bool> = Mutex(false)
   private let dialect: any HTTPDialect
   private let sender: any HTTPSender
   private let hasResponded = Atomic(false)
@@ -45,6 +47,9 @@ final class HTTPObjects: Sendable {
       $0 == 200 || $0 == 304 && tag != nil
     }
     if response.status == 304 { return nil }
+    if name == ObjectName.head {
+      isHeadCacheable.withLock { $0 = response.headers[.cacheControl]?.hasPrefix("max-age=") == true }
+    }
     guard !response.exceedsLimit else { throw address.tooLarge(name, limit: limit) }
     return StoredObject(bytes: response.body, tag: response.tag)
   }

@@ -10,10 +10,15 @@ final class S3Store: ObjectStore {
 
   private let dialect: S3Dialect
   private let objects: HTTPObjects
+  private let warn: @Sendable (String) -> Void
   /// `nil` until the server has refused a true condition.
   private let tagForm = Mutex<TagForm?>(nil)
 
-  init(address: RepositoryAddress, dialect: S3Dialect, sender: any HTTPSender, caching: HeadCaching) {
+  init(
+    address: RepositoryAddress, dialect: S3Dialect, sender: any HTTPSender, caching: HeadCaching,
+    warn: @escaping @Sendable (String) -> Void
+  ) {
+    self.warn = warn
     self.dialect = dialect
     objects = HTTPObjects(address: address, dialect: dialect, sender: sender, caching: caching)
   }
@@ -35,6 +40,7 @@ final class S3Store: ObjectStore {
   }
 
   func put(_ name: String, _ bytes: [UInt8], if condition: PutCondition) async throws -> EntityTag? {
+    if name == ObjectName.head { warnOfLostLifetime() }
     let known = tagForm.withLock { $0 }
     do {
       return try await put(name, bytes, if: condition, as: known ?? .asSent)
@@ -67,6 +73,14 @@ final class S3Store: ObjectStore {
     case .matching(let tag): request.headers["If-Match"] = form == .asSent ? tag.strong : tag.unquoted
     }
     return try await objects.send(request, subject: address.describe(name)) { (200..<300).contains($0) }.tag
+  }
+
+  private func warnOfLostLifetime() {
+    guard objects.caching.lifetime == .zero, objects.isHeadCacheable.withLock({ exchange(&$0, with: false) })
+    else { return }
+    warn(
+      "warning: this command stores the head of \(address) with no-cache, so every poll will reach the bucket: "
+        + "use the verbs, or give `push` and `repo prune` --head-max-age 5s")
   }
 
   /// Reads only the start of the object.
