@@ -181,8 +181,15 @@ final class HeadMemory: Sendable {
     let files = objecting.compactMap { $0.file.flatMap(shownPath) }
     let remedy =
       (files.isEmpty ? "" : "delete \(files.joined(separator: " and ")) and ") + "run the command again"
-    error.detail = "\(address) \(cause): \(error.detail). If that is intended, \(remedy)"
-    if address.isDirectory, first.seen.id != head.id, !files.isEmpty {
+    error.detail = "\(address) \(cause): \(error.detail). "
+    if local.isForChannels, first.seen.id == head.id {
+      error.detail +=
+        "A cache may cause this for a moment. After a restore, move the head away, run `streamdiff repo rebuild` and "
+        + "publish to each channel, so that the machines follow again"
+      throw error
+    }
+    error.detail += "If that is intended, \(remedy)"
+    if address.isDirectory, !local.isForChannels, first.seen.id != head.id, !files.isEmpty {
       error.detail += "; if disks take turns at this path, add --accept-disk \(head.id) instead"
     }
     throw error

@@ -10,6 +10,8 @@ package struct LocalState: Hashable, Sendable {
   package var acceptedDisk: RepositoryID?
   /// Whether the process refuses every repository but the first that it reads. A follower would go back to old content.
   package var keepsToOneRepository = false
+  /// Whether the command is a verb, whose refusals need other advice than those of a backup.
+  package var isForChannels: Bool = false
 
   package init(stateDirectory: String?, cacheDirectory: String?) {
     (self.stateDirectory, self.cacheDirectory) = (stateDirectory, cacheDirectory)

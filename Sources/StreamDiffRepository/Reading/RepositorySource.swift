@@ -33,6 +33,7 @@ package final class RepositorySource: VersionSource {
     var unfinishedSince: ContinuousClock.Instant?
     /// Since when each poll has got an older head than `catalog`.
     var staleSince: ContinuousClock.Instant?
+    var polls: Int = 0
     /// The followed tag in the head of the latest round.
     var resolvedTag: RepositoryHead.Tag?
   }
@@ -42,6 +43,8 @@ package final class RepositorySource: VersionSource {
 
   /// The caches of a CDN expire at different times, so `deploy` takes older heads for no news this long.
   private static let staleTolerance: Duration = HeadCaching.standardAge * 3
+  /// Web servers make an ETag of a file's size and time, which a copied head may share with its predecessor.
+  private static let pollsPerFullRead: Int = 30
   package static let standardInterval: Duration = .seconds(10)
 
   package let tag: VersionTag?
@@ -78,11 +81,11 @@ package final class RepositorySource: VersionSource {
     // A single pull resolves again after it has met another pull, which may have read a newer head.
     let catalog =
       if following != nil, let known = state.withLock(\.catalog) { known } else { try await readHead() }
-    if let seen = machine.followed.head.flatMap({ SeenHead(line: Array($0.utf8)) }),
-      let objection = seen.objection(to: catalog.head, catalog.seen)
-    {
+    let followed = machine.followed.head.flatMap { FollowedHead($0) }
+    let channel = state.withLock(\.pull.application) == nil ? nil : tag
+    if let objection = followed?.objection(to: catalog, on: channel) {
       state.withLock { $0.catalog = nil }
-      let remedy = objection.code == .stale ? "a cache may be out of date, and otherwise " : ""
+      let remedy = channel == nil ? "" : "after a restore of the storage, publish new content; otherwise "
       throw ClientFailure(
         .refused,
         "\(repository.store.address) does not continue the history that this pull has followed: \(objection); "
@@ -91,7 +94,7 @@ package final class RepositorySource: VersionSource {
     }
     state.withLock { $0.resolvedTag = tag.flatMap(catalog.head.tag(named:)) }
     let position = DeploymentMachine.SourcePosition.repository(
-      head: String(decoding: catalog.seen.line, as: UTF8.self))
+      head: FollowedHead(catalog, on: channel, after: followed).text)
     guard let choice = try await choose(in: catalog), !waits(for: choice) else { return (nil, position) }
     let stored = state.withLock { state in
       let stored = state.pull.open(choice, reusing: state.opened?.keyspace.reusableContent, since: counts)
@@ -200,7 +203,12 @@ package final class RepositorySource: VersionSource {
 
   private func readHead(after known: Catalog) async throws -> Catalog {
     do {
-      let changed = try await repository.read(ifChangedSince: known)
+      let polls = state.withLock { state in
+        state.polls += 1
+        return state.polls
+      }
+      let readsAll = repository.store.address.isWeb && polls.isMultiple(of: Self.pollsPerFullRead)
+      let changed = readsAll ? try await repository.read() : try await repository.read(ifChangedSince: known)
       state.withLock { $0.staleSince = nil }
       return changed ?? known
     } catch let error as RepositoryError where error.code == .stale {

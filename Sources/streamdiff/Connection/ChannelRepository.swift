@@ -34,7 +34,9 @@ struct ChannelReaderOptions: ParsableArguments {
 /// The address below which the verbs find the repository of each NAME, with its keys.
 struct ChannelRepository: Sendable {
   static var addressHelp: ArgumentHelp {
-    ArgumentHelp("Use the repository URL/NAME instead of a server.", valueName: "url")
+    ArgumentHelp(
+      "Use the repository URL/NAME instead of a server. Needs --sign-key to write, or --trust.",
+      valueName: "url")
   }
   static var encryptionHelp: ArgumentHelp {
     ArgumentHelp("Key of an encrypted repository.", valueName: "file")
@@ -163,6 +165,8 @@ struct ChannelRepository: Sendable {
     let store = try RepositoryAddress(url(of: name)).open(headerFile: settings.headerFile, caching: caching) {
       Output.complain($0)
     }
+    var local = local
+    local.isForChannels = true
     return Repository(store, keys: keys, local: local) { Output.complain($0) }
   }
 }

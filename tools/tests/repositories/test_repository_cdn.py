@@ -178,7 +178,19 @@ def test_only_polls_accept_a_cached_head(fleet, bucket, edge, s3_proxy):
 
     for flags, header in (((), "no-cache"), (("--head-max-age=30s",), "max-age=30")):
         (fleet.build / "page").write_text(header)
-        run("push", fleet.build, "--keyspace=app", "--repo", fleet.url, "--sign-key", fleet.key, *flags)
+        done = run("push", fleet.build, "--keyspace=app", "--repo", fleet.url, "--sign-key", fleet.key, *flags)
         assert stored() == header
+        assert ("every poll will reach the bucket" in done.stderr) == (header == "no-cache")
     run("repo", "prune", fleet.url, "--sign-key", fleet.key, "--keep-last=1", "--head-max-age=5s")
     assert stored() == "max-age=5"
+
+
+def test_a_follower_notices_a_head_whose_etag_has_not_changed(fleet, bucket):
+    fleet.publish("one")
+    with FaultyProxy(bucket.server.port) as web:
+        web.arm(lambda request: Reply(304) if "If-None-Match" in request.headers else None)
+        source = ("--repo", f"{web.url}/{bucket.name}/app", f"--trust={fleet.key}.pub", "--at=stable")
+        machine = fleet.start("pull", fleet.work / "web", "--atomic", "--follow", "--interval=50ms", *source)
+        machine.wait_until(lambda: web.faults and fleet.live("web") == "one", "a conditional poll")
+        fleet.publish("two")
+        machine.wait_until(lambda: fleet.live("web") == "two", "the next version")

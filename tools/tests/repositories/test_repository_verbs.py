@@ -5,13 +5,14 @@ import json
 import random
 import shlex
 import shutil
+import time
 
 import pytest
 
 from file_trees import read_tree
 from local_files import write_tree
 from repository_fleet import RepositoryFleet
-from streamdiff_tools import run
+from streamdiff_tools import ROOT, run, wait_until
 
 MANY = {f"docs/{number}": f"chapter {number}".encode() for number in range(30)}
 
@@ -70,7 +71,11 @@ def test_a_refused_or_dry_first_publish_creates_nothing(fleet, releases):
     assert not releases.exists()
 
 
-def test_the_signing_key_is_never_published(fleet, releases):
+def test_the_signing_key_is_never_published(fleet, releases, monkeypatch):
+    secret = base64.b64encode(random.Random(4).randbytes(30)).decode()
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", secret)
+    (fleet.build / "settings").write_text(f"KEY={secret}")
+    assert "AWS_SECRET_ACCESS_KEY" in fleet.publish("one", code=5).stderr
     pem = fleet.key.read_bytes()
     der = base64.b64decode(pem.splitlines()[1])
     for copy in (pem, der, json.dumps({"key": pem.decode()}).encode(), b"data: " + base64.encodebytes(pem)):
@@ -194,12 +199,47 @@ def test_a_restored_repository_is_held_until_its_head_is_rebuilt(fleet, releases
     fleet.deploy_once("lab", "--accept-loss")
     assert (fleet.live("web"), fleet.live("lab")) == ("two", "one")
 
-    fleet.publish("three", code=3)
+    assert "repo rebuild" in fleet.publish("three", code=3).stderr
     (releases / "app/head").unlink()
     assert "left out v2" in run("repo", "rebuild", fleet.url, "--sign-key", fleet.key, codes=(2,)).stderr
     fleet.publish("three")
     fleet.deploy_once("web")
     assert fleet.live("web") == "three"
+
+
+def test_after_a_restore_a_new_version_reaches_its_channel_and_no_other(fleet, releases, monkeypatch):
+    head = releases / "app/head"
+    fleet.publish("one")
+    restored = head.read_bytes()
+    fleet.publish("two")
+    lost = head.read_bytes()
+    second = int(time.time())
+    fleet.deploy_once("web")
+    head.write_bytes(restored)
+    machine = fleet.follow("web")
+    machine.wait_until(lambda: "publish new content" in machine.stderr.read_text(), "the hold")
+
+    monkeypatch.setenv("XDG_STATE_HOME", str(fleet.work / "fresh runner"))
+    wait_until(lambda: time.time() > second + 1.1, 10, "a later date")
+    fleet.publish("trial", to="app:canary")
+    fleet.deploy_once("web", code=5)
+    assert fleet.live("web") == "two"
+    fleet.verb("promote", "app")
+    machine.wait_until(lambda: fleet.live("web") == "trial", "the new version")
+    head.write_bytes(lost)
+    fleet.deploy_once("web", code=5)
+    assert fleet.live("web") == "trial"
+
+
+def test_the_stored_record_of_a_head_keeps_its_meaning(tmp_path):
+    """The record has seen a v2 that a restore has lost. The canary's v2 was published after that restore."""
+    fixture = ROOT / "Tests/Fixtures/followed-head-1"
+    flags = (tmp_path / "web", "--once", "--repo", fixture, "--trust", fixture / "sign.key.pub")
+    run("deploy", "app", *flags)
+    shutil.copyfile(fixture / "record", tmp_path / "web/.streamdiff-atomic/record")
+    assert "does not descend" in run("deploy", "app", *flags, codes=(5,)).stderr
+    run("deploy", "app:canary", *flags)
+    assert (tmp_path / "web/current/page").read_text() == "later"
 
 
 def test_a_remote_names_the_repository_and_its_keys(fleet, monkeypatch):
