@@ -1,10 +1,15 @@
-"""Checks of `tools/bench mixed_versions`: release 0.3.0 on repacked repositories and on continued version numbers."""
+"""Checks of `tools/bench mixed_versions`: earlier releases on our repositories and on continued version numbers."""
 
 import json
+import os
 from pathlib import Path
+from unittest import mock
 
 from atomic_pushes import release, tree
+from background_command import BackgroundCommand
 from file_trees import read_tree
+from object_stores import CachingNginx, s3_server
+from repository_fleet import RepositoryFleet
 from retries import eventually
 from streamdiff_tools import Server, require, require_data, run, run_json
 
@@ -67,3 +72,38 @@ def check_old_member(work: Path, old: Path, new: Path) -> None:
             require(_publish(work, "b", leader, new) == 2, "a mixed group skipped numbers")
             require(run_json("version", "log", server=leader)["own_numbers"], "the log does not say so")
             eventually("verify", "--group", server=leader)
+
+
+def check_old_readers(work: Path, old: Path) -> None:
+    """An old follower behind a cache takes each move of the verbs, and the old build verifies and prunes."""
+    with (
+        s3_server(work / "s3") as server,
+        CachingNginx(work / "cdn", server.url) as cdn,
+        mock.patch.dict(os.environ, server.environment),
+    ):
+        bucket = server.new_bucket("app")
+        bucket.make_public()
+        with RepositoryFleet(work, f"s3://{bucket.name}") as fleet:
+            _follow_verbs(fleet, f"{cdn.url}/{bucket.name}/app", old)
+
+
+def _follow_verbs(fleet: RepositoryFleet, url: str, old: Path) -> None:
+    fleet.publish("one")
+    pull = ["pull", fleet.work / "web", "--atomic", "--at=stable", "--follow", "--unattended", "--interval=1s"]
+    with BackgroundCommand(fleet.work, *pull, "--repo", url, f"--trust={fleet.key}.pub", binary=old) as machine:
+
+        def wait_for(page: str) -> None:
+            machine.wait_until(lambda: fleet.live("web") == page, page)
+
+        wait_for("one")
+        fleet.publish("two", to="app:canary")
+        fleet.verb("promote", "app")
+        wait_for("two")
+        fleet.verb("rollback", "app")
+        wait_for("one")
+        fleet.publish("three")
+        wait_for("three")
+        require("did not apply" not in machine.stderr.read_text(), machine.stderr.read_text())
+    run("repo", "prune", fleet.url, "--sign-key", fleet.key, "--keep-last=1", "--grace=0s", binary=old)
+    run("repo", "verify", fleet.url, binary=old)
+    fleet.verb("rollback", "app")
