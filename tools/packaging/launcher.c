@@ -15,17 +15,58 @@
 
 #include "hidden_variables.h"
 
-enum { PAGE = 4096, MAX_LINKS = 40, MAX_SEGMENTS = 32, CANNOT_START = 127 };
+enum { MAX_LINKS = 40, MAX_SEGMENTS = 32, CANNOT_START = 127 };
 
 // The loader and the program keep pointers to these.
 static char directory[PATH_MAX], loader_path[PATH_MAX], program_path[PATH_MAX];
 
-// Returns the negated error number on failure.
+// An arm64 kernel has pages of 4, 16 or 64 KiB.
+static long page_size;
+
+// Each architecture defines the following, and nothing else depends on it:
+// - `_start` calls `launch` with the stack that the kernel has prepared.
+// - `system_call` returns the negated error number on failure.
+// - `enter` jumps to an entry point on a new stack. It clears the register that may name a function to call at exit.
+#if defined(__x86_64__)
+
+#define MACHINE EM_X86_64
+#define LOADER_NAME "ld-linux-x86-64.so.2"
+
+__asm__(".text; .globl _start; _start: xor %ebp, %ebp; mov %rsp, %rdi; and $-16, %rsp; call launch");
+
 static long system_call(long number, long a, long b, long c, long d, long e, long f) {
   register long r10 __asm__("r10") = d, r8 __asm__("r8") = e, r9 __asm__("r9") = f;
   __asm__ volatile("syscall" : "+a"(number) : "D"(a), "S"(b), "d"(c), "r"(r10), "r"(r8), "r"(r9) : "rcx", "r11", "memory");
   return number;
 }
+
+static _Noreturn void enter(long entry, char **stack) {
+  __asm__ volatile("mov %0, %%rsp; jmp *%1" : : "r"(stack), "r"(entry), "d"(0) : "memory");
+  __builtin_unreachable();
+}
+
+#elif defined(__aarch64__)
+
+#define MACHINE EM_AARCH64
+#define LOADER_NAME "ld-linux-aarch64.so.1"
+
+__asm__(".text; .balign 4; .globl _start; _start: mov x29, xzr; mov x0, sp; bl launch");
+
+static long system_call(long number, long a, long b, long c, long d, long e, long f) {
+  register long x0 __asm__("x0") = a, x1 __asm__("x1") = b, x2 __asm__("x2") = c, x3 __asm__("x3") = d;
+  register long x4 __asm__("x4") = e, x5 __asm__("x5") = f, x8 __asm__("x8") = number;
+  __asm__ volatile("svc 0" : "+r"(x0) : "r"(x1), "r"(x2), "r"(x3), "r"(x4), "r"(x5), "r"(x8) : "memory");
+  return x0;
+}
+
+static _Noreturn void enter(long entry, char **stack) {
+  __asm__ volatile("mov sp, %0; mov x0, xzr; br %1" : : "r"(stack), "r"(entry) : "x0", "memory");
+  __builtin_unreachable();
+}
+
+#else
+#error "the launcher supports only x86-64 and arm64"
+#endif
 
 static size_t length(const char *text) {
   size_t count = 0;
@@ -51,7 +92,7 @@ static void append(char path[PATH_MAX], const char *text) {
 }
 
 static bool read_link(const char *path, char target[PATH_MAX]) {
-  long count = system_call(SYS_readlink, (long)path, (long)target, PATH_MAX - 1, 0, 0, 0);
+  long count = system_call(SYS_readlinkat, AT_FDCWD, (long)path, (long)target, PATH_MAX - 1, 0, 0);
   if (count > 0) target[count] = 0;
   return count > 0;
 }
@@ -96,13 +137,13 @@ static void find_directory(const char *executed, bool is_privileged) {
   directory[slash] = 0;
   // The wheel uses libexec, because `pip install --target` drops a directory named lib.
   append(directory, "/../libexec/streamdiff");
-  if (system_call(SYS_access, (long)directory, F_OK, 0, 0, 0, 0) == 0) return;
+  if (system_call(SYS_faccessat, AT_FDCWD, (long)directory, F_OK, 0, 0, 0) == 0) return;
   directory[slash] = 0;
   append(directory, "/../lib/streamdiff");
 }
 
-static long page_start(long address) { return address & -PAGE; }
-static long page_end(long address) { return page_start(address + PAGE - 1); }
+static long page_start(long address) { return address & -page_size; }
+static long page_end(long address) { return page_start(address + page_size - 1); }
 
 static long map(long address, long size, int protection, int flags, long file, long offset) {
   long result = system_call(SYS_mmap, address, size, protection, MAP_PRIVATE | flags, file, offset);
@@ -123,14 +164,14 @@ static void map_segment(const Elf64_Phdr *segment, long base, long file) {
 
 // Returns the loader's header, which is at the start of its mapping.
 static const Elf64_Ehdr *map_loader(void) {
-  long file = system_call(SYS_open, (long)loader_path, O_RDONLY, 0, 0, 0, 0);
+  long file = system_call(SYS_openat, AT_FDCWD, (long)loader_path, O_RDONLY, 0, 0, 0);
   if (file < 0) fail("cannot open ", loader_path, "; link to the program instead of copying it away from its libraries");
   static struct {
     Elf64_Ehdr header;
     Elf64_Phdr segments[MAX_SEGMENTS];
   } elf;
   bool is_valid = system_call(SYS_read, file, (long)&elf, sizeof elf, 0, 0, 0) == sizeof elf && elf.header.e_type == ET_DYN &&
-                  elf.header.e_machine == EM_X86_64 && elf.header.e_phoff == sizeof elf.header &&
+                  elf.header.e_machine == MACHINE && elf.header.e_phoff == sizeof elf.header &&
                   elf.header.e_phnum <= MAX_SEGMENTS;
   unsigned long size = 0, file_size = system_call(SYS_lseek, file, 0, SEEK_END, 0, 0, 0);
   for (const Elf64_Phdr *segment = elf.segments; is_valid && segment < elf.segments + elf.header.e_phnum; segment++) {
@@ -164,10 +205,11 @@ __attribute__((used)) static _Noreturn void launch(long *stack) {
   // File capabilities set this, and so may a transition of SELinux or AppArmor. The loader then cleans the environment
   // itself, and does not expand $ORIGIN.
   bool is_privileged = auxiliary(vector, AT_SECURE)->a_un.a_val;
+  page_size = auxiliary(vector, AT_PAGESZ)->a_un.a_val;
 
   find_directory(executed, is_privileged);
   append(loader_path, directory);
-  append(loader_path, "/ld-linux-x86-64.so.2");
+  append(loader_path, "/" LOADER_NAME);
   append(program_path, directory);
   append(program_path, "/streamdiff");
   if (!is_privileged) rename_loader_variables(environment, VISIBLE, HIDDEN);
@@ -193,8 +235,5 @@ __attribute__((used)) static _Noreturn void launch(long *stack) {
   new_stack[0] = (char *)(word - new_stack - 1);
   for (char **rest = arguments + count; rest < end; rest++) *word++ = *rest;
 
-  __asm__ volatile("mov %0, %%rsp; jmp *%1" : : "r"(new_stack), "r"(entry), "d"(0) : "memory");
-  __builtin_unreachable();
+  enter(entry, new_stack);
 }
-
-__asm__(".text; .globl _start; _start: xor %ebp, %ebp; mov %rsp, %rdi; and $-16, %rsp; call launch");
