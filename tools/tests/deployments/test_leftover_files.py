@@ -101,13 +101,14 @@ def test_files_are_deleted_only_beyond_their_share_or_for_a_version_that_then_fi
     machine.dest = disk / "dest"
     machine.flags += ["--keep=1", "--delete-anyway"]
     machine.deploy(1)
-    sizes = {"upload": 300_000, "old.log": 600_000, "new.log": 600_000}
+    # A tmpfs counts whole pages, and old.log fills its last one with any page size.
+    sizes = {"upload": 300_000, "old.log": 9 * 65536, "new.log": 600_000}
     for age, (name, size) in enumerate(sizes.items()):
         os.utime(write_tree(machine.current, {name: b"x" * size}) / name, (age, age))
     make_database(machine.current / "audit.log", 2_000_000)
     machine.deploy(2)
     assert set(set_aside(machine)) == {"upload", "new.log", "audit.log"}
-    machine.says("old.log (602.1 kB), because such files may take 10 % of the disk")
+    machine.says("old.log (589.8 kB), because such files may take 10 % of the disk")
 
     (disk / "ballast").write_bytes(bytes(shutil.disk_usage(disk).free - 100_000))
     machine.publish(release(3, 1_500_000))
