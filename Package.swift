@@ -1,13 +1,20 @@
 // swift-tools-version: 6.2
 import PackageDescription
 
+#if compiler(>=6.3)
+  let warningLevel = WarningLevel.error
+#else
+  // Swift 6.2 disagrees with 6.3 on which expressions need `unsafe`, and both warn of a needless one.
+  let warningLevel = WarningLevel.warning
+#endif
+
 /// Every target of ours: existentials say `any`, C types cannot leak into an API, members need
 /// their module imported, and a warning is an error.
 let strict: [SwiftSetting] = [
   .enableUpcomingFeature("ExistentialAny"),
   .enableUpcomingFeature("InternalImportsByDefault"),
   .enableUpcomingFeature("MemberImportVisibility"),
-  .treatAllWarnings(as: .error),
+  .treatAllWarnings(as: warningLevel),
 ]
 
 /// A module map over a library that Debian packages.

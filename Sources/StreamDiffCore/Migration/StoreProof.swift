@@ -156,7 +156,8 @@ extension StoreProof {
   package func encode() -> [UInt8] {
     var bytes = [Self.version] + migration.bytes
     bytes.append(littleEndian: generation)
-    for number in [epoch.rawValue, mark?.token ?? 0, mark?.count ?? 0] { bytes.append(littleEndian: number) }
+    let numbers: [UInt64] = [epoch.rawValue, mark?.token ?? 0, mark?.count ?? 0]
+    for number in numbers { bytes.append(littleEndian: number) }
     bytes += [allowsFailover ? 1 : 0, breach?.rawValue ?? 0, needsComparison ? 1 : 0]
     bytes.append(littleEndian: incarnation)
     bytes.append(littleEndian: unmarkedDeletions ?? 0)

@@ -32,7 +32,8 @@ extension Replica {
     while true {
       do throws(ReplicaError) {
         return try submit(command, at: places, completion: completion)
-      } catch  where error.code == .overloaded {
+      } catch {
+        guard error.code == .overloaded else { throw error }
         await waitForRoom()
       }
     }

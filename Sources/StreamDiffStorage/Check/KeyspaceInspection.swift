@@ -8,7 +8,7 @@ struct KeyspaceInspection: ~Copyable {
   private let record: KeyspaceRecord
   private let findings: Findings
   private let meter: InspectionMeter
-  private let visitor: StateInspection.EntryVisitor?
+  private var visitor: StateInspection.EntryVisitor?
   private let range: KeyRange
   private let entries: AreaReader
   private let digests: AreaReader
@@ -39,10 +39,9 @@ struct KeyspaceInspection: ~Copyable {
     _ reads: any EngineReads, _ record: KeyspaceRecord, findings: Findings, meter: InspectionMeter,
     visitor: StateInspection.EntryVisitor? = nil
   ) {
-    (self.reads, self.record, self.findings, self.meter) = (reads, record, findings, meter)
-    (self.visitor, range) = (visitor, .all)
-    entries = AreaReader(reads, .entries, record.id, findings: findings)
-    digests = AreaReader(reads, .digests, record.id, findings: findings)
+    self.init(reads, record, .all, leaves: [], findings: findings, meter: meter)
+    self.visitor = visitor
+    hasAllDigests = true
     readLeaves()
     meter.expect(UInt64(leaves.reduce(0) { $0 + $1.bytes }))
   }
@@ -55,7 +54,7 @@ struct KeyspaceInspection: ~Copyable {
     findings: Findings, meter: InspectionMeter
   ) {
     (self.reads, self.record, self.findings, self.meter) = (reads, record, findings, meter)
-    (visitor, self.range, self.leaves, hasAllDigests) = (nil, range, leaves, false)
+    (self.range, self.leaves, hasAllDigests) = (range, leaves, false)
     entries = AreaReader(reads, .entries, record.id, below: range.upper, findings: findings)
     digests = AreaReader(reads, .digests, record.id, below: range.upper, findings: findings)
   }

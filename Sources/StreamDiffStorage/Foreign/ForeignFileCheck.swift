@@ -116,11 +116,12 @@ struct ForeignFileCheck {
   }
 
   private func read(_ file: any File, at offset: Int) throws(StorageError) -> [UInt8] {
-    try [UInt8](unsafeUninitializedCapacity: ForeignWALCheck.blockBytes) {
-      buffer, count throws(StorageError) in
-      let block = UnsafeMutableRawBufferPointer(start: buffer.baseAddress, count: ForeignWALCheck.blockBytes)
-      count = try file.read(into: block, at: UInt64(offset))
+    var block = [UInt8](repeating: 0, count: ForeignWALCheck.blockBytes)
+    let count = try block.withMutableBytes { buffer throws(StorageError) in
+      try file.read(into: buffer, at: UInt64(offset))
     }
+    block.removeLast(block.count - count)
+    return block
   }
 
   private static func number(of path: String) -> UInt64 {

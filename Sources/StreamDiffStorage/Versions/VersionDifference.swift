@@ -85,7 +85,7 @@ extension VersionReader {
 extension KeyRange {
   /// The keys that have a prefix and follow `last`.
   fileprivate init(prefix: [UInt8], after last: [UInt8]?) {
-    let lower = last.flatMap { KeyOrder.precedes($0, prefix) ? nil : $0 + [0] } ?? prefix
+    let lower: [UInt8] = last.flatMap { KeyOrder.precedes($0, prefix) ? nil : $0 + [0] } ?? prefix
     self.init(from: lower, to: prefix.allSatisfy { $0 == .max } ? nil : StoreKey.end(of: prefix))
   }
 }

@@ -87,8 +87,9 @@ struct FileReader: ~Copyable {
     let path = opened.entry.path
     var hasMore = false
     if opened.bytes == 0 {
-      hasMore = try withUnsafeTemporaryAllocation(of: UInt8.self, capacity: 1) { first throws(FileError) in
-        try file.read(into: UnsafeMutableRawBufferPointer(first), at: 0, path: tree.display(path)) > 0
+      var byte: UInt8 = 0
+      hasMore = try withUnsafeMutableBytes(of: &byte) { first throws(FileError) in
+        try file.read(into: first, at: 0, path: tree.display(path)) > 0
       }
     }
     let after = FileStamp(try file.status(path: tree.display(path)))
@@ -119,8 +120,8 @@ struct FileReader: ~Copyable {
   /// Reads the target of the link at `path`.
   func target(of path: [UInt8]) throws(FileError) -> [UInt8] {
     let (parent, name) = try tree.parent(of: path)
-    return try withUnsafeTemporaryAllocation(of: CChar.self, capacity: DirectoryRecord.maximumTargetBytes) {
-      (room) throws(FileError) in
+    var buffer = [CChar](repeating: 0, count: DirectoryRecord.maximumTargetBytes)
+    return try buffer.withUnsafeMutableBufferPointer { (room) throws(FileError) in
       let count = withCString(name) { readlinkat(parent.descriptor, $0, room.baseAddress!, room.count) }
       guard count >= 0 else {
         if errno == EINVAL || errno == ENOENT { throw tree.changed(path) }
