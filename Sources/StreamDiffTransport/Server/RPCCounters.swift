@@ -1,7 +1,7 @@
 import StreamDiffWire
 import Synchronization
 
-/// Counts what a server has done since it started, with relaxed atomics on every loop.
+/// Counts what a server has done since it started, with atomics on every loop.
 public final class RPCCounters: Sendable {
   /// The status codes of gRPC are 0 to 16.
   static let codes = 17
@@ -40,7 +40,7 @@ public final class RPCCounters: Sendable {
     calls[min(Int(code.rawValue), Self.codes - 1)].add(1, ordering: .relaxed)
   }
   func connectionOpened() { opened.add(1, ordering: .relaxed) }
-  func connectionClosed() { closed.add(1, ordering: .relaxed) }
+  func connectionClosed() { closed.add(1, ordering: .releasing) }
   func connectionRefused() { refused.add(1, ordering: .relaxed) }
   func connectionEvicted() { evicted.add(1, ordering: .relaxed) }
   func callCut() { cut.add(1, ordering: .relaxed) }
@@ -48,7 +48,8 @@ public final class RPCCounters: Sendable {
   public func snapshot() -> Snapshot {
     var snapshot = Snapshot()
     snapshot.callsByStatus = (0..<Self.codes).map { calls[$0].load(ordering: .relaxed) }
-    let closed = closed.load(ordering: .relaxed)
+    // In this order, `opened` includes every connection that `closed` counts.
+    let closed = closed.load(ordering: .acquiring)
     snapshot.connectionsTotal = opened.load(ordering: .relaxed)
     snapshot.connectionsOpen = Int(snapshot.connectionsTotal - min(closed, snapshot.connectionsTotal))
     snapshot.connectionsRefused = refused.load(ordering: .relaxed)

@@ -223,7 +223,8 @@ public final class ConnectionActivity: Sendable {
   public func become(_ new: Stage, now: NIODeadline) {
     guard stage.load(ordering: .relaxed) != new.rawValue else { return }
     since.store(now.uptimeNanoseconds, ordering: .relaxed)
-    stage.store(new.rawValue, ordering: .relaxed)
+    // Publishes `since`. With the earlier time, a connection that has just become idle would lose its grace.
+    stage.store(new.rawValue, ordering: .releasing)
   }
 
   /// The connection to close for a new one: the oldest silent one; else the one without calls for the longest time, and
@@ -234,7 +235,7 @@ public final class ConnectionActivity: Sendable {
   ) -> ID? {
     var oldest: (id: ID, stage: UInt8, since: UInt64)?
     for (id, activity) in connections {
-      let stage = activity.stage.load(ordering: .relaxed)
+      let stage = activity.stage.load(ordering: .acquiring)
       let since = activity.since.load(ordering: .relaxed)
       guard stage != Stage.busy.rawValue else { continue }
       if stage == Stage.idle.rawValue, now < .uptimeNanoseconds(since) + idleGrace { continue }
