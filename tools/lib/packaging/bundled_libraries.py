@@ -5,6 +5,7 @@ import subprocess
 from pathlib import Path
 
 from streamdiff_tools import Failure
+from target_system import HOST, Target
 
 # Every Debian system has these, and their ABI only grows.
 BASE_SYSTEM = ("ld-linux", "libc.", "libm.", "libpthread.", "libdl.", "librt.", "libresolv.", "libstdc++.", "libgcc_s.")
@@ -18,26 +19,30 @@ texts are in the directory common. The program links the libraries dynamically, 
 """
 
 
-def loaded_libraries(binary: Path) -> dict[str, Path]:
+def loaded_libraries(binary: Path, target: Target = HOST) -> dict[str, Path]:
     """The libraries that a program or library loads, directly or not, without the loader. The key is the soname."""
-    listing = subprocess.check_output(["ldd", binary], text=True)
+    if target.emulator:
+        folders = f"{target.loader.parent}:{target.library_directory}"
+        listing = target.run(target.loader, "--inhibit-cache", "--library-path", folders, "--list", binary)
+    else:
+        listing = subprocess.check_output(["ldd", binary], text=True)
     if missing := re.findall(r"(\S+) => not found", listing):
         raise Failure(f"{binary} needs {', '.join(missing)}; package it on the machine that built it")
-    return {name: Path(path) for name, path in re.findall(r"(\S+) => (/.*) \(0x", listing)}
+    found = re.findall(r"(\S+) => (/.*) \(0x", listing)
+    return {name: Path(path) for name, path in found if Path(name).name != target.loader.name}
 
 
-def curl_library() -> dict[str, Path]:
+def curl_library(target: Target = HOST) -> dict[str, Path]:
     """libcurl, which the program loads on first use."""
-    folder = subprocess.check_output(["pkg-config", "--variable=libdir", "libcurl"], text=True).strip()
-    return {"libcurl.so.4": Path(folder, "libcurl.so.4")}
+    return {"libcurl.so.4": target.library_directory / "libcurl.so.4"}
 
 
-def hashing_library() -> dict[str, Path]:
+def hashing_library(target: Target = HOST) -> dict[str, Path]:
     """libipsec-mb, which the program loads on first use, if this architecture has it.
 
     The package contains it too, because the program accepts only the version that it was built with.
     """
-    link = Path(subprocess.check_output(["cc", "-print-file-name=libIPSec_MB.so"], text=True).strip())
+    link = Path(target.tool("cc", "-print-file-name=libIPSec_MB.so"))
     if not link.is_absolute():
         return {}
     library = link.resolve()
@@ -48,33 +53,39 @@ def is_swift_runtime(library: Path) -> bool:
     return (library.parent / "libswiftCore.so").exists()
 
 
-def debian_package(library: Path) -> str:
+def debian_package(library: Path, target: Target = HOST) -> str:
     # dpkg knows a file either under /lib or under /usr/lib.
-    pattern = "*" + str(library.resolve()).removeprefix("/usr")
-    owner = subprocess.run(["dpkg-query", "--search", pattern], capture_output=True, text=True)
+    pattern = "*/" + str(library.resolve().relative_to(target.root)).removeprefix("usr/")
+    owner = subprocess.run([*_query(target), "--search", pattern], capture_output=True, text=True)
     if owner.returncode != 0:
         raise Failure(f"the license of {library} is unknown, because no Debian package contains it")
     return owner.stdout.split(":")[0]
 
 
-def library_licenses(libraries: list[Path]) -> dict[str, str]:
+def library_licenses(libraries: list[Path], target: Target = HOST) -> dict[str, str]:
     """Debian's copyright file for each library, with the license texts that it refers to, by file name."""
     licenses = {}
-    for package in sorted({debian_package(library) for library in libraries if not is_swift_runtime(library)}):
-        version = subprocess.check_output(["dpkg-query", "--show", "--showformat=${Version}", package], text=True)
-        text = Path("/usr/share/doc", package, "copyright").read_text()
+    for package in sorted({debian_package(library, target) for library in libraries if not is_swift_runtime(library)}):
+        version = subprocess.check_output([*_query(target), "--show", "--showformat=${Version}", package], text=True)
+        text = Path(target.root, "usr/share/doc", package, "copyright").read_text()
         licenses[package] = f"From the Debian package {package} {version}.\n\n{text}"
         for path in map(Path, re.findall(r"/usr/share/common-licenses/[\w.-]*\w", text)):
             licenses[f"common/{path.name}"] = path.read_text()
     return licenses
 
 
-def library_sources(libraries: dict[str, Path]) -> str:
+def library_sources(libraries: dict[str, Path], target: Target = HOST) -> str:
     """Says where the source code of each library is, as the LGPL requires."""
     lines = []
     for name, library in sorted(libraries.items()):
         if not is_swift_runtime(library):
             fields = "--showformat=package ${Package}, source ${source:Package}=${source:Version}"
-            origin = subprocess.check_output(["dpkg-query", "--show", fields, debian_package(library)], text=True)
+            origin = subprocess.check_output(
+                [*_query(target), "--show", fields, debian_package(library, target)], text=True
+            )
             lines.append(f"{name}: {origin}\n")
     return SOURCES_INTRODUCTION + "".join(lines)
+
+
+def _query(target: Target) -> list[str]:
+    return ["dpkg-query", f"--root={target.root}"]

@@ -2,10 +2,11 @@
 
 import itertools
 import json
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+
+from target_system import HOST, Target
 
 Node = dict[str, Any]
 
@@ -70,7 +71,7 @@ def page(command: Node, words: list[str], version: str, date: str) -> Iterator[s
     yield ".I /usr/share/doc/streamdiff/manual"
 
 
-def man_pages(binary: Path, version: str, date: str) -> dict[str, str]:
+def man_pages(binary: Path, version: str, date: str, target: Target = HOST) -> dict[str, str]:
     """One page per command, by name: streamdiff, streamdiff-member, streamdiff-member-add."""
     pages = {}
 
@@ -80,5 +81,5 @@ def man_pages(binary: Path, version: str, date: str) -> dict[str, str]:
         for each in visible(command, "subcommands"):
             add(each, words)
 
-    add(json.loads(subprocess.check_output([binary, "--experimental-dump-help"]))["command"], [])
+    add(json.loads(target.run(binary, "--experimental-dump-help"))["command"], [])
     return pages

@@ -4,60 +4,61 @@ bin/streamdiff is the launcher. lib/streamdiff holds the program, the loader and
 """
 
 import shutil
-import subprocess
 from pathlib import Path
 
 from bundled_libraries import is_swift_runtime, loaded_libraries
 from streamdiff_tools import ROOT, Failure
+from target_system import HOST, Target
 
 SOURCES = ROOT / "tools/packaging"
-LOADER = Path("/lib64/ld-linux-x86-64.so.2")
 ISOLATION = "libstreamdiff-isolation.so"
 # At -O2, GCC puts pointers into the static data of the launcher.
-COMPILE = ["cc", "-O1", "-s", "-Wall", "-Wextra", "-Werror", "-Wl,-z,relro,-z,now,-z,noexecstack"]
+COMPILE = ["-O1", "-s", "-Wall", "-Wextra", "-Werror", "-Wl,-z,relro,-z,now,-z,noexecstack"]
 HOST_PRELOADS = b"/etc/ld.so.preload\0"
-LOADER_NOTICE = f"""\
-tools/package changed one byte of {LOADER.name}: it replaced the first character of the string
+LOADER_NOTICE = """\
+tools/package changed one byte of {loader}: it replaced the first character of the string
 /etc/ld.so.preload by a zero byte, so that the loader does not read that file of the host.
 """
 
 
-def install_portable_program(prefix: Path, program: Path, libraries: dict[str, Path]) -> dict[str, Path]:
+def install_portable_program(
+    prefix: Path, program: Path, libraries: dict[str, Path], target: Target = HOST
+) -> dict[str, Path]:
     """Installs the program under the prefix with these libraries, by soname, and with all that they need.
 
     Returns the origin of each library that was copied.
     """
     private = prefix / "lib/streamdiff"
     private.mkdir(parents=True)
-    _build_launcher(prefix / "bin/streamdiff")
+    _build_launcher(prefix / "bin/streamdiff", target)
     sources = [SOURCES / "isolation.c", SOURCES / "arguments.c"]
     if "libdispatch.so" in libraries:
         sources.append(SOURCES / "missing_proc.c")
-    subprocess.run([*COMPILE, "-shared", "-fPIC", *sources, "-lcrypto", "-o", private / ISOLATION], check=True)
+    target.tool("cc", *COMPILE, "-shared", "-fPIC", *sources, "-lcrypto", "-o", private / ISOLATION)
     (private / ISOLATION).chmod(0o644)
 
-    origins = {LOADER.name: LOADER}
+    origins = {target.loader.name: target.loader}
     for user in (private / ISOLATION, *libraries.values()):
-        origins |= loaded_libraries(user)
+        origins |= loaded_libraries(user, target)
     origins |= libraries
     for name, source in origins.items():
         shutil.copyfile(source, private / name)
         if is_swift_runtime(source):
-            subprocess.run(["strip", "--strip-unneeded", private / name], check=True)
-    _ignore_host_preloads(private / LOADER.name)
+            target.tool("strip", "--strip-unneeded", private / name)
+    _ignore_host_preloads(private / target.loader.name)
 
     # It is not executable, because the kernel would start it with the host's loader.
     shutil.copyfile(program, private / "streamdiff")
     for change in (["--remove-rpath"], ["--add-needed", ISOLATION]):
-        subprocess.run(["patchelf", *change, private / "streamdiff"], check=True)
+        target.tool("patchelf", *change, private / "streamdiff")
     return origins
 
 
-def _build_launcher(launcher: Path) -> None:
+def _build_launcher(launcher: Path, target: Target) -> None:
     launcher.parent.mkdir(exist_ok=True)
     flags = ["-static-pie", "-fPIE", "-nostdlib", "-ffreestanding", "-fno-stack-protector"]
-    subprocess.run([*COMPILE, *flags, SOURCES / "launcher.c", "-o", launcher], check=True)
-    if "R_X86_64" in subprocess.check_output(["readelf", "--relocs", launcher], text=True):
+    target.tool("cc", *COMPILE, *flags, SOURCES / "launcher.c", "-o", launcher)
+    if f"R_{target.machine.upper()}" in target.tool("readelf", "--relocs", launcher):
         raise Failure("launcher.c has static data that contains a pointer, which nothing would relocate")
 
 
@@ -65,5 +66,7 @@ def _ignore_host_preloads(loader: Path) -> None:
     """The loader has no option for this, and it exits if a preloaded library needs a newer C library."""
     content = loader.read_bytes()
     if content.count(HOST_PRELOADS) != 1:
-        raise Failure(f"{LOADER} does not name /etc/ld.so.preload exactly once; packaging needs Debian 12's loader")
+        raise Failure(
+            f"{loader.name} does not name /etc/ld.so.preload exactly once; packaging needs Debian 12's loader"
+        )
     loader.write_bytes(content.replace(HOST_PRELOADS, b"\0" + HOST_PRELOADS[1:]))

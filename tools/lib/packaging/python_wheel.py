@@ -9,8 +9,10 @@ import time
 import zipfile
 from pathlib import Path
 
+from target_system import HOST, Target
+
 # The program needs no library of the host, so it suits systems with glibc and with musl.
-PLATFORMS = ("manylinux2014_x86_64", "manylinux_2_17_x86_64", "musllinux_1_1_x86_64")
+PLATFORMS = ("manylinux2014", "manylinux_2_17", "musllinux_1_1")
 METADATA = """\
 Metadata-Version: 2.4
 Name: streamdiff
@@ -24,7 +26,9 @@ This wheel installs the program `streamdiff`. It has no Python API. Start with `
 """
 
 
-def write_wheel(output: Path, version: str, prefix: Path, licenses: dict[str, bytes], level: int, date: int) -> Path:
+def write_wheel(
+    output: Path, version: str, prefix: Path, licenses: dict[str, bytes], level: int, date: int, target: Target = HOST
+) -> Path:
     """Packs bin and lib of the prefix, and returns the wheel's path. The keys of `licenses` are relative paths.
 
     Installers put `scripts` into PREFIX/bin and `data` into PREFIX, where the launcher expects its libraries.
@@ -38,11 +42,12 @@ def write_wheel(output: Path, version: str, prefix: Path, licenses: dict[str, by
     files |= {f"{info}/licenses/{relative}": text for relative, text in licenses.items()}
     license_files = "".join(f"License-File: {relative}\n" for relative in licenses)
     files[f"{info}/METADATA"] = METADATA.format(version=version, license_files=license_files).encode()
-    tags = "".join(f"Tag: py3-none-{platform}\n" for platform in PLATFORMS)
+    platforms = [f"{platform}_{target.machine}" for platform in PLATFORMS]
+    tags = "".join(f"Tag: py3-none-{platform}\n" for platform in platforms)
     files[f"{info}/WHEEL"] = f"Wheel-Version: 1.0\nGenerator: streamdiff\nRoot-Is-Purelib: false\n{tags}".encode()
     files[f"{info}/RECORD"] = _record(files, f"{info}/RECORD")
 
-    wheel = output / f"{name}-py3-none-{'.'.join(PLATFORMS)}.whl"
+    wheel = output / f"{name}-py3-none-{'.'.join(platforms)}.whl"
     with zipfile.ZipFile(wheel, "w") as archive:
         for member, content in files.items():
             entry = zipfile.ZipInfo(member, time.gmtime(date)[:6])

@@ -4,7 +4,6 @@ import base64
 import csv
 import hashlib
 import os
-import platform
 import shutil
 import subprocess
 import sys
@@ -18,12 +17,12 @@ from packaging.metadata import Metadata
 from packaging.utils import parse_wheel_filename
 
 from bundled_libraries import curl_library, library_licenses, library_sources, loaded_libraries
-from portable_program import LOADER, install_portable_program
+from portable_program import install_portable_program
 from python_wheel import write_wheel
 from streamdiff_tools import BINARY, Server, run
+from target_system import HOST
 from upgrades import signal_upgrade
 
-pytestmark = pytest.mark.skipif(platform.machine() != "x86_64", reason="the launcher is for x86-64")
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs the right to change the root directory or the user")
 
 PIP = [sys.executable, "-m", "pip", "--isolated", "--disable-pip-version-check"]
@@ -133,14 +132,14 @@ def test_an_incomplete_copy_says_what_to_do(prefix, tmp_path, loader_bytes, advi
     shutil.copytree(prefix / "bin", tmp_path / "bin")
     if loader_bytes is not None:
         (tmp_path / "lib/streamdiff").mkdir(parents=True)
-        (tmp_path / "lib/streamdiff" / LOADER.name).write_bytes(LOADER.read_bytes()[:loader_bytes])
+        (tmp_path / "lib/streamdiff" / HOST.loader.name).write_bytes(HOST.loader.read_bytes()[:loader_bytes])
     done = subprocess.run([tmp_path / "bin/streamdiff"], capture_output=True, text=True)
     assert done.returncode == 127 and advice in done.stderr
 
 
 def test_the_c_library_has_its_license_and_its_source():
-    assert "LESSER GENERAL PUBLIC LICENSE" in library_licenses([LOADER])["common/LGPL-2.1"]
-    assert f"{LOADER.name}: package libc6, source glibc=2." in library_sources({LOADER.name: LOADER})
+    assert "LESSER GENERAL PUBLIC LICENSE" in library_licenses([HOST.loader])["common/LGPL-2.1"]
+    assert f"{HOST.loader.name}: package libc6, source glibc=2." in library_sources({HOST.loader.name: HOST.loader})
 
 
 @needs_root
@@ -177,7 +176,7 @@ def test_a_server_upgrades_to_the_bundle_that_a_link_names(real_prefix, tmp_path
 
 def test_the_wheel_describes_its_content(wheel):
     tags = {str(tag) for tag in parse_wheel_filename(wheel.name)[3]}
-    assert {"py3-none-manylinux2014_x86_64", "py3-none-musllinux_1_1_x86_64"} <= tags
+    assert {f"py3-none-manylinux2014_{HOST.machine}", f"py3-none-musllinux_1_1_{HOST.machine}"} <= tags
     with zipfile.ZipFile(wheel) as archive:
         files = {name: archive.read(name) for name in archive.namelist()}
     info = "streamdiff-1.2.3+4.dist-info"
@@ -205,6 +204,6 @@ def test_pip_installs_and_removes_the_wheel(wheel, tmp_path):
 
 @pytest.mark.exhaustive
 def test_pip_installs_the_wheel_for_musl_into_a_directory(wheel, tmp_path):
-    flags = ["--no-index", "--platform=musllinux_1_1_x86_64", "--only-binary=:all:", "--target", tmp_path]
+    flags = ["--no-index", f"--platform=musllinux_1_1_{HOST.machine}", "--only-binary=:all:", "--target", tmp_path]
     subprocess.run([*PIP, "install", *flags, wheel], check=True)
     assert observe(tmp_path / "bin/streamdiff")["name"] == ["streamdiff"]
