@@ -4,13 +4,12 @@ Swift imports only modules of its own version. Debian's sid has one version for 
 the static runtime come from there. The C libraries are those of Debian 12.
 """
 
-import os
 import shutil
 import tempfile
 from pathlib import Path
 
 from debian_archive import Suite, unpack
-from streamdiff_tools import Failure
+from streamdiff_tools import Failure, cache_directory
 
 SWIFT = ("swiftlang", "libswiftlang")
 # The compiler needs these in newer versions than Debian 12 has.
@@ -26,7 +25,7 @@ REQUIRED_SPACE = 8 * 10**9
 
 def cross_toolchain() -> Path:
     """Returns a cached directory with `compiler` and `tools` for the host, and the arm64 files in `root`."""
-    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "streamdiff").resolve()
+    cache = cache_directory().resolve()
     toolchain = cache / "arm64-toolchain"
     wanted = "\n".join(SWIFT + COMPILER_LIBRARIES + HOST_TOOLS + LIBRARIES)
     stamp = toolchain / "packages"

@@ -7,6 +7,7 @@ import tempfile
 from pathlib import Path
 
 import pytest
+
 from cross_toolchain import check_swift_versions
 from debian_archive import Suite, unpack
 from streamdiff_tools import Failure
