@@ -49,6 +49,15 @@ def hashing_library(target: Target = HOST) -> dict[str, Path]:
     return {".".join(library.name.split(".")[:3]): library}
 
 
+def refuse_text_relocations(library: Path, target: Target = HOST) -> None:
+    """The loader must write to the code of such a library, which MemoryDenyWriteExecute forbids in the units."""
+    if "TEXTREL" in target.tool("readelf", "--dynamic", library):
+        raise Failure(
+            f"{library} has text relocations, so the server's unit could not load it; "
+            "install a newer version, such as Debian 13's"
+        )
+
+
 def is_swift_runtime(library: Path) -> bool:
     return (library.parent / "libswiftCore.so").exists()
 

@@ -1,7 +1,7 @@
 """Fetches what an x86-64 host needs to build for Debian 12 on arm64.
 
 Swift imports only modules of its own version. Debian's sid has one version for both architectures, so the compiler and
-the static runtime come from there. The C libraries are those of Debian 12.
+the static runtime come from there. The C libraries are those of Debian 12, with one exception.
 """
 
 import shutil
@@ -16,10 +16,12 @@ SWIFT = ("swiftlang", "libswiftlang")
 COMPILER_LIBRARIES = ("libc6", "libc6-dev", "libgcc-s1", "libstdc++6", "libxml2-16", "libzstd1")
 HOST_TOOLS = ("binutils-aarch64-linux-gnu", "dpkg-dev", "libdpkg-perl", "patchelf", "qemu-user-static")
 LIBRARIES = (
-    *("libc6-dev", "libcurl4-openssl-dev", "libhiredis-dev", "libisal-dev", "libjemalloc-dev", "libnghttp2-dev"),
+    *("libc6-dev", "libcurl4-openssl-dev", "libhiredis-dev", "libjemalloc-dev", "libnghttp2-dev"),
     *("libprotobuf-c-dev", "librocksdb-dev", "libsnappy-dev", "libssl-dev", "libstdc++-12-dev", "libxxhash-dev"),
     "libzstd-dev",
 )
+# Debian 12's ISA-L for arm64 has text relocations. That of Debian 13 has none, and runs on Debian 12.
+NEWER_LIBRARIES = ("libisal2", "libisal-dev")
 REQUIRED_SPACE = 8 * 10**9
 
 
@@ -27,7 +29,7 @@ def cross_toolchain() -> Path:
     """Returns a cached directory with `compiler` and `tools` for the host, and the arm64 files in `root`."""
     cache = cache_directory().resolve()
     toolchain = cache / "arm64-toolchain"
-    wanted = "\n".join(SWIFT + COMPILER_LIBRARIES + HOST_TOOLS + LIBRARIES)
+    wanted = "\n".join(SWIFT + COMPILER_LIBRARIES + HOST_TOOLS + LIBRARIES + NEWER_LIBRARIES)
     stamp = toolchain / "packages"
     if stamp.exists() and stamp.read_text() == wanted:
         return toolchain
@@ -59,6 +61,7 @@ def _fetch(toolchain: Path, state: Path) -> None:
     check_swift_versions(compiler, runtime)
     unpack(compiler.download(SWIFT + COMPILER_LIBRARIES), toolchain / "compiler")
     libraries = Suite("bookworm", "arm64", state / "libraries").download(LIBRARIES, with_dependencies=True)
+    libraries += Suite("trixie", "arm64", state / "newer").download(NEWER_LIBRARIES)
     unpack(libraries + runtime.download(SWIFT), toolchain / "root")
     unpack(Suite("bookworm", "amd64", state / "tools").download(HOST_TOOLS), toolchain / "tools")
     _collect_library_versions(toolchain / "root")

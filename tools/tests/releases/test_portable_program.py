@@ -16,10 +16,10 @@ import pytest
 from packaging.metadata import Metadata
 from packaging.utils import parse_wheel_filename
 
-from bundled_libraries import curl_library, library_licenses, library_sources, loaded_libraries
+from bundled_libraries import curl_library, library_licenses, library_sources, loaded_libraries, refuse_text_relocations
 from portable_program import install_portable_program
 from python_wheel import write_wheel
-from streamdiff_tools import BINARY, Server, run
+from streamdiff_tools import BINARY, Failure, Server, run
 from target_system import HOST
 from upgrades import signal_upgrade
 
@@ -207,3 +207,13 @@ def test_pip_installs_the_wheel_for_musl_into_a_directory(wheel, tmp_path):
     flags = ["--no-index", f"--platform=musllinux_1_1_{HOST.machine}", "--only-binary=:all:", "--target", tmp_path]
     subprocess.run([*PIP, "install", *flags, wheel], check=True)
     assert observe(tmp_path / "bin/streamdiff")["name"] == ["streamdiff"]
+
+
+def test_a_library_with_text_relocations_is_refused(tmp_path):
+    for section in ("data", "text"):
+        source = f".{section}\nhere: .quad here\n"
+        command = ["cc", "-shared", "-x", "assembler", "-", "-o", tmp_path / section]
+        subprocess.run(command, input=source, text=True, check=True)
+    refuse_text_relocations(tmp_path / "data")
+    with pytest.raises(Failure, match="has text relocations"):
+        refuse_text_relocations(tmp_path / "text")
