@@ -21,7 +21,7 @@ VECTORS = "usage/test_directory_vectors.py"
 FIXTURES = [
     "releases/test_compatibility.py::test_released_server_opens_and_released_push_is_accepted",
     "releases/test_compatibility.py::test_released_group_opens_and_accepts_writes",
-    "releases/test_compatibility.py::test_released_snapshots_mirror_drain_and_migration_continue",
+    "arm64/released_deployments.py",
     "releases/test_compatibility.py::test_released_files_continue",
     "releases/test_compatibility.py::test_released_host_continues",
     "storage/test_last_copy.py::test_the_only_voter_serves_again_after_release_0_5_0_has_withdrawn_it",
@@ -30,7 +30,7 @@ FIXTURES = [
 NATIVE_QUERIES = """\
 #!/bin/sh
 case $1 in
-  status | get | put | delete | expire | scan | verify | version | member | migrate | transfer-leader | rollout)
+  status | get | put | delete | expire | scan | verify | version | member | snapshot | transfer-leader | rollout)
     case " $* " in *" --server "*) exec {native} "$@" ;; esac ;;
 esac
 exec {emulated} "$@"

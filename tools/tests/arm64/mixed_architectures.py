@@ -122,7 +122,7 @@ def test_deltas_travel_in_a_push_and_in_a_pull(pair, tmp_path):
 @pytest.mark.parametrize("codec", ["snappy", "zstd"])
 def test_compressed_chunks_travel_in_a_push_and_in_a_pull(pair, codec, tmp_path):
     client, server = pair
-    source = write_tree(tmp_path / "source", {"file": revised(1, 800_000, 1)})
+    source = write_tree(tmp_path / "source", {"file": revised(1, 2_000_000, 1)})
     # A summary names the codec of the chunks if they have taken half a second.
     for command in (("push", source), ("pull", tmp_path / "copy")):
         flags = ("--codec", codec, "--keyspace", codec, "--rate-max=200kB")
