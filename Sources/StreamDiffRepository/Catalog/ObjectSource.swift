@@ -56,16 +56,15 @@ package final class ObjectSource: Sendable {
   /// Prepares for a round of a pull. Blocks.
   func beginRound(in space: PullSpace) {
     pullSpace.withLock { $0 = space }
-    pages.reset(bytes: memory.pageBytes)
-    blocks.reset(bytes: memory.blockBytes)
+    pages.resize(bytes: memory.pageBytes)
+    blocks.resize(bytes: memory.blockBytes)
     guard downloader.saved == nil, !store.address.isDirectory else { return }
     downloader.saved = space.openDownloads(cacheDirectory: cacheDirectory)
   }
 
-  /// Frees the caches until the next round. Blocks.
+  /// Frees the index pages until the next round. The few cached blocks stay, because a rollback may need them. Blocks.
   func endRound(keepingDownloads: Bool) {
-    pages.reset(bytes: 0)
-    blocks.reset(bytes: 0)
+    pages.resize(bytes: 0)
     if !keepingDownloads { downloader.saved.take()?.close() }
   }
 

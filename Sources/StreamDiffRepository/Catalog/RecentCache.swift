@@ -13,8 +13,12 @@ package final class RecentCache<Key: Hashable & Sendable, Value: Sendable>: Send
 
   init(bytes: Int) { state = Mutex(State(capacity: bytes)) }
 
-  /// Empties the cache, and sets its size.
-  func reset(bytes: Int) { state.withLock { $0 = State(capacity: bytes) } }
+  /// Sets the size. A change of size empties the cache.
+  func resize(bytes: Int) {
+    state.withLock { state in
+      if state.capacity != bytes { state = State(capacity: bytes) }
+    }
+  }
 
   package func value(for key: Key) -> Value? {
     state.withLock { state in
