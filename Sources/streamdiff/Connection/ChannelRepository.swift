@@ -34,9 +34,7 @@ struct ChannelReaderOptions: ParsableArguments {
 /// The address below which the verbs find the repository of each NAME, with its keys.
 struct ChannelRepository: Sendable {
   static var addressHelp: ArgumentHelp {
-    ArgumentHelp(
-      "Use the repository URL/NAME instead of a server. Needs --sign-key to write, or --trust.",
-      valueName: "url")
+    ArgumentHelp("Use the signed repository URL/NAME instead of a server.", valueName: "url")
   }
   static var encryptionHelp: ArgumentHelp {
     ArgumentHelp("Key of an encrypted repository.", valueName: "file")

@@ -14,7 +14,6 @@ struct Deploy: AsyncParsableCommand {
         sudo streamdiff deploy site /srv/site --service
         streamdiff deploy site:canary ./site --exec ./restart --health ./probe
         streamdiff deploy model /models/bert --once
-        streamdiff deploy app ./app --repo https://cdn.example --trust sign.key.pub
 
       It asks for the token from `streamdiff invite` unless it has one. It verifies each version before the switch, retries \
       after every failure, and goes back to the last good version if --exec fails or --health never succeeds.

@@ -12,7 +12,6 @@ struct Publish: ReleaseCommand {
         streamdiff publish ./public site:staging --message 'New prices'
         streamdiff publish ./public site --via canary
         streamdiff publish ./build shop --batch 1 --bake 30s
-        streamdiff publish ./build app --repo s3://releases --sign-key sign.key
 
       The version is SOURCE without .git. The exit code is 1 if a connected machine fails, falls silent or times out. The \
       channel then keeps the version, and `streamdiff rollback` moves it back. With --batch or --bake, the channel moves \
