@@ -25,6 +25,9 @@ FIXTURES = [
     "releases/test_compatibility.py::test_released_files_continue",
     "releases/test_compatibility.py::test_released_host_continues",
     "storage/test_last_copy.py::test_the_only_voter_serves_again_after_release_0_5_0_has_withdrawn_it",
+    *(f"releases/test_format_{number}.py" for number in (5, 6, 7, 8, 11)),
+    "releases/test_deployment_format.py",
+    "releases/test_recorded_histories.py",
 ]
 # qemu-user translates the program again at each start. These commands only ask a server, and open no fixture.
 NATIVE_QUERIES = """\
