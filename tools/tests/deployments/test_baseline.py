@@ -3,6 +3,7 @@
 import json
 import os
 import random
+import time
 
 import pytest
 
@@ -10,7 +11,7 @@ from background_command import BackgroundCommand
 from file_trees import read_tree
 from local_files import write_tree
 from proxy_faults import Hold
-from streamdiff_tools import run, run_json
+from streamdiff_tools import run, run_json, wait_until
 from tcp_proxy import Proxy
 from test_healing import content, history
 from test_inherited_damage import HEALED, SpoiledRepair, deployed, find_rot
@@ -168,6 +169,8 @@ def test_a_successor_that_is_truncated_after_its_scan_is_judged_again(releases, 
     if channel == "older":
         releases.stage({"index": b"staged"})
     source = releases.tree({"model-2": noise(2)})
+    # `publish` looks at a new file again after 250 ms, and would take the truncation for a running writer.
+    wait_until(lambda: time.time() > (source / "model-2").stat().st_ctime + 0.3, 60, "a quiet source")
     hold = Hold(200_000)
     with Proxy(server.address, hold) as proxy:
         with BackgroundCommand(tmp_path, "publish", source, "default", server=proxy) as job:
