@@ -2,10 +2,12 @@
 
 Each figure is the median of alternating runs, with a fresh server and warm files. The peer of a first copy of
 random files is `rsync -a` with a daemon, followed by `sync`; that of the JSON tree is `rsync -az` alone.
+Every part but `updates` also runs the former release.
 """
 
 import argparse
 import contextlib
+import functools
 import os
 import random
 import shutil
@@ -13,14 +15,16 @@ import statistics
 import subprocess
 import sys
 import time
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
+from former_release import Slowdowns, add_former_flag, builds, in_turns
 from hardware import processor
 from memory import MIB
 from rsync import Rsync
-from streamdiff_tools import Server, main, require, run, scratch, trees
+from streamdiff_tools import BINARY, Server, main, require, run, scratch, trees
 from transfer_cost import Cost, median_cost, rsync_transfer, transfer
 
 # Hides the SHA instructions from libcrypto. STREAMDIFF_SHA256 does that for batches.
@@ -80,8 +84,8 @@ def written_when_idle(server: Server, seconds: float = 1) -> int:
 
 
 @contextlib.contextmanager
-def fresh_server(flags: list[str]) -> Iterator[tuple[Server, Path]]:
-    with scratch() as work, Server(Path(work, "data"), *flags) as server:
+def fresh_server(flags: list[str], binary: Path = BINARY) -> Iterator[tuple[Server, Path]]:
+    with scratch() as work, Server(Path(work, "data"), *flags, binary=binary) as server:
         os.environ["STREAMDIFF_CACHE_DIR"] = str(Path(work, "scans"))
         yield server, Path(work)
 
@@ -99,13 +103,17 @@ def fresh_daemon() -> Iterator[tuple[Rsync, Path]]:
 class Table:
     """Measures the rows and prints them."""
 
-    def __init__(self, work: Path, runs: int, scale: float, has_sha: bool, flags: list[str]) -> None:
+    def __init__(
+        self, work: Path, runs: int, scale: float, has_sha: bool, flags: list[str], binaries: list[Path]
+    ) -> None:
+        self.binaries = binaries
         self.flags = flags
         self.work = work
         self.runs = runs
         self.scale = scale
         self.has_sha = has_sha
         self.missed: list[str] = []
+        self.slowdowns = Slowdowns()
 
     def row(self, name: str, ratio: float, targets: Targets, pair: tuple[Cost, Cost] | None = None) -> None:
         target = targets[0 if self.has_sha else 1]
@@ -120,13 +128,17 @@ class Table:
         if target and ratio > target:
             self.missed.append(name)
 
-    def alternate(self, ours: Steps, peer: Steps) -> list[tuple[Cost, Cost]]:
-        """Returns our median and the peer's for each step."""
-        costs: dict[Steps, list[list[Cost]]] = {ours: [], peer: []}
+    def alternate(self, names: list[str], ours: Callable[[Path], list[Cost]], peer: Steps) -> list[tuple[Cost, Cost]]:
+        """Runs `ours` with each build. Returns this build's median and the peer's for each of the named steps."""
+        programs: list[Steps] = [*(functools.partial(ours, binary) for binary in self.binaries), peer]
+        costs: dict[Steps, list[list[Cost]]] = {steps: [] for steps in programs}
         for number in range(self.runs):
-            for steps in (peer, ours) if number % 2 else (ours, peer):
+            for steps in in_turns(programs, number):
                 costs[steps].append(steps())
-        own, other = ([median_cost(step) for step in zip(*runs, strict=True)] for runs in costs.values())
+        own, *former, other = ([median_cost(step) for step in zip(*runs, strict=True)] for runs in costs.values())
+        if former:
+            for name, now, before in zip(names, own, former[0], strict=True):
+                self.slowdowns.add(name, now.seconds, before.seconds)
         return list(zip(own, other, strict=True))
 
     def first_copy(
@@ -140,15 +152,15 @@ class Table:
     ) -> list[Cost]:
         """Returns our costs of the push and the pull."""
         source = write_random_files(self.work / "files", count, size)
-        written = []
+        written: dict[Path, list[int]] = defaultdict(list)
 
-        def ours() -> list[Cost]:
+        def ours(binary: Path) -> list[Cost]:
             warm(source)
-            with fresh_server(self.flags) as (server, work):
+            with fresh_server(self.flags, binary) as (server, work):
                 time.sleep(1)  # an idle server fills its spare log segments once, whatever is pushed
                 before = written_when_idle(server)
                 pushed = transfer(server, "push", source)
-                written.append(written_when_idle(server) - before)
+                written[binary].append(written_when_idle(server) - before)
                 costs = [pushed, transfer(server, "pull", work / "copy"), transfer(server, "push", source)]
                 require_equal(source, work / "copy")
                 return costs
@@ -162,12 +174,14 @@ class Table:
                     rsync_transfer(daemon, lambda: daemon.push(source, "-a"), is_synced=False),
                 ]
 
-        pairs = self.alternate(ours, peer)
+        files = f"{count:,} files of {size // 1000:,} kB"
+        names = [f"{step} of {files}" for step in ("first push", "first pull", "unchanged push")]
+        pairs = self.alternate(names, ours, peer)
         shutil.rmtree(source)
-        names = [f"first push of {count:,} files of {size // 1000:,} kB", "first pull of them", "unchanged push"]
         for name, targets, (own, other) in zip(names, (push, pull, unchanged), pairs, strict=True):
             self.row(name, own.seconds / other.seconds, targets, (own, other))
-        self.row("bytes that the server writes / bytes pushed", statistics.median(written) / (count * size), writes)
+        amplification = statistics.median(written[BINARY]) / (count * size)
+        self.row("bytes that the server writes / bytes pushed", amplification, writes)
         return [own for own, _ in pairs[:2]]
 
     def large(self) -> None:
@@ -184,14 +198,14 @@ class Table:
 
     def json(self) -> None:
         _, tree, name = trees()
-        stored = []
+        stored: dict[Path, list[int]] = defaultdict(list)
 
-        def ours() -> list[Cost]:
+        def ours(binary: Path) -> list[Cost]:
             warm(tree)
-            with fresh_server(self.flags) as (server, _):
+            with fresh_server(self.flags, binary) as (server, _):
                 cost = transfer(server, "push", tree)
-                run("compact", server=server)
-                stored.append(disk_bytes(server.data_dir / "state"))
+                run("compact", server=server, binary=binary)
+                stored[binary].append(disk_bytes(server.data_dir / "state"))
                 return [cost]
 
         def peer() -> list[Cost]:
@@ -199,9 +213,10 @@ class Table:
             with fresh_daemon() as (daemon, _):
                 return [rsync_transfer(daemon, lambda: daemon.push(tree, "-az"), is_synced=False)]
 
-        ((own, other),) = self.alternate(ours, peer)
-        self.row(f"first push of the {name} tree", own.seconds / other.seconds, (1.0, 0.8), (own, other))
-        self.row("its state on disk, MB", statistics.median(stored) / 1e6, NO_TARGETS)
+        title = f"first push of the {name} tree"
+        ((own, other),) = self.alternate([title], ours, peer)
+        self.row(title, own.seconds / other.seconds, (1.0, 0.8), (own, other))
+        self.row("its state on disk, MB", statistics.median(stored[BINARY]) / 1e6, NO_TARGETS)
 
     def updates(self) -> None:
         """Each update replaces a tenth of the files, chosen at random, so that every pack gets garbage."""
@@ -237,13 +252,13 @@ class Table:
     def edit(self) -> None:
         original = write_random_files(self.work / "original", 1, int(200e6 * self.scale))
 
-        def ours() -> list[Cost]:
-            with fresh_server(self.flags) as (server, work):
+        def ours(binary: Path) -> list[Cost]:
+            with fresh_server(self.flags, binary) as (server, work):
                 source = Path(shutil.copytree(original, work / "source"))
-                run("push", source, server=server)
-                run("pull", work / "copy", server=server)
+                run("push", source, server=server, binary=binary)
+                run("pull", work / "copy", server=server, binary=binary)
                 edit(source / "0/0")
-                run("push", source, server=server)
+                run("push", source, server=server, binary=binary)
                 written_when_idle(server)
                 warm(work / "copy")
                 cost = transfer(server, "pull", work / "copy")
@@ -260,7 +275,7 @@ class Table:
                 require_equal(daemon.target, work / "copy")
                 return [cost]
 
-        ((own, other),) = self.alternate(ours, peer)
+        ((own, other),) = self.alternate(["pull of a 4 KiB edit"], ours, peer)
         name = "client CPU to pull a 4 KiB edit of a large file / both ends of rsync"
         self.row(name, own.client_cpu / other.cpu, (0.8, None), (own, other))
 
@@ -277,6 +292,7 @@ def bench() -> None:
     parser.add_argument("--scale", type=float, default=1, help="multiplies the sizes; the targets apply to 1")
     parser.add_argument("--without-sha", action="store_true", help="switch off the SHA instructions of x86-64")
     parser.add_argument("--no-packs", action="store_true", help="give all servers this flag")
+    add_former_flag(parser)
     options, parts = parser.parse_args(), PARTS | EXTRA_PARTS
     require(set(options.parts) <= set(parts), f"no such part; choose from {', '.join(parts)}")
     name, features = processor()
@@ -288,10 +304,13 @@ def bench() -> None:
     print("|---" * 8 + "|")
     with scratch() as work:
         has_sha = bool({"sha_ni", "sha2"} & set(features))
-        table = Table(Path(work), options.runs, options.scale, has_sha, ["--no-packs"] if options.no_packs else [])
+        flags = ["--no-packs"] if options.no_packs else []
+        table = Table(Path(work), options.runs, options.scale, has_sha, flags, builds(options))
         for part in options.parts or PARTS:
             parts[part](table)
-    require(not table.missed, f"targets missed: {'; '.join(table.missed)}")
+    table.slowdowns.show()
+    missed = table.missed + table.slowdowns.missed
+    require(not missed, f"targets missed: {'; '.join(missed)}")
 
 
 if __name__ == "__main__":

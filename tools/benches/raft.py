@@ -6,10 +6,12 @@ far       One round, with a round trip of 80 ms between the leader and both foll
 The stores alternate. Each run starts an empty group and has no warm-up. Both have etcd's default timers, and otherwise
 their own defaults. peers/puts.c sends the leader puts of 100 random bytes to distinct keys in random order. Every call
 must end with grpc-status 0, the term must not change, and every member must hold all keys afterwards.
+The former release takes its turns as a third store.
 """
 
 import argparse
 import contextlib
+import functools
 import os
 import statistics
 import subprocess
@@ -20,13 +22,14 @@ from typing import NamedTuple
 
 sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
 from etcd_group import Etcd, etcd_version
+from former_release import FORMER_RELEASE, Slowdowns, add_former_flag, builds, in_turns
 from hardware import processor
 from hosted_group import SplitGroup
 from lab import Lab, why_not
 from memory import MIB
 from peers import c_peer
 from replica_group import Group
-from streamdiff_tools import main, processor_seconds, require, rss_anon, run, scratch, wait_until
+from streamdiff_tools import BINARY, main, processor_seconds, require, rss_anon, run, scratch, wait_until
 from transfer_cost import measure
 
 PARTS = ("loopback", "far")
@@ -65,10 +68,13 @@ class Figures(NamedTuple):
 
 
 @contextlib.contextmanager
-def our_group(lab: Lab | None) -> Iterator[Store]:
+def our_group(lab: Lab | None, binary: Path = BINARY) -> Iterator[Store]:
     flags = ("--heartbeat", f"{HEARTBEAT_MS}ms", "--election", f"{ELECTION_MS}ms")
     with scratch() as work:
-        with SplitGroup(Path(work), lab, flags) if lab else Group(work, arguments=flags, election=None) as group:
+        group = SplitGroup(Path(work), lab, flags) if lab else Group(work, arguments=flags, election=None)
+        for replica in group.replicas:
+            replica.binary = binary
+        with group:
             first = group.replicas[0]
             if group.leader() is not first:
                 run("transfer-leader", first.number, server=group)
@@ -156,20 +162,35 @@ def network(part: str) -> Iterator[Lab | None]:
         yield None
 
 
-def compare(part: str, load: Load, rounds: int) -> float:
-    """Prints both stores' figures and their ratios. Returns the median ratio of the rates."""
-    ours: list[Figures] = []
-    theirs: list[Figures] = []
-    ratios = []
+def ratios(ours: list[Figures], theirs: list[Figures]) -> list[Figures]:
+    """Divides the figures of each round."""
+    return [
+        Figures(*(own / other if other else float("nan") for own, other in zip(*pair, strict=True)))
+        for pair in zip(ours, theirs, strict=True)
+    ]
+
+
+def compare(part: str, load: Load, rounds: int, binaries: list[Path], slowdowns: Slowdowns) -> float:
+    """Prints each store's figures and our ratios to them. Returns the median ratio to etcd's rate."""
+    former = str(FORMER_RELEASE)
+    stores: dict[str, Callable[[Lab | None], contextlib.AbstractContextManager[Store]]] = {}
+    for name, binary in zip(("ours", former), binaries, strict=False):
+        stores[name] = functools.partial(our_group, binary=binary)
+    stores["etcd"] = etcd_group
+    results: dict[str, list[Figures]] = {name: [] for name in stores}
     for number in range(rounds):
-        for start, results in [(our_group, ours), (etcd_group, theirs)][:: -1 if number % 2 else 1]:
+        for name, start in in_turns(stores.items(), number):
             with network(part) as lab, start(lab) as store:
-                results.append(measure_puts(store, load))
-        pairs = zip(ours[-1], theirs[-1], strict=True)
-        ratios.append(Figures(*(own / other if other else float("nan") for own, other in pairs)))
-    for name, results in (("ours", ours), ("etcd", theirs), ("ours / etcd", ratios)):
-        print_row(part, load, name, results)
-    return statistics.median(each.rate for each in ratios)
+                results[name].append(measure_puts(store, load))
+    ours = results.pop("ours")
+    print_row(part, load, "ours", ours)
+    for name, theirs in results.items():
+        print_row(part, load, name, theirs)
+        print_row(part, load, f"ours / {name}", ratios(ours, theirs))
+    if former in results:
+        now, before = (statistics.median(1e6 / each.rate for each in runs) for runs in (ours, results[former]))
+        slowdowns.add(f"{part} with {load.in_flight:,} in flight", now, before)
+    return statistics.median(each.rate for each in ratios(ours, results["etcd"]))
 
 
 def profile(part: str, load: Load) -> None:
@@ -191,6 +212,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument(
         "--profile", action="store_true", help="run only our group, once, and print its pids (default part: loopback)"
     )
+    add_former_flag(parser)
     options = parser.parse_args()
     options.parts = options.parts or (["loopback"] if options.profile else PARTS)
     if not set(options.parts) <= set(PARTS):
@@ -215,14 +237,18 @@ def bench() -> None:
     require(version.startswith("3.5."), f"the targets apply to etcd 3.5, not {version}")
     print(f"{processor()[0]}, {os.cpu_count()} cores; etcd {version}")
     print(f"heartbeat {HEARTBEAT_MS} ms, election timeout {ELECTION_MS} ms; runs of {options.seconds:g} s")
+    binaries = builds(options)
+    slowdowns = Slowdowns("seconds for a million puts")
     print_header()
     missed = []
     for part in options.parts:
         rounds, targets = (options.rounds, TARGETS) if part == "loopback" else (1, {})
         for load in loads:
-            ratio, target = compare(part, load, rounds), targets.get(load.in_flight, 0)
+            ratio, target = compare(part, load, rounds, binaries, slowdowns), targets.get(load.in_flight, 0)
             if ratio < target:
                 missed.append(f"{ratio:.2f} times etcd's rate with {load.in_flight:,} in flight, below {target}")
+    slowdowns.show()
+    missed += slowdowns.missed
     require(not missed, f"targets missed: {'; '.join(missed)}")
 
 

@@ -8,7 +8,7 @@ comparison of the deployed tree. No bulk data has crossed the link before, so th
   laptop    `publish` from a SOURCE that is updated in place, with a warm cache
   fresh     `publish` from a fresh checkout, with an empty cache
   base      as laptop, with --base: a copy of the old version that the client has never scanned
-  rollback  `rollback` after the last of those modes, only with this build
+  rollback  `rollback` after the last of those modes
 
 By default it measures `line`, `json`, `libraries` and `jar` at 200 Mbit/s. --all adds the rows that `tools/bench chart`
 draws, `libraries` at the other rates, and a tenth of `files` and `weights`. The targets are for medians at 200 Mbit/s.
@@ -30,6 +30,7 @@ from typing import NamedTuple
 
 sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
 from delta import over_target
+from former_release import FORMER_RELEASE, Slowdowns, add_former_flag, builds, in_turns
 from hardware import processor
 from lab import Lab
 from large_updates import edited_file, image, weights
@@ -37,7 +38,7 @@ from process_usage import Usage
 from real_artifacts import earlier_fat_jar, fat_jar
 from real_models import rounded_fine_tune, sparse_step
 from shipping import MODES, ROLES, Pipeline, Profile, Shipment, ship_with_rsync, workspace
-from streamdiff_tools import BINARY, ROOT, main, require
+from streamdiff_tools import ROOT, main, require
 from tables import header, row
 from update_data import (
     Versions,
@@ -49,7 +50,6 @@ from update_data import (
     small_files,
     source_tree,
 )
-from versions import RELEASES, V0_6, binary_of
 
 
 class CPUTarget(NamedTuple):
@@ -112,7 +112,7 @@ ROWS = {
     "jar-earlier": Row(
         "Fat jar\nOpenAPI Generator 7.13 to 7.14", lambda *_: earlier_fat_jar(), cpu_targets=JAR_TARGETS
     ),
-    "image": Row("ext4 image, 96 MiB\nwith those libraries", image, is_scalable=True),
+    "image": Row("ext4 image, 96 MiB\nwith NumPy's libraries", image, is_scalable=True),
     "files": Row("50,000 generated files\none of them changed", small_files, {"laptop": 0.15}, is_scalable=True),
     "edit": Row("Random file, 1 GB\n1 MB overwritten", edited_file, {"laptop": 0.65}, is_scalable=True),
     "weights": Row(
@@ -127,10 +127,9 @@ ROWS = {
 }
 DEFAULT_ROWS = ("line", "json", "libraries", "jar")
 SECOND_PAIRS = {"json": "json-large", "libraries": "pandas", "jar": "jar-earlier"}
-MAIN_ROWS = [name for name in ROWS if name not in ("step", *SECOND_PAIRS.values())]
+MAIN_ROWS = [name for name in ROWS if name not in ("pandas", "jar-earlier", "step")]
 ROW_ON_ALL_LINKS = "libraries"
 SCALED_ROWS = ("files", "weights")
-FORMER_RELEASE = V0_6
 # In Mbit/s.
 MAIN_LINK = 200
 LINKS = (MAIN_LINK, 20, 1000)
@@ -149,7 +148,7 @@ GROWTH = 11
 class Case(NamedTuple):
     row: str
     link: int
-    # A tenth of the row's data, which is measured without rsync, the former release and the rollback.
+    # A tenth of the row's data, which is measured without rsync and the rollback.
     is_tenth: bool = False
 
     @property
@@ -157,7 +156,7 @@ class Case(NamedTuple):
         return f"{self.row}{'/10' if self.is_tenth else ''}"
 
 
-# The repeats of each run: a mode, `former(mode)`, `rollback` or `rsync`.
+# The repeats of each run: a mode or `rollback`, `former` of either, or `rsync`.
 Results = dict[Case, dict[str, list[Shipment]]]
 
 
@@ -182,7 +181,7 @@ def plan(options: argparse.Namespace) -> list[Case]:
     return cases + [case._replace(is_tenth=True) for case in scaled]
 
 
-def measure(case: Case, versions: Versions, options: argparse.Namespace) -> dict[str, Shipment]:
+def measure(case: Case, versions: Versions, options: argparse.Namespace, repeat: int) -> dict[str, Shipment]:
     def profile(run: str) -> Profile | None:
         name = f"{case.name.replace('/', '-')}-{case.link}-{run}-{options.perf}.perf"
         return Profile(options.perf, options.output.with_name(name)) if options.perf else None
@@ -192,16 +191,15 @@ def measure(case: Case, versions: Versions, options: argparse.Namespace) -> dict
         modes = sorted({each.mode for each in ROWS[case.row].cpu_targets})
     runs = {}
     with Lab("--rate", f"{case.link}mbit", "--rtt", "20ms") as lab:
-        for mode in modes:
-            binaries = {mode: BINARY}
-            if not (options.no_former or case.is_tenth):
-                binaries[former(mode)] = binary_of(RELEASES[FORMER_RELEASE])
-            for run, binary in binaries.items():
+        for turn, mode in enumerate(modes, repeat):
+            for run, binary in in_turns(zip((mode, former(mode)), builds(options), strict=False), turn):
+                is_former = run != mode
                 with workspace() as work, Pipeline(work, versions, lab, ROWS[case.row].flags, binary) as pipeline:
                     pipeline.start(case.link * BYTES_PER_MBIT if options.known_link else 0)
-                    runs[run] = pipeline.update(mode, profile(mode) if run == mode else None)
-                    if run == modes[-1] and not (options.no_rollback or case.is_tenth):
-                        runs["rollback"] = pipeline.roll_back(profile("rollback"))
+                    runs[run] = pipeline.update(mode, None if is_former else profile(mode))
+                    if mode == modes[-1] and not (options.no_rollback or case.is_tenth):
+                        rollback = former("rollback") if is_former else "rollback"
+                        runs[rollback] = pipeline.roll_back(None if is_former else profile("rollback"))
         if not (options.no_rsync or case.is_tenth):
             with workspace() as work:
                 runs["rsync"] = ship_with_rsync(work, versions, lab)
@@ -218,7 +216,7 @@ def show(case: Case, runs: dict[str, Shipment], scale: float) -> None:
 
     for run, each in runs.items():
         ratio = ""
-        if "rsync" in runs and run not in ("rsync", "rollback"):
+        if "rsync" in runs and run not in ("rsync", "rollback", former("rollback")):
             ratio = f"{each.seconds / runs['rsync'].seconds:.2f}"
         details = [f"{each.receiving_cpu:.2f}", f"{each.encoding_cpu:.2f}", f"{each.usage['follower'].writes:,}"]
         if run == "rsync":
@@ -277,6 +275,16 @@ def cpu_ratios(results: Results) -> dict[str, tuple[float, float]]:
     return figures
 
 
+def slowdowns_of(results: Results) -> Slowdowns:
+    slowdowns = Slowdowns()
+    for case, runs in results.items():
+        for run in runs:
+            if former(run) in runs:
+                name = f"{case.name}, {case.link} Mbit/s, {run}"
+                slowdowns.add(name, median_seconds(runs[run]), median_seconds(runs[former(run)]))
+    return slowdowns
+
+
 def save(results: Results, options: argparse.Namespace) -> None:
     runs = [
         case._asdict()
@@ -300,9 +308,8 @@ def parse_options() -> argparse.Namespace:
     rows.add_argument("--rows", nargs="+", choices=list(ROWS), default=DEFAULT_ROWS)
     rows.add_argument("--all", action="store_true", help="also the large rows and the other links")
     parser.add_argument("--second-pairs", action="store_true", help="add another JSON tree, set of libraries and jar")
-    extent = parser.add_mutually_exclusive_group()
-    extent.add_argument("--cpu-ratios", action="store_true", help="only the runs that the targets for CPU time need")
-    extent.add_argument("--no-former", action="store_true", help=f"leave out release {FORMER_RELEASE}")
+    parser.add_argument("--cpu-ratios", action="store_true", help="only the runs that the targets for CPU time need")
+    add_former_flag(parser)
     parser.add_argument(
         "--links", nargs="+", type=int, choices=LINKS, default=[MAIN_LINK], help=f"in Mbit/s ({MAIN_LINK})"
     )
@@ -321,6 +328,8 @@ def parse_options() -> argparse.Namespace:
     if options.repeats < 1:
         parser.error("--repeats must be at least 1")
     if options.cpu_ratios:
+        if options.no_former:
+            parser.error("--cpu-ratios needs the former release; remove --no-former")
         options.no_rsync = options.no_rollback = True
         if not any(case.link == MAIN_LINK for case in plan(options)):
             parser.error(f"--cpu-ratios needs a JSON tree, libraries or a jar at {MAIN_LINK} Mbit/s")
@@ -339,18 +348,20 @@ def bench() -> str:
         results[case] = defaultdict(list)
         with workspace() as work:
             versions = ROWS[case.row].versions(work, options.scale / (10 if case.is_tenth else 1))
-            for _ in range(options.repeats):
-                runs = measure(case, versions, options)
+            for repeat in range(options.repeats):
+                runs = measure(case, versions, options, repeat)
                 show(case, runs, options.scale)
                 for run, shipment in runs.items():
                     results[case][run].append(shipment)
         save(results, options)
+    slowdowns = slowdowns_of(results)
+    slowdowns.show()
     figures = bounds(results, options.scale) | cpu_ratios(results)
     if figures:
         header("figure", "median", "at most")
     for name, (value, most) in figures.items():
         row(name, f"{value:,.{0 if value >= 100 else 2}f}", f"{most:,}")
-    missed = over_target("-", figures)
+    missed = over_target("-", figures) + [f"- {each}" for each in slowdowns.missed]
     require(not missed or options.scale < 1, "\n".join(["targets missed:", *missed]))
     return f"results in {options.output}"
 
