@@ -11,22 +11,21 @@ sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
 import link_shares
 import links_picture
 from manual_pages import MANUAL
-from ship import MAIN_LINK, MAIN_ROWS, RESULTS, ROWS
+from ship import LINKS, MAIN_LINK, MAIN_ROWS, RESULTS, ROW_ON_ALL_LINKS, ROWS
 from streamdiff_tools import main, require
 from updates_picture import Update, save
 
 
-def medians(name: str, runs: list[Any]) -> Update:
+def medians(name: str, link: int, runs: list[Any]) -> Update:
     seconds, megabytes = [], []
-    for run in ("laptop", "base", "rsync"):
-        wanted = {"row": name, "link": MAIN_LINK, "is_tenth": False, "run": run}
+    for run in ("laptop", "fresh", "rsync"):
+        wanted = {"row": name, "link": link, "is_tenth": False, "run": run}
         repeats = [each for each in runs if wanted.items() <= each.items()]
-        require(
-            repeats, f"the results lack the run {run} of {name} at {MAIN_LINK} Mbit/s; run `tools/bench ship --all`"
-        )
+        require(repeats, f"the results lack the run {run} of {name} at {link} Mbit/s; run `tools/bench ship --all`")
         seconds.append(statistics.median(each["seconds"] for each in repeats))
         megabytes.append(statistics.median(each["push_bytes"] + each["pull_bytes"] for each in repeats) / 1e6)
-    return Update(ROWS[name].title, seconds, megabytes)
+    title = ROWS[name].title if link == MAIN_LINK else f"The same update\nat {link:,} Mbit/s"
+    return Update(title, seconds, megabytes)
 
 
 def draw_updates(results: dict[str, Any], png: Path) -> None:
@@ -35,7 +34,12 @@ def draw_updates(results: dict[str, Any], png: Path) -> None:
         f"Publisher and machine are behind {MAIN_LINK} Mbit/s and 20 ms, "
         f"and share {results['cores']} {results['processor']} cores with the server."
     )
-    save([medians(name, results["runs"]) for name in MAIN_ROWS], caption, png)
+    updates = [
+        medians(name, link, results["runs"])
+        for name in MAIN_ROWS
+        for link in (LINKS if name == ROW_ON_ALL_LINKS else [MAIN_LINK])
+    ]
+    save(updates, caption, png)
 
 
 def draw_links(results: dict[str, Any], png: Path) -> None:

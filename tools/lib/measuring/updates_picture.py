@@ -4,9 +4,12 @@ import importlib
 from pathlib import Path
 from typing import Any, NamedTuple
 
-PROGRAMS = {"StreamDiff": "#7db4e0", "StreamDiff with --base": "#1f6fb2", "rsync -az": "#b4b9bf"}
+PROGRAMS = {"publish from a laptop": "#1f6fb2", "publish from a fresh checkout": "#7db4e0", "rsync -az": "#b4b9bf"}
 BAR_HEIGHT = 0.27
-NOTE = "rsync copies to a daemon, and from there into a new tree. Each group has its own scale; shorter is better."
+NOTE = (
+    "A laptop updates its source in place and keeps its cache; a fresh checkout has an empty cache.\n"
+    "rsync copies to a daemon, and from there into a new tree. Each group has its own scale; shorter is better."
+)
 
 
 class Update(NamedTuple):
@@ -17,7 +20,7 @@ class Update(NamedTuple):
 
 
 def number(value: float) -> str:
-    return f"{value:.{0 if value >= 100 else 1 if value >= 0.1 else 2 if value >= 0.01 else 3}f}"
+    return f"{value:.{0 if value >= 100 else 1 if value >= 10 else 2 if value >= 0.01 else 3}f}"
 
 
 def draw(axis: Any, title: str, groups: list[list[float]], unit: str) -> None:
@@ -36,9 +39,9 @@ def draw(axis: Any, title: str, groups: list[list[float]], unit: str) -> None:
 
 def save(updates: list[Update], caption: str, png: Path) -> None:
     # Only `tools/setup bench` installs Matplotlib, and tools/check must pass without it.
-    figure = importlib.import_module("matplotlib.figure").Figure(figsize=(9, 7.0), dpi=110, layout="constrained")
+    figure = importlib.import_module("matplotlib.figure").Figure(figsize=(9, 8.5), dpi=110, layout="constrained")
     times, sizes = figure.subplots(1, 2, sharey=True)
-    draw(times, "Time from the push to the switch", [update.seconds for update in updates], "s")
+    draw(times, "Time from publish to the switch", [update.seconds for update in updates], "s")
     draw(sizes, "Bytes on the wire, both hops", [update.megabytes for update in updates], "MB")
     times.set_yticks(range(len(updates)), [update.title for update in updates], fontsize=9)
     times.set_ylim(len(updates) - 0.5, -0.5)
