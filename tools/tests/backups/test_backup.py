@@ -47,6 +47,7 @@ def recorded(tmp_path):
 
 def test_the_backup_page(group, tmp_path, monkeypatch):
     page = (ROOT / "Sources/streamdiff/CommandLine.docc/BackUpAndRestore.md").read_text()
+    page = page.replace("keyspace site", "keyspace users")
     for port in ("7401", "7402", "7403"):
         page = page.replace(f":{port}", f":{free_port()}")
     servers = []
@@ -76,7 +77,7 @@ def test_the_backup_page(group, tmp_path, monkeypatch):
         member.kill()
         shutil.rmtree(member.data_dir)
     with contextlib.ExitStack() as stack:
-        follow("Restore a lost group")
+        follow("Restore only the data")
         assert [roots(status(server)) for server in servers] == [exported] * 3
         servers[0].stop()
         run("check", "--data-dir", servers[0].data_dir)

@@ -18,7 +18,7 @@ from monitoring import metrics, page_status
 from proxy_faults import Hold
 from replica_group import Group
 from snapshots import create, kept, roots, write_tree
-from streamdiff_tools import BINARY, ROOT, Server, run, run_json, status, wait_until
+from streamdiff_tools import BINARY, ROOT, Server, free_port, run, run_json, status, wait_until
 from tcp_proxy import Proxy
 
 HTTP = ("--http", "127.0.0.1:0")
@@ -52,14 +52,20 @@ def shell(tmp_path, monkeypatch):
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost", "127.0.0.2"])
 def test_the_scheduled_recipe_backs_up_a_quiet_server(host, shell, tmp_path):
     authority = Authority(tmp_path / "certs")
-    authority.node(host=host)
+    node = authority.node(host=host)
     operator = authority.client("backup")
     backups = tmp_path / "backups"
     backups.mkdir()
-    text = recipe("Schedule backups").replace("/backup/", f"{backups}/").replace(":7400", ":0")
+    text = recipe("Schedule backups").replace("/backup/", f"{backups}/").replace("/etc/streamdiff/", f"{tmp_path}/")
+    # The token names another member, which is down. The hook must export from its own server.
+    other = f"127.0.0.1:{free_port()}"
+    invited = run("invite", "--operator", "--setup", tmp_path / "certs", "--server", other, codes=(4,))
+    (tmp_path / "backup.token").touch(mode=0o600)
+    (tmp_path / "backup.token").write_text(invited.stdout)
+    directory = "data"
     match shlex.split(text.replace("\\\n  --", " --")):
-        case ["streamdiff", "serve", "--data-dir", directory, *flags]:
-            assert flags[:2] == ["--listen", "0.0.0.0:0"]
+        case ["streamdiff", "serve", *flags]:
+            flags += ["--listen", "0.0.0.0:0", *node.flags]
         case words:
             pytest.fail(f"the recipe is not one serve command: {words}")
 

@@ -164,7 +164,7 @@ def test_init_warns_of_what_would_strand_the_machines(lost, tmp_path):
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 def test_the_guide_restores_the_user_the_owners_and_the_unit(lost):
     steps = steps_of((MANUAL / "BackUpAndRestore.md").read_text())
-    (documented,) = [step.commands for step in steps if "init --restore" in step.commands]
+    (documented,) = [step.commands for step in steps if "sudo streamdiff init --restore" in step.commands]
     check = f"""
         streamdiff deploy site /srv/site --once <<< {lost.later}
         grep -x stable /srv/site/current/page

@@ -18,7 +18,8 @@ from streamdiff_tools import BINARY, Server, free_port, run, wait_until
 
 def test_the_manual_starts_a_group_that_survives_its_leader(tmp_path):
     page = (MANUAL / "Security.md").read_text()
-    page = section(page, "Start a group with TLS") + section(page, "Connect with other clients")
+    parts = section(page, "Use certificate files").split("\n### ")
+    page = "".join(part for part in parts if part.startswith(("Start a group with TLS", "Connect with other clients")))
     ports = {f":740{number}": f":{free_port()}" for number in (1, 2, 3)}
     page = re.sub(r":740[123]", lambda match: ports[match[0]], page)
     certificates, servers, client, curl = re.findall(r"```sh\n(.*?)```", page, re.DOTALL)
