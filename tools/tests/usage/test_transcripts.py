@@ -9,14 +9,15 @@ import re
 
 import pytest
 
-from manual_pages import MANUAL
+from manual_pages import MANUAL, section
 from page_examples import matches, steps_of
-from private_host import private_host
+from private_host import PrivateHost, private_host
 from streamdiff_tools import ROOT
 
 PROMPT = re.compile(r"^([\w-]+)\$ +(.*)\n", flags=re.MULTILINE)
 # These addresses exist only in the test's namespaces.
 SUBNET = "10.129.0"
+CONTROLLER = "See the controller work"
 
 
 @pytest.fixture
@@ -47,7 +48,7 @@ def transcript_of(page):
 def test_the_transcript_leads_to_a_rollback_on_another_host(page, hosts):
     token = ""
     deployed = []
-    for host, command, shown in transcript_of(page.read_text()):
+    for host, command, shown in transcript_of(page.read_text().split(f"## {CONTROLLER}")[0]):
         asks_for_token = re.search(r"streamdiff (login|deploy)", command)
         done = hosts[host].run(command, paste=token if asks_for_token else "")
         assert done.returncode == 0, f"{command}\n{done.stdout}"
@@ -64,3 +65,23 @@ def test_the_transcript_leads_to_a_rollback_on_another_host(page, hosts):
         if content.returncode == 0 and deployed[-1:] != [content.stdout]:
             deployed.append(content.stdout)
     assert deployed == ["Spring prices\n", "Summer prices\n", "Spring prices\n"]
+
+
+def output_of(host: PrivateHost, line: str, paste: str = "") -> str:
+    done = host.run(f"set -e -o pipefail; {line}", paste)
+    assert done.returncode == 0, f"{line}\n{done.stdout}"
+    return done.stdout
+
+
+def test_the_readme_shows_what_the_controller_does(hosts: dict[str, PrivateHost]) -> None:
+    token = output_of(hosts["server"], "streamdiff init deploy.example.com 2> /dev/null")
+    output_of(hosts["laptop"], "streamdiff login", token)
+    for host, command, shown in transcript_of(section((ROOT / "README.md").read_text(), CONTROLLER)):
+        printed = output_of(hosts[host], command)
+        assert matches(shown, printed), printed
+    # `matches` skips this line, because quick transfers do not print it.
+    for summary in (shown, printed):
+        found = re.search(r"3.3 MB as ([\d.]+) MB, .*zstd.* (\d+); the allowed sending rate was the limit", summary)
+        assert found, summary
+        assert float(found[1]) < 2.5
+        assert int(found[2]) > 1
