@@ -68,12 +68,16 @@ extension DeploymentMachine {
     return rollout.followsHalt || wouldWaitForSpread ? candidate : nil
   }
 
+  /// Whether another round must follow the finished one at once. A round takes a retry only when it begins, so a later
+  /// request needs a round of its own.
+  package var needsAnotherRound: Bool { isRetryRequested || needsRoundForRollout }
+
   /// Whether the rollout needs another round at once, as after one that has dealt with the channel's version.
-  package var needsRoundForRollout: Bool {
+  private var needsRoundForRollout: Bool {
     guard round.target != nil else { return false }
     if owesReturn, obstacle == nil, !isHalted { return true }
     guard turns.rollout != nil else { return false }
-    return isRetryRequested || trialFailure != nil || !turns.hasJoined && wantedCandidate != nil
+    return trialFailure != nil || !turns.hasJoined && wantedCandidate != nil
   }
 
   /// Whether the round's target has to wait. A machine that serves nothing takes the channel's version at once.

@@ -94,7 +94,7 @@ struct BatchHost {
     if case .finish(let outcome) = machine.action {
       let retries =
         ![.pulled, .noTarget(isComplete: true)].contains(outcome) && now >= roundEnd + .seconds(5)
-      guard needsRound || outcome == .withdrawn || machine.needsRoundForRollout || retries else {
+      guard needsRound || outcome == .withdrawn || machine.needsAnotherRound || retries else {
         return false
       }
       needsRound = false

@@ -184,6 +184,29 @@ import Testing
     #expect(starts(at: 605))
   }
 
+  @Test("a retry that arrives between the start of a round and its target gets another round")
+  func retryEarlyInRound() {
+    var follower = Follower { settings in
+      settings.hasExec = true
+      settings.rollsBack = true
+    }
+    follower.round(
+      2, .built(isNew: true), .switched(to: "second"), .commandFailed("exit 1"), .switched(to: "first"), .done
+    )
+    #expect(follower.site.record.rejection?.content == Self.content(2))
+    #expect(!follower.machine.needsAnotherRound)
+
+    follower.machine.begin(at: follower.site, now: .zero)
+    follower.machine.retry()
+    follower.machine.offered(.init(Self.content(2), bytes: 100_000_000))
+    follower.machine.step(.resolved(hasTarget: true, nil, freeBytes: 0), now: .zero)
+    #expect(follower.machine.action != .build(forbidsLoss: false))
+    #expect(follower.machine.needsAnotherRound)
+
+    #expect(follower.round(2) == .build(forbidsLoss: false))
+    #expect(!follower.machine.needsAnotherRound)
+  }
+
   @Test("a tree that is edited before its switch is repaired once in a round")
   func editedBeforeSwitch() {
     var follower = Follower { $0.hasCheck = true }

@@ -248,8 +248,7 @@ package final class PullDriver: Sendable {
       await edits.roundBegins()
       let round = try await observer.timing { [options] in try await runRound(options) }
       (seen, pushes) = (max(seen, round.changes), round.reader?.pushes)
-      // The round counts a request as seen when it resolves, but takes a retry only when it begins.
-      if machine.needsRoundForRollout || machine.isRetryRequested { following.requestRound() }
+      if machine.needsAnotherRound { following.requestRound() }
       let isOnlyEdited = isEdited && seen == pulled
       do {
         guard let result = try result(of: round) else {
