@@ -1,6 +1,7 @@
 import Glibc
 import StreamDiffCore
 import StreamDiffService
+import StreamDiffTransport
 
 // Names, destinations and messages come from other clients, so every cell is made printable.
 
@@ -124,7 +125,10 @@ extension RolloutStatus.Machine {
     if held.hidesFollower { parts.append("its follower has not reported since this pull") }
     if report.hasEnded { parts.append("ended cleanly") }
     if held.isNameShared { parts.append("several followers share this name") }
-    if let certificate = report.certificate, certificate.isNear || state == .silent && !report.hasEnded {
+    let hasVanished = state == .silent && !report.hasEnded
+    if let certificate = report.certificate, certificate.time < Certificate.noExpiry,
+      certificate.isNear || hasVanished
+    {
       parts.append("certificate valid until \(readable(unixTime: Int64(clamping: certificate.time)))")
     }
     if !report.follows { parts.append(report.hasStopped ? "the follower has ended" : "does not follow") }

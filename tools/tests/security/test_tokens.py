@@ -216,6 +216,26 @@ def test_publish_refuses_a_secret_before_it_sends_anything(host, site, name):
     assert "1 file," in command(*words, f"--exclude=/{name}", **variables).stdout
 
 
+def test_a_revoked_machine_falls_silent_and_is_not_called_valid(host, site, tmp_path):
+    invited = host.invite("retired")
+    file = tmp_path / "machine.token"
+    file.write_text(invited["token"])
+    host.operate("publish", site, "retired")
+
+    def row() -> str:
+        lines = host.operate("rollout", "status", "--all", "--keyspace=retired").stdout.splitlines()
+        return next(line for line in lines if invited["name"] in line)
+
+    with BackgroundCommand(
+        tmp_path, "deploy", "retired", tmp_path / "web", "--token-file", file, "--interval=1s"
+    ) as follower:
+        host.operate("rollout", "wait", "v1", "--count=1", "--keyspace=retired")
+        host.invite("--revoke", invited["name"])
+        follower.wait_until(lambda: "has been revoked" in follower.stderr.read_text(), "the revocation")
+        follower.wait_until(lambda: "silent" in row().split(), "the machine to fall silent")
+        assert "valid until" not in row()
+
+
 def test_a_running_follower_takes_a_new_token_and_still_counts_once(host, site, tmp_path):
     old, new = host.invite("renewed"), host.invite("renewed")
     file = tmp_path / "machine.token"
