@@ -89,7 +89,13 @@ bool streamdiff_lanes_hash(struct streamdiff_lanes *lanes, const struct streamdi
 
 #else
 
-const char *streamdiff_lanes_load(void) { return "this program was built without libipsec-mb"; }
+const char *streamdiff_lanes_load(void) {
+#ifdef __x86_64__
+  return "this program was built without libipsec-mb";
+#else
+  return "this architecture has no other method";
+#endif
+}
 
 struct streamdiff_lanes *streamdiff_lanes_create(enum streamdiff_lanes_kind kind) { return NULL; }
 
