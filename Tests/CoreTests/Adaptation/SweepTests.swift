@@ -4,7 +4,7 @@ import Testing
 
 @Suite("The controller in simulated sweeps")
 struct SweepTests {
-  /// Factor for the number of seeds: `STREAMDIFF_SWEEPS=5` is the full size.
+  /// A number in `STREAMDIFF_SWEEPS` multiplies the seeds of the sample, which has a tenth of those of `full`.
   private static let scale =
     ProcessInfo.processInfo.environment["STREAMDIFF_SWEEPS"].flatMap { Int($0) } ?? 1
 
