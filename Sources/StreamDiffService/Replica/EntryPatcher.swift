@@ -1,5 +1,6 @@
 import DequeModule
 import StreamDiffCore
+import StreamDiffReplica
 import StreamDiffSync
 import Synchronization
 
@@ -149,7 +150,7 @@ final class SinkPatches: Sendable {
 
   /// Begins a round that compares `content`, and returns the content for its session to read.
   func beginRound(on content: ReplicaContent, of replica: Replica) -> ReplicaContent {
-    var content = content
+    var content = content.reportingDamage(to: replica.parts.status)
     // A patch cannot name a hidden keyspace as its base.
     if let patches = replica.memberPatches.withLock({ $0 }), let base = content.storedEntries,
       !base.keyspace.name.isHidden

@@ -1,4 +1,5 @@
 public import StreamDiffCore
+import StreamDiffReplica
 public import StreamDiffStorage
 
 /// A keyspace of a replica as it was at one index. It keeps the view open.
@@ -17,6 +18,8 @@ public struct ReplicaContent: SyncSource {
   var hashesPacked: Bool = true
   /// For a reader that takes whole files in file order.
   var places: FilePlaces?
+  /// Learns of the damage that reads of values meet.
+  private var status: ReplicaStatus?
 
   /// The published content. Blocks while it updates the keyspace's tree, unless the view has done so.
   public init(_ view: StateView, keyspace name: KeyspaceName) throws {
@@ -46,6 +49,14 @@ public struct ReplicaContent: SyncSource {
     return content
   }
 
+  /// The content for a reader that carries on after a failed read, as that of a patch or a delta does. Otherwise the replica
+  /// would not know of the damage, and a new version would inherit it.
+  func reportingDamage(to status: ReplicaStatus) -> ReplicaContent {
+    var content = self
+    content.status = status
+    return content
+  }
+
   /// `nil` for stored content.
   var publishedView: StateView? { view as? StateView }
   var storedEntries: StoredEntries? { keyspace.flatMap { StoredEntries(view, keyspace: $0.name) } }
@@ -59,18 +70,28 @@ public struct ReplicaContent: SyncSource {
 
   public func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws
   {
-    try view.visitValues(of: keys, in: existingKeyspace(), hashesPacked: hashesPacked, using: places) {
-      index, value in
-      guard let value else { throw Self.missingValue }
-      try visit(index, value.bytes)
+    try notingDamage {
+      try view.visitValues(of: keys, in: existingKeyspace(), hashesPacked: hashesPacked, using: places) {
+        index, value in
+        guard let value else { throw Self.missingValue }
+        try visit(index, value.bytes)
+      }
     }
   }
 
   /// Reads through the cache, which then has the index and the block for the next file.
   public func readLists(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {
     for index in keys.indices {
-      guard let value = try view.get(keys[index], in: existingKeyspace()) else { throw Self.missingValue }
+      let stored = try notingDamage { try view.get(keys[index], in: existingKeyspace()) }
+      guard let value = stored else { throw Self.missingValue }
       try visit(index, value.span.bytes)
+    }
+  }
+
+  private func notingDamage<Value>(_ read: () throws -> Value) rethrows -> Value {
+    do { return try read() } catch {
+      status?.noteDamage(error)
+      throw error
     }
   }
 

@@ -78,7 +78,8 @@ public final class ReplicaSink: SyncSink {
     }
     let keeper = replica.patches
     hooks.earlierVersions = { [keyspace] in
-      try keeper.store.view().earlierVersions(of: keyspace, unlessNewestIs: $0)
+      try keeper.store.view().earlierVersions(
+        of: keyspace, unlessNewestIs: $0, reportingDamageTo: keeper.replica.status)
     }
     hooks.freeBytes = { keeper.freeBytes }
     hooks.spool = keeper.spool

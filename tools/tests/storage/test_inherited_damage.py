@@ -13,6 +13,8 @@ from test_healing import content, history, pulled, release, values
 from test_last_copy import other_value, rot_members
 
 HEALED = "healed 1 damaged piece of keyspace default"
+# Pieces that arrive a few at a time go to blob files.
+SMALL_CHUNKS = ("--policy", "fixed", "--chunk", "16KiB", "--rate-max", "8mbit")
 
 
 def publish(source, server, *flags, **options):
@@ -54,11 +56,16 @@ def test_publish_heals_a_piece_that_it_does_not_change(route, layout, server, tm
     assert deployed(server, tmp_path / "machine") == read_tree(source)
 
 
-def test_publish_heals_damage_that_its_own_transfer_meets(server, tmp_path):
+@pytest.mark.parametrize(
+    ("layout", "chunks"),
+    [((), WHOLE_CHUNKS), ((), SMALL_CHUNKS), (("--no-packs",), ())],
+    ids=["packs", "blobs-beside-packs", "blobs"],
+)
+def test_publish_heals_damage_that_its_own_transfer_meets(layout, chunks, server, tmp_path):
     library = content("a", 2_000_000)
     old = write_tree(tmp_path / "old", {"library": library})
     new = write_tree(tmp_path / "new", {"library": library, "copy": library})
-    publish(old, server)
+    run("push", old, "--atomic", "--tag", "stable", *chunks, server=server)
     rot(server, library)
     assert status(server)["alarms"] == []
     assert HEALED in publish(new, server, "--base", old).stderr

@@ -182,7 +182,9 @@ extension RootPatchKeeper {
 
 extension StateView {
   /// See `PushPatchHooks.earlierVersions`. Blocks.
-  func earlierVersions(of name: KeyspaceName, unlessNewestIs root: Digest) throws -> [EarlierVersion] {
+  func earlierVersions(
+    of name: KeyspaceName, unlessNewestIs root: Digest, reportingDamageTo status: ReplicaStatus
+  ) throws -> [EarlierVersion] {
     guard let keyspace = keyspace(named: name), let versions = try versions(of: name),
       versions.last?.root != root
     else { return [] }
@@ -190,7 +192,7 @@ extension StateView {
       guard let view = try pinned(to: version.number, of: name) else { return nil }
       return EarlierVersion(
         root: version.root, value: { try view.get($0, in: keyspace) },
-        open: { try ReplicaContent(view, keyspace: name).readInFileOrder })
+        open: { try ReplicaContent(view, keyspace: name).readInFileOrder.reportingDamage(to: status) })
     }
   }
 
