@@ -16,6 +16,8 @@ struct ScrubTests {
     var simulation = Simulation<Void>(seed: 1)
     var process: VirtualProcess?
     var starts: UInt64 = 0
+    /// The time of day at the start of the simulation, for the next process.
+    var epoch = KeyDeadline(clamping: 1_800_000_000_000)
 
     var replica: SteppedReplica { process!.replica }
 
@@ -28,6 +30,8 @@ struct ScrubTests {
       var configuration = ReplicaConfiguration(directory: "data", on: disk)
       configuration.scrubPeriod = ScrubTests.period
       let process = try VirtualProcess(opening: configuration, on: clock, number: starts)
+      configuration.wallClock = { [clock, epoch] in epoch + clock.now }
+      process.resumeScrub(configuration)
       (self.process, starts) = (process, starts + 1)
       simulation.start(process)
       run(for: .seconds(1))
@@ -67,6 +71,8 @@ struct ScrubTests {
       try disk.engine("data/state").alter(records)
       try start()
     }
+
+    mutating func restart() throws { try alter([]) }
   }
 
   private static func key(_ number: Int) -> [UInt8] { Array("key \(1000 + number)".utf8) }
@@ -93,6 +99,41 @@ struct ScrubTests {
     alone.replica.pauseScrub { false }
     alone.run(for: Self.period * 19 / 24)
     #expect(alone.replica.status.counters.scrubs.value == 2 && alone.replica.status.alarm == nil)
+  }
+
+  @Test(
+    "a pass continues across many restarts, also if the clock jumps", arguments: [0, -30, 30])
+  func restarts(jumpInDays: Int) throws {
+    var alone = try Alone()
+    try alone.put(0..<Self.count)
+    let total = Self.count * (Self.valueBytes + 8)
+    var read = 0
+    // A clock that goes back hides how late the pass is.
+    let restarts = jumpInDays < 0 ? 24 : 12
+    for _ in 0..<restarts where alone.replica.status.lastScrub == nil {
+      alone.run(for: Self.period / 12)
+      let part = Int(alone.replica.status.counters.scrubbedBytes.value)
+      #expect(part < total / 2)
+      read += part
+      alone.epoch = alone.epoch + .seconds(jumpInDays * 86_400)
+      try alone.restart()
+    }
+    let completed = try #require(alone.replica.status.lastScrub)
+    #expect(completed <= alone.clock.now)
+    #expect((total..<total * 3 / 2).contains(read))
+  }
+
+  @Test("after a restart, the scrub meets the damage again that its pass had found")
+  func damageBeforeRestart() throws {
+    var alone = try Alone()
+    try alone.put(0..<Self.count)
+    try alone.alter([([1, 0, 0, 0, 1] + Self.key(250), Array(repeating: 7, count: 100))])
+    alone.run(for: Self.period * 6 / 10)
+    try #require(alone.replica.status.alarm != nil && alone.replica.status.lastScrub == nil)
+    try alone.restart()
+    #expect(alone.replica.status.alarm == nil)
+    alone.run(for: .seconds(70))
+    #expect(alone.replica.status.alarm?.contains("key 1250") == true)
   }
 
   @Test("damage that nobody can repair raises an alarm, which ends when the entry was written again")

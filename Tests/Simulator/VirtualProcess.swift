@@ -45,6 +45,12 @@ package final class VirtualProcess {
     (self.clock, self.number, self.speed, self.calls) = (clock, number, speed, calls)
   }
 
+  /// Keeps the scrub's progress on the disk, as a server does. Call it before the first step.
+  package func resumeScrub(_ configuration: ReplicaConfiguration) {
+    let logger = Logger(label: "simulation") { _ in SwiftLogNoOpLogHandler() }
+    replica.resumeScrub(configuration, logger: logger, now: time(at: clock.now))
+  }
+
   /// The time on the process's own clock at `instant`, which it uses in all calls of `replica`.
   package func time(at instant: Duration) -> Duration {
     // Division by a number is slow, and most clocks are right.

@@ -36,6 +36,9 @@ public struct ScrubPace: Sendable {
     return max(planned, hurried, now + part.time)
   }
 
+  /// Continues the pass of an earlier process, so that the reader catches up on the time in between.
+  package mutating func resumePass(begunAt time: Duration) { start = min(start, time) }
+
   /// Ends a pass.
   /// - Returns: when the next one begins.
   public mutating func endPass(now: Duration) -> Duration {

@@ -14,6 +14,7 @@ public import StreamDiffStorage
 ///     withdrawn    only there while a member waits for a repair: "state NUMBER CAUSE\n" (`WithdrawalCause`). The log says
 ///                  only that it does; earlier releases ignore the file. It becomes `withdrawn.last` afterwards
 ///     damage-found empty; see `DamageMark`. Earlier releases ignore it. It becomes `damage-found.last` afterwards
+///     scrub        how far the background scrub has come (`ScrubCheckpoint`). Earlier releases ignore it
 ///
 /// Directories of earlier releases have none.
 extension DataDirectory {

@@ -1,3 +1,4 @@
+package import Logging
 import StreamDiffCore
 package import StreamDiffStorage
 import Synchronization
@@ -23,6 +24,8 @@ final class ScrubWorker {
   private static let pause = Duration.seconds(1)
   /// How long nothing is read after a start, which has other things to do.
   private static let initialPause = Duration.seconds(60)
+  /// The most progress that a killed process loses.
+  private static let longestSavePeriod: Duration = .seconds(10)
 
   private let store: StateStore
   private let status: ReplicaStatus
@@ -34,6 +37,12 @@ final class ScrubWorker {
 
   private var scrub = StateScrub()
   private var pace: ScrubPace
+  private var file: ScrubFile?
+  /// Where the next process continues. It stays before the first damage of a pass, whose alarm a restart forgets.
+  private var restartPosition: ScrubPosition?
+  private var hasUnsavedProgress: Bool = false
+  private var nextSave: Duration = .zero
+  private let savePeriod: Duration
   /// When to read the next part.
   private var due: Duration
   /// The part that was read in the step before: when that began, and how far the pass had come.
@@ -65,6 +74,7 @@ final class ScrubWorker {
   ) {
     (self.store, self.hasPeers, self.status, self.node, self.trees) = (store, hasPeers, status, node, trees)
     refreshPeriod = period / 24
+    savePeriod = min(Self.longestSavePeriod, period / 100)
     due = now + min(Self.initialPause, refreshPeriod)
     pace = ScrubPace(period: period, start: due)
     mailbox = Mailbox(Content(), call: call)
@@ -74,6 +84,18 @@ final class ScrubWorker {
   func suspectDamage(now: Duration) {
     (isSuspect, isUrgent, due) = (true, true, now)
     status.repair.damage = .suspected
+  }
+
+  /// Continues the pass that `file` records, and saves the progress there. Call it before the first step.
+  func resume(from file: ScrubFile, now: Duration) {
+    self.file = file
+    guard let saved = file.load(now: now) else { return }
+    status.lastScrub = saved.lastCompleted
+    // Suspected damage may be anywhere.
+    guard let position = saved.position, !isSuspect else { return }
+    scrub = StateScrub(resumingAt: position)
+    restartPosition = position
+    pace.resumePass(begunAt: saved.began)
   }
 
   /// Reads nothing while `isBusy` returns true.
@@ -102,11 +124,15 @@ final class ScrubWorker {
       return content
     }
     if let content {
-      if content.isClosed { return .ended }
+      if content.isClosed {
+        saveProgress(now)
+        return .ended
+      }
       if content.isRefreshed { isRefreshing = false }
       if let found = content.damage { keep(found) }
       if content.restarts, damage != nil || store.hasMetDamagedTable {
         (scrub, reported, lastPart, due, isUrgent) = (StateScrub(), 0, nil, now, true)
+        restartPosition = nil
       }
       for pass in content.passes {
         report(pass.findings.damages)
@@ -124,13 +150,19 @@ final class ScrubWorker {
       let part = ScrubPace.Part(bytes: scrub.bytes - lastPart.bytes, time: now - lastPart.began)
       due = pace.next(after: part, done: scrub.bytes, of: size, now: now)
       if isUrgent { due = now }
+      if scrub.findings.damageCount == 0 {
+        restartPosition = scrub.position
+        hasUnsavedProgress = true
+      }
       if scrub.isComplete {
         isUrgent = false
+        restartPosition = nil
         end(scrub, now)
         (scrub, reported, due) = (StateScrub(), 0, pace.endPass(now: now))
       }
     }
     tellNode()
+    if max(now, due) >= nextSave { saveProgress(now) }
     if let damage {
       // After a start or an election, a moment passes before others are known to answer.
       damagedSince = damagedSince ?? now
@@ -159,12 +191,23 @@ final class ScrubWorker {
     return .again
   }
 
+  private func saveProgress(_ now: Duration) {
+    guard hasUnsavedProgress else { return }
+    let progress = ScrubFile.Progress(
+      began: pace.start, lastCompleted: status.lastScrub, position: restartPosition)
+    file?.save(progress, now: now)
+    hasUnsavedProgress = false
+    nextSave = now + savePeriod
+  }
+
   private func end(_ pass: StateScrub, _ now: Duration) {
     status.counters.scrubs.add(1)
     status.lastScrub = now
+    hasUnsavedProgress = true
     isSuspect = false
     if pass.findings.damageCount > Findings.kept { store.damagedFiles.addUnlisted(in: nil) }
-    guard pass.findings.damageCount == 0 else { return }
+    // A read may have met damage in the part that an earlier process had passed.
+    guard pass.findings.damageCount == 0, pass.resumedAt == nil else { return }
     (damage, damagedSince) = (nil, nil)
     status.alarm(ofDamage: nil)
     store.forgetDamagedTables()
@@ -204,6 +247,11 @@ final class ScrubWorker {
 }
 
 extension SteppedReplica {
+  /// Keeps the scrub's progress in the data directory. Call it before the first step.
+  package func resumeScrub(_ configuration: ReplicaConfiguration, logger: Logger, now: Duration) {
+    if let file = ScrubFile(of: configuration, logger: logger) { scrub.resume(from: file, now: now) }
+  }
+
   /// Reads nothing by itself while `isBusy` returns true.
   package func pauseScrub(while isBusy: @escaping @Sendable () -> Bool) { scrub.makeWay(while: isBusy) }
 

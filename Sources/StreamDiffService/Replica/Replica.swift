@@ -72,6 +72,7 @@ public final class Replica: Sendable {
       links: links
     ) { part in bells[part.rawValue].ring() }
     parts.rememberDamage(configuration, logger: logger)
+    parts.resumeScrub(seeded, logger: logger, now: start.duration(to: .now))
     let takings = AsyncCondition<UInt64>(0)
     (self.configuration, self.parts, self.start, self.takings) = (configuration, parts, start, takings)
     let watchdog = AsyncCondition(NodeWatchdog(timers: configuration.timers))

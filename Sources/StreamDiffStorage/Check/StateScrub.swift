@@ -1,4 +1,4 @@
-import StreamDiffCore
+package import StreamDiffCore
 
 /// One pass over everything in a state that goes on serving: every value is held against its digest, and the entries of each clean
 /// Merkle leaf against that leaf, so that entries that vanished are found too.
@@ -6,8 +6,10 @@ import StreamDiffCore
 /// It is read part by part, each in a view of its own: a view that is kept for hours would keep old records on disk. An entry is
 /// checked as it is when its part is read. Of a leaf that changed since the last refresh, nobody knows how many entries it had.
 public struct StateScrub: Sendable {
-  /// How far the pass has come: the next key of a keyspace, or `nil` after its last.
-  private var position: (keyspace: KeyspaceName, next: [UInt8]?)?
+  /// How far the pass has come; `nil` at its start.
+  package private(set) var position: ScrubPosition?
+  /// Where an earlier process has left this pass. `findings` and `entries` lack what lies before.
+  package private(set) var resumedAt: ScrubPosition?
   /// Whether everything was read.
   public private(set) var isComplete = false
   private let meter = InspectionMeter()
@@ -18,8 +20,13 @@ public struct StateScrub: Sendable {
 
   public init() {}
 
+  package init(resumingAt position: ScrubPosition) {
+    self.position = position
+    resumedAt = position
+  }
+
   /// Bytes of keys and values read so far.
-  public var bytes: Int { Int(clamping: meter.done) }
+  public var bytes: Int { (resumedAt?.bytes ?? 0) + Int(clamping: meter.done) }
 
   /// Bytes of keys and values in the whole state, as of the last refresh of its trees.
   public static func size(of view: StateView) -> Int {
@@ -36,7 +43,7 @@ public struct StateScrub: Sendable {
       while let start = next(in: keyspace.name) {
         guard bytes < limit else { return }
         let end = read(keyspace, from: start, of: view.stored, maximumBytes: limit - bytes)
-        position = (keyspace.name, end)
+        position = ScrubPosition(keyspace: keyspace.name, next: end, bytes: bytes)
       }
     }
     isComplete = true

@@ -6,7 +6,7 @@ extension EntryPoints {
   static let core = [
     operations, command, stateMachine, leafRecord, fastCDC, names, addresses, mirrorHistory, storeProof,
     versionRecords, versionLog, deadlineLog,
-    migrationJournal,
+    migrationJournal, scrubCheckpoint,
   ]
 
   /// The input gets a valid checksum, so that mutations reach the parser.
@@ -18,6 +18,16 @@ extension EntryPoints {
     seen.note(count: decoded.addresses.count)
     try require(!decoded.addresses.isEmpty, "an override without addresses")
     try require(decoded.encode() == file, "an override changes when it is encoded")
+  }
+
+  static let scrubCheckpoint = EntryPoint(
+    "scrub-checkpoint",
+    seeds: { ["scrub 1 5 never", "scrub 1 9 7 20 site@versions :61:0:ff"].map { Array($0.utf8) } }
+  ) { input, seen in
+    let file = input + Array(" \(String(CRC32C(input).rawValue, radix: 16))\n".utf8)
+    guard let position = ScrubCheckpoint(decoding: file)?.position else { return }
+    seen.note(count: position.next?.count ?? 0)
+    try require(position.bytes >= 0, "a negative number of bytes")
   }
 
   // MARK: Operations
