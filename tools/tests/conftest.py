@@ -123,6 +123,16 @@ def nginx(tmp_path):
         yield running
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item):
+    """Adds the end of the servers' logs to a failure, which may be too rare to repeat."""
+    report = yield
+    if report.failed and (directory := (item.funcargs or {}).get("tmp_path")):
+        for log in sorted(filter(Path.is_file, directory.glob("*.log")))[:5]:
+            report.sections.append((log.name, log.read_bytes()[-2000:].decode(errors="replace")))
+    return report
+
+
 def pytest_collection_modifyitems(items):
     items.sort(key=lambda item: item.path.name not in LONG_FILES)
 

@@ -149,7 +149,13 @@ def test_counters_survive_a_repair(group, tmp_path):
     group.rejoin(member)
     run("put", "k", "w", server=group)
     seen = metrics(member)
-    run("verify", "--deep", server=member, codes=None)
+
+    def has_found_damage():
+        # The exit code proves nothing, because a member refuses the command during its repair.
+        run("verify", "--deep", server=member, codes=None)
+        return metrics(member).get("reads_damaged_total")
+
+    wait_until(has_found_damage, 60, "the member to notice the flipped bit")
 
     def is_repaired():
         now = metrics(member)
