@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from streamdiff_tools import ROOT
+from streamdiff_tools import ROOT, require
 
 # Debian's names for the kernel's.
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
@@ -30,6 +30,7 @@ class Target:
 
     @property
     def architecture(self) -> str:
+        require(self.machine in ARCHITECTURES, f"there are no packages for {self.machine}; build on x86-64 or arm64")
         return ARCHITECTURES[self.machine]
 
     @property
