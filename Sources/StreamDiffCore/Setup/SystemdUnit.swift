@@ -4,6 +4,9 @@ package enum SystemdUnit {
   package static let deploymentHeader =
     "# Written by `streamdiff deploy --service`, which replaces it. Add settings with `systemctl edit`."
 
+  /// The server's environment, in which `STREAMDIFF_OPTIONS` holds further flags of `serve`.
+  package static let environmentFile = "/etc/default/streamdiff"
+
   private static let network = "network-online.target streamdiff-network.service"
   /// The directories that `ProtectSystem=full` makes read-only.
   private static let protectedDirectories = ["/usr/", "/boot/", "/efi/", "/etc/"]
@@ -19,7 +22,8 @@ package enum SystemdUnit {
     [Service]
     Type=notify
     User=\(user)
-    ExecStart=\(commandLine(program, ["serve", "--data-dir", dataDirectory]))
+    EnvironmentFile=-\(environmentFile)
+    ExecStart=\(commandLine(program, ["serve", "--data-dir", dataDirectory])) $STREAMDIFF_OPTIONS
     ExecReload=/bin/sh -c 'kill -HUP $$MAINPID'
     ReadWritePaths=\(word(dataDirectory))
     UMask=0077
@@ -91,12 +95,30 @@ package enum SystemdUnit {
       """
   }
 
-  /// Finds a setting in the package's environment file that shows that an administrator has configured a server.
+  /// Finds a setting in the environment file that shows that an administrator has configured a server.
   package static func serverSetting(inEnvironmentFile text: String) -> String? {
-    let lines = text.split(whereSeparator: \.isNewline).filter { $0.first { !$0.isWhitespace } != "#" }
+    let lines = uncommentedLines(of: text)
     return ["--listen", "--peers", "--join", "--tls", "--roles", "STREAMDIFF_TLS"].first { setting in
       lines.contains { $0.firstRange(of: setting) != nil }
     }
+  }
+
+  /// The value of `--http` in the environment file. The last assignment of a variable counts, as in systemd.
+  package static func httpAddress(inEnvironmentFile text: String) -> String? {
+    let separators: Set<Character> = [" ", "\t", "=", "\"", "'"]
+    let words = uncommentedLines(of: text).flatMap { $0.split(whereSeparator: separators.contains) }
+    guard let assignment = words.lastIndex(of: "STREAMDIFF_OPTIONS") else { return nil }
+    guard let flag = words[assignment...].lastIndex(of: "--http") else { return nil }
+    return words.dropFirst(flag + 1).first.map { String($0) }
+  }
+
+  /// Whether a server's unit passes the flags of the environment file to `serve`.
+  package static func passesOptions(unit: String) -> Bool {
+    uncommentedLines(of: unit).contains { $0.firstRange(of: "$STREAMDIFF_OPTIONS") != nil }
+  }
+
+  private static func uncommentedLines(of text: String) -> [Substring] {
+    text.split(whereSeparator: \.isNewline).filter { $0.first { !$0.isWhitespace } != "#" }
   }
 
   /// Whether a server's unit or drop-in names this data directory, as those from `init` do.

@@ -267,7 +267,11 @@ struct InitCommand: AsyncParsableCommand {
     var steps: [String] = []
     if !installer.usesSystemd { steps.append("Start the server:   \(location.hint(["serve"]))") }
     if !setup.listen.isLoopback { steps.append("In any firewall:    open TCP port \(setup.address.port)") }
-    Output.note("\n" + (steps + further).joined(separator: "\n") + "\n")
+    steps += further
+    let label = "For a status page:  "
+    let indentation = String(repeating: " ", count: label.count)
+    steps.append(label + StatusPageHint.steps(for: installer).joined(separator: "\n" + indentation))
+    Output.note("\n" + steps.joined(separator: "\n") + "\n")
   }
 }
 

@@ -20,7 +20,8 @@ struct ServerInstaller {
 
   private static let unit = "streamdiff.service"
   static let systemDataDirectory = "/var/lib/streamdiff"
-  private static let environmentFile = "/etc/default/streamdiff"
+  /// The unit that `init` writes on a host without the package.
+  static let ownUnitPath = "\(SystemTools.unitDirectory)/\(unit)"
   private static let rolesHeader =
     "# ROLE [KEYSPACE, ...] = NAME, ...\n# `streamdiff invite` adds a line for each token and each revocation.\n"
 
@@ -62,7 +63,7 @@ struct ServerInstaller {
   /// `nil` if the package's unit fits as it is, or if systemd is not used.
   private var unitPath: String? {
     guard usesSystemd else { return nil }
-    let path = "\(SystemTools.unitDirectory)/\(Self.unit)"
+    let path = Self.ownUnitPath
     guard hasPackagedUnit else { return path }
     return setup.dataDirectory == Self.systemDataDirectory ? nil : path + ".d/data-dir.conf"
   }
@@ -77,7 +78,7 @@ struct ServerInstaller {
         "\(setup.directory) is already set up: `streamdiff invite --operator` prints another token, and "
           + "`streamdiff init --restore` starts a setup that you have copied here")
     }
-    try checkAbsent(files + (usesSystemd ? ["\(SystemTools.unitDirectory)/\(Self.unit)"] : []))
+    try checkAbsent(files + (usesSystemd ? [Self.ownUnitPath] : []))
     try checkSettings()
     try await checkService()
     if setup.hasData {
@@ -167,9 +168,8 @@ struct ServerInstaller {
       )
     }
     guard usesSystemd else { return }
-    let ownUnit = "\(SystemTools.unitDirectory)/\(Self.unit)"
     // A server with another data directory would ignore the setup, and start without TLS.
-    for path in [ownUnit, ownUnit + ".d/data-dir.conf"] {
+    for path in [Self.ownUnitPath, Self.ownUnitPath + ".d/data-dir.conf"] {
       guard let bytes = try CredentialFile.readIfPresent(path) else { continue }
       guard SystemdUnit.serves(setup.dataDirectory, unit: String(decoding: bytes, as: UTF8.self)) else {
         throw ClientFailure.unchanged(
@@ -192,9 +192,9 @@ struct ServerInstaller {
       throw ClientFailure.unchanged("\(Self.unit) is running: stop it first; its data stays\(effect)")
     }
     let settings = String(
-      decoding: try CredentialFile.readIfPresent(Self.environmentFile) ?? [], as: UTF8.self)
-    if isNew, hasPackagedUnit, let setting = SystemdUnit.serverSetting(inEnvironmentFile: settings) {
-      throw ClientFailure.unchanged("\(Self.environmentFile) sets \(setting): remove that first")
+      decoding: try CredentialFile.readIfPresent(SystemdUnit.environmentFile) ?? [], as: UTF8.self)
+    if isNew, let setting = SystemdUnit.serverSetting(inEnvironmentFile: settings) {
+      throw ClientFailure.unchanged("\(SystemdUnit.environmentFile) sets \(setting): remove that first")
     }
     do {
       try ListeningSockets.shared.checkAvailable(

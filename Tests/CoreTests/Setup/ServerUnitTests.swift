@@ -11,6 +11,20 @@ import Testing
     for unit in units {
       #expect(SystemdUnit.serves(path, unit: unit))
       #expect(!SystemdUnit.serves(String(path.dropLast()), unit: unit))
+      #expect(SystemdUnit.passesOptions(unit: unit))
     }
+  }
+
+  @Test func aCommentPassesNoOptions() {
+    #expect(!SystemdUnit.passesOptions(unit: "# $STREAMDIFF_OPTIONS\nExecStart=/bin/streamdiff serve\n"))
+  }
+
+  @Test func findsTheHTTPAddressInTheEnvironmentFile() {
+    func address(_ text: String) -> String? { SystemdUnit.httpAddress(inEnvironmentFile: text) }
+    #expect(address("STREAMDIFF_OPTIONS=\"--log json --http 0.0.0.0:7480\"\n") == "0.0.0.0:7480")
+    #expect(address("STREAMDIFF_OPTIONS='--http=[::1]:80 --log json'") == "[::1]:80")
+    #expect(address("#STREAMDIFF_OPTIONS=\"--http a:1\"") == nil)
+    #expect(address("STREAMDIFF_OPTIONS=\"--http a:1\"\nSTREAMDIFF_OPTIONS=\"\"") == nil)
+    #expect(address("STREAMDIFF_OPTIONS=--http") == nil)
   }
 }

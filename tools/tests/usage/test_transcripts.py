@@ -85,3 +85,50 @@ def test_the_readme_shows_what_the_controller_does(hosts: dict[str, PrivateHost]
         assert found, summary
         assert float(found[1]) < 2.5
         assert int(found[2]) > 1
+
+
+def open_status_page(host: PrivateHost, advice: str) -> None:
+    """Takes the steps that `init` has printed for a service."""
+    for setting, file in re.findall(r"set (STREAMDIFF_OPTIONS=.*) in (\S+)", advice):
+        output_of(host, f"cat >> {file}", f"{setting}\n")
+    for flag in re.findall(r"add (.*) to ExecStart", advice):
+        output_of(host, f"sed -i '/^ExecStart=/s/$/ {flag}/' /etc/systemd/system/streamdiff.service")
+    for command in re.findall(r"run `(sudo systemctl .*)`", advice):
+        output_of(host, command)
+    (url,) = re.findall(r"open (http://[\d.:]+)", advice)
+    assert "<title>" in output_of(host, f"curl -fsS {url}")
+
+
+def test_init_leads_to_the_status_page_of_a_service_and_of_a_member(hosts: dict[str, PrivateHost]) -> None:
+    server, member = hosts["server"], hosts["laptop"]
+    advice = output_of(server, "streamdiff init deploy.example.com")
+    assert "ssh -L 7480:127.0.0.1:7480 deploy.example.com" in advice
+    open_status_page(server, advice)
+    output_of(server, f"streamdiff invite --member {SUBNET}.2 > line 2> invite.log &")
+    line = output_of(server, "until test -s line; do sleep 0.1; done; cat line")
+    open_status_page(member, output_of(member, "streamdiff init --join", line))
+
+
+def test_init_leads_to_the_status_page_of_a_unit_without_options(hosts: dict[str, PrivateHost]) -> None:
+    server = hosts["server"]
+    output_of(server, "streamdiff init deploy.example.com; systemctl stop streamdiff")
+    output_of(server, "sed -i 's/ $STREAMDIFF_OPTIONS//' /etc/systemd/system/streamdiff.service")
+    open_status_page(server, output_of(server, "streamdiff init --restore"))
+
+
+def test_init_leads_to_the_status_page_behind_a_load_balancer(hosts: dict[str, PrivateHost]) -> None:
+    server = hosts["server"]
+    output_of(server, "cat > /etc/default/streamdiff", 'STREAMDIFF_OPTIONS="--http 0.0.0.0:7490"\n')
+    (url,) = re.findall(r"open (\S+) with a client cert", output_of(server, "streamdiff init deploy.example.com"))
+    output_of(server, "streamdiff certs client /etc/streamdiff me --role reader")
+    page = output_of(server, f"cd /etc/streamdiff; curl -fsS --cacert ca.crt --cert me.crt --key me.key {url}")
+    assert "<title>" in page
+
+
+def test_init_leads_to_the_status_page_without_root(hosts: dict[str, PrivateHost]) -> None:
+    server = hosts["server"]
+    as_user = "setpriv --reuid nobody --regid nogroup --clear-groups"
+    advice = output_of(server, f"chown nobody .; {as_user} streamdiff init deploy.example.com")
+    ((flag, serve),) = re.findall(r"add (.*) to `(.*)`", advice)
+    output_of(server, f"{as_user} {serve} {flag} &> log & until grep -qs ^ready log; do kill -0 $!; sleep 0.1; done")
+    open_status_page(server, advice)
