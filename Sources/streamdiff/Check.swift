@@ -81,7 +81,7 @@ struct Check: AsyncParsableCommand {
     }
     Output.print(json ? Self.json(report).text : Self.table(report))
     guard report.isSound else {
-      Output.complain("\(dataDir) is damaged: \(report.damageCount) findings, listed above")
+      Output.complain("\(dataDir) is damaged: \(Repo.count(report.damageCount, "finding")), listed above")
       throw Exit.verification
     }
   }
@@ -102,10 +102,12 @@ struct Check: AsyncParsableCommand {
     let entries =
       log.indices.map { "entries \($0.lowerBound) to \($0.upperBound), the last of term \(log.lastTerm)" }
       ?? "no entries"
-    lines.append("log      \(log.segments) segments, \(entries), term \(log.term), commit \(log.commit)")
+    let segments = Repo.count(log.segments, "segment")
+    lines.append("log      \(segments), \(entries), term \(log.term), commit \(log.commit)")
     if let state = report.state {
       lines.append(
-        "state    applied \(state.applied), \(state.files) files of \(readable(bytes: state.fileBytes))")
+        "state    applied \(state.applied), \(Repo.count(state.files, "file")) of \(readable(bytes: state.fileBytes))"
+      )
       for keyspace in state.listedKeyspaces {
         let content = keyspace.position.map {
           "\(EntryCount(keyspace.record.kind, entries: $0.entries, files: nil)), "

@@ -35,7 +35,10 @@ struct MirrorCommand: AsyncParsableCommand {
   var fromRemote: String?
   @Option(help: ArgumentHelp("Take the target's servers and TLS files from a remote.", valueName: "name"))
   var toRemote: String?
-  @OptionGroup var keyspace: KeyspaceOptions
+  @Option(
+    name: .customLong("keyspace"),
+    help: ArgumentHelp("The keyspace, in both groups. Default: `default`.", valueName: "name"))
+  var givenKeyspace: String?
   @Flag(help: "Keep copying changes until interrupted.") var follow = false
   @Flag(help: "Publish each round as one version of the target. The target remembers this.") var atomic =
     false
@@ -69,7 +72,15 @@ struct MirrorCommand: AsyncParsableCommand {
 
   private enum Side { case from, to }
 
+  /// Not an option group, whose help names defaults that a mirror refuses.
+  private var keyspace: KeyspaceOptions {
+    var options = KeyspaceOptions()
+    options.given = givenKeyspace
+    return options
+  }
+
   func validate() throws {
+    try keyspace.validate()
     guard (to ?? toRemote) != nil else { throw ValidationError("name the target with --to or --to-remote") }
     guard detach || (from ?? fromRemote) != nil else {
       throw ValidationError("name the source with --from or --from-remote")

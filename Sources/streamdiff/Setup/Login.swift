@@ -7,7 +7,7 @@ import StreamDiffTransport
 struct Login: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
     commandName: "login",
-    abstract: "Save a token for publish, deploy and rollback.",
+    abstract: "Save a token for publish, deploy, promote and rollback.",
     discussion: """
       Examples:
         streamdiff login
