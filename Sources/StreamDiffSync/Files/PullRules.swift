@@ -12,6 +12,8 @@ public struct PullRules: Sendable {
   /// The destination is only compared, so nothing in it may change.
   var isDryRun = false
   var deletionTally: DeletionTally?
+  /// Set if the pull keeps the files that are edited while it runs.
+  var attempts: PullAttempts?
   /// Set if the pull waits for the destination's lock.
   var claim: DestinationClaim?
   var cache = ScanCache(directory: nil)

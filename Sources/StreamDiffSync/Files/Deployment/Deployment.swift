@@ -49,6 +49,7 @@ final class Deployment: Sendable {
     }
     if has(Self.currentLink), target(of: Self.currentLink) == nil { throw foreign(Self.currentLink) }
     try checkOwner()
+    try unsyncedMark.recover { () throws(FileError) in try sync() }
     // The mode of DEST decides who may read, as after an ordinary pull.
     try root.makeDirectories([Array(Self.trees.utf8)], mode: 0o755)
   }
@@ -275,6 +276,8 @@ final class Deployment: Sendable {
 
   var root: RootedDirectory { RootedDirectory(root: lock.root, at: TreeLocation(directory: path)) }
 
+  private var unsyncedMark: UnsyncedMark { UnsyncedMark(in: lock.root, folder: "\(Self.state)/") }
+
   static func place(of tree: TreeName) -> String { trees + tree.description }
 
   func has(_ name: String) -> Bool { (try? root.status(of: Array(name.utf8))) != nil }
@@ -294,9 +297,11 @@ final class Deployment: Sendable {
     try makeLink(temporary, holding: target)
     // The sync covers the link too. Without a journal, its new name could otherwise reach the disk before its inode.
     if let scope { try sync(scope, of: tree) }
+    unsyncedMark.set()
     try rename(temporary, to: link)
     let parent = try root.parent(of: Array(link.utf8)).directory
     guard fsync(parent.descriptor) == 0 else { throw .system("sync", path: path) }
+    unsyncedMark.remove()
   }
 
   /// A short link takes no block. If the disk has no inode for it, the caches give up theirs.

@@ -11,6 +11,7 @@ struct EntryFileWriter: Sendable {
   /// Every pull of this file uses this name, so that the next one finds the temporary file of a killed pull.
   private let temporary: [CChar]
   private let temporaryPath: String
+  private let mark: UnsyncedMark
 
   init(_ path: String) throws(FileError) {
     let parts = PathText.split(path)
@@ -25,6 +26,7 @@ struct EntryFileWriter: Sendable {
     name = PathText.cString(fileName)
     temporary = PathText.cString(temporaryName)
     temporaryPath = "\(parts.directory)/\(temporaryName)"
+    mark = UnsyncedMark(in: directory, base: number)
   }
 
   /// The file's present version; `nil` if there is none.
@@ -59,17 +61,27 @@ struct EntryFileWriter: Sendable {
         ValuesMark.set(on: file, for: values.keyspace)
       }
       guard fsync(file.descriptor) == 0 else { throw FileError.system("sync", path: temporaryPath) }
+      mark.set()
       guard stamp == old else { throw changed }
       guard renameat(directory.descriptor, temporary, directory.descriptor, name) == 0 else {
         throw FileError.system("rename", path: path)
       }
     } catch {
       unlinkat(directory.descriptor, temporary, 0)
+      mark.remove()
       throw error
     }
+    try syncDirectory()
+    mark.remove()
+    return FileStamp(try file.status(path: path))
+  }
+
+  /// Makes the rename of a killed pull durable.
+  func recover() throws(FileError) { try mark.recover(by: syncDirectory) }
+
+  private func syncDirectory() throws(FileError) {
     let readable = try location.openDirectory(O_RDONLY)
     guard fsync(readable.descriptor) == 0 else { throw .system("sync", path: location.path) }
-    return FileStamp(try file.status(path: path))
   }
 
   private var changed: FileError {

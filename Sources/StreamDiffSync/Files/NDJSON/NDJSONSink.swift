@@ -233,6 +233,7 @@ public final class NDJSONSink: SyncSink {
   public func publish() async throws {
     try await FileThreads.run { () throws in
       try self.state.withLock { state throws in
+        try self.writer?.recover()
         guard let writer = self.writer, state.hasChanges || writer.stamp == nil else { return }
         try self.check(state)
         self.isPublishing.store(true, ordering: .relaxed)

@@ -255,6 +255,8 @@ struct PullTransfer {
     rules.cache = options.cache
     rules.claim = options.claim
     rules.dropsCutLine = true
+    let undoesEdits = options.follows || options.deployment != nil || options.cache.isOfDeployment
+    if !undoesEdits { rules.attempts = PullAttempts() }
     return rules
   }
 

@@ -31,6 +31,7 @@ public final class DirectorySink: SyncSink {
   private let cache: ScanCacheFile?
   private let watched: WatchedTree?
   private let next: NextTreeScan?
+  private let attempts: PullAttempts?
   private let suspects = SuspectFiles()
   /// Entries that this user may not read: they are written anew, or stay.
   private let unread: [UnreadEntry]
@@ -58,6 +59,7 @@ public final class DirectorySink: SyncSink {
     cache = scan.cache
     watched = rules.cache.watched
     next = rules.cache.next
+    attempts = rules.attempts
     unread = scan.unread
     before = ComparedContent(scan.content, files: scan.content.files)
     let tree = RootedDirectory(root: lock.root, at: location)
@@ -67,7 +69,8 @@ public final class DirectorySink: SyncSink {
   }
 
   /// Creates the directory if there is none, locks it, scans it, and finds the partial files of an interrupted pull.
-  /// Changes nothing in an existing directory, except that its owner can list all of it until `close`.
+  /// Syncs what that pull has left unsynced.
+  /// Changes nothing else in an existing directory, except that its owner can list all of it until `close`.
   ///
   /// - Parameter random: makes the temporary names of two runs differ.
   /// - Throws: `FileError`; `.refused` while another pull writes to the directory.
@@ -91,6 +94,11 @@ public final class DirectorySink: SyncSink {
     let found = try await DirectoryScan.run(location, options, meter: meter)
     return try await FileThreads.run { () throws(FileError) in
       let tree = RootedDirectory(root: lock.root, at: location)
+      if !rules.isDryRun {
+        try UnsyncedMark(of: tree).recover { () throws(FileError) in
+          try UnsyncedChanges.syncAll(of: found.content, in: tree)
+        }
+      }
       var scan = found
       scan.content = found.content.withAccessListBits
       // A file that vanished during the scan is simply absent.
@@ -169,6 +177,7 @@ public final class DirectorySink: SyncSink {
       self.writer.withLock { writer in
         writer?.keepsPartialFiles = keepingPartialFiles
         writer?.isOutOfSpace = self.isOutOfSpace.load(ordering: .relaxed)
+        if let writer { self.attempts?.end(with: writer) }
         writer = nil
       }
       if !self.suspects.all.isEmpty { self.next?.save() }

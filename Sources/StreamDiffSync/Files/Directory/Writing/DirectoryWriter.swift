@@ -68,6 +68,7 @@ final class DirectoryWriter {
     disk = WritableTree(
       tree, mayBeUnsynced: scan.content.entries.isEmpty || !scan.partialFiles.isEmpty,
       syncsOnlyData: rules.cache.isOfDeployment)
+    disk.edits = rules.attempts.map { EditGuard(tree, scan, after: $0) }
     excluded = scan.excluded
     unread = Set(scan.unread.map(\.path))
     busy = Set(scan.unread.filter { $0.error.code == .changed }.map(\.path))
@@ -87,6 +88,7 @@ final class DirectoryWriter {
   /// Ends before `settle`. Removes partial files, or leaves them to the next pull and gives complete files their names.
   /// Files that have theirs already stay.
   func abandon() {
+    defer { try? disk.clearMark() }
     if keepsPartialFiles {
       try? staged.nameBatch()
       // After a failed sync the page cache may show bytes that the disk lacks, and the next pull would take them as present.
@@ -294,11 +296,7 @@ final class DirectoryWriter {
     if record.content != .directory, try updateInPlace(path, record) { return }
     switch record.content {
     case .directory:
-      if let file = staged.removals[Array(path.dropLast())], !staged.expendable.contains(file.path) {
-        try staged.setAside(file)
-      }
-      if !path.isEmpty, case .sameName(let other) = try disk.makeDirectory(path, isNew: reported[path] == nil)
-      {
+      if case .sameName(let other) = try staged.makeDirectory(path, isNew: reported[path] == nil) {
         guard staged.removal(named: other, beside: path) != nil else {
           return try skip(path, WritableTree.Obstacle.sameName(other).reason)
         }
@@ -424,10 +422,12 @@ final class DirectoryWriter {
     unsettledModes.formUnion(exchange(&disk.opened, with: []))
     for path in exchange(&unsettledModes, with: []).sorted(by: { KeyOrder.precedes($1, $0) }) {
       guard let entry = reported[path] ?? kept[path] else { continue }
+      // The top directory comes last. Removing the mark changes its time, and needs write permission.
+      if path.isEmpty { try disk.clearMark() }
       try list(path) { try metadata.finish(directory: entry) }
     }
     // A deployment syncs its whole tree before the switch. The data of each named file is durable already.
-    if rules.cache.isOfDeployment { try disk.waitForSync() } else { try disk.sync() }
+    if rules.cache.isOfDeployment { try disk.waitForSync() } else { try disk.finish() }
     unsealedPath = nil
     return content.including(orphans: orphans.records + skippedContent.records)
   }

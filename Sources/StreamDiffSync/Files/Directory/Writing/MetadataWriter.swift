@@ -234,7 +234,7 @@ final class MetadataWriter {
         continue
       }
       do throws(FileError) {
-        if try link(entry.path, to: original.path) { joined.append(entry.path) }
+        if try link(entry, to: original) { joined.append(entry.path) }
       } catch {
         guard error.concernsOneEntry(entry.path) else { throw error }
         unrestored.add(
@@ -245,11 +245,14 @@ final class MetadataWriter {
   }
 
   /// - Returns: false if both names have the same inode already.
-  private func link(_ path: [UInt8], to original: [UInt8]) throws(FileError) -> Bool {
+  private func link(_ entry: DirectoryEntry, to first: DirectoryEntry) throws(FileError) -> Bool {
+    let path = entry.path
+    let original = first.path
     guard try FileStamp(tree.status(of: path)) != FileStamp(tree.status(of: original)) else { return false }
+    try disk.edits?.check(original, holds: first)
     let number = try partialFiles.link(original, beside: path)
     defer { partialFiles.remove(number, of: path) }
-    guard try disk.rename(TemporaryName.make(number), to: path, isNew: false) == nil else {
+    guard try disk.rename(TemporaryName.make(number), to: path, replacing: entry) == nil else {
       throw tree.changed(path)
     }
     return true

@@ -11,6 +11,8 @@ final class OriginalFiles {
     /// The file is an original whose mode or attributes differ. They are set once it has its new name, so that a failure
     /// leaves the old name as it was.
     let needsMetadata: Bool
+    /// The stamp of the original whose inode the file shares; `nil` for a copy.
+    var linkedStamp: FileStamp?
   }
 
   let suspects: SuspectFiles
@@ -140,7 +142,7 @@ final class OriginalFiles {
       guard claimedInodes?.insert(FileStamp(status).identity).inserted == true else { return nil }
     }
     guard let temporary = try? partialFiles.link(location(of: file), beside: entry.path) else { return nil }
-    return Reuse(temporary: temporary, needsMetadata: needsMetadata)
+    return Reuse(temporary: temporary, needsMetadata: needsMetadata, linkedStamp: file.stamp)
   }
 
   private func hasScannedContent(_ file: DirectoryEntry) -> Bool {

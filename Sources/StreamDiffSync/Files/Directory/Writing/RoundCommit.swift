@@ -20,6 +20,8 @@ struct RoundCommit {
   /// Files whose name is taken by an entry that is still to be removed.
   private var blocked: [(path: [UInt8], obstacle: [UInt8])] = []
   private var needingMetadata: Set<[UInt8]> = []
+  /// New paths that take over the inode of an original, with its stamp.
+  private var linked: [(path: [UInt8], stamp: FileStamp)] = []
 
   init(_ staged: StagedChanges, postponed: Set<[UInt8]>) {
     self.staged = staged
@@ -33,6 +35,7 @@ struct RoundCommit {
     staged.originals.endRound()
     try staged.evacuateSpares()
     if !staged.files.isEmpty { try staged.disk.sync() }
+    if staged.disk.edits != nil { withdrawEditedLinks() }
     for key in Array(staged.newNames.keys)
     where staged.originals.keepsContent(key, isLeaving: staged.isLeaving) {
       staged.newNames[key] = nil
@@ -62,6 +65,7 @@ struct RoundCommit {
         for: file.entry, replaces: file.old != nil, isLeaving: staged.isLeaving)
       temporary = reuse?.temporary
       if reuse?.needsMetadata == true { needingMetadata.insert(path) }
+      if let stamp = reuse?.linkedStamp { linked.append((path, stamp)) }
       if reuse == nil, staged.originals.donor(for: file.entry.record) == nil {
         staged.cancelExpectation(of: file.entry.contentKey, at: path)
       }
@@ -75,6 +79,19 @@ struct RoundCommit {
     if let temporary { return staged.setTemporary(temporary, of: path) }
     staged.withdraw(path)
     staged.setbacks.append(.needsContent(file))
+  }
+
+  /// An original that was edited during the sync keeps its old name, and the next round fetches the new one.
+  private func withdrawEditedLinks() {
+    for (path, stamp) in linked {
+      guard let location = staged.location(of: path), let status = try? staged.disk.tree.status(of: location)
+      else { continue }
+      let now = FileStamp(status)
+      if now.size == stamp.size, now.modified == stamp.modified { continue }
+      guard let file = staged.withdraw(path) else { continue }
+      staged.cancelExpectation(of: file.entry.contentKey, at: path)
+      staged.setbacks.append(.needsContent(file))
+    }
   }
 
   /// Lets the change of `path` wait if it would destroy needed content.
@@ -113,6 +130,7 @@ struct RoundCommit {
   private mutating func remove(_ path: [UInt8]) throws(FileError) {
     guard let entry = staged.removals.removeValue(forKey: path) else { return }
     do throws(FileError) {
+      if entry.kind != .directory { try staged.disk.edits?.check(path, holds: entry) }
       try staged.disk.remove(path)
       guard !DirectoryKey.isDirectory(path) else { return }
       deleted.append(path)

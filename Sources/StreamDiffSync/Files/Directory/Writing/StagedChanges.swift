@@ -239,7 +239,7 @@ final class StagedChanges {
   func name(_ path: [UInt8]) throws(FileError) -> WritableTree.Obstacle? {
     guard let file = files[path], case .temporary(let number) = file.source else { return nil }
     do throws(FileError) {
-      if let obstacle = try disk.rename(TemporaryName.make(number), to: path, isNew: file.old == nil) {
+      if let obstacle = try disk.rename(TemporaryName.make(number), to: path, replacing: file.old) {
         return obstacle
       }
     } catch {
@@ -256,9 +256,24 @@ final class StagedChanges {
     return nil
   }
 
+  /// Makes a directory at once, also in place of a file that is still to be removed.
+  ///
+  /// - Returns: what has the name and stays.
+  func makeDirectory(_ path: [UInt8], isNew: Bool) throws(FileError) -> WritableTree.Obstacle? {
+    guard !path.isEmpty else { return nil }
+    let file = removals[Array(path.dropLast())]
+    if let file, !expendable.contains(file.path) { try setAside(file) }
+    return try disk.makeDirectory(path, isNew: isNew, replacing: file)
+  }
+
   /// Gives an old file a spare name, unless its content has one. If the file's directory is removed, the name is in a new,
   /// private directory in the nearest one that stays.
   func setAside(_ old: DirectoryEntry) throws(FileError) {
+    try disk.edits?.check(old.path, holds: old)
+    try addSpareName(to: old)
+  }
+
+  private func addSpareName(to old: DirectoryEntry) throws(FileError) {
     guard let key = old.contentKey, spares[key] == nil else { return }
     var directory = DirectoryKey.directory(of: old.path)
     while removals[directory] != nil { directory = DirectoryKey.directory(of: directory) }
@@ -277,7 +292,7 @@ final class StagedChanges {
   func evacuateSpares() throws(FileError) {
     for (key, spare) in spares where removals[DirectoryKey.directory(of: spare.path)] != nil {
       spares[key] = nil
-      try setAside(spare)
+      try addSpareName(to: spare)
       try disk.remove(spare.path)
     }
   }

@@ -34,6 +34,18 @@ struct UnsyncedChanges: Sendable {
     self.isOnlyData = isOnlyData
   }
 
+  /// Syncs each file system that holds a directory of `content`.
+  static func syncAll(of content: DirectoryContent, in tree: RootedDirectory) throws(FileError) {
+    var changes = UnsyncedChanges(areAllKnown: false)
+    try changes.note(tree.root, path: tree.name)
+    for entry in content.entries where entry.kind == .directory {
+      // No pull has written to a directory that it cannot open.
+      guard let directory = try? tree.file(entry.path) else { continue }
+      try changes.note(directory, path: tree.display(entry.path))
+    }
+    try changes.sync(path: tree.name)
+  }
+
   /// Notes that a name in `directory` is about to change.
   mutating func note(_ directory: OpenFile, path: @autoclosure () -> String) throws(FileError) {
     guard last !== directory else { return }

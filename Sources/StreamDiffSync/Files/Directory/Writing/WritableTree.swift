@@ -23,7 +23,12 @@ final class WritableTree {
   let tree: RootedDirectory
   /// Directories that were made writable. The caller removes them when it has set their modes again.
   var opened: Set<[UInt8]> = []
+  /// `nil` for a pull that undoes local edits.
+  var edits: EditGuard?
   private var written: UnsyncedChanges
+  /// `nil` in a deployment, whose next tree is not visible.
+  private let mark: UnsyncedMark?
+  private var isMarked: Bool = false
   private var background: BackgroundSync?
   /// The kernel reports a lost write only once, so a later sync that succeeds proves nothing.
   private var syncFailure: FileError?
@@ -34,6 +39,26 @@ final class WritableTree {
   init(_ tree: RootedDirectory, mayBeUnsynced: Bool, syncsOnlyData: Bool = false) {
     self.tree = tree
     written = UnsyncedChanges(areAllKnown: !mayBeUnsynced, isOnlyData: syncsOnlyData)
+    mark = syncsOnlyData ? nil : UnsyncedMark(of: tree)
+  }
+
+  /// Call this before a change that the next scan would see.
+  private func setMark() {
+    guard !isMarked, let mark else { return }
+    mark.set()
+    isMarked = true
+  }
+
+  /// Syncs the visible changes, if there are any, and removes the `UnsyncedMark`.
+  func clearMark() throws(FileError) {
+    if isMarked { try finish() }
+  }
+
+  /// Makes every change so far durable, and removes the `UnsyncedMark`.
+  func finish() throws(FileError) {
+    try sync()
+    if isMarked { mark?.remove() }
+    isMarked = false
   }
 
   private func parent(of path: [UInt8]) throws(FileError) -> (directory: OpenFile, name: ArraySlice<UInt8>) {
@@ -44,6 +69,8 @@ final class WritableTree {
 
   /// Includes a change of data or metadata, which the caller makes, in the next `sync`.
   func noteChange(of path: [UInt8]) throws(FileError) {
+    // Every round of an archive notes all directories, and the mark would change the time of the top one.
+    if !path.isEmpty, !DirectoryKey.isDirectory(path) { setMark() }
     let (parent, name) = try parent(of: path)
     written.note(name, in: parent)
   }
@@ -75,17 +102,21 @@ final class WritableTree {
 
   /// Gives a temporary file its final name.
   ///
-  /// - Parameter isNew: no scan or operation has found anything of this name.
+  /// - Parameter old: `nil` if no scan or operation has found anything of this name.
   /// - Returns: what has the name; the file then keeps its temporary one.
-  func rename(_ temporary: [UInt8], to path: [UInt8], isNew: Bool) throws(FileError) -> Obstacle? {
+  func rename(_ temporary: [UInt8], to path: [UInt8], replacing old: DirectoryEntry?) throws(FileError)
+    -> Obstacle?
+  {
     let (parent, name) = try parent(of: path)
-    if isNew {
+    setMark()
+    if old == nil {
       let status = withCString(temporary) { temporary in
         withCString(name) { streamdiff_rename_new(parent.descriptor, temporary, $0) }
       }
       if status == 0 { return nil }
       if let other = try sameName(as: name, in: parent, of: path) { return .sameName(other) }
     }
+    try edits?.check(path, holds: old)
     let status = withCString(temporary) { temporary in
       withCString(name) { renameat(parent.descriptor, temporary, parent.descriptor, $0) }
     }
@@ -115,9 +146,14 @@ final class WritableTree {
 
   /// Makes a directory, unless there is one. Replaces a file or link of that name.
   ///
-  /// - Parameter isNew: no scan or operation has found anything of this name.
+  /// - Parameters:
+  ///   - isNew: no scan or operation has found a directory of this name.
+  ///   - old: the file or link that is known to have the name.
   /// - Returns: what has the name and stays.
-  func makeDirectory(_ path: [UInt8], isNew: Bool) throws(FileError) -> Obstacle? {
+  func makeDirectory(_ path: [UInt8], isNew: Bool, replacing old: DirectoryEntry? = nil) throws(FileError)
+    -> Obstacle?
+  {
+    if isNew { setMark() }
     var obstacle: Obstacle?
     try openingParent(of: path) { () throws(FileError) in
       let (parent, name) = try self.parent(of: path)
@@ -130,6 +166,7 @@ final class WritableTree {
         return
       }
       if try tree.status(of: path).st_mode & S_IFMT == S_IFDIR { return }
+      try edits?.check(Array(path.dropLast()), holds: old)
       guard withCString(name, { unlinkat(parent.descriptor, $0, 0) }) == 0, make() else {
         throw .system("replace by a directory", path: tree.display(path))
       }
@@ -167,6 +204,7 @@ final class WritableTree {
 
   /// Removes the file, link or empty directory at `path`, unless it is gone or has become something else.
   func remove(_ path: [UInt8]) throws(FileError) {
+    setMark()
     try openingParent(of: path) { () throws(FileError) in
       let parent: OpenFile
       let name: ArraySlice<UInt8>
@@ -208,6 +246,7 @@ final class WritableTree {
 
   /// - Returns: false where the file system does not keep such a mode.
   func setMode(_ mode: UInt16, of path: [UInt8]) throws(FileError) -> Bool {
+    setMark()
     let (parent, name) = try parent(of: path)
     written.note(name, in: parent)
     func open() -> Int32 {
