@@ -285,15 +285,18 @@ package struct DeploymentMachine: Sendable {
     {
       let loss =
         "the server does not continue the history that this pull has followed, so \(settings.link) stays as it is"
-      switch trail.verdict(on: server, offersRunningRoot: isRunning(content)) {
+      // During a rollout the offer is its candidate, and only the channel shows what the server has kept.
+      let runsChannel = round.isCandidate && isRunning(turns.channel?.named)
+      let hasLostNothing = isRunning(content) || runsChannel
+      switch trail.verdict(on: server, offersRunningRoot: hasLostNothing) {
       case .restored:
-        return
-          "\(loss). It was restored: \(settings.hasTag ? "move the tag, or create it again," : "publish a version") to continue"
+        let remedy = settings.hasTag ? "publish to the channel, or move its tag," : "publish a version"
+        return "\(loss). It was restored: \(remedy) to continue"
       case .unknown:
         return "\(loss). If it was restored from a backup of the followed group, publish a version"
       case .unrelated: return "\(loss). It may belong to another group"
       case .follow:
-        if !isRunning(content), !site.record.preserved.contains(current.name) {
+        if !hasLostNothing, !site.record.preserved.contains(current.name) {
           site.record.preserved.append(current.name)
         }
       }

@@ -172,15 +172,33 @@ def test_a_canary_that_crashes_in_its_bake_is_not_promoted(fleet, tmp_path):
     assert fleet.starts() == [("canary", 2), ("canary", 1), ("canary", 3), ("web", 3)]
 
 
+def restore_from_export(server, export):
+    command("snapshot", "export", export)
+    server.stop()
+    shutil.rmtree(server.data_dir)
+    command("snapshot", "restore", export, "--versions", "--data-dir", server.data_dir)
+    server.start()
+
+
+def test_a_machine_that_meets_a_restored_server_during_a_rollout_takes_its_turn(fleet, server, tmp_path):
+    fleet.add("early", "late")["late"].process.kill()
+    restore_from_export(server, tmp_path / "backup.sdx")
+    wait_until(lambda: fleet.states() == {"early": "current"}, 90, "the first machine")
+    release = fleet.held_release(1, "two")
+    late = fleet.machine("late")
+    wait_until(lambda: "late" in fleet.states(), 90, "the second machine")
+    fleet.resume()
+    code, said = output(release)
+    assert code == 0 and "2 of 2 machines run" in said, said
+    assert "restored" not in late.stderr.read_text()
+    assert [name for name, _ in fleet.starts()] == ["early", "late"]
+
+
 def test_a_restored_server_has_no_rollout(fleet, server, tmp_path):
     fleet.add("web")
     assert "rolling out" in fleet.publish("two", "--bake=1h", "--no-wait").stdout
     fleet.wait_for("two", "web")
-    command("snapshot", "export", tmp_path / "backup.sdx")
-    server.stop()
-    shutil.rmtree(server.data_dir)
-    command("snapshot", "restore", tmp_path / "backup.sdx", "--versions", "--data-dir", server.data_dir)
-    server.start()
+    restore_from_export(server, tmp_path / "backup.sdx")
     assert (batches(), stable()) == (None, 1)
     wait_until(lambda: fleet.states() == {"web": "failed"}, 90, "the hold")
     assert "without --batch" in fleet.publish("three", "--batch=1", code=5).stderr
