@@ -20,10 +20,10 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
-from former_release import Slowdowns, add_former_flag, builds, in_turns
 from hardware import processor
 from memory import MIB
 from rsync import Rsync
+from slowdowns import Slowdowns, add_former_flag, builds, in_turns
 from streamdiff_tools import BINARY, Server, main, require, run, scratch, trees
 from transfer_cost import Cost, median_cost, rsync_transfer, transfer
 

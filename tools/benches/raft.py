@@ -22,13 +22,13 @@ from typing import NamedTuple
 
 sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
 from etcd_group import Etcd, etcd_version
-from former_release import FORMER_RELEASE, Slowdowns, add_former_flag, builds, in_turns
 from hardware import processor
 from hosted_group import SplitGroup
 from lab import Lab, why_not
 from memory import MIB
 from peers import c_peer
 from replica_group import Group
+from slowdowns import FORMER_RELEASE, Slowdowns, add_former_flag, builds, in_turns
 from streamdiff_tools import BINARY, main, processor_seconds, require, rss_anon, run, scratch, wait_until
 from transfer_cost import measure
 

@@ -30,7 +30,6 @@ from typing import NamedTuple
 
 sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
 from delta import over_target
-from former_release import FORMER_RELEASE, Slowdowns, add_former_flag, builds, in_turns
 from hardware import processor
 from lab import Lab
 from large_updates import edited_file, image, weights
@@ -38,6 +37,7 @@ from process_usage import Usage
 from real_artifacts import earlier_fat_jar, fat_jar
 from real_models import rounded_fine_tune, sparse_step
 from shipping import MODES, ROLES, Pipeline, Profile, Shipment, ship_with_rsync, workspace
+from slowdowns import FORMER_RELEASE, Slowdowns, add_former_flag, builds, in_turns
 from streamdiff_tools import ROOT, main, require
 from tables import header, row
 from update_data import (
