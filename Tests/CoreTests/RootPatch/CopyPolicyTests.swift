@@ -38,6 +38,22 @@ import Testing
     }
   }
 
+  @Test("only light edits of large files postpone the first copy") func beginning() {
+    #expect(CopyPolicy.isLightEdit(ofFileOf: 1 << 30, changed: 1 << 20))
+    #expect(!CopyPolicy.isLightEdit(ofFileOf: 1 << 30, changed: 0))
+    #expect(!CopyPolicy.isLightEdit(ofFileOf: 1 << 30, changed: 10 << 20))
+    #expect(!CopyPolicy.isLightEdit(ofFileOf: 100, changed: 1))
+    #expect(!CopyPolicy.isWorthBeginning(bytes: 1025 << 20, lightlyEdited: 1 << 30))
+    #expect(CopyPolicy.isWorthBeginning(bytes: 1050 << 20, lightlyEdited: 1 << 30))
+    #expect(CopyPolicy.isWorthBeginning(bytes: 1, lightlyEdited: 0))
+  }
+
+  @Test("a copied file is edited if most of both versions stays in place") func editing() {
+    #expect(CopyPolicy.isWorthEditing(from: 100, to: 150, unchangedBytes: 90))
+    #expect(!CopyPolicy.isWorthEditing(from: 100, to: 100, unchangedBytes: 40))
+    #expect(!CopyPolicy.isWorthEditing(from: 100, to: 10, unchangedBytes: 10))
+  }
+
   @Test("a copy serves small trees and large changes, and a stale one only large changes") func use() {
     #expect(CopyPolicy.isWorthUsing(entries: 20, changedBytes: 100, isNewest: true))
     #expect(!CopyPolicy.isWorthUsing(entries: 20, changedBytes: 100, isNewest: false))

@@ -137,3 +137,66 @@ def test_unrelated_content_travels_once_and_without_a_patch(publish, tmp_path):
     assert not result["patched"] and "resemble" in result["patch_fallback"]
     assert result["bytes_sent"] < 1.05 * size and result["entries_changed"] == 1
     assert has_arrived(tmp_path)
+
+
+def publish_files(work, files, *flags):
+    return json.loads(command("publish", write_tree(work / "source", files), "app", "--json", *flags).stdout)
+
+
+def large_files(copy):
+    return [path for path in copy.iterdir() if path.stat().st_size > SIZE]
+
+
+@pytest.mark.usefixtures("publish")
+@pytest.mark.parametrize("flags", [[], ["--keep-base"]], ids=["automatic", "asked"])
+def test_a_large_file_is_edited_in_the_copy(tmp_path, flags):
+    image = bytearray(random.Random(1).randbytes(5_000_000))
+    copy = copy_of(publish_files(tmp_path, {"image": bytes(image)}, *flags))
+    edits = {
+        "overwrite": (slice(100, 104), b"edit"),
+        "zeros": (slice(1_000_000, 1_400_000), bytes(400_000)),
+        "append": (slice(5_000_000, None), b"appended"),
+        "insert": (slice(4_000_000, 4_000_000), b"inserted"),
+        "truncate": (slice(4_500_000, None), b""),
+    }
+    with large_files(copy)[0].open("rb") as first:
+        for name, (place, text) in edits.items():
+            image[place] = text
+            assert is_small(publish_files(tmp_path, {"image": bytes(image)}, *flags)), name
+            assert os.pread(first.fileno(), 2 * len(image), 0) == image, name
+    assert has_arrived(tmp_path)
+
+
+@pytest.mark.usefixtures("publish")
+def test_an_edit_spares_a_copied_file_that_is_shared_and_replaces_one_that_is_damaged(tmp_path):
+    body = random.Random(1).randbytes(5_000_000)
+
+    def release(**marks):
+        files = {name: mark + body for name, mark in marks.items()}
+        result = publish_files(tmp_path, files)
+        assert {path.read_bytes() for path in large_files(copy_of(result))} == set(files.values())
+        return result
+
+    copy = copy_of(release(a=b"0", b=b"0", c=b"0"))
+    assert is_small(release(a=b"1", b=b"0", c=b"0")), "other paths still need the old file"
+    assert is_small(release(a=b"1", b=b"2", c=b"3")), "two paths have the same old file"
+    for path in large_files(copy):
+        os.link(path, tmp_path / f"link-{path.read_bytes()[:1].decode()}")
+    assert is_small(release(a=b"4", b=b"4", c=b"4"))
+    assert all((tmp_path / f"link-{mark}").read_bytes() == mark.encode() + body for mark in "123")
+    large_files(copy)[0].write_bytes(bytes(1 + len(body)))
+    release(a=b"5", b=b"5", c=b"5")
+    assert has_arrived(tmp_path)
+
+
+@pytest.mark.usefixtures("publish")
+def test_a_lightly_edited_image_gets_its_first_copy_after_a_larger_change(tmp_path):
+    source = write_tree(tmp_path / "source", {"image": b""})
+    os.truncate(source / "image", 128 << 20)
+    command("publish", source, "app", "--no-keep-base")
+    has_copy = []
+    for size in (10, 1_000_000, 20):
+        with (source / "image").open("r+b") as image:
+            image.write(random.Random(size).randbytes(size))
+        has_copy.append("kept_base" in json.loads(command("publish", source, "app", "--json").stdout))
+    assert has_copy == [False, True, True]

@@ -12,6 +12,12 @@ package enum BaseKeeping: Sendable {
 
 /// Decides when `publish` keeps, uses and evicts the copies for which no flag has asked.
 package enum CopyPolicy {
+  /// Copying a smaller file again takes less time than loading the index to find its old version.
+  package static let leastEditedBytes: UInt64 = 4 << 20
+  /// Copying a smaller file does not delay a release noticeably.
+  private static let costlyFileBytes: UInt64 = 128 << 20
+  /// How many bytes a disk writes while a slow link sends one: 300 MB/s beside 10 Mbit/s.
+  private static let copyRatio: UInt64 = 256
   private static let maximumBytes: UInt64 = 4 << 30
   /// Loading the index of so many entries takes less time than the round trips of a comparison.
   private static let cheapEntries: Int = 10_000
@@ -28,6 +34,26 @@ package enum CopyPolicy {
   /// A large tree of tiny files gains little from patches.
   package static func isWorthKeeping(entries: Int, bytes: UInt64) -> Bool {
     bytes > 0 && bytes >= costlyEntries(entries) * leastAverageBytes
+  }
+
+  /// Whether a comparison has updated a large file in less time than its copy would take. An unchanged file does not show
+  /// what its next change will cost.
+  /// - Parameter changed: the bytes of its new pieces.
+  package static func isLightEdit(ofFileOf size: UInt64, changed: @autoclosure () -> UInt64) -> Bool {
+    size >= costlyFileBytes && (1...size / copyRatio).contains(changed())
+  }
+
+  /// A source that consists almost only of such files, as a disk image does, gets its first copy after a larger change.
+  /// - Parameter lightlyEdited: the size of the files for which `isLightEdit` holds.
+  package static func isWorthBeginning(bytes: UInt64, lightlyEdited: UInt64) -> Bool {
+    lightlyEdited <= bytes - bytes / copyRatio
+  }
+
+  /// Whether to overwrite the changed pieces in a copied file, instead of copying it again.
+  /// - Parameter unchangedBytes: what both versions have at the same offsets.
+  package static func isWorthEditing(from oldSize: UInt64, to newSize: UInt64, unchangedBytes: UInt64) -> Bool
+  {
+    unchangedBytes > max(oldSize, newSize) / 2
   }
 
   /// A few changes in a large tree leave the copy as it is. They add up, until a later publication updates it.

@@ -49,9 +49,11 @@ struct AutomaticCopy: Sendable {
   }
 
   /// Brings the copy up to date, if that pays and fits.
+  /// - Parameter comparison: what the push has sent, unless it had a patch.
   /// - Returns: `nil` if no copy is left, or another process is writing it.
-  func update(to source: DirectorySource) async -> KeptBase.Report? {
+  func update(to source: DirectorySource, after comparison: PlanSummary?) async -> KeptBase.Report? {
     let content = source.content
+    if let comparison, await FileThreads.run({ postpones(content, after: comparison) }) { return nil }
     let (former, files) = await FileThreads.run { (kept.summary, content.buckets) }
     let isFirst = await FileThreads.run { !PathText.exists("\(cache)/\(Self.folder)") }
     guard let diskBytes = await FileThreads.run({ reserveSpace(for: content) }) else { return nil }
@@ -66,7 +68,9 @@ struct AutomaticCopy: Sendable {
         return report
       }
     }
-    let written = try? await kept.update(to: source, meter: ScanMeter(), lockTimeout: .zero) { isComplete in
+    let written = try? await kept.update(
+      to: source, mayEdit: comparison == nil, meter: ScanMeter(), lockTimeout: .zero
+    ) { isComplete in
       CopySummary(
         keyspace: keyspace, root: content.tree.root, diskBytes: diskBytes, files: isComplete ? files : nil)
     }
@@ -79,6 +83,21 @@ struct AutomaticCopy: Sendable {
   /// The copies of this keyspace for all channels and addresses, and those whose keyspace is unknown.
   var related: [KeptBase] {
     [kept] + kept.neighbors().filter { ($0.summary?.keyspace ?? keyspace) == keyspace }
+  }
+
+  /// Whether a first copy waits for a change that needs it.
+  private func postpones(_ content: DirectoryContent, after comparison: PlanSummary) -> Bool {
+    let lightlyEdited = content.entries.reduce(UInt64(0)) { total, entry in
+      let size = entry.file?.size ?? 0
+      let isLight = CopyPolicy.isLightEdit(ofFileOf: size, changed: comparison.replacedBytes(of: entry.path))
+      return isLight ? total + size : total
+    }
+    guard !CopyPolicy.isWorthBeginning(bytes: content.fileBytes, lightlyEdited: lightlyEdited),
+      !PathText.exists(kept.path)
+    else { return false }
+    // This leaves the mark of a CI job.
+    _ = isCacheLasting()
+    return true
   }
 
   /// Evicts other copies until this one fits. If it cannot fit or does not pay, it is removed instead.

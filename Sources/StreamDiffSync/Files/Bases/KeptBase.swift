@@ -55,9 +55,7 @@ package struct KeptBase: Sendable {
   func content(asBaseOf source: DirectoryContent, checksWholeFiles: Bool = true, meter: ScanMeter) -> (
     any SyncSource
   )? {
-    guard let index = PrivateDirectory.read("\(path)/\(Self.indexName)", limit: Self.maximumIndexBytes),
-      let content = CachedScan(decoding: index)?.content(distrusting: []),
-      let location = try? TreeLocation(directory: path).pinned(),
+    guard let content = loadIndex(), let location = try? TreeLocation(directory: path).pinned(),
       let files = try? RootedDirectory(opening: location)
     else { return nil }
     var wrong: [[UInt8]: DirectoryEntry?] = [:]
@@ -72,6 +70,11 @@ package struct KeptBase: Sendable {
       unlink(PathText.cString("\(path)/\(PathText.string(file.keptName))"))
     }
     return KeptContent(content: wrong.isEmpty ? content : content.applying(wrong), location: location)
+  }
+
+  private func loadIndex() -> DirectoryContent? {
+    PrivateDirectory.read("\(path)/\(Self.indexName)", limit: Self.maximumIndexBytes)
+      .flatMap { CachedScan(decoding: $0)?.content(distrusting: []) }
   }
 
   private static func holds(
@@ -96,11 +99,13 @@ package struct KeptBase: Sendable {
   // MARK: Writing
 
   /// Makes the copy equal to `source`, copying only the contents that it lacks.
-  /// - Parameter summarize: makes the summary, before the files are written and after all have been.
+  /// - Parameters:
+  ///   - mayEdit: allows `KeptEdit`. Pass `false` after a push without a patch, which a damaged copy may have caused.
+  ///   - summarize: makes the summary, before the files are written and after all have been.
   /// - Returns: the size of the copy, and the paths that have changed since their scan and are missing from it.
   /// - Throws: a `FileError`, after which no copy is left unless another push is writing it.
   func update(
-    to source: DirectorySource, meter: ScanMeter, lockTimeout: Duration = .seconds(60),
+    to source: DirectorySource, mayEdit: Bool, meter: ScanMeter, lockTimeout: Duration = .seconds(60),
     summarize: Summarize? = nil
   ) async throws -> (
     bytes: UInt64, missing: [[UInt8]]
@@ -111,7 +116,9 @@ package struct KeptBase: Sendable {
     return try await withTaskCancellationHandler {
       try await FileThreads.run { () throws in
         do {
-          return try write(source, in: lock, meter, summarize) { isCancelled.load(ordering: .relaxed) }
+          return try write(source, in: lock, mayEdit: mayEdit, meter, summarize) {
+            isCancelled.load(ordering: .relaxed)
+          }
         } catch let error as FileError {
           remove()
           throw error
@@ -143,8 +150,8 @@ package struct KeptBase: Sendable {
   }
 
   private func write(
-    _ source: DirectorySource, in directory: OpenFile, _ meter: ScanMeter, _ summarize: Summarize?,
-    isCancelled: () -> Bool
+    _ source: DirectorySource, in directory: OpenFile, mayEdit: Bool, _ meter: ScanMeter,
+    _ summarize: Summarize?, isCancelled: () -> Bool
   ) throws
     -> (bytes: UInt64, missing: [[UInt8]])
   {
@@ -153,24 +160,33 @@ package struct KeptBase: Sendable {
       if let file = entry.file, file.size > 0 { wanted[file.keptName] = entry }
     }
     var bytes = wanted.values.reduce(UInt64(0)) { $0 + ($1.file?.size ?? 0) }
+    let names = try RootedDirectory.names(in: directory, path: path)
+    var outdated = Set(names.filter { wanted.removeValue(forKey: $0) == nil })
+    let edits =
+      mayEdit ? KeptEdit.plan(for: wanted, taking: &outdated, in: directory, former: loadIndex) : [:]
     // Old contents go first, so that two versions never need space together.
-    for name in try RootedDirectory.names(in: directory, path: path)
-    where wanted.removeValue(forKey: name) == nil {
-      _ = withCString(name) { unlinkat(directory.descriptor, $0, 0) }
+    for name in outdated { _ = withCString(name) { unlinkat(directory.descriptor, $0, 0) } }
+    // In a new file, zeros become holes.
+    func piecesToWrite(_ name: [UInt8], _ entry: DirectoryEntry) -> [FileContent.Piece] {
+      edits[name]?.pieces ?? entry.file?.pieces.filter { $0.digest != KeptRuns.digestOfZeros } ?? []
     }
-    try checkSpace(for: wanted.values.compactMap(\.file), in: directory)
+    let newBytes = wanted.lazy.flatMap(piecesToWrite).reduce(UInt64(0)) { $0 + UInt64($1.length) }
+    try checkSpace(for: newBytes, files: wanted.count, in: directory)
     if let summarize { try save(summarize(false), in: directory) }
     try create(Array(Self.indexName.utf8), in: directory) {
       try CachedScan.write(source.content, to: SpillFile($0, path: path))
     }
-    meter.expect(wanted.values.reduce(0) { $0 + ($1.file?.size ?? 0) })
+    meter.expect(newBytes)
     let tree = try RootedDirectory(opening: source.location)
     var missing: [[UInt8]] = []
     for (name, entry) in wanted.sorted(by: { KeyOrder.precedes($0.value.path, $1.value.path) }) {
       guard let file = entry.file else { continue }
       do {
-        try create(name, in: directory) {
-          try copy(file, at: entry.path, in: tree, to: $0, meter, isCancelled)
+        try create(name, from: edits[name]?.name, in: directory) { target in
+          guard ftruncate(target.descriptor, off_t(file.size)) == 0 else {
+            throw FileError.system("truncate", path: path)
+          }
+          try copy(piecesToWrite(name, entry), of: entry.path, in: tree, to: target, meter, isCancelled)
         }
       } catch let error as FileError
         where error.code == .changed || [ENOTDIR, EACCES].contains(error.errorNumber)
@@ -191,7 +207,7 @@ package struct KeptBase: Sendable {
     }
   }
 
-  private func checkSpace(for files: [FileContent], in directory: OpenFile) throws(FileError) {
+  private func checkSpace(for bytes: UInt64, files: Int, in directory: OpenFile) throws(FileError) {
     // Exceeding `ulimit -f` would kill the process.
     var limit = rlimit()
     getrlimit(__rlimit_resource_t(RLIMIT_FSIZE.rawValue), &limit)
@@ -199,11 +215,7 @@ package struct KeptBase: Sendable {
     var volume = statvfs()
     guard fstatvfs(directory.descriptor, &volume) == 0, volume.f_blocks > 0 else { return }
     let block = UInt64(volume.f_frsize)
-    var needed: UInt64 = 0
-    for file in files {
-      needed += block
-      for piece in file.pieces where piece.digest != KeptRuns.digestOfZeros { needed += UInt64(piece.length) }
-    }
+    let needed = bytes + UInt64(files) * block
     let reserve = min(Self.reserveBytes, UInt64(volume.f_blocks) * block / 20)
     guard needed > 0, needed + reserve > UInt64(volume.f_bavail) * block else { return }
     throw FileError(
@@ -211,9 +223,17 @@ package struct KeptBase: Sendable {
       "too little disk space for \(needed) more bytes; STREAMDIFF_CACHE_DIR names another directory")
   }
 
-  private func create(_ name: [UInt8], in directory: OpenFile, _ fill: (OpenFile) throws -> Void) throws {
-    let descriptor = openat(
-      directory.descriptor, Self.temporaryName, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
+  /// - Parameter old: the file that `fill` gets instead of an empty one. It loses its name before it changes.
+  private func create(
+    _ name: [UInt8], from old: [UInt8]? = nil, in directory: OpenFile, _ fill: (OpenFile) throws -> Void
+  ) throws {
+    if let old,
+      withCString(old, { renameat(directory.descriptor, $0, directory.descriptor, Self.temporaryName) }) != 0
+    {
+      throw FileError.system("rename", path: path)
+    }
+    let flags = old == nil ? O_CREAT | O_EXCL : O_NOFOLLOW
+    let descriptor = openat(directory.descriptor, Self.temporaryName, O_RDWR | O_CLOEXEC | flags, 0o600)
     guard descriptor >= 0 else { throw FileError.system("create", path: path) }
     do {
       try fill(OpenFile(owning: descriptor))
@@ -227,19 +247,15 @@ package struct KeptBase: Sendable {
     }
   }
 
-  /// Copies in the kernel, which shares blocks where the file system can, and checks every piece. Zeros become holes.
+  /// Copies in the kernel, which shares blocks where the file system can, and checks every piece.
   private func copy(
-    _ file: FileContent, at origin: [UInt8], in tree: RootedDirectory, to target: OpenFile,
+    _ pieces: [FileContent.Piece], of origin: [UInt8], in tree: RootedDirectory, to target: OpenFile,
     _ meter: ScanMeter, _ isCancelled: () -> Bool
   ) throws {
-    guard ftruncate(target.descriptor, off_t(file.size)) == 0 else {
-      throw FileError.system("truncate", path: path)
-    }
     var runs = KeptRuns(into: target, of: origin, in: tree, usesChecksums: true)
-    for piece in file.pieces {
+    for piece in pieces {
       if isCancelled() { throw CancellationError() }
       meter.advance(UInt64(piece.length))
-      guard piece.digest != KeptRuns.digestOfZeros else { continue }
       try runs.add(piece, of: origin, at: piece.offset)
     }
     try runs.finish()
@@ -345,7 +361,7 @@ private struct KeptContent: SyncSource {
 
 extension FileContent {
   /// The name of the file with this content in a `KeptBase`.
-  fileprivate var keptName: [UInt8] {
+  var keptName: [UInt8] {
     Array(SHA256.digest(DirectoryRecord(mode: 0o600, content: listing).encode()).description.utf8)
   }
 }

@@ -295,8 +295,9 @@ struct PushBases: Sendable {
   }
 
   /// Records the source of a complete push, and renews or removes its copy. A failure only costs the next patch.
-  func remember(_ local: LocalSource, _ choice: Choice, in result: inout PushResult) async throws {
-    guard case .directory(let source) = local else { return }
+  func remember(_ attempt: PushAttempt, _ choice: Choice, in result: inout PushResult) async throws {
+    guard case .directory(let source) = attempt.local else { return }
+    let isPatched = result.isPatched && !result.isFallbackLarge
     guard let memory = choice.memory else {
       if options.keepsBase { observer.warn("--keep-base keeps no copy: \(PushOptions.cacheIsUnusable)") }
       return
@@ -313,13 +314,14 @@ struct PushBases: Sendable {
       let copy = await FileThreads.run {
         nextCopy(of: source, in: memory, replacing: baseline, sentBytes: sentBytes)
       }
-      result.updateCopy = { await copy?.update(to: source) }
+      let comparison = isPatched ? nil : attempt.log
+      result.updateCopy = { await copy?.update(to: source, after: comparison) }
     }
     guard options.keepsBase else { return }
     do {
       let meter = ScanMeter()
       let (bytes, missing) = try await observer.show(.scan(meter, as: .copyingBase)) {
-        try await memory.kept.update(to: source, meter: meter)
+        try await memory.kept.update(to: source, mayEdit: isPatched, meter: meter)
       }
       result.keptBase = KeptBase.Report(path: memory.kept.path, bytes: bytes)
       guard let first = missing.first else { return }

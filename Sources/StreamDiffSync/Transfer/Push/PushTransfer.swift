@@ -72,7 +72,7 @@ struct PushTransfer {
         start.finish(&result.summary)
         guard !attempt.options.isCompareOnly else { return result }
         bases.explain(choice, in: &result, of: attempt)
-        if result.isComplete { try await bases.remember(attempt.local, choice, in: &result) }
+        if result.isComplete { try await bases.remember(attempt, choice, in: &result) }
         return result
       } catch let failure as ClientFailure where failure.reason == .sourceChanged {
         guard try await attempt.renew(client) else { throw failure }
