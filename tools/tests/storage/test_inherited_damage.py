@@ -72,6 +72,21 @@ def test_publish_heals_damage_that_its_own_transfer_meets(layout, chunks, server
     assert deployed(server, tmp_path / "machine") == read_tree(new)
 
 
+@pytest.mark.parametrize("layout", [("--no-packs",)], ids=["blobs"])
+def test_the_server_notes_damage_that_only_the_patch_of_a_pull_meets(layout, server, tmp_path):
+    # The pull skips a version, so no saved patch serves it. Its comparison does not read the old library.
+    for library in "abc":
+        source = release(tmp_path, library, library=library, page="d")
+        run("push", source, "--atomic", "--tag", f"with-{library}", server=server)
+        if library == "a":
+            pulled(server, tmp_path / "copy")
+    rot(server, content("a"))
+    assert status(server)["alarms"] == []
+    assert pulled(server, tmp_path / "copy") == read_tree(source)
+    wait_until(lambda: "no patch for keyspace default: damaged" in server.log_text(), 60, "the encoder's failure")
+    wait_until(lambda: status(server)["alarms"], 60, "the alarm")
+
+
 def test_a_restart_does_not_make_the_server_forget_the_damage(server, tmp_path):
     _, new = two_releases(server, tmp_path)
     mark = server.data_dir / "damage-found"

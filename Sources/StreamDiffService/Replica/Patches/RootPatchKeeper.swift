@@ -307,6 +307,10 @@ final class RootPatchKeeper: Sendable {
       return
     } catch {
       if !state.withLock({ $0.waiting.contains { $0.id == job.id } }) { counts.skipped.add(1) }
+      // The job may have read a snapshot, whose damage a repair of the state would not mend.
+      if let failure = error as? StorageError, failure.path?.hasPrefix(store.path) == true {
+        replica.status.noteDamage(failure)
+      }
       if !(error is CancellationError) {
         logger.warning("no patch for keyspace \(job.keyspace.name): \(error)")
       }
