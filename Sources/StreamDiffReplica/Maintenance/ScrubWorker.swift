@@ -220,6 +220,7 @@ final class ScrubWorker {
 
   private func report(_ findings: some Sequence<Finding>) {
     for finding in findings {
+      store.missingDigests.note(finding)
       status.noteDamage(finding.error)
       keep(finding.error)
     }

@@ -87,6 +87,7 @@ public final class StateStore: Sendable {
   /// See `StateFiles.retainedBytes`.
   let retainedBytes = Atomic<UInt64>(0)
   package let damagedFiles: DamagedFiles = DamagedFiles()
+  package let missingDigests: MissingDigests = MissingDigests()
   /// Commits that created or removed a keyspace.
   private let keyspaceChanges = Atomic<UInt64>(0)
 
