@@ -38,6 +38,8 @@ package protocol TransferObserver: Sendable {
   /// Takes the lines of a pull to `StandardStream.name`.
   func output(_ bytes: [UInt8])
   func show<Value>(_ phase: TransferPhase, during body: () async throws -> Value) async throws -> Value
+  /// Reports a step of the running phase, which the periodic lines of progress in a log could miss.
+  func logProgress(_ message: String)
   /// Runs `body`, whose phases are one transfer: a push, a pull, or a round of a follower.
   func timing<Value>(_ body: () async throws -> Value) async throws -> Value
   /// Runs `body`, and runs `cleanUp` if the process is about to end before `body` does.
@@ -48,6 +50,8 @@ package protocol TransferObserver: Sendable {
 
 extension TransferObserver {
   package func advice(_ remedy: Remedy) -> String { remedy.description }
+
+  package func logProgress(_ message: String) {}
 
   package func timing<Value>(_ body: () async throws -> Value) async throws -> Value { try await body() }
 

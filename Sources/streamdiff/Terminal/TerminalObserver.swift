@@ -28,6 +28,10 @@ struct TerminalObserver: TransferObserver {
     return try await ProgressBar.show({ download.reading }, isOn: isOn, during: body)
   }
 
+  func logProgress(_ message: String) {
+    if showsProgress, !Output.isTerminal { Output.complain(message) }
+  }
+
   func timing<Value>(_ body: () async throws -> Value) async throws -> Value {
     try await ProgressBar.timing(body)
   }

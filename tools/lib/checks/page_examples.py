@@ -30,6 +30,7 @@ BLOCK = re.compile(
 
 INCIDENTAL = [
     r"^(streamdiff: )?waiting: .*\n",
+    r"^streamdiff: rollout of .*batch \d+ of \d+.*\n",
     r"^streamdiff: .*; trying again\n",
     r"^warning: the list may be incomplete: the server started .*\n",
     r"^bash: line \d+: +\d+ (Killed|Terminated) .*\n",

@@ -48,8 +48,11 @@ def test_the_channel_moves_last_although_the_publisher_a_machine_and_the_server_
     server.start()
     attached = fleet.start("publish", fleet.site, "site", "--batch=1")
     attached.wait_until(lambda: "watching" in attached.stderr.read_text(), "the command to attach")
+    progress = "rollout of v2 on stable: batch 2 of 3"
+    attached.wait_until(lambda: progress in attached.stderr.read_text(), "the batch's line")
     fleet.resume()
     code, said = output(attached)
+    assert said.count(progress) == 1
     assert code == 0 and "3 of 3 machines run v2. Undo" in said
     assert sorted(fleet.starts()) == [("a", 2), ("b", 2), ("c", 2)] and batches() is None
 
@@ -65,7 +68,9 @@ def test_a_failed_release_reaches_one_machine_and_counts_as_a_rollback(fleet):
     assert "already rolled back" in command("rollback", "site", code=5).stderr
     command("version", "rollback", "stable", "--keyspace=site", code=5)
     assert reason in command("rollout", "wait", "v3", "--all", "--keyspace=site", code=1).stderr
-    again = json.loads(fleet.publish("bad", "--batch=1", "--max-failures=1", "--json", code=1).stdout)
+    repeated = fleet.publish("bad", "--batch=1", "--max-failures=1", "--json", code=1)
+    assert "streamdiff: rollout of" not in repeated.stderr
+    again = json.loads(repeated.stdout)
     assert (again["moved"], again["rollout"]["outcome"], again["batches"]["halt"]["failures"]) == (False, "failed", 2)
     assert [version for _, version in fleet.starts()] == [3, 2] * 3 and stable() == 2
 

@@ -47,17 +47,27 @@ struct ReleaseWatcher: Sendable {
     query.limit = 0
     query.holdTime = RolloutPace.longestHold
     try await observer.show(.waiting { ProgressReading(latest.withLock { $0 }) }) {
+      var previous: BatchRollout?
       while true {
         let start = ContinuousClock.now
         let status = try await confirmedStatus(query)
         guard let progress = status.batches.first(where: { $0.rollout.id == rollout.id }) else { return }
         latest.withLock { $0 = progress }
         guard progress.rollout.isRunning else { return }
+        logNewBatch(of: progress, after: previous)
+        previous = progress.rollout
         query.afterRevision = status.revision
         try await Task.sleep(for: RolloutPace.pause(after: status, callTime: start.duration(to: .now)))
       }
     }
     return latest.withLock(\.rollout)
+  }
+
+  private func logNewBatch(of progress: BatchProgress, after previous: BatchRollout?) {
+    let rollout = progress.rollout
+    if let previous, previous.phase == rollout.phase, previous.cursor.batch == rollout.cursor.batch { return }
+    guard rollout.cursor.batch > 0, let activity = progress.activity else { return }
+    observer.logProgress("rollout of \(rollout.content.name) on \(rollout.channel): \(activity)")
   }
 
   private func confirmedStatus(_ query: RolloutQuery) async throws -> RolloutStatus {
