@@ -141,6 +141,7 @@ struct Invite: AsyncParsableCommand {
     case .deploying(let keyspace):
       "Run this on each machine, and paste the token:\n  sudo streamdiff deploy \(target?.description ?? "") /srv/\(keyspace) --service"
         + "\nAn installed service takes this line's channel. It keeps its flags if the machine has StreamDiff 0.7.0 or later."
+        + "\nWithout root or systemd, leave out sudo and --service, and name a directory that you can write to."
     case .publishing(let keyspace):
       "Store it as the pipeline's secret variable STREAMDIFF_TOKEN, and run:\n  streamdiff publish ./public \(keyspace)"
     case .operating: "Run this on the operator's computer, and paste the token:\n  streamdiff login"

@@ -77,9 +77,9 @@ extension LoadedToken {
 }
 
 extension Certificate {
-  /// `until 2028-01-02`, with the time if that is less than two days away, or `without an end`.
+  /// `until 2028-01-02`, with the time if that is less than two days away, or `with no expiry date`.
   static func validity(until expiry: UInt64) -> String {
-    guard expiry < noExpiry else { return "without an end" }
+    guard expiry < noExpiry else { return "with no expiry date" }
     let parts = readable(unixTime: Int64(expiry)).split(separator: "T")
     let isNear = abs(Int(expiry) - Int(currentTime)) < 2 * 86_400
     return "until " + parts.prefix(isNear ? 2 : 1).joined(separator: " ")

@@ -113,7 +113,9 @@ def test_each_kind_of_token_has_only_its_rights(host, site, tmp_path):
 
 def test_a_machine_that_tries_to_publish_learns_which_token_it_needs(host, site):
     host.operate("publish", site, "blog")
-    token = host.invite("blog")["token"]
+    invited = command("invite", "blog", "--setup", host.setup)
+    assert "with no expiry date" in invited.stderr and "leave out sudo and --service" in invited.stderr
+    token = invited.stdout.strip()
     for words in (["publish", site, "blog"], ["rollback", "blog"]):
         assert "`streamdiff invite blog --publish`" in command(*words, code=5, STREAMDIFF_TOKEN=token).stderr
 
