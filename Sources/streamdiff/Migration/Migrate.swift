@@ -235,7 +235,12 @@ extension MigrationCommand {
 /// The options that name a migration.
 struct MigrationTarget: ParsableArguments {
   @OptionGroup var server: ServerOptions
-  @OptionGroup var keyspace: KeyspaceOptions
+  @OptionGroup var explicitKeyspace: ExplicitKeyspaceOptions
+
+  var keyspace: KeyspaceOptions {
+    get { explicitKeyspace.options }
+    set { explicitKeyspace.options = newValue }
+  }
 
   func run(on connection: Connection, _ body: (Migration) async throws -> Void) async throws {
     try keyspace.requireFlagIfConfigured(for: "migrate")

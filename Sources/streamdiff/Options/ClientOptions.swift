@@ -137,6 +137,32 @@ struct KeyspaceOptions: ParsableArguments {
   private static var variable: String? { getenv("STREAMDIFF_KEYSPACE").map { String(cString: $0) } }
 }
 
+/// The option `--keyspace` of a command that calls `requireFlagIfConfigured`. Only its help differs from `KeyspaceOptions`.
+struct ExplicitKeyspaceOptions: ParsableArguments {
+  @Option(
+    name: .customLong("keyspace"),
+    help: ArgumentHelp(
+      "The keyspace. Default: `default`. Required if --remote or STREAMDIFF_KEYSPACE names another one.",
+      valueName: "name"))
+  var given: String?
+  var remoteDefault: String?
+
+  var options: KeyspaceOptions {
+    get {
+      var result = KeyspaceOptions()
+      result.given = given
+      result.remoteDefault = remoteDefault
+      return result
+    }
+    set {
+      given = newValue.given
+      remoteDefault = newValue.remoteDefault
+    }
+  }
+
+  func validate() throws { try options.validate() }
+}
+
 /// Converts a key or prefix from the command line to bytes.
 /// - Throws: `.refused` when it is longer than any key may be.
 func keyBytes(_ text: String) throws(ClientFailure) -> [UInt8] {

@@ -154,11 +154,16 @@ extension Snapshot {
       example: "rollback 1042 --keyspace users --dry-run")
 
     @OptionGroup var server: ServerOptions
-    @OptionGroup var keyspace: KeyspaceOptions
+    @OptionGroup var explicitKeyspace: ExplicitKeyspaceOptions
     @Argument(help: "The snapshot's index.") var index: UInt64
     @Flag(help: "Keep entries that were added since the snapshot.") var noDelete = false
     @Flag(help: "Allow deletion of more than half of the keyspace.") var deleteAnyway = false
     @Flag(help: "Only list what would be written and deleted.") var dryRun = false
+
+    var keyspace: KeyspaceOptions {
+      get { explicitKeyspace.options }
+      set { explicitKeyspace.options = newValue }
+    }
 
     func validate() throws {
       guard !(noDelete && deleteAnyway) else {

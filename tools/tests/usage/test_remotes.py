@@ -72,6 +72,7 @@ def test_commands_that_replace_a_keyspace_take_no_default(config, monkeypatch, c
     assert advice in run(*command, "--remote", "prod", codes=(64,)).stderr
     monkeypatch.setenv("STREAMDIFF_KEYSPACE", "site")
     assert advice in run(*command, "--server", NOBODY, codes=(64,)).stderr
+    assert "Default: that of --remote" not in " ".join(run(*command, "--help").stdout.split())
 
 
 @pytest.mark.parametrize(
