@@ -37,6 +37,7 @@ def assert_restored(work, *tags):
             assert pulled(restored, work / f"at-{tag}", "--at", tag) == read_tree(work / tag)
 
 
+@pytest.mark.main_rows("Repository")
 @each_kind
 def test_a_damaged_tagged_version_costs_only_that_version(kind, server, tmp_path):
     backup = kind(tmp_path)
