@@ -20,6 +20,7 @@ def scrub_a_part(server):
     wait_until(lambda: metrics(server)["scrubbed_bytes_total"] >= 2 << 20, 60, "a part of the scrub")
 
 
+@pytest.mark.main_rows("killed")
 @pytest.mark.parametrize("end", [Server.stop, Server.kill], ids=["stopped", "killed"])
 def test_a_server_that_restarts_often_finishes_a_scrub(end, server, tmp_path):
     run("push", write_tree(tmp_path / "tree", {"file": random.Random(1).randbytes(SIZE)}), server=server)
