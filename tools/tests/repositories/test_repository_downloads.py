@@ -109,7 +109,7 @@ def device(request, tmp_path, monkeypatch):
         yield Device(repo, link, f"http://{link.address}")
 
 
-@pytest.mark.main_rows("web-patch", "s3-blocks", "web-index")
+@pytest.mark.main_rows("s3-blocks", "web-index")
 @pytest.mark.parametrize("subject", ["patch", "blocks", "index"])
 @pytest.mark.parametrize("device", ["web", "s3"], indirect=True)
 def test_a_link_that_keeps_breaking_carries_each_byte_once(device, subject):
@@ -147,7 +147,7 @@ def test_a_pull_in_place_continues_from_the_cache(device, tmp_path, monkeypatch)
     assert read_tree(device.dest) == files and not device.saved()
 
 
-@pytest.mark.main_rows("patch-refusal", "blocks-refusal")
+@pytest.mark.main_rows("patch-refusal")
 @pytest.mark.parametrize("outage", [Reply(401), "lose request"], ids=["refusal", "silence"])
 @pytest.mark.parametrize("subject", ["patch", "blocks"])
 def test_a_later_round_continues_after_an_outage(device, subject, outage):
@@ -181,6 +181,7 @@ def test_a_stalled_response_continues_on_another_connection(device):
     assert device.link.carried < 1.1 * SIZE
 
 
+@pytest.mark.main_rows("blocks")
 @pytest.mark.parametrize("subject", ["patch", "blocks"])
 def test_wrong_saved_bytes_are_fetched_again(device, subject):
     files = device.prepare(subject)
@@ -192,6 +193,7 @@ def test_wrong_saved_bytes_are_fetched_again(device, subject):
         assert "SHA-256" not in follower.stderr.read_text()
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("device", ["rangeless"], indirect=True)
 def test_a_server_that_ignores_range_completes_a_download(device):
     files = device.prepare("patch")
