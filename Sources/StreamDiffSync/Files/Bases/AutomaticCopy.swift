@@ -6,6 +6,9 @@ import StreamDiffCore
 /// These copies have a directory of their own, so they never displace one from `--keep-base`. A failure only costs the next
 /// patch, so none is reported. Functions that are not `async` block.
 struct AutomaticCopy: Sendable {
+  /// The new bytes that a comparison has found in the file at a path; 0 for a file without an older version.
+  typealias Comparison = @Sendable ([UInt8]) -> UInt64
+
   private static let folder: String = "published"
   private static let maximumMarks: Int = 256
 
@@ -49,9 +52,9 @@ struct AutomaticCopy: Sendable {
   }
 
   /// Brings the copy up to date, if that pays and fits.
-  /// - Parameter comparison: what the push has sent, unless it had a patch.
+  /// - Parameter comparison: `nil` if the push had a patch.
   /// - Returns: `nil` if no copy is left, or another process is writing it.
-  func update(to source: DirectorySource, after comparison: PlanSummary?) async -> KeptBase.Report? {
+  func update(to source: DirectorySource, after comparison: Comparison?) async -> KeptBase.Report? {
     let content = source.content
     if let comparison, await FileThreads.run({ postpones(content, after: comparison) }) { return nil }
     let (former, files) = await FileThreads.run { (kept.summary, content.buckets) }
@@ -86,10 +89,10 @@ struct AutomaticCopy: Sendable {
   }
 
   /// Whether a first copy waits for a change that needs it.
-  private func postpones(_ content: DirectoryContent, after comparison: PlanSummary) -> Bool {
+  private func postpones(_ content: DirectoryContent, after comparison: Comparison) -> Bool {
     let lightlyEdited = content.entries.reduce(UInt64(0)) { total, entry in
       let size = entry.file?.size ?? 0
-      let isLight = CopyPolicy.isLightEdit(ofFileOf: size, changed: comparison.replacedBytes(of: entry.path))
+      let isLight = CopyPolicy.isLightEdit(ofFileOf: size, changed: comparison(entry.path))
       return isLight ? total + size : total
     }
     guard !CopyPolicy.isWorthBeginning(bytes: content.fileBytes, lightlyEdited: lightlyEdited),

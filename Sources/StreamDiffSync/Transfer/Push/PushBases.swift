@@ -314,8 +314,8 @@ struct PushBases: Sendable {
       let copy = await FileThreads.run {
         nextCopy(of: source, in: memory, replacing: baseline, sentBytes: sentBytes)
       }
-      let comparison = isPatched ? nil : attempt.log
-      result.updateCopy = { await copy?.update(to: source, after: comparison) }
+      let comparison: AutomaticCopy.Comparison = { [plan = attempt.log] in plan.replacedBytes(of: $0) }
+      result.updateCopy = { await copy?.update(to: source, after: isPatched ? nil : comparison) }
     }
     guard options.keepsBase else { return }
     do {
