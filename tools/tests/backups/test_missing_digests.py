@@ -1,4 +1,4 @@
-"""A root that is rebuilt after the loss of a digest record omits the entry. No backup passes for whole once that is known."""
+"""A root that is rebuilt after the loss of a digest record omits the entry. Once that is known, backups fail."""
 
 from altered_state import DIGESTS, Alteration, record
 from streamdiff_tools import run, run_json, wait_until
