@@ -220,7 +220,6 @@ final class ScrubWorker {
 
   private func report(_ findings: some Sequence<Finding>) {
     for finding in findings {
-      store.missingDigests.note(finding)
       status.noteDamage(finding.error)
       keep(finding.error)
     }

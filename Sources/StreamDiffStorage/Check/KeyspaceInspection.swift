@@ -97,14 +97,14 @@ struct KeyspaceInspection: ~Copyable {
         let order = KeyOrder.compare(digests.key, entries.key)
         if order == 0 { checkEntry() }
         if order < 0 { damage(digests.key, "its value is missing") }
-        if order > 0 { damage(entries.key, MissingDigests.detail) }
+        if order > 0 { damage(entries.key, "its digest record is missing") }
         if order >= 0 { nextEntry() }
         if order <= 0 { nextDigest() }
       case (.record, .end):
         damage(digests.key, "its value is missing")
         nextDigest()
       case (.end, .record):
-        damage(entries.key, MissingDigests.detail)
+        damage(entries.key, "its digest record is missing")
         nextEntry()
       case (.record, .failed):
         entries.seek(Array(digests.key))

@@ -67,7 +67,9 @@ public struct StateScrub: Sendable {
     if first.isDirty { range.upper = view.end(of: range, in: keyspace, maximumBytes: maximumBytes) }
     let inspection = KeyspaceInspection(
       view.reads, keyspace, range, leaves: leaves, findings: findings, meter: meter)
+    let damageCount = findings.damageCount
     entries += inspection.runPart()
+    if findings.damageCount > damageCount { view.audit(of: keyspace)?.suspect(range, in: keyspace) }
     return range.upper
   }
 }

@@ -62,8 +62,6 @@ package final class Checkpoint: Sendable {
 
   /// The damage that the snapshot is known to share with the state. Blocks.
   package func sharedDamage() -> String? {
-    let names: [KeyspaceName] = refresh.view.keyspaces.map(\.name)
-    if let damage = store.missingDigests.damage(in: names, of: refresh.view) { return damage.detail }
     _ = try? store.recheckDamage()
     let known = store.knownDamage
     guard let first = known.files.first else { return known.packs.first?.description }

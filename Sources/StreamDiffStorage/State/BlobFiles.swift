@@ -4,7 +4,7 @@ import StreamDiffCore
 
 extension Database {
   /// Values of this size go to blob files. Smaller ones compress and scan better together, in the blocks of a table.
-  private static let minimumBlobBytes: UInt64 = 2048
+  static let minimumBlobBytes: UInt64 = 2048
 
   /// Every release can read blob files, so they need no new data format.
   static func enableBlobFiles(

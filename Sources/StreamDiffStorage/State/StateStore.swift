@@ -58,6 +58,8 @@ public final class StateStore: Sendable {
     var layout: PieceLayout = .database
     let versionTrees = VersionTrees()
     let writtenKeys = WrittenKeys()
+    /// `nil` in a snapshot, whose readers compare each tree with the manifest.
+    var digestAudit: DigestAudit?
 
     mutating func findVersioned() {
       versioned = Set(keyspaces.keys.compactMap(\.historyOwner))
@@ -87,7 +89,7 @@ public final class StateStore: Sendable {
   /// See `StateFiles.retainedBytes`.
   let retainedBytes = Atomic<UInt64>(0)
   package let damagedFiles: DamagedFiles = DamagedFiles()
-  package let missingDigests: MissingDigests = MissingDigests()
+  let digestAudit: DigestAudit
   /// Commits that created or removed a keyspace.
   private let keyspaceChanges = Atomic<UInt64>(0)
 
@@ -101,6 +103,8 @@ public final class StateStore: Sendable {
     var state = state
     state.layout = engine.packs?.layout ?? .database
     state.findVersioned()
+    digestAudit = DigestAudit(of: Array(state.keyspaces.values))
+    if engine.database?.configuration.isSnapshot != true { state.digestAudit = digestAudit }
     published = Mutex(state)
     self.trees = Mutex(trees)
   }

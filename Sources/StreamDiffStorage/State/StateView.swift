@@ -21,7 +21,7 @@ public final class StateView: EntryView {
   private let versionTrees = Mutex<[UInt32: MerkleTree]>([:])
 
   convenience init(_ reads: any EngineReads, _ state: StateStore.Published, _ trees: [UInt32: MerkleTree]) {
-    self.init(StoredView(reads, state.keyspaces, trees), state, [:])
+    self.init(StoredView(reads, state.keyspaces, trees, audit: state.digestAudit), state, [:])
   }
 
   private init(_ stored: StoredView, _ state: StateStore.Published, _ contents: [UInt32: Content]) {

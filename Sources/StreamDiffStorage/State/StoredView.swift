@@ -8,8 +8,13 @@ public final class StoredView: EntryView {
   let reads: any EngineReads
   private let records: [KeyspaceName: KeyspaceRecord]
   private let trees: Mutex<[UInt32: MerkleTree]>
+  private let audit: DigestAudit?
 
-  init(_ reads: any EngineReads, _ records: [KeyspaceName: KeyspaceRecord], _ trees: [UInt32: MerkleTree]) {
+  init(
+    _ reads: any EngineReads, _ records: [KeyspaceName: KeyspaceRecord], _ trees: [UInt32: MerkleTree],
+    audit: DigestAudit? = nil
+  ) {
+    self.audit = audit
     self.reads = reads
     self.records = records
     self.trees = Mutex(trees)
@@ -39,6 +44,11 @@ public final class StoredView: EntryView {
     trees.withLock { $0[keyspace.id] } ?? MerkleTree()
   }
 
+  /// `nil` for a history: the reader of an old version compares its tree with the published root.
+  func audit(of keyspace: KeyspaceRecord) -> DigestAudit? {
+    keyspace.name.historyOwner == nil ? audit : nil
+  }
+
   /// Brings the tree of a keyspace up to date.
   /// - Returns: the tree, and what changed in it; `nil` if it was up to date.
   func refresh(
@@ -47,7 +57,7 @@ public final class StoredView: EntryView {
     try trees.withLock { (trees) throws(StorageError) in
       guard var tree = trees[keyspace.id] else { return (MerkleTree(), nil) }
       guard !tree.isClean else { return (tree, nil) }
-      var cursor = DigestCursor(reads, keyspace)
+      var cursor = AuditedDigests(reads, keyspace, audit: audit(of: keyspace))
       let changes = try tree.refresh(reading: &cursor)
       trees[keyspace.id] = tree
       return (tree, changes)

@@ -100,7 +100,8 @@ extension StateStore {
   public func beginRefresh(
     of names: Set<KeyspaceName>? = nil, maximumNoteBytes: Int = 64 << 20
   ) throws(StorageError) -> TreeRefresh {
-    try trees.withLock { (trees) throws(StorageError) in
+    try restoreDigests()
+    return try trees.withLock { (trees) throws(StorageError) in
       let (engine, state) = try current()
       let keyspaces = state.keyspaces.values.filter { keyspace in
         let isWanted = names.map {
@@ -121,8 +122,13 @@ extension StateStore {
   /// - Returns: a view that has them.
   /// - Throws: also where the entries of a keyspace cannot be read.
   public func refreshedView(of names: Set<KeyspaceName>? = nil) throws(StorageError) -> StateView {
-    let refresh = try beginRefresh(of: names)
-    if let error = refresh.run().values.first { throw error }
+    var refresh = try beginRefresh(of: names)
+    var errors = refresh.run()
+    if !errors.isEmpty, digestAudit.hasSuspects {
+      refresh = try beginRefresh(of: names)
+      errors = refresh.run()
+    }
+    if let error = errors.values.first { throw error }
     try adopt(refresh)
     return refresh.view
   }

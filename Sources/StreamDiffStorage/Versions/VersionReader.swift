@@ -46,21 +46,30 @@ struct VersionReader: Sendable {
   /// Derives the tree of a version from the stored one. Reads the layers, and the leaves that their keys fall into.
   /// - Throws: `.damaged` if the root is not the one that was published.
   func tree(of version: VersionRecord) throws(StorageError) -> MerkleTree {
-    let layers = layers(of: version.number)
-    var tree: MerkleTree
-    if layers.numbers.isEmpty {
-      tree = try stored.tree(of: keyspace)
-    } else {
-      tree = stored.presentTree(of: keyspace)
-      try layers.forEach { key, _ in _ = tree.touch(key) }
-      var cursor = DigestCursor(reads(of: version.number), keyspace)
-      _ = try tree.refresh(reading: &cursor)
-    }
+    let isStored = layers(of: version.number).numbers.isEmpty
+    let tree = try isStored ? stored.tree(of: keyspace) : derivedTree(of: version.number)
     guard tree.root == version.root else {
       throw stored.source.damage(
         "the entries of \(version.number) of keyspace \(keyspace.name) do not have the root that was published; "
           + "restore this state from another copy")
     }
+    return tree
+  }
+
+  /// Whether the head has its published root although these keys have no digest record.
+  func headIsComplete(without keys: [[UInt8]]) throws(StorageError) -> Bool {
+    guard let number = state.head, let head = try version(number) else { return false }
+    return try derivedTree(of: number, rereading: keys).root == head.root
+  }
+
+  private func derivedTree(of version: VersionNumber, rereading keys: [[UInt8]] = []) throws(StorageError)
+    -> MerkleTree
+  {
+    var tree = stored.presentTree(of: keyspace)
+    for key in keys { _ = tree.touch(key) }
+    try layers(of: version).forEach { key, _ in _ = tree.touch(key) }
+    var cursor = DigestCursor(reads(of: version), keyspace)
+    _ = try tree.refresh(reading: &cursor)
     return tree
   }
 }

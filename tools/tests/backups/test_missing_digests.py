@@ -1,29 +1,88 @@
-"""A root that is rebuilt after the loss of a digest record omits the entry. Once that is known, backups fail."""
+"""No pull or backup omits an entry whose digest record another program has removed."""
 
-from altered_state import DIGESTS, Alteration, record
-from streamdiff_tools import run, run_json, wait_until
-from test_repository_backup import backup, pulled, refusal
+import pytest
+
+from altered_state import DIGESTS, ENTRIES, Alteration, record
+from file_trees import read_tree
+from streamdiff_tools import run, wait_until
+from test_repository_backup import backup, pulled
 
 
-def test_backups_fail_until_an_entry_has_its_digest_record_again(server, tmp_path):
+def lose_digest(server, work, key):
+    server.stop()
+    alteration = Alteration(work)
+    assert alteration.read(server, record(DIGESTS, key))
+    alteration.write(server, {record(DIGESTS, key): b""})
+    server.start()
+
+
+def wait_for_report(server):
+    wait_until(lambda: "digest record is missing" in server.log_text(), 30, "the report of the loss")
+
+
+@pytest.mark.parametrize("writes", [True, False], ids=["dirty leaf", "clean leaf"])
+def test_a_backup_fails_or_has_the_entry(server, tmp_path, writes):
     repo = tmp_path / "repo"
     run("repo", "init", repo)
-    for key in "ab":
-        run("put", key, "value", server=server)
+    content = {"a": "small", "b": "large" * 1000, "c": "large" * 1000}
+    for key, value in content.items():
+        run("put", key, value, server=server)
+    run("status", server=server)
+    lose_digest(server, tmp_path, b"b")
+    if writes:
+        run("put", "a", "changed", server=server)
+        content["a"] = "changed"
+
+    if run("repo", "backup", repo, "--all", server=server, codes=(0, 3)).returncode:
+        if not writes:
+            run("verify", "--deep", server=server, codes=(3,))
+        backup(repo, server)
+    assert pulled(repo) == content
+    wait_for_report(server)
+    run("verify", "--deep", server=server)
+
+
+@pytest.fixture
+def source(tmp_path):
+    source = tmp_path / "source"
+    source.mkdir()
+    for name in "abc":
+        (source / name).write_text(name)
+    return source
+
+
+def run_at_most_twice(*arguments, server):
+    """The first refresh fails. It belongs to this command, unless the server has needed a root before."""
+    if run(*arguments, server=server, codes=(0, 3)).returncode:
+        run(*arguments, server=server)
+
+
+@pytest.mark.parametrize("flags", [(), ("--atomic",)], ids=["unversioned", "versioned"])
+def test_a_push_keeps_an_excluded_file(server, source, tmp_path, flags):
+    run("push", source, *flags, server=server)
+    lose_digest(server, tmp_path, b"b\0")
+    (source / "a").write_text("changed")
+    run_at_most_twice("push", source, "--exclude", "b", *flags, server=server)
+    run("pull", tmp_path / "copy", server=server)
+    assert read_tree(tmp_path / "copy") == read_tree(source)
+    wait_for_report(server)
+    run("verify", "--deep", server=server)
+
+
+def test_a_deleted_file_does_not_return_to_a_version(server, source, tmp_path):
+    alteration, key = Alteration(tmp_path), record(ENTRIES, b"b\0")
+    run("push", source, "--atomic", server=server)
     server.stop()
-    Alteration(tmp_path).write(server, {record(DIGESTS, b"a"): b""})
+    entry = alteration.read(server, key)
     server.start()
-    # The write makes the leaf dirty, even if it was refreshed before the stop.
-    run("put", "b", "changed", server=server)
-    assert run_json("snapshot", "create", server=server)["keyspaces"][0]["entries"] == 1
-    run("snapshot", "export", tmp_path / "backup.sdx", server=server, codes=(3,))
+    (source / "b").unlink()
+    run("push", source, "--atomic", server=server)
+    server.stop()
+    alteration.write(server, {key: entry})
+    server.start()
+
+    (source / "a").write_text("changed")
+    run_at_most_twice("push", source, "--atomic", server=server)
     assert "digest record is missing" in run("verify", "--deep", server=server, codes=(3,)).stdout
-    wait_until(lambda: "digest record is missing" in server.log_text(), 60, "the report of the scrub")
-
-    assert "digest record is missing" in refusal(repo, server, code=3)
-    run("snapshot", "create", server=server, codes=None)
-    assert "digest record is missing" in run("snapshot", "list", "--json", server=server, codes=None).stdout
-
-    run("put", "a", run("get", "a", server=server).stdout, server=server)
-    backup(repo, server)
-    assert pulled(repo) == {"a": "value", "b": "changed"}
+    run("pull", tmp_path / "copy", server=server)
+    assert read_tree(tmp_path / "copy") == read_tree(source)

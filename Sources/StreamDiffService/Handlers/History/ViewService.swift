@@ -37,11 +37,6 @@ struct ViewService: Sendable {
     for keyspace in keyspaces {
       if let refusal = replica.refusal(of: keyspace.name) { throw refusal }
     }
-    let names: [KeyspaceName] = keyspaces.map(\.name)
-    let damage: StorageError? = try await pool.run {
-      replica.store.missingDigests.damage(in: names, of: view)
-    }
-    if let damage { throw damage }
     let manifest = SnapshotManifest(
       index: view.index, kind: .export, created: UInt64(clamping: time(nil)), keyspaces: keyspaces)
     let origin = ExportOrigin(group: await replica.groupID(pool: pool), term: view.term, epochs: view.epochs)

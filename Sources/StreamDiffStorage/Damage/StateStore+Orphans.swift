@@ -1,0 +1,55 @@
+import StreamDiffCore
+import Synchronization
+
+extension StateStore {
+  private static let orphansPerBatch: Int = 256
+
+  /// Restores the digest records that are missing in the audit's suspect ranges. No value changes, so this needs no log entry.
+  func restoreDigests() throws(StorageError) {
+    guard digestAudit.hasSuspects, (try? checkUsable()) != nil else { return }
+    let view = try view().stored
+    for (name, suspects) in digestAudit.takeSuspects().sorted(by: { $0.key < $1.key }) {
+      guard let keyspace = view.keyspace(named: name) else { continue }
+      for range in suspects.ranges { try restoreDigests(in: range, of: keyspace, view) }
+    }
+  }
+
+  private func restoreDigests(in range: KeyRange, of keyspace: KeyspaceRecord, _ view: StoredView)
+    throws(StorageError)
+  {
+    let search = OrphanSearch(in: keyspace, of: view.reads)
+    var orphans = search.find(in: range, limit: Self.orphansPerBatch)
+    guard !orphans.isEmpty else { return }
+    // An entry that was never published would make the head unreadable.
+    if (try? VersionReader(keyspace, in: view)?.headIsComplete(without: orphans.map(\.key))) == true {
+      return digestAudit.dismiss(keyspace)
+    }
+    digestAudit.willRestoreRecords(in: keyspace)
+    while let last = orphans.last {
+      try restore(orphans, in: keyspace)
+      orphans = search.find(in: KeyRange(from: last.key + [0], to: range.upper), limit: Self.orphansPerBatch)
+    }
+  }
+
+  private func restore(_ orphans: [DigestRecord], in keyspace: KeyspaceRecord) throws(StorageError) {
+    let engine = try current().0
+    // No commit comes between the comparison and the write.
+    try trees.withLock { (trees) throws(StorageError) in
+      try checkUsable()
+      let batch = engine.makeBatch()
+      var restored = TransactionOverlay()
+      for orphan in orphans {
+        // A commit since the search has either written the record or deleted the entry.
+        let key = StoreKey.prefix(.digests, keyspace.id) + orphan.key
+        guard try engine.latest.value(of: key) == nil,
+          try engine.latest.value(of: StoreKey.prefix(.entries, keyspace.id) + orphan.key) != nil
+        else { continue }
+        let record = StoredDigest(digest: orphan.digest, valueBytes: orphan.valueBytes)
+        batch.put(key, record.withBytes { Array($0) })
+        orphan.key.withBytes { restored.set($0, in: keyspace.id, to: record) }
+      }
+      trees.mark(restored, in: batch)
+      do throws(StorageError) { try engine.writeForRepair(batch) } catch { throw stopped(by: error) }
+    }
+  }
+}
