@@ -16,6 +16,7 @@ from background_command import BackgroundCommand
 from broken_disk_shim import shim
 from certificates import Authority
 from expiring_keys import HOUR_MS, deadlines, wait_for_deadlines
+from file_trees import extract_tar
 from snapshots import create, write_entries
 from streamdiff_tools import ROOT, Server, run, run_json, scratch
 
@@ -45,8 +46,7 @@ def keys(work, writes=False):
 def work(tmp_path):
     """Has the recorded backups: the export `backup.sdx`, and the signed and encrypted repository `repo`."""
     (tmp_path / "backup.sdx").write_bytes(lzma.decompress(EXPORT.read_bytes()))
-    with tarfile.open(REPOSITORY) as archive:
-        archive.extractall(tmp_path, filter="data")
+    extract_tar(REPOSITORY, tmp_path)
     return tmp_path
 
 

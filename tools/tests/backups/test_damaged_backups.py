@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from background_command import BackgroundCommand
-from file_trees import read_tree
+from file_trees import extract_tar, read_tree
 from published_repository import PublishedRepository
 from retries import eventually
 from rotten_bits import flip_in, rot
@@ -151,8 +151,7 @@ def test_an_export_continues_on_another_member_if_only_the_leader_is_damaged(gro
 
 
 def test_recorded_gaps_are_read(tmp_path):
-    with tarfile.open(FIXTURE) as archive:
-        archive.extractall(tmp_path, filter="data")
+    extract_tar(FIXTURE, tmp_path)
     export = run_json("snapshot", "verify", tmp_path / "gaps.sdx", codes=(3,))
     assert export["incomplete"] == [{"keyspace": "default", "missing": "keyspace"}] and not export["partial"]
     repository = (tmp_path / "repository", "--trust", tmp_path / "sign.key.pub")

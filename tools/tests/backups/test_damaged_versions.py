@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from file_trees import read_tree
+from file_trees import extract_tar, read_tree
 from published_repository import PublishedRepository
 from rotten_bits import rot
 from streamdiff_tools import ROOT, Server, run, run_json, scratch
@@ -81,8 +81,7 @@ def test_new_releases_reach_a_repository_that_has_the_damaged_versions(flags, se
 
 
 def test_recorded_backups_without_their_newest_version_are_read(server, tmp_path):
-    with tarfile.open(FIXTURE) as archive:
-        archive.extractall(tmp_path, filter="data")
+    extract_tar(FIXTURE, tmp_path)
     export = tmp_path / "gaps.sdx"
     for tool, *source in [
         ("snapshot", export),

@@ -17,6 +17,7 @@ import pytest
 
 from altered_state import Alteration
 from background_command import held_command
+from file_trees import extract_tar
 from retries import eventually
 from streamdiff_tools import BINARY, ROOT, Server, freeze, keyspace, run, run_json, scratch, status
 from versions import repair
@@ -135,8 +136,7 @@ def test_ids_are_not_reused_after_restarts_or_a_repair(group, tmp_path):
 
 
 def test_recorded_format_4_opens_alone_and_can_found_a_group(tmp_path):
-    with tarfile.open(FIXTURE) as archive:
-        archive.extractall(tmp_path, filter="data")
+    extract_tar(FIXTURE, tmp_path)
     assert run_json("check", "--data-dir", tmp_path / "data")["sound"]
     joining = ("--join", "--node-id", "2", "--no-packs")
     with Server(tmp_path / "data") as server, Server(tmp_path / "new", *joining) as new:

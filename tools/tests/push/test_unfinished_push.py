@@ -14,7 +14,7 @@ import grpc
 import pytest
 
 from background_command import BackgroundCommand
-from file_trees import read_tree
+from file_trees import extract_tar, read_tree
 from mirrors import FollowingMirror, mirror_command
 from monitoring import HTTP_FLAGS, metrics, page_status
 from proxy_faults import Hold
@@ -195,8 +195,7 @@ def test_snapshots_exports_and_restores_keep_the_mark(tmp_path, site, new):
 
 def test_recorded_marks_are_still_read(tmp_path):
     """The fixture's keyspace has exactly the file `a`, and the mark."""
-    with tarfile.open(FIXTURE) as archive:
-        archive.extractall(tmp_path, filter="data")
+    extract_tar(FIXTURE, tmp_path)
     assert reports("snapshot", "verify", tmp_path / "export")
     with Server(tmp_path / "data") as server:
         assert reports("snapshot", "list", server=server)

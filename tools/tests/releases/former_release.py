@@ -9,7 +9,7 @@ import tarfile
 
 import hpack
 
-from file_trees import read_entries
+from file_trees import extract_tar, read_entries
 from proxy_faults import Rewrite
 from raw_http2 import DATA, END_STREAM, HEADERS, PREFACE, SYNC, Peer
 from streamdiff_tools import ROOT, Server, keyspace, require, require_data, run, scratch
@@ -123,8 +123,7 @@ def split(stream):
 
 
 def old_directory(folder, expected, work):
-    with tarfile.open(folder / DIRECTORY) as archive:
-        archive.extractall(work, filter="data")
+    extract_tar(folder / DIRECTORY, work)
     report = run("check", "--data-dir", work / "data", "--json")
     require(json.loads(report.stdout)["sound"], f"check of the old directory: {report.stdout}")
     with Server(work / "data") as server:

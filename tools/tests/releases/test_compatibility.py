@@ -26,6 +26,7 @@ import snapshots
 import verb_scenarios
 import version_scenarios
 from altered_state import Alteration
+from file_trees import extract_tar
 from former_release import FIXTURES, entries, same_tree, tree, write_lines
 from migration_load import keyspace_entries
 from migration_workload import CUTOVER, migrate, status_when
@@ -137,8 +138,7 @@ def test_released_server_opens_and_released_push_is_accepted(release, tmp_path):
 @pytest.mark.main_rows(RELEASES[min(RELEASES)])  # the next test opens a group of the newest release
 @pytest.mark.parametrize("release", releases_with("group.tar.xz"))
 def test_released_group_opens_and_accepts_writes(release, tmp_path):
-    with tarfile.open(FIXTURES / release / "group.tar.xz") as archive:
-        archive.extractall(tmp_path, filter="data")
+    extract_tar(FIXTURES / release / "group.tar.xz", tmp_path)
     for number in (1, 2, 3):
         assert run_json("check", "--data-dir", tmp_path / f"node-{number}")["sound"]
     content = dict(entries(300, "first"), late="written last")
@@ -168,8 +168,7 @@ def test_released_group_opens_and_accepts_writes(release, tmp_path):
 @pytest.mark.main_rows(NEWEST)
 @pytest.mark.parametrize("release", releases_with("deployment.tar.xz"))
 def test_released_snapshots_mirror_drain_and_migration_continue(release, tmp_path):
-    with tarfile.open(FIXTURES / release / "deployment.tar.xz") as archive:
-        archive.extractall(tmp_path, filter="data")
+    extract_tar(FIXTURES / release / "deployment.tar.xz", tmp_path)
     recorded = json.loads((FIXTURES / release / "deployment.json").read_text())
     for number in (1, 2, 3):
         assert run_json("check", "--data-dir", tmp_path / f"node-{number}")["sound"]

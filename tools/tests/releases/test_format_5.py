@@ -6,6 +6,7 @@ Running this file records the fixture.
 import tarfile
 from pathlib import Path
 
+from file_trees import extract_tar
 from memory import text
 from migration_workload import CUTOVER, migrate, status_when
 from stores import Etcd
@@ -16,8 +17,7 @@ VALUE = text(1, 10_000).decode()
 
 
 def test_recorded_format_5_opens(tmp_path):
-    with tarfile.open(FIXTURE) as archive:
-        archive.extractall(tmp_path, filter="data")
+    extract_tar(FIXTURE, tmp_path)
     data = tmp_path / "data"
     assert (data / "format").read_text() == "streamdiff data 5\n" and list(data.glob("state/*.blob"))
     assert run_json("check", "--data-dir", data)["sound"]

@@ -6,6 +6,7 @@ Running this file records the fixture.
 import tarfile
 from pathlib import Path
 
+from file_trees import extract_tar
 from held_drafts import edition, held_draft, scanned
 from snapshots import roots, write_entries
 from streamdiff_tools import ROOT, Server, run, run_json, scratch, status
@@ -20,8 +21,7 @@ def content(number):
 
 
 def test_recorded_format_6_opens(tmp_path):
-    with tarfile.open(FIXTURE) as archive:
-        archive.extractall(tmp_path, filter="data")
+    extract_tar(FIXTURE, tmp_path)
     data = tmp_path / "data"
     assert (data / "format").read_text() == "streamdiff data 6\n"
     checked = run_json("check", "--data-dir", data)

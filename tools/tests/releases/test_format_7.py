@@ -7,6 +7,7 @@ import json
 import tarfile
 from pathlib import Path
 
+from file_trees import extract_tar
 from snapshots import roots
 from streamdiff_tools import ROOT, Server, run, run_json, scratch, wait_until
 
@@ -21,8 +22,7 @@ def deadlines(server, name):
 
 
 def test_recorded_format_7_opens(tmp_path):
-    with tarfile.open(FIXTURE) as archive:
-        archive.extractall(tmp_path, filter="data")
+    extract_tar(FIXTURE, tmp_path)
     data = tmp_path / "data"
     expected = json.loads((tmp_path / "deadlines.json").read_text())
     assert (data / "format").read_text() == "streamdiff data 7\n"

@@ -7,6 +7,7 @@ import tarfile
 from pathlib import Path
 
 from atomic_pushes import tree
+from file_trees import extract_tar
 from snapshots import roots
 from streamdiff_tools import ROOT, Server, run, run_json, scratch
 
@@ -15,8 +16,7 @@ NAMES = ("flushed", "logged")
 
 
 def test_recorded_format_8_opens(tmp_path):
-    with tarfile.open(FIXTURE) as archive:
-        archive.extractall(tmp_path, filter="data")
+    extract_tar(FIXTURE, tmp_path)
     data = tmp_path / "data"
     assert (data / "format").read_text() == "streamdiff data 8\n"
     checked = run_json("check", "--data-dir", data)

@@ -7,6 +7,7 @@ import json
 import tarfile
 from pathlib import Path
 
+from file_trees import extract_tar
 from mirrors import mirror_command
 from streamdiff_tools import ROOT, Server, run, run_json, scratch
 
@@ -14,8 +15,7 @@ FIXTURE = ROOT / "Tests/Fixtures/histories/data.tar.xz"
 
 
 def test_recorded_histories_still_protect_their_data(tmp_path):
-    with tarfile.open(FIXTURE) as archive:
-        archive.extractall(tmp_path, filter="data")
+    extract_tar(FIXTURE, tmp_path)
     recorded = json.loads((tmp_path / "export.json").read_text())
     export = tmp_path / "source.sdx"
     assert run_json("snapshot", "verify", export)["history"] == recorded["history"]

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from file_trees import read_tree
+from file_trees import extract_tar, read_tree
 from held_drafts import scanned
 from local_files import write_tree
 from snapshots import roots, write_entries
@@ -48,8 +48,7 @@ def source(work, version):
 
 @pytest.fixture
 def work(tmp_path):
-    with tarfile.open(FIXTURE) as archive:
-        archive.extractall(tmp_path, filter="data")
+    extract_tar(FIXTURE, tmp_path)
     return tmp_path
 
 

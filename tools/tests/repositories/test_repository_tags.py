@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from channels import TagFollower, release
-from file_trees import read_tree
+from file_trees import extract_tar, read_tree
 from published_repository import PublishedRepository
 from streamdiff_tools import ROOT, run, run_json, scratch
 
@@ -90,8 +90,7 @@ def test_one_of_eight_racing_moves_wins(repo):
 
 
 def test_the_recorded_repository_opens(tmp_path):
-    with tarfile.open(FIXTURE) as archive:
-        archive.extractall(tmp_path, filter="data")
+    extract_tar(FIXTURE, tmp_path)
     reading = (tmp_path / "repository", "--trust", tmp_path / "sign.key.pub")
     assert run_json("repo", "log", *reading)["tags"] == [{"tag": "stable", "version": 2, "previous": 1}]
     run("pull", tmp_path / "copy", "--repo", *reading, "--at", "stable")

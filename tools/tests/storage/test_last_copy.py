@@ -12,7 +12,7 @@ import pytest
 
 from broken_disk_shim import use_small_disks
 from damaged_member import Disk
-from file_trees import read_tree
+from file_trees import extract_tar, read_tree
 from lagging_member import SmallChurn
 from local_files import write_tree
 from replica_group import Group
@@ -66,8 +66,7 @@ def test_an_empty_learner_is_no_second_copy(tmp_path):
 
 @pytest.mark.parametrize("is_forced", [False, True], ids=["start", "forced"])
 def test_the_only_voter_serves_again_after_release_0_5_0_has_withdrawn_it(is_forced, tmp_path):
-    with tarfile.open(FIXTURE) as archive:
-        archive.extractall(tmp_path, filter="data")
+    extract_tar(FIXTURE, tmp_path)
     found = run_json("check", "--data-dir", tmp_path / "data", codes=(3,))
     assert found["needs_copy"]
     with Server(tmp_path / "data", *(["--force-new-group", found["group"]] if is_forced else [])) as server:

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from background_command import BackgroundCommand
-from file_trees import read_tree
+from file_trees import extract_tar, read_tree
 from local_files import write_tree
 from replica_group import Group
 from retries import eventually
@@ -313,8 +313,7 @@ def recorded_files(name):
 
 
 def test_recorded_format_9_opens(tmp_path):
-    with tarfile.open(FIXTURE) as archive:
-        archive.extractall(tmp_path, filter="data")
+    extract_tar(FIXTURE, tmp_path)
     data = tmp_path / "data"
     assert (data / "format").read_text() == "streamdiff data 9\n" and list(data.glob("state/*.pack"))
     report = run_json("check", "--data-dir", data)
