@@ -1,5 +1,6 @@
 """Fixtures shared by the integration tests."""
 
+import gc
 import os
 import subprocess
 import sys
@@ -135,6 +136,11 @@ def pytest_runtest_makereport(item):
 
 def pytest_collection_modifyitems(items):
     items.sort(key=lambda item: item.path.name not in LONG_FILES)
+
+
+def pytest_collection_finish():
+    # Otherwise each full garbage collection visits every module and test again.
+    gc.freeze()
 
 
 def pytest_xdist_make_scheduler(config, log):

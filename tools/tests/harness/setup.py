@@ -39,7 +39,7 @@ def checkout(folder, package, imports=NAME):
 
 
 def lend_pip(folder):
-    """Puts a `python3` on the PATH whose `-m venv DIR` links to our pip. Installing pip takes most of a setup's CPU time."""
+    """Sets PYTHON to a script whose `-m venv DIR` links to our pip. Installing pip takes most of a setup's CPU time."""
     pip = pathlib.Path(importlib.util.find_spec("pip").origin).parent
     folder.mkdir()
     (folder / "python3").write_text(
@@ -48,7 +48,7 @@ def lend_pip(folder):
         f'ln -s {shlex.quote(str(pip))} "$3"/lib/*/site-packages\n'
     )
     (folder / "python3").chmod(0o755)
-    os.environ["PATH"] = f"{folder}:{os.environ['PATH']}"
+    os.environ["PYTHON"] = str(folder / "python3")
 
 
 def setup(folder):
