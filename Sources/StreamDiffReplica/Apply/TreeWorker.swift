@@ -168,6 +168,7 @@ final class TreeWorker {
 
   /// A keyspace that cannot be read keeps its old tree: requests for it fail, and the others are served.
   private func run(_ refresh: TreeRefresh) -> [KeyspaceName: StorageError] {
+    status.noteRestoredDigests(store.takeRestoredDigests())
     guard refresh.isNeeded else { return [:] }
     let failures = refresh.run()
     for (_, error) in failures.sorted(by: { $0.key < $1.key }) { status.noteDamage(error) }

@@ -361,6 +361,14 @@ package final class ReplicaStatus: Sendable {
       "a read found damaged data: \(error); `streamdiff check` on the stopped server names all of it")
   }
 
+  func noteRestoredDigests(_ counts: [KeyspaceName: Int]) {
+    for (name, count) in counts.sorted(by: { $0.key < $1.key }) {
+      logger.warning(
+        "restored missing digest records in keyspace \(name): \(count); `streamdiff verify --deep` checks the rest"
+      )
+    }
+  }
+
   /// Calls `listener` once: when the replica fails, or now if it has failed.
   package func whenFailed(_ listener: @escaping @Sendable (ReplicaError) -> Void) {
     let failure = content.withLock { state in

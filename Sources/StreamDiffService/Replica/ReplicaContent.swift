@@ -65,7 +65,10 @@ public struct ReplicaContent: SyncSource {
     from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord]
   ) throws {
     guard let keyspace else { return }
-    records += try view.digests(in: keyspace, ranges: [(lower: lower, upper: upper)], limit: limit)
+    let page = try view.digests(in: keyspace, ranges: [(lower: lower, upper: upper)], limit: limit)
+    let end = page.count < limit ? upper : page.last.map { $0.key + [0] } ?? lower
+    try view.checkDigests(in: KeyRange(from: lower, to: end), of: keyspace)
+    records += page
   }
 
   public func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws

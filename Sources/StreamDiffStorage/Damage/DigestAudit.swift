@@ -3,24 +3,35 @@ import Synchronization
 
 /// Keeps an entry that has lost its digest record from dropping out of the root.
 ///
-/// A refresh builds dirty leaves from digest records alone. A commit writes an entry and its record together, but another
-/// program can remove one of them while the database is closed. The first refresh of a range after a start therefore also
+/// Refreshes and comparisons read digest records alone. A commit writes an entry and its record together, but another
+/// program can remove one of them while the database is closed. The first read of a range after a start therefore also
 /// searches it for orphans. If it finds one, it fails, and the next refresh begins by restoring the records.
 final class DigestAudit: Sendable {
   private struct Progress {
+    /// Beyond this many separate ranges, a search is not remembered.
+    private static let maximumRanges: Int = 1 << 16
+
     /// The ranges that need no further search.
     var searched: KeyRangeSet = KeyRangeSet()
     /// Older views still lack a restored record, so that a search in one view says nothing about another.
     var hasRestoredRecords: Bool = false
+
+    mutating func didSearch(_ range: KeyRange) {
+      if !hasRestoredRecords, searched.ranges.count < Self.maximumRanges { searched.insert(range) }
+    }
   }
 
   /// By keyspace id. A keyspace that this process created needs no search, and is absent.
   private let progress: Mutex<[UInt32: Progress]>
   private let suspects: Mutex<[KeyspaceName: KeyRangeSet]> = Mutex([:])
+  /// How many records were restored and not yet logged. It is locked during a restore, so that no refresh overtakes one.
+  let restored: Mutex<[KeyspaceName: Int]> = Mutex([:])
 
   init(of keyspaces: [KeyspaceRecord]) {
     progress = Mutex(keyspaces.reduce(into: [:]) { $0[$1.id] = Progress() })
   }
+
+  func covers(_ keyspace: KeyspaceRecord) -> Bool { progress.withLock { $0[keyspace.id] != nil } }
 
   var hasSuspects: Bool { suspects.withLock { !$0.isEmpty } }
 
@@ -38,16 +49,14 @@ final class DigestAudit: Sendable {
   /// Ends the audit of a keyspace whose orphans do not belong to its content. The scrub still reports them.
   func dismiss(_ keyspace: KeyspaceRecord) { progress.withLock { $0[keyspace.id] = nil } }
 
-  /// Throws if a range that a refresh reads has an orphan.
+  /// Throws if the range has an orphan.
   func check(_ range: KeyRange, in keyspace: KeyspaceRecord, of view: any EngineReads) throws(StorageError) {
     guard progress.withLock({ $0[keyspace.id]?.searched.contains(range) }) == false else { return }
     guard let orphan = OrphanSearch(in: keyspace, of: view).find(in: range, limit: 1).first else {
-      progress.withLock {
-        if $0[keyspace.id]?.hasRestoredRecords == false { $0[keyspace.id]?.searched.insert(range) }
-      }
+      progress.withLock { $0[keyspace.id]?.didSearch(range) }
       return
     }
-    // The refresh stops here, so it would meet further orphans one failure at a time.
+    // The reader stops here, so it would meet further orphans one failure at a time.
     suspect(KeyRange(from: orphan.key, to: nil), in: keyspace)
     throw Finding(
       .damage, path: view.path, keyspace: keyspace.name.description, key: orphan.key,
@@ -58,17 +67,9 @@ final class DigestAudit: Sendable {
 
 /// Reads digest records for a refresh, and has the audit check that they are complete.
 struct AuditedDigests: DigestReader {
-  private let cursor: DigestCursor
-  private let view: any EngineReads
-  private let keyspace: KeyspaceRecord
-  private let audit: DigestAudit?
-
-  init(_ view: any EngineReads, _ keyspace: KeyspaceRecord, audit: DigestAudit?) {
-    cursor = DigestCursor(view, keyspace)
-    self.view = view
-    self.keyspace = keyspace
-    self.audit = audit
-  }
+  let cursor: DigestCursor
+  let keyspace: KeyspaceRecord
+  let view: StoredView
 
   func disagreement(from lower: [UInt8]) -> StorageError { cursor.disagreement(from: lower) }
 
@@ -77,6 +78,6 @@ struct AuditedDigests: DigestReader {
     _ body: (_ key: Span<UInt8>, _ digest: Digest, _ valueBytes: Int) -> Void
   ) throws(StorageError) {
     try cursor.forEachRecord(from: lower, to: upper, body)
-    try audit?.check(KeyRange(from: lower, to: upper), in: keyspace, of: view)
+    try view.checkDigests(in: KeyRange(from: lower, to: upper), of: keyspace)
   }
 }

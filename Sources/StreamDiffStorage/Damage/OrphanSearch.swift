@@ -73,7 +73,7 @@ struct OrphanSearch {
   }
 
   /// Computes the digest record of a stored entry; `nil` if its value is damaged.
-  private static func record(of entry: UnsafeRawBufferPointer, at key: UnsafeRawBufferPointer)
+  static func record(of entry: UnsafeRawBufferPointer, at key: UnsafeRawBufferPointer)
     -> DigestRecord?
   {
     var hash = SHA256()

@@ -1,4 +1,4 @@
-import StreamDiffCore
+package import StreamDiffCore
 import Synchronization
 
 extension StateStore {
@@ -6,29 +6,43 @@ extension StateStore {
 
   /// Restores the digest records that are missing in the audit's suspect ranges. No value changes, so this needs no log entry.
   func restoreDigests() throws(StorageError) {
-    guard digestAudit.hasSuspects, (try? checkUsable()) != nil else { return }
-    let view = try view().stored
-    for (name, suspects) in digestAudit.takeSuspects().sorted(by: { $0.key < $1.key }) {
-      guard let keyspace = view.keyspace(named: name) else { continue }
-      for range in suspects.ranges { try restoreDigests(in: range, of: keyspace, view) }
+    try digestAudit.restored.withLock { (restored) throws(StorageError) in
+      guard digestAudit.hasSuspects, (try? checkUsable()) != nil else { return }
+      let view = try view().stored
+      for (name, suspects) in digestAudit.takeSuspects().sorted(by: { $0.key < $1.key }) {
+        guard let keyspace = view.keyspace(named: name) else { continue }
+        for range in suspects.ranges {
+          let count = try restoreDigests(in: range, of: keyspace, view)
+          if count > 0 { restored[name, default: 0] += count }
+        }
+      }
     }
   }
 
+  /// How many digest records were restored since the last call.
+  package func takeRestoredDigests() -> [KeyspaceName: Int] {
+    digestAudit.restored.withLock { exchange(&$0, with: [:]) }
+  }
+
   private func restoreDigests(in range: KeyRange, of keyspace: KeyspaceRecord, _ view: StoredView)
-    throws(StorageError)
+    throws(StorageError) -> Int
   {
     let search = OrphanSearch(in: keyspace, of: view.reads)
     var orphans = search.find(in: range, limit: Self.orphansPerBatch)
-    guard !orphans.isEmpty else { return }
+    guard !orphans.isEmpty else { return 0 }
     // An entry that was never published would make the head unreadable.
     if (try? VersionReader(keyspace, in: view)?.headIsComplete(without: orphans.map(\.key))) == true {
-      return digestAudit.dismiss(keyspace)
+      digestAudit.dismiss(keyspace)
+      return 0
     }
     digestAudit.willRestoreRecords(in: keyspace)
+    var count = 0
     while let last = orphans.last {
       try restore(orphans, in: keyspace)
+      count += orphans.count
       orphans = search.find(in: KeyRange(from: last.key + [0], to: range.upper), limit: Self.orphansPerBatch)
     }
+    return count
   }
 
   private func restore(_ orphans: [DigestRecord], in keyspace: KeyspaceRecord) throws(StorageError) {

@@ -2,6 +2,8 @@ import StreamDiffCore
 
 /// Reads committed digest records for one transaction. They cannot change meanwhile, so earlier reads answer later ones.
 struct CommittedDigests {
+  private let audit: DigestAudit?
+  private let versioned: Set<KeyspaceName>
   private var buffer = StoreKeyBuffer(.digests, 0)
   /// Store keys from `lower` on and below `upper` are absent.
   private var gap: (lower: [UInt8], upper: [UInt8]) = ([], [])
@@ -12,11 +14,16 @@ struct CommittedDigests {
   private var formerKey: [UInt8] = []
   private var formerRecord: StoredDigest?
 
+  init(of state: StateStore.Published) {
+    audit = state.digestAudit
+    versioned = state.versioned
+  }
+
   /// Finds out with one search how many keys of a range are absent.
   mutating func findGap(
-    from first: [UInt8], through last: [UInt8], in keyspace: UInt32, _ reads: any EngineReads
+    from first: [UInt8], through last: [UInt8], in keyspace: KeyspaceRecord, _ reads: any EngineReads
   ) {
-    let prefix = StoreKey.prefix(.digests, keyspace)
+    let prefix = StoreKey.prefix(.digests, keyspace.id)
     let lower = prefix + first
     let upper = prefix + last + [0]
     let iterator = reads.iterator(below: upper)
@@ -26,12 +33,15 @@ struct CommittedDigests {
     } else if (try? iterator.check()) != nil {
       gap = (lower, upper)
     }
+    guard gap.lower == lower, gap.upper != lower, countsOrphans(in: keyspace) else { return }
+    let keys = KeyRange(from: first, to: Array(gap.upper.dropFirst(prefix.count)))
+    if !OrphanSearch(in: keyspace, of: reads).find(in: keys, limit: 1).isEmpty { gap = ([], []) }
   }
 
   mutating func record(
-    of key: UnsafeRawBufferPointer, in keyspace: UInt32, _ reads: any EngineReads
+    of key: UnsafeRawBufferPointer, in keyspace: KeyspaceRecord, _ reads: any EngineReads
   ) throws(StorageError) -> StoredDigest? {
-    buffer.set(.digests, keyspace)
+    buffer.set(.digests, keyspace.id)
     buffer.with(key) { _ in }
     let stored = buffer.bytes
     if KeyOrder.precedes(stored, gap.upper), !KeyOrder.precedes(stored, gap.lower) { return nil }
@@ -47,7 +57,24 @@ struct CommittedDigests {
         return record
       }
     }
+    if lastRecord == nil, countsOrphans(in: keyspace) { lastRecord = orphan(at: key, in: keyspace, reads) }
     lastKey.replaceSubrange(0..., with: stored)
     return lastRecord
+  }
+
+  /// Whether an entry without a digest record counts as present, so that a condition agrees with `get`. Directories and
+  /// versions are written after a comparison, which the audit checks.
+  private func countsOrphans(in keyspace: KeyspaceRecord) -> Bool {
+    keyspace.kind == .plain && audit?.covers(keyspace) == true && !keyspace.name.isHidden
+      && !versioned.contains(keyspace.name)
+  }
+
+  private func orphan(at key: UnsafeRawBufferPointer, in keyspace: KeyspaceRecord, _ reads: any EngineReads)
+    -> StoredDigest?
+  {
+    guard let entry = try? reads.value(of: StoreKey.prefix(.entries, keyspace.id) + key),
+      let record = entry.withBytes({ OrphanSearch.record(of: $0, at: key) })
+    else { return nil }
+    return StoredDigest(digest: record.digest, valueBytes: record.valueBytes)
   }
 }

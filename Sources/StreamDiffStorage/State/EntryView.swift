@@ -10,6 +10,8 @@ public protocol EntryView: Sendable {
   func position(of keyspace: KeyspaceRecord) throws(StorageError) -> KeyspacePosition
   /// The keyspace's entries and digest records, in the layout of the store.
   func reads(of keyspace: KeyspaceRecord) throws(StorageError) -> any EngineReads
+  /// Throws if an entry in the range has lost its digest record. The first call for a range reads its small values.
+  func checkDigests(in range: KeyRange, of keyspace: KeyspaceRecord) throws(StorageError)
 }
 
 extension EntryView {

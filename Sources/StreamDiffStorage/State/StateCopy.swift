@@ -113,7 +113,10 @@ public final class StateCopy: @unchecked Sendable {  // one thread at a time use
     let keyspaces = try StateStore.readKeyspaces(engine.latest).values.map(\.id)
     try removeStrangers(except: Set(keyspaces))
     if !isTrusted { for keyspace in keyspaces.sorted() { try removeDamage(in: keyspace) } }
-    return try StateStore.open(on: engine)
+    let store = try StateStore.open(on: engine)
+    // The source decides which entries a copy has.
+    store.keyspaces.forEach(store.digestAudit.dismiss)
+    return store
   }
 
   /// Removes entries of keyspaces that the source does not have.

@@ -45,7 +45,7 @@ public final class StateStoreTransaction: StateTransaction {
   private var hasNewDrops = false
   private var hasNewControls = false
   private(set) var overlay = TransactionOverlay()
-  private var committed = CommittedDigests()
+  private var committed: CommittedDigests
   private let writtenKeys: WrittenKeys
   /// The keyspaces that had a history when the transaction began.
   private let versioned: Set<KeyspaceName>
@@ -66,6 +66,7 @@ public final class StateStoreTransaction: StateTransaction {
   init(_ engine: any StateEngine, _ state: StateStore.Published) {
     open = (engine, engine.latest)
     batch = engine.makeBatch()
+    committed = CommittedDigests(of: state)
     packs = state.layout > .database ? engine.packs : nil
     pieces = packs == nil ? nil : PieceBuffer()
     shared = SharedPlaces(of: packs)
@@ -142,7 +143,7 @@ public final class StateStoreTransaction: StateTransaction {
       switch overlay.find(key, in: keyspace.id, hash: hash) {
       case .present(let record): return record
       case .deleted: return nil
-      case nil: return try committed.record(of: key, in: keyspace.id, reads)
+      case nil: return try committed.record(of: key, in: keyspace, reads)
       }
     }
   }
@@ -181,7 +182,7 @@ public final class StateStoreTransaction: StateTransaction {
   public func damage(_ detail: String) -> StorageError { EngineEntries(reads: reads).damage(detail) }
 
   public func expectAbsence(from first: [UInt8], through last: [UInt8], in keyspace: KeyspaceRecord) {
-    committed.findGap(from: first, through: last, in: keyspace.id, reads)
+    committed.findGap(from: first, through: last, in: keyspace, reads)
   }
 
   public func put(

@@ -85,6 +85,10 @@ public final class StateView: EntryView {
     }
   }
 
+  public func checkDigests(in range: KeyRange, of keyspace: KeyspaceRecord) throws(StorageError) {
+    try stored.checkDigests(in: range, of: keyspace)
+  }
+
   private func content(of keyspace: KeyspaceRecord) throws(StorageError) -> Content {
     guard state.versioned.contains(keyspace.name) else { return .stored }
     if let known = contents.withLock({ $0[keyspace.id] }) { return known }

@@ -49,6 +49,10 @@ public final class StoredView: EntryView {
     keyspace.name.historyOwner == nil ? audit : nil
   }
 
+  public func checkDigests(in range: KeyRange, of keyspace: KeyspaceRecord) throws(StorageError) {
+    if !range.isEmpty { try audit(of: keyspace)?.check(range, in: keyspace, of: reads) }
+  }
+
   /// Brings the tree of a keyspace up to date.
   /// - Returns: the tree, and what changed in it; `nil` if it was up to date.
   func refresh(
@@ -57,7 +61,7 @@ public final class StoredView: EntryView {
     try trees.withLock { (trees) throws(StorageError) in
       guard var tree = trees[keyspace.id] else { return (MerkleTree(), nil) }
       guard !tree.isClean else { return (tree, nil) }
-      var cursor = AuditedDigests(reads, keyspace, audit: audit(of: keyspace))
+      var cursor = AuditedDigests(cursor: DigestCursor(reads, keyspace), keyspace: keyspace, view: self)
       let changes = try tree.refresh(reading: &cursor)
       trees[keyspace.id] = tree
       return (tree, changes)

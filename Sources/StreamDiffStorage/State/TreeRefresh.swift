@@ -122,13 +122,8 @@ extension StateStore {
   /// - Returns: a view that has them.
   /// - Throws: also where the entries of a keyspace cannot be read.
   public func refreshedView(of names: Set<KeyspaceName>? = nil) throws(StorageError) -> StateView {
-    var refresh = try beginRefresh(of: names)
-    var errors = refresh.run()
-    if !errors.isEmpty, digestAudit.hasSuspects {
-      refresh = try beginRefresh(of: names)
-      errors = refresh.run()
-    }
-    if let error = errors.values.first { throw error }
+    let refresh = try beginRefresh(of: names)
+    if let error = refresh.run().values.first { throw error }
     try adopt(refresh)
     return refresh.view
   }

@@ -46,8 +46,15 @@ struct VersionReader: Sendable {
   /// Derives the tree of a version from the stored one. Reads the layers, and the leaves that their keys fall into.
   /// - Throws: `.damaged` if the root is not the one that was published.
   func tree(of version: VersionRecord) throws(StorageError) -> MerkleTree {
-    let isStored = layers(of: version.number).numbers.isEmpty
-    let tree = try isStored ? stored.tree(of: keyspace) : derivedTree(of: version.number)
+    var tree: MerkleTree
+    if layers(of: version.number).numbers.isEmpty {
+      tree = try stored.tree(of: keyspace)
+    } else {
+      tree = try dirtyTree(of: version.number)
+      let cursor = DigestCursor(reads(of: version.number), keyspace)
+      var digests = AuditedDigests(cursor: cursor, keyspace: keyspace, view: stored)
+      _ = try tree.refresh(reading: &digests)
+    }
     guard tree.root == version.root else {
       throw stored.source.damage(
         "the entries of \(version.number) of keyspace \(keyspace.name) do not have the root that was published; "
@@ -59,17 +66,17 @@ struct VersionReader: Sendable {
   /// Whether the head has its published root although these keys have no digest record.
   func headIsComplete(without keys: [[UInt8]]) throws(StorageError) -> Bool {
     guard let number = state.head, let head = try version(number) else { return false }
-    return try derivedTree(of: number, rereading: keys).root == head.root
+    var tree = try dirtyTree(of: number)
+    for key in keys { _ = tree.touch(key) }
+    var cursor = DigestCursor(reads(of: number), keyspace)
+    _ = try tree.refresh(reading: &cursor)
+    return tree.root == head.root
   }
 
-  private func derivedTree(of version: VersionNumber, rereading keys: [[UInt8]] = []) throws(StorageError)
-    -> MerkleTree
-  {
+  /// The stored tree, dirty where the version differs from it.
+  private func dirtyTree(of version: VersionNumber) throws(StorageError) -> MerkleTree {
     var tree = stored.presentTree(of: keyspace)
-    for key in keys { _ = tree.touch(key) }
     try layers(of: version).forEach { key, _ in _ = tree.touch(key) }
-    var cursor = DigestCursor(reads(of: version), keyspace)
-    _ = try tree.refresh(reading: &cursor)
     return tree
   }
 }

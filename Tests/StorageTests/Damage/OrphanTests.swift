@@ -99,6 +99,18 @@ struct OrphanTests {
     #expect(try state.scrub().isEmpty)
   }
 
+  @Test("a condition finds the entry, also among keys that should be absent", arguments: [false, true])
+  func conditions(expectsAbsence: Bool) throws {
+    var state = try State()
+    try state.restart(losing: [299])
+    let transaction = try state.store.transaction()
+    let keyspace = try #require(state.store.keyspace(named: .default))
+    let (lost, absent) = (Self.key(299), Self.key(300))
+    if expectsAbsence { transaction.expectAbsence(from: lost, through: absent, in: keyspace) }
+    #expect(try transaction.valueBytes(of: lost, in: keyspace) == 10)
+    #expect(try transaction.valueBytes(of: absent, in: keyspace) == nil)
+  }
+
   @Test("a loss that the scrub finds in a clean leaf is restored too")
   func scrubbed() throws {
     var state = try State()

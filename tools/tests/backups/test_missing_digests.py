@@ -5,7 +5,7 @@ import pytest
 from altered_state import DIGESTS, ENTRIES, Alteration, record
 from file_trees import read_tree
 from streamdiff_tools import run, wait_until
-from test_repository_backup import backup, pulled
+from test_repository_backup import pulled
 
 
 def lose_digest(server, work, key):
@@ -17,7 +17,7 @@ def lose_digest(server, work, key):
 
 
 def wait_for_report(server):
-    wait_until(lambda: "digest record is missing" in server.log_text(), 30, "the report of the loss")
+    wait_until(lambda: "restored missing digest records" in server.log_text(), 30, "the report of the repair")
 
 
 @pytest.mark.parametrize("writes", [True, False], ids=["dirty leaf", "clean leaf"])
@@ -33,10 +33,7 @@ def test_a_backup_fails_or_has_the_entry(server, tmp_path, writes):
         run("put", "a", "changed", server=server)
         content["a"] = "changed"
 
-    if run("repo", "backup", repo, "--all", server=server, codes=(0, 3)).returncode:
-        if not writes:
-            run("verify", "--deep", server=server, codes=(3,))
-        backup(repo, server)
+    run_at_most_twice("repo", "backup", repo, "--all", server=server)
     assert pulled(repo) == content
     wait_for_report(server)
     run("verify", "--deep", server=server)
@@ -52,7 +49,7 @@ def source(tmp_path):
 
 
 def run_at_most_twice(*arguments, server):
-    """The first refresh fails. It belongs to this command, unless the server has needed a root before."""
+    """The first read of the range fails. It belongs to this command, unless the server has needed a root before."""
     if run(*arguments, server=server, codes=(0, 3)).returncode:
         run(*arguments, server=server)
 
@@ -86,3 +83,31 @@ def test_a_deleted_file_does_not_return_to_a_version(server, source, tmp_path):
     assert "digest record is missing" in run("verify", "--deep", server=server, codes=(3,)).stdout
     run("pull", tmp_path / "copy", server=server)
     assert read_tree(tmp_path / "copy") == read_tree(source)
+
+
+@pytest.mark.parametrize("content", ["b", "changed"])
+def test_a_publish_keeps_the_file_in_older_versions(server, source, tmp_path, content):
+    run("publish", source, "site", server=server)
+    first = read_tree(source)
+    lose_digest(server, tmp_path, b"b\0")
+    (source / "a").write_text("changed")
+    (source / "b").write_text(content)
+    run_at_most_twice("publish", source, "site:canary", server=server)
+    for version, expected in (("v1", first), ("canary", read_tree(source))):
+        run("pull", tmp_path / version, "--keyspace", "site", "--at", version, server=server)
+        assert read_tree(tmp_path / version) == expected
+
+
+def test_conditions_and_deletions_see_the_entry(server, tmp_path):
+    lines = [f'{{"key": "{key}", "value": "old"}}\n' for key in "abc"]
+    entries = tmp_path / "entries.ndjson"
+    entries.write_text("".join(lines))
+    run("push", entries, server=server)
+    lose_digest(server, tmp_path, b"c")
+    run("put", "c", "new", "--if-absent", server=server, codes=(5,))
+    assert run("get", "c", server=server).stdout == "old"
+
+    entries.write_text("".join(lines[:2]))
+    run_at_most_twice("push", entries, server=server)
+    assert run("get", "c", server=server, codes=None).stdout == ""
+    run("verify", entries, server=server)
