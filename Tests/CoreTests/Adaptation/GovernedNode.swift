@@ -95,9 +95,10 @@ struct GovernedNode {
   }
 
   private mutating func granted(_ number: Int) {
+    // Appending while a copy of the session exists would copy all its grants.
+    sessions[number].grants.append((now, sessions[number].waitsFor))
     let session = sessions[number]
     precondition(session.waitsFor > 0, "a grant without a request")
-    sessions[number].grants.append((now, session.waitsFor))
     recent.append((now, session.waitsFor))
     recentBytes += session.waitsFor
     sessions[number].longestWait = max(session.longestWait, now - session.waitsSince)

@@ -20,10 +20,15 @@ struct GeneratedNumbers {
   /// Adds a difference of this many bits to every number.
   mutating func tuned(_ array: [UInt8], width: Int = 2, bits: Int) -> [UInt8] {
     var array = array
-    for start in stride(from: 0, through: array.count - width, by: width) {
-      let old = (0..<width).reduce(0) { $0 | Int(array[start + $1]) << (8 * $1) }
-      let new = old + Int(random.next() % (1 << UInt64(bits))) - 1 << (bits - 1)
-      for byte in 0..<width { array[start + byte] = UInt8(truncatingIfNeeded: new >> (8 * byte)) }
+    var offset = 0
+    while offset + width <= array.count {
+      var carry = Int(random.next() % (1 << UInt64(bits))) - 1 << (bits - 1)
+      repeat {
+        carry += Int(array[offset])
+        array[offset] = UInt8(truncatingIfNeeded: carry)
+        carry >>= 8
+        offset += 1
+      } while offset % width > 0
     }
     return array
   }

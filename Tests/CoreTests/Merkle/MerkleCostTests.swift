@@ -95,7 +95,7 @@ enum GroundKeys {
   /// Rising keys of falling strength, out of `count` random ones: about twice the root of `count`, which
   /// makes a path as deep. (Patience sorting: the longest such chain.)
   static func chain(of count: Int, seed: Int) -> [[UInt8]] {
-    let keys = ground(count, seed: seed) { _ in true }.sorted { $0.key.lexicographicallyPrecedes($1.key) }
+    let keys = ground(count, seed: seed) { _ in true }.sorted { KeyOrder.precedes($0.key, $1.key) }
     var ends: [Int] = []
     var previous: [Int] = []
     for (index, key) in keys.enumerated() {
@@ -137,7 +137,7 @@ struct SortedRecords: DigestReader {
   private var keys: [[UInt8]]
   var recordsRead = 0
 
-  init(_ keys: [[UInt8]]) { self.keys = keys.sorted { $0.lexicographicallyPrecedes($1) } }
+  init(_ keys: [[UInt8]]) { self.keys = keys.sorted { KeyOrder.precedes($0, $1) } }
 
   func contains(_ key: [UInt8]) -> Bool {
     let index = index(of: key)
@@ -159,7 +159,7 @@ struct SortedRecords: DigestReader {
   ) {
     var hash = SHA256()
     var index = index(of: lower)
-    while index < keys.count, upper.map({ keys[index].lexicographicallyPrecedes($0) }) ?? true {
+    while index < keys.count, upper.map({ KeyOrder.precedes(keys[index], $0) }) ?? true {
       let key = keys[index]
       hash.update(key)
       body(key.span, hash.finish(), 0)
@@ -181,7 +181,7 @@ struct SortedRecords: DigestReader {
     var (low, high) = (0, keys.count)
     while low < high {
       let middle = (low + high) / 2
-      if keys[middle].lexicographicallyPrecedes(key) { low = middle + 1 } else { high = middle }
+      if KeyOrder.precedes(keys[middle], key) { low = middle + 1 } else { high = middle }
     }
     return low
   }

@@ -54,7 +54,7 @@ struct StoredTreeTests {
     }
 
     var leaves: [MerkleTree.LeafRecord] {
-      stored.values.sorted { $0.lower.lexicographicallyPrecedes($1.lower) }
+      stored.values.sorted { KeyOrder.precedes($0.lower, $1.lower) }
     }
 
     /// What a restart computes from the stored leaves.

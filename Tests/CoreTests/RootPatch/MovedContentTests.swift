@@ -55,7 +55,7 @@ extension ContentLocator.Found {
       new.append(9)
       new += width == 0 ? numbers.stepped(part) : numbers.tuned(part, width: width, bits: 8 * width - 11)
     }
-    let (found, readBytes) = try Base(Array(parts.joined()), spacing: spacing).locate(new)
+    let (found, readBytes) = try Base(parts.flatMap { $0 }, spacing: spacing).locate(new)
     #expect(found.covers(600_000..<750_000) && found.covers(150_000..<300_000))
     #expect(found.addresses.reduce(0) { $0 + $1.count } < new.count + 5 * Base.pieceBytes)
     #expect(readBytes < 2 * new.count)

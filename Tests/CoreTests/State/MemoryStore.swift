@@ -111,5 +111,5 @@ extension RemembersSessions {
 }
 
 extension Span<UInt8> {
-  var copied: [UInt8] { indices.map { self[$0] } }
+  var copied: [UInt8] { withUnsafeBytes { Array($0) } }
 }

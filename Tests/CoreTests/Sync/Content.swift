@@ -21,7 +21,7 @@ struct Content: RemembersSessions {
       DigestRecord(
         key: key, digest: EntryDigest.of(key: key, value: value, using: &hash), valueBytes: value.count)
     }
-    records.sort { $0.key.lexicographicallyPrecedes($1.key) }
+    records.sort { KeyOrder.precedes($0.key, $1.key) }
   }
 
   var tree: MerkleTree {
@@ -54,7 +54,7 @@ struct Content: RemembersSessions {
     var (low, high) = (0, records.count)
     while low < high {
       let middle = (low + high) / 2
-      if records[middle].key.lexicographicallyPrecedes(key) { low = middle + 1 } else { high = middle }
+      if KeyOrder.precedes(records[middle].key, key) { low = middle + 1 } else { high = middle }
     }
     return low
   }
@@ -81,7 +81,7 @@ struct Content: RemembersSessions {
       var merged: [DigestRecord] = []
       merged.reserveCapacity(records.count + changes.count)
       var old = records[...]
-      for (key, record) in changes.sorted(by: { $0.key.lexicographicallyPrecedes($1.key) }) {
+      for (key, record) in changes.sorted(by: { KeyOrder.precedes($0.key, $1.key) }) {
         let end = firstIndex(atOrAfter: key)
         merged += old[..<end]
         old = records[(end < records.count && records[end].key == key ? end + 1 : end)...]

@@ -60,7 +60,7 @@ import Testing
         if route == .early {
           var random = SeededRandom(seed: 96)
           let block: [UInt8] = random.bytes(1 << 16)
-          let large: [UInt8] = Array([[UInt8]](repeating: block, count: 128).joined())
+          let large: [UInt8] = (0..<128).flatMap { _ in block }
           try TreeFixture.write(["large": .file(large, mode: 0o644)], at: source)
         }
         let keyspace = try #require(KeyspaceName(route == .rememberedArchive ? "archive" : "\(route)"))

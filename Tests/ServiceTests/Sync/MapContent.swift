@@ -16,7 +16,7 @@ struct MapContent: SyncSource, Hashable {
 
   private var records: [DigestRecord] {
     var hash = SHA256()
-    return entries.keys.sorted { $0.lexicographicallyPrecedes($1) }.map { key in
+    return entries.keys.sorted { KeyOrder.precedes($0, $1) }.map { key in
       let value = entries[key] ?? []
       return DigestRecord(
         key: key, digest: EntryDigest.of(key: key, value: value, using: &hash), valueBytes: value.count)
@@ -35,8 +35,8 @@ struct MapContent: SyncSource, Hashable {
     from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord]
   ) throws {
     let wanted = self.records.lazy.filter { record in
-      !record.key.lexicographicallyPrecedes(lower)
-        && (upper.map { record.key.lexicographicallyPrecedes($0) } ?? true)
+      !KeyOrder.precedes(record.key, lower)
+        && (upper.map { KeyOrder.precedes(record.key, $0) } ?? true)
     }
     records += wanted.prefix(limit)
   }
@@ -111,7 +111,9 @@ struct EntryMaker {
   init(seed: UInt64) { random = SplitMix64(seed: seed) }
 
   mutating func value(_ count: Int) -> [UInt8] {
-    (0..<count).map { _ in UInt8(truncatingIfNeeded: random.next() >> 60) }
+    var value: [UInt8] = []
+    while value.count < count { value.append(UInt8(truncatingIfNeeded: random.next() >> 60)) }
+    return value
   }
 
   mutating func entries(_ count: Int, valueBytes: ClosedRange<Int>) -> [[UInt8]: [UInt8]] {
@@ -125,13 +127,13 @@ struct EntryMaker {
 
   /// Returns the first `count` entries in key order.
   static func part(of entries: [[UInt8]: [UInt8]], _ count: Int) -> [[UInt8]: [UInt8]] {
-    let keys = entries.keys.sorted { $0.lexicographicallyPrecedes($1) }[..<count]
-    return entries.filter { keys.contains($0.key) }
+    let keys = entries.keys.sorted { KeyOrder.precedes($0, $1) }[..<count]
+    return keys.reduce(into: [:]) { $0[$1] = entries[$1] }
   }
 
   /// Changes, removes and adds about so many entries each.
   mutating func change(_ entries: inout [[UInt8]: [UInt8]], _ count: Int) {
-    let keys = entries.keys.sorted { $0.lexicographicallyPrecedes($1) }
+    let keys = entries.keys.sorted { KeyOrder.precedes($0, $1) }
     guard !keys.isEmpty else { return }
     for _ in 0..<count {
       entries[keys[Int.random(in: 0..<keys.count, using: &random)]] = value(20)
