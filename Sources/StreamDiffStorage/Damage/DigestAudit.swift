@@ -8,7 +8,7 @@ import Synchronization
 /// searches it for orphans. If it finds one, it fails, and the next refresh begins by restoring the records.
 final class DigestAudit: Sendable {
   private struct Progress {
-    /// Beyond this many separate ranges, a search is not remembered.
+    /// Beyond this many ranges, a search is remembered only if it adjoins one of them.
     private static let maximumRanges: Int = 1 << 16
 
     /// The ranges that need no further search.
@@ -17,7 +17,8 @@ final class DigestAudit: Sendable {
     var hasRestoredRecords: Bool = false
 
     mutating func didSearch(_ range: KeyRange) {
-      if !hasRestoredRecords, searched.ranges.count < Self.maximumRanges { searched.insert(range) }
+      guard !hasRestoredRecords else { return }
+      searched.insert(range, limit: Self.maximumRanges)
     }
   }
 
@@ -51,7 +52,14 @@ final class DigestAudit: Sendable {
 
   /// Throws if the range has an orphan.
   func check(_ range: KeyRange, in keyspace: KeyspaceRecord, of view: any EngineReads) throws(StorageError) {
-    guard progress.withLock({ $0[keyspace.id]?.searched.contains(range) }) == false else { return }
+    for gap in progress.withLock({ $0[keyspace.id]?.searched.gaps(in: range) }) ?? [] {
+      try search(gap, in: keyspace, of: view)
+    }
+  }
+
+  private func search(_ range: KeyRange, in keyspace: KeyspaceRecord, of view: any EngineReads)
+    throws(StorageError)
+  {
     guard let orphan = OrphanSearch(in: keyspace, of: view).find(in: range, limit: 1).first else {
       progress.withLock { $0[keyspace.id]?.didSearch(range) }
       return

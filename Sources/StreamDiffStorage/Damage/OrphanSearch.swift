@@ -18,10 +18,12 @@ struct OrphanSearch {
   func find(in range: KeyRange, limit: Int) -> [DigestRecord] {
     var orphans: [DigestRecord] = []
     let digests = DigestCursor(reads, keyspace, below: range.upper)
+    // A new iterator for each section would read the same block again and again.
+    let reusable = reads.iterator(in: .entries, keyspace.id) as? DatabaseIterator
     var next: [UInt8]? = range.lower
     while let lower = next, orphans.count < limit {
       guard let section = try? section(of: digests, from: lower, to: range.upper) else { break }
-      orphans += find(in: section, limit: limit - orphans.count)
+      orphans += find(in: section, limit: limit - orphans.count, reusing: reusable)
       next = section.end.map { $0 + [0] }
     }
     return orphans
@@ -56,9 +58,11 @@ struct OrphanSearch {
     return section
   }
 
-  private func find(in section: Section, limit: Int) -> [DigestRecord] {
+  private func find(in section: Section, limit: Int, reusing iterator: DatabaseIterator?) -> [DigestRecord] {
     let prefix = StoreKey.prefix(.entries, keyspace.id)
-    let entries = reads.iterator(below: section.range.upper.map { prefix + $0 } ?? StoreKey.end(of: prefix))
+    let bound = section.range.upper.map { prefix + $0 } ?? StoreKey.end(of: prefix)
+    iterator?.setBound(bound)
+    let entries: any EngineIterator = iterator ?? reads.iterator(below: bound)
     (prefix + section.range.lower).withBytes { entries.seek($0) }
     var known = section.known[...]
     var orphans: [DigestRecord] = []

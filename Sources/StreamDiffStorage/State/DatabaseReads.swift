@@ -82,7 +82,7 @@ final class DatabaseIterator: EngineIterator {
   private let snapshot: DatabaseSnapshot?
   /// RocksDB keeps pointers to the options and the bound for as long as the iterator lives.
   private let options: OpaquePointer
-  private let bound: UnsafeMutableRawBufferPointer
+  private var bound: UnsafeMutableRawBufferPointer
   private let handle: OpaquePointer
 
   init(_ database: Database, _ snapshot: DatabaseSnapshot?, readTier: CInt, below upper: [UInt8]?) {
@@ -108,6 +108,15 @@ final class DatabaseIterator: EngineIterator {
     rocksdb_iter_destroy(handle)
     rocksdb_readoptions_destroy(options)
     bound.deallocate()
+  }
+
+  /// Replaces the bound of an iterator that has one. Call `seek` next.
+  func setBound(_ upper: [UInt8]) {
+    bound.deallocate()
+    bound = .allocate(byteCount: upper.count, alignment: 1)
+    bound.copyBytes(from: upper)
+    rocksdb_readoptions_set_iterate_upper_bound(
+      options, UnsafeRawBufferPointer(bound).characters, bound.count)
   }
 
   func seek(_ key: UnsafeRawBufferPointer) { rocksdb_iter_seek(handle, key.characters, key.count) }

@@ -7,13 +7,22 @@ package struct KeyRangeSet: Sendable {
 
   package init() {}
 
-  package func contains(_ range: KeyRange) -> Bool {
-    let index = firstIndex(reaching: range.lower)
-    guard index < ranges.count else { return false }
-    return !KeyOrder.precedes(range.lower, ranges[index].lower) && ranges[index].reaches(range.upper)
+  /// The parts of `range` that the set lacks, in key order.
+  package func gaps(in range: KeyRange) -> [KeyRange] {
+    var gaps: [KeyRange] = []
+    var rest = range
+    for present in ranges[firstIndex(reaching: range.lower)...] {
+      guard range.reaches(present.lower) else { break }
+      let gap = KeyRange(from: rest.lower, to: present.lower)
+      if !gap.isEmpty { gaps.append(gap) }
+      guard let upper = present.upper else { return gaps }
+      rest.lower = upper
+    }
+    return rest.isEmpty ? gaps : gaps + [rest]
   }
 
-  package mutating func insert(_ range: KeyRange) {
+  /// Does nothing if the set would then have more than `limit` ranges.
+  package mutating func insert(_ range: KeyRange, limit: Int = .max) {
     var merged = range
     let start = firstIndex(reaching: range.lower)
     var end = start
@@ -22,6 +31,7 @@ package struct KeyRangeSet: Sendable {
       if ranges[end].reaches(merged.upper) { merged.upper = ranges[end].upper }
       end += 1
     }
+    guard end > start || ranges.count < limit else { return }
     ranges.replaceSubrange(start..<end, with: CollectionOfOne(merged))
   }
 

@@ -50,7 +50,7 @@ public final class StoredView: EntryView {
   }
 
   public func checkDigests(in range: KeyRange, of keyspace: KeyspaceRecord) throws(StorageError) {
-    if !range.isEmpty { try audit(of: keyspace)?.check(range, in: keyspace, of: reads) }
+    try audit(of: keyspace)?.check(range, in: keyspace, of: reads)
   }
 
   /// Brings the tree of a keyspace up to date.

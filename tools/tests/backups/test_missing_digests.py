@@ -1,5 +1,8 @@
 """No pull or backup omits an entry whose digest record another program has removed."""
 
+import json
+import random
+
 import pytest
 
 from altered_state import DIGESTS, ENTRIES, Alteration, record
@@ -111,3 +114,20 @@ def test_conditions_and_deletions_see_the_entry(server, tmp_path):
     run_at_most_twice("push", entries, server=server)
     assert run("get", "c", server=server, codes=None).stdout == ""
     run("verify", entries, server=server)
+
+
+def test_all_records_return_among_large_values_in_several_tables(server, tmp_path):
+    chance, content, entries = random.Random(1), {}, tmp_path / "entries.ndjson"
+    for _ in range(3):
+        content |= {f"{key:04}": "x" * chance.choice([900, 3000]) for key in chance.sample(range(2000), 500)}
+        entries.write_text("".join(json.dumps({"key": key, "value": value}) + "\n" for key, value in content.items()))
+        run("push", entries, server=server)
+        server.stop()
+        server.start()
+    server.stop()
+    Alteration(tmp_path).write(server, {record(DIGESTS, key.encode()): b"" for key in chance.sample([*content], 300)})
+    server.start()
+    run("verify", "--deep", server=server, codes=(3,))
+    run("verify", "--deep", server=server)
+    run("verify", entries, server=server)
+    assert "in keyspace default: 300;" in server.log_text()
