@@ -1,4 +1,4 @@
-"""Like `output_scenarios`, for setups, tokens, `publish`, `deploy` and `rollback`."""
+"""Like `output_scenarios`, for setups, tokens and the verbs."""
 
 import json
 from pathlib import Path
@@ -17,6 +17,7 @@ def collect(outputs: Outputs, work: Path) -> None:
     verbs = Outputs()
     with Server(work / "data") as server:
         _verbs(verbs, server, work)
+    _repository(verbs, work)
     # The server warns only in its first 30 s, which a slow machine may exceed.
     outputs.json.update(line for line in verbs.json if ".warnings[]" not in line)
 
@@ -25,13 +26,15 @@ def _tokens(outputs: Outputs, work: Path) -> None:
     setup = f"--setup={work}/setup"
     server = Server(work / "setup/data", setup)
     server.port = free_port()
-    outputs.run("init", f"127.0.0.1:{server.port}", setup)
+    initialized = outputs.run("init", f"127.0.0.1:{server.port}", setup)
     outputs.run("init --renew", setup)
     with server:
         token = outputs.run("invite", "site", setup)["token"]
         login = command("login", "--json", STREAMDIFF_TOKEN=token, XDG_CONFIG_HOME=work / "config")
         outputs.add("login", json.loads(login.stdout))
         outputs.run("invite --check", "site", setup)
+        (work / "operator.token").write_text(initialized["token"])
+        outputs.run("member announce", "deploy.example.com:7400", "--token-file", work / "operator.token")
         member = InvitedMember(work / "member")
         with member.invitation(work / "setup") as invite:
             outputs.add("invite --member", invite.lines()[0])
@@ -54,6 +57,8 @@ def _verbs(outputs: Outputs, server: Server, work: Path) -> None:
         write_tree(site, {"page": b"second"})
         outputs.run("publish --dry-run", site, "site", server=server)
         outputs.run("publish", site, "site", "--via=canary", server=server)
+        outputs.run("promote", "site:canary", "wide", server=server)
+        outputs.run("status", "site", server=server)
         write_tree(site, {"broken": b""})
         outputs.run("publish", site, "site", "--via=canary", server=server, code=1)
         outputs.run("rollout retry", "--keyspace=site", server=server)
@@ -61,3 +66,16 @@ def _verbs(outputs: Outputs, server: Server, work: Path) -> None:
         write_tree(site, {"page": b"third"})
         outputs.run("publish", site, "site:canary", "--batch=1", server=server, code=1)
         outputs.run("rollout status", "--keyspace=site", server=server)
+        (site / "broken").unlink()
+        outputs.run("publish", site, "site:canary", "--batch=1", server=server)
+
+
+def _repository(outputs: Outputs, work: Path) -> None:
+    run("repo", "keygen", work / "sign.key")
+    repo = ("--repo", work / "bucket", "--sign-key", work / "sign.key")
+    for page, channel in ((b"first", "stable"), (b"second", "canary")):
+        outputs.run("publish", write_tree(work / "pages", {"page": page}), f"site:{channel}", *repo)
+    outputs.run("promote", "site", *repo)
+    outputs.run("deploy", "site", work / "reader", "--once", *repo[:2], "--trust", work / "sign.key.pub")
+    outputs.run("rollback", "site", *repo)
+    outputs.run("status", "site", *repo)

@@ -33,8 +33,17 @@ V0_3 = Release(0, 3, 0)  # adds versions, patches, deadlines and repositories
 V0_4 = Release(0, 4, 0)  # adds packs, tags that move, reports of pulls and `push --base`
 V0_5 = Release(0, 5, 0)  # adds data format 10, unattended followers, relays and partial patches
 V0_6 = Release(0, 6, 0)  # adds the verbs, tokens, deflate frames, saved steps and shared reports
+V0_7 = Release(0, 7, 0)  # adds batches, the verbs with --repo, token records and groups that grow from `init`
 # The commit of each release, oldest first.
-RELEASES = {V0_1: "dbcb328", V0_2: "c67f3fa", V0_3: "374da6fe", V0_4: "f445578c", V0_5: "c9c617ca", V0_6: "c9b7befb"}
+RELEASES = {
+    V0_1: "dbcb328",
+    V0_2: "c67f3fa",
+    V0_3: "374da6fe",
+    V0_4: "f445578c",
+    V0_5: "c9c617ca",
+    V0_6: "c9b7befb",
+    V0_7: "640bea64",
+}
 
 
 @functools.cache

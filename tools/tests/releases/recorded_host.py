@@ -75,7 +75,7 @@ class Host:
 
 
 def record(folder, work):
-    """The machine runs version 2, and keeps version 1. Both services are idle while their files are copied."""
+    """The machine runs version 2, and keeps version 1. Both services are killed before their files are copied."""
     with private_host("recorded", "") as private:
         host = Host(private, work)
         host.run("init 127.0.0.1 > /run/operator.token")
@@ -88,6 +88,8 @@ def record(folder, work):
         host.run(f"{INSTALL} --json < /run/machine.token > installed.json")
         host.await_version(1)
         host.publish(files(2))
+        for unit in (UNIT, "streamdiff.service"):
+            host.shell(f"kill -KILL $(</run/{unit}.pid) && flock /run/{unit}.lock true")
         # Reports age by the real clock.
         flags = [*TAR_FLAGS, "--exclude=rollout-*", "--exclude=.cache"]
         host.shell(shlex.join(["tar", *flags, "-cJf", str(folder.resolve() / ARCHIVE), "-C", "/", *PATHS]))
@@ -143,7 +145,11 @@ def unit_and_dest(host):
     recorded_token = token.read_text()
     kept = host.run_json("deploy site /srv/site --service")["kept_flags"]
     assert kept[:4] == ["--exec", "test ! -e /srv/site/current/broken", "--name", "web"]
-    assert host.run_json(INSTALL).items() >= installed.items()
+    again = host.run_json(INSTALL)
+    assert again.keys() >= installed.keys()
+    # The other fields say what an installation has changed.
+    for field in ("unit", "unit_file", "user", "destination", "token_file"):
+        assert again[field] == installed[field]
     assert token.read_text() == recorded_token
 
 

@@ -19,9 +19,12 @@ import output_scenarios
 import public_interface
 import recorded_channel
 import recorded_fleet
+import recorded_growth
 import recorded_host
 import recorded_patches
+import recorded_publisher
 import recorded_reports
+import recorded_rollout
 import snapshots
 import verb_scenarios
 import version_scenarios
@@ -36,7 +39,7 @@ from replica_group import Group
 from retries import eventually
 from stores import Etcd
 from streamdiff_tools import Server, run, run_json, scratch, status
-from versions import RELEASES, V0_4, repair
+from versions import RELEASES, V0_4, V0_6, repair
 
 
 @functools.cache
@@ -73,7 +76,10 @@ INTERFACES = {
     "protos.txt": public_interface.protos,
 }
 # Each has an ARCHIVE, a function `record`, and PARTS that test the unpacked archive.
-RECORDINGS = [recorded_channel, recorded_fleet, recorded_patches, recorded_reports]
+RECORDINGS = [
+    *(recorded_channel, recorded_fleet, recorded_growth, recorded_patches),
+    *(recorded_publisher, recorded_reports, recorded_rollout),
+]
 NEWEST = RELEASES[max(RELEASES)]
 # Without `--all`, a part runs for the newest release, or for the one named here. `None` marks a part whose formats
 # another test opens, from the fixture in the comment.
@@ -83,6 +89,8 @@ MAIN_RELEASE = {
     recorded_channel.repository_tags: None,  # repository-tags
     recorded_fleet.history_in_packs: None,  # format-10
     recorded_fleet.saved_reports: None,  # reports-1
+    recorded_host.setup_and_tokens: RELEASES[V0_6],  # the only setup without token records
+    recorded_rollout.rollout_finishes: None,  # format-11
 }
 MIGRATED = {b"app/%d" % number: b"value %d" % number for number in range(100)}
 
