@@ -1,6 +1,6 @@
 """tools/bench idle_follower: what an idle machine costs.
 
-It measures the writes, CPU time and wakeups of several kinds of machines, each beside release 0.6.0.
+It measures the writes, CPU time and wakeups of several kinds of machines, each beside the former release.
 Wanted: no writes, about 100 CPU seconds a day, and 3 wakeups a second.
 
 Meanwhile it measures the traffic of an idle follower with TLS, by default and with `--interval 5m`.
@@ -21,9 +21,10 @@ from idle_machines import IdleMachines, idle_machines
 from isolated_network import IsolatedNetwork
 from local_files import write_tree
 from replica_group import Group
+from slowdowns import FORMER_RELEASE
 from streamdiff_tools import BINARY, main, require, run, scratch
 from tables import header, row
-from versions import RELEASES, V0_6, binary_of
+from versions import RELEASES, binary_of
 
 INTERVAL = 300
 MARGIN = 10
@@ -68,7 +69,7 @@ def bench() -> str:
     parser.add_argument("--seconds", type=int, help="a shorter run without the traffic; it may miss a tree's walk")
     parser.add_argument("--files", type=int, default=20_000, help="the size of the large tree")
     options = parser.parse_args()
-    builds = {THIS_BUILD: BINARY, str(V0_6): binary_of(RELEASES[V0_6])}
+    builds = {THIS_BUILD: BINARY, str(FORMER_RELEASE): binary_of(RELEASES[FORMER_RELEASE])}
     with contextlib.ExitStack() as stack:
         work = pathlib.Path(stack.enter_context(scratch()))
         authority = Authority(work / "certs")

@@ -37,7 +37,7 @@ from process_usage import Usage
 from real_artifacts import earlier_fat_jar, fat_jar
 from real_models import rounded_fine_tune, sparse_step
 from shipping import MODES, ROLES, Pipeline, Profile, Shipment, ship_with_rsync, workspace
-from slowdowns import FORMER_RELEASE, Slowdowns, add_former_flag, builds, in_turns
+from slowdowns import FORMER_RELEASE, MAX_SLOWDOWN, Slowdowns, add_former_flag, builds, in_turns
 from streamdiff_tools import ROOT, main, require
 from tables import header, row
 from update_data import (
@@ -58,15 +58,15 @@ class CPUTarget(NamedTuple):
     title: str
     mode: str
     seconds: Callable[[Shipment], float]
-    most: float
+    most: float = MAX_SLOWDOWN
 
 
-JSON_TARGETS = (CPUTarget("the server's patch", "fresh", lambda run: run.encoding_cpu, 0.5),)
+JSON_TARGETS = (CPUTarget("the server's patch", "fresh", lambda run: run.encoding_cpu),)
 LIBRARY_TARGETS = (
-    CPUTarget("the server's patch", "fresh", lambda run: run.encoding_cpu, 0.33),
-    CPUTarget("both sides of the push", "fresh", lambda run: run.usage["client"].cpu + run.receiving_cpu, 0.65),
+    CPUTarget("the server's patch", "fresh", lambda run: run.encoding_cpu),
+    CPUTarget("both sides of the push", "fresh", lambda run: run.usage["client"].cpu + run.receiving_cpu),
 )
-JAR_TARGETS = (CPUTarget("all three processes", "base", lambda run: run.total_cpu, 0.3),)
+JAR_TARGETS = (CPUTarget("all three processes", "base", lambda run: run.total_cpu),)
 
 
 class Row(NamedTuple):
