@@ -20,7 +20,7 @@ struct MirrorHost: Sendable {
   func state(of keyspace: KeyspaceName) async throws -> MirrorTargetState {
     let identity = try await replica.mirrorIdentity(on: pool)
     let view = try await replica.refreshedView(of: keyspace)
-    let content = try ReplicaContent(view, keyspace: keyspace)
+    let content = try ReplicaContent(forRootIn: view, keyspace: keyspace)
     var state = MirrorTargetState(
       identity, epochs: view.epochs, record: view.controls.mirror(of: keyspace),
       history: view.controls.mirrorHistory(of: view.keyspace(named: keyspace)),

@@ -18,11 +18,21 @@ public struct ReplicaContent: SyncSource {
   var hashesPacked: Bool = true
   /// For a reader that takes whole files in file order.
   var places: FilePlaces?
+  /// May be false for a repair: the member compares its whole state with the group's root.
+  var needsCompleteSearch: Bool = true
   /// Learns of the damage that reads of values meet.
   private var status: ReplicaStatus?
 
   /// The published content. Blocks while it updates the keyspace's tree, unless the view has done so.
+  /// - Throws: also if a read error may hide an entry from the tree.
   public init(_ view: StateView, keyspace name: KeyspaceName) throws {
+    try self.init(forRootIn: view, keyspace: name)
+    try view.checkRoot(of: name)
+    if view.mayHaveDeadlines(name) { try view.checkRoot(of: name.deadlines) }
+  }
+
+  /// The published content, for a caller that transfers nothing by its tree.
+  init(forRootIn view: StateView, keyspace name: KeyspaceName) throws {
     try self.init(name.deadlinesOwner == nil ? view : view.stored, of: view, name)
   }
 
@@ -67,7 +77,8 @@ public struct ReplicaContent: SyncSource {
     guard let keyspace else { return }
     let page = try view.digests(in: keyspace, ranges: [(lower: lower, upper: upper)], limit: limit)
     let end = page.count < limit ? upper : page.last.map { $0.key + [0] } ?? lower
-    try view.checkDigests(in: KeyRange(from: lower, to: end), of: keyspace)
+    let readError = try view.searchForLostDigests(in: KeyRange(from: lower, to: end), of: keyspace)
+    if let readError, needsCompleteSearch { throw readError }
     records += page
   }
 

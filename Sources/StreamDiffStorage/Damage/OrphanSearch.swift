@@ -12,21 +12,33 @@ struct OrphanSearch {
     self.keyspace = keyspace
   }
 
-  /// Returns the records that the first `limit` orphans in `range` should have.
-  ///
-  /// It skips what it cannot read. An unreadable value must not take the root away, because its repair needs the root.
-  func find(in range: KeyRange, limit: Int) -> [DigestRecord] {
+  struct Outcome {
+    /// The records that the orphans should have, in key order.
     var orphans: [DigestRecord] = []
+    var unread: UnreadRanges = UnreadRanges()
+  }
+
+  /// Finds the first `limit` orphans in `range`. After a read error it continues with the next section.
+  func find(in range: KeyRange, limit: Int) -> Outcome {
+    var outcome = Outcome()
     let digests = DigestCursor(reads, keyspace, below: range.upper)
     // A new iterator for each section would read the same block again and again.
-    let reusable = reads.iterator(in: .entries, keyspace.id) as? DatabaseIterator
+    var reusable: DatabaseIterator?
     var next: [UInt8]? = range.lower
-    while let lower = next, orphans.count < limit {
-      guard let section = try? section(of: digests, from: lower, to: range.upper) else { break }
-      orphans += find(in: section, limit: limit - orphans.count, reusing: reusable)
-      next = section.end.map { $0 + [0] }
+    while let lower = next, outcome.orphans.count < limit {
+      let keys: Section
+      do { keys = try section(of: digests, from: lower, to: range.upper) } catch {
+        outcome.unread.insert(KeyRange(from: lower, to: range.upper), after: error)
+        break
+      }
+      reusable = reusable ?? reads.iterator(in: .entries, keyspace.id) as? DatabaseIterator
+      do { try find(in: keys, limit: limit, reusing: reusable, into: &outcome.orphans) } catch {
+        outcome.unread.insert(keys.range, after: error)
+        reusable = nil
+      }
+      next = keys.end.map { $0 + [0] }
     }
-    return orphans
+    return outcome
   }
 
   /// Keys that one iterator can pass without reading a blob file.
@@ -58,14 +70,15 @@ struct OrphanSearch {
     return section
   }
 
-  private func find(in section: Section, limit: Int, reusing iterator: DatabaseIterator?) -> [DigestRecord] {
+  private func find(
+    in section: Section, limit: Int, reusing iterator: DatabaseIterator?, into orphans: inout [DigestRecord]
+  ) throws(StorageError) {
     let prefix = StoreKey.prefix(.entries, keyspace.id)
     let bound = section.range.upper.map { prefix + $0 } ?? StoreKey.end(of: prefix)
     iterator?.setBound(bound)
     let entries: any EngineIterator = iterator ?? reads.iterator(below: bound)
     (prefix + section.range.lower).withBytes { entries.seek($0) }
     var known = section.known[...]
-    var orphans: [DigestRecord] = []
     while entries.isValid, orphans.count < limit, let key = entries.key.withinArea(.entries, keyspace.id) {
       known = known.drop { $0.withBytes { KeyOrder.precedes($0, key) } }
       if known.first?.elementsEqual(key) != true, let orphan = Self.record(of: entries.value, at: key) {
@@ -73,7 +86,7 @@ struct OrphanSearch {
       }
       entries.next()
     }
-    return orphans
+    if !entries.isValid { try entries.check() }
   }
 
   /// Computes the digest record of a stored entry; `nil` if its value is damaged.
@@ -84,5 +97,17 @@ struct OrphanSearch {
     guard let value = StoredEntry.value(in: entry, of: key, using: &hash) else { return nil }
     let digest = EntryDigest.of(key: key.bytes, value: value.bytes, using: &hash)
     return DigestRecord(key: Array(key), digest: digest, valueBytes: value.count)
+  }
+}
+
+/// Key ranges that a search could not read. They may hide orphans.
+struct UnreadRanges: Sendable {
+  private(set) var keys: KeyRangeSet = KeyRangeSet()
+  /// The first read error; `nil` if there are no ranges.
+  private(set) var error: StorageError?
+
+  mutating func insert(_ range: KeyRange, after error: StorageError) {
+    keys.insert(range)
+    self.error = self.error ?? error
   }
 }

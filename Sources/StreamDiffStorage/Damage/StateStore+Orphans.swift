@@ -28,11 +28,20 @@ extension StateStore {
     throws(StorageError) -> Int
   {
     let search = OrphanSearch(in: keyspace, of: view.reads)
-    var orphans = search.find(in: range, limit: Self.orphansPerBatch)
+    // What the search cannot read stays unsearched, and so the next reader of that range tries again.
+    var orphans = search.find(in: range, limit: Self.orphansPerBatch).orphans
     guard !orphans.isEmpty else { return 0 }
-    // An entry that was never published would make the head unreadable.
-    if (try? VersionReader(keyspace, in: view)?.headIsComplete(without: orphans.map(\.key))) == true {
-      digestAudit.dismiss(keyspace)
+    do throws(StorageError) {
+      // An entry that was never published would make the head unreadable.
+      let versions = try VersionReader(keyspace, in: view)
+      let tree = view.presentTree(of: keyspace)
+      if try versions?.headIsComplete(rebuilding: orphans.map(\.key), in: tree) == true {
+        digestAudit.dismiss(keyspace)
+        return 0
+      }
+    } catch {
+      // Other keyspaces need this refresh. Readers of this range fail on the orphan until the head can be read.
+      digestAudit.suspect(range, in: keyspace)
       return 0
     }
     digestAudit.willRestoreRecords(in: keyspace)
@@ -40,7 +49,8 @@ extension StateStore {
     while let last = orphans.last {
       try restore(orphans, in: keyspace)
       count += orphans.count
-      orphans = search.find(in: KeyRange(from: last.key + [0], to: range.upper), limit: Self.orphansPerBatch)
+      let rest = KeyRange(from: last.key + [0], to: range.upper)
+      orphans = search.find(in: rest, limit: Self.orphansPerBatch).orphans
     }
     return count
   }

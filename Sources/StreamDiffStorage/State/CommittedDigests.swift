@@ -4,6 +4,7 @@ import StreamDiffCore
 struct CommittedDigests {
   private let audit: DigestAudit?
   private let versioned: Set<KeyspaceName>
+  private let isOnlyMember: Bool
   private var buffer = StoreKeyBuffer(.digests, 0)
   /// Store keys from `lower` on and below `upper` are absent.
   private var gap: (lower: [UInt8], upper: [UInt8]) = ([], [])
@@ -17,6 +18,7 @@ struct CommittedDigests {
   init(of state: StateStore.Published) {
     audit = state.digestAudit
     versioned = state.versioned
+    isOnlyMember = (state.members?.members.count ?? 1) == 1
   }
 
   /// Finds out with one search how many keys of a range are absent.
@@ -33,9 +35,11 @@ struct CommittedDigests {
     } else if (try? iterator.check()) != nil {
       gap = (lower, upper)
     }
-    guard gap.lower == lower, gap.upper != lower, countsOrphans(in: keyspace) else { return }
+    guard gap.lower == lower, gap.upper != lower else { return }
     let keys = KeyRange(from: first, to: Array(gap.upper.dropFirst(prefix.count)))
-    if !OrphanSearch(in: keyspace, of: reads).find(in: keys, limit: 1).isEmpty { gap = ([], []) }
+    guard mayHaveOrphans(in: keys, of: keyspace) else { return }
+    let outcome = OrphanSearch(in: keyspace, of: reads).find(in: keys, limit: 1)
+    if !outcome.orphans.isEmpty || outcome.unread.error != nil { gap = ([], []) }
   }
 
   mutating func record(
@@ -49,7 +53,7 @@ struct CommittedDigests {
     swap(&lastKey, &formerKey)
     swap(&lastRecord, &formerRecord)
     if KeyOrder.compare(stored, lastKey) == 0 { return lastRecord }
-    lastRecord = try stored.withBytes { (stored) throws(StorageError) in
+    var found = try stored.withBytes { (stored) throws(StorageError) in
       try reads.get(stored) { (value) throws(StorageError) in
         guard let record = StoredDigest(value) else {
           throw StorageError(.damaged, path: reads.path, "digest record of \(value.count) bytes")
@@ -57,24 +61,33 @@ struct CommittedDigests {
         return record
       }
     }
-    if lastRecord == nil, countsOrphans(in: keyspace) { lastRecord = orphan(at: key, in: keyspace, reads) }
+    if found == nil, mayHaveOrphans(in: KeyRange(from: Array(key), to: Array(key) + [0]), of: keyspace) {
+      found = try orphan(at: key, in: keyspace, reads)
+    }
+    lastRecord = found
     lastKey.replaceSubrange(0..., with: stored)
-    return lastRecord
+    return found
   }
 
-  /// Whether an entry without a digest record counts as present, so that a condition agrees with `get`. Directories and
-  /// versions are written after a comparison, which the audit checks.
-  private func countsOrphans(in keyspace: KeyspaceRecord) -> Bool {
-    keyspace.kind == .plain && audit?.covers(keyspace) == true && !keyspace.name.isHidden
-      && !versioned.contains(keyspace.name)
+  /// Whether the range may have an entry without a digest record. It counts as present, so that a condition agrees with
+  /// `get`. Directories and versions are written after a comparison, which the audit checks.
+  private func mayHaveOrphans(in range: @autoclosure () -> KeyRange, of keyspace: KeyspaceRecord) -> Bool {
+    guard keyspace.kind == .plain, !keyspace.name.isHidden, !versioned.contains(keyspace.name), let audit
+    else { return false }
+    return !audit.unsearched(in: range(), of: keyspace).isEmpty
   }
 
   private func orphan(at key: UnsafeRawBufferPointer, in keyspace: KeyspaceRecord, _ reads: any EngineReads)
-    -> StoredDigest?
+    throws(StorageError) -> StoredDigest?
   {
-    guard let entry = try? reads.value(of: StoreKey.prefix(.entries, keyspace.id) + key),
-      let record = entry.withBytes({ OrphanSearch.record(of: $0, at: key) })
-    else { return nil }
+    let entry: [UInt8]?
+    do { entry = try reads.value(of: StoreKey.prefix(.entries, keyspace.id) + key) } catch {
+      // A member of a group must decide as the others do, and they can repair it. A single server would refuse all writes
+      // for good, including the one that replaces this value. It fails the condition instead.
+      guard error.code == .damaged, isOnlyMember else { throw error }
+      return StoredDigest(digest: SHA256.digest([]), valueBytes: 0)  // No entry has this digest.
+    }
+    guard let record = entry?.withBytes({ OrphanSearch.record(of: $0, at: key) }) else { return nil }
     return StoredDigest(digest: record.digest, valueBytes: record.valueBytes)
   }
 }

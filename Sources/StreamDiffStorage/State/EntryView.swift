@@ -11,7 +11,9 @@ public protocol EntryView: Sendable {
   /// The keyspace's entries and digest records, in the layout of the store.
   func reads(of keyspace: KeyspaceRecord) throws(StorageError) -> any EngineReads
   /// Throws if an entry in the range has lost its digest record. The first call for a range reads its small values.
-  func checkDigests(in range: KeyRange, of keyspace: KeyspaceRecord) throws(StorageError)
+  /// - Returns: the read error that has left a part of the range unsearched.
+  func searchForLostDigests(in range: KeyRange, of keyspace: KeyspaceRecord)
+    throws(StorageError) -> StorageError?
 }
 
 extension EntryView {

@@ -58,7 +58,6 @@ public final class StateStore: Sendable {
     var layout: PieceLayout = .database
     let versionTrees = VersionTrees()
     let writtenKeys = WrittenKeys()
-    /// `nil` in a snapshot, whose readers compare each tree with the manifest.
     var digestAudit: DigestAudit?
 
     mutating func findVersioned() {
@@ -103,8 +102,11 @@ public final class StateStore: Sendable {
     var state = state
     state.layout = engine.packs?.layout ?? .database
     state.findVersioned()
-    digestAudit = DigestAudit(of: Array(state.keyspaces.values))
-    if engine.database?.configuration.isSnapshot != true { state.digestAudit = digestAudit }
+    let isSnapshot = engine.database?.configuration.isSnapshot == true
+    // A snapshot cannot tell a stray entry of a versioned keyspace from an orphan, and has the published roots.
+    let audited = state.keyspaces.values.filter { !isSnapshot || !state.versioned.contains($0.name) }
+    digestAudit = DigestAudit(of: audited, isOfSnapshot: isSnapshot)
+    state.digestAudit = digestAudit
     published = Mutex(state)
     self.trees = Mutex(trees)
   }

@@ -85,8 +85,17 @@ public final class StateView: EntryView {
     }
   }
 
-  public func checkDigests(in range: KeyRange, of keyspace: KeyspaceRecord) throws(StorageError) {
-    try stored.checkDigests(in: range, of: keyspace)
+  public func searchForLostDigests(in range: KeyRange, of keyspace: KeyspaceRecord)
+    throws(StorageError) -> StorageError?
+  {
+    try stored.searchForLostDigests(in: range, of: keyspace)
+  }
+
+  /// Throws if the keyspace's tree may lack an entry, because a search for lost digest records has failed. Call it after
+  /// `tree(of:)`, which compares the tree of a version with its published root.
+  package func checkRoot(of name: KeyspaceName) throws(StorageError) {
+    guard !isVersioned(name), let keyspace = stored.keyspace(named: name) else { return }
+    try stored.checkRoot(of: keyspace)
   }
 
   private func content(of keyspace: KeyspaceRecord) throws(StorageError) -> Content {

@@ -9,6 +9,8 @@ public final class StoredView: EntryView {
   private let records: [KeyspaceName: KeyspaceRecord]
   private let trees: Mutex<[UInt32: MerkleTree]>
   private let audit: DigestAudit?
+  /// By keyspace id, the ranges whose leaves this view has rebuilt without a complete search for orphans.
+  private let unread: Mutex<[UInt32: UnreadRanges]> = Mutex([:])
 
   init(
     _ reads: any EngineReads, _ records: [KeyspaceName: KeyspaceRecord], _ trees: [UInt32: MerkleTree],
@@ -49,8 +51,34 @@ public final class StoredView: EntryView {
     keyspace.name.historyOwner == nil ? audit : nil
   }
 
-  public func checkDigests(in range: KeyRange, of keyspace: KeyspaceRecord) throws(StorageError) {
-    try audit(of: keyspace)?.check(range, in: keyspace, of: reads)
+  public func searchForLostDigests(in range: KeyRange, of keyspace: KeyspaceRecord)
+    throws(StorageError) -> StorageError?
+  {
+    guard let audit = audit(of: keyspace), !audit.isOfSnapshot,
+      !audit.unsearched(in: range, of: keyspace).isEmpty
+    else { return nil }
+    var unread = UnreadRanges()
+    try audit.check(range, with: proof(of: keyspace), unread: &unread)
+    return unread.error
+  }
+
+  /// Throws if the root that this view has computed may lack an entry, because a search for orphans has failed.
+  func checkRoot(of keyspace: KeyspaceRecord) throws(StorageError) {
+    if let error = unread.withLock({ $0[keyspace.id]?.error }) { throw error }
+  }
+
+  func proof(of keyspace: KeyspaceRecord) -> DigestProof {
+    DigestProof(view: self, keyspace: keyspace, tree: trustedTree(of: keyspace))
+  }
+
+  /// The present tree, in which the leaves of a failed search are still dirty. The store keeps this one, so that the next
+  /// refresh searches them again, also after a restart.
+  func trustedTree(of keyspace: KeyspaceRecord) -> MerkleTree {
+    var tree = presentTree(of: keyspace)
+    for range in unread.withLock({ $0[keyspace.id]?.keys.ranges }) ?? [] {
+      for (leaf, _) in tree.leaves(overlapping: range) { _ = tree.touch(leaf.lower) }
+    }
+    return tree
   }
 
   /// Brings the tree of a keyspace up to date.
@@ -61,8 +89,10 @@ public final class StoredView: EntryView {
     try trees.withLock { (trees) throws(StorageError) in
       guard var tree = trees[keyspace.id] else { return (MerkleTree(), nil) }
       guard !tree.isClean else { return (tree, nil) }
-      var cursor = AuditedDigests(cursor: DigestCursor(reads, keyspace), keyspace: keyspace, view: self)
+      let proof = DigestProof(view: self, keyspace: keyspace, tree: tree)
+      var cursor = AuditedDigests(DigestCursor(reads, keyspace), proof: proof)
       let changes = try tree.refresh(reading: &cursor)
+      unread.withLock { [ranges = cursor.unread] in $0[keyspace.id] = ranges }
       trees[keyspace.id] = tree
       return (tree, changes)
     }

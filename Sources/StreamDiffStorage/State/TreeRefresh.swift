@@ -58,7 +58,7 @@ public final class TreeRefresh: Sendable {
       for keyspace in keyspaces {
         do throws(StorageError) {
           let refreshed = try view.stored.refresh(keyspace)
-          result.trees.append((keyspace.id, refreshed.tree))
+          result.trees.append((keyspace.id, view.stored.trustedTree(of: keyspace)))
           result.recordsRead += refreshed.changes?.recordsRead ?? 0
           result.nodesHashed += refreshed.changes?.nodesHashed ?? 0
         } catch {

@@ -50,9 +50,9 @@ struct VersionReader: Sendable {
     if layers(of: version.number).numbers.isEmpty {
       tree = try stored.tree(of: keyspace)
     } else {
-      tree = try dirtyTree(of: version.number)
-      let cursor = DigestCursor(reads(of: version.number), keyspace)
-      var digests = AuditedDigests(cursor: cursor, keyspace: keyspace, view: stored)
+      let proof = stored.proof(of: keyspace)
+      tree = try dirtyTree(of: version.number, from: proof.tree)
+      var digests = AuditedDigests(DigestCursor(reads(of: version.number), keyspace), proof: proof)
       _ = try tree.refresh(reading: &digests)
     }
     guard tree.root == version.root else {
@@ -63,19 +63,26 @@ struct VersionReader: Sendable {
     return tree
   }
 
-  /// Whether the head has its published root although these keys have no digest record.
-  func headIsComplete(without keys: [[UInt8]]) throws(StorageError) -> Bool {
+  /// Whether the head has its published root if the leaves of these keys are rebuilt from their digest records.
+  /// - Parameter storedTree: the tree of the stored entries.
+  func headIsComplete(rebuilding keys: [[UInt8]], in storedTree: MerkleTree) throws(StorageError) -> Bool {
     guard let number = state.head, let head = try version(number) else { return false }
-    var tree = try dirtyTree(of: number)
+    var tree = try dirtyTree(of: number, from: storedTree)
     for key in keys { _ = tree.touch(key) }
     var cursor = DigestCursor(reads(of: number), keyspace)
-    _ = try tree.refresh(reading: &cursor)
+    do { _ = try tree.refresh(reading: &cursor) } catch {
+      // A clean leaf that lacks one of its records is an answer, and a read error is none.
+      guard error == cursor.disagreement(from: []) else { throw error }
+      return false
+    }
     return tree.root == head.root
   }
 
   /// The stored tree, dirty where the version differs from it.
-  private func dirtyTree(of version: VersionNumber) throws(StorageError) -> MerkleTree {
-    var tree = stored.presentTree(of: keyspace)
+  private func dirtyTree(of version: VersionNumber, from storedTree: MerkleTree)
+    throws(StorageError) -> MerkleTree
+  {
+    var tree = storedTree
     try layers(of: version).forEach { key, _ in _ = tree.touch(key) }
     return tree
   }

@@ -40,6 +40,10 @@ struct OrphanTests {
 
     func refreshError() throws -> StorageError? { try store.beginRefresh().run()[.default] }
 
+    func search(_ range: KeyRange, in view: StateView) throws -> StorageError? {
+      try view.searchForLostDigests(in: range, of: #require(view.keyspace(named: .default)))
+    }
+
     func scrub() throws -> [Finding] {
       var scrub = StateScrub()
       while !scrub.isComplete { scrub.read(try store.view(), maximumBytes: 20_000) }
@@ -148,5 +152,94 @@ struct OrphanTests {
     try state.restart(faults: faults)
     #expect(try state.hasRootOfContent())
     #expect(try !state.scrub().isEmpty)
+  }
+
+  /// Restarts with a lost record behind an entry that cannot be read, or without a loss.
+  private static func restart(_ state: inout State, losing lost: [Int], _ code: StorageError.Code = .io)
+    throws
+    -> UnreadableRecord
+  {
+    let unreadable = UnreadableRecord([1, 0, 0, 0, 1] + key(3), code)
+    try state.restart(losing: lost, faults: unreadable.faults)
+    return unreadable
+  }
+
+  @Test(
+    "a root from a failed search serves no transfer, and the search is repeated", arguments: [false, true])
+  func failedSearch(restarts: Bool) throws {
+    var state = try State()
+    let unreadable = try Self.restart(&state, losing: [5])
+    for _ in 0..<2 {
+      let view = try state.store.refreshedView()
+      #expect(throws: unreadable.error) { try view.checkRoot(of: .default) }
+      #expect(try state.search(.all, in: view) == unreadable.error)
+      #expect(try state.search(KeyRange(from: Self.key(7), to: nil), in: view) == nil)
+    }
+    if restarts { try state.restart() } else { unreadable.heal() }
+    #expect(try state.refreshError()?.detail.contains("key 100005") == true)
+    #expect(try state.hasRootOfContent())
+    try state.store.refreshedView().checkRoot(of: .default)
+  }
+
+  @Test("a clean leaf tells whether a record is missing behind an unreadable value", arguments: [[], [5]])
+  func cleanLeaf(lost: [Int]) throws {
+    var state = try State()
+    try #require(try state.hasRootOfContent())
+    let unreadable = try Self.restart(&state, losing: lost, .damaged)
+    let error = try state.search(.all, in: state.store.view())
+    #expect(unreadable.failures > 0)
+    #expect(error == (lost.isEmpty ? nil : unreadable.error))
+
+    try state.write([3])
+    let view = try state.store.refreshedView()
+    #expect(((try? view.checkRoot(of: .default)) != nil) == lost.isEmpty)
+  }
+
+  @Test("a condition does not take an unreadable entry for an absent one", arguments: [false, true])
+  func unreadableCondition(expectsAbsence: Bool) throws {
+    for code in [StorageError.Code.io, .damaged] {
+      var state = try State()
+      let unreadable = try Self.restart(&state, losing: [3], code)
+      let transaction = try state.store.transaction()
+      let keyspace = try #require(state.store.keyspace(named: .default))
+      let key = Self.key(3)
+      if expectsAbsence { transaction.expectAbsence(from: key, through: key, in: keyspace) }
+      for _ in 0..<2 {
+        let found = Result { try transaction.digest(of: key.span, in: keyspace) }
+        if code == .io {
+          #expect(throws: unreadable.error) { try found.get() }
+        } else {
+          #expect(try found.get() != nil, "a single server fails the condition, and stays writable")
+        }
+      }
+      try state.write([3])
+      #expect(try state.hasRootOfContent())
+    }
+  }
+}
+
+/// Makes the reads of one stored key fail, until it is healed.
+final class UnreadableRecord: Sendable {
+  let error: StorageError
+  private let key: [UInt8]
+  private let state = Mutex((isHealed: false, failures: 0))
+
+  init(_ key: [UInt8], _ code: StorageError.Code) {
+    self.key = key
+    error = StorageError(code, path: "000007.sst", "a test says so")
+  }
+
+  var failures: Int { state.withLock { $0.failures } }
+
+  func heal() { state.withLock { $0.isHealed = true } }
+
+  var faults: EngineFaults {
+    var faults = EngineFaults()
+    faults.onRead = { [self] read throws(StorageError) in
+      guard read == key, !state.withLock({ $0.isHealed }) else { return }
+      state.withLock { $0.failures += 1 }
+      throw error
+    }
+    return faults
   }
 }

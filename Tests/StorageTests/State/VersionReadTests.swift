@@ -66,6 +66,54 @@ struct VersionReadTests {
     #expect(#expect(throws: StorageError.self) { try view.tree(of: record) }?.code == .damaged)
     #expect(try site.damageCount() == 1)
   }
+
+  /// Publishes the keys a, b and c, and then deletes b.
+  /// - Returns: the closed state, and the entry that b had.
+  private func closedSite() throws -> (image: EngineImage, deleted: [UInt8]) {
+    let image = EngineImage()
+    var site = try Site(MemoryEngine("memory", opening: image), seed: 1, adopts: false)
+    try site.write([bytes("a"): [1], bytes("b"): [2], bytes("c"): [3]])
+    try site.publish()
+    var entry: [UInt8]?
+    let key: [UInt8] = [1, 0, 0, 0, 1] + bytes("b")
+    _ = try key.withUnsafeBytes { try site.engine.latest.read($0) { entry = Array($0) } }
+    try site.write([bytes("b"): nil])
+    try site.publish()
+    try site.store.close()
+    return (image, try #require(entry))
+  }
+
+  @Test("a stray entry does not join a head that cannot be read")
+  func strayEntryAndReadError() throws {
+    let (image, deleted) = try closedSite()
+    try MemoryEngine("memory", opening: image).alter([([1, 0, 0, 0, 1] + bytes("b"), deleted)])
+    let unreadable = UnreadableRecord([2, 0, 0, 0, 1] + bytes("a"), .io)
+    let store = try StateStore.open(on: MemoryEngine("memory", opening: image, faults: unreadable.faults))
+    let record = try #require(store.keyspace(named: .default))
+    let rest = KeyRange(from: bytes("b"), to: nil)
+    #expect(throws: StorageError.self) { try store.view().searchForLostDigests(in: rest, of: record) }
+    _ = try store.beginRefresh()
+    #expect(unreadable.failures == 1)
+
+    unreadable.heal()
+    #expect(try store.refreshedView().tree(of: record).count == 2)
+  }
+
+  @Test(
+    "the published root tells whether a record is missing behind an unreadable value",
+    arguments: [false, true])
+  func unreadableValue(isRecordLost: Bool) throws {
+    let (image, _) = try closedSite()
+    if isRecordLost {
+      try MemoryEngine("memory", opening: image).alter([([2, 0, 0, 0, 1] + bytes("c"), nil)])
+    }
+    let unreadable = UnreadableRecord([1, 0, 0, 0, 1] + bytes("a"), .damaged)
+    let store = try StateStore.open(on: MemoryEngine("memory", opening: image, faults: unreadable.faults))
+    let record = try #require(store.keyspace(named: .default))
+    let error = try store.refreshedView().searchForLostDigests(in: .all, of: record)
+    #expect(unreadable.failures > 0)
+    #expect(error == (isRecordLost ? unreadable.error : nil))
+  }
 }
 
 /// A versioned keyspace, and a model of what each of its versions holds.

@@ -7,7 +7,8 @@ import pytest
 
 from altered_state import DIGESTS, ENTRIES, Alteration, record
 from file_trees import read_tree
-from streamdiff_tools import run, wait_until
+from rotten_bits import flip_in
+from streamdiff_tools import keyspace, run, run_json, wait_until
 from test_repository_backup import pulled
 
 
@@ -131,3 +132,74 @@ def test_all_records_return_among_large_values_in_several_tables(server, tmp_pat
     run("verify", "--deep", server=server)
     run("verify", entries, server=server)
     assert "in keyspace default: 300;" in server.log_text()
+
+
+def write_entries(path, content):
+    path.write_text("".join(json.dumps({"key": key, "value": value}) + "\n" for key, value in content.items()))
+    return path
+
+
+@pytest.fixture
+def noise():
+    """Small values that RocksDB stores as they are, in many blocks."""
+    chance, letters = random.Random(1), [chr(code) for code in range(35, 127)]
+    return {f"{key:03}": "".join(chance.choices(letters, k=500)) for key in range(200)}
+
+
+def test_a_read_error_hides_no_lost_record(server, noise, tmp_path):
+    """The copy lacks the key, so its root is the one that the digest records give."""
+    copy = write_entries(tmp_path / "copy.ndjson", noise)
+    run("push", copy, server=server)
+    run("put", "100+", "only on the server", server=server)
+    run("compact", server=server)
+    server.stop()
+    Alteration(tmp_path).write(server, {record(DIGESTS, b"100+"): b""})
+    intact = {path: path.read_bytes() for path in server.data_dir.glob("state*/*.sst")}
+    table = flip_in(server.data_dir, noise["100"].encode())
+    server.start()
+    run("put", "100", noise["100"], server=server)
+
+    assert keyspace(server)["entries"] == 200, "the root is gone, or the search has found the entry"
+    for command in ("verify", "push"):
+        assert table.name in run(command, copy, server=server, codes=(3,)).stderr
+    run("put", "101", "overwritten", server=server)
+    assert run("get", "101", server=server).stdout == "overwritten"
+    write_entries(copy, noise | {"101": "overwritten"})
+    server.stop()
+    server.start()
+    assert table.name in run("pull", copy, server=server, codes=(3,)).stderr
+
+    server.stop()
+    table.write_bytes(intact[table])
+    server.start()
+    run_at_most_twice("pull", copy, server=server)
+    assert "only on the server" in copy.read_text()
+
+
+def test_an_unreadable_value_without_a_record_fails_a_snapshot_and_can_be_replaced(server, tmp_path):
+    value = random.Random(1).randbytes(5000)
+    run("put", "large", "-", stdin=value, text=False, server=server)
+    lose_digest(server, tmp_path, b"large")
+    server.stop()
+    flip_in(server.data_dir, value)
+    server.start()
+    run("put", "other", "value", server=server)
+    snapshot = run_json("snapshot", "create", server=server)["index"]
+    run("pull", tmp_path / "copy.ndjson", "--at", snapshot, server=server, codes=(3,))
+
+    run("put", "large", "new", "--if-absent", server=server, codes=(5,))
+    run("put", "large", "new", server=server)
+    run("verify", write_entries(tmp_path / "expected.ndjson", {"large": "new", "other": "value"}), server=server)
+
+
+def test_a_push_overwrites_an_unreadable_value(server, noise, tmp_path):
+    entries = write_entries(tmp_path / "entries.ndjson", noise)
+    run("push", entries, server=server)
+    run("compact", server=server)
+    server.stop()
+    flip_in(server.data_dir, noise["100"].encode())
+    server.start()
+    run("get", "100", server=server, codes=(3,))
+    run("push", write_entries(entries, noise | {"100": "new"}), server=server)
+    assert run("get", "100", server=server).stdout == "new"
+    run("verify", entries, server=server)

@@ -116,8 +116,8 @@ struct ScanCall: Sendable {
     let refreshed = try await service.reads.refreshedView(for: read)
     guard isAdmitted(refreshed) else { return false }
     let current = try await self.served(refreshed)
-    try await sendPages(
-      of: current, root: try current.root ?? ReplicaContent(refreshed, keyspace: keyspace).tree.root)
+    let root = try current.root ?? ReplicaContent(forRootIn: refreshed, keyspace: keyspace).tree.root
+    try await sendPages(of: current, root: root)
     return true
   }
 

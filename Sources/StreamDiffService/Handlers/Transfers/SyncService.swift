@@ -295,6 +295,7 @@ struct SyncService: Sendable {
     var transport = transport
     var sent: ReplicaContent = source
     sent.hashesPacked = hello.pullRequest == nil
+    sent.needsCompleteSearch = snapshot != nil
     sent.places = replica.store.usesPacks ? FilePlaces() : nil
     let part: any SyncSource = try await contentWithoutExcluded(hello, of: sent) ?? sent
     let patches = try await answerPullRequest(
