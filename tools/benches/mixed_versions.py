@@ -27,6 +27,7 @@ import mixed_parts
 import mixed_patches
 import mixed_reports
 import mixed_repositories
+import mixed_rollouts
 import mixed_tagged_backups
 import mixed_tokens
 import mixed_verbs
@@ -43,7 +44,21 @@ from replica_group import Group
 from retries import eventually
 from streamdiff_tools import BINARY, Server, main, ndjson, require, run, scratch, wait_until
 from upgrades import Writer, signal_upgrade
-from versions import RELEASES, V0_1, V0_2, V0_3, V0_4, V0_5, V0_6, Release, binary_of, mixed_group, release_of, repair
+from versions import (
+    RELEASES,
+    V0_1,
+    V0_2,
+    V0_3,
+    V0_4,
+    V0_5,
+    V0_6,
+    V0_7,
+    Release,
+    binary_of,
+    mixed_group,
+    release_of,
+    repair,
+)
 
 
 class Workload:
@@ -294,6 +309,16 @@ CHECKS = [
         ("saved patches in either release", mixed_patches.check_continued_steps, (OLD, NEW)),
         ("backups with gaps: old client", mixed_damage.check_gaps, (OLD,)),
         ("files set aside in either release", mixed_deployments.check_files_set_aside, (OLD, NEW)),
+    ),
+    *for_releases(
+        V0_7,
+        None,
+        ("batches in both releases: old server", mixed_rollouts.check_batches, (OLD, NEW)),
+        ("batches in both releases: new server", mixed_rollouts.check_batches, (NEW, OLD)),
+        ("batches in both releases: a new leader continues", mixed_rollouts.check_change_of_leader, (OLD, NEW)),
+        ("batches in both releases: an old leader continues", mixed_rollouts.check_change_of_leader, (NEW, OLD)),
+        ("--repo in both releases: old repository", mixed_rollouts.check_repository, (OLD, NEW)),
+        ("--repo in both releases: new repository", mixed_rollouts.check_repository, (NEW, OLD)),
     ),
     # These need a release with the verbs, but without rollouts in batches.
     *for_releases(
