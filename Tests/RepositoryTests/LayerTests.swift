@@ -50,9 +50,11 @@ struct LayerTests {
     var history = try await LayeredHistory(.both)
     let long = [UInt8](repeating: 97, count: Limits.keyBytes - 1)
     let large = [UInt8](repeating: 1, count: Limits.valueBytes)
-    try await history.commit(
-      [([1], Array(large.prefix(RepositoryLimits.blockBytes - 1))), ([2], large)]
-        + (0..<200).map { (long + [UInt8($0)], []) })
+    var changes: [LayeredHistory.Change] = [
+      ([1], Array(large.prefix(RepositoryLimits.blockBytes - 1))), ([2], large),
+    ]
+    for last in UInt8(0)..<200 { changes.append((long + [last], [])) }
+    try await history.commit(changes)
     #expect(try await history.reopen().entriesInStorageOrder() == history.expected)
     for change: LayeredHistory.Change in [([], []), (long + [1, 1], nil), ([1], large + [0])] {
       #expect(try await repositoryFailure { try await history.layer([change]) } == .refused)

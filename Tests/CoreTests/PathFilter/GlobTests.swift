@@ -6,35 +6,36 @@ import Testing
     try Exclusions(patterns).contains(Array(path.utf8))
   }
 
-  @Test(
-    "a pattern matches by the rules of rsync and gitignore",
-    arguments: [
-      // Without a slash: a name at any depth, and what is beneath a directory of that name.
-      ("*.log", "a.log", true), ("*.log", "x/y/a.log", true), ("*.log", "a.logs", false),
-      ("*.log", ".log", true), ("a", "a", true), ("a", "b/a", true), ("a", "ab", false),
-      ("a", "a/deep/down", true), ("a", "x/a/y", true), ("*", "anything", true),
-      // A trailing slash: directories alone, and what they hold.
-      ("tmp/", "tmp/", true), ("tmp/", "tmp", false), ("tmp/", "tmp/x", true), ("tmp/", "a/tmp/x/y", true),
-      ("tmp/", "a/tmp", false), ("*/", "a", false), ("*/", "a/b", true),
-      // With a slash: the complete path.
-      ("a/b", "a/b", true), ("a/b", "x/a/b", false), ("a/b", "a/b/c", true), ("/a", "a", true),
-      ("/a", "x/a", false), ("/*.c", "a.c", true), ("/*.c", "d/a.c", false), ("a/*", "a/b", true),
-      ("a/*", "a/b/c", true), ("a/*", "a/", false), ("a/*/c", "a/b/c", true), ("a/*/c", "a/b/x/c", false),
-      ("a/b/", "a/b", false), ("a/b/", "a/b/", true), ("//a", "/a", true), ("//a", "a", false),
-      // Stars across names.
-      ("**/a", "a", true), ("**/a", "x/a", true), ("**/a", "x/y/a", true), ("**/a", "xa", false),
-      ("a/**/b", "a/b", true), ("a/**/b", "a/x/b", true), ("a/**/b", "a/x/y/b", true),
-      ("a/**/b", "ab", false), ("a/**/b", "a/xb", false), ("a/**", "a/x/y", true), ("a/**", "a/", false),
-      ("a/**", "a", false), ("**", "x/y", true), ("a**b/c", "a/x/b/c", true), ("a**b/c", "ab/c", true),
-      ("**/", "d/", true), ("**/", "d", false), ("**/**/a", "x/a", true), ("***/a", "x/y/a", true),
-      // One character.
-      ("?", "a", true), ("?", "ab", false), ("?", "ä", true), ("a?b/c", "a/b/c", false),
-      ("[a-c]x", "bx", true), ("[a-c]x", "dx", false), ("[!a-c]x", "dx", true), ("[^a-c]x", "ax", false),
-      ("[]x]", "]", true), ("[a-]", "-", true), ("[ä-ü]", "ö", true), ("[!x]y/c", "/y/c", false),
-      ("[\\]]", "]", true),
-      // Escapes.
-      ("\\*", "*", true), ("\\*", "a", false), ("a\\?", "a?", true), ("\\[a]", "[a]", true),
-    ])
+  /// The type spares the compiler several seconds.
+  private static let cases: [(String, String, Bool)] = [
+    // Without a slash: a name at any depth, and what is beneath a directory of that name.
+    ("*.log", "a.log", true), ("*.log", "x/y/a.log", true), ("*.log", "a.logs", false),
+    ("*.log", ".log", true), ("a", "a", true), ("a", "b/a", true), ("a", "ab", false),
+    ("a", "a/deep/down", true), ("a", "x/a/y", true), ("*", "anything", true),
+    // A trailing slash: directories alone, and what they hold.
+    ("tmp/", "tmp/", true), ("tmp/", "tmp", false), ("tmp/", "tmp/x", true), ("tmp/", "a/tmp/x/y", true),
+    ("tmp/", "a/tmp", false), ("*/", "a", false), ("*/", "a/b", true),
+    // With a slash: the complete path.
+    ("a/b", "a/b", true), ("a/b", "x/a/b", false), ("a/b", "a/b/c", true), ("/a", "a", true),
+    ("/a", "x/a", false), ("/*.c", "a.c", true), ("/*.c", "d/a.c", false), ("a/*", "a/b", true),
+    ("a/*", "a/b/c", true), ("a/*", "a/", false), ("a/*/c", "a/b/c", true), ("a/*/c", "a/b/x/c", false),
+    ("a/b/", "a/b", false), ("a/b/", "a/b/", true), ("//a", "/a", true), ("//a", "a", false),
+    // Stars across names.
+    ("**/a", "a", true), ("**/a", "x/a", true), ("**/a", "x/y/a", true), ("**/a", "xa", false),
+    ("a/**/b", "a/b", true), ("a/**/b", "a/x/b", true), ("a/**/b", "a/x/y/b", true),
+    ("a/**/b", "ab", false), ("a/**/b", "a/xb", false), ("a/**", "a/x/y", true), ("a/**", "a/", false),
+    ("a/**", "a", false), ("**", "x/y", true), ("a**b/c", "a/x/b/c", true), ("a**b/c", "ab/c", true),
+    ("**/", "d/", true), ("**/", "d", false), ("**/**/a", "x/a", true), ("***/a", "x/y/a", true),
+    // One character.
+    ("?", "a", true), ("?", "ab", false), ("?", "ä", true), ("a?b/c", "a/b/c", false),
+    ("[a-c]x", "bx", true), ("[a-c]x", "dx", false), ("[!a-c]x", "dx", true), ("[^a-c]x", "ax", false),
+    ("[]x]", "]", true), ("[a-]", "-", true), ("[ä-ü]", "ö", true), ("[!x]y/c", "/y/c", false),
+    ("[\\]]", "]", true),
+    // Escapes.
+    ("\\*", "*", true), ("\\*", "a", false), ("a\\?", "a?", true), ("\\[a]", "[a]", true),
+  ]
+
+  @Test("a pattern matches by the rules of rsync and gitignore", arguments: cases)
   func matches(pattern: String, path: String, expected: Bool) throws {
     #expect(try Self.excludes(pattern, path: path) == expected, "\(pattern) and \(path)")
   }

@@ -76,13 +76,16 @@ struct Frame: Hashable {
 
   /// RST_STREAM.
   static func reset(_ code: HTTP2ErrorCode, stream: UInt32 = 1) -> Frame {
-    Frame(type: 3, stream: stream, payload: (0..<4).map { UInt8(code.rawValue >> (24 - 8 * $0) & 0xff) })
+    Frame(type: 3, stream: stream, payload: bigEndian(code.rawValue))
   }
 
   var bytes: [UInt8] {
-    let count = UInt32(payload.count)
-    return [UInt8(count >> 16 & 0xff), UInt8(count >> 8 & 0xff), UInt8(count & 0xff), type, flags]
-      + (0..<4).map { UInt8(stream >> (24 - 8 * $0) & 0xff) } + payload
+    let length = Array(Self.bigEndian(UInt32(payload.count)).dropFirst())
+    return length + [type, flags] + Self.bigEndian(stream) + payload
+  }
+
+  private static func bigEndian(_ number: UInt32) -> [UInt8] {
+    withUnsafeBytes(of: number.bigEndian) { Array($0) }
   }
 
   /// The complete frames at the start of `bytes`.

@@ -7,7 +7,8 @@ import Testing
   private func framed(_ messages: [[UInt8]]) -> [UInt8] {
     messages.flatMap { message in
       let count = UInt32(message.count)
-      return [0] + (0..<4).map { UInt8(truncatingIfNeeded: count >> (24 - 8 * $0)) } + message
+      let length: [UInt8] = withUnsafeBytes(of: count.bigEndian) { Array($0) }
+      return [0] + length + message
     }
   }
 
