@@ -267,6 +267,39 @@ for target in package.targets where target.isTest && !(sweepsFully && target.nam
   target.swiftSettings?.append(.unsafeFlags(flags, .when(configuration: .release)))
 }
 
+/// Puts RocksDB and the Swift runtime into the program, which saves about a quarter of the CPU time of a short command.
+@MainActor func linkStatically(_ program: Target) {
+  // The shims replace two symbols of RocksDB, and CStaticRuntime two of libdispatch.
+  let wrapped = [
+    "_ZN7rocksdb6crc32c6ExtendEjPKcm", "_ZN7rocksdb10perf_levelE", "_dispatch_workq_worker_register",
+    "_dispatch_workq_worker_unregister",
+  ]
+  // pkg-config and the module map ask for the shared library.
+  let rocksDB = ["--remap-inputs=*/librocksdb.so=/dev/null", "-l:librocksdb.a", "-lz", "-lbz2", "-llz4"]
+  // The modules were compiled for the shared runtime, so they do not name what the static one needs.
+  let runtime = [
+    "-l_FoundationCShims", "-l_FoundationCollections", "-lswiftSynchronization", "-ldispatch",
+    "-lBlocksRuntime",
+  ]
+  // These leave the loader less to read. Packed relocations need glibc 2.36.
+  let layout = ["--no-export-dynamic", "-zpack-relative-relocs", "--icf=safe", "-zrelro", "-znow"]
+  // The runtime finds Swift's metadata only by the bounds of its sections.
+  let linker = wrapped.map { "--wrap=\($0)" } + rocksDB + runtime + layout + ["-znostart-stop-gc"]
+  let flags = ["-static-stdlib", "-no-toolchain-stdlib-rpath"] + linker.flatMap { ["-Xlinker", $0] }
+  program.linkerSettings = (program.linkerSettings ?? []) + [.unsafeFlags(flags)]
+  program.dependencies.append("CStaticRuntime")
+  package.targets.append(.target(name: "CStaticRuntime"))
+}
+
+// tools/build sets this variable to `static` or `shared`. Other builds get no linker flags.
+if let link = Context.environment["STREAMDIFF_LINK"] {
+  for target in package.targets where target.isTest || target.type == .executable {
+    // lld is several times as fast as gold.
+    target.linkerSettings = [.unsafeFlags(["-use-ld=lld"])]
+    if link == "static", target.name == "streamdiff" { linkStatically(target) }
+  }
+}
+
 // SwiftPM builds every test target, whatever the filter. STREAMDIFF_TESTS=CoreTests,WireTests leaves out the others.
 if let selected = Context.environment["STREAMDIFF_TESTS"]?.split(separator: ","), !selected.isEmpty {
   package.targets.removeAll { $0.isTest && !selected.contains($0.name[...]) }

@@ -11,9 +11,12 @@
 #include "TestedVersion.h"
 
 // RocksDB counts every key comparison in thread-local statistics that we never use, and has no setting for its own threads.
-// The dynamic linker prefers this definition of the default. It is weak, so a static RocksDB keeps its own.
+// These replace the default in a shared and in a static RocksDB, as Checksum.cpp describes.
 namespace rocksdb {
 __attribute__((weak, visibility("default"))) thread_local PerfLevel perf_level = PerfLevel::kDisable;
+}
+extern "C" {
+thread_local rocksdb::PerfLevel __wrap__ZN7rocksdb10perf_levelE = rocksdb::PerfLevel::kDisable;
 }
 
 namespace {

@@ -1,4 +1,4 @@
-// A shared libdispatch has the crash that dispatch_monitor.c describes, but the linker cannot wrap its internal functions.
+// A shared libdispatch has the crash that DispatchMonitor.c describes, but the linker cannot wrap its internal functions.
 // Its monitor tolerates a failed read, so this `open` gives it an invalid descriptor in place of an error.
 // This file is part of the library that isolation.c describes, if the bundle has a shared Swift runtime.
 

@@ -18,6 +18,7 @@ from pathlib import Path
 
 import pytest
 
+from builds import runtime_directory
 from verdicts import is_repeatable
 
 # More failures than this are not chance.
@@ -38,7 +39,10 @@ class Recorder:
         # Swift's runtime writes a report here when a process crashes, whichever test code has started it.
         self._crashes = tempfile.TemporaryDirectory(prefix="streamdiff-crashes-")
         os.chmod(self._crashes.name, 0o1777)
-        os.environ["SWIFT_BACKTRACE"] = f"symbolicate=fast,threads=crashed,output-to={self._crashes.name}"
+        # A static runtime cannot find the toolchain's reporter by itself.
+        reporter = runtime_directory().parents[1] / "libexec/swift/linux/swift-backtrace"
+        settings = f"swift-backtrace={reporter},symbolicate=fast,threads=crashed"
+        os.environ["SWIFT_BACKTRACE"] = f"{settings},output-to={self._crashes.name}"
         config.add_cleanup(self._crashes.cleanup)
 
     @pytest.hookimpl(wrapper=True)

@@ -32,6 +32,13 @@ def loaded_libraries(binary: Path, target: Target = HOST) -> dict[str, Path]:
     return {name: Path(path) for name, path in found if Path(name).name != target.loader.name}
 
 
+def linked_archives(loaded: dict[str, Path], target: Target = HOST) -> dict[str, Path]:
+    """The static libraries from Debian in a program that loads these shared ones."""
+    if any(name.startswith("librocksdb.") for name in loaded):
+        return {}
+    return {"librocksdb.a": target.library_directory / "librocksdb.a"}
+
+
 def curl_library(target: Target = HOST) -> dict[str, Path]:
     """libcurl, which the program loads on first use."""
     return {"libcurl.so.4": target.library_directory / "libcurl.so.4"}

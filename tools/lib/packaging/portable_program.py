@@ -31,7 +31,7 @@ def install_portable_program(
     private = prefix / "lib/streamdiff"
     private.mkdir(parents=True)
     _build_launcher(prefix / "bin/streamdiff", target)
-    sources = [SOURCES / "isolation.c", SOURCES / "arguments.c"]
+    sources = [SOURCES / "isolation.c", ROOT / "Sources/CStaticRuntime/Arguments.c"]
     if "libdispatch.so" in libraries:
         sources.append(SOURCES / "missing_proc.c")
     target.tool("cc", *COMPILE, "-shared", "-fPIC", *sources, "-lcrypto", "-o", private / ISOLATION)

@@ -16,6 +16,7 @@ import pytest
 from packaging.metadata import Metadata
 from packaging.utils import parse_wheel_filename
 
+from builds import runtime_directory
 from bundled_libraries import curl_library, library_licenses, library_sources, loaded_libraries, refuse_text_relocations
 from portable_program import install_portable_program
 from python_wheel import write_wheel
@@ -150,7 +151,7 @@ def test_the_real_program_gets_its_arguments_without_proc(real_prefix):
 
 @needs_root
 def test_the_shared_swift_runtime_survives_a_backlog_without_proc(tmp_path):
-    dispatch = loaded_libraries(BINARY.resolve())["libdispatch.so"]
+    dispatch = runtime_directory() / "linux/libdispatch.so"
     program = tmp_path / "backlog"
     source = Path(__file__).parents[1] / "shims/dispatch_backlog.c"
     subprocess.run(["cc", source, dispatch, f"-Wl,-rpath,{dispatch.parent}", "-o", program], check=True)

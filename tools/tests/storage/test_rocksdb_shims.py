@@ -5,6 +5,8 @@ import ctypes.util
 import random
 import subprocess
 
+from broken_disk_shim import shim
+from bundled_libraries import loaded_libraries
 from streamdiff_tools import BINARY, ROOT, Server, run
 
 EXTEND = "_ZN7rocksdb6crc32c6ExtendEjPKcm"  # rocksdb::crc32c::Extend(uint32_t, const char *, size_t)
@@ -37,12 +39,17 @@ def test_the_replacement_agrees_with_rocksdb(tmp_path):
             assert ours(crc, start, count) == theirs(crc, start, count), f"{count} bytes after {crc:#x}"
 
 
-def test_the_program_exports_the_replacement():
-    assert EXTEND in subprocess.check_output(["nm", "--dynamic", "--defined-only", BINARY], text=True)
+def test_rocksdb_calls_the_replacement(tmp_path):
+    library = shim(tmp_path, ROOT / "tools/tests/shims/watched_crc.c")
+    with Server(tmp_path / "data", environment={"LD_PRELOAD": library}) as server:
+        assert "ISA-L has checksummed a manifest" in server.log_text()
 
 
-def test_the_program_exports_the_default_of_rocksdbs_statistics():
-    assert PERF_LEVEL in subprocess.check_output(["nm", "--dynamic", "--defined-only", BINARY], text=True)
+def test_rocksdb_uses_our_default_for_its_statistics():
+    """A shared RocksDB needs the exported symbol. For a static one, the linker drops ours unless it is used."""
+    is_shared = any(name.startswith("librocksdb.") for name in loaded_libraries(BINARY.resolve()))
+    symbols = subprocess.check_output(["nm", *["--dynamic"] * is_shared, "--defined-only", BINARY], text=True).split()
+    assert (PERF_LEVEL if is_shared else f"__wrap_{PERF_LEVEL}") in symbols
 
 
 def test_tables_have_a_format_that_the_released_rocksdb_reads(tmp_path):

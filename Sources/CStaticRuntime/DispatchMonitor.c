@@ -1,7 +1,6 @@
 // Once a second, libdispatch reads /proc/TID/stat of the workers of each queue that has a backlog, and crashes if it cannot.
 // Without /proc, or with that of another PID namespace, workers therefore do not register with that monitor. It only adds
-// threads when all workers block, and StreamDiff blocks on threads of its own. tools/package links this file into the
-// program, with --wrap for both functions.
+// threads when all workers block, and StreamDiff blocks on threads of its own. The linker gets --wrap for both functions.
 
 #include <stdbool.h>
 #include <stdlib.h>
