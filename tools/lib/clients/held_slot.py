@@ -3,7 +3,7 @@
 from typing import Any
 
 from raw_http2 import EMPTY_ROOT, SYNC, Peer, field, hello, message
-from streamdiff_tools import status
+from streamdiff_tools import observe
 
 
 class HeldSlot(Peer):
@@ -24,4 +24,4 @@ class HeldSlot(Peer):
     def waiting(self) -> int:
         """The number of transfers that wait for a slot."""
         self.stay_busy()
-        return status(self.server)["counters"]["transfers_waiting"]
+        return observe(self.server)["counters"]["transfers_waiting"]

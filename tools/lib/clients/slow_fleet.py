@@ -11,7 +11,7 @@ from background_command import BackgroundCommand
 from local_files import write_tree
 from raw_http2 import EMPTY_ROOT
 from slow_pulls import RATE, SlowPulls
-from streamdiff_tools import BINARY, Server, freeze, keyspace, require, run, status, wait_until
+from streamdiff_tools import BINARY, Server, freeze, keyspace, observe, require, run, status, wait_until
 from tcp_proxy import Proxy
 
 BASE_BYTES = 4_500_000  # too much for a short pull
@@ -129,7 +129,7 @@ def check_slow_fleet(work: Path, has_base: bool, slow: Path = BINARY, fast: Path
         fleet.add_slow(light=5, real=2, has_base=has_base, binary=slow)
         for new_bytes in (update, 100, None):
             fleet.release(new_bytes)
-        queued = status(server)["counters"]["transfers_queued"]
+        queued = observe(server)["counters"]["transfers_queued"]
         require((queued == 0) == has_base, f"{queued} transfers have waited")
         needed = update + (0 if has_base else BASE_BYTES)
         require(needed <= fleet.finish() < 1.05 * needed, "a light pull has received the wrong amount")

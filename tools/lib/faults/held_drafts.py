@@ -7,7 +7,7 @@ from pathlib import Path
 
 from background_command import SMALL_MESSAGES, BackgroundCommand
 from proxy_faults import Hold
-from streamdiff_tools import Server, require, run_json, status, wait_until
+from streamdiff_tools import Server, observe, require, run_json, wait_until
 from tcp_proxy import Proxy
 
 
@@ -30,7 +30,7 @@ def held_draft(server: Server, source: Path, *flags: str, budget: int = 50_000) 
     """
 
     def applied() -> int:
-        return int(status(server)["counters"]["operations_applied"])
+        return int(observe(server)["counters"]["operations_applied"])
 
     before = applied()
     hold = Hold(budget)

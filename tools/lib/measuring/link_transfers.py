@@ -74,7 +74,7 @@ def relayed(lab: Lab, work: Path, data: Path) -> Iterator[Transfer]:
             with lab.right.entered():
                 run("transfer-leader", leader.number, "--insecure", server=leader, codes=None)
             with lab.left.entered():
-                return (group.status(follower) or {}).get("leader") == leader.number
+                return (group.observe(follower) or {}).get("leader") == leader.number
 
         wait_until(follows_leader, 90, f"node {leader.number} to lead", pause=0.5)
         push = ("push", data, "--server", f"{FOLLOWER_ADDRESS}:{follower.port}", "--insecure")

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from local_files import write_tree
-from streamdiff_tools import Server, keyspace, require, run
+from streamdiff_tools import Server, keyspace, require, run, status
 
 
 def check_old_server(work: Path, serving: Path) -> None:
@@ -18,5 +18,5 @@ def check_old_server(work: Path, serving: Path) -> None:
         require(sorted(path.name for path in dest.iterdir()) == ["mine", "part"], "a refused pull has changed DEST")
         require((dest / "part/file").read_bytes() == b"old", "a refused pull has written")
         require(not (work / "new").exists(), "a refused pull has created DEST")
-        require(keyspace(server)["files"] is None, "an old server has counted files")
+        require(keyspace(server, read=status)["files"] is None, "an old server has counted files")
         require("5 records and pieces" in run("status", server=server).stdout, "the entries have another label")

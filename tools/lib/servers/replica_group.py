@@ -5,9 +5,20 @@ import json
 import pathlib
 import subprocess
 import time
+from typing import Any
 
 from status_connection import StatusConnection
-from streamdiff_tools import BINARY, DataVerdict, Failure, Server, TimedOut, free_port, require, wait_until
+from streamdiff_tools import (
+    BINARY,
+    DataVerdict,
+    Failure,
+    Server,
+    TimedOut,
+    free_port,
+    observe_directly,
+    require,
+    wait_until,
+)
 
 
 class Group:
@@ -56,6 +67,10 @@ class Group:
         command = [BINARY, "status", "--json", "--server", replica.address, *self.client_flags]
         done = subprocess.run(command, capture_output=True, text=True, timeout=60)
         return json.loads(done.stdout) if done.returncode == 0 else None
+
+    def observe(self, replica: Server) -> Any:
+        """Like `status`, with the fields of `StatusConnection.observe`. It usually starts no process."""
+        return (None if self.client_flags else observe_directly(replica)) or self.status(replica)
 
     @contextlib.contextmanager
     def _polling(self):
@@ -107,7 +122,7 @@ class Group:
             while len({each.applied for each in map(poll, self.replicas) if each}) > 1 and time.monotonic() < end:
                 time.sleep(0.05)
         while True:
-            statuses, is_level = [self.status(replica) for replica in self.replicas], False
+            statuses, is_level = [self.observe(replica) for replica in self.replicas], False
             if all(statuses):
                 states = [(status["applied"], [(k["name"], k["root"]) for k in status["keyspaces"]]) for status in statuses]
                 if all(state == states[0] for state in states):

@@ -17,7 +17,9 @@ import threading
 import time
 import traceback
 import zipfile
+from typing import Any
 
+from status_connection import StatusConnection
 from verdicts import REPEATABLE_STATUS, DataVerdict, Failure, TimedOut, failed_command, is_repeatable
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
@@ -158,8 +160,25 @@ def status(server):
     return run_json("status", server=server)
 
 
-def keyspace(server, name="default"):
-    for each in status(server)["keyspaces"]:
+def observe_directly(server: Any) -> dict[str, Any] | None:
+    """`StatusConnection.observe` for a server on loopback that needs no credentials; None where only `status` can tell."""
+    has_credentials = any(name.startswith(("STREAMDIFF_TLS", "STREAMDIFF_TOKEN")) for name in os.environ)
+    if not isinstance(server, Server) or has_credentials or getattr(server, "client_flags", ()):
+        return None
+    if server.address != f"127.0.0.1:{server.port}":
+        return None
+    with StatusConnection(server.port, timeout=2) as connection:
+        return connection.observe()
+
+
+def observe(server: Any) -> dict[str, Any]:
+    """The fields of `status` that `StatusConnection.observe` has. It usually starts no process."""
+    return observe_directly(server) or status(server)
+
+
+def keyspace(server, name="default", read=observe):
+    """For the fields that `observe` lacks, give `read=status`."""
+    for each in read(server)["keyspaces"]:
         if each["name"] == name:
             return each
     return {"name": name, "root": None, "entries": 0, "bytes": 0}

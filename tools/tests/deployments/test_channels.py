@@ -179,7 +179,7 @@ def test_a_follower_deploys_only_tagged_versions_under_kills_and_a_repair(tmp_pa
             SmallChurn(tmp_path, random.Random(1))(group)
             group.rejoin(away)
             wait_until(
-                lambda: (group.status(away) or {}).get("counters", {}).get("copies_taken"), 90, "the repair", 0.2
+                lambda: (group.observe(away) or {}).get("counters", {}).get("copies_taken"), 90, "the repair", 0.2
             )
             group.agreed()
             eventually("transfer-leader", away.number, server=group)

@@ -78,8 +78,8 @@ def test_a_follower_resends_a_failure_that_no_majority_has(group, tmp_path):
         third.kill()
         release.touch()
         await_states(site, web="failed")
-        received = group.status(first)["counters"]["rollout_reports_received"]
-        wait_until(lambda: group.status(first)["counters"]["rollout_reports_received"] > received, 60, "a resend", 0.5)
+        received = group.observe(first)["counters"]["rollout_reports_received"]
+        wait_until(lambda: group.observe(first)["counters"]["rollout_reports_received"] > received, 60, "a resend", 0.5)
         group.rejoin(second)
         copies = second.data_dir / "rollout-copies"
         wait_until(lambda: copies.exists() and b"--exec failed" in copies.read_bytes(), 60, "the copy", 0.2)

@@ -23,7 +23,7 @@ def group(tmp_path_factory):
 
 
 def counter(group, name):
-    return group.status(group.leader())["counters"][name]
+    return group.observe(group.leader())["counters"][name]
 
 
 def noise(folder, size):

@@ -17,7 +17,7 @@ ENDLESS = ("--election", "60s")
 
 def settle(group, leader):
     def is_followed():
-        return all((group.status(each) or {}).get("leader") == leader.number for each in group.replicas)
+        return all((group.observe(each) or {}).get("leader") == leader.number for each in group.replicas)
 
     def is_connected():
         members = [member for each in group.replicas for member in group.status(each)["members"]]
@@ -91,6 +91,6 @@ def test_a_member_that_is_refused_does_not_depose_the_leader(tmp_path):
         # Only node 3 has dialed node 2.
         network.proxies[3].close()
         network.proxies[2].close()
-        wait_until(lambda: group.status(refused)["role"] == "candidate", 20, "a pre-vote")
+        wait_until(lambda: group.observe(refused)["role"] == "candidate", 20, "a pre-vote")
         run("put", "key", "value", server=leader)
         assert [group.status(each)["term"] for each in group.replicas] == [term] * 3

@@ -23,7 +23,7 @@ def members(tmp_path, network, modules):
         run("put", "first", "1", server=group.leader())
         leader = group.leader()
         follower = group.replicas[leader.number % 3]
-        wait_until(lambda: (group.status(follower) or {}).get("leader") == leader.number, 20, "the follower")
+        wait_until(lambda: (group.observe(follower) or {}).get("leader") == leader.number, 20, "the follower")
         with grpc.insecure_channel(follower.address) as channel:
             yield leader, follower, modules[1].KeyValueStub(channel)
 

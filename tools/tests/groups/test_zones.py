@@ -97,7 +97,7 @@ def test_leadership_and_reads_leave_a_slow_zone(tmp_path):
         lab.set("--rtt", "200ms")
         wait_until(lambda: 0.1 <= (group.members()[0]["weight"] or 0) <= 0.8, 60, "a lower weight")
         run("tune", "degraded-latency=150ms", "--insecure", server=slow)
-        wait_until(lambda: group.status(group.replicas[1])["leader"] > 1, 60, "another leader")
+        wait_until(lambda: group.observe(group.replicas[1])["leader"] > 1, 60, "another leader")
         wait_until(lambda: "this member is degraded" in slow.log_text(), 60, "the reason in the log")
         wait_until(lambda: 1 not in group.readers("get", "k", via=slow), 60, "reads to leave the zone")
 

@@ -9,7 +9,7 @@ import pytest
 from idle_processes import is_idle, wait_until_idle
 from selection import TOOLS, products, sources
 from status_connection import StatusConnection
-from streamdiff_tools import Server, freeze, run, status
+from streamdiff_tools import Server, freeze, observe, run, status
 from tcp_proxy import Proxy
 
 
@@ -42,6 +42,17 @@ def test_polls_share_a_connection_and_agree_with_the_command(server):
         assert connection.poll() is None
         server.start()
         assert connection.poll()
+
+
+def test_an_observation_starts_no_process_and_agrees_with_the_command(server, monkeypatch):
+    run("put", "key", "value", server=server)
+    printed = status(server)
+    monkeypatch.setattr(subprocess, "run", None)
+    observed = observe(server)
+    assert observed["counters"].keys() == printed["counters"].keys()
+    assert observed["counters"]["operations_applied"] == printed["counters"]["operations_applied"] > 0
+    ((seen,), (listed,)) = observed["keyspaces"], printed["keyspaces"]
+    assert seen["root"] and seen.items() <= listed.items()
 
 
 def test_only_a_process_that_waits_for_input_is_idle():

@@ -13,7 +13,7 @@ import threading
 
 sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from proxy_faults import RandomCuts
-from streamdiff_tools import Server, keyspace, main, require, require_data, run, run_json, scratch, status
+from streamdiff_tools import Server, keyspace, main, observe, require, require_data, run, run_json, scratch, status
 from sync_client import Counters, SyncClient, generate_stubs, root_of
 from tcp_proxy import Proxy
 
@@ -29,7 +29,7 @@ def check_counters(server, name, source, client, sealed, where):
 def cut_counters(server, options):
     where = f"seed {options.seed}, {options.cuts} cuts of counters"
     source = Counters(options.cuts * 400, 64)
-    before = status(server)["counters"]["operations_applied"]
+    before = observe(server)["counters"]["operations_applied"]
     # Few bytes a connection, so that there are more connections than cuts are wanted.
     cuts = RandomCuts(options.seed, options.cuts, 150, 10_000, 1200)
     proxy = Proxy(server.address, cuts)
@@ -38,7 +38,7 @@ def cut_counters(server, options):
     proxy.close()
     require(cuts.count == options.cuts, f"{where}: only {cuts.count} were made")
     check_counters(server, "cut", source, client, sealed, where)
-    applied = status(server)["counters"]["operations_applied"] - before
+    applied = observe(server)["counters"]["operations_applied"] - before
     require_data(applied == source.operations, f"{where}: {applied} applied of {source.operations}")
     return f"{cuts.count} cuts over {client.connections} connections of {source.operations} increments"
 
@@ -83,7 +83,7 @@ def cut_push(server, options, work):
         for number in range(options.cuts * 150):
             out.write(json.dumps({"key": f"user/{number:06d}", "value": values.randbytes(1000).hex()}) + "\n")
     whole = run_json("push", source, "--keyspace", "whole", server=server)
-    before = status(server)["counters"]
+    before = observe(server)["counters"]
     cuts = RandomCuts(options.seed, options.cuts, 500, 300_000, 20_000)
     proxy = Proxy(server.address, cuts)
     report = run_json("push", source, "--keyspace", "pushed", server=proxy)
@@ -101,7 +101,7 @@ def cut_push(server, options, work):
 def cut_puts(server, options):
     """A put whose answer is lost is sent again, and applied once."""
     where = f"seed {options.seed}, puts"
-    before = status(server)["counters"]
+    before = observe(server)["counters"]
     cuts = RandomCuts(options.seed, options.cuts, 60, 1500, 1500)
     proxy = Proxy(server.address, cuts)
     for number in range(options.cuts):

@@ -11,7 +11,7 @@ from expiring_keys import put_key, wait_for_deadlines
 from monitoring import metrics
 from replica_group import Group
 from retries import eventually
-from streamdiff_tools import ROOT, Server, run, run_json, status, wait_until
+from streamdiff_tools import ROOT, Server, observe, run, run_json, status, wait_until
 
 
 def test_a_follower_reports_an_expiry_as_a_deletion_and_a_new_leader_keeps_deadlines(group, tmp_path):
@@ -44,7 +44,7 @@ def test_a_repair_restores_deadlines_and_the_repaired_member_expires_keys(group,
 
     def is_repaired():
         is_sound = run("verify", "--deep", server=member, codes=None).returncode == 0
-        return is_sound and status(member)["counters"]["copies_taken"] >= 1
+        return is_sound and observe(member)["counters"]["copies_taken"] >= 1
 
     wait_until(is_repaired, 90, "the repair", pause=0.2)
     wait_for_deadlines(member, expected, "--consistency", "local")

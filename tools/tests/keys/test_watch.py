@@ -15,7 +15,7 @@ from altered_state import Alteration
 from background_command import BackgroundCommand
 from file_trees import read_tree
 from replica_group import Group
-from streamdiff_tools import Server, freeze, run, run_json, status, wait_until
+from streamdiff_tools import Server, freeze, observe, run, run_json, status, wait_until
 
 Code = grpc.StatusCode
 # Without probing, the window of a stream that is not read stays small.
@@ -132,12 +132,12 @@ def test_slow_watchers_get_the_net_effect_and_do_not_hold_up_shutdown(tmp_path, 
         with BackgroundCommand(tmp_path, "watch", "--progress", server=server) as frozen:
             frozen.wait_until(frozen.lines, "the start")
             freeze(frozen.process.pid)
-            flushes = status(server)["counters"]["state_flushes"]
+            flushes = observe(server)["counters"]["state_flushes"]
             for number in range(40):
                 client.put(b"%d" % (number % 4), bytes([number]) * (1 << 20))
             # The log keeps the history although the state no longer needs it.
             run("compact", server=server)
-            wait_until(lambda: status(server)["counters"]["state_flushes"] > flushes, 60, "a flush", pause=0.1)
+            wait_until(lambda: observe(server)["counters"]["state_flushes"] > flushes, 60, "a flush", pause=0.1)
             responses = until(slow, client.delete(b"0"))
             assert applied({}, responses) == client.scan()[0]
             assert {each.more for each in responses if each.collapsed} == {True, False}

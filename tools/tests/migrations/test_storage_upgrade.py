@@ -22,7 +22,7 @@ def hit_the_leader(group, network, counters, key):
     others = [member for member in group.replicas if member is not leader]
     network.isolate(leader.number)
     # The isolated leader still reaches etcd and the clients.
-    wait_until(lambda: any(group.status(each)["role"] == "leader" for each in others), 60, "a new leader", 0.1)
+    wait_until(lambda: any(group.observe(each)["role"] == "leader" for each in others), 60, "a new leader", 0.1)
     run("put", key, "during the partition", server=others[0])
     network.heal()
     counters.advance()

@@ -19,7 +19,7 @@ from background_command import BackgroundCommand
 from mirrors import FollowingMirror, mirror_command
 from proxy_faults import Hold
 from snapshots import write_entries
-from streamdiff_tools import Server, freeze, keyspace, run, run_json, status, wait_until
+from streamdiff_tools import Server, freeze, keyspace, observe, run, run_json, status, wait_until
 from tcp_proxy import Proxy
 
 SMALL_CHUNKS = ("--chunk-max", "65536")
@@ -57,7 +57,7 @@ def held_round(source, target, work, delta):
     """
 
     def applied():
-        return status(target)["counters"]["operations_applied"]
+        return observe(target)["counters"]["operations_applied"]
 
     before, hold = applied(), Hold(HELD_AFTER)
     with Proxy(target.address, hold) as proxy:

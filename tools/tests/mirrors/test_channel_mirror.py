@@ -11,7 +11,7 @@ from initialized_server import InitializedServer, command
 from local_files import write_tree
 from mirrors import FollowingMirror, mirror_command
 from proxy_faults import Hold
-from streamdiff_tools import Server, run, run_json, status, wait_until
+from streamdiff_tools import Server, observe, run, run_json, wait_until
 from tcp_proxy import Proxy
 
 AT = ("--atomic", "--at", "stable")
@@ -49,7 +49,7 @@ def moves(server):
 
 
 def patches(server):
-    return status(server)["counters"]["mirror_patches_decoded"]
+    return observe(server)["counters"]["mirror_patches_decoded"]
 
 
 def await_live(machine, destination, name):

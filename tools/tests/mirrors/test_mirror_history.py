@@ -13,7 +13,7 @@ from altered_state import Alteration
 from mirrors import FollowingMirror, mirror_command
 from proxy_faults import Hold
 from retries import eventually
-from streamdiff_tools import Server, keyspace, run, run_json, status, wait_until
+from streamdiff_tools import Server, keyspace, observe, run, run_json, status, wait_until
 from tcp_proxy import Proxy
 from versions import repair
 
@@ -153,7 +153,7 @@ def test_rollback_is_found_after_the_index_has_passed(tmp_path, server, target, 
         shutil.copytree(server.data_dir, tmp_path / "copy")
         server.start()
         process.reach(run_json("put", "lost", "value", server=server)["index"])
-    position = status(server)["applied"]
+    position = observe(server)["applied"]
     if is_detached:
         detach(target)
     with Server(tmp_path / "copy") as restored:

@@ -14,13 +14,24 @@ import sys
 import threading
 
 sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
-from proxy_faults import OnConnect, Rewrite
-from streamdiff_tools import Server, free_port, main, require, require_data, run, run_json, scratch, status, wait_until
-from tcp_proxy import Fault, Proxy
-
 import h2.config
 import h2.connection
 import h2.events
+from proxy_faults import OnConnect, Rewrite
+from streamdiff_tools import (
+    Server,
+    free_port,
+    main,
+    observe,
+    require,
+    require_data,
+    run,
+    run_json,
+    scratch,
+    status,
+    wait_until,
+)
+from tcp_proxy import Fault, Proxy
 
 
 class Listener:
@@ -143,7 +154,7 @@ def unanswered(server, deaf):
         threading.Thread(target=write, args=("delete", "delete", "to delete")),
         threading.Thread(target=write, args=("json", "put", "said in JSON", "once", "--json")),
     ]
-    before = status(server)["counters"]["operations_applied"]
+    before = observe(server)["counters"]["operations_applied"]
     for thread in threads:
         thread.start()
     for thread in threads:
@@ -151,7 +162,7 @@ def unanswered(server, deaf):
     for name, done in found.items():
         require(done.returncode == 4, f"{name}: exit {done.returncode}: {done.stderr}")
         require("unknown" in done.stderr + done.stdout, f"{name}: not said to be unknown: {done}")
-    applied = status(server)["counters"]["operations_applied"] - before
+    applied = observe(server)["counters"]["operations_applied"] - before
     require_data(applied == 3, f"{applied} operations of 3 were applied: each was sent several times")
     require(run("get", "unanswered", server=server).stdout == "once", "the put was not made")
     require(run("get", "to delete", server=server, codes=(1,)).returncode == 1, "the delete was not made")
@@ -159,7 +170,7 @@ def unanswered(server, deaf):
 
 def answered_elsewhere(server):
     """The next server of the list knows the session: the write is made once, and its first answer given."""
-    before = status(server)["counters"]
+    before = observe(server)["counters"]
     with deaf_before(server, server, "once") as both:
         done = run_json("put", "elsewhere", "once", server=both)
     require(done["outcome"] == "applied", f"{done}")

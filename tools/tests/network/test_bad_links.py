@@ -123,7 +123,7 @@ def test_a_running_transfer_gets_bbr_once_the_host_allows_it(tmp_path, source):
 def test_a_leader_gets_advice_for_a_member_that_it_has_dialed(tmp_path, source):
     def leads():
         run("transfer-leader", leader.number, server=leader, codes=None)
-        return (group.status(leader) or {}).get("leader") == leader.number
+        return (group.observe(leader) or {}).get("leader") == leader.number
 
     with Lab(*LOSSY) as lab:
         HOSTS["usual"].apply(lab)
@@ -223,4 +223,4 @@ def test_a_round_trip_of_over_two_seconds_is_no_failure(tmp_path):
         addresses = [member.address for member in near] + [f"{lab.right.address}:1"]
         with lab.left.entered():
             run("put", "k", "v", server=SimpleNamespace(address=",".join(addresses), client_flags=("--insecure",)))
-            wait_until(lambda: (group.status(far) or {}).get("applied"), 90, "the distant member to get entries")
+            wait_until(lambda: (group.observe(far) or {}).get("applied"), 90, "the distant member to get entries")

@@ -10,7 +10,7 @@ import pytest
 from background_command import BackgroundCommand
 from local_files import write_tree
 from stock_files import module
-from streamdiff_tools import run, run_json, status
+from streamdiff_tools import observe, run, run_json
 from sync_client import chunk, put_if_absent
 
 # A connection that grpcio has kept would have been measured already.
@@ -52,7 +52,7 @@ def test_one_limit_covers_pulls_and_file_reads(tmp_path, server):
         pull.wait_until(lambda: sentence in run("status", "--sessions", server=server).stdout, "a limited pull")
         request = module("files_pb2").ReadRequest(path=b"noise")
         parts = module("files_pb2_grpc").FilesStub(channel).Read(request, timeout=120)
-        pull.wait_until(lambda: status(server)["counters"]["send_sessions"] == 2, "a governed read")
+        pull.wait_until(lambda: observe(server)["counters"]["send_sessions"] == 2, "a governed read")
         run("tune", "server-rate-max=", server=server)
         assert b"".join(part.data for part in parts) == content
         assert pull.process.wait(90) == 0

@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 from local_files import write_tree
-from streamdiff_tools import BINARY, run, status, wait_until
+from streamdiff_tools import BINARY, observe, run, wait_until
 
 # More than a record lists by itself, and than the windows and buffers between the two programs hold.
 CONTENT = random.Random(5).randbytes(24_000_000)
@@ -25,7 +25,7 @@ def start_get(server, path, *flags):
 
 
 def counter(server, name):
-    return status(server)["counters"][name]
+    return observe(server)["counters"][name]
 
 
 @pytest.mark.parametrize("flags", [(), ("--proof",)], ids=["plain", "proof"])

@@ -13,7 +13,7 @@ from local_files import write_tree
 from proxy_faults import Hold
 from replica_group import Group
 from stock_files import module
-from streamdiff_tools import run, run_json, status, wait_until
+from streamdiff_tools import observe, run, run_json, status, wait_until
 from tcp_proxy import Proxy
 
 RELAY = (("streamdiff-redirect", "yes"), ("streamdiff-relay", "yes"))
@@ -33,7 +33,7 @@ def follower(members):
 
 
 def counter(member, name):
-    return status(member)["counters"][name]
+    return observe(member)["counters"][name]
 
 
 def test_every_kind_of_command_works_through_one_follower(group, outside, tmp_path):

@@ -11,11 +11,11 @@ from local_files import write_tree
 from raw_http2 import EMPTY_ROOT
 from slow_fleet import SlowFleet, check_slow_fleet
 from slow_pulls import SlowPulls
-from streamdiff_tools import Server, run, run_json, status, wait_until
+from streamdiff_tools import Server, observe, run, run_json, status, wait_until
 
 
 def queued(server):
-    return status(server)["counters"]["transfers_queued"]
+    return observe(server)["counters"]["transfers_queued"]
 
 
 @pytest.mark.parametrize("has_base", [False, True], ids=["first copies", "the same patch"])

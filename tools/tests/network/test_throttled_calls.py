@@ -8,11 +8,11 @@ import pytest
 from background_command import BackgroundCommand
 from local_files import write_tree
 from stock_files import module
-from streamdiff_tools import Server, run, status, wait_until
+from streamdiff_tools import Server, observe, run, wait_until
 
 
 def counter(server, name):
-    return status(server)["counters"][name]
+    return observe(server)["counters"][name]
 
 
 @pytest.mark.main_rows("chunk")

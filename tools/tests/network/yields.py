@@ -18,7 +18,7 @@ from broken_disk_shim import shim
 from group_client import GroupClient
 from load import Load
 from streamdiff_grpc import stubs
-from streamdiff_tools import BINARY, Server, main, require, require_data, run, scratch, status, wait_until
+from streamdiff_tools import BINARY, Server, main, observe, require, require_data, run, scratch, status, wait_until
 
 arguments = argparse.ArgumentParser()
 arguments.add_argument("--bytes", type=int, default=40_000_000, help="pulled (default: %(default)s)")
@@ -27,7 +27,7 @@ options = arguments.parse_args()
 
 
 def counters(server):
-    return status(server)["counters"]
+    return observe(server)["counters"]
 
 
 def law():

@@ -9,7 +9,7 @@ from background_command import BackgroundCommand
 from file_trees import read_tree
 from local_files import write_tree
 from mirrors import mirror_command
-from streamdiff_tools import Server, keyspace, run, run_json, status, wait_until
+from streamdiff_tools import Server, keyspace, observe, run, run_json, wait_until
 
 MB = 1_000_000
 
@@ -30,7 +30,7 @@ def model(step, size=5 * MB):
 
 
 def counter(server, name):
-    return status(server)["counters"][name]
+    return observe(server)["counters"][name]
 
 
 def wait_for(server, name, value):

@@ -14,7 +14,7 @@ from mishaps import Link
 from monitoring import HTTP_FLAGS
 from peer_network import PeerNetwork
 from replica_group import Group
-from streamdiff_tools import Server, run, run_json, status, wait_until
+from streamdiff_tools import Server, observe, run, run_json, status, wait_until
 
 MB = 1_000_000
 TENSORS = [numbers(seed, 500_000) for seed in range(12)]
@@ -177,10 +177,10 @@ def test_a_pull_that_excludes_the_file_which_a_patch_reads_gets_another_patch(sh
     model = Keyspace(shared, tmp_path)
     model.push("old", old, *["--atomic"] * is_atomic)
     model.pull({"config": old["config"]}, *flags)
-    encoded = status(shared)["counters"]["patches_encoded"]
+    encoded = observe(shared)["counters"]["patches_encoded"]
     assert model.push("new", new, "--base", tmp_path / "old")["carried"] < SMALL
     if not is_atomic:
-        wait_until(lambda: status(shared)["counters"]["patches_encoded"] > encoded, 60, "the selection's patch")
+        wait_until(lambda: observe(shared)["counters"]["patches_encoded"] > encoded, 60, "the selection's patch")
     pulled = model.pull({name: content for name, content in new.items() if name not in kept}, *flags)
     assert pulled["patches"] == 1 and MB / 2 < pulled["carried"] < MB
 

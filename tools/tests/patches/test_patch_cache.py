@@ -7,7 +7,7 @@ import pytest
 
 from local_files import write_tree
 from mirrors import FollowingMirror, mirror_command
-from streamdiff_tools import Server, keyspace, run, run_json, status, wait_until
+from streamdiff_tools import Server, keyspace, observe, run, run_json, status, wait_until
 
 
 def noise(seed, size=40_000):
@@ -21,7 +21,7 @@ def version(number):
 
 
 def counter(server, name):
-    return status(server)["counters"][name]
+    return observe(server)["counters"][name]
 
 
 def wait_for_counter(server, name, least):

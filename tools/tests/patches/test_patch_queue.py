@@ -8,7 +8,7 @@ from broken_disk_shim import shim
 from file_trees import read_tree
 from local_files import write_tree
 from mishaps import weights
-from streamdiff_tools import ROOT, Server, run, status, wait_until
+from streamdiff_tools import ROOT, Server, observe, run, wait_until
 
 MB = 1_000_000
 
@@ -32,7 +32,7 @@ def test_a_hotfix_passes_a_build_and_a_superseded_patch_is_dropped(tmp_path: Pat
         assert read_tree(tmp_path / channel / "current") == files(channel, step)
 
     def counters(*names: str) -> list[int]:
-        values = status(server)["counters"]
+        values = observe(server)["counters"]
         return [values[name] for name in names]
 
     with Server(tmp_path / "data", environment=environment) as server, contextlib.ExitStack() as stack:

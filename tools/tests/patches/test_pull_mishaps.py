@@ -15,7 +15,7 @@ from file_trees import read_tree
 from local_files import write_tree
 from mishaps import Link, killed_write, weights
 from monitoring import metrics
-from streamdiff_tools import BINARY, Server, freeze, run, run_json, status, wait_until
+from streamdiff_tools import BINARY, Server, freeze, observe, run, run_json, wait_until
 
 MB = 1_000_000
 MODEL = 2 * MB
@@ -74,7 +74,7 @@ class Keyspace:
         return read_tree(dest or self.dest) == files
 
     def counter(self, name):
-        return status(self.server)["counters"][name]
+        return observe(self.server)["counters"][name]
 
 
 @pytest.fixture
@@ -303,7 +303,7 @@ def test_a_killed_reader_of_a_repository_does_not_fetch_its_saved_patch_again(tm
 
 def test_a_group_encodes_once_and_starts_when_the_tag_moves(group, tmp_path):
     def totals(name):
-        return [status(member)["counters"][name] for member in group.replicas]
+        return [observe(member)["counters"][name] for member in group.replicas]
 
     leader, (first, second) = group.leader(), group.followers()
     sources = [write_tree(tmp_path / f"v{step}", {"weights": weights(1, MODEL, step)}) for step in range(3)]
@@ -312,7 +312,7 @@ def test_a_group_encodes_once_and_starts_when_the_tag_moves(group, tmp_path):
         a.wait_until(a.lines, "the first round")
         freeze(a.process.pid)
         run("push", sources[1], "--base", sources[0], "--tag=stable", "--move", server=leader)
-        wait_until(lambda: status(first)["counters"]["patches_fetched"] == 1, 60, "the patch, before the pull asks")
+        wait_until(lambda: observe(first)["counters"]["patches_fetched"] == 1, 60, "the patch, before the pull asks")
         a.process.send_signal(signal.SIGCONT)
         a.wait_until(lambda: len(a.lines()) == 2, "the second round")
         assert a.lines()[1]["patches"] == 1

@@ -15,7 +15,7 @@ from background_command import BackgroundCommand
 from file_trees import read_tree
 from local_files import wait_until_cacheable, write_tree
 from lock_step import run_in_lock_step
-from streamdiff_tools import BINARY, ndjson, run, run_json, status, wait_until
+from streamdiff_tools import BINARY, ndjson, observe, run, run_json, status, wait_until
 from sync_client import crc32c
 
 
@@ -37,7 +37,7 @@ def pull(dest, server, *flags, patches):
 
 
 def wait_for_patches(server, count):
-    wait_until(lambda: status(server)["counters"]["patches_encoded"] == count, 60, "the patches", pause=0.25)
+    wait_until(lambda: observe(server)["counters"]["patches_encoded"] == count, 60, "the patches", pause=0.25)
 
 
 @pytest.fixture
@@ -138,7 +138,7 @@ def test_options_take_a_patch_or_compare(server, trees, tmp_path):
     pull(copies[1], server, "--at", snapshot, patches=1)
     assert read_tree(copies[1]) == second
     with BackgroundCommand(tmp_path, "pull", copies[2], "--follow", server=server) as follow:
-        follow.wait_until(lambda: status(server)["counters"]["patch_hits"] == 3, "a patch for the first round")
+        follow.wait_until(lambda: observe(server)["counters"]["patch_hits"] == 3, "a patch for the first round")
         follow.wait_until(lambda: (copies[2] / "d0/3").read_bytes() == (source / "d0/3").read_bytes(), "its files")
 
 

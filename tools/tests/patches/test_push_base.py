@@ -22,7 +22,7 @@ from monitoring import HTTP_FLAGS
 from peer_network import PeerNetwork
 from proxy_faults import Hold, RandomCuts
 from replica_group import Group
-from streamdiff_tools import Server, keyspace, run, run_json, status, wait_until
+from streamdiff_tools import Server, keyspace, observe, run, run_json, wait_until
 from sync_client import crc32c, entry_digest, generate_stubs, little, root_of, sha256, varint
 from tcp_proxy import Proxy
 
@@ -68,7 +68,7 @@ def trees(tmp_path):
 
 
 def counter(server, name):
-    return status(server)["counters"][name]
+    return observe(server)["counters"][name]
 
 
 def write_lines(path, entries):
@@ -122,7 +122,7 @@ def test_the_verified_patch_serves_pulls(server, tmp_path, trees, flags):
     assert run_json("push", new, "--base", old, *flags, server=server)["patched"]
     assert run_json("pull", old, server=server)["patches"] == 1
     assert read_entries(old) == read_entries(new)
-    totals = status(server)["counters"]
+    totals = observe(server)["counters"]
     assert [totals[name] for name in ("push_patches_decoded", "patch_hits", "patches_encoded")] == [1, 1, 0]
 
 

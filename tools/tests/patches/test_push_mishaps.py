@@ -10,7 +10,7 @@ from file_trees import read_tree
 from local_files import write_tree
 from mishaps import Link, weights
 from proxy_faults import Hold
-from streamdiff_tools import Server, keyspace, run, run_json, status
+from streamdiff_tools import Server, keyspace, observe, run, run_json
 from tcp_proxy import Proxy
 
 MB = 1_000_000
@@ -92,10 +92,10 @@ def test_a_push_that_was_killed_halfway_continues_with_a_patch(shared, tmp_path,
     flags = ("--keyspace", f"killed{len(atomic)}", *atomic)
     base, source = (write_tree(tmp_path / f"v{step}", checkpoint(step, size=6 * MB)) for step in (0, 1))
     run("push", base, *flags, server=shared)
-    applied = status(shared)["applied"]
+    applied = observe(shared)["applied"]
     link = Link(tmp_path, shared.address)
     command = ("push", source, *flags, "--delta=never", "--chunk-max=64KiB")
-    link.kill(3 * MB, *command, once=lambda: status(shared)["applied"] > applied + 3)
+    link.kill(3 * MB, *command, once=lambda: observe(shared)["applied"] > applied + 3)
     pushed = link.run("push", source, "--base", base, *flags)
     assert pushed.summary["patched"] and pushed.carried < SMALL
     run("verify", source, *flags[:2], server=shared)

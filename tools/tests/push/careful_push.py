@@ -197,7 +197,7 @@ def empty_sources(server, work):
         run("push", source, "--keyspace", name, "--dry-run", server=server)
         require(all(k["name"] != name for k in status(server)["keyspaces"]), "a dry run made a keyspace")
         run("push", source, "--keyspace", name, server=server)
-        made = keyspace(server, name)
+        made = keyspace(server, name, read=status)
         require(made["entries"] == 0 and made["kind"] == kind, f"an empty SOURCE made {made}")
         require(read(server, name, kind, work) == {}, "an empty keyspace is not pulled empty")
 

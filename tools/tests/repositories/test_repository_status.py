@@ -8,7 +8,7 @@ import pytest
 from expiring_keys import HOUR_MS
 from monitoring import HTTP_FLAGS, metrics
 from stock_files import report_backup
-from streamdiff_tools import BINARY, Server, run, status, wait_until
+from streamdiff_tools import BINARY, Server, observe, run, status, wait_until
 
 pytestmark = pytest.mark.usefixtures("all_stubs")
 NAME = "s3://bucket/prefix"
@@ -25,7 +25,7 @@ def problems(server):
 def test_reports_show_in_the_status_and_outlast_a_crash(tmp_path):
     with Server(tmp_path / "data", *HTTP_FLAGS) as server:
         run("put", "k", "v", server=server)
-        applied = status(server)["applied"]
+        applied = observe(server)["applied"]
         report_backup(server.address, NAME, index=applied, interval_ms=10_000)
         assert (backups(server)[NAME]["index"], problems(server)) == (applied, [])
         assert status(server)["applied"] == applied
@@ -57,7 +57,7 @@ def test_a_following_backup_reports_idle_rounds_and_its_age_grows_when_it_dies(s
     run("put", "k", "v", server=server)
     repository = tmp_path / "repository"
     run("repo", "init", repository)
-    applied = status(server)["applied"]
+    applied = observe(server)["applied"]
     command = [BINARY, "repo", "backup", repository, "--all", "--follow", "--interval=1s", "--server", server.address]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as backup:
         try:

@@ -90,7 +90,7 @@ def test_repairs_redirects_and_a_locked_out_member(tmp_path):
         # The others dial node 1, so they have to check the side that accepts.
         replace_file(authority.roles, b"deny = n1")
         wait_until(lambda: all("n1 (locked out" in each.log_text() for each in others), 30, "the lockout")
-        wait_until(lambda: group.status(first)["role"] != "leader", 30, "node 1 not to lead")
+        wait_until(lambda: group.observe(first)["role"] != "leader", 30, "node 1 not to lead")
         run("put", "secret", "v", "--server", ",".join(each.address for each in others), *group.client_flags)
         run("get", "secret", "--consistency=local", *group.client_flags, server=first, codes=(1,))
         replace_file(authority.roles, b"")

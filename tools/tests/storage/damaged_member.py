@@ -76,7 +76,7 @@ def disputed(group, alter):
         group.rejoin(replica)
     compared(group, 3)
     wait_until(lambda: group.status(group.leader())["alarm"], 30, "an alarm")
-    copies = [group.status(replica)["counters"]["copies_taken"] for replica in group.replicas]
+    copies = [group.observe(replica)["counters"]["copies_taken"] for replica in group.replicas]
     # Both stop first. Once one is right again, a majority agrees, and the other would begin a repair.
     for replica in (first, second):
         replica.stop()

@@ -18,7 +18,19 @@ from idle_processes import wait_until_idle
 from lagging_member import trimming_logs
 from replica_group import Group
 from retries import eventually
-from streamdiff_tools import BINARY, Failure, Server, main, require, require_data, run, scratch, status, wait_until
+from streamdiff_tools import (
+    BINARY,
+    Failure,
+    Server,
+    main,
+    observe,
+    require,
+    require_data,
+    run,
+    scratch,
+    status,
+    wait_until,
+)
 
 MIB = 1 << 20
 
@@ -67,10 +79,10 @@ def floor(work, disk):
                 break
         require(told and told.startswith("read-only: only"), f"status says {told!r}")
         for command in (["put", "k", "v"], ["put", "kept", "v"]):
-            refused = status(server)["counters"]["proposals_refused"]
+            refused = observe(server)["counters"]["proposals_refused"]
             done = run(*command, "--keyspace", "single", server=server, codes=None)
             require(done.returncode == 5 and "read-only" in done.stderr, f"{command}: {done}")
-            again = status(server)["counters"]["proposals_refused"] - refused - 1
+            again = observe(server)["counters"]["proposals_refused"] - refused - 1
             require(again == 0, f"{command} was sent {again} more times, although waiting does not help")
         require(run("get", "kept", "--keyspace", "single", server=server).stdout == "value", "reads do not go on")
         run("scan", "--keyspace", "single", server=server)

@@ -10,7 +10,7 @@ sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
 from altered_state import Alteration
 from replica_group import Group
 from retries import eventually
-from streamdiff_tools import Server, main, require, require_data, run, run_json, scratch, status, wait_until
+from streamdiff_tools import Server, main, observe, require, require_data, run, run_json, scratch, status, wait_until
 
 KEYS = 200
 
@@ -64,7 +64,7 @@ def alone(work, alter):
     # Nobody asks now.
     with Server(work / "alone", "--scrub-period", "1s") as server:
         wait_until(lambda: "key050" in (status(server)["alarm"] or ""), 60, "an alarm by a scrub")
-        wait_until(lambda: status(server)["counters"]["scrubs"] > 0, 60, "the end of the scrub")
+        wait_until(lambda: observe(server)["counters"]["scrubs"] > 0, 60, "the end of the scrub")
         counters = status(server)["counters"]
         require(counters["scrubs"] > 0 and counters["scrubbed_bytes"] > 0 and "last_scrub_seconds_ago" in counters, f"{counters}")
 
@@ -80,7 +80,7 @@ def member(work, alter):
             damaged = group.followers()[0]
             damaged.stop()
             damage(damaged, key.encode())
-            before = [group.status(replica)["counters"]["copies_taken"] for replica in group.replicas if replica is not damaged]
+            before = [group.observe(replica)["counters"]["copies_taken"] for replica in group.replicas if replica is not damaged]
             group.rejoin(damaged)
             wait_until(lambda: (group.status(damaged) or {"counters": {"copies_taken": 0}})["counters"]["copies_taken"], 30, "a copy")
             eventually("verify", "--group", server=group)

@@ -9,7 +9,7 @@ from local_files import write_tree
 from mirrors import mirror_command
 from monitoring import page_status
 from stores import Redis
-from streamdiff_tools import Server, keyspace, run, run_json
+from streamdiff_tools import Server, keyspace, run, run_json, status
 
 STAYING = {f"stays/{number}": b"%d" % number for number in range(8)}
 CHANGES = ["delete  gone/file", "write  large", "write  mode", "delete  name", "write  new\\x0aline", "write  renamed"]
@@ -78,7 +78,7 @@ def test_lines_are_listed_by_their_keys(tmp_path, server):
     assert listed(push(changed, "--verbose")) == ["delete  b", "write  c/"]
     assert listed(run("pull", tmp_path / "lines", "--verbose", "--no-delete", server=server)) == ["write  c/"]
     assert listed(run("pull", tmp_path / "lines", "--verbose", server=server)) == ["delete  b"]
-    assert "plain, 3 entries" in run("status", server=server).stdout and keyspace(server)["files"] is None
+    assert "plain, 3 entries" in run("status", server=server).stdout and keyspace(server, read=status)["files"] is None
 
 
 def test_a_pull_into_a_store_lists_its_writes(tmp_path, server):
@@ -114,7 +114,7 @@ def test_every_command_counts_files(tmp_path, source):
         assert "12 files" in run("snapshot", "list", server=server).stdout
         assert page_status(server)["keyspaces"][0]["files"] == 14
         assert "directory, 14 files" in run("status", server=server).stdout
-        assert keyspace(server)["files"] == 14 and keyspace(server)["entries"] > 30
+        assert keyspace(server, read=status)["files"] == 14 and keyspace(server)["entries"] > 30
         assert "equal: 14 files" in run("verify", source, server=server).stdout
         assert "(14 files, " in run("drop", "default", "--yes", server=server).stdout
 

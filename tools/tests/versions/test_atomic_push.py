@@ -24,7 +24,7 @@ from load import Load
 from local_files import run_unprivileged
 from proxy_faults import Hold
 from snapshots import write_entries
-from streamdiff_tools import freeze, keyspace, run, run_json, status
+from streamdiff_tools import freeze, keyspace, observe, run, run_json, status
 from tcp_proxy import Proxy
 
 
@@ -155,7 +155,7 @@ def test_a_reconnect_after_another_version_does_not_get_a_push_past_the_guard(se
         freeze(running.process.pid)
         hold.cut()
         root = push(server, theirs, "--delete-anyway")["root"]
-        before = status(server)["counters"]["operations_applied"]
+        before = observe(server)["counters"]["operations_applied"]
         running.process.send_signal(signal.SIGCONT)
         assert running.process.wait(120) == 5
     assert "1000 of the 1000" in refusal(server, "push", source)

@@ -3,7 +3,7 @@
 import json
 import random
 
-from streamdiff_tools import Server, run, run_json, status, wait_until
+from streamdiff_tools import Server, observe, run, run_json, wait_until
 
 MIB = 1 << 20
 
@@ -32,9 +32,9 @@ def test_a_tagged_version_survives_the_forgetting_of_large_layers(server, tmp_pa
     publish(server, tmp_path, versions[0], "--tag", "first")
     for entries in versions[1:]:
         publish(server, tmp_path, entries)
-    before = status(server)["applied"]
+    before = observe(server)["applied"]
     run("version", "keep", "1", server=server)
-    wait_until(lambda: status(server)["applied"] >= before + 3, 60, "two steps that forget v2")
+    wait_until(lambda: observe(server)["applied"] >= before + 3, 60, "two steps that forget v2")
     assert scanned(server, "--at", "first") == versions[0]
     run("version", "revert", "first", server=server)
     assert scanned(server) == versions[0]

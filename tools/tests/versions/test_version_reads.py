@@ -14,7 +14,7 @@ from file_trees import read_tree
 from held_drafts import edition, held_draft, scanned
 from mirrors import FollowingMirror
 from snapshots import write_entries
-from streamdiff_tools import Server, keyspace, run, run_json, status, wait_until
+from streamdiff_tools import Server, keyspace, observe, run, run_json, status, wait_until
 from sync_client import generate_stubs
 from unfinished_pushes import write_release
 from versions import repair
@@ -166,13 +166,13 @@ def updates(watch):
 
 
 def catch_up(watch, server):
-    index = status(server)["applied"]
+    index = observe(server)["applied"]
     watch.wait_until(lambda: any(line.get("progress") and line["index"] >= index for line in watch.lines()), "progress")
 
 
 def test_a_watch_gets_one_update_for_each_version(server, tmp_path, source):
     run("put", "constant", "old", server=server)
-    before = status(server)["applied"]
+    before = observe(server)["applied"]
     run("put", "constant", "value", server=server)
     expected = [
         changes({"constant": "value"}, content(1)),
@@ -184,7 +184,7 @@ def test_a_watch_gets_one_update_for_each_version(server, tmp_path, source):
         publish(server, source(1))
         with held_draft(server, source(2)) as complete:
             catch_up(watch, server)
-            during = status(server)["applied"]
+            during = observe(server)["applied"]
             assert updates(watch) == expected[:1]
             complete()
         run("version", "revert", "v2", server=server)
@@ -209,7 +209,7 @@ def test_a_watch_reports_the_first_version_of_a_new_keyspace(server, tmp_path, s
         catch_up(watch, server)
         with held_draft(server, source(1)) as complete:
             catch_up(watch, server)
-            during = status(server)["applied"]
+            during = observe(server)["applied"]
             assert updates(watch) == []
             complete()
         catch_up(watch, server)

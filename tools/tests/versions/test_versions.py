@@ -18,7 +18,7 @@ from certificates import Authority
 from file_trees import read_tree
 from local_files import write_tree
 from monitoring import metrics, page_status
-from streamdiff_tools import ROOT, Server, keyspace, run, run_json, status, wait_until
+from streamdiff_tools import ROOT, Server, keyspace, observe, run, run_json, status, wait_until
 from test_disk_space import MIB, leave_free, state_bytes, tree
 
 LARGE = random.Random(1).randbytes(300_000)
@@ -255,7 +255,7 @@ def test_errors_name_the_cause(site, command, code, words):
 @pytest.mark.quick
 def test_revert_publishes_old_content_without_moving_it(server, tmp_path):
     roots = publish_releases(server, tmp_path)
-    before = status(server)["counters"]
+    before = observe(server)["counters"]
     message = "\x1b[2Jback\nagain"
     new = run_json("version", "revert", "first", "--if-root", roots[2], "--message", message, server=server)
     after = status(server)["counters"]
