@@ -129,6 +129,10 @@ struct ServerService: Service {
       logger.notice(
         "started streamdiff \(StreamDiff.version) on \(address) with the data directory \(printable(configuration.replica.directory.utf8))"
       )
+      #if DEBUG
+        logger.notice(
+          "this build is not optimized, and is several times slower; `tools/build` makes one for real use")
+      #endif
       logger.info("hashing batches with \(SHA256Method.describe())")
       reportReady("ready listen=\(address)\(http.withLock { $0 })")
     }

@@ -7,11 +7,11 @@ import re
 import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Any
 
-ROOT = Path(__file__).resolve().parents[3]
-BINARY = Path(os.environ.get("STREAMDIFF_BIN", ROOT / ".build/release/streamdiff"))
+from builds import chosen_program
+
+BINARY = chosen_program()
 
 
 @dataclass(frozen=True)

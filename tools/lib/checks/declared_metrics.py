@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from command_tree import ROOT
+from builds import ROOT
 from swift_calls import INTERPOLATION, calls, constant, strings, without_comments
 
 

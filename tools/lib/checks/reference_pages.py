@@ -2,15 +2,16 @@
 
 from pathlib import Path
 
-from command_tree import BINARY, ROOT
+from builds import ROOT, is_current
+from command_tree import BINARY
 from commands_page import commands_page
 from metrics_page import metrics_page
 
 MANUAL = ROOT / "Sources/streamdiff/CommandLine.docc"
 
 
-def is_build_current(binary: Path = BINARY, sources: Path = ROOT / "Sources") -> bool:
-    return binary.exists() and binary.stat().st_mtime >= max(path.stat().st_mtime for path in sources.rglob("*.swift"))
+def is_build_current() -> bool:
+    return is_current(BINARY)
 
 
 def write(manual: Path = MANUAL) -> None:
@@ -21,7 +22,7 @@ def write(manual: Path = MANUAL) -> None:
 def check(manual: Path = MANUAL) -> list[str]:
     """Returns a fault for each page that `write` would change."""
     return [
-        f"{manual / name} is out of date; run `tools/build && tools/reference`"
+        f"{manual / name} is out of date; run tools/reference"
         for name, text in _pages().items()
         if not (manual / name).exists() or (manual / name).read_text("utf-8") != text
     ]
@@ -29,5 +30,5 @@ def check(manual: Path = MANUAL) -> list[str]:
 
 def _pages() -> dict[str, str]:
     if not BINARY.exists():
-        raise RuntimeError(f"{BINARY} does not exist; run tools/build")
+        raise RuntimeError(f"{BINARY} does not exist; run tools/build --debug")
     return {"Commands.md": commands_page(), "Metrics.md": metrics_page()}

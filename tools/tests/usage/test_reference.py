@@ -12,7 +12,7 @@ from commands_page import commands_page
 from declared_metrics import COMPOSED, Alarm, Metric, alarms_in, metrics_in, swift_sources
 from markdown_text import escaped, paragraph, table
 from metrics_page import metrics_page
-from reference_pages import MANUAL, is_build_current
+from reference_pages import MANUAL
 from streamdiff_tools import BINARY, ROOT, run
 
 
@@ -114,13 +114,3 @@ def test_a_stale_page_fails_until_it_is_generated_again(tmp_path):
     tool("check", "reference").check_returncode()
     unbuilt = tool("check", "reference", STREAMDIFF_BIN=str(tmp_path / "missing"))
     assert unbuilt.returncode == 1 and "run tools/build" in unbuilt.stderr
-
-
-def test_a_build_is_current_until_a_source_changes(tmp_path):
-    binary = tmp_path / "streamdiff"
-    (tmp_path / "Main.swift").touch()
-    assert not is_build_current(binary, tmp_path)
-    binary.touch()
-    assert is_build_current(binary, tmp_path)
-    os.utime(binary, (0, 0))
-    assert not is_build_current(binary, tmp_path)

@@ -1,0 +1,68 @@
+"""Which build the tools take. A copy of them runs here, with a stand-in for tools/build that records its calls."""
+
+import os
+import shutil
+import subprocess
+
+import pytest
+
+from builds import chosen_program, is_optimized
+from local_files import write_tree
+from streamdiff_tools import BINARY, ROOT, Server
+
+
+@pytest.fixture
+def checkout(tmp_path, monkeypatch):
+    monkeypatch.delenv("STREAMDIFF_BIN", raising=False)
+    write_tree(tmp_path, {"Sources/Main.swift": b"", "Sources/shim.c": b"", "Sources/Manual.md": b""})
+    shutil.copytree(ROOT / "tools/lib/checks", tmp_path / "tools/lib/checks")
+    shutil.copy(ROOT / "tools/demo", tmp_path / "tools")
+    for name, line in {"build": 'echo "build $*" >> calls', "setup": "", "python": "echo $STREAMDIFF_BIN $*"}.items():
+        (tmp_path / "tools" / name).write_text(f"#!/bin/sh\ncd {tmp_path}\n{line}\n")
+        (tmp_path / "tools" / name).chmod(0o755)
+    return tmp_path
+
+
+def optimized_build(checkout, newer_source=None):
+    program = write_tree(checkout / ".build/release", {"streamdiff": b""}) / "streamdiff"
+    if newer_source:
+        later = program.stat().st_mtime + 1
+        os.utime(checkout / "Sources" / newer_source, (later, later))
+
+
+def demo(checkout, *flags):
+    """The build that it runs, its Python arguments, and the calls of tools/build."""
+    (checkout / "calls").write_text("")
+    program, *arguments = subprocess.check_output([checkout / "tools/demo", *flags], text=True).splitlines()[-1].split()
+    return program.split("/")[-2], arguments, (checkout / "calls").read_text().splitlines()
+
+
+@pytest.mark.parametrize(
+    ("newer_source", "expected"),
+    [(None, "release"), ("Manual.md", "release"), ("Main.swift", "debug"), ("shim.c", "debug")],
+)
+def test_an_optimized_build_is_taken_until_a_source_changes(checkout, newer_source, expected):
+    optimized_build(checkout, newer_source)
+    assert chosen_program(checkout).parent.name == expected
+    build, _, calls = demo(checkout)
+    assert (build, calls) == (expected, ["build --debug"] if expected == "debug" else [])
+
+
+def test_the_demo_optimizes_only_when_asked(checkout):
+    assert demo(checkout) == ("debug", ["tools/lib/demos/demo.py"], ["build --debug"])
+    migration = ["tools/lib/demos/demo_migrate.py", "--keys", "5"]
+    assert demo(checkout, "--migrate", "--release", "--keys", "5") == ("release", migration, ["build "])
+
+
+def test_a_wrong_flag_of_the_demo_builds_nothing(checkout):
+    for flags in (["--fast"], ["--group", "--repo"], ["--keys", "5"]):
+        done = subprocess.run([checkout / "tools/demo", *flags], capture_output=True, text=True)
+        assert done.returncode == 64 and "usage" in done.stderr
+    assert not (checkout / "calls").exists()
+
+
+@pytest.mark.quick
+def test_a_server_says_once_if_it_is_not_optimized(tmp_path):
+    with Server(tmp_path / "data") as server:
+        server.stop()
+    assert server.log_text().count("is not optimized") == (0 if is_optimized(BINARY) else 1)
