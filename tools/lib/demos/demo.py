@@ -1,15 +1,37 @@
 """What tools/demo shows once the program is built."""
 
+import filecmp
 import os
 import pathlib
+import re
 import shlex
 import subprocess
 import sys
+import time
+from typing import Any, NamedTuple
 
-from streamdiff_tools import Failure, Server, keyspace, require, run, run_json, scratch, trees
+from background_command import BackgroundCommand
+from demo_output import explain_missing_speeds, print_output, readable, speed
+from streamdiff_tools import BINARY, Failure, Server, keyspace, require, run, run_json, scratch, trees
 
-PATCHED = "as a patch that the server encodes once for all clients"
-COMPARED = "by a comparison, because this machine needed over five seconds to encode the patch"
+OWN_DIRECTORY = """\
+export PATH={programs}:"$PATH"
+work=$(mktemp -d)
+streamdiff serve --data-dir "$work/data" &> "$work/server.log" &
+streamdiff status --wait
+streamdiff publish YOUR_DIRECTORY site
+streamdiff deploy site "$work/machine" &       # keeps $work/machine/current up to date
+streamdiff publish YOUR_DIRECTORY site         # after you have changed a file
+streamdiff rollback site
+kill $(jobs -p)"""
+
+
+class Step(NamedTuple):
+    name: str
+    changed: list[int]  # The size of each new or changed file.
+    uploaded: str
+    downloaded: int
+    seconds: float
 
 
 def say(text):
@@ -23,7 +45,7 @@ def describe(tree):
             links += os.path.islink(path)
             files += not os.path.islink(path)
             size += os.lstat(path).st_size
-    return f"{files:,} files, {links:,} links, {size / 1e6:.0f} MB"
+    return f"{files:,} files, {links:,} links, {readable(size)}"
 
 
 def listing(tree):
@@ -43,62 +65,95 @@ def prove_equal(tree, pulled):
     print("diff -r finds nothing; types and modes are equal")
 
 
-def table(results):
-    row = "{:<15} {:>15} {:>13} {:>12} {:>12} {:>8} {:>8}"
-    print("\n" + row.format("", "entries changed", "logical B", "sent B", "received B", "seconds", "MB/s"))
-    for step, result in results.items():
-        rate = result["bytes_logical"] / 1e6 / max(result["seconds"], 1e-6)
-        numbers = [result[name] for name in ("entries_changed", "bytes_logical", "bytes_sent", "bytes_received")]
-        seconds = f"{result['seconds']:.3f}"
-        print(row.format(step, *(f"{number:,}" for number in numbers), seconds, f"{rate:.1f}"))
+def changed_files(before: pathlib.Path | None, after: pathlib.Path) -> list[int]:
+    def is_unchanged(path: pathlib.Path) -> bool:
+        former = before and before / path.relative_to(after)
+        return bool(former and former.is_file() and filecmp.cmp(former, path, shallow=False))
+
+    files = [path for path in after.rglob("*") if path.is_file() and not path.is_symlink()]
+    return [path.stat().st_size for path in files if not is_unchanged(path)]
+
+
+def table(steps: list[Step]) -> None:
+    row = "{:<14} {:>20} {:>11} {:>10} {:>11}" + speed(" {:>8}")
+    print(row.format("", "new or changed files", "their size", "uploaded", "downloaded", "seconds"))
+    for name, changed, uploaded, downloaded, seconds in steps:
+        print(row.format(name, f"{len(changed):,}", readable(sum(changed)), uploaded, readable(downloaded), f"{seconds:.2f}"))
+
+
+def show(server: Server, *arguments: object) -> str:
+    print(f"$ streamdiff {shlex.join(map(str, arguments))}", flush=True)
+    printed = run(*arguments, server=server).stdout
+    print_output(printed)
+    return printed
+
+
+def uploaded_by(summary: str) -> str:
+    sent = re.search(r"([\d.]+ \w*B) sent", summary)
+    require(sent, f"publish has not said what it sent: {summary}")
+    return sent[1]
+
+
+def round_of(machine: BackgroundCommand, number: int) -> Any:
+    """Waits for the result of the machine's switch with this number."""
+    machine.wait_until(lambda: len(machine.lines()) >= number, f"switch {number} of the machine")
+    return machine.lines()[number - 1]
+
+
+def ship(server: Server, old: pathlib.Path, new: pathlib.Path, site: pathlib.Path) -> list[Step]:
+    current = site / "current"
+    steps: list[Step] = []
+
+    def finish(name: str, before: pathlib.Path | None, after: pathlib.Path, uploaded: str, start: float) -> Any:
+        result = round_of(machine, len(steps) + 1)
+        seconds = time.monotonic() - start
+        steps.append(Step(name, changed_files(before, after), uploaded, result["bytes_received"], seconds))
+        print(f"current -> {os.readlink(current)}")
+        prove_equal(after, current.resolve())
+        return result
+
+    say(f"a server on {server.address}: publish the old version, and start a machine that follows it")
+    start = time.monotonic()
+    print(f"$ streamdiff publish {shlex.quote(str(old))} demo", flush=True)
+    uploaded = readable(run_json("publish", old, "demo", server=server)["bytes_sent"])
+    deploy = ("deploy", "demo", site, "--name", "web-1")
+    print(f"$ streamdiff {shlex.join(map(str, deploy))} &", flush=True)
+    with BackgroundCommand(site.parent, *deploy, "--json", server=server, stdin=subprocess.DEVNULL) as machine:
+        finish("first version", None, old, uploaded, start)
+        run("rollout", "wait", "v1", "--count=1", "--keyspace=demo", server=server)
+
+        say("publish the new version")
+        start = time.monotonic()
+        summary = show(server, "publish", new, "demo")
+        require("1 of 1 machine runs v2" in summary, "publish has not reported the machine")
+        deployed = finish("new version", old, new, uploaded_by(summary), start)
+        for tree in (new, current):
+            run("verify", tree, "--keyspace", "demo", server=server)
+        require(deployed["root"] == keyspace(server, "demo")["root"], "the machine has another root than the server")
+        print(f"root of the source, of the deployed tree and of the server: {deployed['root']}")
+        if not deployed["patches"]:
+            print("The server needed over five seconds to encode its patch, so the machine compared the versions instead.")
+
+        say("roll back")
+        start = time.monotonic()
+        require("1 of 1 machine runs v1" in show(server, "rollback", "demo"), "rollback has not reported the machine")
+        finish("rollback", new, old, "-", start)
+        show(server, "status", "demo")
+    return steps
 
 
 def demo():
     say("input")
     old, new, name = trees()
     print(f"{name}, old: {describe(old)}\n{name}, new: {describe(new)}")
-    with scratch() as work:
-        work = pathlib.Path(work)
-        with Server(work / "data") as server:
-            site, current = work / "site", work / "site/current"
-
-            def show(*arguments):
-                print(f"$ streamdiff {shlex.join(map(str, arguments))}", flush=True)
-                print(run(*arguments, server=server).stdout, end="")
-
-            def measure(*arguments):
-                print(f"$ streamdiff {shlex.join(map(str, arguments))}", flush=True)
-                return run_json(*arguments, server=server)
-
-            say(f"a server on {server.address}: publish and deploy the old version, then the new one")
-            deploy = ("deploy", "demo", site, "--once")
-            results = {
-                "publish old": measure("publish", old, "demo"),
-                "deploy old": measure(*deploy),
-                "publish new": measure("publish", new, "demo"),
-                "deploy new": measure(*deploy),
-            }
-            print(f"current -> {os.readlink(current)}")
-            prove_equal(new, current.resolve())
-            run("verify", current, "--keyspace", "demo", server=server)
-            roots = {results["publish new"]["root"], results["deploy new"]["root"], keyspace(server, "demo")["root"]}
-            require(len(roots) == 1, f"roots differ: {sorted(roots)}")
-            print(f"root of the source, of the deployed tree and of the server: {roots.pop()}")
-
-            say("roll back to the old version, and deploy that")
-            show("rollback", "demo")
-            results["deploy rollback"] = measure(*deploy)
-            print(f"current -> {os.readlink(current)}")
-            prove_equal(old, current.resolve())
-            show("version", "log", "--keyspace", "demo")
-
-            table(results)
-            up, down = (results[step]["bytes_sent"] + results[step]["bytes_received"] for step in ("publish new", "deploy new"))
-            print(
-                f"\nThe new version of the {results['publish new']['bytes_logical'] / 1e6:.0f} MB tree took {up / 1e6:.1f} MB to publish.\n"
-                f"It took {down / 1e6:.1f} MB to deploy, {PATCHED if results['deploy new']['patches'] else COMPARED}."
-            )
-            require(server.stop() == 0, "the server did not end well")
+    with scratch() as work, Server(pathlib.Path(work, "data")) as server:
+        steps = ship(server, old, new, pathlib.Path(work, "site"))
+        require(server.stop() == 0, "the server did not end well")
+    say("what each step has cost")
+    table(steps)
+    explain_missing_speeds()
+    say("try it with a directory of your own")
+    print(OWN_DIRECTORY.format(programs=shlex.quote(str(BINARY.parent))))
 
 
 if __name__ == "__main__":

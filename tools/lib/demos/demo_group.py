@@ -8,6 +8,7 @@ import sys
 import time
 
 from demo import describe, prove_equal, say
+from demo_output import explain_missing_speeds, print_output, readable, speed
 from lagging_member import Churn
 from replica_group import Group
 from streamdiff_tools import BINARY, Failure, require, run, scratch, trees, wait_until
@@ -22,13 +23,14 @@ def demo():
         with Group(work, election=None) as group:
             leader = group.leader()
             say(f"three replicas, {group.address}; node {leader.number} leads. A push, and kill -9 of the leader in the middle")
-            push = subprocess.Popen([BINARY, "push", tree, "--keyspace", "demo", "--server", group.address])
-            while group.status(leader)["applied"] < 50 and push.poll() is None:
+            push = subprocess.Popen([BINARY, "push", tree, "--keyspace", "demo", "--server", group.address], stdout=subprocess.PIPE, text=True)
+            while group.observe(leader)["applied"] < 50 and push.poll() is None:
                 time.sleep(0.01)
             leader.kill()
             killed = time.monotonic()
             successor = group.leader()
-            print(f"node {successor.number} leads after {time.monotonic() - killed:.2f} s")
+            print(f"node {successor.number} leads" + speed(f" after {time.monotonic() - killed:.2f} s"))
+            print_output(push.communicate()[0])
             require(push.wait() == 0, f"the push ended with {push.returncode}")
             say("proof")
             run("verify", tree, "--keyspace", "demo", server=group)
@@ -37,6 +39,7 @@ def demo():
             leader.start()
             print(f"all three replicas agree on the root {group.agreed()[0]['root']}")
             catch_up(group, work, newer)
+    explain_missing_speeds()
 
 
 def catch_up(group, work, tree):
@@ -56,12 +59,12 @@ def catch_up(group, work, tree):
     taken = counters(group, absent)["copy_bytes"]
     rows = [("what node %d received and sent" % absent.number, taken), ("a full copy", everything)]
     for what, size in rows:
-        print(f"{what:<32}{size / 1e6:>9.1f} MB{100 * size / everything:>8.1f} %")
-    print(f"it is whole {seconds:.1f} s after its start, and all agree on the root {spaces[0]['root']}")
+        print(f"{what:<32}{readable(size):>12}{100 * size / everything:>8.1f} %")
+    print(f"it is whole{speed(f' {seconds:.1f} s after its start')}, and all agree on the root {spaces[0]['root']}")
 
 
 def counters(group, replica):
-    status = group.status(replica)
+    status = group.observe(replica)
     return status["counters"] if status else {}
 
 

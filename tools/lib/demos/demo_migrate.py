@@ -7,6 +7,7 @@ from pathlib import Path
 
 import streamdiff_grpc
 from demo import say
+from demo_output import SHOWS_SPEEDS, explain_missing_speeds, print_output
 from migration_load import PREFIX, Writers, entries, fill, keyspace_entries, missing
 from replica_group import Group
 from stores import Etcd
@@ -15,7 +16,7 @@ from streamdiff_tools import Failure, require, run, scratch
 
 def show(group: Group, *arguments: str) -> None:
     say(f"streamdiff migrate {' '.join(arguments)}")
-    print(run("migrate", *arguments, server=group, timeout=900).stdout.rstrip(), flush=True)
+    print_output(run("migrate", *arguments, server=group, timeout=900).stdout)
 
 
 def demo(work: Path, keys: int) -> None:
@@ -39,9 +40,12 @@ def demo(work: Path, keys: int) -> None:
         print(f"acknowledged writes  {len(client.acknowledged):,}")
         print(f"failed calls         {len(client.failures)}")
         print(f"lost writes          {lost}")
-        print(f"longest pause        {max(client.milliseconds(), default=0):.0f} ms (the slowest put, copy included)")
+        if SHOWS_SPEEDS:
+            pause = max(client.milliseconds(), default=0)
+            print(f"longest pause        {pause:.0f} ms (the slowest put, copy included)")
         require(not client.failures, f"calls failed: {client.failures[:3]}")
         require(lost == 0 and moved == keys and copies[0] == copies[1], "entries were lost")
+    explain_missing_speeds()
 
 
 if __name__ == "__main__":

@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 
 from demo import describe, prove_equal, say
+from demo_output import explain_missing_speeds, print_output
 from replica_group import Group
 from streamdiff_tools import Failure, Server, ndjson, require, run, scratch, status, trees
 
@@ -15,7 +16,7 @@ from streamdiff_tools import Failure, Server, ndjson, require, run, scratch, sta
 def show(*arguments: object, server: Group | Server | None = None) -> None:
     say(f"streamdiff {' '.join(map(str, arguments))}")
     done = run(*arguments, server=server)
-    print((done.stderr + done.stdout).rstrip(), flush=True)
+    print_output(done.stderr + done.stdout)
 
 
 def roots(server: Server) -> dict[str, str]:
@@ -56,6 +57,7 @@ def demo(old: Path, new: Path) -> None:
         show("get", "user/000000007", "--keyspace", "users", server=server)
         show("pull", "copy", "--keyspace", "tree", server=server)
         prove_equal(new, Path("copy"))
+    explain_missing_speeds()
 
 
 if __name__ == "__main__":
