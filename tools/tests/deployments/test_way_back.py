@@ -13,6 +13,7 @@ import pytest
 
 from deployed_machine import Machine, release
 from file_trees import read_tree
+from idle_processes import wait_until_idle
 from local_files import write_tree
 from shared_server import own_keyspace
 from streamdiff_tools import run, run_json
@@ -45,7 +46,11 @@ def ext4(tmp_path):
     subprocess.run(["umount", "--lazy", disk], check=True)
 
 
-def fill(disk, resource="blocks"):
+def fill(machine, disk, resource="blocks"):
+    # A follower tidies up after it has printed a round's result, which frees space.
+    if machine.pull.process.poll() is None and machine.follows:
+        wait_until_idle(machine.pull.process.pid)
+    os.sync()
     with contextlib.suppress(OSError):
         for number in range(512 if resource == "inodes" else 0):
             (disk / f"session-{number}").touch()
@@ -91,7 +96,7 @@ def test_a_full_disk_blocks_no_rollback_and_loses_no_excluded_file(machine, ext4
     local = {"b.env": b"added", "new/c.env": b"nested", "cache/0": b"0", "cache/deep/1": b"1"}
     write_tree(machine.current, {name: content for name, content in local.items() if name != "cache/0"})
     replace(machine.current / "a.env", b"new")
-    fill(ext4, resource)
+    fill(machine, ext4, resource)
     gate.unlink()
     assert machine.result(2)["rolled_back"] and machine.ran("exec") == [1, 2, 1]
     assert machine.current.resolve() == good
@@ -120,7 +125,7 @@ def test_a_tag_goes_back_on_a_full_disk(machine, ext4):
     machine.deploy(2)
     local = {".env": b"secret", "new/deep/.env": b"nested"}
     write_tree(machine.current, local)
-    fill(ext4)
+    fill(machine, ext4)
     machine.move(1)
     machine.sync()
     assert machine.result(1)["switched"] and machine.current.resolve() == first
@@ -136,7 +141,7 @@ def test_a_tag_goes_back_when_a_shipped_log_has_filled_the_disk(machine, ext4):
     first = machine.current.resolve()
     machine.deploy(release(2) | {"app.log": b"start\n"})
     (ext4 / "log").hardlink_to(machine.current / "app.log")
-    fill(ext4)
+    fill(machine, ext4)
     machine.move(1)
     machine.sync()
     assert machine.result(1)["switched"] and machine.current.resolve() == first
@@ -153,7 +158,7 @@ def test_a_kept_tree_gets_a_newer_shared_link_on_a_full_disk(machine, ext4):
     machine.flags += ["--shared=data/app.db"]
     gate = start_failing(machine)
     (machine.current / "data/app.db").write_bytes(b"rows")
-    fill(ext4)
+    fill(machine, ext4)
     gate.unlink()
     assert machine.result(2)["rolled_back"] and (machine.current / "data/app.db").read_bytes() == b"rows"
 
