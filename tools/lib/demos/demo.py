@@ -16,14 +16,20 @@ from streamdiff_tools import BINARY, Failure, Server, keyspace, require, run, ru
 
 OWN_DIRECTORY = """\
 export PATH={programs}:"$PATH"
-work=$(mktemp -d)
-streamdiff serve --data-dir "$work/data" &> "$work/server.log" &
+mine=YOUR_DIRECTORY work=$(mktemp -d)
+streamdiff serve --data-dir "$work/data" &> "$work/server.log" & server=$!
 streamdiff status --wait
-streamdiff publish YOUR_DIRECTORY site
-streamdiff deploy site "$work/machine" &       # keeps $work/machine/current up to date
-streamdiff publish YOUR_DIRECTORY site         # after you have changed a file
+streamdiff publish "$mine" site
+streamdiff deploy site "$work/machine" &> "$work/machine.log" & machine=$!
+
+# Change a file in your directory, and then:
+streamdiff publish "$mine" site
+diff -r "$mine" "$work/machine/current"    # finds nothing
 streamdiff rollback site
-kill $(jobs -p)"""
+diff -r "$mine" "$work/machine/current"    # shows your change
+
+kill $machine $server; wait $machine $server; rm -rf "$work"
+"""
 
 
 class Step(NamedTuple):
@@ -112,7 +118,7 @@ def ship(server: Server, old: pathlib.Path, new: pathlib.Path, site: pathlib.Pat
         prove_equal(after, current.resolve())
         return result
 
-    say(f"a server on {server.address}: publish the old version, and start a machine that follows it")
+    say(f"each command gets --server {server.address}. Publish the old version, and start a machine that follows it")
     start = time.monotonic()
     print(f"$ streamdiff publish {shlex.quote(str(old))} demo", flush=True)
     uploaded = readable(run_json("publish", old, "demo", server=server)["bytes_sent"])
@@ -151,9 +157,10 @@ def demo():
         require(server.stop() == 0, "the server did not end well")
     say("what each step has cost")
     table(steps)
+    print("\nDeleted files are not counted. On a link as fast as this one, the controller hardly compresses a first copy.")
     explain_missing_speeds()
     say("try it with a directory of your own")
-    print(OWN_DIRECTORY.format(programs=shlex.quote(str(BINARY.parent))))
+    print(OWN_DIRECTORY.format(programs=shlex.quote(str(BINARY.parent))), end="")
 
 
 if __name__ == "__main__":

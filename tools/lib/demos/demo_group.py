@@ -23,7 +23,7 @@ def demo():
         with Group(work, election=None) as group:
             leader = group.leader()
             say(f"three replicas, {group.address}; node {leader.number} leads. A push, and kill -9 of the leader in the middle")
-            push = subprocess.Popen([BINARY, "push", tree, "--keyspace", "demo", "--server", group.address], stdout=subprocess.PIPE, text=True)
+            push = subprocess.Popen([BINARY, "push", tree, "--keyspace", "demo", "--server", group.address], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
             while group.observe(leader)["applied"] < 50 and push.poll() is None:
                 time.sleep(0.01)
             leader.kill()
@@ -60,7 +60,7 @@ def catch_up(group, work, tree):
     rows = [("what node %d received and sent" % absent.number, taken), ("a full copy", everything)]
     for what, size in rows:
         print(f"{what:<32}{readable(size):>12}{100 * size / everything:>8.1f} %")
-    print(f"it is whole{speed(f' {seconds:.1f} s after its start')}, and all agree on the root {spaces[0]['root']}")
+    print(f"it is whole{speed(f' {seconds:.1f} s after its start')}, and all agree on the root {next(space['root'] for space in spaces if space['name'] == 'demo')}")
 
 
 def counters(group, replica):

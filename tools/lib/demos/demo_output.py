@@ -33,3 +33,4 @@ def speed(text: str) -> str:
 def explain_missing_speeds() -> None:
     if not SHOWS_SPEEDS:
         print("\nThis build is not optimized, so the demo has printed no speeds. To see them, add --release.")
+        print("That build takes over twice as long.")
