@@ -83,7 +83,7 @@ struct CommittedDigests {
     let entry: [UInt8]?
     do { entry = try reads.value(of: StoreKey.prefix(.entries, keyspace.id) + key) } catch {
       // A member of a group must decide as the others do, and they can repair it. A single server would refuse all writes
-      // for good, including the one that replaces this value. It fails the condition instead.
+      // permanently, including the one that replaces this value, so that server fails the condition instead.
       guard error.code == .damaged, isOnlyMember else { throw error }
       return StoredDigest(digest: SHA256.digest([]), valueBytes: 0)  // No entry has this digest.
     }
