@@ -104,18 +104,20 @@ struct Get: KeyspaceCommand {
       throw ClientFailure(.failed, "\(self.key) names a directory, not a file")
     }
     let trusted = root.flatMap { Digest(hex: $0) }
-    guard
-      let proven = try await client.prove(
-        isPath ? DirectoryKey.record(key) : key, in: keyspace.name, root: trusted)
-    else { return false }
     var printer = Printer(isJSON: server.json, version: entry.version)
+    var proven: ProvenEntry?
     if isPath {
-      try await DirectoryListing.read(record: proven.value, of: key, in: keyspace.name, from: client) {
-        printer.add($0)
-      }
+      _ = try await DirectoryListing.read(
+        key, in: keyspace.name, from: client, emit: { printer.add($0) },
+        currentRecord: {
+          proven = try await client.prove(DirectoryKey.record(key), in: keyspace.name, root: trusted)
+          return proven?.value
+        })
     } else {
-      printer.add(proven.value)
+      proven = try await client.prove(key, in: keyspace.name, root: trusted)
+      if let proven { printer.add(proven.value) }
     }
+    guard let proven else { return false }
     printer.finish(index: proven.index, deadline: proven.deadline, proof: proven.json)
     if trusted == nil, !server.json {
       Output.complain("the proof leads to root \(proven.root); --root checks it against yours")

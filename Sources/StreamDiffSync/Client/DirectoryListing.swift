@@ -2,6 +2,12 @@ public import StreamDiffCore
 
 /// Reads files and paths of a directory keyspace key by key, for the command line's `get` and `scan`.
 public enum DirectoryListing {
+  /// A piece or page that the record lists no longer exists, because a push has replaced the file.
+  private struct Replaced: Error {}
+
+  /// Limits the reads of a file that is replaced again and again.
+  package static let maximumAttempts: Int = 10
+
   /// Hands the bytes of the file at `path`, or the target of the link, to `emit`: piece by piece, each verified.
   ///
   /// - Returns: `false` when there is no such file.
@@ -11,19 +17,43 @@ public enum DirectoryListing {
     _ emit: ([UInt8]) throws -> Void
   ) async throws -> Bool {
     let name = path.last == UInt8(ascii: "/") ? Array(path.dropLast()) : path
-    guard let value = try await client.get(DirectoryKey.record(name), in: keyspace).value else {
-      let directory = DirectoryKey.record(name + [UInt8(ascii: "/")])
-      guard try await client.get(directory, in: keyspace).value == nil else {
-        throw ClientFailure(.failed, "\(printable(name)) is a directory; `ls` lists what it holds")
-      }
-      return false
+    let isFound = try await read(name, in: keyspace, from: client, emit: emit) {
+      try await client.get(DirectoryKey.record(name), in: keyspace).value
     }
-    try await read(record: value, of: name, in: keyspace, from: client, emit)
-    return true
+    if isFound { return true }
+    let directory = DirectoryKey.record(name + [UInt8(ascii: "/")])
+    guard try await client.get(directory, in: keyspace).value == nil else {
+      throw ClientFailure(.failed, "\(printable(name)) is a directory; `ls` lists what it holds")
+    }
+    return false
+  }
+
+  /// Emits the content of a file. If a push replaces the file before the first piece is emitted, the read starts again.
+  ///
+  /// - Parameter currentRecord: fetches the file's record; `nil` if there is none.
+  /// - Returns: whether the file exists.
+  package static func read(
+    _ name: [UInt8], in keyspace: KeyspaceName, from client: StreamDiffClient,
+    emit: ([UInt8]) throws -> Void, currentRecord: () async throws -> [UInt8]?
+  ) async throws -> Bool {
+    for _ in 0..<maximumAttempts {
+      guard let record = try await currentRecord() else { return false }
+      var hasEmitted = false
+      do {
+        try await read(record: record, of: name, in: keyspace, from: client) { bytes in
+          hasEmitted = true
+          try emit(bytes)
+        }
+        return true
+      } catch is Replaced {
+        if hasEmitted { break }
+      }
+    }
+    throw ClientFailure(.failed, "\(printable(name)) was changed while it was read; try again")
   }
 
   /// Emits the content that a record lists. Each piece is checked against the record.
-  package static func read(
+  private static func read(
     record value: [UInt8], of name: [UInt8], in keyspace: KeyspaceName, from client: StreamDiffClient,
     _ emit: ([UInt8]) throws -> Void
   ) async throws {
@@ -62,9 +92,7 @@ public enum DirectoryListing {
     _ key: [UInt8], _ item: DirectoryRecord.Item, of path: [UInt8], in keyspace: KeyspaceName,
     from client: StreamDiffClient
   ) async throws -> [UInt8] {
-    guard let bytes = try await client.get(key, in: keyspace).value else {
-      throw ClientFailure(.failed, "\(printable(path)) was changed while it was read; try again")
-    }
+    guard let bytes = try await client.get(key, in: keyspace).value else { throw Replaced() }
     guard SHA256.digest(bytes) == item.digest else {
       throw ClientFailure(.verification, "\(printable(path)): a piece is not what its digest says")
     }
