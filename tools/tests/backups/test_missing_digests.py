@@ -162,6 +162,8 @@ def test_a_read_error_hides_no_lost_record(server, noise, tmp_path):
     assert keyspace(server)["entries"] == 200, "the root is gone, or the search has found the entry"
     for command in ("verify", "push"):
         assert table.name in run(command, copy, server=server, codes=(3,)).stderr
+    run("snapshot", "export", tmp_path / "backup.sdx", server=server, codes=(3,))
+    assert not (tmp_path / "backup.sdx").exists()
     run("put", "101", "overwritten", server=server)
     assert run("get", "101", server=server).stdout == "overwritten"
     write_entries(copy, noise | {"101": "overwritten"})
@@ -186,6 +188,8 @@ def test_an_unreadable_value_without_a_record_fails_a_snapshot_and_can_be_replac
     run("put", "other", "value", server=server)
     snapshot = run_json("snapshot", "create", server=server)["index"]
     run("pull", tmp_path / "copy.ndjson", "--at", snapshot, server=server, codes=(3,))
+    run("snapshot", "export", tmp_path / "backup.sdx", server=server, codes=(3,))
+    assert not (tmp_path / "backup.sdx").exists()
 
     run("put", "large", "new", "--if-absent", server=server, codes=(5,))
     run("put", "large", "new", server=server)
@@ -203,3 +207,18 @@ def test_a_push_overwrites_an_unreadable_value(server, noise, tmp_path):
     run("push", write_entries(entries, noise | {"100": "new"}), server=server)
     assert run("get", "100", server=server).stdout == "new"
     run("verify", entries, server=server)
+
+
+def test_a_rollback_to_a_snapshot_that_hides_a_key_changes_nothing(server, tmp_path):
+    value = random.Random(1).randbytes(5000)
+    run("put", "large", "-", stdin=value, text=False, server=server)
+    lose_digest(server, tmp_path, b"large")
+    server.stop()
+    flip_in(server.data_dir, value)
+    server.start()
+    run("put", "other", "value", server=server)
+    snapshot = run_json("snapshot", "create", server=server)["index"]
+    run("put", "large", "new", server=server)
+
+    run("snapshot", "rollback", snapshot, server=server, codes=(3,))
+    assert run("get", "large", server=server).stdout == "new"
