@@ -15,9 +15,10 @@ SOURCE_SUFFIXES = {".swift", ".c", ".cpp", ".h", ".modulemap"}
 
 
 def is_current(binary: Path, root: Path = ROOT) -> bool:
-    """Whether no source has changed since the program was linked."""
+    """Whether no source has changed since the program was linked. A folder's time shows a removed or moved file."""
     sources = [path for path in root.glob("Sources/**/*") if path.suffix in SOURCE_SUFFIXES]
-    return binary.exists() and all(path.stat().st_mtime <= binary.stat().st_mtime for path in sources)
+    inputs = {*sources, *(path.parent for path in sources), *root.glob("Package.swift")}
+    return binary.exists() and all(path.stat().st_mtime <= binary.stat().st_mtime for path in inputs)
 
 
 def is_optimized(binary: Path) -> bool:

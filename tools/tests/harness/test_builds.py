@@ -15,6 +15,7 @@ from streamdiff_tools import BINARY, ROOT, Server
 def checkout(tmp_path, monkeypatch):
     monkeypatch.delenv("STREAMDIFF_BIN", raising=False)
     write_tree(tmp_path, {"Sources/Main.swift": b"", "Sources/shim.c": b"", "Sources/Manual.md": b""})
+    (tmp_path / "Package.swift").touch()
     shutil.copytree(ROOT / "tools/lib/checks", tmp_path / "tools/lib/checks")
     shutil.copy(ROOT / "tools/demo", tmp_path / "tools")
     for name, line in {"build": 'echo "build $*" >> calls', "setup": "", "python": "echo $STREAMDIFF_BIN $*"}.items():
@@ -39,7 +40,8 @@ def demo(checkout, *flags):
 
 @pytest.mark.parametrize(
     ("newer_source", "expected"),
-    [(None, "release"), ("Manual.md", "release"), ("Main.swift", "debug"), ("shim.c", "debug")],
+    [(None, "release"), ("Manual.md", "release")]
+    + [(changed, "debug") for changed in ("Main.swift", "shim.c", "../Package.swift", ".")],
 )
 def test_an_optimized_build_is_taken_until_a_source_changes(checkout, newer_source, expected):
     optimized_build(checkout, newer_source)
