@@ -193,7 +193,8 @@ let package = Package(
 
     .testTarget(
       name: "CoreTests", dependencies: ["StreamDiffCore"],
-      exclude: ["Merkle/golden.txt", "Raft/Transcripts", "Sync/Transcripts"], swiftSettings: strict),
+      exclude: ["Content/Merkle/golden.txt", "Raft/Transcripts", "Protocol/Sync/Transcripts"],
+      swiftSettings: strict),
     .testTarget(
       name: "WireTests",
       dependencies: ["StreamDiffWire", "StreamDiffCore", .product(name: "NIOCore", package: "swift-nio")],

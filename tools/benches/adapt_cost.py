@@ -20,7 +20,7 @@ from streamdiff_tools import BINARY, main, require, scratch
 
 # Of the issue: less than one percent.
 WANTED = 0.01
-# Types of Core/Adaptation and Service/Adaptation as they stand in mangled names, and the kernel's functions for TCP_INFO.
+# Types of Core/Controller and Service/Adaptation as they stand in mangled names, and the kernel's functions for TCP_INFO.
 OURS = re.compile(
     r"SenderAdaptation|TransferController|LinkEstimate|LinkSample|EncodingSelector|CodecProfile|ProbeSchedule|"
     r"NetworkRate|InFlightTarget|ChunkSizer|CongestionRule|ModelPolicy|WindowedFilter|SendGovernor|Governor|"

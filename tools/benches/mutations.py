@@ -99,11 +99,11 @@ CORE_MUTATIONS = [
 GROUP_MUTATIONS = [
     (
         "a directory that was wiped votes again",
-        f"{CORE}/Group/Membership.swift", "if let member = self[directory] {", "if let member = self[replica.node] {",
+        f"{CORE}/Group/Members/Membership.swift", "if let member = self[directory] {", "if let member = self[replica.node] {",
     ),
     (
         "an older copy of a directory votes",
-        f"{CORE}/Group/PeerRoster.swift", "hello.held < known.promise {", "hello.held < .none {",
+        f"{CORE}/Group/Members/PeerRoster.swift", "hello.held < known.promise {", "hello.held < .none {",
     ),
     (
         "a replica goes on in a group that lacks what was committed",
@@ -166,40 +166,40 @@ GROUP_MUTATIONS = [
     ),
     (
         "copies: one on which nobody has agreed is a witness",
-        f"{CORE}/Group/GroupRoot.swift", "return !report.isUnjudged && report.root.digest == digest", "return report.root.digest == digest",
+        f"{CORE}/Group/Members/GroupRoot.swift", "return !report.isUnjudged && report.root.digest == digest", "return report.root.digest == digest",
     ),
     (
         "copies: who has not told its root agrees",
-        f"{CORE}/Group/GroupRoot.swift", "return unable.contains(voter) ? false : nil", "return !unable.contains(voter)",
+        f"{CORE}/Group/Members/GroupRoot.swift", "return unable.contains(voter) ? false : nil", "return !unable.contains(voter)",
     ),
     (
         "repair: the leader offers its state before the verdict",
-        f"{CORE}/Group/RepairTarget.swift", "case .open, .agreed: return .wait",
+        f"{CORE}/Group/Members/RepairTarget.swift", "case .open, .agreed: return .wait",
         "case .open, .agreed: return ownRoot(mark) == nil ? .wait : .offerAgreed(mark)",
     ),
     # A last item names another workload than `groups`.
     (
         "expiry: a key goes although its deadline has changed",
-        f"{CORE}/Expiry/StateMachine+Deadlines.swift", "operation.deadline != old", "old == nil", "expiry",
+        f"{CORE}/State/Expiry/StateMachine+Deadlines.swift", "operation.deadline != old", "old == nil", "expiry",
     ),
     (
         "expiry: the leader deletes by its own clock",
-        f"{CORE}/Expiry/MemberClocks.swift", "= min(own, reached)", "= own", "expiry",
+        f"{CORE}/State/Expiry/MemberClocks.swift", "= min(own, reached)", "= own", "expiry",
     ),
     (
         "expiry: an outvoted leader sets deadlines",
-        f"{CORE}/Expiry/MemberClocks.swift", "reached), passed: nil, origin: nil", "reached), passed: nil, origin: own", "expiry",
+        f"{CORE}/State/Expiry/MemberClocks.swift", "reached), passed: nil, origin: nil", "reached), passed: nil, origin: own", "expiry",
     ),
     (
         "expiry: a disputed leader sets deadlines by its own clock",
-        f"{CORE}/Expiry/MemberClocks.swift", "passed: passed, origin: origin", "passed: passed, origin: origin.map { _ in own }", "expiry",
+        f"{CORE}/State/Expiry/MemberClocks.swift", "passed: passed, origin: origin", "passed: passed, origin: origin.map { _ in own }", "expiry",
     ),
 ]  # fmt: skip
 
 
-CUTOVER = f"{CORE}/Migration/Cutover.swift"
-DECODER = f"{CORE}/Delta/DeltaDecoder.swift"
-PROOF = f"{CORE}/Migration/StoreProof.swift"
+CUTOVER = f"{CORE}/State/Migration/Cutover.swift"
+DECODER = f"{CORE}/Codecs/Delta/DeltaDecoder.swift"
+PROOF = f"{CORE}/State/Migration/StoreProof.swift"
 SIMULATION = "MigrationSafetyTests/safety"
 
 # The last item is the filter of the tests that must fail.
@@ -219,7 +219,7 @@ UNIT_MUTATIONS = [
     ),
     (
         "cutover: a switch takes effect after its thaw",
-        f"{CORE}/Migration/MigrationRecord.swift",
+        f"{CORE}/State/Migration/MigrationRecord.swift",
         "guard freeze == frozen else", "guard freeze == frozen || action == .switchOwner(freeze: frozen) else", SIMULATION,
     ),
     ("cutover: finish overlooks a switch", CUTOVER, "guard owner != checked.owner else", "guard false else", SIMULATION),
@@ -230,35 +230,35 @@ UNIT_MUTATIONS = [
     ("cutover: a direct write is ignored", CUTOVER, "state.directWrites == knownDirectWrites", "true", "CutoverTests"),
     (
         "mirror: the position stays behind its batch",
-        f"{CORE}/Mirror/StateMachine+Mirror.swift", "record.position = position", "", "MirrorPositionTests",
+        f"{CORE}/State/Mirror/StateMachine+Mirror.swift", "record.position = position", "", "MirrorPositionTests",
     ),
     (
         "mirror: a refused batch moves the position",
-        f"{CORE}/State/StateMachine+Sessions.swift",
+        f"{CORE}/State/Machine/StateMachine+Sessions.swift",
         "guard case .admitted(var record, let skipped) = admission else {",
         "guard case .admitted(var record, let skipped) = admission else {\ntransaction.advanceMirror(by: batch)",
         "MirrorPositionTests",
     ),
     (
         "mirror: a source behind the position is followed",
-        f"{CORE}/Mirror/MirrorOrigin.swift", "guard index < record.position.index", "guard index < .zero", "MirrorPositionTests",
+        f"{CORE}/State/Mirror/MirrorOrigin.swift", "guard index < record.position.index", "guard index < .zero", "MirrorPositionTests",
     ),
     (
         "mirror: the position passes a change after the round's end",
-        f"{CORE}/Mirror/MirrorBacklog.swift", "keys.filter { $0.value > end }", "[:]", "MirrorPositionTests",
+        f"{CORE}/State/Mirror/MirrorBacklog.swift", "keys.filter { $0.value > end }", "[:]", "MirrorPositionTests",
     ),
     (
         "versions: a forgotten layer is dropped although an older version needs it",
-        f"{CORE}/Versions/VersionSteps.swift", "} else if own == nil {", "} else if own == nil, later.isEmpty {", "VersionModelTests",
+        f"{CORE}/State/Versions/VersionSteps.swift", "} else if own == nil {", "} else if own == nil, later.isEmpty {", "VersionModelTests",
     ),
     (
         "versions: the second change of a key replaces its undo record",
-        f"{CORE}/Versions/VersionedKeyspace.swift",
+        f"{CORE}/State/Versions/VersionedKeyspace.swift",
         "guard try transaction.digest(of: recordKey.span, in: history) == nil else", "guard !recordKey.isEmpty else", "VersionModelTests",
     ),
     (
         "versions: a root from before the last write is published",
-        f"{CORE}/Versions/StateMachine+Drafts.swift", "guard isCurrent else", "guard isCurrent || session != nil else", "VersionRuleTests",
+        f"{CORE}/State/Versions/StateMachine+Drafts.swift", "guard isCurrent else", "guard isCurrent || session != nil else", "VersionRuleTests",
     ),
     ("delta: rebuilt values are not verified", DECODER, "try decoder.verify()", "", "DeltaDecoderTests"),
     (
@@ -338,11 +338,11 @@ let package = Package(name: "mutant", targets: [
   .testTarget(name: "CoreTests", dependencies: ["StreamDiffCore"]),
 ])
 """
-    copied = [f"{CORE}/Raft", f"{CORE}/Integrity/Digest.swift", f"{CORE}/Operations/EncodedCommand.swift"]
-    copied += [f"{CORE}/Units/{name}.swift" for name in ("Bytes", "Identifiers", "Limits", "SplitMix64", "Time")]
+    copied = [f"{CORE}/Raft", f"{CORE}/Base/Integrity/Digest.swift", f"{CORE}/Content/Operations/EncodedCommand.swift"]
+    copied += [f"{CORE}/Base/Units/{name}.swift" for name in ("Bytes", "Identifiers", "Limits", "SplitMix64", "Time")]
     copied += [
-        f"{CORE}/Group/{name}.swift" for name in ("GroupMembers", "GroupMembersCoding", "GroupOutlook", "MemberChange", "PeerHello")
-    ] + [f"{CORE}/RootPatch/PatchAbilities.swift"]
+        f"{CORE}/Group/Members/{name}.swift" for name in ("GroupMembers", "GroupMembersCoding", "GroupOutlook", "MemberChange", "PeerHello")
+    ] + [f"{CORE}/Protocol/RootPatch/PatchAbilities.swift"]
     copied += ["Tests/CoreTests/Raft/Simulation", "Tests/CoreTests/SeededBytes.swift", "Tests/CoreTests/TestSize.swift"]
     build_options = ["--build-tests"]
     command_source = """
@@ -438,19 +438,19 @@ let package = Package(
     generated = {"Package.swift": package}
     copied = [CORE, *(f"Sources/{name}" for name in ("CZstd", "CSnappy", "CXXHash", "CISAL", "CCrypto", "CIPSecMB"))]
     copied += [
-        f"Tests/CoreTests/Migration/{name}.swift"
+        f"Tests/CoreTests/State/Migration/{name}.swift"
         for name in ("CutoverTests", "MigratingState", "MigrationSimulation", "MigrationTests", "OpenGates")
     ]
     copied += [
-        f"Tests/CoreTests/Migration/{name}.swift"
+        f"Tests/CoreTests/State/Migration/{name}.swift"
         for name in ("MigrationSimulation+Proof", "SimulatedStore", "StoreFaultTests")
     ]
     copied += [
         f"Tests/CoreTests/{name}.swift"
-        for name in ("Delta/DeltaDecoderTests", "Mirror/MirrorPositionTests", "State/MemoryStore", "Merkle/Reference")
+        for name in ("Codecs/Delta/DeltaDecoderTests", "State/Mirror/MirrorPositionTests", "State/Machine/MemoryStore", "Content/Merkle/Reference")
     ]
-    copied += [f"Tests/CoreTests/Versions/{name}.swift" for name in ("VersionedState", "VersionModelTests", "VersionRuleTests")]
-    copied += [f"Tests/CoreTests/{name}.swift" for name in ("State/SessionTests", "State/StateMachineTests", "Sync/Content")]
+    copied += [f"Tests/CoreTests/State/Versions/{name}.swift" for name in ("VersionedState", "VersionModelTests", "VersionRuleTests")]
+    copied += [f"Tests/CoreTests/{name}.swift" for name in ("State/Machine/SessionTests", "State/Machine/StateMachineTests", "Protocol/Sync/Content")]
     copied += ["Tests/CoreTests/SeededBytes.swift", "Tests/CoreTests/TestSize.swift"]
     build_options = ["--build-tests"]
 
@@ -568,51 +568,51 @@ class PackTests(UnitTests):
 
 
 DEPLOYMENT_RULES = [
-    ("a refusal ends an unattended follower", "Sync/FollowPolicy", "? rule : .wait", "? rule : rule"),
-    ("the followed history is not saved", "Deployment/DeploymentRecord", "if let trail { fields += [[1], trail.encode()] }", ""),
-    ("a hold is forgotten", "Deployment/DeploymentMachine", "reasonToHold(content) ?? ", ""),
-    ("an unrelated group is followed", "Deployment/HistoryTrail", "mayDescend && offersRunningRoot", "mayDescend || offersRunningRoot"),
-    ("a restore of the running root holds", "Deployment/HistoryTrail", "if offersRunningRoot { return .follow }", ""),
-    ("a restored tag counts as new", "History/Lineage", "guard index >= start, ", "guard "),
-    ("a copy's old tag counts as new", "Deployment/HistoryTrail", "[(lastShared + 1)...]", "[lastShared...]"),
-    ("the tree from before a restore goes", "Deployment/DeploymentMachine", "site.record.preserved.append(current.name)", ""),
-    ("a failed version stays live", "Deployment/DeploymentMachine", "mayGoBack: true", "mayGoBack: false"),
-    ("an ended command causes a rollback", "Deployment/DeploymentMachine", "mayGoBack: false", "mayGoBack: true"),
-    ("a failed version is tried again", "Deployment/DeploymentMachine", "guard rejection.content != content", "guard true"),
-    ("the tag is not confirmed", "Deployment/DeploymentMachine", "settings.hasTag || round.isEarly ? .confirm : .switchTree", ".switchTree"),
-    ("a fix hides a withdrawal", "Deployment/TagState", "from >= content.version else { return true }", "from >= content.version else { return false }"),
-    ("a full disk ends the way back", "Deployment/DeploymentMachine+Commands", "case (.link, .failed): return .goBack(.keptTree)", ""),
-    ("a full disk hides a kept tree", "Deployment/DeploymentMachine+FailedBuild", "return .reuseKeptTree", "return giveUpBuild(.zero)"),
-    ("the kept tree gets no command", "Deployment/DeploymentMachine+Commands", " || current.name == site.record.attempts.displacedTree", ""),
-    ("an edited tree is not repaired", "Deployment/DeploymentMachine+Commands", "edits\n      return .goBack(.fetch)", "edits\n      return .goBack(.editedTree)"),
-    ("a removed tree is not pulled", "Deployment/DeploymentMachine+Commands", ".treeUnusable): return .goBack(.fetch)", '.treeUnusable): return cannotGoBack("")'),
-    ("there is no last resort", "Deployment/DeploymentMachine+Commands", "case (.fetch, _) where round.goodEdits != nil: return .goBack(.editedTree)", ""),
-    ("starts are not counted", "Deployment/AttemptRecord", "isAllowed ? earlier + 1 :", "isAllowed ? 1 :"),
-    ("a clean stop counts as a start", "Deployment/DeploymentMachine+Commands", "if let command = action.command { site.record.attempts.cancel(command) }", ""),
-    ("a bad hour rejects a version", "Deployment/DeploymentMachine+Commands", "        takeSecondChance()", ""),
-    ("second chances never end", "Deployment/DeploymentMachine+Commands", "site.record.attempts.secondChance?.isUsed = true", ""),
-    ("an undone version goes live", "Deployment/DeploymentMachine", "round.isEarly && round.isOvertaken", "false"),
-    ("a newer version waits anew", "Deployment/DeploymentMachine", "      deadline?.content = nil", "      deadline = nil"),
-    ("releases starve a spread machine", "Deployment/DeploymentMachine", " && round.resolveTime < time", ""),
-    ("service: a failed target leaves it stopped", "Deployment/DeploymentMachine+LiveTree", "where isExecDue(now):", "where isExecDue(now) && round.target == nil:"),
-    ("service: it waits for --spread", "Deployment/DeploymentMachine+LiveTree", ".delay where isExecUnfinished,", ".delay where !owesExec,"),
-    ("service: an ended command rests like a failed one", "Deployment/DeploymentMachine+LiveTree", ", liveExec.failure != nil else", " else"),
-    ("service: it waits for a slow version", "Deployment/DeploymentMachine+LiveTree", ".check: return Self.stepTimeLimit", ".check: return nil"),
-    ("service: a hanging command holds a slow fix back", "Deployment/DeploymentMachine+LiveTree", "guard liveExec != nil, canGoBack,", "guard !needsExec,"),
-    ("answers: silence is consent", "Deployment/DeploymentMachine", ".unanswered): waitForAnswer()", ".unanswered): .switchTree"),
-    ("answers: the connection is not replaced", "Deployment/DeploymentMachine", "needsAnswer ? .confirmAgain", "needsAnswer ? waitForAnswer()"),
-    ("answers: a stopped service waits for one", "Deployment/DeploymentMachine", "site.current != nil && !needsExec }", "site.current != nil }"),
-    ("files: a rollback waits for the repair of a log", "Deployment/DeploymentMachine+FailedBuild", "return .reuseEditedTree", "return giveUpBuild(now)"),
-    ("files: added ones are deleted", "Deployment/OldFile", "return !isShipped && !hasOtherName", "return false"),
-    ("files: caches are set aside", "Deployment/OldFile", "if isReproducible { return false }", ""),
-    ("files: a journal loses its database", "Deployment/OldFile", "if hasLeftoverJournal { return true }", ""),
-    ("files: they fill the disk", "Deployment/SetAsideBudget", "var goal = total - allowed", "var goal = DiskAmount.zero"),
-    ("files: they keep a release out", "Deployment/DeploymentMachine", "if settings.setsAside { round.rebuild = build }", ""),
-    ("files: they go for a release that does not fit", "Deployment/SetAsideBudget", "if total.covers(missing) {", "do {"),
-    ("files: data goes before logs", "Deployment/SetAsideBudget", "[logs, others]", "[others, logs]"),
-    ("files: a database goes", "Deployment/SetAsideBudget", "{ isDatabase || ", "{ "),
-    ("files: a journal goes", "Deployment/SetAsideBudget", " || FileNaming.database(ofJournal: path) != nil", ""),
-    ("a move forward withdraws", "Deployment/TagState", "named.version >= content.version", "named.version == content.version"),
+    ("a refusal ends an unattended follower", "Protocol/Sync/FollowPolicy", "? rule : .wait", "? rule : rule"),
+    ("the followed history is not saved", "Releases/Deployment/DeploymentRecord", "if let trail { fields += [[1], trail.encode()] }", ""),
+    ("a hold is forgotten", "Releases/Deployment/DeploymentMachine", "reasonToHold(content) ?? ", ""),
+    ("an unrelated group is followed", "Releases/Deployment/HistoryTrail", "mayDescend && offersRunningRoot", "mayDescend || offersRunningRoot"),
+    ("a restore of the running root holds", "Releases/Deployment/HistoryTrail", "if offersRunningRoot { return .follow }", ""),
+    ("a restored tag counts as new", "State/History/Lineage", "guard index >= start, ", "guard "),
+    ("a copy's old tag counts as new", "Releases/Deployment/HistoryTrail", "[(lastShared + 1)...]", "[lastShared...]"),
+    ("the tree from before a restore goes", "Releases/Deployment/DeploymentMachine", "site.record.preserved.append(current.name)", ""),
+    ("a failed version stays live", "Releases/Deployment/DeploymentMachine", "mayGoBack: true", "mayGoBack: false"),
+    ("an ended command causes a rollback", "Releases/Deployment/DeploymentMachine", "mayGoBack: false", "mayGoBack: true"),
+    ("a failed version is tried again", "Releases/Deployment/DeploymentMachine", "guard rejection.content != content", "guard true"),
+    ("the tag is not confirmed", "Releases/Deployment/DeploymentMachine", "settings.hasTag || round.isEarly ? .confirm : .switchTree", ".switchTree"),
+    ("a fix hides a withdrawal", "Releases/Deployment/TagState", "from >= content.version else { return true }", "from >= content.version else { return false }"),
+    ("a full disk ends the way back", "Releases/Deployment/DeploymentMachine+Commands", "case (.link, .failed): return .goBack(.keptTree)", ""),
+    ("a full disk hides a kept tree", "Releases/Deployment/DeploymentMachine+FailedBuild", "return .reuseKeptTree", "return giveUpBuild(.zero)"),
+    ("the kept tree gets no command", "Releases/Deployment/DeploymentMachine+Commands", " || current.name == site.record.attempts.displacedTree", ""),
+    ("an edited tree is not repaired", "Releases/Deployment/DeploymentMachine+Commands", "edits\n      return .goBack(.fetch)", "edits\n      return .goBack(.editedTree)"),
+    ("a removed tree is not pulled", "Releases/Deployment/DeploymentMachine+Commands", ".treeUnusable): return .goBack(.fetch)", '.treeUnusable): return cannotGoBack("")'),
+    ("there is no last resort", "Releases/Deployment/DeploymentMachine+Commands", "case (.fetch, _) where round.goodEdits != nil: return .goBack(.editedTree)", ""),
+    ("starts are not counted", "Releases/Deployment/AttemptRecord", "isAllowed ? earlier + 1 :", "isAllowed ? 1 :"),
+    ("a clean stop counts as a start", "Releases/Deployment/DeploymentMachine+Commands", "if let command = action.command { site.record.attempts.cancel(command) }", ""),
+    ("a bad hour rejects a version", "Releases/Deployment/DeploymentMachine+Commands", "        takeSecondChance()", ""),
+    ("second chances never end", "Releases/Deployment/DeploymentMachine+Commands", "site.record.attempts.secondChance?.isUsed = true", ""),
+    ("an undone version goes live", "Releases/Deployment/DeploymentMachine", "round.isEarly && round.isOvertaken", "false"),
+    ("a newer version waits anew", "Releases/Deployment/DeploymentMachine", "      deadline?.content = nil", "      deadline = nil"),
+    ("releases starve a spread machine", "Releases/Deployment/DeploymentMachine", " && round.resolveTime < time", ""),
+    ("service: a failed target leaves it stopped", "Releases/Deployment/DeploymentMachine+LiveTree", "where isExecDue(now):", "where isExecDue(now) && round.target == nil:"),
+    ("service: it waits for --spread", "Releases/Deployment/DeploymentMachine+LiveTree", ".delay where isExecUnfinished,", ".delay where !owesExec,"),
+    ("service: an ended command rests like a failed one", "Releases/Deployment/DeploymentMachine+LiveTree", ", liveExec.failure != nil else", " else"),
+    ("service: it waits for a slow version", "Releases/Deployment/DeploymentMachine+LiveTree", ".check: return Self.stepTimeLimit", ".check: return nil"),
+    ("service: a hanging command holds a slow fix back", "Releases/Deployment/DeploymentMachine+LiveTree", "guard liveExec != nil, canGoBack,", "guard !needsExec,"),
+    ("answers: silence is consent", "Releases/Deployment/DeploymentMachine", ".unanswered): waitForAnswer()", ".unanswered): .switchTree"),
+    ("answers: the connection is not replaced", "Releases/Deployment/DeploymentMachine", "needsAnswer ? .confirmAgain", "needsAnswer ? waitForAnswer()"),
+    ("answers: a stopped service waits for one", "Releases/Deployment/DeploymentMachine", "site.current != nil && !needsExec }", "site.current != nil }"),
+    ("files: a rollback waits for the repair of a log", "Releases/Deployment/DeploymentMachine+FailedBuild", "return .reuseEditedTree", "return giveUpBuild(now)"),
+    ("files: added ones are deleted", "Releases/Deployment/OldFile", "return !isShipped && !hasOtherName", "return false"),
+    ("files: caches are set aside", "Releases/Deployment/OldFile", "if isReproducible { return false }", ""),
+    ("files: a journal loses its database", "Releases/Deployment/OldFile", "if hasLeftoverJournal { return true }", ""),
+    ("files: they fill the disk", "Releases/Deployment/SetAsideBudget", "var goal = total - allowed", "var goal = DiskAmount.zero"),
+    ("files: they keep a release out", "Releases/Deployment/DeploymentMachine", "if settings.setsAside { round.rebuild = build }", ""),
+    ("files: they go for a release that does not fit", "Releases/Deployment/SetAsideBudget", "if total.covers(missing) {", "do {"),
+    ("files: data goes before logs", "Releases/Deployment/SetAsideBudget", "[logs, others]", "[others, logs]"),
+    ("files: a database goes", "Releases/Deployment/SetAsideBudget", "{ isDatabase || ", "{ "),
+    ("files: a journal goes", "Releases/Deployment/SetAsideBudget", " || FileNaming.database(ofJournal: path) != nil", ""),
+    ("a move forward withdraws", "Releases/Deployment/TagState", "named.version >= content.version", "named.version == content.version"),
 ]  # fmt: skip
 
 
@@ -622,10 +622,10 @@ class DeploymentTests(UnitTests):
         for name, file, line, broken in DEPLOYMENT_RULES
     ]
     copied = [name for name in UnitTests.copied if name.startswith("Sources")]
-    copied += ["Tests/CoreTests/Deployment", "Tests/CoreTests/TestSize.swift"]
+    copied += ["Tests/CoreTests/Releases/Deployment", "Tests/CoreTests/TestSize.swift"]
 
 
-# What breaks; the file in Core/Transfer; the text of the source; what takes its place.
+# What breaks; the file in Core/Protocol/Transfer; the text of the source; what takes its place.
 ROUTE_RULES = [
     ("a later round forgets the renames", "Clearance", "earlier?.towards(plan.target) ??", "earlier?.towards(nil) ??"),
     ("a rename is excused for other content", "Clearance", "guard !holds(for: other) else", "guard target == nil else"),
@@ -646,14 +646,14 @@ ROUTE_RULES = [
 
 class RouteTests(UnitTests):
     mutations = [
-        (f"routes: {name}", f"{CORE}/Transfer/{file}.swift", line, broken, f"{file}Tests")
+        (f"routes: {name}", f"{CORE}/Protocol/Transfer/{file}.swift", line, broken, f"{file}Tests")
         for name, file, line, broken in ROUTE_RULES
     ]
     copied = [name for name in UnitTests.copied if name.startswith("Sources")]
-    copied += ["Tests/CoreTests/Transfer", "Tests/CoreTests/TestSize.swift"]
+    copied += ["Tests/CoreTests/Protocol/Transfer", "Tests/CoreTests/TestSize.swift"]
 
 
-# What breaks; the file in Core/Release; the text of the source; what takes its place.
+# What breaks; the file in Core/Releases/Release; the text of the source; what takes its place.
 RELEASE_RULES = [
     ("a running job undoes a rollback", "ChannelPosition", "hasFallen || moves(since: earlier).contains(where: \\.withdraws)", "hasFallen"),
     ("a move is unconditional", "MovePlan", "condition: position.condition,", "condition: .any,"),
@@ -672,27 +672,27 @@ RELEASE_RULES = [
 
 class ReleaseTests(UnitTests):
     mutations = [
-        (f"releases: {name}", f"{CORE}/Release/{file}.swift", line, broken, "ReleaseTests/histories")
+        (f"releases: {name}", f"{CORE}/Releases/Release/{file}.swift", line, broken, "ReleaseTests/histories")
         for name, file, line, broken in RELEASE_RULES
     ]
     copied = [name for name in UnitTests.copied if name.startswith("Sources")]
-    copied += ["Tests/CoreTests/Release", "Tests/CoreTests/TestSize.swift"]
+    copied += ["Tests/CoreTests/Releases/Release", "Tests/CoreTests/TestSize.swift"]
 
 
 # What breaks; the file in Core; the text of the source; what takes its place.
 BATCH_RULES = [
-    ("a batch has one machine more", "Batches/BatchPlanner", ".prefix(size)", ".prefix(size + 1)"),
-    ("the leader advances on an incomplete list", "Batches/BatchPlanner", " || !status.hasAllSavedReports", ""),
-    ("a new leader does not restart the bake", "Batches/BatchPlanner", ", now >= bakeEnd else", " else"),
-    ("one more failure is tolerated", "Batches/BatchPlanner", "?? rollout.policy.maximumFailures", "?? rollout.policy.maximumFailures + 1"),
-    ("a failure halts the return", "Batches/BatchPlanner", "guard !rollout.isDropped, failures", "guard failures"),
-    ("a second release does not wait", "Batches/StateMachine+Batches", "channel.rollout, running.isRunning {", "channel.rollout, running.isDropped {"),
-    ("the candidate is not retained", "Batches/StateMachine+Batches", "(in: history).filter(\\.isRunning)", "(in: history).filter(\\.isRollback)"),
-    ("a move leaves the rollout running", "Versions/StateMachine+Tags", "try endRollout(of: tag, by: move, in: &transaction, &hasher)", ""),
-    ("a rollback after a drop leaves the good version", "Batches/BatchChange", "change.target == nil, let rollout,", "change.target == nil, let rollout, !rollout.isDropped,"),
-    ("machines return all at once", "Deployment/DeploymentMachine+Turns", "rollout.candidate : isServing", "rollout.candidate : false"),
-    ("a machine switches to a dropped candidate", "Deployment/DeploymentMachine+Turns", "{ round.isWithdrawn = true }", "{}"),
-    ("a tree becomes good before the channel names it", "Deployment/DeploymentMachine+Health", "guard isOnTrial, !needsExec, isRunning(named)", "guard isOnTrial, !needsExec, named != nil"),
+    ("a batch has one machine more", "State/Batches/BatchPlanner", ".prefix(size)", ".prefix(size + 1)"),
+    ("the leader advances on an incomplete list", "State/Batches/BatchPlanner", " || !status.hasAllSavedReports", ""),
+    ("a new leader does not restart the bake", "State/Batches/BatchPlanner", ", now >= bakeEnd else", " else"),
+    ("one more failure is tolerated", "State/Batches/BatchPlanner", "?? rollout.policy.maximumFailures", "?? rollout.policy.maximumFailures + 1"),
+    ("a failure halts the return", "State/Batches/BatchPlanner", "guard !rollout.isDropped, failures", "guard failures"),
+    ("a second release does not wait", "State/Batches/StateMachine+Batches", "channel.rollout, running.isRunning {", "channel.rollout, running.isDropped {"),
+    ("the candidate is not retained", "State/Batches/StateMachine+Batches", "(in: history).filter(\\.isRunning)", "(in: history).filter(\\.isRollback)"),
+    ("a move leaves the rollout running", "State/Versions/StateMachine+Tags", "try endRollout(of: tag, by: move, in: &transaction, &hasher)", ""),
+    ("a rollback after a drop leaves the good version", "State/Batches/BatchChange", "change.target == nil, let rollout,", "change.target == nil, let rollout, !rollout.isDropped,"),
+    ("machines return all at once", "Releases/Deployment/DeploymentMachine+Turns", "rollout.candidate : isServing", "rollout.candidate : false"),
+    ("a machine switches to a dropped candidate", "Releases/Deployment/DeploymentMachine+Turns", "{ round.isWithdrawn = true }", "{}"),
+    ("a tree becomes good before the channel names it", "Releases/Deployment/DeploymentMachine+Health", "guard isOnTrial, !needsExec, isRunning(named)", "guard isOnTrial, !needsExec, named != nil"),
 ]  # fmt: skip
 
 
@@ -701,7 +701,7 @@ class BatchTests(UnitTests):
         (f"batches: {name}", f"{CORE}/{file}.swift", line, broken, "BatchTests/histories")
         for name, file, line, broken in BATCH_RULES
     ]
-    copied = [*UnitTests.copied, "Tests/CoreTests/Batches"]
+    copied = [*UnitTests.copied, "Tests/CoreTests/State/Batches"]
 
 
 SIMULATIONS = (CoreSimulation, GroupSimulation, UnitTests, PackTests, DeploymentTests, RouteTests, ReleaseTests, BatchTests)

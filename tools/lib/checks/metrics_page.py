@@ -51,7 +51,7 @@ def metrics_page() -> str:
     for subject in SUBJECTS:
         if rows := [_row(metric) for metric in metrics if _subject(metric) == subject]:
             blocks += [f"## {subject}", table(["metric", "type", "labels", "meaning"], rows)]
-    of_client = sources.pop("StreamDiffCore/Metrics/GroupHealth.swift")
+    of_client = sources.pop("StreamDiffCore/Base/Metrics/GroupHealth.swift")
     blocks += [ALARMS, _alarm_table(alarm for source in sources.values() for alarm in alarms_in(source))]
     blocks += ["`health` compares the members' answers, and can add these:", _alarm_table(alarms_in(of_client))]
     return "\n\n".join(blocks) + "\n"

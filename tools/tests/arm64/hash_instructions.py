@@ -45,7 +45,7 @@ def test_a_push_hashes_with_the_processors_instructions(processor, server, tmp_p
 
 
 def test_plain_keyspaces_have_the_roots_of_their_vectors(processor, tmp_path):
-    vectors = (ROOT / "Tests/CoreTests/Merkle/golden.txt").read_text()
+    vectors = (ROOT / "Tests/CoreTests/Content/Merkle/golden.txt").read_text()
     roots = dict(re.findall(r"^series ([1-9]\d*) \d+ \d+ (\w+)$", vectors, re.MULTILINE))
     assert roots
     with Server(tmp_path / "data", binary=wrapper_for(processor)) as server:

@@ -94,7 +94,7 @@ def test_terminal_text_stays_literal():
 
 def test_a_stale_page_fails_until_it_is_generated_again(tmp_path):
     shutil.copytree(ROOT / "tools/lib/checks", tmp_path / "tools/lib/checks")
-    shutil.copytree(ROOT / "Sources/StreamDiffCore/Metrics", tmp_path / "Sources/StreamDiffCore/Metrics")
+    shutil.copytree(ROOT / "Sources/StreamDiffCore/Base/Metrics", tmp_path / "Sources/StreamDiffCore/Base/Metrics")
     manual = tmp_path / MANUAL.relative_to(ROOT)
     manual.mkdir(parents=True)
 

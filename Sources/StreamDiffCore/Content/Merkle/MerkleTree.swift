@@ -13,7 +13,7 @@
 ///
 /// # What follows
 /// - The tree is a treap of cut keys over leaves of 1 to 64 entries (33 on average). It depends on
-///   the content alone: not on the order of changes, not on who made them. `Tests/CoreTests/Merkle/
+///   the content alone: not on the order of changes, not on who made them. `Tests/CoreTests/Content/Merkle/
 ///   golden.txt` has vectors for other implementations.
 /// - A changed value never moves a boundary. A key that comes or goes changes a few leaves and the
 ///   paths above them; the expected depth is O(log n).

@@ -20,7 +20,7 @@ struct ScrubCheckpointTests {
 
   @Test("a file of format 1 is read, and refused after any cut or changed byte")
   func savedFile() throws {
-    let path = URL(filePath: #filePath).appending(path: "../../../Fixtures/scrub-1/scrub")
+    let path = URL(filePath: #filePath).appending(path: "../../../../Fixtures/scrub-1/scrub")
     let file = Array(try Data(contentsOf: path.standardized))
     let position = ScrubPosition(keyspace: .default, next: [0x61, 0, 0xff], bytes: 4096)
     let expected = ScrubCheckpoint(

@@ -43,7 +43,7 @@ import Testing
 
   @Test("a saved list of format 1 is read, and refused after any cut or changed byte")
   func savedFile() throws {
-    let path = URL(filePath: #filePath).appending(path: "../../../Fixtures/addresses-1/saved.list")
+    let path = URL(filePath: #filePath).appending(path: "../../../../Fixtures/addresses-1/saved.list")
     let file = Array(try Data(contentsOf: path.standardized))
     let list = try #require(AddressList(file: file))
     #expect(list.group == Self.group)

@@ -130,8 +130,10 @@ private struct Releases {
 
   @Test("a stored history still opens, and a damaged one does not") func fixture() throws {
     let releases = Releases(keep: 2, count: 3)
-    let path = URL(filePath: #filePath).appending(path: "../../../Fixtures/patch-history-1/two-steps.history")
-      .standardized
+    let path = URL(filePath: #filePath).appending(
+      path: "../../../../Fixtures/patch-history-1/two-steps.history"
+    )
+    .standardized
     if ProcessInfo.processInfo.environment["REWRITE"] == "1" {
       try Data(releases.history.encoded).write(to: path)
     }

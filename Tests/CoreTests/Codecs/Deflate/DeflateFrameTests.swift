@@ -7,7 +7,7 @@ import Testing
   private static let kinds = [".gz", "-members.gz", ".zip"]
 
   private func sample(_ name: String) throws -> [UInt8] {
-    let path = URL(filePath: #filePath).appending(path: "../../../Fixtures/patch-1/deflate/\(name)")
+    let path = URL(filePath: #filePath).appending(path: "../../../../Fixtures/patch-1/deflate/\(name)")
     return Array(try Data(contentsOf: path.standardized))
   }
 
