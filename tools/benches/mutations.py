@@ -166,11 +166,11 @@ GROUP_MUTATIONS = [
     ),
     (
         "copies: one on which nobody has agreed is a witness",
-        f"{CORE}/Group/Members/GroupRoot.swift", "return !report.isUnjudged && report.root.digest == digest", "return report.root.digest == digest",
+        f"{CORE}/State/Commands/GroupRoot.swift", "return !report.isUnjudged && report.root.digest == digest", "return report.root.digest == digest",
     ),
     (
         "copies: who has not told its root agrees",
-        f"{CORE}/Group/Members/GroupRoot.swift", "return unable.contains(voter) ? false : nil", "return !unable.contains(voter)",
+        f"{CORE}/State/Commands/GroupRoot.swift", "return unable.contains(voter) ? false : nil", "return !unable.contains(voter)",
     ),
     (
         "repair: the leader offers its state before the verdict",
@@ -338,11 +338,11 @@ let package = Package(name: "mutant", targets: [
   .testTarget(name: "CoreTests", dependencies: ["StreamDiffCore"]),
 ])
 """
-    copied = [f"{CORE}/Raft", f"{CORE}/Base/Integrity/Digest.swift", f"{CORE}/Content/Operations/EncodedCommand.swift"]
+    copied = [f"{CORE}/Raft", f"{CORE}/Base/Integrity/Digest.swift", f"{CORE}/Raft/EncodedCommand.swift"]
     copied += [f"{CORE}/Base/Units/{name}.swift" for name in ("Bytes", "Identifiers", "Limits", "SplitMix64", "Time")]
     copied += [
-        f"{CORE}/Group/Members/{name}.swift" for name in ("GroupMembers", "GroupMembersCoding", "GroupOutlook", "MemberChange", "PeerHello")
-    ] + [f"{CORE}/Protocol/RootPatch/PatchAbilities.swift"]
+        f"{CORE}/Group/Members/{name}.swift" for name in ("GroupOutlook", "PeerHello")
+    ] + [f"{CORE}/Codecs/Delta/PatchAbilities.swift"]
     copied += ["Tests/CoreTests/Raft/Simulation", "Tests/CoreTests/SeededBytes.swift", "Tests/CoreTests/TestSize.swift"]
     build_options = ["--build-tests"]
     command_source = """
@@ -681,11 +681,11 @@ class ReleaseTests(UnitTests):
 
 # What breaks; the file in Core; the text of the source; what takes its place.
 BATCH_RULES = [
-    ("a batch has one machine more", "State/Batches/BatchPlanner", ".prefix(size)", ".prefix(size + 1)"),
-    ("the leader advances on an incomplete list", "State/Batches/BatchPlanner", " || !status.hasAllSavedReports", ""),
-    ("a new leader does not restart the bake", "State/Batches/BatchPlanner", ", now >= bakeEnd else", " else"),
-    ("one more failure is tolerated", "State/Batches/BatchPlanner", "?? rollout.policy.maximumFailures", "?? rollout.policy.maximumFailures + 1"),
-    ("a failure halts the return", "State/Batches/BatchPlanner", "guard !rollout.isDropped, failures", "guard failures"),
+    ("a batch has one machine more", "Releases/Rollout/BatchPlanner", ".prefix(size)", ".prefix(size + 1)"),
+    ("the leader advances on an incomplete list", "Releases/Rollout/BatchPlanner", " || !status.hasAllSavedReports", ""),
+    ("a new leader does not restart the bake", "Releases/Rollout/BatchPlanner", ", now >= bakeEnd else", " else"),
+    ("one more failure is tolerated", "Releases/Rollout/BatchPlanner", "?? rollout.policy.maximumFailures", "?? rollout.policy.maximumFailures + 1"),
+    ("a failure halts the return", "Releases/Rollout/BatchPlanner", "guard !rollout.isDropped, failures", "guard failures"),
     ("a second release does not wait", "State/Batches/StateMachine+Batches", "channel.rollout, running.isRunning {", "channel.rollout, running.isDropped {"),
     ("the candidate is not retained", "State/Batches/StateMachine+Batches", "(in: history).filter(\\.isRunning)", "(in: history).filter(\\.isRollback)"),
     ("a move leaves the rollout running", "State/Versions/StateMachine+Tags", "try endRollout(of: tag, by: move, in: &transaction, &hasher)", ""),
@@ -701,7 +701,7 @@ class BatchTests(UnitTests):
         (f"batches: {name}", f"{CORE}/{file}.swift", line, broken, "BatchTests/histories")
         for name, file, line, broken in BATCH_RULES
     ]
-    copied = [*UnitTests.copied, "Tests/CoreTests/State/Batches"]
+    copied = [*UnitTests.copied, "Tests/CoreTests/Releases/Batches"]
 
 
 SIMULATIONS = (CoreSimulation, GroupSimulation, UnitTests, PackTests, DeploymentTests, RouteTests, ReleaseTests, BatchTests)
