@@ -88,16 +88,3 @@ extension AdaptationSettings {
     return limited
   }
 }
-
-extension [Setting] {
-  /// Lowers the `chunk-max` that a receiver requests to `limit` plain bytes, but not below the `chunk-min` it requests.
-  public func limited(toChunks limit: Int?) -> [Setting] {
-    guard let limit else { return self }
-    func requested(_ tunable: Tunable) -> Int? {
-      last { $0.name == tunable.rawValue }.flatMap { ByteSize($0.value) }.map { Int(clamping: $0.bytes) }
-    }
-    let maximum = Swift.min(requested(.chunkMax) ?? .max, Swift.max(requested(.chunkMin) ?? 0, limit))
-    return filter { $0.name != Tunable.chunkMax.rawValue }
-      + [Setting(name: Tunable.chunkMax.rawValue, value: "\(ByteSize(UInt64(maximum)))")]
-  }
-}

@@ -164,14 +164,3 @@ package struct DeltaRefinement: Hashable, Sendable {
     self.usesTwoSizes = usesTwoSizes
   }
 }
-
-/// How much work a sender spends on reusing the receiver's content.
-package enum DeltaEffort: Comparable, Sendable {
-  case off
-  /// Copies whole pieces from the receiver's other paths, which needs no signatures.
-  case renames
-  /// Also requests signatures, as long as they find matches.
-  case whileMatching
-  /// Requests signatures for every changed value.
-  case full
-}

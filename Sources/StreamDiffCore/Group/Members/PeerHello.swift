@@ -1,15 +1,3 @@
-/// A replica as `--peers` names it.
-public struct PeerAddress: Hashable, Sendable {
-  public var node: NodeID
-  /// HOST:PORT
-  public var address: String
-
-  public init(node: NodeID, address: String) { (self.node, self.address) = (node, address) }
-
-  /// The replica as the option `--peers` writes it: N=HOST:PORT.
-  var flag: String { "\(node.rawValue)=\(address)" }
-}
-
 /// How far a replica has promised to keep the log: all entries up to `through`, as the leader of `term` sent them. A later
 /// promise is greater.
 public struct Promise: Hashable, Comparable, Sendable {
@@ -98,4 +86,15 @@ public struct PeerRefusal: Error, Hashable, Sendable, CustomStringConvertible {
   public init(_ code: Code, _ detail: String) { (self.code, self.detail) = (code, detail) }
 
   public var description: String { detail }
+}
+
+extension FeatureLevel {
+  /// Why a group at this level refuses a replica; `nil` if its release supports the level.
+  public func refusal(of hello: PeerHello) -> PeerRefusal? {
+    guard !isSupported(newestKind: hello.newestKind) else { return nil }
+    return PeerRefusal(
+      .foreign,
+      "the group uses feature level \(rawValue), which the release on node \(hello.node.rawValue) does not support: "
+        + "upgrade that node")
+  }
 }

@@ -53,10 +53,3 @@ extension AdaptationSettings {
     delta == .always || rateMax.map { Double($0.bytesPerSecond) < KnownLink.slowRate } == true
   }
 }
-
-/// How much CPU time an encoder spends on a smaller patch.
-package enum PatchEffort: Hashable, Sendable {
-  /// For a few receivers that wait behind fast links.
-  case quick
-  case thorough
-}

@@ -34,15 +34,6 @@ public enum FeatureLevel: UInt8, CaseIterable, Comparable, Sendable {
     case .batches: newestKind >= Command.kindOfBatches
     }
   }
-
-  /// Why a group at this level refuses a replica; `nil` if its release supports the level.
-  public func refusal(of hello: PeerHello) -> PeerRefusal? {
-    guard !isSupported(newestKind: hello.newestKind) else { return nil }
-    return PeerRefusal(
-      .foreign,
-      "the group uses feature level \(rawValue), which the release on node \(hello.node.rawValue) does not support: "
-        + "upgrade that node")
-  }
 }
 
 extension Command {
