@@ -330,7 +330,7 @@ class Simulation:
 
 class CoreSimulation(Simulation):
     mutations = [(name, f"{CORE}/Raft/{file}.swift", line, broken) for name, file, line, broken in CORE_MUTATIONS]
-    # Of the rest of StreamDiffCore, the Raft core needs a few files, two payloads, and three types that it only passes on.
+    # Of the base layer, Raft needs a few files without C libraries, and one type that it only passes on.
     package = """// swift-tools-version: 6.2
 import PackageDescription
 let package = Package(name: "mutant", targets: [
@@ -338,28 +338,11 @@ let package = Package(name: "mutant", targets: [
   .testTarget(name: "CoreTests", dependencies: ["StreamDiffCore"]),
 ])
 """
-    copied = [f"{CORE}/Raft", f"{CORE}/Base/Integrity/Digest.swift", f"{CORE}/Raft/EncodedCommand.swift"]
+    copied = [f"{CORE}/Raft", f"{CORE}/Base/Integrity/Digest.swift"]
     copied += [f"{CORE}/Base/Units/{name}.swift" for name in ("Bytes", "Identifiers", "Limits", "SplitMix64", "Time")]
-    copied += [
-        f"{CORE}/Group/Members/{name}.swift" for name in ("GroupOutlook", "PeerHello")
-    ] + [f"{CORE}/Codecs/Delta/PatchAbilities.swift"]
     copied += ["Tests/CoreTests/Raft/Simulation", "Tests/CoreTests/SeededBytes.swift", "Tests/CoreTests/TestSize.swift"]
     build_options = ["--build-tests"]
-    command_source = """
-package struct EntryTrace: Hashable, Sendable {}
-public struct ZoneName: Hashable, Sendable {}
-@usableFromInline package final class PlacedPieces: Sendable { let operationBytes = 0 }
-public enum Command {
-  case noop, members(GroupMembers)
-  public static let newestKind: UInt8 = 0
-  static func startOfOperations(in payload: Span<UInt8>) -> Int? { nil }
-  public func encode() -> [UInt8] { if case .members(let list) = self { [1] + list.encode() } else { [0] } }
-  public static func members(in payload: [UInt8]) -> GroupMembers? {
-    payload.first == 1 ? GroupMembers(decoding: Array(payload.dropFirst())) : nil
-  }
-}
-"""
-    generated = {"Package.swift": package, f"{CORE}/Command.swift": command_source}
+    generated = {"Package.swift": package, f"{CORE}/EntryTrace.swift": "package struct EntryTrace: Hashable, Sendable {}\n"}
 
     def command(self):
         program = self.programs / "mutantPackageTests.xctest"

@@ -72,7 +72,7 @@ extension RaftCore {
     (leader, campaign, electionDeadline) = (id, nil, nil)
     succession = nil
     ready.leadership = .gained(first: EntryID(tail.last.index + 1, term: term))
-    for payload in termOpening?(term, tail.last.term) ?? [Command.noop.encode()] {
+    for payload in termOpening?(term, tail.last.term) ?? [RaftPayload.noop] {
       tail.append(payload, term: term)
     }
     beat(now: now)

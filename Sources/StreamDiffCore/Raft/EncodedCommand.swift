@@ -10,40 +10,20 @@ public struct EncodedCommand: Hashable, Sendable {
   @usableFromInline
   enum Parts: Sendable {
     case whole([UInt8])
-    indirect case split(head: [UInt8], operations: [UInt8], places: PlacedPieces?)
+    indirect case split(head: [UInt8], operations: [UInt8], attachment: (any AnyObject & Sendable)?)
   }
 
   @usableFromInline let parts: Parts
 
   public init(_ bytes: [UInt8]) { parts = .whole(bytes) }
 
-  package init(head: [UInt8], operations: [UInt8], places: PlacedPieces? = nil) {
-    parts = .split(head: head, operations: operations, places: places)
+  package init(head: [UInt8], operations: [UInt8], attachment: (any AnyObject & Sendable)? = nil) {
+    parts = .split(head: head, operations: operations, attachment: attachment)
   }
 
-  /// Where this member's log has the pieces of a batch.
-  package var places: PlacedPieces? { if case .split(_, _, let places) = parts { places } else { nil } }
-
-  /// Attaches the places of the batch. The encoded bytes do not change.
-  package func with(_ places: PlacedPieces) -> EncodedCommand {
-    let count: Int = places.operationBytes
-    if let operations {
-      precondition(operations.count == count, "places of \(count) bytes for \(operations.count)")
-      return EncodedCommand(head: head, operations: operations, places: places)
-    }
-    return EncodedCommand(
-      head: Array(head.dropLast(count)), operations: Array(head.suffix(count)), places: places)
-  }
-
-  /// Copies a payload, which need not be valid.
-  package init(copying bytes: Span<UInt8>) {
-    guard bytes.count >= Self.sharedBytes, let start = Command.startOfOperations(in: bytes) else {
-      self.init([UInt8](copying: bytes))
-      return
-    }
-    self.init(
-      head: [UInt8](copying: bytes.extracting(0..<start)),
-      operations: [UInt8](copying: bytes.extracting(start..<bytes.count)))
+  /// An object of the application that stays with the payload within one process. Raft neither reads nor sends it.
+  var attachment: (any AnyObject & Sendable)? {
+    if case .split(_, _, let attachment) = parts { attachment } else { nil }
   }
 
   /// The bytes before `operations`.

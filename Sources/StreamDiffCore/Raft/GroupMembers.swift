@@ -21,10 +21,11 @@ public struct GroupMember: Hashable, Sendable {
   public var address: String
   public var role = Role.voter
   /// The newest kind of entry that the member has said it can read (`Command.newestKind`).
-  public var newestKind = Command.newestKind
+  public var newestKind: UInt8
 
-  public init(node: NodeID, directory: DirectoryID, address: String) {
+  package init(node: NodeID, directory: DirectoryID, address: String, newestKind: UInt8) {
     (self.node, self.directory, self.address) = (node, directory, address)
+    self.newestKind = newestKind
   }
 
   /// Whether a text can stand for an address in a list of members: printable ASCII without spaces.

@@ -49,8 +49,9 @@ extension GroupMember {
       let role = reader.u8().flatMap({ Role(rawValue: $0) }), let newestKind = reader.u8(),
       let address = reader.u8().flatMap({ reader.take(Int($0)) })
     else { return nil }
-    self.init(node: NodeID(node), directory: directory, address: String(decoding: address, as: UTF8.self))
-    (self.role, self.newestKind) = (role, newestKind)
+    let text = String(decoding: address, as: UTF8.self)
+    self.init(node: NodeID(node), directory: directory, address: text, newestKind: newestKind)
+    self.role = role
     guard Self.isAddress(self.address) else { return nil }
   }
 }

@@ -37,7 +37,8 @@ public struct MemberHistory: Hashable, Sendable {
   /// - Returns: whether it changes the members. A replica that joined later knows a newer list than the first entries have.
   @discardableResult
   public mutating func append(_ payload: [UInt8], at index: LogIndex) -> Bool {
-    guard let next = Command.members(in: payload), next.version > group?.version ?? 0 || group == nil else {
+    guard let next = RaftPayload.members(in: payload), next.version > group?.version ?? 0 || group == nil
+    else {
       return false
     }
     entries.append(Entry(index: index, group: next, members: Members(next)))

@@ -260,7 +260,7 @@ extension RaftCore {
     guard lists.group.map({ next.version == $0.version + 1 }) ?? (next.version == 0) else {
       throw MemberRefusal(.unavailable, "the members have changed meanwhile: try again")
     }
-    let payload = Command.members(next).encode()
+    let payload = RaftPayload.encode(next)
     tail.append(payload, term: term)
     lists.append(payload, at: tail.last.index)
     membersChanged(now: now)

@@ -75,6 +75,6 @@ package struct PlacedEntry {
     operations += rest
     return EncodedCommand(
       head: head, operations: operations,
-      places: PlacedPieces(pieces, in: pack, of: owner, operationBytes: operations.count))
+      attachment: PlacedPieces(pieces, in: pack, of: owner, operationBytes: operations.count))
   }
 }

@@ -29,13 +29,13 @@
 ///     21 channel:         as 18, for exactly the commands that move a tag
 ///     22 batches:         as 18, for exactly the commands that carry a `BatchChange`
 ///
-/// where name is length u8 | bytes, operations are encoded by `OperationEncoding`, and times are `LogTime` in
-/// milliseconds.
+/// `RaftPayload` encodes kinds 0, 8 and 11. In the others, name is length u8 | bytes, operations are encoded by
+/// `OperationEncoding`, and times are `LogTime` in milliseconds.
 ///
 /// Version 1 has kinds 0 to 3, and neither fence nor time. Its writers kept no sessions and applied every batch. The
 /// sessions of such entries are therefore ignored, so that replay applies the same batches.
 extension Command {
-  private static let version: UInt8 = 2
+  private static let version: UInt8 = RaftPayload.version
   private enum Kind: UInt8 {
     case noop, createKeyspace, operations, seal, openSession, expireSessions, openToWrite, leave, members,
       mark,
@@ -89,13 +89,7 @@ extension Command {
   }
 
   /// The list in a payload that holds one; `nil` for all others, of which it reads two bytes.
-  public static func members(in payload: [UInt8]) -> GroupMembers? {
-    guard payload.count > 2, payload[0] == version,
-      payload[1] == Kind.members.rawValue || payload[1] == Kind.changedMembers.rawValue,
-      case .members(let members)? = try? Command(decoding: payload)
-    else { return nil }
-    return members
-  }
+  public static func members(in payload: [UInt8]) -> GroupMembers? { RaftPayload.members(in: payload) }
 
   /// The maximum size of a batch without its operations.
   public static let overheadBytes = 208
@@ -114,8 +108,7 @@ extension Command {
   private func encodeUnwrapped() -> EncodedCommand {
     var bytes: [UInt8] = []
     switch self {
-    case .noop:
-      bytes = [Self.version, Kind.noop.rawValue]
+    case .noop: bytes = RaftPayload.noop
     case .createKeyspace(let name, let kind):
       bytes = [Self.version, Kind.createKeyspace.rawValue]
       Self.append(name, to: &bytes)
@@ -158,9 +151,7 @@ extension Command {
       bytes.append(littleEndian: expiry.idleSince.milliseconds)
       bytes.append(littleEndian: expiry.usedBefore.rawValue)
       bytes.append(littleEndian: expiry.forgetBefore.milliseconds)
-    case .members(let members):
-      let kind = members.version == 0 ? Kind.members : .changedMembers
-      bytes = [Self.version, kind.rawValue] + members.encode()
+    case .members(let members): bytes = RaftPayload.encode(members)
     case .mark: bytes = [Self.version, Kind.mark.rawValue]
     case .verdict(let root):
       bytes = [Self.version, Kind.verdict.rawValue]
@@ -238,9 +229,7 @@ extension Command {
           usedBefore: LogIndex(try reader.integer(bytes)), forgetBefore: try reader.time(bytes)))
     case .members, .changedMembers:
       let rest = try reader.take(bytes.count - reader.position, of: bytes)
-      guard let members = GroupMembers(decoding: Array(payload[rest])),
-        (members.version > 0) == (kind == .changedMembers)
-      else {
+      guard let members = RaftPayload.members(in: [version, number] + payload[rest]) else {
         throw CommandError(.malformed, "\(rest.count) bytes are no list of members")
       }
       self = .members(members)
@@ -319,5 +308,18 @@ extension OperationBatch {
   fileprivate var copiedBytes: Int {
     let count = operations.bytes.count
     return count < EncodedCommand.sharedBytes || operations.bytes.capacity > count + count / 2 ? count : 0
+  }
+}
+
+extension EncodedCommand {
+  /// Copies a payload, which need not be valid.
+  package init(copying bytes: Span<UInt8>) {
+    guard bytes.count >= Self.sharedBytes, let start = Command.startOfOperations(in: bytes) else {
+      self.init([UInt8](copying: bytes))
+      return
+    }
+    self.init(
+      head: [UInt8](copying: bytes.extracting(0..<start)),
+      operations: [UInt8](copying: bytes.extracting(start..<bytes.count)))
   }
 }

@@ -1,6 +1,5 @@
 /// Where a pack of one member's log holds the pieces of a batch. It accompanies the entry within that process. It is not part
 /// of the entry's bytes, so it never reaches another member.
-@usableFromInline
 package final class PlacedPieces: Sendable {
   /// Stands for one opened log. Places mean nothing to any other.
   package final class Owner: Sendable {
@@ -60,5 +59,21 @@ extension Command {
     case .operations(let batch), .draft(let batch): batch.kind == .directory ? batch : nil
     default: nil
     }
+  }
+}
+
+extension EncodedCommand {
+  /// Where this member's log has the pieces of a batch.
+  package var places: PlacedPieces? { attachment as? PlacedPieces }
+
+  /// Attaches the places of the batch. The encoded bytes do not change.
+  package func with(_ places: PlacedPieces) -> EncodedCommand {
+    let count: Int = places.operationBytes
+    if let operations {
+      precondition(operations.count == count, "places of \(count) bytes for \(operations.count)")
+      return EncodedCommand(head: head, operations: operations, attachment: places)
+    }
+    return EncodedCommand(
+      head: Array(head.dropLast(count)), operations: Array(head.suffix(count)), attachment: places)
   }
 }

@@ -55,3 +55,10 @@ extension Command {
     }
   }
 }
+
+extension GroupMember {
+  /// A member that reads every kind of entry that this program reads.
+  public init(node: NodeID, directory: DirectoryID, address: String) {
+    self.init(node: node, directory: directory, address: address, newestKind: Command.newestKind)
+  }
+}

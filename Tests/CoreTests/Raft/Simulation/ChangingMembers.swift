@@ -7,7 +7,9 @@ extension SimulatedGroup {
   func position(of id: NodeID) -> Int? { replicas.firstIndex { $0.id == id } }
 
   private static func member(_ id: NodeID) -> GroupMember {
-    GroupMember(node: id, directory: DirectoryID(high: 0, low: id.rawValue), address: "host-\(id.rawValue):1")
+    GroupMember(
+      node: id, directory: DirectoryID(high: 0, low: id.rawValue), address: "host-\(id.rawValue):1",
+      newestKind: 0)
   }
 
   private func list(of voters: [NodeID]) -> GroupMembers {
@@ -18,7 +20,7 @@ extension SimulatedGroup {
   mutating func found() {
     guard founders.voters.count > 1 || happens(2) else { return }
     let group = list(of: founders.voters)
-    let entry = LogEntry(index: LogIndex(1), term: Term(1), payload: Command.members(group).encode())
+    let entry = LogEntry(index: LogIndex(1), term: Term(1), payload: RaftPayload.encode(group))
     let state = HardState(term: Term(1), vote: .none, commit: LogIndex(1))
     for position in founders.voters.indices {
       replicas[position] = ModelReplica(founders.voters[position], log: ModelLog([entry], hardState: state))
@@ -34,8 +36,8 @@ extension SimulatedGroup {
     }
     var history = MemberHistory(mistake?.altered(starting: known) ?? known)
     for entry in replica.disk.entries where entry.index > replica.applied {
-      guard let list = Command.members(in: entry.payload) else { continue }
-      history.append(Command.members(mistake?.altered(starting: list) ?? list).encode(), at: entry.index)
+      guard let list = RaftPayload.members(in: entry.payload) else { continue }
+      history.append(RaftPayload.encode(mistake?.altered(starting: list) ?? list), at: entry.index)
     }
     return history
   }
@@ -59,7 +61,7 @@ extension SimulatedGroup {
     let ready = replicas[position].takeReady()
     if mistake == .keepsCutLists {
       for entry in ready?.entries ?? [] {
-        if let group = Command.members(in: entry.payload) {
+        if let group = RaftPayload.members(in: entry.payload) {
           replicas[position].lists.append((entry.index, group))
         }
       }

@@ -32,7 +32,7 @@ struct ModelReplica {
     applied = index
     core?.applied(through: index)
     guard let group = core?.settledGroup, group != lists.last?.group else { return }
-    let entry = log.entries.last { $0.index <= index && Command.members(in: $0.payload) == group }
+    let entry = log.entries.last { $0.index <= index && RaftPayload.members(in: $0.payload) == group }
     lists.append((entry?.index ?? index, group))
     // One that was removed leads until somebody else does.
     if group[id] == nil { core?.yieldsLeadership = true }

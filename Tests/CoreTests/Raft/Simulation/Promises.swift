@@ -61,7 +61,7 @@ struct Promises {
     let new = Written(payload: entry.payload, previousTerm: replica.log.term(at: previous))
     let old = written.updateValue(new, forKey: entry.id)
     if let old, old != new { throw Violation("log matching: \(replica) has another entry \(entry.id.text)") }
-    if old == nil, let group = Command.members(in: entry.payload) {
+    if old == nil, let group = RaftPayload.members(in: entry.payload) {
       lists.append((entry.index, Members(group)))
     }
   }
@@ -93,7 +93,7 @@ struct Promises {
         }
         continue
       }
-      if let group = Command.members(in: entry.payload) {
+      if let group = RaftPayload.members(in: entry.payload) {
         groups.append(group)
         members = Members(group)
       }
