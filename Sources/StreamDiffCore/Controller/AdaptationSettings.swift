@@ -65,8 +65,9 @@ public struct AdaptationSettings: Hashable, Sendable {
   package var serverRateMax: ByteRate?
   /// Bytes of log that a server keeps for members that lack entries.
   public var logKeep: UInt64 = 1 << 30
-  package var snapshots = SnapshotSettings()
-  package var degraded = WeightThresholds()
+  /// The values of other features' tunables, by name. The controller does not read them. They are kept here because the
+  /// public `set` and `text(of:)` accept every tunable.
+  var otherValues: [String: String] = [:]
 
   public init() {}
 }

@@ -132,80 +132,34 @@ extension AdaptationSettings {
   /// Sets one tunable. Call `check` once all are set.
   /// - Throws: `TunableError` with the value and those that it takes.
   public mutating func set(_ tunable: Tunable, to text: String) throws(TunableError) {
-    let wrong = TunableError(tunable, "\(tunable.rawValue) '\(text)': it takes \(tunable.values)")
-    func unwrap<Value>(_ value: Value?) throws(TunableError) -> Value {
-      guard let value else { throw wrong }
-      return value
-    }
-    func bytes(_ range: ClosedRange<Int>) throws(TunableError) -> Int {
-      guard let bytes = ByteSize(text).map({ Int(clamping: $0.bytes) }), range.contains(bytes) else {
-        throw TunableError(tunable, "\(wrong.detail), in \(ByteSize.units)")
-      }
-      return bytes
-    }
-    func time(_ range: ClosedRange<Duration>) throws(TunableError) -> Duration {
-      let time = try unwrap(TimeSpan(text)).duration
-      return try unwrap(range.contains(time) ? time : nil)
-    }
-    func factor(_ range: ClosedRange<Double>) throws(TunableError) -> Double {
-      let factor = try unwrap(Double(text))
-      return try unwrap(range.contains(factor) ? factor : nil)
-    }
-    func count(_ range: ClosedRange<UInt64>) throws(TunableError) -> UInt64 {
-      let count = try unwrap(UInt64(text))
-      return try unwrap(range.contains(count) ? count : nil)
-    }
-    func level() throws(TunableError) -> Int32 {
-      let level = try unwrap(Int32(text))
-      return try unwrap(-7...19 ~= level && level != 0 ? level : nil)
-    }
-    func rate(from least: UInt64) throws(TunableError) -> ByteRate? {
-      if let clear = ByteRate.clearSpellings(of: text) {
-        throw TunableError(
-          tunable,
-          "\(tunable.rawValue) '\(text)': in bits that is \(clear.bits), in bytes \(clear.bytes): write which"
-        )
-      }
-      guard text != "none" else { return nil }
-      guard let rate = ByteRate(text), rate.bytesPerSecond >= least else { throw wrong }
-      return rate
-    }
+    let value = TunableValue(tunable: tunable, text: text)
     switch tunable {
-    case .policy: policy = try unwrap(Policy(rawValue: text))
-    case .codec: codec = try unwrap(CodecChoice(rawValue: text))
-    case .delta: delta = try unwrap(DeltaChoice(rawValue: text))
-    case .congestion: congestion = try unwrap(CongestionChoice(rawValue: text))
-    case .chunkMin: chunkMin = try bytes(1...Limits.chunkBytes)
-    case .chunkMax: chunkMax = try bytes(1...Limits.chunkBytes)
-    case .chunk: chunk = try bytes(1...Limits.chunkBytes)
-    case .level: self.level = try level()
-    case .levelMin: levelMin = try level()
-    case .levelMax: levelMax = try level()
-    case .window: window = try time(.seconds(1) ... .seconds(8))
-    case .growth: growth = try factor(1.1...4)
-    case .backoff: backoff = try factor(0.5...0.9)
-    case .rttThreshold: rttThreshold = try time(.milliseconds(1) ... .seconds(60))
-    case .lossThreshold:
-      let loss = try unwrap(Percentage(text)).share
-      lossThreshold = try unwrap(0...1 ~= loss ? loss : nil)
-    case .degradedLatency: degraded.latency = try time(.milliseconds(1) ... .seconds(60))
-    case .degradedLoss:
-      let loss = try unwrap(Percentage(text)).share
-      degraded.loss = try unwrap(0...1 ~= loss ? loss : nil)
-    case .inflightMax: inflightMax = try bytes(64 << 10...1 << 30)
-    case .logKeep: logKeep = try unwrap(ByteSize(text)).bytes
-    case .snapshotProfile: snapshots.profile = try unwrap(SnapshotSettings.Profile(rawValue: text))
-    case .snapshotEntries: snapshots.entries = text == "auto" ? nil : try count(1...1_000_000_000)
-    case .snapshotGap: snapshots.gap = text == "auto" ? nil : try count(1...1_000_000_000)
-    case .snapshotUnflushed: snapshots.unflushed = UInt64(try bytes(1 << 20...512 << 20))
-    case .snapshotInterval:
-      snapshots.interval = try time(.seconds(1) ... .seconds(31 * 86_400))
-      snapshots.isIntervalChosen = true
-    case .snapshotKeep: snapshots.keep = Int(try count(1...1000))
-    case .snapshotBudget: snapshots.budget = text == "auto" ? nil : UInt64(try bytes(0...Int.max))
-    case .rateMax: rateMax = try rate(from: 1 << 10)
+    case .policy: policy = try value.choice()
+    case .codec: codec = try value.choice()
+    case .delta: delta = try value.choice()
+    case .congestion: congestion = try value.choice()
+    case .chunkMin: chunkMin = try value.bytes(1...Limits.chunkBytes)
+    case .chunkMax: chunkMax = try value.bytes(1...Limits.chunkBytes)
+    case .chunk: chunk = try value.bytes(1...Limits.chunkBytes)
+    case .level: level = try value.level()
+    case .levelMin: levelMin = try value.level()
+    case .levelMax: levelMax = try value.level()
+    case .window: window = try value.time(.seconds(1) ... .seconds(8))
+    case .growth: growth = try value.factor(1.1...4)
+    case .backoff: backoff = try value.factor(0.5...0.9)
+    case .rttThreshold: rttThreshold = try value.time(.milliseconds(1) ... .seconds(60))
+    case .lossThreshold: lossThreshold = try value.share()
+    case .inflightMax: inflightMax = try value.bytes(64 << 10...1 << 30)
+    case .logKeep: logKeep = try value.require(ByteSize(text)).bytes
+    case .rateMax: rateMax = try value.rate(from: 1 << 10)
     // With less, a scan or an export beside 64 sessions would wait for its turn until its client times out.
-    case .serverRateMax: serverRateMax = try rate(from: 128 << 10)
+    case .serverRateMax: serverRateMax = try value.rate(from: 128 << 10)
+    case .snapshotProfile, .snapshotEntries, .snapshotUnflushed, .snapshotGap, .snapshotInterval,
+      .snapshotKeep,
+      .snapshotBudget, .degradedLatency, .degradedLoss:
+      var checked = ServerSettings()
+      try checked.set(value)
+      otherValues[tunable.rawValue] = text
     }
   }
 
@@ -232,17 +186,17 @@ extension AdaptationSettings {
     case .backoff: "\(backoff)"
     case .rttThreshold: "\(TimeSpan(rttThreshold))"
     case .lossThreshold: "\(Percentage(lossThreshold))"
-    case .degradedLatency: "\(TimeSpan(degraded.latency))"
-    case .degradedLoss: "\(Percentage(degraded.loss))"
+    case .degradedLatency: "\(TimeSpan(server.degraded.latency))"
+    case .degradedLoss: "\(Percentage(server.degraded.loss))"
     case .inflightMax: "\(ByteSize(UInt64(inflightMax)))"
     case .logKeep: "\(ByteSize(logKeep))"
-    case .snapshotProfile: snapshots.profile.rawValue
-    case .snapshotEntries: snapshots.entries.map { "\($0)" } ?? "auto"
-    case .snapshotGap: snapshots.gap.map { "\($0)" } ?? "auto"
-    case .snapshotUnflushed: "\(ByteSize(snapshots.unflushed))"
-    case .snapshotInterval: "\(TimeSpan(snapshots.interval))"
-    case .snapshotKeep: "\(snapshots.keptCount)"
-    case .snapshotBudget: snapshots.budget.map { "\(ByteSize($0))" } ?? "auto"
+    case .snapshotProfile: server.snapshots.profile.rawValue
+    case .snapshotEntries: server.snapshots.entries.map { "\($0)" } ?? "auto"
+    case .snapshotGap: server.snapshots.gap.map { "\($0)" } ?? "auto"
+    case .snapshotUnflushed: "\(ByteSize(server.snapshots.unflushed))"
+    case .snapshotInterval: "\(TimeSpan(server.snapshots.interval))"
+    case .snapshotKeep: "\(server.snapshots.keptCount)"
+    case .snapshotBudget: server.snapshots.budget.map { "\(ByteSize($0))" } ?? "auto"
     case .rateMax: rateMax.map { "\($0)" } ?? "none"
     case .serverRateMax: serverRateMax.map { "\($0)" } ?? "none"
     }

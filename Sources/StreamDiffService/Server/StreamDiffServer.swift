@@ -203,7 +203,7 @@ public final class StreamDiffServer: Sendable {
       if let replica { MirrorStatus.report(replica, to: &report) }
     }
     statusSources.add { [backups, tuning] report, _ in
-      backups.report(tuning.table.settings(for: nil).snapshots, to: &report)
+      backups.report(tuning.table.settings(for: nil).server.snapshots, to: &report)
     }
     statusSources.add { [forwarding] report, _ in forwarding.report(to: &report) }
     statusSources.add { [tuning] report, _ in tuning.advice.report(to: &report) }
@@ -230,7 +230,7 @@ public final class StreamDiffServer: Sendable {
     snapshots.start { [supervisor, tuning, governor, backups] in
       supervisor.replica.map {
         AutomaticSnapshots.Context(
-          replica: $0, settings: tuning.table.settings(for: nil).snapshots,
+          replica: $0, settings: tuning.table.settings(for: nil).server.snapshots,
           areCommitsLate: governor.areCommitsLate, backups: backups,
           heldSnapshots: MigrationJournal.heldSnapshots)
       }
@@ -265,7 +265,7 @@ public final class StreamDiffServer: Sendable {
       clients.limitSum(to: settings.serverRateMax)
       replica?.keepLog(bytes: settings.logKeep)
       replication?.follow(tuning.table)
-      zones?.use(settings.degraded)
+      zones?.use(settings.server.degraded)
     }
     replica.pauseScrub { [governor] in governor.areCommitsLate }
   }

@@ -11,7 +11,7 @@ import Testing
     var trigger = SnapshotTrigger(now: .zero)
     for second in 0..<200 {
       reading.isUnderLoad = second < loadEnds
-      if trigger.decide(reading, tunables.snapshots, now: .seconds(second), using: &random) == .take {
+      if trigger.decide(reading, tunables.server.snapshots, now: .seconds(second), using: &random) == .take {
         return second
       }
     }
@@ -37,12 +37,12 @@ import Testing
       (9, 20, 20, true),
       (9, 15, 1, false),
     ] as [(UInt64, UInt64, UInt64, Bool)])
-  mutating func sizes(entries: UInt64, logged: UInt64, state: UInt64, isDue: Bool) {
+  mutating func sizes(entries: UInt64, logged: UInt64, state: UInt64, isDue: Bool) throws {
     reading.entries = entries
     reading.loggedBytes = logged << 20
     reading.stateBytes = state << 20
     let first = firstSnapshot()
-    tunables.snapshots.profile = .off
+    try tunables.set(.snapshotProfile, to: "off")
     let whenOff = firstSnapshot()
     #expect((first != nil) == isDue && whenOff == nil)
   }
