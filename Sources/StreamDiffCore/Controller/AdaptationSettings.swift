@@ -70,4 +70,9 @@ public struct AdaptationSettings: Hashable, Sendable {
   var otherValues: [String: String] = [:]
 
   public init() {}
+
+  /// Whether they ask for small patches on any link.
+  package var wantsFewestBytes: Bool {
+    delta == .always || rateMax.map { Double($0.bytesPerSecond) < KnownLink.slowRate } == true
+  }
 }

@@ -8,6 +8,8 @@ public enum Limits {
   public static let chunkBytes = 1 << 20
   /// One log entry's payload: a value of full size with its key, or a batch of smaller operations.
   public static let commandBytes = 2 << 20
+  /// The part of such a payload that precedes the operations of a batch.
+  static let batchHeadBytes: Int = 208
   /// Sessions in the replicated state, about 200 bytes each. Further ones are refused until old ones are removed.
   public static let sessionRecords = 1 << 20
   /// One gRPC message: a chunk or a value of maximum size, with its other fields.

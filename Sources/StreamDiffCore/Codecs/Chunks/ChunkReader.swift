@@ -25,7 +25,7 @@ package enum PatchPart: Sendable {
 /// and the 1.5 MiB of history that later chunks may refer to.
 public struct ChunkReader: ~Copyable {
   /// The largest size of one run, so that a command around it stays within its limit.
-  public static let runBytes = Limits.commandBytes - Command.overheadBytes
+  public static let runBytes = Limits.commandBytes - Limits.batchHeadBytes
   /// The most operations in one run. Applying them takes about 10 ms, during which other writes wait.
   package static let runOperations = 1024
 

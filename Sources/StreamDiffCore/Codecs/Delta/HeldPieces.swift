@@ -3,21 +3,25 @@ import Synchronization
 /// The pieces that a receiver keeps during one round or one patch, because `RepeatedPieces` will name them again. They are
 /// numbered from 0. The caller verifies what it reads by its digest. Calls block.
 package final class HeldPieces: Sendable {
+  /// Keeps bytes outside memory, and returns the function that reads them again. Both may block.
+  package typealias Store = @Sendable ([UInt8]) throws -> Load
+  package typealias Load = @Sendable () throws -> [UInt8]
+
   package static let maximumCount: Int = 128 << 10
   package static let maximumBytes: Int = 1 << 30
 
   private struct State {
     /// `nil` for a piece that could not be stored.
-    var pieces: [PatchOrigins.Load?] = []
+    var pieces: [Load?] = []
     var bytes: Int = 0
   }
 
-  private let store: PatchOrigins.Store?
+  private let store: Store?
   private let memoryBytes: Int
   private let state: Mutex<State> = Mutex(State())
 
   /// - Parameter store: takes the pieces beyond the first `memoryBytes`.
-  package init(store: PatchOrigins.Store? = nil, memoryBytes: Int = 4 << 20) {
+  package init(store: Store? = nil, memoryBytes: Int = 4 << 20) {
     self.store = store
     self.memoryBytes = memoryBytes
   }

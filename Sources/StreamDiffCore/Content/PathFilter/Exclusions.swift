@@ -47,7 +47,7 @@ public struct Exclusions: Equatable, Sendable {
     try self.init(expanded: expanded + rest)
   }
 
-  private init(expanded patterns: [String]) throws(Glob.Problem) {
+  init(expanded patterns: [String]) throws(Glob.Problem) {
     guard patterns.count <= Self.maximumPatterns else {
       throw Glob.Problem(
         pattern: patterns[Self.maximumPatterns],
@@ -60,7 +60,7 @@ public struct Exclusions: Equatable, Sendable {
     (matcher, texts) = (PatternMatcher(rules), patterns)
   }
 
-  private func checkSentBytes() throws(Glob.Problem) {
+  func checkSentBytes() throws(Glob.Problem) {
     let bytes = texts.reduce(0) { $0 + $1.utf8.count }
     guard bytes <= Self.maximumSentBytes else {
       throw Glob.Problem(
@@ -75,18 +75,6 @@ public struct Exclusions: Equatable, Sendable {
   }
 
   package static func isException(_ text: String) -> Bool { text.utf8.starts(with: exceptionMark.utf8) }
-
-  /// What a client asks the server to leave out. The client has expanded its braces, unless its release reads them literally.
-  package init(requestedIn hello: Hello) throws(SyncProtocolError) {
-    do {
-      try self.init(expanded: hello.exclude)
-      try checkSentBytes()
-    } catch {
-      throw .violation("exclude: \(error)")
-    }
-    guard !hello.paths.isEmpty else { return }
-    do { selection = try PathSelection(hello.paths) } catch { throw .violation("paths: \(error)") }
-  }
 
   public var isEmpty: Bool { patterns.isEmpty && selection == nil }
 

@@ -9,20 +9,16 @@
 /// The origins are kept in segments. The first ones stay in memory, and later ones go to a store. Commands come in the order
 /// of the patch, so each stored segment is loaded once.
 package struct PatchOrigins: Sendable {
-  /// Keeps bytes outside memory, and returns the function that reads them again. Both may block.
-  package typealias Store = @Sendable ([UInt8]) throws -> Load
-  package typealias Load = @Sendable () throws -> [UInt8]
-
   /// Complete segments that stay in memory, those that are loaded at a time, and those in the store. Later pieces are
   /// not traced.
   private static let segments = (held: 5, loaded: 2, stored: 96)
   /// Memory for the old pieces of one frame. Further ones are not traced.
   private static let frameBytes = 4 << 20
 
-  private let store: Store?
+  private let store: HeldPieces.Store?
   private let segmentBytes: Int
   private var held: [OriginSegment] = []
-  private var stored: [Load] = []
+  private var stored: [HeldPieces.Load] = []
   /// For some pieces of each stored segment, its position in `stored`.
   private var landmarks: [ContentID: UInt8] = [:]
   private var loaded: [(number: UInt8, segment: OriginSegment)] = []
@@ -43,7 +39,7 @@ package struct PatchOrigins: Sendable {
   /// - Parameters:
   ///   - store: without one, or if it fails, memory alone covers about 8 GiB of new content.
   ///   - segmentBytes: the memory of one segment.
-  package init(store: Store? = nil, segmentBytes: Int = 12 << 20) {
+  package init(store: HeldPieces.Store? = nil, segmentBytes: Int = 12 << 20) {
     (self.store, self.segmentBytes) = (store, segmentBytes)
   }
 

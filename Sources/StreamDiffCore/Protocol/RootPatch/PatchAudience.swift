@@ -46,10 +46,3 @@ package struct PatchAudience: Sendable {
     return isFew && areFast ? .quick : .thorough
   }
 }
-
-extension AdaptationSettings {
-  /// Whether they ask for small patches on any link.
-  package var wantsFewestBytes: Bool {
-    delta == .always || rateMax.map { Double($0.bytesPerSecond) < KnownLink.slowRate } == true
-  }
-}

@@ -361,3 +361,17 @@ public struct SealResult: Hashable, Sendable {
 }
 
 // MARK: Adaptation
+
+extension Exclusions {
+  /// What a client asks the server to leave out. The client has expanded its braces, unless its release reads them literally.
+  package init(requestedIn hello: Hello) throws(SyncProtocolError) {
+    do {
+      try self.init(expanded: hello.exclude)
+      try checkSentBytes()
+    } catch {
+      throw .violation("exclude: \(error)")
+    }
+    guard !hello.paths.isEmpty else { return }
+    do { selection = try PathSelection(hello.paths) } catch { throw .violation("paths: \(error)") }
+  }
+}

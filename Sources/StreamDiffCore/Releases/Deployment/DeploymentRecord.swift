@@ -79,32 +79,3 @@ package struct DeploymentRecord: Hashable, Sendable {
     guard encode() == bytes else { return nil }
   }
 }
-
-extension MachineReport.Content {
-  /// `version u64 LE | has root u8 | [root 32]`
-  package func encode() -> [UInt8] { [UInt8](littleEndian: version) + (root.map { [1] + $0.bytes } ?? [0]) }
-
-  package init?(reading reader: inout LittleEndianReader) {
-    guard let version = reader.u64(), let hasRoot = reader.u8() else { return nil }
-    self.init(version: version, root: hasRoot == 0 ? nil : reader.digest())
-  }
-
-  /// Such as "v12", for messages.
-  package var name: String {
-    version == 0 ? "root \(root?.description.prefix(12) ?? "unknown")" : "v\(version)"
-  }
-}
-
-extension String {
-  /// `length u16 LE | UTF-8`, of at most 4,096 characters.
-  package var encodedText: [UInt8] {
-    let bytes = Array(String(unicodeScalars.prefix(4096)).utf8)
-    return [UInt8](littleEndian: UInt16(bytes.count)) + bytes
-  }
-}
-
-extension LittleEndianReader {
-  package mutating func encodedText() -> String? {
-    u16().flatMap { take(Int($0)) }.map { String(decoding: $0, as: UTF8.self) }
-  }
-}

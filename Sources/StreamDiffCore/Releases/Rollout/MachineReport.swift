@@ -36,22 +36,7 @@ package enum RolloutLimits {
 
 /// What a pull tells its server about its destination. rollout.proto describes the fields. All texts are untrusted.
 package struct MachineReport: Hashable, Sendable {
-  package struct Content: Hashable, Sendable {
-    /// 0 in a keyspace without versions.
-    package var version: UInt64
-    /// The root of the whole version, also after a partial pull; `nil` if it is unknown.
-    package var root: Digest?
-
-    package init(version: UInt64, root: Digest?) {
-      self.version = version
-      self.root = root
-    }
-
-    package init(_ version: VersionLog.Version) { self.init(version: version.number, root: version.root) }
-
-    /// Compares roots, because a keyspace that was dropped or restored may give its numbers to other content.
-    package func hasSameRoot(as other: Content?) -> Bool { root != nil && root == other?.root }
-  }
+  package typealias Content = ReleasedContent
 
   package struct Failure: Hashable, Sendable {
     /// In the order of rollout.proto.

@@ -26,7 +26,7 @@ extension BatchRollout {
   /// - Returns: `nil` unless `encode` produces exactly these bytes.
   package init?(decoding bytes: [UInt8]) {
     var reader = LittleEndianReader(bytes)
-    guard let channel = reader.tag(), let content = MachineReport.Content(reading: &reader),
+    guard let channel = reader.tag(), let content = ReleasedContent(reading: &reader),
       content.root != nil,
       let id = reader.index(), let policy = reader.policy(), let note = reader.note(),
       let phase: Phase = reader.numbered(), let phaseStart = reader.index(), let revision = reader.index(),

@@ -74,7 +74,7 @@ package struct BatchRollout: Hashable, Sendable {
 
   package let channel: VersionTag
   /// The candidate, or the version to which a rollback leads.
-  package let content: MachineReport.Content
+  package let content: ReleasedContent
   /// The log entry that started the rollout.
   package let id: LogIndex
   package var policy: BatchPolicy
@@ -90,7 +90,7 @@ package struct BatchRollout: Hashable, Sendable {
   package var followsHalt: Bool = false
 
   package init(
-    _ phase: Phase, to content: MachineReport.Content, on channel: VersionTag, policy: BatchPolicy,
+    _ phase: Phase, to content: ReleasedContent, on channel: VersionTag, policy: BatchPolicy,
     note: VersionNote, at index: LogIndex
   ) {
     self.phase = phase
@@ -110,7 +110,7 @@ package struct BatchRollout: Hashable, Sendable {
   package var isDropped: Bool { phase == .returning || phase == .dropped }
   package var isRollback: Bool { phase == .rollingBack || phase == .halted }
   /// `nil` once it is dropped, and for a rollback.
-  package var candidate: MachineReport.Content? { phase == .advancing ? content : nil }
+  package var candidate: ReleasedContent? { phase == .advancing ? content : nil }
   package var bake: Duration { phase == .advancing ? policy.bake : .zero }
 
   /// Whether the machine with this place may switch.

@@ -157,5 +157,5 @@ extension VersionedKeyspace {
 }
 
 extension VersionRecord {
-  fileprivate var content: MachineReport.Content { .init(version: number.rawValue, root: root) }
+  fileprivate var content: ReleasedContent { .init(version: number.rawValue, root: root) }
 }

@@ -92,7 +92,7 @@ extension Command {
   public static func members(in payload: [UInt8]) -> GroupMembers? { RaftPayload.members(in: payload) }
 
   /// The maximum size of a batch without its operations.
-  public static let overheadBytes = 208
+  public static let overheadBytes = Limits.batchHeadBytes
 
   /// The payload is within `Limits.commandBytes` if a batch's operations leave `overheadBytes` of it.
   public func encode() -> [UInt8] { encodeSharing().joined }

@@ -3,7 +3,7 @@ import Synchronization
 
 extension PatchOrigins {
   /// Keeps segments in one unnamed file, which the first of them creates. The calls block.
-  package static func store(in space: SpoolSpace) -> Store {
+  package static func store(in space: SpoolSpace) -> HeldPieces.Store {
     let file = SegmentFile(space)
     return { try file.append($0) }
   }
@@ -18,7 +18,7 @@ private final class SegmentFile: Sendable {
 
   init(_ space: SpoolSpace) { self.space = space }
 
-  func append(_ bytes: [UInt8]) throws -> PatchOrigins.Load {
+  func append(_ bytes: [UInt8]) throws -> HeldPieces.Load {
     let (spill, offset) = try state.withLock { state in
       if state == nil {
         let place = space.place(for: Self.expectedBytes, result: 0)

@@ -59,7 +59,7 @@ import Testing
 
   @Test("a piece that was not stored, or was damaged there, is a loss of data", arguments: [true, false])
   func lost(isDamaged: Bool) {
-    let damaging: PatchOrigins.Store = { piece in { piece.dropLast() + [0] } }
+    let damaging: HeldPieces.Store = { piece in { piece.dropLast() + [0] } }
     let held = HeldPieces(store: isDamaged ? damaging : nil, memoryBytes: 0)
     let error = #expect(throws: SyncProtocolError.self) { try send([1, 1], batch: 1, held: held) }
     #expect(error?.code == .dataLoss)
