@@ -10,8 +10,8 @@ extension GroupMembers {
     for member in members {
       bytes.append(littleEndian: member.node.rawValue)
       bytes += member.directory.bytes
-      bytes += [member.role.rawValue, member.newestKind, UInt8(member.address.utf8.count)]
-      bytes += member.address.utf8
+      bytes += [member.role.rawValue, member.newestKind]
+      bytes.append(Array(member.address.utf8), prefix: .u8)
     }
     if version > 0 { bytes.append(littleEndian: version) }
     return bytes
@@ -21,7 +21,7 @@ extension GroupMembers {
   ///   somebody votes.
   public init?(decoding bytes: [UInt8]) {
     var reader = LittleEndianReader(bytes)
-    guard let group = reader.take(GroupID.byteCount).flatMap({ GroupID(bytes: Array($0)) }),
+    guard let group = reader.id(GroupID.self),
       let count = reader.u8(), 1...Self.maximumCount ~= Int(count)
     else { return nil }
     var members: [GroupMember] = []
@@ -45,12 +45,11 @@ extension GroupMembers {
 extension GroupMember {
   fileprivate init?(_ reader: inout LittleEndianReader) {
     guard let node = reader.u64(),
-      let directory = reader.take(DirectoryID.byteCount).flatMap({ DirectoryID(bytes: Array($0)) }),
+      let directory = reader.id(DirectoryID.self),
       let role = reader.u8().flatMap({ Role(rawValue: $0) }), let newestKind = reader.u8(),
-      let address = reader.u8().flatMap({ reader.take(Int($0)) })
+      let address = reader.text(.u8)
     else { return nil }
-    let text = String(decoding: address, as: UTF8.self)
-    self.init(node: NodeID(node), directory: directory, address: text, newestKind: newestKind)
+    self.init(node: NodeID(node), directory: directory, address: address, newestKind: newestKind)
     self.role = role
     guard Self.isAddress(self.address) else { return nil }
   }

@@ -50,8 +50,8 @@ package final class UploadJournal {
   /// Stops at the first record that is damaged or incomplete.
   private func load(_ bytes: [UInt8]) {
     var reader = LittleEndianReader(bytes)
-    while let length = reader.u32(), let body = reader.take(Int(length)),
-      reader.u32() == CRC32C(Array(body)).rawValue, (try? apply(body)) == true
+    while let body = reader.field(.u32), reader.u32() == CRC32C(body).rawValue,
+      (try? apply(body[...])) == true
     {
       end = bytes.count - reader.remaining
     }

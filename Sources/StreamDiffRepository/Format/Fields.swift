@@ -14,15 +14,7 @@ package struct FieldWriter {
 
   package init() {}
 
-  package mutating func number(_ number: UInt64) {
-    var rest = number
-    while rest >= 0x80 {
-      bytes.append(UInt8(truncatingIfNeeded: rest) | 0x80)
-      rest >>= 7
-    }
-    bytes.append(UInt8(rest))
-  }
-
+  package mutating func number(_ number: UInt64) { bytes.append(varint: number) }
   package mutating func number(_ number: Int) { self.number(UInt64(number)) }
   mutating func flag(_ flag: Bool) { number(flag ? 1 : 0) }
   mutating func digest(_ digest: Digest) { digest.append(to: &bytes) }

@@ -87,16 +87,6 @@ package struct ForeignBatch: Sendable {
 }
 
 extension LittleEndianReader {
-  mutating func varint64() -> UInt64? {
-    var value: UInt64 = 0
-    for shift in stride(from: 0, to: 64, by: 7) {
-      guard let byte = u8() else { return nil }
-      value |= UInt64(byte & 0x7f) << shift
-      if byte < 0x80 { return value }
-    }
-    return nil
-  }
-
   fileprivate mutating func varint() -> Int? { varint64().flatMap { $0 <= UInt32.max ? Int($0) : nil } }
 
   fileprivate mutating func string() -> ArraySlice<UInt8>? {

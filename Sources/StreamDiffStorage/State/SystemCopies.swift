@@ -19,26 +19,15 @@ enum SystemCopies {
   /// Encodes records as one value: for each, `length u16 LE | key | length u16 LE | value`.
   static func encode(_ records: some Collection<(key: [UInt8], value: [UInt8])>) -> [UInt8] {
     guard records.count <= maximumRecords else { return [.max] }
-    return records.flatMap { record in
-      [UInt8](littleEndian: UInt16(record.key.count)) + record.key
-        + [UInt8](littleEndian: UInt16(record.value.count))
-        + record.value
-    }
+    return records.flatMap { [$0.key, $0.value] }.reduce(into: []) { $0.append($1, prefix: .u16) }
   }
 
   /// - Returns: `nil` if the bytes are invalid, or there were too many records.
   static func decode(_ bytes: [UInt8]) -> [(key: [UInt8], value: [UInt8])]? {
-    var rest = bytes[...]
-    func part() -> [UInt8]? {
-      guard let count = UInt16(littleEndian: rest.span.bytes, at: 0),
-        rest.count >= 2 + Int(count)
-      else { return nil }
-      defer { rest = rest.dropFirst(2 + Int(count)) }
-      return Array(rest.dropFirst(2).prefix(Int(count)))
-    }
+    var reader = LittleEndianReader(bytes)
     var records: [(key: [UInt8], value: [UInt8])] = []
-    while !rest.isEmpty {
-      guard let key = part(), let value = part() else { return nil }
+    while reader.remaining > 0 {
+      guard let key = reader.field(.u16), let value = reader.field(.u16) else { return nil }
       records.append((key, value))
     }
     return records

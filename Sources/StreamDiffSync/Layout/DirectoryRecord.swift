@@ -57,8 +57,7 @@ public struct DirectoryRecord: Hashable, Sendable {
       appendHead(2, to: &bytes)
     case .link(let target):
       appendHead(3, to: &bytes)
-      bytes.append(littleEndian: UInt16(target.count))
-      bytes += target
+      bytes.append(target, prefix: .u16)
     }
     return bytes
   }

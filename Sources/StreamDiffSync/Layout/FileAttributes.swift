@@ -49,14 +49,11 @@ struct FileAttributes: Hashable, Sendable {
     for number in [nanoseconds, owner, group] { bytes.append(littleEndian: number) }
     bytes.append(special?.kind.rawValue ?? 0)
     if let special { bytes.append(littleEndian: special.device) }
-    bytes.append(littleEndian: UInt16(firstName?.count ?? 0))
-    bytes += firstName ?? []
+    bytes.append(firstName ?? [], prefix: .u16)
     bytes.append(littleEndian: UInt16(extended.count))
     for attribute in extended {
-      bytes.append(UInt8(attribute.name.count))
-      bytes += attribute.name
-      bytes.append(littleEndian: UInt32(attribute.value.count))
-      bytes += attribute.value
+      bytes.append(attribute.name, prefix: .u8)
+      bytes.append(attribute.value, prefix: .u32)
     }
   }
 }
@@ -72,20 +69,16 @@ extension FileAttributes {
       guard let kind = Special.Kind(rawValue: type), let device = reader.u64() else { return nil }
       special = Special(kind: kind, device: device)
     }
-    guard let length = reader.u16(), let first = reader.take(Int(length)), let count = reader.u16() else {
-      return nil
-    }
-    if !first.isEmpty {
-      let path = Array(first)
+    guard let path = reader.field(.u16), let count = reader.u16() else { return nil }
+    if !path.isEmpty {
       guard (try? DirectoryKey.check(path)) != nil, !DirectoryKey.isDirectory(path) else { return nil }
       firstName = path
     }
     for _ in 0..<count {
-      guard let nameBytes = reader.u8(), let name = reader.take(Int(nameBytes)), !name.contains(0),
-        (extended.last?.name ?? []).lexicographicallyPrecedes(name),
-        let valueBytes = reader.u32(), let value = reader.take(Int(valueBytes))
+      guard let name = reader.field(.u8), !name.contains(0),
+        (extended.last?.name ?? []).lexicographicallyPrecedes(name), let value = reader.field(.u32)
       else { return nil }
-      extended.append(Extended(name: Array(name), value: Array(value)))
+      extended.append(Extended(name: name, value: value))
     }
   }
 }

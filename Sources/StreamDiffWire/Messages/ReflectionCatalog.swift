@@ -1,4 +1,5 @@
 import CStreamDiffProtos
+import StreamDiffCore
 
 /// The descriptors that reflection serves: the files of Protos/, embedded in the program.
 public struct ReflectionCatalog: Sendable {
@@ -132,46 +133,28 @@ private struct ProtoField {
   let content: ArraySlice<UInt8>
 
   static func all(in message: ArraySlice<UInt8>) -> [ProtoField] {
-    var (fields, rest) = ([ProtoField](), message)
-    while !rest.isEmpty {
-      let start = rest.startIndex
-      let tag = varint(&rest)
+    var (fields, reader) = ([ProtoField](), LittleEndianReader(message))
+    var start = message.startIndex
+    while let tag = reader.varint64() {
       var content: ArraySlice<UInt8> = []
       switch tag & 7 {
-      case 0: _ = varint(&rest)
-      case 1: rest = rest.dropFirst(8)
-      case 2:
-        let length = varint(&rest)
-        content = rest.prefix(length)
-        rest = rest.dropFirst(length)
-      case 5: rest = rest.dropFirst(4)
+      case 0: _ = reader.varint64()
+      case 1: _ = reader.u64()
+      case 2: content = reader.varint64().flatMap { reader.take(Int($0)) } ?? []
+      case 5: _ = reader.u32()
       case let kind: preconditionFailure("an embedded descriptor has wire type \(kind)")
       }
-      fields.append(ProtoField(number: tag >> 3, encoded: message[start..<rest.startIndex], content: content))
+      let end = message.endIndex - reader.remaining
+      fields.append(ProtoField(number: Int(tag >> 3), encoded: message[start..<end], content: content))
+      start = end
     }
     return fields
   }
 
   static func bytes(_ number: Int, _ content: [UInt8]) -> [UInt8] {
-    varint(number << 3 | 2) + varint(content.count) + content
-  }
-
-  private static func varint(_ bytes: inout ArraySlice<UInt8>) -> Int {
-    var (value, shift) = (0, 0)
-    while let byte = bytes.popFirst() {
-      value |= Int(byte & 0x7f) << shift
-      shift += 7
-      if byte & 0x80 == 0 { break }
-    }
-    return value
-  }
-
-  private static func varint(_ value: Int) -> [UInt8] {
-    var (bytes, rest) = ([UInt8](), value)
-    while rest > 0x7f {
-      bytes.append(UInt8(rest & 0x7f | 0x80))
-      rest >>= 7
-    }
-    return bytes + [UInt8(rest)]
+    var head: [UInt8] = []
+    head.append(varint: UInt64(number << 3 | 2))
+    head.append(varint: UInt64(content.count))
+    return head + content
   }
 }

@@ -74,17 +74,3 @@ extension [UInt8] {
     self = unsafe bytes.withUnsafeBufferPointer { unsafe [UInt8]($0) }
   }
 }
-
-extension String {
-  /// `length u16 LE | UTF-8`, of at most 4,096 characters.
-  package var encodedText: [UInt8] {
-    let bytes = Array(String(unicodeScalars.prefix(4096)).utf8)
-    return [UInt8](littleEndian: UInt16(bytes.count)) + bytes
-  }
-}
-
-extension LittleEndianReader {
-  package mutating func encodedText() -> String? {
-    u16().flatMap { take(Int($0)) }.map { String(decoding: $0, as: UTF8.self) }
-  }
-}

@@ -100,14 +100,7 @@ enum Varint {
 
   static let maximumBytes = 5
 
-  static func append(_ value: Int, to bytes: inout [UInt8]) {
-    var rest = UInt64(value)
-    while rest >= 0x80 {
-      bytes.append(UInt8(truncatingIfNeeded: rest) | 0x80)
-      rest >>= 7
-    }
-    bytes.append(UInt8(truncatingIfNeeded: rest))
-  }
+  static func append(_ value: Int, to bytes: inout [UInt8]) { bytes.append(varint: UInt64(value)) }
 
   @inline(__always)
   static func read(_ bytes: Span<UInt8>, at start: Int) -> Reading {

@@ -102,7 +102,7 @@ package struct AccessToken: Hashable, Sendable {
     guard let size = header.u16().map(Int.init), size <= maximumFieldBytes else { throw .damaged }
     var reader = LittleEndianReader(try bytes(2 + size + 4, of: digits).dropFirst(2).dropLast(4))
     var fields: [[UInt8]] = []
-    while let count = reader.u16(), let field = reader.take(Int(count)) { fields.append(Array(field)) }
+    while let field = reader.field(.u16) { fields.append(field) }
     guard fields.count > 3 else { throw .damaged }
     let token = AccessToken(
       servers: String(decoding: fields[0], as: UTF8.self).split(separator: ",").map(String.init),

@@ -49,7 +49,7 @@ package struct TokenRecord: Hashable, Sendable {
   package init?(decoding bytes: [UInt8]) {
     guard bytes.count <= Self.maximumBytes, bytes.starts(with: Self.magic) else { return nil }
     var reader = LittleEndianReader(bytes.dropFirst(Self.magic.count))
-    guard let line = reader.encodedText(), let rule = TokenRule(line), let setup = reader.u64(),
+    guard let line = reader.text(.u16), let rule = TokenRule(line), let setup = reader.u64(),
       let serial = reader.u64(), let issued = reader.u64(), let expires = reader.u64(), serial <= UInt32.max
     else { return nil }
     self.rule = rule

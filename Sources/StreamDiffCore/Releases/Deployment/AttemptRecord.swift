@@ -65,7 +65,7 @@ package struct AttemptRecord: Hashable, Sendable {
     var reader = LittleEndianReader(bytes.dropFirst(Self.magic.count).dropLast(4))
     while let field = reader.u8() {
       if field == 3 {
-        displacedTree = reader.encodedText()
+        displacedTree = reader.text(.u16)
         continue
       }
       guard let content = MachineReport.Content(reading: &reader), let number = reader.u8() else {

@@ -61,18 +61,18 @@ package struct DeploymentRecord: Hashable, Sendable {
     while let field = reader.u8() {
       switch field {
       case 1: trail = HistoryTrail(reading: &reader)
-      case 2: head = reader.encodedText()
+      case 2: head = reader.text(.u16)
       case 3:
-        guard let content = MachineReport.Content(reading: &reader), let message = reader.encodedText() else {
+        guard let content = MachineReport.Content(reading: &reader), let message = reader.text(.u16) else {
           return nil
         }
         hold = Hold(content: content.root == nil ? nil : content, message: message)
       case 4:
-        guard let content = MachineReport.Content(reading: &reader), let tree = reader.encodedText(),
-          let reason = reader.encodedText()
+        guard let content = MachineReport.Content(reading: &reader), let tree = reader.text(.u16),
+          let reason = reader.text(.u16)
         else { return nil }
         rejection = Rejection(content: content, tree: tree, reason: reason)
-      case 5: preserved.append(reader.encodedText() ?? "")
+      case 5: preserved.append(reader.text(.u16) ?? "")
       default: return nil
       }
     }

@@ -85,9 +85,10 @@ package struct HistoryTrail: Hashable, Sendable {
   }
 
   init?(reading reader: inout LittleEndianReader) {
-    guard let history = reader.encodedText().flatMap(HistoryID.init), let index = reader.u64(),
-      let marks = reader.marks(),
-      let groups = reader.marks(), let highest = reader.marks(), groups.count == highest.count
+    guard let history = reader.text(.u16).flatMap(HistoryID.init), let index = reader.u64(),
+      let marks = reader.list(.u16, { $0.u64() }),
+      let groups = reader.list(.u16, { $0.u64() }), let highest = reader.list(.u16, { $0.u64() }),
+      groups.count == highest.count
     else { return nil }
     (self.history, self.index) = (history, LogIndex(index))
     (self.marks, self.groups, self.highest) = (marks, groups, highest)

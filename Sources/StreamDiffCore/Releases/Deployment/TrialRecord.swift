@@ -26,8 +26,8 @@ package struct TrialRecord: Hashable, Sendable {
   /// - Returns: `nil` unless `encode` produces exactly these bytes.
   package init?(decoding bytes: [UInt8]) {
     var reader = LittleEndianReader(bytes.dropFirst(Self.magic.count).dropLast(4))
-    guard let tree = reader.encodedText(), let flag = reader.u8() else { return nil }
-    self.init(tree: tree, hasStarted: flag != 0, former: reader.encodedText())
+    guard let tree = reader.text(.u16), let flag = reader.u8() else { return nil }
+    self.init(tree: tree, hasStarted: flag != 0, former: reader.text(.u16))
     guard encode() == bytes else { return nil }
   }
 }

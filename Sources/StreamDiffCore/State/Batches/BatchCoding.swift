@@ -8,7 +8,7 @@ extension BatchRollout {
   /// `channel text | version u64 | 1 | root 32 | id u64 | policy | note | phase u8 | phase start u64 | revision u64 | cursor
   /// | optional halt | follows halt u8`
   package func encode() -> [UInt8] {
-    var writer = FieldWriter()
+    var writer = VersionFields()
     writer.add(channel.description)
     writer.bytes += content.encode()
     writer.add(id.rawValue)
@@ -42,7 +42,7 @@ extension BatchRollout {
   }
 }
 
-extension FieldWriter {
+extension VersionFields {
   /// Writes one of these:
   ///
   ///     1 release, 2 rollback   the fields of a move | policy
@@ -126,7 +126,7 @@ extension LittleEndianReader {
   }
 
   fileprivate mutating func policy() -> BatchPolicy? {
-    guard let size = encodedText().flatMap({ BatchSize($0) }), let bake = smallCount(),
+    guard let size = text(.u16).flatMap({ BatchSize($0) }), let bake = smallCount(),
       let timeout = smallCount(),
       let failures = smallCount(), let nextChannel = optional({ $0.tag() })
     else { return nil }
@@ -156,9 +156,10 @@ extension LittleEndianReader {
   }
 
   fileprivate mutating func halt() -> BatchRollout.Halt? {
-    guard let cause: BatchRollout.Halt.Cause = numbered(), let name = encodedText(),
-      let detail = encodedText(),
-      let failures = smallCount(), let switched = smallCount(), let session = optional({ $0.session() })
+    guard let cause: BatchRollout.Halt.Cause = numbered(), let name = text(.u16),
+      let detail = text(.u16),
+      let failures = smallCount(), let switched = smallCount(),
+      let session = optional({ $0.id(SessionID.self) })
     else { return nil }
     var halt = BatchRollout.Halt(cause, name: name, detail: detail)
     halt.failures = failures
@@ -169,8 +170,6 @@ extension LittleEndianReader {
 
   /// A number that fits 32 bits, so that no sum overflows.
   private mutating func smallCount() -> Int? { u64().flatMap { UInt32(exactly: $0) }.map { Int($0) } }
-
-  fileprivate mutating func flag() -> Bool? { u8().map { $0 != 0 } }
   fileprivate mutating func index() -> LogIndex? { u64().map { min(LogIndex($0), .maximum) } }
   fileprivate mutating func numbered<Case: NumberedCase>() -> Case? {
     u8().flatMap { Case(number: UInt32($0)) }

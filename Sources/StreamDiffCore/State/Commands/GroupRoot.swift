@@ -26,9 +26,7 @@ public struct GroupRoot: Hashable, Sendable {
     var bytes: [UInt8] = [3]
     bytes.append(littleEndian: entry.index.rawValue)
     bytes.append(littleEndian: entry.term.rawValue)
-    let list = members?.encode() ?? []
-    bytes.append(littleEndian: UInt32(list.count))
-    bytes += list
+    bytes.append(members?.encode() ?? [], prefix: .u32)
     bytes += sessions.bytes
     bytes.append(littleEndian: UInt32(keyspaces.count))
     for keyspace in keyspaces.sorted(by: { $0.record.id < $1.record.id }) {

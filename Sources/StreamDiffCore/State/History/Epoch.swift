@@ -44,7 +44,7 @@ package struct Epoch: Hashable, Sendable {
   }
 
   init?(reading reader: inout LittleEndianReader) {
-    guard let id = EpochID(bytes: Array(reader.take(EpochID.byteCount) ?? [])), let start = reader.u64(),
+    guard let id = reader.id(EpochID.self), let start = reader.u64(),
       let term = reader.u64(), let previous = reader.u64()
     else { return nil }
     self.id = id

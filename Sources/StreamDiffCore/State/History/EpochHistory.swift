@@ -32,14 +32,9 @@ package struct EpochHistory: Hashable, Sendable {
   }
 
   package init?(reading reader: inout LittleEndianReader) {
-    guard let count = reader.u32() else { return nil }
-    var epochs: [Epoch] = []
-    for _ in 0..<count {
-      guard let epoch = Epoch(reading: &reader), epochs.last.map({ $0.start < epoch.start }) ?? true else {
-        return nil
-      }
-      epochs.append(epoch)
-    }
+    guard let epochs = reader.list(.u32, { Epoch(reading: &$0) }),
+      zip(epochs, epochs.dropFirst()).allSatisfy({ $0.start < $1.start })
+    else { return nil }
     self.epochs = epochs
   }
 

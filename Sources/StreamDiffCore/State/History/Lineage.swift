@@ -60,13 +60,6 @@ extension [Lineage.Mark] {
   var encodedMarks: [UInt8] { [UInt8](littleEndian: UInt16(count)) + flatMap { [UInt8](littleEndian: $0) } }
 }
 
-extension LittleEndianReader {
-  mutating func marks() -> [Lineage.Mark]? {
-    guard let count = u16(), remaining >= 8 * Int(count) else { return nil }
-    return (0..<count).compactMap { _ in u64() }
-  }
-}
-
 extension HistoryID {
   package var marks: [Lineage.Mark] { [group.low] + (epoch.map { [$0.low] } ?? []) }
 }

@@ -30,8 +30,10 @@ package struct RestoreRecord: Hashable, Sendable {
 
   package init?(in controls: ControlTable) {
     var reader = LittleEndianReader(controls[Self.key] ?? [])
-    guard let index = reader.u64(), index < .max, let ancestors = reader.marks() else { return nil }
-    (self.index, self.ancestors, tags) = (LogIndex(index), ancestors, reader.marks())
+    guard let index = reader.u64(), index < .max, let ancestors = reader.list(.u16, { $0.u64() }) else {
+      return nil
+    }
+    (self.index, self.ancestors, tags) = (LogIndex(index), ancestors, reader.list(.u16, { $0.u64() }))
   }
 
   package func encode() -> [UInt8] {

@@ -71,14 +71,17 @@ public struct ControlTable: Hashable, Sendable {
 
   /// By ascending key: `key | value, length u32 LE | bytes`.
   package func encode() -> [UInt8] {
-    values.sorted { $0.key < $1.key }.flatMap { $0.key.encode() + sized($0.value) }
+    values.sorted { $0.key < $1.key }.reduce(into: []) { bytes, record in
+      bytes += record.key.encode()
+      bytes.append(record.value, prefix: .u32)
+    }
   }
 
   /// - Returns: `nil` unless `encode` produces exactly these bytes.
   package init?(decoding bytes: [UInt8]) {
     var reader = LittleEndianReader(bytes)
     while reader.remaining > 0 {
-      guard let key = ControlKey(from: &reader), let value = reader.sizedValue() else { return nil }
+      guard let key = ControlKey(from: &reader), let value = reader.field(.u32) else { return nil }
       values[key] = value
     }
     guard encode() == bytes else { return nil }
@@ -106,12 +109,14 @@ public struct ControlUpdate: Hashable, Sendable {
   }
 
   /// `key | expected, length u32 LE | bytes | value, length u32 LE | bytes`
-  func encode() -> [UInt8] { key.encode() + sized(expected ?? []) + sized(value ?? []) }
+  func encode() -> [UInt8] {
+    [expected, value].reduce(into: key.encode()) { $0.append($1 ?? [], prefix: .u32) }
+  }
 
   init?(decoding bytes: ArraySlice<UInt8>) {
     var reader = LittleEndianReader(bytes)
-    guard let key = ControlKey(from: &reader), let expected = reader.sizedValue(),
-      let value = reader.sizedValue(), reader.remaining == 0
+    guard let key = ControlKey(from: &reader), let expected = reader.field(.u32),
+      let value = reader.field(.u32), reader.remaining == 0
     else { return nil }
     self.init(key: key, expected: expected.isEmpty ? nil : expected, value: value.isEmpty ? nil : value)
   }
@@ -122,14 +127,5 @@ extension StateTransaction {
 
   package mutating func setControl(_ value: [UInt8]?, for key: ControlKey) {
     if controls[key] != value { controls[key] = value }
-  }
-}
-
-private func sized(_ value: [UInt8]) -> [UInt8] { [UInt8](littleEndian: UInt32(value.count)) + value }
-
-extension LittleEndianReader {
-  fileprivate mutating func sizedValue() -> [UInt8]? {
-    guard let length = u32() else { return nil }
-    return take(Int(length)).map(Array.init)
   }
 }

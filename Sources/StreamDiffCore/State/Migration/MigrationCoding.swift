@@ -14,9 +14,9 @@ extension MigrationRecord {
 
   package func encode() -> [UInt8] {
     var bytes = [version] + id.bytes
-    bytes.append(string: plan.store.utf8)
+    bytes.append(Array(plan.store.utf8), prefix: .u32)
     bytes.append(flag: plan.origin == .store)
-    bytes.append(string: plan.prefix)
+    bytes.append(plan.prefix, prefix: .u32)
     bytes.append(strings: plan.skipped)
     bytes.append(home: home)
     bytes.append(flag: owner == .store)
@@ -27,7 +27,7 @@ extension MigrationRecord {
     bytes.append(suspension?.rawValue ?? 0)
     bytes.append(flag: isFinished)
     bytes.append(flag: acceptsLoss)
-    bytes.append(string: storeIdentity.utf8)
+    bytes.append(Array(storeIdentity.utf8), prefix: .u32)
     if plan.hasOptions {
       bytes.append(strings: plan.excluded)
       bytes.append(flag: plan.movesDeadlines)
@@ -37,13 +37,14 @@ extension MigrationRecord {
 
   package init?(decoding bytes: [UInt8]) {
     var reader = LittleEndianReader(bytes)
-    guard let version = reader.u8(), let id: MigrationID = reader.id(), let store = reader.text(),
-      let origin = reader.side(), let prefix = reader.string(), let skipped = reader.list({ $0.string() }),
+    guard let version = reader.u8(), let id = reader.id(MigrationID.self), let store = reader.validText(),
+      let origin = reader.side(), let prefix = reader.field(.u32),
+      let skipped = reader.list(.u32, { $0.field(.u32) }),
       let home = reader.home(), let owner = reader.side(), let stage = reader.u8().flatMap(Stage.init),
       let epoch = reader.index(), let generation = reader.u16(), let freeze = reader.index(),
       let cause = reader.u8(), cause == 0 || Suspension(rawValue: cause) != nil,
-      let isFinished = reader.flag(), let acceptsLoss = reader.flag(), let identity = reader.text(),
-      let excluded = version == 1 ? [] : reader.list({ $0.string() }),
+      let isFinished = reader.flag(), let acceptsLoss = reader.flag(), let identity = reader.validText(),
+      let excluded = version == 1 ? [] : reader.list(.u32, { $0.field(.u32) }),
       let movesDeadlines = version == 1 ? false : reader.flag(), reader.remaining == 0
     else { return nil }
     let plan = MigrationPlan(
@@ -73,27 +74,27 @@ extension MigrationCommand {
 
   package func encode() -> [UInt8] {
     var bytes: [UInt8] = []
-    bytes.append(string: keyspace.description.utf8)
+    bytes.append(Array(keyspace.description.utf8), prefix: .u32)
     bytes.append(littleEndian: epoch.rawValue)
     bytes.append(littleEndian: time.milliseconds)
     switch action {
     case .start(let record):
       bytes.append(Tag.start.rawValue)
-      bytes.append(string: record.encode())
+      bytes.append(record.encode(), prefix: .u32)
     case .claim: bytes.append(Tag.claim.rawValue)
     case .identify(let identity):
       bytes.append(Tag.identify.rawValue)
-      bytes.append(string: identity.utf8)
+      bytes.append(Array(identity.utf8), prefix: .u32)
     case .relocate(let home):
       bytes.append(Tag.relocate.rawValue)
       bytes.append(home: home)
     case .advance(let stage): bytes += [Tag.advance.rawValue, stage.rawValue]
     case .copy(let operations):
       bytes.append(Tag.copy.rawValue)
-      bytes.append(string: operations.bytes)
+      bytes.append(operations.bytes, prefix: .u32)
     case .copyDeadlines(let operations):
       bytes.append(Tag.copyDeadlines.rawValue)
-      bytes.append(string: operations.bytes)
+      bytes.append(operations.bytes, prefix: .u32)
     case .settle(let session, let ordinal, let isConflict):
       bytes += [Tag.settle.rawValue] + session.bytes
       bytes.append(littleEndian: ordinal.rawValue)
@@ -121,7 +122,7 @@ extension MigrationCommand {
 
   init(decoding bytes: ArraySlice<UInt8>) throws(CommandError) {
     var reader = LittleEndianReader(bytes)
-    guard let name = reader.text(), !name.isEmpty, let keyspace = KeyspaceName(name),
+    guard let name = reader.validText(), !name.isEmpty, let keyspace = KeyspaceName(name),
       let epoch = reader.index(),
       let milliseconds = reader.u64(), let tag = reader.u8().flatMap(Tag.init),
       let action = Self.action(tag, from: &reader), reader.remaining == 0
@@ -132,25 +133,25 @@ extension MigrationCommand {
 
   private static func action(_ tag: Tag, from reader: inout LittleEndianReader) -> MigrationAction? {
     switch tag {
-    case .start: return reader.string().flatMap { MigrationRecord(decoding: $0) }.map { .start($0) }
+    case .start: return reader.field(.u32).flatMap { MigrationRecord(decoding: $0) }.map { .start($0) }
     case .claim: return .claim
-    case .identify: return reader.text().map { .identify($0) }
+    case .identify: return reader.validText().map { .identify($0) }
     case .relocate: return reader.home().map { .relocate($0) }
     case .advance: return reader.u8().flatMap(MigrationRecord.Stage.init).map { .advance($0) }
-    case .copy: return reader.string().flatMap { try? EncodedOperations($0) }.map { .copy($0) }
+    case .copy: return reader.field(.u32).flatMap { try? EncodedOperations($0) }.map { .copy($0) }
     case .copyDeadlines:
-      return reader.string().flatMap { try? EncodedOperations($0) }.map { .copyDeadlines($0) }
+      return reader.field(.u32).flatMap { try? EncodedOperations($0) }.map { .copyDeadlines($0) }
     case .settle:
-      guard let session: SessionID = reader.id(), let ordinal = reader.u64(),
+      guard let session = reader.id(SessionID.self), let ordinal = reader.u64(),
         1...Ordinal.maximum.rawValue ~= ordinal, let isConflict = reader.flag()
       else { return nil }
       return .settle(session, Ordinal(ordinal), isConflict: isConflict)
     case .freeze: return .freeze
     case .thaw: return reader.index().map { .thaw(freeze: $0) }
     case .switchOwner: return reader.index().map { .switchOwner(freeze: $0) }
-    case .skip: return reader.list { $0.string() }.map { .skip($0) }
+    case .skip: return reader.list(.u32) { $0.field(.u32) }.map { .skip($0) }
     case .amend:
-      guard let excluded = reader.list({ $0.string() }), let movesDeadlines = reader.flag() else {
+      guard let excluded = reader.list(.u32, { $0.field(.u32) }), let movesDeadlines = reader.flag() else {
         return nil
       }
       return .amend(excluded: excluded, movesDeadlines: movesDeadlines)
@@ -164,50 +165,27 @@ extension MigrationCommand {
 }
 
 extension [UInt8] {
-  fileprivate mutating func append(flag: Bool) { append(flag ? 1 : 0) }
-
-  fileprivate mutating func append(string: some Collection<UInt8>) {
-    append(littleEndian: UInt32(string.count))
-    append(contentsOf: string)
-  }
-
   fileprivate mutating func append(strings: [[UInt8]]) {
     append(littleEndian: UInt32(strings.count))
-    for string in strings { append(string: string) }
+    for string in strings { append(string, prefix: .u32) }
   }
 
   fileprivate mutating func append(home: MigrationHome) {
-    append(string: home.group?.bytes ?? [])
+    append(home.group?.bytes ?? [], prefix: .u32)
     append(littleEndian: UInt32(home.locations.count))
     for location in home.locations { append(littleEndian: location) }
   }
 }
 
 extension LittleEndianReader {
-  fileprivate mutating func flag() -> Bool? { u8().flatMap { $0 <= 1 ? $0 == 1 : nil } }
   fileprivate mutating func side() -> MigrationSide? { flag().map { $0 ? .store : .group } }
   fileprivate mutating func index() -> LogIndex? { u64().map { LogIndex($0) } }
-  fileprivate mutating func text() -> String? { string().flatMap { String(validating: $0, as: UTF8.self) } }
-  fileprivate mutating func id<ID: RandomID>() -> ID? { take(ID.byteCount).flatMap { ID(bytes: Array($0)) } }
-
-  fileprivate mutating func string() -> [UInt8]? {
-    guard let length = u32() else { return nil }
-    return take(Int(length)).map(Array.init)
+  fileprivate mutating func validText() -> String? {
+    field(.u32).flatMap { String(validating: $0, as: UTF8.self) }
   }
-
-  fileprivate mutating func list<Element>(_ next: (inout Self) -> Element?) -> [Element]? {
-    guard let count = u32() else { return nil }
-    var elements: [Element] = []
-    for _ in 0..<count {
-      guard let element = next(&self) else { return nil }
-      elements.append(element)
-    }
-    return elements
-  }
-
   fileprivate mutating func home() -> MigrationHome? {
-    guard let group = string(), group.isEmpty || group.count == GroupID.byteCount,
-      let locations = list({ $0.u64() })
+    guard let group = field(.u32), group.isEmpty || group.count == GroupID.byteCount,
+      let locations = list(.u32, { $0.u64() })
     else { return nil }
     return MigrationHome(group: GroupID(bytes: group), locations: locations)
   }

@@ -138,9 +138,3 @@ extension MirrorHistory {
     guard encode() == bytes else { return nil }
   }
 }
-
-extension LittleEndianReader {
-  mutating func id<ID: RandomID>(_ type: ID.Type) -> ID? {
-    take(ID.byteCount).flatMap { ID(bytes: Array($0)) }
-  }
-}

@@ -40,10 +40,8 @@ package struct MirrorHistoryPage: Hashable, Sendable {
   package func encode() -> [UInt8] {
     var bytes = [Self.version]
     for (id, history) in histories.sorted(by: { $0.key < $1.key }) {
-      let encoded = history.encode()
       bytes.append(littleEndian: id)
-      bytes.append(littleEndian: UInt16(encoded.count))
-      bytes += encoded
+      bytes.append(history.encode(), prefix: .u16)
     }
     return bytes
   }
@@ -52,8 +50,8 @@ package struct MirrorHistoryPage: Hashable, Sendable {
     var reader = LittleEndianReader(bytes)
     guard reader.u8() == Self.version else { return nil }
     while reader.remaining > 0 {
-      guard let id = reader.u32(), let length = reader.u16(), let encoded = reader.take(Int(length)),
-        let history = MirrorHistory(decoding: Array(encoded))
+      guard let id = reader.u32(), let encoded = reader.field(.u16),
+        let history = MirrorHistory(decoding: encoded)
       else { return nil }
       histories[id] = history
     }

@@ -61,8 +61,8 @@ package struct MirrorRecord: Hashable, Sendable {
   package init?(decoding bytes: [UInt8]) {
     var reader = LittleEndianReader(bytes)
     guard reader.u8() == Self.version,
-      let client = SessionID(bytes: Array(reader.take(SessionID.byteCount) ?? [])),
-      let session = SessionID(bytes: Array(reader.take(SessionID.byteCount) ?? [])),
+      let client = reader.id(SessionID.self),
+      let session = reader.id(SessionID.self),
       let position = MirrorPosition(decoding: reader.take(MirrorPosition.byteCount) ?? []),
       let keyspaceID = reader.u32(), let groups = [GroupID](joined: bytes.suffix(reader.remaining)),
       let source = groups.first

@@ -95,8 +95,7 @@ extension SnapshotManifest {
     output.append(littleEndian: created)
     output.append(littleEndian: UInt32(keyspaces.count))
     for keyspace in keyspaces {
-      output.append(UInt8(keyspace.name.description.utf8.count))
-      output += keyspace.name.description.utf8
+      output.append(Array(keyspace.name.description.utf8), prefix: .u8)
       output.append(keyspace.kind.rawValue)
       keyspace.root.append(to: &output)
       output.append(littleEndian: UInt64(keyspace.entries))
@@ -112,8 +111,7 @@ extension SnapshotManifest {
     else { return nil }
     self.init(index: LogIndex(index), kind: kind, created: created, keyspaces: [])
     for _ in 0..<count {
-      guard let length = reader.u8(), length > 0, let text = reader.take(Int(length)),
-        let name = KeyspaceName(String(decoding: text, as: UTF8.self)),
+      guard let text = reader.text(.u8), !text.isEmpty, let name = KeyspaceName(text),
         keyspaces.last.map({ $0.name < name }) ?? true,
         let kind = reader.u8().flatMap({ KeyspaceKind(rawValue: $0) }), let root = reader.digest(),
         let entries = reader.u64().flatMap({ Int(exactly: $0) }),

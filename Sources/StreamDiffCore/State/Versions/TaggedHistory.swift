@@ -67,10 +67,7 @@ package struct TaggedHistory: Hashable, Sendable {
   package func encode() -> [UInt8] {
     var bytes: [UInt8] = [Self.format, isFiltered ? 1 : 0]
     for number in [keep, versions.count] { bytes.append(littleEndian: UInt16(number)) }
-    for record in versions.map({ $0.encode() }) {
-      bytes.append(littleEndian: UInt16(record.count))
-      bytes += record
-    }
+    for record in versions { bytes.append(record.encode(), prefix: .u16) }
     return bytes
   }
 
@@ -78,17 +75,11 @@ package struct TaggedHistory: Hashable, Sendable {
   package init?(decoding bytes: [UInt8]) {
     var reader = LittleEndianReader(bytes)
     guard reader.u8() == Self.format, let filtered = reader.u8(), let keep = reader.u16().map({ Int($0) }),
-      let count = reader.u16().map({ Int($0) }), 1...VersionLimits.versions ~= keep,
-      count <= VersionLimits.versions
+      let records = reader.list(.u16, { $0.field(.u16).flatMap { VersionRecord(decoding: $0) } }),
+      records.count <= VersionLimits.versions, records.allSatisfy({ $0.number <= Self.largestNumber }),
+      zip(records, records.dropFirst()).allSatisfy({ $0.number < $1.number }),
+      1...VersionLimits.versions ~= keep
     else { return nil }
-    var records: [VersionRecord] = []
-    for _ in 0..<count {
-      guard let length = reader.u16(), let encoded = reader.take(Int(length)),
-        let record = VersionRecord(decoding: Array(encoded)), record.number <= Self.largestNumber,
-        records.last.map({ $0.number < record.number }) ?? true
-      else { return nil }
-      records.append(record)
-    }
     let tags: [VersionTag] = records.flatMap(\.tags)
     guard Set(tags).count == tags.count else { return nil }
     self.init(of: records, keep: keep)

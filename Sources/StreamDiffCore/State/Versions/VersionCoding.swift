@@ -14,7 +14,7 @@ extension VersionRecord {
   /// `number u64 | position | index u64 | optional replaced u64 | note | adopted u8 | unfinished push u8
   /// | optional reverted u64 | list of tag texts`, and then the list of former tags unless it is empty
   package func encode() -> [UInt8] {
-    var writer = FieldWriter()
+    var writer = VersionFields()
     writer.add(number.rawValue)
     writer.add(position)
     writer.add(index.rawValue)
@@ -33,13 +33,13 @@ extension VersionRecord {
     guard let number = reader.version(), let position = reader.position(), let index = reader.index(),
       let replaced = reader.optional({ $0.index() }), let note = reader.note(), let isAdopted = reader.flag(),
       let isUnfinished = reader.flag(),
-      let reverted = reader.optional({ $0.version() }), let tags = reader.list({ $0.tag() })
+      let reverted = reader.optional({ $0.version() }), let tags = reader.list(.u16, { $0.tag() })
     else { return nil }
     self.init(number: number, position: position, index: index, note: note, reverted: reverted, tags: tags)
     self.replaced = replaced
     self.isAdopted = isAdopted
     hasUnfinishedPush = isUnfinished
-    formerTags = reader.list { $0.tag() } ?? []
+    formerTags = reader.list(.u16) { $0.tag() } ?? []
     guard encode() == bytes else { return nil }
   }
 }
@@ -47,7 +47,7 @@ extension VersionRecord {
 extension [TagMove] {
   /// A list of `optional from u64 | to u64 | index u64 | note | rollback u8`
   package func encode() -> [UInt8] {
-    var writer = FieldWriter()
+    var writer = VersionFields()
     writer.list(self) { writer, move in
       writer.optional(move.from) { $0.add($1.rawValue) }
       writer.add(move.to.rawValue)
@@ -60,7 +60,7 @@ extension [TagMove] {
 
   package init?(decoding bytes: [UInt8]) {
     var reader = LittleEndianReader(bytes)
-    guard let moves = reader.list({ $0.move() }), moves.encode() == bytes else { return nil }
+    guard let moves = reader.list(.u16, { $0.move() }), moves.encode() == bytes else { return nil }
     self = moves
   }
 }
@@ -72,14 +72,14 @@ extension VersionState {
   ///     draft   identity | session 16 | fence u64 | writer text
   ///     job     id u64 | optional cursor key | 1, note (adopt); 2 (discard); 3, version u64, note (revert)
   package func encode() -> [UInt8] {
-    var writer = FieldWriter()
+    var writer = VersionFields()
     writer.add(since.rawValue)
     writer.add(UInt64(keep))
     writer.list(retained) { $0.add($1.rawValue) }
     writer.list(forgotten) { $0.add($1.rawValue) }
     writer.optional(sweep) { writer, sweep in
       writer.add(sweep.layer.rawValue)
-      writer.add(key: sweep.cursor)
+      writer.bytes.append(sweep.cursor, prefix: .u16)
     }
     writer.optional(draft) { writer, draft in
       writer.add(draft.identity)
@@ -94,7 +94,7 @@ extension VersionState {
   package init?(decoding bytes: [UInt8]) {
     var reader = LittleEndianReader(bytes)
     guard let since = reader.index(), let keep = reader.count(), 1...VersionLimits.versions ~= keep,
-      let retained = reader.list({ $0.version() }), let forgotten = reader.list({ $0.version() }),
+      let retained = reader.list(.u16, { $0.version() }), let forgotten = reader.list(.u16, { $0.version() }),
       let sweep = reader.optional({ $0.sweep() }), let draft = reader.optional({ $0.draft() }),
       let job = reader.optional({ $0.job() })
     else { return nil }
@@ -127,7 +127,7 @@ extension VersionCommand {
   ///     12 publish  as 3, and the tag moves
   ///     13 batches  `BatchChange`
   func encode() -> [UInt8] {
-    var writer = FieldWriter()
+    var writer = VersionFields()
     writer.add(keyspace.description)
     writer.add(time.milliseconds)
     switch action {
@@ -190,7 +190,7 @@ extension VersionCommand {
 
   init?(decoding bytes: ArraySlice<UInt8>) {
     var reader = LittleEndianReader(bytes)
-    guard let keyspace = reader.text().flatMap({ KeyspaceName($0) }), let time = reader.u64(),
+    guard let keyspace = reader.text(.u16).flatMap({ KeyspaceName($0) }), let time = reader.u64(),
       let action = reader.action()
     else { return nil }
     self.init(keyspace, action)
@@ -199,18 +199,14 @@ extension VersionCommand {
   }
 }
 
-struct FieldWriter {
+/// Writes the fields of versions and rollouts.
+struct VersionFields {
   var bytes: [UInt8] = []
 
   mutating func add(_ number: UInt64) { bytes.append(littleEndian: number) }
-  mutating func add(_ flag: Bool) { bytes.append(flag ? 1 : 0) }
-  mutating func add(_ text: String) { add(key: Array(text.utf8)) }
+  mutating func add(_ flag: Bool) { bytes.append(flag: flag) }
+  mutating func add(_ text: String) { bytes.append(Array(text.utf8), prefix: .u16) }
   mutating func add(_ identity: DraftIdentity) { bytes += identity.root.bytes + identity.filters.bytes }
-
-  mutating func add(key: [UInt8]) {
-    bytes.append(littleEndian: UInt16(key.count))
-    bytes += key
-  }
 
   mutating func add(_ position: KeyspacePosition) {
     bytes += position.root.bytes
@@ -242,7 +238,7 @@ struct FieldWriter {
 
   mutating func add(_ job: VersionJob) {
     add(job.id.rawValue)
-    optional(job.cursor) { $0.add(key: $1) }
+    optional(job.cursor) { $0.bytes.append($1, prefix: .u16) }
     switch job.goal {
     case .adopt(let note):
       bytes.append(1)
@@ -268,21 +264,10 @@ struct FieldWriter {
 
 /// Each of these returns `nil` if the bytes end early or the field is invalid.
 extension LittleEndianReader {
-  fileprivate mutating func flag() -> Bool? { u8().map { $0 != 0 } }
   fileprivate mutating func count() -> Int? { u64().flatMap { Int(exactly: $0) } }
-  fileprivate mutating func text() -> String? { key().map { String(decoding: $0, as: UTF8.self) } }
-  mutating func tag() -> VersionTag? { text().flatMap { VersionTag($0) } }
-  fileprivate mutating func selector() -> VersionSelector? { text().flatMap { VersionSelector($0) } }
+  mutating func tag() -> VersionTag? { text(.u16).flatMap { VersionTag($0) } }
+  fileprivate mutating func selector() -> VersionSelector? { text(.u16).flatMap { VersionSelector($0) } }
   fileprivate mutating func kind() -> KeyspaceKind? { u8().flatMap { KeyspaceKind(rawValue: $0) } }
-
-  fileprivate mutating func key() -> [UInt8]? {
-    guard let length = u16() else { return nil }
-    return take(Int(length)).map { Array($0) }
-  }
-
-  mutating func session() -> SessionID? {
-    take(SessionID.byteCount).flatMap { SessionID(bytes: Array($0)) }
-  }
 
   fileprivate mutating func index() -> LogIndex? {
     u64().flatMap { $0 <= LogIndex.maximum.rawValue ? LogIndex($0) : nil }
@@ -298,7 +283,9 @@ extension LittleEndianReader {
   }
 
   mutating func note() -> VersionNote? {
-    guard let session = session(), let time = u64(), let writer = text(), let message = text() else {
+    guard let session = id(SessionID.self), let time = u64(), let writer = text(.u16),
+      let message = text(.u16)
+    else {
       return nil
     }
     return VersionNote(session: session, time: time, writer: writer, message: message)
@@ -319,19 +306,21 @@ extension LittleEndianReader {
   }
 
   fileprivate mutating func sweep() -> VersionState.Sweep? {
-    guard let layer = version(), let cursor = key() else { return nil }
+    guard let layer = version(), let cursor = field(.u16) else { return nil }
     return VersionState.Sweep(layer: layer, cursor: cursor)
   }
 
   fileprivate mutating func draft() -> Draft? {
-    guard let identity = identity(), let session = session(), let fence = index(), let writer = text() else {
+    guard let identity = identity(), let session = id(SessionID.self), let fence = index(),
+      let writer = text(.u16)
+    else {
       return nil
     }
     return Draft(identity: identity, session: session, fence: fence, writer: writer)
   }
 
   fileprivate mutating func job() -> VersionJob? {
-    guard let id = index(), let cursor = optional({ $0.key() }) else { return nil }
+    guard let id = index(), let cursor = optional({ $0.field(.u16) }) else { return nil }
     switch u8() {
     case 1: return note().map { VersionJob(id: id, goal: .adopt($0), cursor: cursor) }
     case 2: return VersionJob(id: id, goal: .discard, cursor: cursor)
@@ -343,7 +332,7 @@ extension LittleEndianReader {
   }
 
   fileprivate mutating func opening() -> DraftOpening? {
-    guard let session = session(), let resumes = flag(), let kind = kind(), let writer = text(),
+    guard let session = id(SessionID.self), let resumes = flag(), let kind = kind(), let writer = text(.u16),
       let identity = identity(), let condition = condition(), let tag = optional({ $0.tag() })
     else { return nil }
     return DraftOpening(
@@ -372,7 +361,8 @@ extension LittleEndianReader {
   }
 
   mutating func tagChange() -> TagChange? {
-    guard let tag = tag(), let target = optional({ $0.selector() }), let condition = text(), let note = note()
+    guard let tag = tag(), let target = optional({ $0.selector() }), let condition = text(.u16),
+      let note = note()
     else { return nil }
     return TagChange(tag, to: target, if: TagChange.Condition(condition) ?? .any, note: note)
   }
@@ -417,15 +407,5 @@ extension LittleEndianReader {
     guard isPresent else { return .some(nil) }
     guard let field = read(&self) else { return .none }
     return .some(field)
-  }
-
-  fileprivate mutating func list<Field>(_ read: (inout Self) -> Field?) -> [Field]? {
-    guard let count = u16() else { return nil }
-    var fields: [Field] = []
-    for _ in 0..<count {
-      guard let field = read(&self) else { return nil }
-      fields.append(field)
-    }
-    return fields
   }
 }

@@ -32,9 +32,7 @@ struct AppliedPaths: Sendable {
     for entry in content.entries {
       bytes.append(littleEndian: CRC32C(entry.path).rawValue)
       guard isArchive, entry.kind == .directory else { continue }
-      let record = entry.record.encode()
-      bytes.append(littleEndian: UInt32(record.count))
-      bytes += record
+      bytes.append(entry.record.encode(), prefix: .u32)
     }
     guard bytes != old else { return }
     if old == nil { files.prune(keepingFiles: Self.maximumFiles, bytes: Self.maximumBytes) }

@@ -149,7 +149,7 @@ package struct CachedScan: Sendable {
     }
     var leaves: [MerkleTree.LeafRecord] = []
     while reader.remaining > 0 {
-      guard let lower = reader.string(), let encoded = reader.string(),
+      guard let lower = reader.field(.u16), let encoded = reader.field(.u16),
         leaves.last.map({ KeyOrder.precedes($0.lower, lower) }) ?? lower.isEmpty,
         let leaf = MerkleTree.LeafRecord(lower: lower, encoded: encoded.span)
       else { return nil }
@@ -159,7 +159,8 @@ package struct CachedScan: Sendable {
   }
 
   private static func entry(from reader: inout LittleEndianReader) -> DirectoryEntry? {
-    guard let path = reader.string(), let mode = reader.u16(), let kind = reader.u8(), let flags = reader.u8()
+    guard let path = reader.field(.u16), let mode = reader.u16(), let kind = reader.u8(),
+      let flags = reader.u8()
     else { return nil }
     var entry = DirectoryEntry(path: path, mode: mode, content: .directory)
     if flags & 1 != 0 {
@@ -192,7 +193,7 @@ package struct CachedScan: Sendable {
       entry.content = .file(file)
     case 2: break
     case 3:
-      guard let target = reader.string() else { return nil }
+      guard let target = reader.field(.u16) else { return nil }
       entry.content = .link(target: target)
     default: return nil
     }
@@ -244,8 +245,8 @@ package struct CachedScan: Sendable {
     }
     try content.tree.forEachLeaf { leaf throws(FileError) in
       try append {
-        $0.append(string: leaf.lower)
-        $0.append(string: leaf.encode())
+        $0.append(leaf.lower, prefix: .u16)
+        $0.append(leaf.encode(), prefix: .u16)
       }
     }
     try writer.append { $0.append(littleEndian: checksum.rawValue) }
@@ -254,7 +255,7 @@ package struct CachedScan: Sendable {
 
   private static func appendHead(of entry: DirectoryEntry, to bytes: inout [UInt8]) {
     let stamp = entry.isCacheable ? entry.stamp : nil
-    bytes.append(string: entry.path)
+    bytes.append(entry.path, prefix: .u16)
     bytes.append(littleEndian: entry.mode)
     bytes.append(entry.kind.rawValue)
     var flags: UInt8 =
@@ -271,21 +272,7 @@ package struct CachedScan: Sendable {
     switch entry.content {
     case .file(let file): bytes.append(littleEndian: UInt32(file.pieces.count))
     case .directory: break
-    case .link(let target): bytes.append(string: target)
+    case .link(let target): bytes.append(target, prefix: .u16)
     }
-  }
-}
-
-extension LittleEndianReader {
-  fileprivate mutating func string() -> [UInt8]? {
-    guard let length = u16() else { return nil }
-    return take(Int(length)).map { Array($0) }
-  }
-}
-
-extension [UInt8] {
-  fileprivate mutating func append(string: [UInt8]) {
-    append(littleEndian: UInt16(string.count))
-    self += string
   }
 }

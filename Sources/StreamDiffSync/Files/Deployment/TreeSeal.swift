@@ -104,7 +104,7 @@ struct TreeSeal: Sendable {
     var reader = LittleEndianReader(bytes.dropFirst(Self.magic.count).dropLast(4))
     guard let content = MachineReport.Content(reading: &reader), let isPartial = reader.u8(),
       let isArchive = reader.u8(),
-      let root = reader.digest(), let publisher = reader.encodedText()
+      let root = reader.digest(), let publisher = reader.text(.u16)
     else { return nil }
     self.init(
       .init(content, isPartial: isPartial != 0), root: root, isArchive: isArchive != 0,

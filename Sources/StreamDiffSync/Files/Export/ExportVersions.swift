@@ -32,8 +32,7 @@ struct ExportVersions: Sendable {
     guard let count = reader.u32() else { return nil }
     for _ in 0..<count {
       guard let position = reader.u32().map({ Int($0) }), position < manifest.keyspaces.count,
-        let length = reader.u32(), let encoded = reader.take(Int(length)),
-        let history = TaggedHistory(decoding: Array(encoded))
+        let encoded = reader.field(.u32), let history = TaggedHistory(decoding: encoded)
       else { return nil }
       let keyspace: SnapshotManifest.Keyspace = manifest.keyspaces[position]
       guard history.head.position == keyspace.position, keyspace.deadlines == nil,

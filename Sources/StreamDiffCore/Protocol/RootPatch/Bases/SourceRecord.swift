@@ -39,15 +39,13 @@ package struct SourceRecord: Equatable, Sendable {
 
   package init?(decoding encoded: [UInt8]) {
     var reader = LittleEndianReader(encoded)
-    func string() -> [UInt8]? { reader.u16().flatMap { reader.take(Int($0)) }.map { Array($0) } }
-    guard reader.u8() == Self.format, let root = reader.digest(), let path = string(), let name = string(),
-      let bytes = reader.u64(), let count = reader.u16()
-    else { return nil }
-    var files: [File] = []
-    for _ in 0..<count {
-      guard let path = string(), let size = reader.u64() else { return nil }
-      files.append(File(path: path, size: size))
+    func file(from reader: inout LittleEndianReader) -> File? {
+      guard let path = reader.field(.u16), let size = reader.u64() else { return nil }
+      return File(path: path, size: size)
     }
+    guard reader.u8() == Self.format, let root = reader.digest(), let path = reader.field(.u16),
+      let name = reader.field(.u16), let bytes = reader.u64(), let files = reader.list(.u16, file)
+    else { return nil }
     guard let bits = reader.u8(), bits <= PieceSample.maximumBits, reader.remaining % 8 == 0 else {
       return nil
     }
@@ -60,10 +58,7 @@ package struct SourceRecord: Equatable, Sendable {
 
   package func encode() -> [UInt8] {
     var encoded = [Self.format] + root.bytes
-    func append(_ string: [UInt8]) {
-      encoded.append(littleEndian: UInt16(clamping: string.count))
-      encoded += string.prefix(Int(UInt16.max))
-    }
+    func append(_ string: [UInt8]) { encoded.append(Array(string.prefix(Int(UInt16.max))), prefix: .u16) }
     append(path)
     append(fileName ?? [])
     encoded.append(littleEndian: bytes)

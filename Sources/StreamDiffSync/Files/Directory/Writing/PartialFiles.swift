@@ -306,8 +306,7 @@ extension PullJournal.Entry {
   func encode() -> [UInt8] {
     var bytes: [UInt8] = []
     bytes.reserveCapacity(16 + path.count + pieces.count * DirectoryRecord.itemBytes)
-    bytes.append(littleEndian: UInt32(path.count))
-    bytes += path
+    bytes.append(path, prefix: .u32)
     bytes.append(littleEndian: temporary)
     bytes.append(littleEndian: UInt32(pieces.count))
     for piece in pieces { piece.append(to: &bytes) }
@@ -317,12 +316,12 @@ extension PullJournal.Entry {
   /// - Returns: nil for bytes that `encode` never returns.
   init?(_ bytes: [UInt8]) {
     var reader = LittleEndianReader(bytes)
-    guard let length = reader.u32(), let path = reader.take(Int(length)), let temporary = reader.u64(),
+    guard let path = reader.field(.u32), let temporary = reader.u64(),
       let count = reader.u32(), count <= PieceList.maximumPieces,
       Int(count) * DirectoryRecord.itemBytes == reader.remaining,
-      (try? DirectoryKey.check(Array(path))) != nil,
+      (try? DirectoryKey.check(path)) != nil,
       let pieces = PieceList.read(&reader, count: Int(count), atDepth: 0)
     else { return nil }
-    self.init(path: Array(path), temporary: temporary, pieces: pieces)
+    self.init(path: path, temporary: temporary, pieces: pieces)
   }
 }
