@@ -56,26 +56,21 @@ extension DataDirectory {
     throw StorageError(.damaged, path: file, "does not contain the directory's id: put the file back")
   }
 
-  private static func identity(_ id: DirectoryID) -> [UInt8] {
-    let text = Array("streamdiff directory \(id)".utf8)
-    return text + Array(" \(String(CRC32C(text).rawValue, radix: 16))\n".utf8)
-  }
+  private static func identity(_ id: DirectoryID) -> [UInt8] { "streamdiff directory \(id)".addingChecksum() }
 
   /// The group's members as the directory knew them last; `nil` if it has no such note, or none that can be read.
   package func notedMembers(_ fileSystem: any FileSystem) throws(StorageError) -> GroupMembers? {
-    guard let bytes = try fileSystem.readFile(path + "/" + Self.membersName, limit: 1 << 20), bytes.count > 4,
-      case let list = Array(bytes.dropLast(4)),
-      [UInt8](littleEndian: CRC32C(list).rawValue) == Array(bytes.suffix(4))
+    guard let bytes = try fileSystem.readFile(path + "/" + Self.membersName, limit: 1 << 20),
+      let list = ChecksumPlace.last.content(of: bytes)
     else { return nil }
-    return GroupMembers(decoding: list)
+    return GroupMembers(decoding: Array(list))
   }
 
   static func note(
     _ members: GroupMembers, in path: String, _ fileSystem: any FileSystem
   ) throws(StorageError) {
-    let list = members.encode()
     try fileSystem.replaceFile(
-      path + "/" + membersName, with: list + [UInt8](littleEndian: CRC32C(list).rawValue))
+      path + "/" + membersName, with: ChecksumPlace.last.adding(to: members.encode()))
   }
 
   /// The addresses of the last `--readdress`; `nil` if there was none.

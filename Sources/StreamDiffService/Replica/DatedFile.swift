@@ -24,11 +24,10 @@ struct DatedFile: Sendable {
   /// - Returns: `nil` if there is no file.
   func read(limit: Int) throws -> (content: ByteBuffer, age: Duration)? {
     guard let bytes = try files.readFile(path, limit: limit) else { return nil }
-    var buffer = ByteBuffer(bytes: bytes)
-    guard let checksum: UInt32 = buffer.readInteger(endianness: .little),
-      checksum == CRC32C(Array(buffer: buffer)).rawValue,
-      let saved: UInt64 = buffer.readInteger(endianness: .little)
-    else { throw StorageError(.damaged, path: path, "the checksum does not match") }
+    var buffer = ByteBuffer(bytes: ChecksumPlace.first.content(of: bytes) ?? [])
+    guard let saved: UInt64 = buffer.readInteger(endianness: .little) else {
+      throw StorageError(.damaged, path: path, "the checksum does not match")
+    }
     let clock = Self.unixMilliseconds
     return (buffer, .milliseconds(clock - min(saved, clock)))
   }
@@ -36,6 +35,6 @@ struct DatedFile: Sendable {
   /// Blocks.
   func write(_ content: ByteBuffer) throws {
     let dated = [UInt8](littleEndian: Self.unixMilliseconds) + content.readableBytesView
-    try files.replaceFile(path, with: [UInt8](littleEndian: CRC32C(dated).rawValue) + dated)
+    try files.replaceFile(path, with: ChecksumPlace.first.adding(to: dated))
   }
 }

@@ -82,18 +82,15 @@ public struct SegmentMap: Hashable, Sendable {
         bytes.append(littleEndian: value)
       }
     }
-    bytes.append(littleEndian: CRC32C(bytes).rawValue)
-    return bytes
+    return ChecksumPlace.last.adding(to: bytes)
   }
 
   /// - Returns: `nil` unless the bytes are a whole map whose parts agree.
   init?(decoding bytes: [UInt8]) {
-    var reader = LittleEndianReader(bytes)
-    guard reader.u32() == Self.format, let generation = reader.u64(), let first = reader.u64(),
+    guard var reader = LittleEndianReader(file: bytes), reader.u32() == Self.format,
+      let generation = reader.u64(), let first = reader.u64(),
       let previousTerm = reader.u64(), let runCount = reader.u32(), let recordCount = reader.u32(),
-      reader.remaining == 16 * (Int(runCount) + Int(recordCount)) + 4,
-      unsafe UInt32(littleEndian: bytes.span.bytes, at: bytes.count - 4)
-        == CRC32C(Array(bytes.dropLast(4))).rawValue,
+      reader.remaining == 16 * (Int(runCount) + Int(recordCount)),
       first <= LogIndex.maximum.rawValue, previousTerm <= Term.maximum.rawValue
     else { return nil }
     var runs: [Run] = []

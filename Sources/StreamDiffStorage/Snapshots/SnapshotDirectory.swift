@@ -31,9 +31,8 @@ package struct SnapshotDirectory: Sendable {
   package func manifest(of index: LogIndex) throws(StorageError) -> SnapshotManifest {
     let file = path(of: index) + Self.manifestName
     let bytes = try files.readFile(file, limit: 256 << 20) ?? []
-    var reader = LittleEndianReader(bytes)
-    guard let manifest = SnapshotManifest(reading: &reader), manifest.index == index,
-      reader.u32() == CRC32C(Array(bytes.dropLast(4))).rawValue, reader.remaining == 0
+    guard var reader = LittleEndianReader(file: bytes), let manifest = SnapshotManifest(reading: &reader),
+      manifest.index == index, reader.remaining == 0
     else { throw StorageError(.damaged, path: file, "the manifest is missing or damaged") }
     return try addingPushMarks(to: manifest)
   }
@@ -42,14 +41,14 @@ package struct SnapshotDirectory: Sendable {
     let file = path(of: manifest.index) + Self.marksName
     guard let bytes = try files.readFile(file, limit: 256 << 20) else { return manifest }
     var marked = manifest
-    var reader = LittleEndianReader(bytes)
-    guard marked.readPushMarks(from: &reader), reader.u32() == CRC32C(Array(bytes.dropLast(4))).rawValue
+    guard var reader = LittleEndianReader(file: bytes), marked.readPushMarks(from: &reader),
+      reader.remaining == 0
     else { throw StorageError(.damaged, path: file, "the list of unfinished pushes is damaged") }
     return marked
   }
 
   private func write(_ bytes: [UInt8], to file: String) throws(StorageError) {
-    try files.replaceFile(file, with: bytes + [UInt8](littleEndian: CRC32C(bytes).rawValue))
+    try files.replaceFile(file, with: ChecksumPlace.last.adding(to: bytes))
   }
 
   /// Publishes a snapshot, or leaves nothing behind.

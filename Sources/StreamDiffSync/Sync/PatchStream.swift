@@ -9,7 +9,6 @@ package enum PatchStream {
   private static let readBytes = 4 * messageBytes
   /// Replaces both sizes while a server has more receivers than slots. A buffer rounds its size up to a power of two.
   private static let crowdedBytes = (32 << 10) - SessionLimits.chunkEnvelope
-  private static let checksumBytes = 4
   /// How long a sender waits for the settings that a receiver requests right behind its hello.
   private static let settingsWait = Duration.seconds(1)
   /// Patches that are sent sooner go without reports, which would add much to their few bytes.
@@ -118,7 +117,7 @@ package enum PatchStream {
   }
 
   static func message(_ part: [UInt8]) -> SyncMessage {
-    .rootPatch([UInt8](littleEndian: CRC32C(part).rawValue) + part)
+    .rootPatch(ChecksumPlace.first.adding(to: part))
   }
 
   /// - Returns: the next bytes of the patches; `nil` at the end of the call.
@@ -140,11 +139,10 @@ package enum PatchStream {
   /// The bytes of a patch that one message carries.
   /// - Throws: `.dataLoss` for a wrong checksum.
   static func part(in message: [UInt8], meter: SyncMeter) throws -> [UInt8] {
-    let part = Array(message.dropFirst(checksumBytes))
-    guard message.starts(with: [UInt8](littleEndian: CRC32C(part).rawValue)) else {
+    guard let part = ChecksumPlace.first.content(of: message) else {
       throw SyncProtocolError(.dataLoss, "the patch was damaged on the way")
     }
     meter.payloadBytes.add(part.count)
-    return part
+    return Array(part)
   }
 }

@@ -71,8 +71,7 @@ package struct AccessToken: Hashable, Sendable {
   /// The secret line.
   package var text: String {
     let body = fields.flatMap { [UInt8](littleEndian: UInt16($0.count)) + $0 }
-    var bytes = [UInt8](littleEndian: UInt16(body.count)) + body
-    bytes.append(littleEndian: CRC32C(bytes).rawValue)
+    let bytes = ChecksumPlace.last.adding(to: [UInt8](littleEndian: UInt16(body.count)) + body)
     return Self.prefix + Base64.encode(bytes, isPadded: false)
   }
 

@@ -100,15 +100,14 @@ extension OriginSegment {
     for (id, range) in newPieces { append(id, range.lowerBound, UInt32(range.count)) }
     writer.append(copies.count)
     for (id, path) in copies { append(id, path) }
-    return [UInt8](littleEndian: CRC32C(writer.bytes).rawValue) + writer.bytes
+    return ChecksumPlace.first.adding(to: writer.bytes)
   }
 
   init(decoding bytes: [UInt8]) throws {
-    let body = Array(bytes.dropFirst(4))
-    guard bytes.starts(with: [UInt8](littleEndian: CRC32C(body).rawValue)) else {
+    guard let body = ChecksumPlace.first.content(of: bytes) else {
       throw SyncProtocolError(.dataLoss, "a temporary file does not hold what was written")
     }
-    var reader = PackedReader(body)
+    var reader = PackedReader(Array(body))
     func length() throws -> Int { try reader.number("length") }
     func number() throws -> UInt32 { UInt32(try reader.number("position", atMost: Int(UInt32.max))) }
     func nextID() throws -> ContentID { ContentID(bits: try reader.integer(bytes: 8)) }

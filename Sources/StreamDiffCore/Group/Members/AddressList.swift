@@ -49,10 +49,7 @@ package struct AddressList: Hashable, Sendable {
   package var text: String { ([group.description] + addresses).joined(separator: " ") }
 
   /// What a client saves: a header line, `text`, and the CRC32C of those two lines in hexadecimal.
-  package var file: [UInt8] {
-    let lines = Array("\(Self.fileHeader)\n\(text)\n".utf8)
-    return lines + Array("\(String(CRC32C(lines).rawValue, radix: 16))\n".utf8)
-  }
+  package var file: [UInt8] { "\(Self.fileHeader)\n\(text)\n".addingChecksum(after: "") }
 
   package func filter(_ isIncluded: (String) -> Bool) -> AddressList {
     AddressList(group, addresses.filter(isIncluded))

@@ -84,8 +84,7 @@ public struct AddressOverride: Hashable, Sendable {
 extension AddressOverride {
   public func encode() -> [UInt8] {
     let words = ["\(group)", committedVersion.map { "\($0)" } ?? "pending"] + addresses.map(\.flag)
-    let text = Array(words.joined(separator: " ").utf8)
-    return text + Array(" \(String(CRC32C(text).rawValue, radix: 16))\n".utf8)
+    return words.joined(separator: " ").addingChecksum()
   }
 
   /// - Returns: `nil` unless the bytes are exactly what `encode` writes.

@@ -17,13 +17,11 @@ extension PatchHistory {
     writer.bytes.append(littleEndian: clearedAt.rawValue)
     writer.append(steps.count)
     for step in steps { writer.append(step) }
-    return writer.bytes + [UInt8](littleEndian: CRC32C(writer.bytes).rawValue)
+    return ChecksumPlace.last.adding(to: writer.bytes)
   }
 
   package init(decoding bytes: [UInt8]) throws(SyncProtocolError) {
-    let body = Array(bytes.dropLast(4))
-    guard body.starts(with: Self.magic), bytes.suffix(4) == [UInt8](littleEndian: CRC32C(body).rawValue)[...]
-    else {
+    guard let body = ChecksumPlace.last.content(of: bytes), body.starts(with: Self.magic) else {
       throw .violation("a history of patches is damaged, or has a newer format")
     }
     var reader = PackedReader(Array(body.dropFirst(Self.magic.count)))

@@ -57,12 +57,12 @@ package struct AttemptRecord: Hashable, Sendable {
     if let secondChance {
       bytes += [[4], secondChance.content.encode(), [secondChance.isUsed ? 1 : 0]].joined()
     }
-    return bytes + [UInt8](littleEndian: CRC32C(bytes).rawValue)
+    return ChecksumPlace.last.adding(to: bytes)
   }
 
   /// - Returns: `nil` unless `encode` produces exactly these bytes.
   package init?(decoding bytes: [UInt8]) {
-    var reader = LittleEndianReader(bytes.dropFirst(Self.magic.count).dropLast(4))
+    guard var reader = LittleEndianReader(file: bytes, magic: Self.magic) else { return nil }
     while let field = reader.u8() {
       if field == 3 {
         displacedTree = reader.text(.u16)

@@ -51,13 +51,12 @@ package struct DeploymentRecord: Hashable, Sendable {
       fields += [[4], rejection.content.encode(), rejection.tree.encodedText, rejection.reason.encodedText]
     }
     for tree in preserved { fields += [[5], tree.encodedText] }
-    let bytes = Array(fields.joined())
-    return bytes + [UInt8](littleEndian: CRC32C(bytes).rawValue)
+    return ChecksumPlace.last.adding(to: Array(fields.joined()))
   }
 
   /// - Returns: `nil` unless `encode` produces exactly these bytes.
   package init?(decoding bytes: [UInt8]) {
-    var reader = LittleEndianReader(bytes.dropFirst(Self.magic.count).dropLast(4))
+    guard var reader = LittleEndianReader(file: bytes, magic: Self.magic) else { return nil }
     while let field = reader.u8() {
       switch field {
       case 1: trail = HistoryTrail(reading: &reader)

@@ -20,12 +20,12 @@ package struct TrialRecord: Hashable, Sendable {
   package func encode() -> [UInt8] {
     var bytes = Self.magic + tree.encodedText + [hasStarted ? 1 : 0]
     if let former { bytes += former.encodedText }
-    return bytes + [UInt8](littleEndian: CRC32C(bytes).rawValue)
+    return ChecksumPlace.last.adding(to: bytes)
   }
 
   /// - Returns: `nil` unless `encode` produces exactly these bytes.
   package init?(decoding bytes: [UInt8]) {
-    var reader = LittleEndianReader(bytes.dropFirst(Self.magic.count).dropLast(4))
+    guard var reader = LittleEndianReader(file: bytes, magic: Self.magic) else { return nil }
     guard let tree = reader.text(.u16), let flag = reader.u8() else { return nil }
     self.init(tree: tree, hasStarted: flag != 0, former: reader.text(.u16))
     guard encode() == bytes else { return nil }

@@ -47,8 +47,7 @@ extension ScrubCheckpoint {
       let key = position.next?.map { ":" + String($0, radix: 16) }.joined() ?? "end"
       line += " \(position.bytes) \(position.keyspace) \(key)"
     }
-    let text = Array(line.utf8)
-    return text + Array(" \(String(CRC32C(text).rawValue, radix: 16))\n".utf8)
+    return line.addingChecksum()
   }
 
   /// - Returns: `nil` unless the bytes are exactly what `encode` writes.

@@ -129,12 +129,8 @@ package struct CachedScan: Sendable {
 
   /// - Returns: `nil` for a damaged file, or one of another version.
   package init?(decoding bytes: [UInt8]) {
-    guard bytes.count >= Self.magic.count + 4,
-      bytes.starts(with: Self.magic) || bytes.starts(with: Self.magicWithWrittenFiles),
-      CRC32C(bytes.span.extracting(droppingLast: 4).bytes).rawValue
-        == UInt32(littleEndian: bytes.span.bytes, at: bytes.count - 4)
-    else { return nil }
-    var reader = LittleEndianReader(bytes.dropFirst(Self.magic.count).dropLast(4))
+    let magic = bytes.starts(with: Self.magic) ? Self.magic : Self.magicWithWrittenFiles
+    guard var reader = LittleEndianReader(file: bytes, magic: magic) else { return nil }
     guard let count = reader.u64(), count <= reader.remaining / 6 else { return nil }
     entries.reserveCapacity(Int(count))
     for index in 0..<Int(count) {

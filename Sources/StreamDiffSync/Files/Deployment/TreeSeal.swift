@@ -98,10 +98,9 @@ struct TreeSeal: Sendable {
   /// - Returns: `nil` for a tree of release 0.4.0 or earlier, and for a damaged seal.
   init?(of tree: TreeName, at path: String) {
     guard let bytes = Self.directory(at: path).peek(Self.name(of: tree), limit: 1 << 30),
-      bytes.starts(with: Self.magic) || bytes.starts(with: Self.firstMagic),
-      bytes.suffix(4).elementsEqual([UInt8](littleEndian: CRC32C(Array(bytes.dropLast(4))).rawValue))
+      var reader = LittleEndianReader(
+        file: bytes, magic: bytes.starts(with: Self.magic) ? Self.magic : Self.firstMagic)
     else { return nil }
-    var reader = LittleEndianReader(bytes.dropFirst(Self.magic.count).dropLast(4))
     guard let content = MachineReport.Content(reading: &reader), let isPartial = reader.u8(),
       let isArchive = reader.u8(),
       let root = reader.digest(), let publisher = reader.text(.u16)
@@ -122,8 +121,8 @@ struct TreeSeal: Sendable {
       [Self.magic, offer.content.encode(), flags, root.bytes, (publisher ?? "").encodedText].joined())
     bytes.append(littleEndian: UInt32(fileCount))
     bytes += files
-    bytes.append(littleEndian: CRC32C(bytes).rawValue)
-    try? Self.directory(at: path).write(bytes, as: Self.name(of: tree), isDurable: false)
+    try? Self.directory(at: path).write(
+      ChecksumPlace.last.adding(to: bytes), as: Self.name(of: tree), isDurable: false)
   }
 
   /// Removes the seals of all other trees. Blocks.

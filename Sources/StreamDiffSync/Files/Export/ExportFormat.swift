@@ -61,8 +61,7 @@ package enum ExportFormat {
   static func part(_ content: consuming [UInt8]) -> [UInt8] {
     var bytes = consume content
     bytes += [UInt8](repeating: 0, count: -(bytes.count + checksumBytes) & (pageBytes - 1))
-    bytes.append(littleEndian: CRC32C(bytes).rawValue)
-    return bytes
+    return ChecksumPlace.last.adding(to: bytes)
   }
 }
 

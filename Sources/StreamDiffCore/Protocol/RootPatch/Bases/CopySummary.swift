@@ -45,14 +45,14 @@ package struct CopySummary: Equatable, Sendable {
 
   /// - Returns: `nil` for a damaged file, or one of another format.
   package init?(decoding bytes: [UInt8]) {
-    var reader = LittleEndianReader(bytes.dropFirst(Self.magic.count))
-    guard let keyspace = reader.digest(), let root = reader.digest(), let diskBytes = reader.u64(),
+    guard var reader = LittleEndianReader(file: bytes, magic: Self.magic),
+      let keyspace = reader.digest(), let root = reader.digest(), let diskBytes = reader.u64(),
       diskBytes < 1 << 48
     else { return nil }
     self.keyspace = keyspace
     self.root = root
     self.diskBytes = diskBytes
-    let count = reader.remaining > 4 ? Self.bucketCount : 0
+    let count = reader.remaining > 0 ? Self.bucketCount : 0
     sums = (0..<count).map { _ in reader.u32() ?? 0 }
     guard encoded == bytes else { return nil }
   }
@@ -63,7 +63,6 @@ package struct CopySummary: Equatable, Sendable {
     var bytes = Self.magic + keyspace.bytes + root.bytes
     bytes.append(littleEndian: diskBytes)
     for sum in sums { bytes.append(littleEndian: sum) }
-    bytes.append(littleEndian: CRC32C(bytes).rawValue)
-    return bytes
+    return ChecksumPlace.last.adding(to: bytes)
   }
 }
