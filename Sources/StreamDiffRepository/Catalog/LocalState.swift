@@ -21,11 +21,9 @@ package struct LocalState: Hashable, Sendable {
 
   /// `streamdiff/repositories` in the user's state directory, and `indexes` in the directory of the scan cache.
   package static var standard: LocalState {
-    let environment = StorageEnvironment.process
-    let bases = [environment.variable("XDG_STATE_HOME"), environment.home.map { $0 + "/.local/state" }]
-    return LocalState(
-      stateDirectory: bases.compactMap(\.self).first { $0.hasPrefix("/") }.map {
-        $0 + "/streamdiff/repositories"
+    LocalState(
+      stateDirectory: UserDirectory.state.path(home: StorageEnvironment.process.home).map {
+        $0 + "/repositories"
       },
       cacheDirectory: ScanCache.standard.directory.map { $0 + "/indexes" })
   }

@@ -1,4 +1,3 @@
-import Glibc
 import StreamDiffCore
 
 /// Saves the `AddressList` of a token's group. Calls block.
@@ -14,9 +13,10 @@ struct AddressStore: Sendable {
     names = token.servers.flatMap { server in token.authorities.map { SHA256.digest($0 + Array(server.utf8)) }
     }
     // The state directory of another unit may be the very tree that the command copies.
-    let service = Self.path(in: "STATE_DIRECTORY").flatMap { $0.contains("/streamdiff-deploy/") ? $0 : nil }
-    let user = Self.path(in: "XDG_STATE_HOME") ?? Self.path(in: "HOME").map { $0 + "/.local/state" }
-    let parents: [String?] = [service, user.map { $0 + "/streamdiff" }, ScanCache.standard.directory]
+    let service = UserDirectory.absolutePath(in: "STATE_DIRECTORY").flatMap {
+      $0.contains("/streamdiff-deploy/") ? $0 : nil
+    }
+    let parents: [String?] = [service, UserDirectory.state.path(), ScanCache.standard.directory]
     directories = parents.compactMap(\.self).map { PrivateDirectory($0 + "/addresses", suffix: ".list") }
   }
 
@@ -54,9 +54,5 @@ struct AddressStore: Sendable {
       return !list.addresses.isEmpty
     }
     return saved != list.file
-  }
-
-  private static func path(in variable: String) -> String? {
-    getenv(variable).map { PathText.string(cString: $0) }.flatMap { $0.hasPrefix("/") ? $0 : nil }
   }
 }

@@ -37,10 +37,8 @@ enum Remotes {
     return remote
   }
 
-  private static var home: String? { absolutePath(in: "HOME") }
-  static var directory: String? {
-    (absolutePath(in: "XDG_CONFIG_HOME") ?? home.map { $0 + "/.config" }).map { $0 + "/streamdiff" }
-  }
+  private static var home: String? { UserDirectory.absolutePath(in: "HOME") }
+  static var directory: String? { UserDirectory.configuration.path() }
   static var path: String? { directory.map { $0 + "/config" } }
 
   /// The chosen remote, if it names repositories. It reads no token.
@@ -82,11 +80,6 @@ enum Remotes {
     if let remote = remotes.first(where: { $0.name == name }) { return remote }
     let known = remotes.isEmpty ? "none" : remotes.map(\.name).joined(separator: ", ")
     throw ValidationError("\(path) has no remote '\(printable(name.utf8))'; it defines \(known)")
-  }
-
-  /// The XDG Base Directory Specification treats a relative path as unset.
-  private static func absolutePath(in variable: String) -> String? {
-    getenv(variable).map { String(cString: $0) }.flatMap { $0.hasPrefix("/") ? $0 : nil }
   }
 }
 

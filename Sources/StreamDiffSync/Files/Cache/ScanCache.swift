@@ -30,9 +30,7 @@ public struct ScanCache: Sendable {
     if let chosen = variable("STREAMDIFF_CACHE_DIR") {
       return ScanCache(directory: chosen.isEmpty ? nil : chosen)
     }
-    let bases = [variable("XDG_CACHE_HOME"), variable("HOME").map { $0 + "/.cache" }]
-    return ScanCache(
-      directory: bases.compactMap(\.self).first { $0.hasPrefix("/") }.map { $0 + "/streamdiff/scans" })
+    return ScanCache(directory: UserDirectory.cache.path(home: variable("HOME")).map { $0 + "/scans" })
   }
 }
 
