@@ -173,12 +173,3 @@ struct MemberInvitation {
     }
   }
 }
-
-extension StreamDiffClient {
-  /// A client that tries each server once.
-  static func once(to servers: [ServerAddress], files: TLSFiles) async throws -> StreamDiffClient {
-    let dialer = try Dialer(allowsCleartext: false, files: files)
-    let client = try StreamDiffClient(servers, dialer: dialer, isPatient: false, readsLocally: false) { _ in }
-    return try await client.opened(awaitingAcceptance: true)
-  }
-}

@@ -35,13 +35,10 @@ struct MemberSurvey {
     issuer = TokenIssuer(directory)
     publicAddresses = addresses.map(\.description)
     let asked = Self.contacts(of: setup, named: named)
-    let dialer = try Dialer(
-      allowsCleartext: false, files: issuer.probe(role: .node, servers: publicAddresses))
+    let files = try issuer.probe(role: .node, servers: publicAddresses)
     for server in asked where members.isEmpty {
+      let client = try StreamDiffClient.forSetup([server], files: files)
       do {
-        let client = try StreamDiffClient([server], dialer: dialer, isPatient: false, readsLocally: false) {
-          _ in
-        }
         let status = try await client.opened(awaitingAcceptance: true).closing {
           try await $0.status(roots: false)
         }

@@ -59,9 +59,7 @@ struct TokenReplication {
     _ body: @escaping @Sendable (StreamDiffClient) async throws -> Value
   ) async throws -> Value {
     let files = try issuer.probe(role: .node, servers: servers.map(\.description))
-    let dialer = try Dialer(allowsCleartext: false, files: files)
-    let client = try StreamDiffClient(servers, dialer: dialer, isPatient: retries, readsLocally: false) { _ in
-    }
+    let client = try StreamDiffClient.forSetup(servers, files: files, retries: retries)
     let value = try await client.closing { client in
       try await withDeadline(.now + timeout) { try await body(client) }
     }
