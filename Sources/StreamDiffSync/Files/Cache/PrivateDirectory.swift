@@ -43,23 +43,21 @@ package struct PrivateDirectory: Sendable {
     guard bytes.count <= limit.rlim_cur else {
       throw FileError(.tooLarge, path: shown, "exceeds `ulimit -f`")
     }
-    let parent = try opened()
-    defer { extendLifetime(parent) }
-    let temporary = PathText.cString(
-      path(of: SHA256.digest([UInt8](littleEndian: UInt64.random(in: 0 ... .max)))))
-    let descriptor = open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
-    guard descriptor >= 0 else { throw FileError.system("create", path: shown) }
-    let file = OpenFile(owning: descriptor)
-    defer { extendLifetime(file) }
-    do {
+    try replace(name, isDurable: isDurable) { file in
       try bytes.withUnsafeBytes { try file.write($0, at: 0, path: shown) }
-      guard !isDurable || fsync(descriptor) == 0, rename(temporary, PathText.cString(path(of: name))) == 0,
-        !isDurable || fsync(parent.descriptor) == 0
-      else { throw FileError.system("save", path: shown) }
-    } catch {
-      unlink(temporary)
-      throw error
     }
+  }
+
+  /// As `write`, for content that `fill` writes in parts.
+  func replace(_ name: Digest, isDurable: Bool, _ fill: (OpenFile) throws -> Void) throws {
+    _ = try opened()
+    let destination = PathText.bytes(path(of: name))
+    // `prune` removes such a name, if a killed process leaves it.
+    let temporary = "\(SHA256.digest([UInt8](littleEndian: UInt64.random(in: 0 ... .max))))\(suffix)"
+    let pending = try PendingFile(
+      destination, temporaryName: Array(temporary.utf8), shownAs: printable(destination))
+    try fill(pending.file)
+    try pending.publish(isDurable: isDurable)
   }
 
   /// Runs `body` while no other process does so for this directory, unless the file system has no locks.

@@ -43,9 +43,11 @@ struct ScanCacheFile: Sendable {
   private static let maximumBytes = 1 << 30
 
   let directory: String
-  private let path: String
+  private let name: Digest
+  private var files: PrivateDirectory { PrivateDirectory(directory, suffix: Self.suffix) }
+  private var path: String { files.path(of: name) }
   /// For a base, the file from the time when it was a searched source. A base is not searched, so it never writes that file.
-  private var searchedPath: String?
+  private var searchedName: Digest?
   let appliedPaths: AppliedPaths
   let lastPull: LastPull
 
@@ -65,14 +67,12 @@ struct ScanCacheFile: Sendable {
       (options.cache.isOfDeployment ? [] : root + [manner]) + [UInt8](littleEndian: geteuid()) + selected
     self.directory = directory
     let name = SHA256.digest(identity)
-    let searched = options.cache.secrets.map {
-      "\(directory)/\(SHA256.digest(name.bytes + $0.id.bytes))\(Self.suffix)"
-    }
+    let searched = options.cache.secrets.map { SHA256.digest(name.bytes + $0.id.bytes) }
     if let searched, options.isSource {
-      path = searched
+      self.name = searched
     } else {
-      path = "\(directory)/\(name)\(Self.suffix)"
-      searchedPath = searched
+      self.name = name
+      searchedName = searched
     }
     appliedPaths = AppliedPaths(in: directory, named: name)
     lastPull = LastPull(in: directory, named: name)
@@ -88,12 +88,10 @@ struct ScanCacheFile: Sendable {
 
   var exists: Bool { PathText.exists(path) }
 
-  func load() -> CachedScan? {
-    searchedPath.flatMap(Self.load(from:)) ?? Self.load(from: path)
-  }
+  func load() -> CachedScan? { searchedName.flatMap(load(named:)) ?? load(named: name) }
 
-  private static func load(from path: String) -> CachedScan? {
-    PrivateDirectory.read(path, limit: Self.maximumBytes).flatMap { CachedScan(decoding: $0) }
+  private func load(named name: Digest) -> CachedScan? {
+    files.read(name, limit: Self.maximumBytes).flatMap { CachedScan(decoding: $0) }
   }
 
   func save(_ content: DirectoryContent) {
@@ -106,15 +104,9 @@ struct ScanCacheFile: Sendable {
     else {
       return remove()
     }
-    PrivateDirectory(directory, suffix: Self.suffix).prune(
-      keepingFiles: Self.maximumFiles, bytes: Self.maximumBytes)
-    let name = SHA256.digest([UInt8](littleEndian: UInt64.random(in: 0 ... .max)))
-    let temporary = PathText.cString("\(directory)/\(name)\(Self.suffix)")
-    let descriptor = open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
-    guard descriptor >= 0 else { return }
-    let file = SpillFile(OpenFile(owning: descriptor), path: path)
-    if (try? CachedScan.write(content, to: file)) == nil || rename(temporary, PathText.cString(path)) != 0 {
-      unlink(temporary)
+    files.prune(keepingFiles: Self.maximumFiles, bytes: Self.maximumBytes)
+    try? files.replace(name, isDurable: false) {
+      try CachedScan.write(content, to: SpillFile($0, path: path))
     }
   }
 
