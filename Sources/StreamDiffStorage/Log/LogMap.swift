@@ -78,12 +78,7 @@ struct LogMap {
 
   /// The number of records in segments up to `generation`.
   private func count(through generation: UInt64) -> Int {
-    var (low, high) = (0, locations.count)
-    while low < high {
-      let middle = (low + high) / 2
-      if locations[middle].generation <= generation { low = middle + 1 } else { high = middle }
-    }
-    return low
+    locations.partitioningIndex { $0.generation > generation }
   }
 
   /// Removes a prefix: the entries in segments up to `generation`.
@@ -132,11 +127,6 @@ struct LogMap {
 
   /// The record that holds entry `index`, which must exist.
   func location(of index: LogIndex) -> Location {
-    var (low, high) = (0, locations.count)
-    while high - low > 1 {
-      let middle = (low + high) / 2
-      if locations[middle].first <= index { low = middle } else { high = middle }
-    }
-    return locations[low]
+    locations[max(0, locations.partitioningIndex { $0.first > index } - 1)]
   }
 }

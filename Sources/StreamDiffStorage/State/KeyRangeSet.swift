@@ -35,15 +35,7 @@ package struct KeyRangeSet: Sendable {
     ranges.replaceSubrange(start..<end, with: CollectionOfOne(merged))
   }
 
-  private func firstIndex(reaching key: [UInt8]) -> Int {
-    var low = 0
-    var high = ranges.count
-    while low < high {
-      let middle = (low + high) / 2
-      if ranges[middle].reaches(key) { high = middle } else { low = middle + 1 }
-    }
-    return low
-  }
+  private func firstIndex(reaching key: [UInt8]) -> Int { ranges.partitioningIndex { $0.reaches(key) } }
 }
 
 extension KeyRange {

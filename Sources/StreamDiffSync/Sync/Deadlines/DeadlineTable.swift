@@ -46,12 +46,7 @@ package struct DeadlineTable: SyncSource {
 
   /// The index of the first entry that does not precede `key`.
   private func position(of key: [UInt8]) -> Int {
-    var (low, high) = (0, count)
-    while low < high {
-      let middle = (low + high) / 2
-      if KeyOrder.precedes(sorted[middle].key, key) { low = middle + 1 } else { high = middle }
-    }
-    return low
+    sorted.partitioningIndex { !KeyOrder.precedes($0.key, key) }
   }
 }
 
