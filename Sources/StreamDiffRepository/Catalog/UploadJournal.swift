@@ -128,10 +128,7 @@ package final class UploadJournal {
     let record: [UInt8] =
       [UInt8](littleEndian: UInt32(body.bytes.count)) + body.bytes
       + [UInt8](littleEndian: CRC32C(body.bytes).rawValue)
-    // Exceeding `ulimit -f` would kill the process.
-    var limit = rlimit()
-    getrlimit(__rlimit_resource_t(RLIMIT_FSIZE.rawValue), &limit)
-    if end + record.count <= min(limit.rlim_cur, rlim_t(Self.largestFile)),
+    if end + record.count <= min(fileSizeLimit, rlim_t(Self.largestFile)),
       (try? record.withUnsafeBytes { try file.write($0, at: UInt64(end), path: "") }) != nil
     {
       end += record.count

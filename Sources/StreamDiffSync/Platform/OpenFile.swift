@@ -144,3 +144,10 @@ func withCString<Result>(
     return body(UnsafePointer(buffer.baseAddress!))
   }
 }
+
+/// The limit of `ulimit -f`, or `.max` without one. A write beyond it would kill the process.
+package var fileSizeLimit: UInt {
+  var limit = rlimit()
+  getrlimit(__rlimit_resource_t(RLIMIT_FSIZE.rawValue), &limit)
+  return limit.rlim_cur
+}

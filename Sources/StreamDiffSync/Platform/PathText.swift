@@ -68,6 +68,12 @@ public enum PathText {
 
   package static func exists(_ path: String) -> Bool { access(cString(path), F_OK) == 0 }
 
+  /// Whether the path leads to a regular file.
+  package static func isFile(_ path: String) -> Bool {
+    var status = stat()
+    return stat(cString(path), &status) == 0 && status.st_mode & S_IFMT == S_IFREG
+  }
+
   /// Splits a path at its last slash.
   static func split(_ path: String) -> (directory: String, name: [UInt8]) {
     let bytes = bytes(path)

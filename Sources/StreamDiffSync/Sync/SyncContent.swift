@@ -130,3 +130,21 @@ public struct AppliedRun: Hashable, Sendable {
     (self.index, self.conflicts) = (index, conflicts)
   }
 }
+
+extension DigestReader where Self: SyncContent, ReadError == any Error {
+  package func forEachRecord(
+    from lower: [UInt8], to upper: [UInt8]?,
+    _ body: (_ key: Span<UInt8>, _ digest: Digest, _ valueBytes: Int) -> Void
+  ) throws {
+    var next: [UInt8]? = lower
+    while let start = next {
+      var page: [DigestRecord] = []
+      try readRecords(from: start, to: upper, limit: SyncLimits.recordsPerRead, into: &page)
+      for record in page {
+        let key = record.key
+        body(key.span, record.digest, record.valueBytes)
+      }
+      next = page.count < SyncLimits.recordsPerRead ? nil : page.last.map { $0.key + [0] }
+    }
+  }
+}

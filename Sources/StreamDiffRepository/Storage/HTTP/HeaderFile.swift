@@ -50,12 +50,6 @@ package struct HeaderFile: Equatable, Sendable, CustomStringConvertible {
     try self.init(content)
   }
 
-  /// Whether a second read can work. That of a pipe would block, or find nothing.
-  static func isRereadable(_ path: String) -> Bool {
-    var status = stat()
-    return stat(PathText.cString(path), &status) == 0 && status.st_mode & S_IFMT == S_IFREG
-  }
-
   package var description: String { "private headers" }
 
   private static func refusal(_ problem: String) -> ClientFailure {

@@ -1,3 +1,4 @@
+import StreamDiffSync
 import Synchronization
 
 /// Adds the headers of a file to the requests for one origin. It follows redirects itself, because libcurl would send
@@ -17,7 +18,8 @@ final class PrivateHeaderSender: HTTPSender {
   func send(_ request: HTTPRequest) async throws -> HTTPResponse {
     let known = file.withLock { $0 }
     let response = try await sender.follow(request, adding: known.headers)
-    guard [401, 403].contains(response.status), HeaderFile.isRereadable(path),
+    // A second read of a pipe would block, or find nothing.
+    guard [401, 403].contains(response.status), PathText.isFile(path),
       let current = try? HeaderFile(at: path, in: environment), current != known
     else { return response }
     file.withLock { $0 = current }

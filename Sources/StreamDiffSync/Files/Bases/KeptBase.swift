@@ -208,10 +208,7 @@ package struct KeptBase: Sendable {
   }
 
   private func checkSpace(for bytes: UInt64, files: Int, in directory: OpenFile) throws(FileError) {
-    // Exceeding `ulimit -f` would kill the process.
-    var limit = rlimit()
-    getrlimit(__rlimit_resource_t(RLIMIT_FSIZE.rawValue), &limit)
-    guard limit.rlim_cur == .max else { throw FileError(.tooLarge, path: path, "`ulimit -f` is set") }
+    guard fileSizeLimit == .max else { throw FileError(.tooLarge, path: path, "`ulimit -f` is set") }
     var volume = statvfs()
     guard fstatvfs(directory.descriptor, &volume) == 0, volume.f_blocks > 0 else { return }
     let block = UInt64(volume.f_frsize)

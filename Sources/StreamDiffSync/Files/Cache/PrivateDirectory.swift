@@ -37,10 +37,7 @@ package struct PrivateDirectory: Sendable {
   /// Creates or replaces a file atomically.
   package func write(_ bytes: [UInt8], as name: Digest, isDurable: Bool) throws {
     let shown = printable(PathText.bytes(path(of: name)))
-    // Exceeding `ulimit -f` would kill the process.
-    var limit = rlimit()
-    getrlimit(__rlimit_resource_t(RLIMIT_FSIZE.rawValue), &limit)
-    guard bytes.count <= limit.rlim_cur else {
+    guard bytes.count <= fileSizeLimit else {
       throw FileError(.tooLarge, path: shown, "exceeds `ulimit -f`")
     }
     try replace(name, isDurable: isDurable) { file in

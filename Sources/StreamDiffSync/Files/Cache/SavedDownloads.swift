@@ -121,10 +121,7 @@ package final class SavedDownloads: Sendable {
   /// Adds an empty extent that may grow to `range`, and removes the oldest ones beyond the limits.
   /// - Returns: its index; `nil` if it could take over a quarter of the free space.
   private func begin(_ range: Range<Int>, of object: Digest, _ state: inout State) -> Int? {
-    // Exceeding `ulimit -f` would kill the process.
-    var fileLimit = rlimit()
-    getrlimit(__rlimit_resource_t(RLIMIT_FSIZE.rawValue), &fileLimit)
-    guard range.count <= fileLimit.rlim_cur, let extent = create(at: range.lowerBound, of: object) else {
+    guard range.count <= fileSizeLimit, let extent = create(at: range.lowerBound, of: object) else {
       return nil
     }
     let share = Int(extent.spill.freeBytes / 4)

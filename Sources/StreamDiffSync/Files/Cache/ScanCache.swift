@@ -95,10 +95,7 @@ struct ScanCacheFile: Sendable {
   }
 
   func save(_ content: DirectoryContent) {
-    // Exceeding `ulimit -f` would kill the process.
-    var limit = rlimit()
-    getrlimit(__rlimit_resource_t(RLIMIT_FSIZE.rawValue), &limit)
-    guard limit.rlim_cur == .max,
+    guard fileSizeLimit == .max,
       content.entries.contains(where: { $0.isCacheable || $0.awaitsConfirmation }),
       PrivateDirectory.create(directory)
     else {

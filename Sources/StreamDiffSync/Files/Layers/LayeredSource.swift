@@ -213,22 +213,6 @@ package struct LayeredSource: SyncSource, DeltaBase {
 }
 
 extension LayeredSource: DigestReader {
-  package func forEachRecord(
-    from lower: [UInt8], to upper: [UInt8]?,
-    _ body: (_ key: Span<UInt8>, _ digest: Digest, _ valueBytes: Int) -> Void
-  ) throws {
-    var next: [UInt8]? = lower
-    while let start = next {
-      var page: [DigestRecord] = []
-      try readRecords(from: start, to: upper, limit: SyncLimits.recordsPerRead, into: &page)
-      for record in page {
-        let key = record.key
-        body(key.span, record.digest, record.valueBytes)
-      }
-      next = page.count < SyncLimits.recordsPerRead ? nil : page.last.map { $0.key + [0] }
-    }
-  }
-
   package func disagreement(from lower: [UInt8]) -> any Error {
     SyncLocalError(.sourceChanged, "the base of a layer has changed after \(printable(lower))")
   }

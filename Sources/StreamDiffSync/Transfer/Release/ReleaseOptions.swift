@@ -64,7 +64,7 @@ public struct ReleaseSource: Sendable {
   /// - Throws: `.refused` if the choices do not fit the source.
   package func pushOptions(_ release: ReleaseOptions) throws(ClientFailure) -> PushOptions {
     var options = PushOptions(deletions: release.deletesAnyway ? .allowed : .guarded, isDryRun: isDryRun)
-    if isFile {
+    if PathText.isFile(path) {
       guard exclude.isEmpty, !isArchive else {
         let name = PathText.display(path)
         throw ClientFailure(
@@ -90,10 +90,5 @@ public struct ReleaseSource: Sendable {
     _ = try options.exclusions(for: .path(path))
     try options.checkKeptBase(of: .path(path))
     return options
-  }
-
-  private var isFile: Bool {
-    var status = stat()
-    return stat(PathText.cString(path), &status) == 0 && status.st_mode & S_IFMT == S_IFREG
   }
 }

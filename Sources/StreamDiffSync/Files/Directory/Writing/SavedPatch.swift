@@ -40,10 +40,7 @@ struct SavedPatch: Sendable {
   /// - Returns: `nil` if they are small, or would take over a quarter of the free space.
   func create(for patches: Digest, of byteCount: UInt64) -> SpillFile? {
     remove()
-    // Exceeding `ulimit -f` would kill the process.
-    var limit = rlimit()
-    getrlimit(__rlimit_resource_t(RLIMIT_FSIZE.rawValue), &limit)
-    guard byteCount >= Self.leastBytes, byteCount <= limit.rlim_cur / 2,
+    guard byteCount >= Self.leastBytes, byteCount <= fileSizeLimit / 2,
       byteCount <= SpoolSpace(home: directory).freeBytes / 4
     else { return nil }
     let descriptor = open(PathText.cString(path), O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
