@@ -623,6 +623,14 @@ ROUTE_RULES = [
     ("a partial patch leaves without a verdict", "PushRoute", "receiver?.draft == .resumed ? .send : .judge(.receiver)", ".send"),
     ("a verdict about other content lets a patch leave", "PushRoute", "root == receiver?.root || isResumed", "root != nil || isResumed"),
     ("a push's attempts have no bound", "PushRoute", " && attempts < Self.maximumAttempts", ""),
+    ("a refused source is sent", "PushMachine", "guard passes else { return .fail(.guardRefused) }", ""),
+    ("a renewed source keeps its verdict", "PushMachine", "guard plan.comparesFirst || onlyJudges", "guard plan.comparesFirst && renewals == 0 || onlyJudges"),
+    ("a push does not scan again after it has waited", "PushMachine", "case .busy: return .wait", "case .busy: return .renew"),
+    ("a dry run publishes", "PushMachine", "if settings.isDryRun { return .finish }", ""),
+    ("renewals have no bound", "PushMachine", " where renewals < Self.maximumRenewals", " where renewals < .max"),
+    ("an overtaken release keeps its plan", "PushMachine", "isOvertaken ? baseline?.overtaken : baseline", "baseline"),
+    ("a new channel gets one verdict", "PushMachine", "if !passes, let next = untried.popFirst() { return .judge(next) }", ""),
+    ("a release goes on with damage", "PushMachine", "damage.endsPush ? .fail(.damageRemains) : .send(delivery)", ".send(delivery)"),
     ("a stranger gets a chain", "PatchChoice", "$0.steps == 1 ?", "$0.steps >= 1 ?"),
 ]  # fmt: skip
 

@@ -55,7 +55,9 @@ package final class RepositoryChannels: ChannelStore {
     switch goal {
     case .rollback(.number(let number)?, _): wanted.append(number.rawValue)
     case .rollback(.tag(let tag)?, _): wanted.append(head.tag(named: tag)?.version)
-    case .publish: wanted.append(release.pushedVersion)
+    case .publish:
+      wanted.append(release.pushedVersion)
+      if head.tag(named: release.target.channel) == nil { wanted.append(head.tag(named: .stable)?.version) }
     case .rollback, .promote: break
     }
     return known.withLock { known in

@@ -282,10 +282,10 @@ extension RepositoryPush: RetainedVersions {
     self
   }
 
-  package func comparing(
-    with version: VersionLog.Version, _ body: (any PushClient) async throws -> PushResult
+  package func comparing<Value>(
+    with version: VersionLog.Version, _ body: (any PushClient) async throws -> Value
   )
-    async throws -> PushResult
+    async throws -> Value
   {
     try await body(pinned(to: version))
   }

@@ -181,3 +181,32 @@ def test_a_successor_that_is_truncated_after_its_scan_is_judged_again(releases, 
             assert job.process.wait(90) == 5, job.stderr.read_text()
     assert "model-1 has no successor" in job.stderr.read_text()
     assert releases.live() == {"model-1": MODEL}
+
+
+VIDEO = {"intro.mp4": noise(4, 2_000_000)}
+
+
+@pytest.mark.parametrize("cache", ["off", "kept"])
+def test_a_new_channel_passes_against_stable_and_reuses_its_files(releases, server, tmp_path, monkeypatch, cache):
+    if cache == "off":
+        monkeypatch.setenv("STREAMDIFF_CACHE_DIR", "")
+    releases.publish(LIVE)
+    releases.stage({"index": b"video"} | VIDEO)
+    typo = LIVE | {"index": b"typo"}
+    assert releases.publish(typo, "--dry-run", to="preview")["entries_changed"] == 1
+    result = releases.publish(typo, to="preview")
+    assert (result["entries_changed"], result["entries_deleted"]) == (1, 0)
+    assert result["bytes_sent"] < 60_000
+    run("deploy", "default:preview", tmp_path / "preview", "--once", server=server)
+    assert read_tree(tmp_path / "preview/current") == typo and releases.live() == LIVE
+
+
+def test_a_new_channel_also_passes_against_the_newest_version_but_not_with_a_wrong_source(releases, server):
+    releases.publish(PAGES)
+    releases.stage(LIVE)
+    for wrong in ({"notes": b"unrelated"}, releases.work / "empty"):
+        (releases.work / "empty").mkdir(exist_ok=True)
+        for flags in ((), ("--dry-run",)):
+            releases.run(wrong, *flags, to="preview", code=5)
+    assert len(history(server)) == 2
+    assert releases.publish(LIVE | {"index": b"next"}, to="preview")["entries_changed"] == 1

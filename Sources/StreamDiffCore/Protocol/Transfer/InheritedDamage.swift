@@ -18,11 +18,14 @@ package struct InheritedDamage: Sendable {
   /// Whether the push has to fail instead of calling again.
   package var endsPush: Bool { isRefused && hasGivenUp }
 
+  /// Whether the next call asks the server to refuse known damage.
+  package var isChecked: Bool { !hasGivenUp }
+
   /// Adds the checks that the next call asks the server for.
   package func addChecks(to request: PublishRequest) -> PublishRequest {
     var request = request
     request.healsFirst = repairs == 0
-    request.needsIntact = !hasGivenUp
+    request.needsIntact = isChecked
     return request
   }
 

@@ -24,6 +24,11 @@ package struct ChannelPosition: Sendable {
   /// The version that the last move has left.
   var previous: UInt64? { moves.first?.from }
   var isAtNewest: Bool { current == versions.first }
+  /// For a channel that does not exist, the version of `stable`, unless the newest one has the same content.
+  var stableForNewChannel: VersionLog.Version? {
+    guard current == nil, let stable = find(.tag(.stable)), !stable.isUnusable else { return nil }
+    return stable.root == versions.first?.root ? nil : stable
+  }
   /// Whether another rollback would deploy a withdrawn version again.
   var isRolledBack: Bool { moves.first?.withdraws ?? false }
   var marks: [ChannelMark] { ChannelMark.all(of: channel, among: versions.flatMap(\.tags)) }

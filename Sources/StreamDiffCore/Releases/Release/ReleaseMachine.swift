@@ -165,7 +165,10 @@ package struct ReleaseMachine: Sendable {
     candidate = nil
     channel = goal.canaries ?? target
     judgedRoot = position.current?.root
-    return .push(Baseline(version: position.current, isNewest: position.isAtNewest, substitutes: substitutes))
+    return .push(
+      Baseline(
+        version: position.current, isNewest: position.isAtNewest, substitutes: substitutes,
+        stable: position.stableForNewChannel))
   }
 
   /// The channels' versions that make a push unnecessary, because no channel would have to move down to reach them.

@@ -34,13 +34,13 @@ struct AutomaticCopy: Sendable {
     return needsOwn || PathText.exists(own.kept.path) ? own : self
   }
 
-  /// Prefers any copy of the channel's version to this one. Such a copy may be from another address of the same group.
+  /// Prefers any copy of the plan's base to this one. Such a copy may be from another address of the same group.
   /// - Returns: `nil` unless there is a copy, and it pays as the base of a patch to `source`.
   func content(asBaseOf source: DirectoryContent, replacing baseline: Baseline, meter: ScanMeter) -> (
     any SyncSource
   )? {
-    let exact = baseline.version.flatMap { version in
-      ([kept] + kept.neighbors()).first { $0.summary?.root == version.root }
+    let exact = PushPlan(source: source.tree.root, baseline: baseline).base.flatMap { root in
+      ([kept] + kept.neighbors()).first { $0.summary?.root == root }
     }
     let copy = exact ?? kept
     guard let summary = copy.summary, summary.root != source.tree.root,

@@ -128,7 +128,7 @@ final class EarlyPush: Sendable {
     }
     guard let source else { return nil }
     defer { source.files.blocks.close() }
-    guard try await baseline?().version == nil else { return nil }
+    guard try await baseline?().hasVersion != true else { return nil }
     do { try await client.open() } catch {
       // A server that was down during a long scan may be back at its end.
       state.update { $0.connection = $0.verdict == nil ? .success(()) : .failure(error) }

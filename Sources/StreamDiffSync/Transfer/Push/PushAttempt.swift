@@ -29,7 +29,8 @@ struct PushAttempt {
   }
 
   var hasBegun: Bool { session != nil }
-  var followsEarlyPush: Bool { early != nil }
+  /// Whether the receiver may have a complete draft already, which the next hello would publish.
+  var mayHaveDraft: Bool { hasBegun || early != nil }
   /// The size of all patches and chunks that it has sent.
   var payloadBytes: UInt64 { meter.payloadBytes.value }
   /// Whether a dry run has compared with a version.
@@ -42,12 +43,16 @@ struct PushAttempt {
     PushAttempt(local, options: options, observer: observer, onChange: onChange)
   }
 
-  /// Sends the source. After `renew`, it continues the same session.
-  mutating func run(_ client: any PushClient) async throws -> PushResult {
+  /// Sends the source. A further call continues the same session.
+  /// - Parameter damage: decides which checks for damage the session asks for.
+  mutating func run(_ client: any PushClient, checking damage: InheritedDamage? = nil) async throws
+    -> PushResult
+  {
     var session = session ?? options.reporting(to: log, meter, onChange: onChange)
     let early = early.take()
     if let early { session.continueSession(of: early.options) }
     self.session = session
+    if let damage { session.publish = session.publish.map(damage.addChecks) }
     var refusal: ClientFailure?
     var outcome: SyncOutcome
     var conflicts = 0
@@ -102,8 +107,7 @@ struct PushAttempt {
     session.sparesOthers = isIncomplete
     session.publish?.isIncomplete = isIncomplete
     if session.publish?.needsVersions == true, isIncomplete { throw ClientFailure(unpublished: local.unread) }
-    let push = HealingPush(local: local, client: client, options: session, observer: observer)
-    do { return try await push.run() } catch {
+    do { return try await local.push(to: client, options: session) } catch {
       throw session.resumeState.writesDraft && isIncomplete ? ClientFailure(unpublished: local.unread) : error
     }
   }

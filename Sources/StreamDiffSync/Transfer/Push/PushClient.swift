@@ -133,7 +133,7 @@ extension PushClient {
     observer: any TransferObserver
   ) async throws(ClientFailure) -> PushResult {
     let transfer = PushTransfer(source: source, keyspace: keyspace, options: options, observer: observer)
-    do { return try await observer.timing { try await transfer.run(self) } } catch {
+    do { return try await observer.timing { try await PushDriver.run(transfer, on: self) } } catch {
       throw ClientFailure(error)
     }
   }

@@ -8,7 +8,7 @@ struct SourceWarnings: Sendable {
   let bytecode = BytecodeCheck()
 }
 
-/// Scans a source and pushes it. Its loop handles the failures that reading the source again can cure.
+/// The steps of a push that deal with its source: the scan, the checks before a session, and the warnings after it.
 struct PushTransfer {
   /// How often a directory is scanned whose path keeps being switched to another.
   private static let maximumScans = 3
@@ -20,97 +20,11 @@ struct PushTransfer {
   /// Serves a push that is not a round of a continuous one.
   let ownWarnings = SourceWarnings()
 
-  private var warnings: SourceWarnings { options.sourceWarnings ?? ownWarnings }
-
-  func run(_ client: any PushClient) async throws -> PushResult {
-    let start = TransferStart(client)
-    let exclusions = try options.exclusions(for: source)
-    // An unreachable server is reported before another database is read.
-    if case .external = source { try await client.checkAccess() }
-    var queue = WriterQueue(patience: options.wait, client: client, observer: observer)
-    let previous = options.cache.watched?.pushed
-    var format = options.cache.watched?.isArchive == true ? .archive : options.format
-    let bases = PushBases(
-      keyspace: keyspace, options: options, exclusions: exclusions, observer: observer, client: client)
-    var release: BaselinePush?
-    var choice = PushBases.Choice()
-    var renewed: PushAttempt?
-    var scanStart = UnfinishedFile.now
-    while true {
-      let early =
-        renewed == nil
-        ? EarlyPush(options, format: format, session: session(.directory, exclusions), client: client) : nil
-      // Leaving this scope cancels it.
-      async let _ = early?.run()
-      let scans = renewed == nil
-      if scans { renewed = try await prepare(as: format, exclusions, beside: early, after: previous, client) }
-      guard var attempt = renewed.take() else {
-        format = .archive
-        continue
-      }
-      let mayHaveDraft = attempt.hasBegun || attempt.followsEarlyPush
-      let needsBase = scans && !attempt.options.isCompareOnly
-      let scanned = (local: attempt.local, format: format)
-      async let chosen = needsBase ? bases.choose(for: scanned.local, as: scanned.format, beside: early) : nil
-      try await requireFinished(&attempt, scannedFrom: scanStart, mayOverlap: !mayHaveDraft)
-      if let chosen = try await chosen {
-        choice = chosen
-        attempt.options.base = try? chosen.base.get()
-      }
-      let onlyCompares = attempt.options.isCompareOnly && !options.isDryRun
-      if !onlyCompares, try await waitsForWriter(of: attempt.local, scannedFrom: scanStart, previous, client)
-      {
-        scanStart = UnfinishedFile.now
-        continue
-      }
-      do {
-        if !attempt.hasBegun { try await limitDeletions(of: &attempt, onlyCompares: onlyCompares, client) }
-        var result = try await send(&attempt, as: &release, client)
-        complete(&result, from: attempt.local, onlyCompares: onlyCompares, after: previous, client)
-        if format != .archive { warnings.bytecode.warn(observer) }
-        await warnOfHistory(after: result.version, client)
-        start.finish(&result.summary)
-        guard !attempt.options.isCompareOnly else { return result }
-        bases.explain(choice, in: &result, of: attempt)
-        if result.isComplete { try await bases.remember(attempt, choice, in: &result) }
-        return result
-      } catch let failure as ClientFailure where failure.reason == .sourceChanged {
-        guard try await attempt.renew(client) else { throw failure }
-        renewed = attempt
-      } catch let failure as ClientFailure where failure.reason == .busy {
-        // The new scan keeps this push from replacing the other writer's release by an older one.
-        try await queue.wait(after: failure, for: attempt.options)
-      } catch let failure as ClientFailure where options.movesTag && failure.statusReason == .cannotMoveTags {
-        throw ClientFailure(
-          .refused, "the server runs a release without moving tags: upgrade all members of its group")
-      } catch let failure as ClientFailure where options.movesTag && failure.statusReason == .needsOperator {
-        throw ClientFailure(
-          .refused, "\(failure.detail), because --move moves a tag: omit it, or grant that role")
-      } catch let failure as ClientFailure where failure.kind == .refused && failure.reason == nil {
-        // The keyspace remembers --archive. Asking only after a refusal saves all other pushes a round trip.
-        guard format == .automatic, case .directory = attempt.local,
-          (try? await client.isArchive(keyspace)) == true
-        else { throw failure }
-        format = .archive
-      }
-    }
-  }
-
-  private func send(_ attempt: inout PushAttempt, as release: inout BaselinePush?, _ client: any PushClient)
-    async throws -> PushResult
-  {
-    if release == nil {
-      release = try await BaselinePush(to: keyspace, options, observer: observer, client: client)
-    }
-    guard let result = try await release?.run(&attempt) else { return try await attempt.run(client) }
-    // Content that the server has already needs no seal, but the channel moves to it next.
-    try await attempt.options.beforeSeal?()
-    return result
-  }
+  var warnings: SourceWarnings { options.sourceWarnings ?? ownWarnings }
 
   /// Scans the source and connects.
   /// - Returns: `nil` if the keyspace is an archive, and the scan has left out attributes that it keeps.
-  private func prepare(
+  func prepare(
     as format: SourceFormat, _ exclusions: Exclusions, beside candidate: EarlyPush?,
     after previous: PushedRound?,
     _ client: any PushClient
@@ -124,7 +38,7 @@ struct PushTransfer {
         beside: candidate)
     }
     var early = candidate?.scanEnded(with: local) == true ? candidate : nil
-    if try await options.baseline?().version != nil { early = nil }
+    if try await options.baseline?().hasVersion == true { early = nil }
     try await options.afterScan?()
     var session = session(local.kind, exclusions)
     if previous?.isCurrent(local) == true, options.cache.watched?.pushed != nil {
@@ -157,7 +71,7 @@ struct PushTransfer {
   }
 
   /// - Parameter mayOverlap: false if a draft may be complete already, so that the session's hello would publish it.
-  private func requireFinished(_ attempt: inout PushAttempt, scannedFrom start: UInt64, mayOverlap: Bool)
+  func requireFinished(_ attempt: inout PushAttempt, scannedFrom start: UInt64, mayOverlap: Bool)
     async throws
   {
     guard options.refusesUnfinishedFiles, case .directory(let directory) = attempt.local else { return }
@@ -168,7 +82,7 @@ struct PushTransfer {
 
   /// Keeps an atomic round of a continuous push from publishing a part of a file.
   /// - Returns: whether the source must be scanned again.
-  private func waitsForWriter(
+  func waitsForWriter(
     of local: LocalSource, scannedFrom start: UInt64, _ previous: PushedRound?, _ client: any PushClient
   ) async throws -> Bool {
     guard let tree = options.cache.watched, case .directory(let directory) = local,
@@ -186,7 +100,7 @@ struct PushTransfer {
     return true
   }
 
-  private func warnOfHistory(after version: PublishedVersion?, _ client: any PushClient) async {
+  func warnOfHistory(after version: PublishedVersion?, _ client: any PushClient) async {
     guard let version else { return }
     var history = options.history.withLock { $0 }
     let warnings = await history.warnings(after: version, now: .now) { await client.versionLog(of: keyspace) }
@@ -195,7 +109,7 @@ struct PushTransfer {
   }
 
   /// Deletes nothing while a followed directory counts as replaced. The request for a version depends on that choice.
-  private func limitDeletions(of attempt: inout PushAttempt, onlyCompares: Bool, _ client: any PushClient)
+  func limitDeletions(of attempt: inout PushAttempt, onlyCompares: Bool, _ client: any PushClient)
     async throws
   {
     if let watched = options.cache.watched, watched.isReplaced, attempt.options.deletions == .guarded,
@@ -214,7 +128,7 @@ struct PushTransfer {
   }
 
   /// Gives the warnings of a finished push, and records it for the next round of a follower.
-  private func complete(
+  func complete(
     _ result: inout PushResult, from local: LocalSource, onlyCompares: Bool, after previous: PushedRound?,
     _ client: any PushClient
   ) {
@@ -299,7 +213,7 @@ struct PushTransfer {
         + "push the directory of one release by its own path")
   }
 
-  private func session(_ kind: KeyspaceKind, _ exclusions: Exclusions) -> SyncOptions {
+  func session(_ kind: KeyspaceKind, _ exclusions: Exclusions) -> SyncOptions {
     var session = SyncOptions(keyspace: keyspace, kind: kind, session: .random())
     session.keepsFileOrder = true
     session.isCompareOnly = options.isDryRun

@@ -4,8 +4,8 @@ package import StreamDiffCore
 package protocol RetainedVersions: Sendable {
   /// Runs `body` with a client whose comparisons see one version.
   /// - Throws: `.refused` with the reason `.conflict` if the version has expired.
-  func comparing(with version: VersionLog.Version, _ body: (any PushClient) async throws -> PushResult)
-    async throws -> PushResult
+  func comparing<Value>(with version: VersionLog.Version, _ body: (any PushClient) async throws -> Value)
+    async throws -> Value
   /// - Parameter paths: in key order.
   func fileSizes(of paths: [[UInt8]], in version: VersionLog.Version) async throws -> [[UInt8]: UInt64]
   /// The same versions on a server, which keeps drafts and can restore files from them; `nil` for a repository.
@@ -15,9 +15,9 @@ package protocol RetainedVersions: Sendable {
 extension KeyspaceVersions: RetainedVersions {
   package var onServer: KeyspaceVersions? { self }
 
-  package func comparing(
-    with version: VersionLog.Version, _ body: (any PushClient) async throws -> PushResult
-  ) async throws -> PushResult {
+  package func comparing<Value>(
+    with version: VersionLog.Version, _ body: (any PushClient) async throws -> Value
+  ) async throws -> Value {
     try await reading(version) { try await body($0) }
   }
 }

@@ -7,14 +7,33 @@ import Testing
   }
 
   @Test("the session judges only while the channel's version is the newest one")
-  func routes() {
-    let source = numberedRoot(9)
-    let baseline = Baseline(version: Self.version(1), isNewest: true, substitutes: [Self.version(1)])
-    #expect(baseline.route(forSource: source, if: .any) == .direct(.root(numberedRoot(1))))
-    #expect(baseline.route(forSource: source, if: .absent) == .compareFirst(Self.version(1)))
-    #expect(baseline.overtaken.route(forSource: source, if: .any) == .compareFirst(Self.version(1)))
-    let newChannel = Baseline(version: nil, isNewest: false, substitutes: [])
-    #expect(newChannel.route(forSource: source, if: .any) == .direct(.any))
+  func deliveries() {
+    let (source, live) = (numberedRoot(9), Self.version(1))
+    let baseline = Baseline(version: live, isNewest: true, substitutes: [live])
+    let direct = PushPlan(source: source, baseline: baseline)
+    #expect(direct.delivery == .onTop(of: live) && !direct.comparesFirst)
+    for plan in [
+      PushPlan(source: source, baseline: baseline, if: .absent),
+      PushPlan(source: source, baseline: baseline.overtaken),
+    ] {
+      #expect(plan.delivery == .approved(donor: live) && plan.comparesFirst)
+      #expect(plan.references == [.version(live)])
+      #expect(plan.base == live.root)
+    }
+  }
+
+  @Test("a new channel is judged against stable and then the newest version, and reuses the files of stable")
+  func newChannel() {
+    let stable = Self.version(1)
+    let plan = PushPlan(
+      source: numberedRoot(9),
+      baseline: Baseline(version: nil, isNewest: false, substitutes: [], stable: stable))
+    #expect(plan.references == [.version(stable), .newest])
+    #expect(plan.delivery == .approved(donor: stable) && plan.comparesFirst)
+    #expect(plan.base == stable.root)
+    let first = PushPlan(
+      source: numberedRoot(9), baseline: Baseline(version: nil, isNewest: false, substitutes: []))
+    #expect(first.delivery == .ordinary && !first.comparesFirst)
   }
 
   @Test("the first finished version with the source's root stands in for the push")
@@ -22,7 +41,9 @@ import Testing
     var versions = [Self.version(1)] + (2...4).map { Self.version($0, content: 9) }
     versions[1].hasUnfinishedPush = true
     let baseline = Baseline(version: versions[0], isNewest: false, substitutes: versions)
-    #expect(baseline.route(forSource: numberedRoot(9), if: .any) == .substitute(versions[2]))
+    let plan = PushPlan(source: numberedRoot(9), baseline: baseline)
+    #expect(plan.delivery == .substitute(versions[2]) && plan.comparesFirst)
+    #expect(!PushPlan(source: numberedRoot(1), baseline: baseline).comparesFirst)
   }
 
   @Test(

@@ -18,7 +18,7 @@ private struct TagStore {
   }
 
   mutating func push(_ root: Digest, against baseline: Baseline) -> VersionLog.Version {
-    if case .substitute(let version) = baseline.route(forSource: root, if: .any) { return version }
+    if case .substitute(let version) = PushPlan(source: root, baseline: baseline).delivery { return version }
     let version = VersionLog.Version(number: UInt64(versions.count + 1), root: root)
     versions.append(version)
     return version

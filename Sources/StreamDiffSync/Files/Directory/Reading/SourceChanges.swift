@@ -5,7 +5,7 @@ import Synchronization
 /// The entries of a directory that changed between its scan and the moment at which a session sent them.
 final class SourceChanges: Sendable {
   /// Each costs another session.
-  private static let maximumRenewals = 100
+  private static let maximumRenewals = PushMachine.maximumRenewals
 
   /// When the directory was looked at, on the clock of its files.
   private let start: timespec

@@ -1,0 +1,279 @@
+import StreamDiffCore
+import StreamDiffWire
+
+/// Performs the actions of a `PushMachine`.
+struct PushDriver {
+  private let transfer: PushTransfer
+  private let client: any PushClient
+  private let start: TransferStart
+  private let exclusions: Exclusions
+  private let bases: PushBases
+  /// The last round of a continuous push.
+  private let previous: PushedRound?
+  private var machine: PushMachine
+  private var queue: WriterQueue
+  private var format: SourceFormat
+  private var scanStart: UInt64 = UnfinishedFile.now
+  /// Runs the session that may begin during a scan.
+  private var earlySession: Task<Void, Never>?
+  private var choice: PushBases.Choice = PushBases.Choice()
+  /// `nil` unless the push is that of a release.
+  private var release: ReleaseVersions?
+  private var attempt: PushAttempt?
+  private var progress: Progress = Progress()
+  private var lastError: (any Error)?
+
+  /// What the push has found since its last `plan`.
+  private struct Progress {
+    var verdicts: [PushPlan.Reference: ReleaseVersions.Verdict] = [:]
+    var judged: PushResult?
+    var sent: PushResult?
+    var remainingDamage: ClientFailure?
+  }
+
+  private var options: PushOptions { transfer.options }
+  private var observer: any TransferObserver { transfer.observer }
+  /// Whether a round of a continuous push only checks that the keyspace is still equal to its source.
+  private var onlyCompares: Bool { attempt?.options.isCompareOnly == true && !options.isDryRun }
+
+  static func run(_ transfer: PushTransfer, on client: any PushClient) async throws -> PushResult {
+    var driver = try PushDriver(transfer, client)
+    // An unreachable server is reported before another database is read.
+    if case .external = transfer.source { try await client.checkAccess() }
+    do {
+      let result = try await driver.run()
+      await driver.endEarlySession()
+      return result
+    } catch {
+      await driver.endEarlySession()
+      throw error
+    }
+  }
+
+  private init(_ transfer: PushTransfer, _ client: any PushClient) throws {
+    let options = transfer.options
+    self.transfer = transfer
+    self.client = client
+    start = TransferStart(client)
+    exclusions = try options.exclusions(for: transfer.source)
+    bases = PushBases(
+      keyspace: transfer.keyspace, options: options, exclusions: exclusions, observer: transfer.observer,
+      client: client)
+    previous = options.cache.watched?.pushed
+    queue = WriterQueue(patience: options.wait, client: client, observer: transfer.observer)
+    format = options.cache.watched?.isArchive == true ? .archive : options.format
+    var settings = PushMachine.Settings()
+    settings.isDryRun = options.isDryRun
+    settings.condition = options.ifRoot
+    settings.refusesDamage = options.refusesDamage
+    settings.asksForFormat = format == .automatic
+    settings.hasDrafts = client.sendsPatches
+    machine = PushMachine(settings)
+  }
+
+  private mutating func run() async throws -> PushResult {
+    while true {
+      if machine.action == .finish { return try await finish() }
+      if case .fail(let cause) = machine.action { throw error(for: cause) }
+      let event: PushMachine.Event
+      do { event = try await perform(machine.action) } catch { event = .failed(note(error)) }
+      machine.step(event)
+    }
+  }
+
+  private mutating func perform(_ action: PushMachine.Action) async throws -> PushMachine.Event {
+    if case .scan(let asArchive) = action { return try await scan(asArchive: asArchive) }
+    guard var attempt else { preconditionFailure("\(action) precedes the scan") }
+    // The session of a failed action may continue.
+    defer { self.attempt = attempt }
+    switch action {
+    case .renew:
+      guard try await attempt.renew(client) else { return .failed(.fatal) }
+      await endEarlySession()
+      try await transfer.requireFinished(&attempt, scannedFrom: scanStart, mayOverlap: !attempt.mayHaveDraft)
+      return try await checkWriters(of: attempt)
+    case .plan(let needsNewSession):
+      if needsNewSession { attempt = attempt.restarted() }
+      return try await plan(&attempt)
+    case .judge(let reference):
+      let verdict = try await versions.compare(attempt, with: reference)
+      (progress.verdicts[reference], progress.judged) = (verdict, verdict.result)
+      return .judged(passes: verdict.result.refusal == nil)
+    case .send(let delivery):
+      progress.sent = try await send(&attempt, as: delivery)
+      return .sent(receiverRoot: attempt.receiverRoot)
+    case .heal(let delivery, let isAfterSending):
+      progress.remainingDamage = try await heal(
+        from: attempt.local, for: delivery, isAfterSending: isAfterSending)
+      return .healed(isComplete: progress.remainingDamage == nil)
+    case .wait:
+      try await queue.wait(after: ClientFailure(error(for: .error)), for: attempt.options)
+      return .done
+    case .readFormat: return (try? await client.isArchive(transfer.keyspace)) == true ? .foundArchive : .done
+    case .scan, .finish, .fail: preconditionFailure("\(action) is performed elsewhere")
+    }
+  }
+
+  private var versions: ReleaseVersions {
+    guard let release else { preconditionFailure("only the plan of a release names versions") }
+    return release
+  }
+
+  // MARK: Before sending
+
+  private mutating func scan(asArchive: Bool) async throws -> PushMachine.Event {
+    await endEarlySession()
+    attempt = nil
+    if asArchive { format = .archive }
+    let early = EarlyPush(
+      options, format: format, session: transfer.session(.directory, exclusions), client: client)
+    earlySession = early.map { early in Task { await early.run() } }
+    guard
+      var scanned = try await transfer.prepare(as: format, exclusions, beside: early, after: previous, client)
+    else { return .foundArchive }
+    let (bases, local, format) = (bases, scanned.local, format)
+    let needsBase = !scanned.options.isCompareOnly
+    async let chosen = needsBase ? bases.choose(for: local, as: format, beside: early) : nil
+    try await transfer.requireFinished(&scanned, scannedFrom: scanStart, mayOverlap: !scanned.mayHaveDraft)
+    if let chosen = try await chosen {
+      choice = chosen
+      scanned.options.base = try? chosen.base.get()
+    }
+    attempt = scanned
+    return try await checkWriters(of: scanned)
+  }
+
+  private mutating func endEarlySession() async {
+    guard let session = earlySession.take() else { return }
+    session.cancel()
+    await session.value
+  }
+
+  private mutating func checkWriters(of attempt: PushAttempt) async throws -> PushMachine.Event {
+    guard !onlyCompares,
+      try await transfer.waitsForWriter(of: attempt.local, scannedFrom: scanStart, previous, client)
+    else { return .done }
+    scanStart = UnfinishedFile.now
+    return .foundUnfinishedFile
+  }
+
+  private mutating func plan(_ attempt: inout PushAttempt) async throws -> PushMachine.Event {
+    progress = Progress()
+    if !attempt.hasBegun {
+      try await transfer.limitDeletions(of: &attempt, onlyCompares: onlyCompares, client)
+    }
+    let baseline = try await options.baseline?()
+    if baseline != nil {
+      release = ReleaseVersions(
+        versions: try client.channelVersions(of: transfer.keyspace), options: options, observer: observer,
+        client: client)
+      guard options.isDryRun || attempt.local.unread.isEmpty else {
+        throw ClientFailure(unpublished: attempt.local.unread)
+      }
+    }
+    let isDirectory = if case .directory = attempt.local { true } else { false }
+    return .planned(source: attempt.local.tree.root, isDirectory: isDirectory, baseline)
+  }
+
+  // MARK: Sending
+
+  private func send(_ attempt: inout PushAttempt, as delivery: PushPlan.Delivery) async throws -> PushResult {
+    switch delivery {
+    case .ordinary: break
+    case .onTop(let version): versions.place(&attempt, onTopOf: version)
+    case .approved(let donor): try await versions.approve(&attempt, donor: donor, after: progress.verdicts)
+    case .substitute(let version): return try await versions.confirm(version, for: attempt, machine.damage)
+    }
+    return try await attempt.run(client, checking: machine.damage)
+  }
+
+  /// - Returns: why damage remains; `nil` if none does.
+  private func heal(from local: LocalSource, for delivery: PushPlan.Delivery, isAfterSending: Bool)
+    async throws -> ClientFailure?
+  {
+    let repair = PushRepair(keyspace: transfer.keyspace, observer: observer)
+    let problem: ClientFailure?
+    if case .substitute(let version) = delivery {
+      problem = try await versions.versions.comparing(with: version) {
+        await repair.heal(from: local, on: $0)
+      }
+    } else {
+      problem = await repair.heal(from: local, on: client)
+    }
+    guard let problem else { return nil }
+    if isAfterSending {
+      repair.warn(of: problem)
+    } else if problem.reason == .sourceChanged {
+      throw problem
+    }
+    return problem
+  }
+
+  // MARK: Ending
+
+  private func finish() async throws -> PushResult {
+    guard let attempt, var result = progress.sent ?? progress.judged else {
+      preconditionFailure("a push finishes without a result")
+    }
+    if let judged = progress.judged {
+      result.summary.entriesChanged = judged.summary.entriesChanged
+      result.deleted = judged.deleted
+    }
+    if release != nil {
+      // The publisher moves the channel next, even to content that has needed no seal.
+      result.version?.missedChannels = []
+      try await attempt.options.beforeSeal?()
+    }
+    transfer.complete(&result, from: attempt.local, onlyCompares: onlyCompares, after: previous, client)
+    if format != .archive { transfer.warnings.bytecode.warn(observer) }
+    await transfer.warnOfHistory(after: result.version, client)
+    start.finish(&result.summary)
+    guard !attempt.options.isCompareOnly else { return result }
+    bases.explain(choice, in: &result, of: attempt)
+    if result.isComplete { try await bases.remember(attempt, choice, in: &result) }
+    return result
+  }
+
+  /// Keeps an error for `fail`, and classifies it for the machine.
+  private mutating func note(_ error: any Error) -> PushMachine.Fault {
+    lastError = error
+    guard let failure = error as? ClientFailure else { return .fatal }
+    if let explained = options.movesTag ? failure.explainingMove : nil {
+      lastError = explained
+      return .fatal
+    }
+    if failure.statusReason == .knownDamage { return .knownDamage }
+    switch failure.reason {
+    case .sourceChanged: return .sourceChanged
+    case .busy: return .busy
+    case .conflict: return .conflict
+    case nil where failure.kind == .refused: return .refused
+    default: return .fatal
+    }
+  }
+
+  private func error(for cause: PushMachine.Cause) -> any Error {
+    if cause == .guardRefused, let refusal = progress.judged?.refusal { return refusal }
+    guard let lastError else { preconditionFailure("a push fails without an error") }
+    guard cause == .damageRemains else { return lastError }
+    let reason = progress.remainingDamage.map { " (\($0.detail))" } ?? ""
+    return ClientFailure(
+      .verification,
+      "nothing was published, because the version would have damage that could not be healed\(reason): "
+        + ClientFailure(lastError).detail)
+  }
+}
+
+extension ClientFailure {
+  /// The message for a push with `--move`; `nil` if moving the tag is not the cause.
+  fileprivate var explainingMove: ClientFailure? {
+    switch statusReason {
+    case .cannotMoveTags:
+      ClientFailure(
+        .refused, "the server runs a release without moving tags: upgrade all members of its group")
+    case .needsOperator:
+      ClientFailure(.refused, "\(detail), because --move moves a tag: omit it, or grant that role")
+    default: nil
+    }
+  }
+}
