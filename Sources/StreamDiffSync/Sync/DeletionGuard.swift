@@ -96,6 +96,9 @@ public final class DeletionGuard: Sendable {
     clearance.withLock { $0 = nil }
   }
 
+  /// Turns the guard on again, for a round against the newest version itself.
+  func endWaiver() { isWaived.store(false, ordering: .relaxed) }
+
   private var isActive: Bool { !isWaived.load(ordering: .relaxed) }
 
   /// Whether the push may change something: a round of it has passed, or there was nothing to delete when it began.

@@ -36,6 +36,8 @@ public struct SortedOperations {
 
   public init() {}
 
+  var operations: [PlannedOperation] { now.map(\.operation) + later.map(\.operation) }
+
   /// How many operations are sent, now or later.
   var selected: Int { now.count + later.count }
 }

@@ -60,12 +60,10 @@ struct SendPlanner: Sendable {
         var sorted = try deadlines.sort(operations, with: &round.sorter)
         sorted.skipped += planned.count - operations.count
         if number == 1 {
-          round.notCreated += planned.count(where: \.isCreation) - operations.count(where: \.isCreation)
+          round.review.notCreated +=
+            planned.count(where: \.isCreation) - operations.count(where: \.isCreation)
         }
-        round.finder?.add(operations)
-        try options.deletionGuard.check(
-          deletions(of: round), entries: entries(),
-          renamable: round.finder?.isComplete == true ? source.tree.count : 0)
+        try round.review.check(operations, round.sorter.deletions, entries: entries())
         report(sorted, round: number)
         round.pipeline.observe(operations)
         await outline(operations, &round)
@@ -103,26 +101,17 @@ struct SendPlanner: Sendable {
   private func makeRound(_ entries: Int) -> Round {
     // A delta group has no field for deadlines.
     let allowsGroups = options.resumeState.allowsDeltas && !options.isCompareOnly && deadlines.carried == nil
-    let findsRenames = options.kind == .directory && options.order == .contentFirst && entries > 0
     return Round(
-      sorter: makeSorter(), pipeline: BatchPipeline(self, allowsGroups: allowsGroups),
-      finder: findsRenames ? RenameFinder(deletingSide: .remote) : nil)
-  }
-
-  private func makeSorter() -> any OperationSorter {
-    switch options.order {
-    case .contentFirst: source.sorter(options)
-    case .byKey: KeyOrderSorter(options)
-    }
+      sorter: options.order == .contentFirst ? source.sorter(options) : KeyOrderSorter(options),
+      review: RoundReview(of: source, options, entries: entries),
+      pipeline: BatchPipeline(self, allowsGroups: allowsGroups))
   }
 
   private struct Round {
     var number = 1
-    /// Keys that the receiver lacks and does not get, because they are due. They are no part of the guard's total.
-    var notCreated = 0
     var sorter: any OperationSorter
+    var review: RoundReview
     var pipeline: BatchPipeline
-    var finder: RenameFinder?
     /// The next message of the outline. All operations wait until it is complete.
     var outline: ChangeOutline?
     /// Known at the end of the comparison.
@@ -153,14 +142,14 @@ struct SendPlanner: Sendable {
     async throws
   {
     guard !options.isCompareOnly else { return }
-    if waits || round.pipeline.looksAhead || round.finder != nil || round.outline != nil {
+    if waits || round.pipeline.looksAhead || round.review.finder != nil || round.outline != nil {
       for (operation, _) in sorted.now { try round.held.append(operation) }
       do {
         try await round.held.spillIfFull(on: pool, in: options.spool)
       } catch is FileError where !waits {
         // Without space for temporary files, the rest of the round goes without deltas, renames and outline.
         round.pipeline.stopLookingAhead()
-        round.finder = nil
+        round.review.finder = nil
         round.outline = nil
       }
     } else {
@@ -180,27 +169,7 @@ struct SendPlanner: Sendable {
     report(rest, round: round.number)
     decided(Progress(dequeued: 0, skipped: rest.skipped, selected: rest.selected))
     try await take(rest, waits: mustWait(entries), dequeues: false, &round)
-    if let finder = round.finder.take() {
-      round.renames = try await pool.run { [source] in try finder.find(reading: source.readDirectoryRecords) }
-    }
-    options.onRenames?(round.renames.links)
-    var deletions = deletions(of: round)
-    deletions.plan.excuse(round.renames)
-    let size = (entries: source.tree.count, files: source.countedEntries - round.notCreated)
-    let unrelated = exchange(&round.renames.unrelated, with: UnrelatedFiles())
-    if options.deletionGuard.refuses(deletions, entries: entries, source: size) {
-      try await unrelated.discountSuccessors(
-        in: &deletions, of: source, retainedSizes: options.retainedSizes, on: pool)
-    }
-    let isCounted = options.deletionGuard.hasCleared(deletions)
-    try options.deletionGuard.pass(deletions, entries: entries, source: size)
-    if !isCounted { try options.deletionTally?.count(deletions, leaving: source.countedEntries) }
-  }
-
-  private func deletions(of round: Round) -> DeletionGuard.Round {
-    var deletions = round.sorter.deletions
-    deletions.plan.target = ChangePlan.Target(source.tree.root)
-    return deletions
+    round.renames = try await round.review.judge(round.sorter.deletions, entries: entries, on: pool)
   }
 
   /// Sends the operations that waited for the end of the comparison. The records of renamed files come after the others,
@@ -279,7 +248,7 @@ struct SendPlanner: Sendable {
   }
 
   private func report(_ sorted: SortedOperations, round: Int) {
-    let operations = sorted.now.map(\.operation) + sorted.later.map(\.operation)
+    let operations = sorted.operations
     options.meter.plannedOperations.add(operations.count)
     options.meter.plannedBytes.add(operations.reduce(0) { $0 + $1.bytes })
     if !operations.isEmpty { options.onPlan?(round, operations) }

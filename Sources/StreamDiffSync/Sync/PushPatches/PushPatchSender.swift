@@ -4,9 +4,9 @@ import Synchronization
 
 /// Performs the actions of a `PushRoute` on one connection that offers a patch. `PushPatchReceiver` is the other side.
 ///
-/// If the base equals the receiver's content, a comparison with it in this process finds what the first round would. That
-/// comparison runs the deletion guard and reports the plan. Otherwise the receiver says which files it has, the patch leaves
-/// out the others, and the comparison is with the receiver, in a second call. The patch then travels while it is encoded.
+/// If the base equals the receiver's content, the `ChangeList` from it has what the first round would find. The deletion guard,
+/// the counts and the patch then all come from that list. Otherwise the receiver says which files it has, the patch leaves
+/// out the others, and the guard compares with the receiver, in a second call. The patch travels while it is encoded.
 final class PushPatchSender: Sendable {
   private struct Progress {
     /// The planned operations on files and keys, if the caller lists what is sent.
@@ -46,6 +46,8 @@ final class PushPatchSender: Sendable {
   private static let waitingFrames = 2
   /// Bytes of a receiver's reason that are shown.
   private static let reasonBytes = 500
+  /// The memory for the list of changes. It holds those of about 150 MB of new content in large files.
+  private static let listBytes: Int = 8 << 20
   /// How long the second call may wait for a slot, which this session may be holding.
   private static let slotWait: Duration = .seconds(10)
 
@@ -57,6 +59,7 @@ final class PushPatchSender: Sendable {
   private let options: SyncOptions
   private let pool: ReadPool
   private let progress = Mutex(Progress())
+  private let list: Mutex<ChangeList?> = Mutex(nil)
   private let answers: AsyncCondition<[UInt8]?> = AsyncCondition(nil)
 
   /// - Returns: `nil` if the session has no patch to offer.
@@ -188,7 +191,7 @@ final class PushPatchSender: Sendable {
 
   private func judgeAgainstBase() async throws -> PushRoute.Event {
     do {
-      try await plan(against: old)
+      try await reviewChanges()
     } catch {
       switch (error as? SyncLocalError)?.code {
       case .tooManyDeletions?, .inTheWay?: throw error
@@ -212,7 +215,7 @@ final class PushPatchSender: Sendable {
   {
     var choice = try await pool.run { [self] in
       try? verdict?.scope?.choose(
-        from: old, to: source, abilities: receiver.patchAbilities, renames: verdict?.renames ?? [],
+        among: changes(), abilities: receiver.patchAbilities, renames: verdict?.renames ?? [],
         excluding: options.exclusions)
     }
     if let files = base.restoredFiles { choice?.leave(files.paths) }
@@ -250,7 +253,7 @@ final class PushPatchSender: Sendable {
       var resembles = false
       let omitted = footprint.omissions(ofPushUnlessHeld: held) { others in
         let encoder = try? RootPatchEncoder(
-          from: old, to: source, kind: kind, abilities: receiver.patchAbilities, omitting: others)
+          changes(), kind: kind, abilities: receiver.patchAbilities, omitting: others)
         resembles = (try? encoder?.estimate()).map { $0.content > 0 && !$0.savesLittle } ?? false
         return resembles
       }
@@ -329,6 +332,7 @@ final class PushPatchSender: Sendable {
 
   /// Reports the operations that a whole patch will cause.
   private func notePlan(_ operations: [PlannedOperation], round: Int) {
+    guard !operations.isEmpty else { return }
     options.onPlan?(round, operations)
     let deleted = operations.count { $0.change == .delete }
     let created = operations.count { $0.change != .delete && $0.expectation == .absent }
@@ -337,18 +341,30 @@ final class PushPatchSender: Sendable {
     progress.withLock { $0.named += operations.filter { kind == .plain || DirectoryKey.isRecord($0.key) } }
   }
 
-  private func plan(against old: some SyncSource) async throws {
-    var local = comparison()
-    local.adaptToInProcessTransport()
-    local.onPlan = { [self] in notePlan($1, round: $0) }
-    let receiving = SyncOptions(keyspace: options.keyspace, kind: kind, session: local.session)
-    try await InProcessTransport.call { [pool] transport in
-      let opening = try await transport.receive()
-      _ = try await SyncSession.runReceiver(
-        sink: ComparedSink(compared: old), over: transport, options: receiving, pool: pool, opening: opening)
-    } _: { transport in
-      _ = try await SyncSession.runSender(source: source, over: transport, options: local, pool: pool)
+  /// The changes from the base to the source. Blocks.
+  private func changes() throws -> ChangeList {
+    if let known = list.withLock({ $0 }) { return known }
+    let found = try ChangeList(from: old, to: source).keeping(upTo: Self.listBytes)
+    list.withLock { $0 = found }
+    return found
+  }
+
+  /// Reports the plan of a whole patch, and runs the deletion guard on it.
+  private func reviewChanges() async throws {
+    let entries = old.tree.count
+    options.deletionGuard.endWaiver()
+    var found = try await pool.run { [self] in
+      var sorter = source.sorter(options)
+      var review = RoundReview(of: source, options, entries: entries)
+      try changes().forEachBatch { operations in
+        let sorted = try sorter.sort(operations)
+        try review.check(operations, sorter.deletions, entries: entries)
+        notePlan(sorted.operations, round: 1)
+      }
+      notePlan(sorter.finish().operations, round: 1)
+      return (review: review, deletions: sorter.deletions)
     }
+    _ = try await found.review.judge(found.deletions, entries: entries, on: pool)
   }
 
   /// - Parameter room: signalled for each frame that may wait, and when `frames` has ended.
@@ -358,9 +374,9 @@ final class PushPatchSender: Sendable {
   ) async throws {
     defer { frames.finish() }
     try await pool.run { [self] in
-      let start = part?.isEmpty == true ? source : old
+      let changes = part?.isEmpty == true ? ChangeList(from: source, to: source) : try changes()
       var encoder = try RootPatchEncoder(
-        from: start, to: source, kind: kind, abilities: receiver.patchAbilities, omitting: part?.omitted ?? []
+        changes, kind: kind, abilities: receiver.patchAbilities, omitting: part?.omitted ?? []
       )
       if receiver.patchEffort == .quick { encoder.effort = { adaptation.patchEffort } }
       encoder.highestLevel = adaptation.highestLevel

@@ -3,18 +3,17 @@ import StreamDiffCore
 /// Gives `VersionPatchScope` the sizes by which it decides. Calls block.
 extension VersionPatchScope {
   func choose(
-    from base: any SyncSource, to source: any SyncSource, abilities: PatchAbilities, renames: [Renames.Link],
+    among changes: ChangeList, abilities: PatchAbilities, renames: [Renames.Link],
     excluding exclusions: Exclusions
   ) throws -> Choice? {
+    let (base, source) = (changes.base, changes.target)
     guard kind == .directory else {
-      let encoder = try RootPatchEncoder(from: base, to: source, kind: kind, abilities: abilities)
+      let encoder = try RootPatchEncoder(changes, kind: kind, abilities: abilities)
       return try chooseWhole(putBytes: encoder.header.putBytes) { try encoder.estimate().output }
     }
     guard let footprint = try PatchFootprint(from: base, to: source) else { return nil }
     var putBytes: [[UInt8]: Int] = [:]
-    let ranges = source.tree.ranges(differingFrom: base.tree)
-    try RootPatchContent(source: source).forEachDifference(from: RootPatchContent(source: base), in: ranges) {
-      key, _, record in
+    try changes.forEach { key, _, record in
       if let record {
         putBytes[Array(DirectoryKey.path(of: key)), default: 0] += key.count + record.valueBytes
       }
@@ -23,7 +22,7 @@ extension VersionPatchScope {
     var choice = try choose(
       in: footprint, putBytes: putBytes, renames: oldNames, excluding: { exclusions.contains($0) }
     ) {
-      try RootPatchEncoder(from: base, to: source, kind: .directory, abilities: abilities, omitting: $0)
+      try RootPatchEncoder(changes, kind: .directory, abilities: abilities, omitting: $0)
         .estimate().output
     }
     let content = RootPatchContent(source: base)

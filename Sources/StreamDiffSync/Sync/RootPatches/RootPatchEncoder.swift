@@ -27,7 +27,7 @@ package struct RootPatchEncoder {
   package let header: RootPatchHeader
   private let old: RootPatchContent
   private let new: RootPatchContent
-  private let ranges: [KeyRange]
+  private let changes: ChangeList
   package let sample: ChangeSample
   private let abilities: PatchAbilities
   private let omitted: Set<[UInt8]>
@@ -46,12 +46,22 @@ package struct RootPatchEncoder {
     from base: any SyncSource, to target: any SyncSource, kind: KeyspaceKind, abilities: PatchAbilities,
     omitting omitted: Set<[UInt8]> = [], searches: Bool = true, limits: PieceListLimits = PieceListLimits()
   ) throws {
+    try self.init(
+      ChangeList(from: base, to: target), kind: kind, abilities: abilities, omitting: omitted,
+      searches: searches, limits: limits)
+  }
+
+  init(
+    _ changes: ChangeList, kind: KeyspaceKind, abilities: PatchAbilities, omitting omitted: Set<[UInt8]> = [],
+    searches: Bool = true, limits: PieceListLimits = PieceListLimits()
+  ) throws {
+    let (base, target) = (changes.base, changes.target)
+    self.changes = changes
     (self.abilities, self.omitted) = (abilities, omitted)
     var limits = limits
     if !abilities.contains(.longLists) { limits.longest = limits.short }
     old = RootPatchContent(source: base, limits: limits)
     new = RootPatchContent(source: target, limits: limits)
-    ranges = target.tree.ranges(differingFrom: base.tree)
     var totals = RootPatchTotals()
     var sample = ChangeSample()
     var repeats = abilities.contains(.heldPieces) ? RepeatedPieces() : nil
@@ -60,7 +70,7 @@ package struct RootPatchEncoder {
       memory: SessionLimits.pulledChangesBytes,
       sampledBeyond: limits.short + limits.short / PieceList.minimumPageItems + 1)
     var summed: [(key: [UInt8], changes: ListChanges)] = []
-    try new.forEachDifference(from: old, in: ranges) { key, before, record in
+    try changes.forEach { key, before, record in
       guard !omitted.hasPath(of: key) else { return }
       sample.add(from: before, to: record, in: kind)
       if let record { totals.add(put: record) } else { totals.add(deletionOf: key) }
@@ -179,7 +189,7 @@ package struct RootPatchEncoder {
     var files = files
     // The last prefix of each length that was examined, and whether its steps cover all keys under it.
     var examined: [(prefix: [UInt8], isCovered: Bool)] = [([], false), ([], false)]
-    try new.forEachDifference(from: old, in: ranges) { key, before, after in
+    try changes.forEach { key, before, after in
       guard !omitted.hasPath(of: key) else { return }
       if header.kind == .directory, let end = key.firstIndex(of: 0) {
         // First the whole path, then its pages or its pieces.
@@ -215,8 +225,8 @@ package struct RootPatchEncoder {
   {
     guard let file = try FileList(prefix, in: new).map(IndexedFile.init) else { return nil }
     let own = try base.file(prefix).map(IndexedFile.init)
-    guard let changes = try ListChanges(from: own, to: file),
-      try changes == summed[prefix] ?? ListChanges(under: prefix, from: old, to: new, in: ranges)
+    guard let derived = try ListChanges(from: own, to: file),
+      try derived == summed[prefix] ?? ListChanges(under: prefix, from: old, to: new, in: changes.ranges)
     else { return nil }
     var sources = own.map { [$0] } ?? []
     let (previous, others) = files.origins(of: file.list.path)
