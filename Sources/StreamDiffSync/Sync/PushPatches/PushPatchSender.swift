@@ -379,6 +379,7 @@ final class PushPatchSender: Sendable {
         changes, kind: kind, abilities: receiver.patchAbilities, omitting: part?.omitted ?? []
       )
       if receiver.patchEffort == .quick { encoder.effort = { adaptation.patchEffort } }
+      encoder.checksCuts = !options.hasOwnCuts
       encoder.highestLevel = adaptation.highestLevel
       let isLong = kind == .directory && source.tree.count - 2 * source.countedEntries > 1 << 20
       let lacksLongLists = isLong && !receiver.patchAbilities.contains(.longLists)

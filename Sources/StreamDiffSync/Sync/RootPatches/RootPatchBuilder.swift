@@ -43,6 +43,8 @@ struct RootPatchBuilder {
   var repeats: RepeatedPieces?
   /// Asked for each frame.
   var usesSpareCores: () -> Bool = { true }
+  /// `false` if this program has cut the target's pieces, as a decoder will.
+  var checksCuts: Bool = true
   /// Rises with each frame.
   private(set) var frameNumber = 0
   private(set) var needs: PatchAbilities = []
@@ -240,12 +242,13 @@ struct RootPatchBuilder {
         frame.steps, against: guess, hasStreams: !streams.runs.isEmpty, reading: &base)
     let weight = sampling.map { max(1, $0.spacing / $0.bytes) } ?? 1
     let level = packer.level
-    work.add(isShared: isShared(data)) { [data, guess] in
+    work.add(isShared: isShared(data)) { [data, guess, checksCuts] in
       var deflate =
         streams.runs.isEmpty ? nil : DeflateData(data, runs: streams.runs, preceding: streams.preceding)
       let guessed = try attempt?.pack(data, &deflate, level: level())
       let input = FramePacker.Input(
-        data: data, steps: frame.stepsWithCheckedCuts(data), guess: guess, pieces: frame.pieces,
+        data: data, steps: checksCuts ? frame.stepsWithCheckedCuts(data) : frame.steps, guess: guess,
+        pieces: frame.pieces,
         progress: try RootPatchProgress(data: data, output: 0), weight: weight,
         deflate: deflate, guessed: guessed)
       return Pending(input: input, takenBytes: frame.takenBytes, isLast: isLast)

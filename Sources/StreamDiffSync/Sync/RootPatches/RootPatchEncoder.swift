@@ -24,6 +24,8 @@ package struct RootPatchEncoder {
   package var highestLevel: Int32 = .max
   /// Asked for each frame. The bytes of the patch do not depend on the answers.
   package var usesSpareCores: () -> Bool = { true }
+  /// `false` if this program has cut the target's pieces, so that the encoder need not cut them again.
+  package var checksCuts: Bool = true
   package let header: RootPatchHeader
   private let old: RootPatchContent
   private let new: RootPatchContent
@@ -182,6 +184,7 @@ package struct RootPatchEncoder {
       abilities: abilities, search: search, sampling: sampling, write: write)
     builder.usesSpareCores = usesSpareCores
     builder.repeats = repeats
+    builder.checksCuts = checksCuts
     return builder
   }
 
