@@ -20,6 +20,7 @@ import mixed_deadlines
 import mixed_deployments
 import mixed_features
 import mixed_files
+import mixed_hotfixes
 import mixed_member_patches
 import mixed_migrations
 import mixed_mirrors
@@ -319,6 +320,7 @@ CHECKS = [
         ("batches in both releases: an old leader continues", mixed_rollouts.check_change_of_leader, (NEW, OLD)),
         ("--repo in both releases: old repository", mixed_rollouts.check_repository, (OLD, NEW)),
         ("--repo in both releases: new repository", mixed_rollouts.check_repository, (NEW, OLD)),
+        ("--repo: a hotfix beside an old prune", mixed_hotfixes.check_old_prune, (OLD,)),
     ),
     # These need a release with the verbs, but without rollouts in batches.
     *for_releases(

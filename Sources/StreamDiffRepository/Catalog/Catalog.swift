@@ -148,13 +148,13 @@ package struct Catalog: Sendable {
   /// - Throws: `.conflict` if another writer was first. A prune may then delete the new objects, so write them again.
   package func publish(
     _ keyspaces: [RepositoryManifest.Keyspace], origin: RepositoryManifest.Origin, time: UInt64,
-    message: String, tags: [RepositoryHead.Tag]? = nil
+    message: String, tags: [RepositoryHead.Tag]? = nil, extending parent: UInt64? = nil
   ) async throws -> (catalog: Catalog, manifest: RepositoryManifest) {
     try checkWritable()
     try head.checkSpace()
     let manifest = RepositoryManifest(
       version: head.nextVersion, time: time, message: message, origin: origin, keyspaces: keyspaces)
-    try await checkReferences(of: manifest)
+    try await checkReferences(of: manifest, extending: parent)
     let object = try await store(manifest)
     let catalog = try await swap(
       to: head.adding(object, time: time, tags: tags, token: .random(in: 0 ... .max)))
@@ -199,10 +199,13 @@ package struct Catalog: Sendable {
   }
 
   /// A prune may already have deleted any other object.
-  private func checkReferences(of manifest: RepositoryManifest) async throws {
+  /// - Parameter parent: the listed version that the manifest builds on; `nil` for the latest one.
+  private func checkReferences(of manifest: RepositoryManifest, extending parent: UInt64?) async throws {
     let inherited = manifest.references.filter { $0.generation != head.generation }
     guard !inherited.isEmpty else { return }
-    let kept = Set(try await latestManifest()?.references ?? [])
+    let base: RepositoryManifest? =
+      if let parent { try await self.manifest(ofListed: parent) } else { try await latestManifest() }
+    let kept = Set(base?.references ?? [])
     if let stray = inherited.first(where: { !kept.contains($0) }) {
       throw RepositoryError(
         .conflict, "\(stray.name) was written for another head of the repository: try again")

@@ -2,8 +2,8 @@ import StreamDiffCore
 
 /// Remembers which objects each version needs. Manifests and tables never change, so each is read and checked once.
 ///
-/// A version inherits only from its predecessor, so the users of a layer or a patch are a range of versions. Keeping that range
-/// makes memory grow with what was written, and not with the versions times their layers. A wider range only deletes less.
+/// A version usually inherits from its predecessor, so a range of versions covers the users of a layer or a patch. Keeping that
+/// range makes memory grow with what was written, and not with the versions times their layers. A wider range only deletes less.
 struct Inventory {
   private struct Contents {
     let version: RepositoryHead.Version

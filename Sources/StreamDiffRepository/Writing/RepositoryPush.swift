@@ -147,7 +147,8 @@ package final class RepositoryPush: PushClient {
       _ = try Self.tags(for: options, after: latest, addsVersion: previous?.position.root != source.tree.root)
     }
     let intact = try await intact(previous, of: latest, source, options)
-    let update = update(from: intact, to: source, options, in: latest.catalog)
+    let parent = try await closerVersion(than: intact, to: source, options, in: latest.catalog)
+    let update = update(from: parent?.keyspace ?? intact, to: source, options, in: latest.catalog)
     let base = try await update.content(layers: update.layerCount)
     let count = { @Sendable (bytes: Int) in update.stage.advance(.uploading, by: bytes) }
     let (report, entry) = try await withUploads(to: writer.repository.store, progress: count) { uploader in
@@ -160,8 +161,10 @@ package final class RepositoryPush: PushClient {
       }
       try Self.check(report.outcome, content, against: source, options)
       var entry = try await update.entry(for: content, patches: true, uploader: uploader)
-      entry = try await addingPatchFromChannel(
-        to: entry, for: content, of: source, options, after: latest, uploader)
+      if parent == nil {
+        entry = try await addingPatchFromChannel(
+          to: entry, for: content, of: source, options, after: latest, uploader)
+      }
       entry.hasUnfinishedPush = source.pushState.isUnfinished
       return (report, try await update.mergingEarlierLayers(of: entry, uploader: uploader, pool: pool))
     }
@@ -172,7 +175,7 @@ package final class RepositoryPush: PushClient {
       let manifest = try await writer.publish(
         release == nil ? others + [entry] : [entry], after: latest, origin: .push,
         message: options.publish?.message ?? "",
-        tags: Self.tags(for: options, after: latest, addsVersion: true))
+        tags: Self.tags(for: options, after: latest, addsVersion: true), extending: parent?.number)
       options.resumeState.note(PublishedVersion(number: manifest.version, isNew: true))
       release?.pushedVersion = manifest.version
     } else if !options.isCompareOnly, let manifest = latest.manifest {
@@ -317,6 +320,36 @@ extension RepositoryPush: RetainedVersions {
     var session = options
     session.publish = nil
     return try await push(source, options, in: session, after: pin)
+  }
+
+  /// The channel's version, if a release that builds on it uploads much less than one that builds on the latest version.
+  private func closerVersion(
+    than latest: RepositoryManifest.Keyspace?, to source: some SyncSource, _ options: SyncOptions,
+    in catalog: Catalog
+  ) async throws -> (number: UInt64, keyspace: RepositoryManifest.Keyspace)? {
+    // A guarded session must count against the latest version.
+    guard let release, let latest, !options.isCompareOnly, options.deletions == .allowed,
+      Self.isExact(source, options),
+      let tag = catalog.head.tag(named: release.target.channel),
+      tag.version != catalog.head.versions.last?.number
+    else { return nil }
+    func newBytes(over keyspace: RepositoryManifest.Keyspace) async throws -> Int {
+      let content = try await writer.cache.content(of: keyspace, layers: keyspace.layers.count, in: catalog)
+      return try await pool.run { try ChangeList(from: content, to: source).putBytes() }
+    }
+    let overLatest = try await newBytes(over: latest)
+    guard overLatest >= PatchFootprint.leastBytes else { return nil }
+    do {
+      guard let live = try await catalog.manifest(ofListed: tag.version)[latest.name],
+        live.kind == latest.kind,
+        try await newBytes(over: live) + PatchFootprint.leastBytes <= overLatest,
+        try await LostObjects.find(in: [live], of: catalog) == nil
+      else { return nil }
+      return (tag.version, live)
+    } catch  where RepositoryError(damageIn: error) != nil {
+      // The patch from that version warns of the damage.
+      return nil
+    }
   }
 
   /// Spares the channel's machines the patches of withdrawn versions and of other channels.

@@ -11,6 +11,7 @@ import pytest
 
 from file_trees import read_tree
 from local_files import write_tree
+from mishaps import weights
 from repository_fleet import RepositoryFleet
 from streamdiff_tools import ROOT, run, wait_until
 
@@ -121,6 +122,52 @@ def test_a_machine_does_not_download_a_withdrawn_version_on_its_way(fleet):
     assert fleet.live("web") == "three"
     run("repo", "prune", fleet.url, "--sign-key", fleet.key, "--keep-last=1", "--grace=0s")
     run("repo", "verify", fleet.url)
+
+
+def test_a_new_channel_passes_against_stable(fleet):
+    fleet.publish("main")
+    write_tree(fleet.build, MANY)
+    fleet.publish("with docs", to="app:docs")
+    shutil.rmtree(fleet.build / "docs")
+    assert json.loads(fleet.publish("typo", "--json", to="app:typo").stdout)["entries_changed"] == 1
+    fleet.verb("publish", write_tree(fleet.work / "other", {"notes": b"unrelated"}), "app:other", code=5)
+    assert fleet.channels() == {"stable": 1, "docs": 2, "typo": 3}
+
+
+MODELS = {
+    "unrelated": [random.Random(seed).randbytes(600_000) for seed in (1, 2)],
+    "trained": [weights(1, 600_000, step) for step in (0, 1)],
+}
+
+
+def withdraw_a_model(fleet, models):
+    """Publishes two models beside a large file, and rolls the second back."""
+    for model in models:
+        write_tree(fleet.build, {"model": model, "assets": random.Random(3).randbytes(1_500_000)})
+        fleet.publish("page")
+    fleet.verb("rollback", "app")
+    return models
+
+
+@pytest.mark.parametrize(("kind", "closer"), [("unrelated", 0), ("trained", 1)], ids=["channel", "withdrawn"])
+def test_a_hotfix_uploads_only_what_the_closer_version_lacks(fleet, kind, closer):
+    write_tree(fleet.build, {"model": withdraw_a_model(fleet, MODELS[kind])[closer]})
+    assert json.loads(fleet.publish("hotfix", "--json").stdout)["bytes_sent"] < 60_000
+    fleet.publish("next")
+    run("repo", "prune", fleet.url, "--sign-key", fleet.key, "--keep-last=1", "--grace=0s")
+    run("repo", "verify", fleet.url)
+    fleet.deploy_once("web")
+    assert read_tree(fleet.work / "web/current") == read_tree(fleet.build)
+
+
+def test_a_hotfix_does_not_build_on_a_version_that_has_lost_an_object(fleet, releases):
+    write_tree(fleet.build, {"model": withdraw_a_model(fleet, MODELS["unrelated"])[0]})
+    large = [path for path in releases.rglob("*") if path.is_file() and path.stat().st_size > 500_000]
+    [pack] = [path for path in large if (fleet.build / "model").read_bytes()[:1000] in path.read_bytes()]
+    pack.unlink()
+    assert json.loads(fleet.publish("hotfix", "--json", "--delete-anyway").stdout)["bytes_sent"] > 600_000
+    fleet.deploy_once("web")
+    assert read_tree(fleet.work / "web/current") == read_tree(fleet.build)
 
 
 def test_a_repository_is_not_created_again_or_within_itself(fleet, releases):
