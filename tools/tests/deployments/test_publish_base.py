@@ -111,13 +111,18 @@ def test_the_copy_serves_after_a_rollback_and_on_another_channel(publish, tmp_pa
     assert is_small(publish(4)) and has_arrived(tmp_path)
 
 
-def test_channels_with_unrelated_content_get_a_copy_each(publish, tmp_path):
+@pytest.mark.parametrize("flags", [[], ["--keep-base"]], ids=["automatic", "asked"])
+def test_channels_with_unrelated_content_get_a_copy_each(publish, tmp_path, flags):
     results = []
     for step in range(3):
         for seed, channel in enumerate(("stable", "staging")):
             source = write_tree(tmp_path / channel, {"model": weights(seed, 2 * SIZE, step)})
-            results.append(json.loads(command("publish", source, f"app:{channel}", "--json").stdout))
+            results.append(json.loads(command("publish", source, f"app:{channel}", "--json", *flags).stdout))
     assert [is_small(each) for each in results] == [False, False, False, True, True, True]
+    copies = set(map(copy_of, results))
+    assert sum(copy.exists() for copy in copies) == 2
+    command("publish", source, "app:staging", "--no-keep-base")
+    assert not any(copy.exists() for copy in copies)
 
 
 def test_no_keep_base_names_a_copy_that_it_cannot_remove(publish, tmp_path, small_disk, monkeypatch):

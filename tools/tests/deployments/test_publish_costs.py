@@ -1,6 +1,7 @@
 """Counts the work of a release, and checks what overlaps, without timing anything."""
 
 import json
+import subprocess
 import sys
 import time
 from pathlib import Path
@@ -12,7 +13,7 @@ from initialized_server import command
 from local_files import write_tree
 from mishaps import weights
 from proxy_faults import Hold
-from streamdiff_tools import ROOT, Server, status
+from streamdiff_tools import BINARY, ROOT, Server, status
 from tcp_proxy import Proxy
 from verb_fleet import Fleet, ask
 
@@ -47,6 +48,22 @@ def test_each_process_hashes_a_changed_byte_as_seldom_as_it_can(tmp_path, monkey
         passes = [round((after - before) / size) for before, after in zip(release(1), release(2), strict=True)]
     # The publisher also writes the digests of the frames, which older receivers check.
     assert dict(zip(roles, passes, strict=True)) == {"publisher": 2, "server": 1, "machine": 1}
+
+
+def test_the_publisher_reads_a_changed_model_and_its_base_four_times(fleet, tmp_path):
+    """Once each for the scan, the patch, its base and the next copy."""
+    size = 8_000_000
+
+    def bytes_read(step):
+        source = write_tree(tmp_path / "source", {"model": weights(1, size, step)})
+        # The counters of a process include those of the children that it has waited for.
+        script = '"$0" publish "$1" app --json && grep rchar /proc/$$/io'
+        result, counter = subprocess.check_output(["sh", "-c", script, BINARY, source], text=True).splitlines()
+        assert json.loads(result)["patched"] == (step > 0)
+        return int(counter.split()[1])
+
+    bytes_read(0)
+    assert round(bytes_read(1) / size) == 4
 
 
 def calls(server):

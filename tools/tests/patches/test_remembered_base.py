@@ -81,7 +81,8 @@ def assert_patched(result):
 
 def stored(result):
     """The files of the kept copy, by their content."""
-    return {path.read_bytes(): path for path in Path(result["kept_base"]["path"]).iterdir() if path.name != "index"}
+    paths = Path(result["kept_base"]["path"]).iterdir()
+    return {path.read_bytes(): path for path in paths if path.name not in ("index", "summary")}
 
 
 @pytest.mark.main_rows("--atomic --exclude tokens")

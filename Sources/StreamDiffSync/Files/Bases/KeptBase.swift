@@ -2,12 +2,11 @@ import Glibc
 import StreamDiffCore
 import Synchronization
 
-/// The private copy of a pushed source that `push --keep-base` or `AutomaticCopy` keeps for the next patch.
+/// The private copy of a pushed source that a `BaseStore` keeps for the next patch.
 ///
 /// Its directory holds `index`, a `CachedScan` with the source's paths, modes and attributes, and one file for each distinct
-/// content, named by a digest of its list of pieces. A file gets its name when it is complete. Nothing is synced: a reader
-/// checks the files that its patch needs, and leaves out those that are missing or wrong. An automatic copy also has `summary`, a
-/// `CopySummary`.
+/// content, named by a digest of its list of pieces. A file gets its name when it is complete. Nothing is synced, so every read
+/// is checked. `summary` is a `CopySummary`; a copy from `--keep-base` of release 0.7.0 or earlier has none.
 package struct KeptBase: Sendable {
   /// What a push tells its user about a copy.
   package struct Report: Sendable {
@@ -34,7 +33,7 @@ package struct KeptBase: Sendable {
   private var name: Digest
 
   /// Creates nothing.
-  init(in cache: String, folder: String = "bases", named name: Digest) {
+  init(in cache: String, folder: String, named name: Digest) {
     parent = "\(cache)/\(folder)"
     self.name = name
   }
@@ -50,9 +49,10 @@ package struct KeptBase: Sendable {
   }
 
   /// The copy as the base of a patch to `source`. Blocks.
-  /// - Parameter checksWholeFiles: `false` checks only the pieces that `source` has dropped. Reads check the others.
+  /// It leaves out the changed files that are missing or wrong.
+  /// - Parameter readsFiles: `false` checks only their sizes. Other damage then fails the patch that reads it.
   /// - Returns: `nil` if there is none.
-  func content(asBaseOf source: DirectoryContent, checksWholeFiles: Bool = true, meter: ScanMeter) -> (
+  func content(asBaseOf source: DirectoryContent, readsFiles: Bool = true, meter: ScanMeter) -> (
     any SyncSource
   )? {
     guard let content = loadIndex(), let location = try? TreeLocation(directory: path).pinned(),
@@ -64,8 +64,12 @@ package struct KeptBase: Sendable {
     }
     meter.expect(needed.reduce(0) { $0 + ($1.file?.size ?? 0) })
     for entry in needed {
-      let successor = checksWholeFiles ? nil : source.entry(entry.path)?.file
-      guard let file = entry.file, !Self.holds(file, except: successor, in: files, meter) else { continue }
+      guard let file = entry.file else { continue }
+      let isHeld =
+        readsFiles
+        ? Self.holds(file, in: files, meter)
+        : (try? files.status(of: file.keptName))?.st_size == off_t(file.size)
+      if isHeld { continue }
       wrong.updateValue(nil, forKey: entry.path)
       unlink(PathText.cString("\(path)/\(PathText.string(file.keptName))"))
     }
@@ -78,7 +82,7 @@ package struct KeptBase: Sendable {
   }
 
   private static func holds(
-    _ file: FileContent, except successor: FileContent?, in files: RootedDirectory, _ meter: ScanMeter
+    _ file: FileContent, in files: RootedDirectory, _ meter: ScanMeter
   ) -> Bool {
     let name = file.keptName
     let batch = 16
@@ -86,8 +90,7 @@ package struct KeptBase: Sendable {
     do {
       for start in stride(from: 0, to: file.pieces.count, by: batch) {
         let run = file.pieces[start...].prefix(batch)
-        let hasDroppedPiece = run.contains { successor?.index(of: $0.digest) == nil }
-        if hasDroppedPiece { try reader.read(run: run, of: name) { _ in } }
+        try reader.read(run: run, of: name) { _ in }
         meter.advance(UInt64(run.reduce(0) { $0 + $1.length }))
       }
       return true
@@ -105,8 +108,8 @@ package struct KeptBase: Sendable {
   /// - Returns: the size of the copy, and the paths that have changed since their scan and are missing from it.
   /// - Throws: a `FileError`, after which no copy is left unless another push is writing it.
   func update(
-    to source: DirectorySource, mayEdit: Bool, meter: ScanMeter, lockTimeout: Duration = .seconds(60),
-    summarize: Summarize? = nil
+    to source: DirectorySource, mayEdit: Bool, meter: ScanMeter, lockTimeout: Duration,
+    summarize: @escaping Summarize
   ) async throws -> (
     bytes: UInt64, missing: [[UInt8]]
   ) {
@@ -151,7 +154,7 @@ package struct KeptBase: Sendable {
 
   private func write(
     _ source: DirectorySource, in directory: OpenFile, mayEdit: Bool, _ meter: ScanMeter,
-    _ summarize: Summarize?, isCancelled: () -> Bool
+    _ summarize: Summarize, isCancelled: () -> Bool
   ) throws
     -> (bytes: UInt64, missing: [[UInt8]])
   {
@@ -172,7 +175,7 @@ package struct KeptBase: Sendable {
     }
     let newBytes = wanted.lazy.flatMap(piecesToWrite).reduce(UInt64(0)) { $0 + UInt64($1.length) }
     try checkSpace(for: newBytes, files: wanted.count, in: directory)
-    if let summarize { try save(summarize(false), in: directory) }
+    try save(summarize(false), in: directory)
     try create(Array(Self.indexName.utf8), in: directory) {
       try CachedScan.write(source.content, to: SpillFile($0, path: path))
     }
@@ -186,7 +189,7 @@ package struct KeptBase: Sendable {
           guard ftruncate(target.descriptor, off_t(file.size)) == 0 else {
             throw FileError.system("truncate", path: path)
           }
-          try copy(piecesToWrite(name, entry), of: entry.path, in: tree, to: target, meter, isCancelled)
+          try copy(piecesToWrite(name, entry), of: entry, in: tree, to: target, meter, isCancelled)
         }
       } catch let error as FileError
         where error.code == .changed || [ENOTDIR, EACCES].contains(error.errorNumber)
@@ -195,7 +198,7 @@ package struct KeptBase: Sendable {
         bytes -= file.size
       }
     }
-    if let summarize, missing.isEmpty { try save(summarize(true), in: directory) }
+    if missing.isEmpty { try save(summarize(true), in: directory) }
     return (bytes, missing)
   }
 
@@ -244,18 +247,22 @@ package struct KeptBase: Sendable {
     }
   }
 
-  /// Copies in the kernel, which shares blocks where the file system can, and checks every piece.
+  /// Copies in the kernel, which shares blocks where the file system can. It reads the copy back only if the file's times
+  /// have changed since the scan. A change that they miss costs one patch, because every read of the copy is checked.
   private func copy(
-    _ pieces: [FileContent.Piece], of origin: [UInt8], in tree: RootedDirectory, to target: OpenFile,
+    _ pieces: [FileContent.Piece], of entry: DirectoryEntry, in tree: RootedDirectory, to target: OpenFile,
     _ meter: ScanMeter, _ isCancelled: () -> Bool
   ) throws {
-    var runs = KeptRuns(into: target, of: origin, in: tree, usesChecksums: true)
+    func isAsScanned() throws -> Bool { try FileStamp(tree.status(of: entry.path)) == entry.stamp }
+    var runs = KeptRuns(into: target, of: entry.path, in: tree, usesChecksums: true)
+    runs.readsBack = try !isAsScanned()
     for piece in pieces {
       if isCancelled() { throw CancellationError() }
       meter.advance(UInt64(piece.length))
-      try runs.add(piece, of: origin, at: piece.offset)
+      try runs.add(piece, of: entry.path, at: piece.offset)
     }
     try runs.finish()
+    guard try runs.readsBack || isAsScanned() else { throw tree.changed(entry.path) }
   }
 
   // MARK: Disk space

@@ -3,8 +3,8 @@ import StreamDiffCore
 
 /// Finds the base for the patch of a push, and leaves one for the next push.
 ///
-/// The candidates are `PushOptions.base`, then an `AutomaticCopy`, then a `KeptBase`, then a `FormerSource`. Only the first one
-/// warns if it fails.
+/// The candidates are `PushOptions.base`, then the copies of a `BaseStore`, then a `FormerSource`. Only the first one warns
+/// if it fails.
 struct PushBases: Sendable {
   /// What a scan of the source has led to.
   struct Choice: Sendable {
@@ -32,8 +32,7 @@ struct PushBases: Sendable {
     private static let maximumRecords = 256
     private static let maximumRecordBytes = 2 << 20
 
-    let kept: KeptBase
-    let automatic: AutomaticCopy
+    let store: BaseStore
     private let records: PrivateDirectory
     private let directory: String
     private let name: Digest
@@ -41,8 +40,7 @@ struct PushBases: Sendable {
     private let latest: Digest
 
     init(in directory: String, named name: Digest, latest: Digest) {
-      kept = KeptBase(in: directory, named: name)
-      automatic = AutomaticCopy(in: directory, named: name, keyspace: latest)
+      store = BaseStore(in: directory, named: name, keyspace: latest)
       records = PrivateDirectory(directory, suffix: ".source")
       (self.directory, self.name, self.latest) = (directory, name, latest)
     }
@@ -123,7 +121,7 @@ struct PushBases: Sendable {
 
   /// The user may be withdrawing a secret, and must know of a copy that stays. Blocks.
   private func removeCopies(in memory: Memory) {
-    for copy in [memory.kept] + memory.automatic.related {
+    for copy in memory.store.allCopies {
       copy.remove()
       guard PathText.exists(copy.path) else { continue }
       observer.warn("--no-keep-base could not remove \(PathText.display(copy.path)): delete it yourself")
@@ -189,8 +187,8 @@ struct PushBases: Sendable {
     let meter = ScanMeter()
     return try await observer.show(.scan(meter, as: .readingBase)) {
       await FileThreads.run {
-        memory.automatic.serving(options.channel).content(
-          asBaseOf: source.content, replacing: baseline, meter: meter)
+        memory.store.automaticBase(
+          for: source.content, on: options.channel, replacing: baseline, meter: meter)
       }
     }
   }
@@ -223,8 +221,12 @@ struct PushBases: Sendable {
     confirming isCurrent: (Digest) async throws -> Bool
   ) async throws -> any SyncSource {
     let check = ScanMeter()
+    let best = PushPlan(source: source.tree.root, baseline: try await options.baseline?()).base
     let (kept, record) = try await observer.show(.scan(check, as: .readingBase)) {
-      await FileThreads.run { (memory.kept.content(asBaseOf: source.content, meter: check), memory.load()) }
+      await FileThreads.run {
+        let copy = memory.store.copy(.asked, holding: best) ?? memory.store.copy(.asked, for: options.channel)
+        return (copy.content(asBaseOf: source.content, meter: check), memory.load())
+      }
     }
     if let kept, kept.tree.root != source.tree.root || client.sendsPatches,
       try await isCurrent(kept.tree.root)
@@ -303,27 +305,33 @@ struct PushBases: Sendable {
       return
     }
     let isOutdated = !options.keepsBase && result.summary.entriesChanged > 0
+    let (store, channel, sentBytes) = (memory.store, options.channel, result.summary.bytesSent)
+    let baseline = try await options.baseline?()
     await FileThreads.run {
       memory.save(choice.path.flatMap { SourceRecord(of: source, at: $0) })
-      if isOutdated { memory.kept.remove() }
-      if options.keepsBase { memory.automatic.serving(options.channel).kept.remove() }
-      memory.kept.pruneIdle()
+      if isOutdated { store.copy(.asked, for: channel).remove() }
+      if options.keepsBase { store.copy(.automatic, for: channel).remove() }
+      store.copy(.asked).pruneIdle()
     }
-    if options.baseKeeping == .automatic, let baseline = try await options.baseline?() {
-      let sentBytes = result.summary.bytesSent
+    if options.baseKeeping == .automatic, baseline != nil,
+      await FileThreads.run({ allowsAutomaticCopy(of: source, in: store) })
+    {
       let copy = await FileThreads.run {
-        nextCopy(of: source, in: memory, replacing: baseline, sentBytes: sentBytes)
+        store.nextCopy(.automatic, for: channel, replacing: baseline, sentBytes: sentBytes)
       }
-      let comparison: AutomaticCopy.Comparison = { [plan = attempt.log] in plan.replacedBytes(of: $0) }
-      result.updateCopy = { await copy?.update(to: source, after: isPatched ? nil : comparison) }
+      let comparison: BaseStore.Comparison = { [plan = attempt.log] in plan.replacedBytes(of: $0) }
+      result.updateCopy = { await store.update(copy, to: source, after: isPatched ? nil : comparison) }
     }
     guard options.keepsBase else { return }
     do {
       let meter = ScanMeter()
-      let (bytes, missing) = try await observer.show(.scan(meter, as: .copyingBase)) {
-        try await memory.kept.update(to: source, mayEdit: isPatched, meter: meter)
+      let copy = await FileThreads.run {
+        store.nextCopy(.asked, for: channel, replacing: baseline, sentBytes: sentBytes)
       }
-      result.keptBase = KeptBase.Report(path: memory.kept.path, bytes: bytes)
+      let (bytes, missing) = try await observer.show(.scan(meter, as: .copyingBase)) {
+        try await store.write(source, to: copy, mayEdit: isPatched, meter: meter)
+      }
+      result.keptBase = KeptBase.Report(path: copy.path, bytes: bytes)
       guard let first = missing.first else { return }
       observer.warn(
         "--keep-base has no copy of \(printable(first))\(missing.count > 1 ? " and \(missing.count - 1) more" : ""), "
@@ -334,15 +342,10 @@ struct PushBases: Sendable {
   }
 
   /// An automatic copy does not double one from `--keep-base`. It stays out of SOURCE, even if the cache is excluded there.
-  private func nextCopy(
-    of source: DirectorySource, in memory: Memory, replacing baseline: Baseline, sentBytes: UInt64
-  ) -> AutomaticCopy? {
+  private func allowsAutomaticCopy(of source: DirectorySource, in store: BaseStore) -> Bool {
     let tree = source.location.file == nil ? source.location.path : nil
-    guard !PathText.exists(memory.kept.path), options.cacheDirectory(outside: tree, excluding: .none) != nil
-    else { return nil }
-    let needsOwn = CopyPolicy.needsOwnCopy(
-      baseline, shared: memory.automatic.kept.summary, sentBytes: sentBytes)
-    return memory.automatic.serving(options.channel, needsOwn: needsOwn)
+    return !PathText.exists(store.copy(.asked, for: options.channel).path)
+      && options.cacheDirectory(outside: tree, excluding: .none) != nil
   }
 }
 

@@ -20,6 +20,8 @@ struct KeptRuns {
     return SHA256.digest(Array(zeros.prefix(FastCDC.cut(zeros.span.bytes))))
   }()
 
+  /// `false` leaves a copy in the kernel unchecked. That suits a file whose readers check it, and that has no fingerprint.
+  var readsBack: Bool = true
   private let tree: RootedDirectory
   private let target: RunTarget
   private let usesChecksums: Bool
@@ -78,7 +80,7 @@ struct KeptRuns {
     if let source, !pieces.isEmpty {
       let run = KeptRun(
         source: source, target: target, pieces: exchange(&pieces, with: []), size: size, start: start,
-        usesChecksums: usesChecksums)
+        usesChecksums: usesChecksums, readsBack: readsBack)
       size = 0
       if run.size < Self.longRunBytes {
         fingerprint.add(try run.copy())
@@ -127,11 +129,13 @@ private struct KeptRun: Sendable {
   /// The offset in the new file.
   let start: UInt64
   let usesChecksums: Bool
+  let readsBack: Bool
 
   private var origin: UInt64 { pieces[0].offset }
 
   func copy() throws -> FileFingerprint {
     let isCopied = copyInKernel()
+    if isCopied, !readsBack { return FileFingerprint() }
     let buffer = UnsafeMutableRawBufferPointer.allocate(
       byteCount: min(size, SHA256.batchBytes), alignment: 64)
     defer { buffer.deallocate() }

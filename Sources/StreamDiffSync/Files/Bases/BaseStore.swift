@@ -1,0 +1,199 @@
+import Glibc
+import StreamDiffCore
+
+/// The copies that a publisher keeps of one keyspace of one destination, as the bases of its next patches.
+///
+/// All channels share one `KeptBase`, until one of them needs its own. A release finds a copy by its root, whichever policy
+/// or address has left it. Functions that are not `async` block.
+struct BaseStore: Sendable {
+  /// Each policy has its own folder, so an automatic copy never displaces one that the user has asked for.
+  enum Policy: String {
+    /// `--keep-base` always copies, and reports a failure.
+    case asked = "bases"
+    /// `publish` copies as `CopyPolicy` decides. A failure only costs the next patch, so none is reported.
+    case automatic = "published"
+  }
+
+  /// The new bytes that a comparison has found in the file at a path; 0 for a file without an older version.
+  typealias Comparison = @Sendable ([UInt8]) -> UInt64
+
+  private static let maximumMarks: Int = 256
+
+  private let cache: String
+  private let name: Digest
+  private let keyspace: Digest
+
+  /// Creates nothing.
+  /// - Parameter keyspace: see `CopySummary.keyspace`.
+  init(in cache: String, named name: Digest, keyspace: Digest) {
+    self.cache = cache
+    self.name = name
+    self.keyspace = keyspace
+  }
+
+  /// The copy for one channel: its own if it has or needs one, and otherwise the shared one.
+  func copy(_ policy: Policy, for channel: VersionTag? = nil, needsOwn: Bool = false) -> KeptBase {
+    let shared = KeptBase(in: cache, folder: policy.rawValue, named: name)
+    guard let channel else { return shared }
+    let own = KeptBase(
+      in: cache, folder: policy.rawValue, named: SHA256.digest(name.bytes + Array(channel.description.utf8)))
+    return needsOwn || PathText.exists(own.path) ? own : shared
+  }
+
+  /// Any copy of this content. It may be from another address of the same group.
+  func copy(_ policy: Policy, holding root: Digest?) -> KeptBase? {
+    guard let root else { return nil }
+    let shared = copy(policy)
+    return ([shared] + shared.neighbors()).first { $0.summary?.root == root }
+  }
+
+  /// The copy that takes the source of a finished push.
+  func nextCopy(_ policy: Policy, for channel: VersionTag?, replacing baseline: Baseline?, sentBytes: UInt64)
+    -> KeptBase
+  {
+    let needsOwn = baseline.map {
+      CopyPolicy.needsOwnCopy($0, shared: copy(policy).summary, sentBytes: sentBytes)
+    }
+    return copy(policy, for: channel, needsOwn: needsOwn ?? false)
+  }
+
+  /// The copies of this keyspace for all channels and addresses, and the automatic ones whose keyspace is unknown.
+  var allCopies: [KeptBase] {
+    let (asked, automatic) = (copy(.asked), copy(.automatic))
+    return [asked, automatic] + asked.neighbors().filter { $0.summary?.keyspace == keyspace }
+      + automatic.neighbors().filter { ($0.summary?.keyspace ?? keyspace) == keyspace }
+  }
+
+  /// Makes a copy equal to `source`. See `KeptBase.update`.
+  func write(
+    _ source: DirectorySource, to kept: KeptBase, mayEdit: Bool, meter: ScanMeter,
+    lockTimeout: Duration = .seconds(60)
+  ) async throws -> (bytes: UInt64, missing: [[UInt8]]) {
+    let content = source.content
+    let (files, size) = await FileThreads.run { (content.buckets, diskBytes(of: content)) }
+    return try await kept.update(to: source, mayEdit: mayEdit, meter: meter, lockTimeout: lockTimeout) {
+      isComplete in
+      CopySummary(
+        keyspace: keyspace, root: content.tree.root, diskBytes: size, files: isComplete ? files : nil)
+    }
+  }
+
+  private func diskBytes(of content: DirectoryContent) -> UInt64 {
+    var volume = statvfs()
+    let block = statvfs(PathText.cString(cache), &volume) == 0 ? UInt64(volume.f_frsize) : 0
+    return KeptBase.diskBytes(of: content, inBlocksOf: block == 0 ? 4096 : block)
+  }
+
+  // MARK: Automatic copies
+
+  /// - Returns: `nil` unless an automatic copy pays as the base of a patch to `source`, and no other is a better one.
+  func automaticBase(
+    for source: DirectoryContent, on channel: VersionTag?, replacing baseline: Baseline, meter: ScanMeter
+  )
+    -> (any SyncSource)?
+  {
+    let best = PushPlan(source: source.tree.root, baseline: baseline).base
+    let exact = copy(.automatic, holding: best)
+    guard exact != nil || copy(.asked, holding: best) == nil else { return nil }
+    let kept = exact ?? copy(.automatic, for: channel)
+    guard let summary = kept.summary, summary.root != source.tree.root,
+      CopyPolicy.isWorthUsing(
+        entries: source.entries.count, changedBytes: source.buckets.changedBytes(since: summary),
+        isNewest: exact != nil && baseline.isNewest)
+    else { return nil }
+    return kept.content(asBaseOf: source, readsFiles: false, meter: meter)
+  }
+
+  /// Brings an automatic copy up to date, if that pays and fits.
+  /// - Parameter comparison: `nil` if the push had a patch.
+  /// - Returns: `nil` if no copy is left, or another process is writing it.
+  func update(_ kept: KeptBase, to source: DirectorySource, after comparison: Comparison?) async -> KeptBase
+    .Report?
+  {
+    let content = source.content
+    if let comparison, await FileThreads.run({ postpones(kept, content, after: comparison) }) { return nil }
+    let former = await FileThreads.run { kept.summary }
+    let isFirst = await FileThreads.run { !PathText.exists("\(cache)/\(Policy.automatic.rawValue)") }
+    guard let diskBytes = await FileThreads.run({ reserveSpace(for: content, in: kept) }) else { return nil }
+    var report = KeptBase.Report(
+      path: kept.path, bytes: content.fileBytes, isAutomatic: true, isFirst: isFirst)
+    if let former, former.isComplete, former.diskBytes <= diskBytes {
+      let changedBytes = await FileThreads.run { content.buckets.changedBytes(since: former) }
+      guard former.root != content.tree.root,
+        CopyPolicy.isWorthUpdating(entries: content.entries.count, changedBytes: changedBytes)
+      else {
+        await FileThreads.run { kept.markUsed() }
+        return report
+      }
+    }
+    let written = try? await write(
+      source, to: kept, mayEdit: comparison == nil, meter: ScanMeter(), lockTimeout: .zero)
+    // Another publisher may have taken the same space meanwhile.
+    guard let written, await FileThreads.run({ reserveSpace(for: content, in: kept) }) != nil else {
+      return nil
+    }
+    report.bytes = written.bytes
+    return report
+  }
+
+  /// Whether a first copy waits for a change that needs it.
+  private func postpones(_ kept: KeptBase, _ content: DirectoryContent, after comparison: Comparison) -> Bool
+  {
+    let lightlyEdited = content.entries.reduce(UInt64(0)) { total, entry in
+      let size = entry.file?.size ?? 0
+      let isLight = CopyPolicy.isLightEdit(ofFileOf: size, changed: comparison(entry.path))
+      return isLight ? total + size : total
+    }
+    guard !CopyPolicy.isWorthBeginning(bytes: content.fileBytes, lightlyEdited: lightlyEdited),
+      !PathText.exists(kept.path)
+    else { return false }
+    // This leaves the mark of a CI job.
+    _ = isCacheLasting(for: kept)
+    return true
+  }
+
+  /// Evicts other copies until this one fits. If it cannot fit or does not pay, it is removed instead.
+  /// - Returns: the disk space that it may take.
+  private func reserveSpace(for content: DirectoryContent, in kept: KeptBase) -> UInt64? {
+    var volume = statvfs()
+    guard isCacheLasting(for: kept), PrivateDirectory.create(cache),
+      statvfs(PathText.cString(cache), &volume) == 0
+    else {
+      return nil
+    }
+    kept.pruneIdle()
+    let others = kept.neighbors()
+    let sizes = others.map(\.diskBytes)
+    let block = max(1, UInt64(volume.f_frsize))
+    let budget = CopyPolicy.budget(
+      freeBytes: UInt64(volume.f_bavail) * block, copiedBytes: sizes.reduce(kept.diskBytes, +))
+    let needed = diskBytes(of: content)
+    let stays =
+      needed <= budget && CopyPolicy.isWorthKeeping(entries: content.entries.count, bytes: content.fileBytes)
+    let survivors = CopyPolicy.survivors(of: sizes, within: stays ? budget - needed : budget)
+    for other in others.dropFirst(survivors) { other.remove() }
+    if !stays { kept.remove() }
+    return stays ? needed : nil
+  }
+
+  /// The cache of a CI job has to show that it outlives the job: the first publication only leaves a mark there.
+  private func isCacheLasting(for kept: KeptBase) -> Bool {
+    guard CopyPolicy.isDisposable(ci: getenv("CI").map { String(cString: $0) }) else { return true }
+    let marks = PrivateDirectory(cache, suffix: ".published")
+    if PathText.exists(kept.path) || marks.read(keyspace, limit: 0) != nil { return true }
+    try? marks.write([], as: keyspace, isDurable: false)
+    marks.prune(keepingFiles: Self.maximumMarks, bytes: .max)
+    return false
+  }
+}
+
+extension DirectoryContent {
+  fileprivate var buckets: CopySummary.Buckets {
+    var buckets = CopySummary.Buckets()
+    for entry in entries {
+      guard let file = entry.file else { continue }
+      buckets.add(file: entry.path, size: file.size, pieces: file.pieces.map(\.digest))
+    }
+    return buckets
+  }
+}
