@@ -32,6 +32,7 @@ import mixed_rollouts
 import mixed_tagged_backups
 import mixed_tokens
 import mixed_verbs
+import mixed_verdicts
 import snapshots
 from altered_state import Alteration
 from load import Load
@@ -321,6 +322,7 @@ CHECKS = [
         ("--repo in both releases: old repository", mixed_rollouts.check_repository, (OLD, NEW)),
         ("--repo in both releases: new repository", mixed_rollouts.check_repository, (NEW, OLD)),
         ("--repo: a hotfix beside an old prune", mixed_hotfixes.check_old_prune, (OLD,)),
+        ("the guard of a patch: the same verdicts", mixed_verdicts.check_patched_pushes, (OLD,)),
     ),
     # These need a release with the verbs, but without rollouts in batches.
     *for_releases(

@@ -1,6 +1,7 @@
 """tools/bench routes [--first N] [--seeds N]: runs seeded updates on every route of a transfer, with the guard on.
 
 The routes of a family must give the same exit code and the same files, and a refusal must change nothing.
+A release after a rollback or to a new channel must also send about as few bytes as a plain one.
 `tools/test` runs a few of the seeds.
 """
 
@@ -11,6 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
+from release_routes import ReleaseRoutes
 from route_updates import Outcome, Routes, disagreements, generate
 from streamdiff_tools import Server, main, require, scratch
 from verdicts import Failure
@@ -23,6 +25,7 @@ def run_seed(seed: int) -> tuple[dict[str, dict[str, Outcome]], list[str]]:
     with scratch() as work, Server(Path(work) / "data", environment={"STREAMDIFF_LOG_PREFILL": "off"}) as server:
         try:
             families = Routes(generate(seed), server, Path(work)).run()
+            families |= ReleaseRoutes(generate(seed), server, Path(work) / "verbs").run()
         except Failure as failure:
             return {}, [str(failure)]
     return families, disagreements(families)

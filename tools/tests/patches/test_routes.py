@@ -8,6 +8,7 @@ from background_command import held_command
 from file_trees import read_tree
 from local_files import write_tree
 from mishaps import weights
+from release_routes import ReleaseRoutes
 from route_updates import Routes, disagreements, generate
 from streamdiff_tools import run, run_json, status
 
@@ -20,6 +21,11 @@ def test_all_routes_agree_with_the_guard_on(server, tmp_path, seed, verdict):
     outcomes = [each for route, each in routes.items() if "--atomic" not in route and "publish" not in route]
     assert {bool(each.code) for each in outcomes} == {verdict == "refused"}
     assert verdict == "refused" or {each.is_patched for each in outcomes} == {True, False}
+
+
+def test_the_verbs_agree_on_the_verdict_and_the_bytes(server, tmp_path):
+    families = ReleaseRoutes(generate(1), server, tmp_path / "verbs").run()
+    assert [each.code for family in families.values() for each in family.values()] == [0] * 8
 
 
 MODEL = weights(1, 900_000)
