@@ -23,6 +23,8 @@ struct AutomaticSnapshots {
   private var nextSurvey = Duration.zero
   /// The table files of each snapshot, by inode.
   private var tables: [LogIndex: [UInt64: UInt64]] = [:]
+  /// The inodes of the state's files at the last survey.
+  private var formerlyLive: Set<UInt64> = []
   /// The size of each keyspace at an index.
   private var measured: (index: LogIndex, bytes: [KeyspaceName: Int]) = (.zero, [:])
   /// The count of compactions at that time.
@@ -99,7 +101,9 @@ struct AutomaticSnapshots {
     let replica = context.replica
     guard let files = StateFiles(of: replica.store), let live = try? SnapshotDirectory.tables(in: files.path)
     else { return [] }
-    let known = tables
+    // An open pack grows after a snapshot has linked it, so a size is final only once the state has dropped the file.
+    let dropped = exchange(&formerlyLive, with: Set(live.keys)).subtracting(live.keys)
+    let known = tables.filter { dropped.isDisjoint(with: $0.value.keys) }
     tables = [:]
     var manual: Set<UInt64> = []
     for manifest in manifests {

@@ -257,6 +257,22 @@ def test_automatic_snapshots_do_not_keep_deleted_data(tmp_path):
         assert f"deleted snapshot {index}: it pins mostly deleted data" in server.log_text()
 
 
+def test_a_snapshot_pins_all_of_a_pack_that_has_grown_since(tmp_path):
+    def pinned():
+        return run_json("snapshot", "list", server=server)["snapshots"][0]["pinned_bytes"]
+
+    with Server(tmp_path / "data", "--snapshot-profile", "off", "--watch-history", "0") as server:
+        run("push", write_tree(tmp_path / "first", 2, MIB), "--keyspace", "site", *WHOLE_CHUNKS, server=server)
+        folder = server.data_dir / "snapshots" / str(create(server))
+        run("push", write_tree(tmp_path / "second", 12, MIB), "--keyspace", "other", *WHOLE_CHUNKS, server=server)
+        grown = sum(path.stat().st_size for path in folder.glob("*.pack"))
+        assert grown > 8 * MIB, "the second push has not continued the snapshot's pack"
+        for name in ("site", "other"):
+            run("drop", name, "--yes", server=server)
+        run("compact", server=server)
+        wait_until(lambda: pinned() >= grown, 60, "the size of the grown pack", pause=0.25)
+
+
 def test_snapshot_keep_retains_deleted_data_within_the_budget(tmp_path):
     def pinned():
         listed = run_json("snapshot", "list", server=server)["snapshots"]
