@@ -10,12 +10,15 @@ package enum MergePolicy {
   /// The factor by which all layers may outweigh the live content.
   private static let waste = 2
 
+  /// Whether layers of these sizes hold so much deleted content that a new base replaces them.
+  static func isWasteful(_ sizes: [Int], liveBytes: Int) -> Bool { sizes.reduce(0, +) / waste > liveBytes }
+
   /// How many of the lowest layers the next one builds on. It replaces the others; after 0 it is a new base.
   /// - Parameters:
   ///   - sizes: the bytes of keys and values in each layer, the base first.
   ///   - liveBytes: the bytes of keys and values that the keyspace is about to have.
   package static func keptLayers(of sizes: [Int], liveBytes: Int) -> Int {
-    guard sizes.reduce(0, +) / waste <= liveBytes else { return 0 }
+    guard !isWasteful(sizes, liveBytes: liveBytes) else { return 0 }
     var kept = sizes.count
     var cheapest = (kept: 0, bytesPerLayer: Int.max)
     var (total, largest) = (0, 1)

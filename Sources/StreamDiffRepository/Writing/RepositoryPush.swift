@@ -161,9 +161,11 @@ package final class RepositoryPush: PushClient {
       }
       try Self.check(report.outcome, content, against: source, options)
       var entry = try await update.entry(for: content, patches: true, uploader: uploader)
-      if parent == nil {
-        entry = try await addingPatchFromChannel(
-          to: entry, for: content, of: source, options, after: latest, uploader)
+      if let other = otherPatchStart(besides: parent?.number, in: latest.catalog.head) {
+        entry = try await addingPatch(
+          from: other, unlessAt: (parent?.keyspace ?? previous)?.position, to: entry, for: content,
+          of: source, options,
+          in: latest.catalog, uploader)
       }
       entry.hasUnfinishedPush = source.pushState.isUnfinished
       return (report, try await update.mergingEarlierLayers(of: entry, uploader: uploader, pool: pool))
@@ -322,7 +324,7 @@ extension RepositoryPush: RetainedVersions {
     return try await push(source, options, in: session, after: pin)
   }
 
-  /// The channel's version, if a release that builds on it uploads much less than one that builds on the latest version.
+  /// The version of the channel, or of `stable` for a new one, if building on it costs much less than building on the latest.
   private func closerVersion(
     than latest: RepositoryManifest.Keyspace?, to source: some SyncSource, _ options: SyncOptions,
     in catalog: Catalog
@@ -330,42 +332,55 @@ extension RepositoryPush: RetainedVersions {
     // A guarded session must count against the latest version.
     guard let release, let latest, !options.isCompareOnly, options.deletions == .allowed,
       Self.isExact(source, options),
-      let tag = catalog.head.tag(named: release.target.channel),
+      latest.position.root != source.tree.root,
+      let tag = catalog.head.tag(named: release.target.channel) ?? catalog.head.tag(named: .stable),
       tag.version != catalog.head.versions.last?.number
     else { return nil }
-    func newBytes(over keyspace: RepositoryManifest.Keyspace) async throws -> Int {
+    func cost(over keyspace: RepositoryManifest.Keyspace) async throws -> Int {
       let content = try await writer.cache.content(of: keyspace, layers: keyspace.layers.count, in: catalog)
-      return try await pool.run { try ChangeList(from: content, to: source).putBytes() }
+      let newBytes = try await pool.run { try ChangeList(from: content, to: source).putBytes() }
+      // Layers with too much deleted content are replaced soon, which uploads everything.
+      let isWasteful = MergePolicy.isWasteful(keyspace.layers.map(\.plainBytes), liveBytes: source.tree.bytes)
+      return newBytes + (isWasteful ? source.tree.bytes : 0)
     }
-    let overLatest = try await newBytes(over: latest)
+    let overLatest = try await cost(over: latest)
     guard overLatest >= PatchFootprint.leastBytes else { return nil }
     do {
       guard let live = try await catalog.manifest(ofListed: tag.version)[latest.name],
         live.kind == latest.kind,
-        try await newBytes(over: live) + PatchFootprint.leastBytes <= overLatest,
+        try await cost(over: live) + PatchFootprint.leastBytes <= overLatest,
         try await LostObjects.find(in: [live], of: catalog) == nil
       else { return nil }
       return (tag.version, live)
     } catch  where RepositoryError(damageIn: error) != nil {
-      // The patch from that version warns of the damage.
       return nil
     }
   }
 
-  /// Spares the channel's machines the patches of withdrawn versions and of other channels.
-  private func addingPatchFromChannel(
-    to entry: RepositoryManifest.Keyspace, for content: RepositoryContent, of source: some SyncSource,
-    _ options: SyncOptions, after latest: VersionWriter.Latest, _ uploader: ObjectUploader
+  /// The version from which a release needs a second patch. The channel's machines would otherwise download withdrawn
+  /// versions and those of other channels, and the machines of `stable` whole files after a promotion.
+  /// - Parameter parent: the version that the release builds on; `nil` for the latest one.
+  private func otherPatchStart(besides parent: UInt64?, in head: RepositoryHead) -> UInt64? {
+    guard let release else { return nil }
+    guard parent != nil else { return head.tag(named: release.target.channel)?.version }
+    let stable = head.tag(named: .stable)?.version
+    return stable == head.versions.last?.number ? stable : nil
+  }
+
+  /// - Parameter patched: the content from which the entry has its patch already.
+  private func addingPatch(
+    from version: UInt64, unlessAt patched: KeyspacePosition?, to entry: RepositoryManifest.Keyspace,
+    for content: RepositoryContent, of source: some SyncSource, _ options: SyncOptions, in catalog: Catalog,
+    _ uploader: ObjectUploader
   ) async throws -> RepositoryManifest.Keyspace {
-    guard let release, let tag = latest.catalog.head.tag(named: release.target.channel) else { return entry }
     do {
-      let live = try await latest.catalog.manifest(ofListed: tag.version)[entry.name]
-      guard live?.position != latest.manifest?[entry.name]?.position else { return entry }
-      let update = update(from: live, to: source, options, in: latest.catalog)
+      let start = try await catalog.manifest(ofListed: version)[entry.name]
+      guard start?.position != patched else { return entry }
+      let update = update(from: start, to: source, options, in: catalog)
       return try await update.addingPatch(to: entry, for: content, uploader: uploader)
     } catch {
       guard let damage = RepositoryError(damageIn: error) else { throw error }
-      release.warn("no patch from v\(tag.version), because \(damage.symptom)")
+      release?.warn("no patch from v\(version), because \(damage.symptom)")
       return entry
     }
   }

@@ -160,6 +160,32 @@ def test_a_hotfix_uploads_only_what_the_closer_version_lacks(fleet, kind, closer
     assert read_tree(fleet.work / "web/current") == read_tree(fleet.build)
 
 
+def test_a_video_on_another_channel_costs_the_later_releases_nothing(fleet):
+    noise = random.Random(1).randbytes
+    write_tree(fleet.build, {"program": noise(400_000)})
+    fleet.publish("one")
+    write_tree(fleet.build, {"video": noise(1_500_000)})
+    fleet.publish("video", to="app:video")
+    (fleet.build / "video").unlink()
+    for page, channel in enumerate(("typo", "stable", "stable", "other")):
+        assert json.loads(fleet.publish(str(page), "--json", to=f"app:{channel}").stdout)["bytes_sent"] < 20_000
+
+
+def test_stable_gets_a_patch_to_a_canary_that_builds_on_its_own_version(fleet):
+    def publish(step, page, channel):
+        write_tree(fleet.build, {"model": weights(1, 600_000, step), "assets": random.Random(3).randbytes(1_500_000)})
+        return json.loads(fleet.publish(page, "--json", to=f"app:{channel}").stdout)
+
+    publish(0, "one", "stable")
+    publish(1, "trained", "canary")
+    publish(0, "hotfix", "stable")
+    fleet.deploy_once("web")
+    assert publish(1, "trained and fixed", "canary")["bytes_sent"] < 60_000
+    fleet.verb("promote", "app")
+    assert json.loads(fleet.deploy_once("web", "--json").stdout)["bytes_received"] < 60_000
+    assert read_tree(fleet.work / "web/current") == read_tree(fleet.build)
+
+
 def test_a_hotfix_does_not_build_on_a_version_that_has_lost_an_object(fleet, releases):
     write_tree(fleet.build, {"model": withdraw_a_model(fleet, MODELS["unrelated"])[0]})
     large = [path for path in releases.rglob("*") if path.is_file() and path.stat().st_size > 500_000]
