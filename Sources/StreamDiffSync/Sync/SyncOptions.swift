@@ -117,8 +117,8 @@ public struct SyncOptions: Sendable {
   package var pullRequest: PullRequest?
   /// Sends a file's new pieces in file order even where no codec or delta gains from it.
   package var keepsFileOrder = false
-  /// Whether this program has cut the source's files into pieces. Those of an export may come from another client.
-  var hasOwnCuts: Bool = false
+  /// See `ChangeList.hasOwnLayout`.
+  var hasOwnLayout: Bool = false
   /// Sender: what earlier sessions with the receiver's host have found.
   package var knownLink: KnownLink?
   /// A controller that outlives the session (`SessionSeries`).

@@ -46,7 +46,7 @@ final class PushPatchSender: Sendable {
   private static let waitingFrames = 2
   /// Bytes of a receiver's reason that are shown.
   private static let reasonBytes = 500
-  /// The memory for the list of changes. It holds those of about 150 MB of new content in large files.
+  /// The memory for the list of changes. It holds those of about 400 MB of new content in large files.
   private static let listBytes: Int = 8 << 20
   /// How long the second call may wait for a slot, which this session may be holding.
   private static let slotWait: Duration = .seconds(10)
@@ -344,7 +344,8 @@ final class PushPatchSender: Sendable {
   /// The changes from the base to the source. Blocks.
   private func changes() throws -> ChangeList {
     if let known = list.withLock({ $0 }) { return known }
-    let found = try ChangeList(from: old, to: source).keeping(upTo: Self.listBytes)
+    let found = try ChangeList(from: old, to: source, hasOwnLayout: options.hasOwnLayout)
+      .recorded(memoryBytes: Self.listBytes, space: options.spool)
     list.withLock { $0 = found }
     return found
   }
@@ -379,7 +380,6 @@ final class PushPatchSender: Sendable {
         changes, kind: kind, abilities: receiver.patchAbilities, omitting: part?.omitted ?? []
       )
       if receiver.patchEffort == .quick { encoder.effort = { adaptation.patchEffort } }
-      encoder.checksCuts = !options.hasOwnCuts
       encoder.highestLevel = adaptation.highestLevel
       let isLong = kind == .directory && source.tree.count - 2 * source.countedEntries > 1 << 20
       let lacksLongLists = isLong && !receiver.patchAbilities.contains(.longLists)

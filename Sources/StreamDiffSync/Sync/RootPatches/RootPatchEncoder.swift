@@ -24,8 +24,6 @@ package struct RootPatchEncoder {
   package var highestLevel: Int32 = .max
   /// Asked for each frame. The bytes of the patch do not depend on the answers.
   package var usesSpareCores: () -> Bool = { true }
-  /// `false` if this program has cut the target's pieces, so that the encoder need not cut them again.
-  package var checksCuts: Bool = true
   package let header: RootPatchHeader
   private let old: RootPatchContent
   private let new: RootPatchContent
@@ -53,7 +51,7 @@ package struct RootPatchEncoder {
       searches: searches, limits: limits)
   }
 
-  init(
+  package init(
     _ changes: ChangeList, kind: KeyspaceKind, abilities: PatchAbilities, omitting omitted: Set<[UInt8]> = [],
     searches: Bool = true, limits: PieceListLimits = PieceListLimits()
   ) throws {
@@ -77,7 +75,7 @@ package struct RootPatchEncoder {
       sample.add(from: before, to: record, in: kind)
       if let record { totals.add(put: record) } else { totals.add(deletionOf: key) }
       guard kind == .directory else { return }
-      if DirectoryKey.isRecord(key), record != nil, summed.count < Self.summedFiles {
+      if !changes.hasOwnLayout, DirectoryKey.isRecord(key), record != nil, summed.count < Self.summedFiles {
         summed.append((key, ListChanges()))
       }
       if let last = summed.indices.last, key.starts(with: summed[last].key) {
@@ -184,7 +182,7 @@ package struct RootPatchEncoder {
       abilities: abilities, search: search, sampling: sampling, write: write)
     builder.usesSpareCores = usesSpareCores
     builder.repeats = repeats
-    builder.checksCuts = checksCuts
+    builder.checksCuts = !changes.hasOwnLayout
     return builder
   }
 
@@ -228,9 +226,7 @@ package struct RootPatchEncoder {
   {
     guard let file = try FileList(prefix, in: new).map(IndexedFile.init) else { return nil }
     let own = try base.file(prefix).map(IndexedFile.init)
-    guard let derived = try ListChanges(from: own, to: file),
-      try derived == summed[prefix] ?? ListChanges(under: prefix, from: old, to: new, in: changes.ranges)
-    else { return nil }
+    guard try explainsChanges(from: own, to: file) else { return nil }
     var sources = own.map { [$0] } ?? []
     let (previous, others) = files.origins(of: file.list.path)
     for path in [previous] + others
@@ -238,10 +234,20 @@ package struct RootPatchEncoder {
       guard let list = try base.file(DirectoryKey.record(path)), canAdd(list, to: sources, of: file.list)
       else { continue }
       let source = try IndexedFile(list)
-      if try source.hasUsualLayout(in: old) { sources.append(source) }
+      if try changes.hasOwnLayout || source.hasUsualLayout(in: old) { sources.append(source) }
     }
     return try FileListEncoder(
       file: file, sources: sources, previous: sources.firstIndex { $0.list.path == previous })
+  }
+
+  /// - Parameter own: `nil` for a new file, and if the old entry is no file or has too long a list.
+  private func explainsChanges(from own: IndexedFile?, to file: IndexedFile) throws -> Bool {
+    let key = file.list.recordKey
+    if changes.hasOwnLayout, try own != nil || old.records(in: KeyRange(under: key), limit: 1).isEmpty {
+      return true
+    }
+    guard let derived = try ListChanges(from: own, to: file) else { return false }
+    return try derived == summed[key] ?? ListChanges(under: key, from: old, to: new, in: changes.ranges)
   }
 
   /// The decoder keeps the lists of all sources of one file, and the encoder their indices.

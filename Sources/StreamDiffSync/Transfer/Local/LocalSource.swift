@@ -202,7 +202,6 @@ indirect enum LocalSource {
 
   func push(to client: any PushClient, options: SyncOptions) async throws(ClientFailure) -> SyncReport {
     var options = options
-    if case .directory = self { options.hasOwnCuts = true }
     options.carriesDeadlines = carriesDeadlines && client.storesDeadlines
     do {
       return try await DeadlineTransfer(content, options: options).run {

@@ -9,6 +9,8 @@ struct PushBases: Sendable {
   /// What a scan of the source has led to.
   struct Choice: Sendable {
     var base: Result<PushBase, Fallback> = .failure(.noKnownBase)
+    /// See `ChangeList.hasOwnLayout`.
+    fileprivate(set) var hasOwnLayout: Bool = false
     fileprivate var memory: Memory?
     /// The source's path without symbolic links, as of its scan.
     fileprivate var path: String?
@@ -84,12 +86,12 @@ struct PushBases: Sendable {
         let memory = memory(for: source)
         if options.baseKeeping == .never { memory.map(removeCopies) }
         return Choice(
-          memory: memory, path: source.location.resolvedPath,
+          hasOwnLayout: true, memory: memory, path: source.location.resolvedPath,
           former: memory?.load()?.largeFiles.map(\.path) ?? [])
       }
     }
     if let path = options.base {
-      choice.base = .success(try await scanBase(at: path, for: local, as: format))
+      try await scanBase(at: path, for: local, as: format, into: &choice)
       return choice
     }
     if early?.hasFoundEmptyKeyspace != true, let copy = try await automaticBase(for: local, choice) {
@@ -129,9 +131,9 @@ struct PushBases: Sendable {
   }
 
   /// Reads the base as the source was read. A base that cannot be read only costs the patch.
-  private func scanBase(at path: String, for local: LocalSource, as format: SourceFormat) async throws
-    -> PushBase
-  {
+  private func scanBase(
+    at path: String, for local: LocalSource, as format: SourceFormat, into choice: inout Choice
+  ) async throws {
     let content: Result<any SyncSource, Fallback>
     do {
       guard !path.isEmpty else { throw ClientFailure(.failed, "its path is empty") }
@@ -140,16 +142,19 @@ struct PushBases: Sendable {
       if let predecessor = try await predecessor(at: path, of: fileName) {
         content = .success(predecessor)
       } else {
-        content = .success(try await scan(path, named: fileName, kind: local.kind, as: format))
+        let base = try await scan(path, named: fileName, kind: local.kind, as: format)
+        if case .export = base { choice.hasOwnLayout = false }
+        content = .success(base.content)
       }
     } catch {
       try Task.checkCancellation()
       content = .failure(.baseUnreadable(ClientFailure(error).detail))
     }
-    return PushBase(content, isFiltered: isFiltered, of: client) {
+    let base = PushBase(content, isFiltered: isFiltered, of: client) {
       [observer, fallback = client.baseFallback] reason in
       observer.warn("--base \(path.isEmpty ? "''" : PathText.display(path)) \(fallback): \(reason)")
     }
+    choice.base = .success(base)
   }
 
   /// Reads the base of a single file under its own name, as `app-1.0.jar` for `app-1.1.jar`.
@@ -160,12 +165,12 @@ struct PushBases: Sendable {
     else {
       return nil
     }
-    let content = try await scan(path, named: nil, kind: .directory, as: .file)
+    let content = try await scan(path, named: nil, kind: .directory, as: .file).content
     return content.tree.root == version.root ? content : nil
   }
 
   private func scan(_ path: String, named fileName: [UInt8]?, kind: KeyspaceKind, as format: SourceFormat)
-    async throws -> any SyncSource
+    async throws -> LocalSource
   {
     let opened = try await OpenedSource.open(
       .path(path), as: format, fileName: fileName, copying: options.copiedLinks(for: client))
@@ -174,10 +179,9 @@ struct PushBases: Sendable {
     case (.tree, .plain): throw ClientFailure(.failed, "it is a directory, and the source is not")
     default: break
     }
-    let base = try await LocalSource.scan(
+    return try await LocalSource.scan(
       opened, keyspace: options.exportedKeyspace ?? keyspace, as: format, excluding: exclusions,
       cache: options.cache, isComplete: true, isBase: true, observer: observer)
-    return base.content
   }
 
   private func automaticBase(for local: LocalSource, _ choice: Choice) async throws -> (any SyncSource)? {

@@ -138,6 +138,7 @@ struct PushDriver {
     if let chosen = try await chosen {
       choice = chosen
       scanned.options.base = try? chosen.base.get()
+      scanned.options.hasOwnLayout = chosen.hasOwnLayout
     }
     attempt = scanned
     return try await checkWriters(of: scanned)
