@@ -3,8 +3,8 @@ import StreamDiffCore
 /// Gathers the steps, new values and base references of a patch into frames, and writes each frame when it is full.
 ///
 /// The caller's thread reads both contents. Spare cores compress each frame against its first guess, which depends on no other
-/// frame. The search and the chain of digests then take the frames in order, so the bytes do not depend on the threads.
-/// Between those two, spare cores also compress a frame again for which the search has found a little more.
+/// frame. The search then takes the frames in order, so the bytes do not depend on the threads. Spare cores compress a frame
+/// again for which the search has found a little more. Each digest covers the previous one, so they hash one frame at a time.
 struct RootPatchBuilder {
   /// Takes a frame, and what it has made of its content. An error ends the encoding.
   typealias Write = (_ bytes: [UInt8], RootPatchProgress, _ isLast: Bool) throws -> Void
@@ -61,6 +61,15 @@ struct RootPatchBuilder {
   private var isHolding: Bool = false
   private let work: OrderedWork<Pending> = OrderedWork()
   private let lastAttempts: OrderedWork<(frame: Pending, packed: FramePacker.Packed?)> = OrderedWork()
+  /// Has at most one job, which returns the writer for the next frame.
+  private let hashing: OrderedWork<Finished> = OrderedWork()
+
+  /// A frame with its digest.
+  private struct Finished: Sendable {
+    let writer: RootPatchFrameWriter
+    let bytes: [UInt8]
+    let pending: Pending
+  }
 
   /// A frame whose data has been read.
   private struct Pending: Sendable {
@@ -210,6 +219,7 @@ struct RootPatchBuilder {
         try complete(done, as: packed)
       }
     }
+    try writeFinished(isDraining: isLast)
   }
 
   private func isShared(_ data: [UInt8]) -> Bool {
@@ -265,17 +275,31 @@ struct RootPatchBuilder {
     }
   }
 
+  /// Adds a compressed frame to `hashing`.
   private mutating func complete(_ pending: Pending, as packed: FramePacker.Packed?) throws {
-    let input = pending.input
-    var (plan, progress) = (RootPatchPlan(), input.progress)
-    (plan.isLast, plan.steps) = (pending.isLast, input.steps)
+    var plan = RootPatchPlan()
+    (plan.isLast, plan.steps) = (pending.isLast, pending.input.steps)
     plan.references = packed?.references.planned ?? []
     needs.formUnion([plan.needs, packed?.needs ?? []])
-    let bytes = try writer.frame(
-      plan: plan.encoded, data: input.data, packedData: packed?.bytes ?? [], level: packer.level())
-    progress.output = bytes.count
+    try writeFinished(isDraining: true)
+    let level = packer.level()
+    hashing.add(isShared: !pending.isLast && isShared(pending.input.data)) { [writer, plan] in
+      var writer = writer
+      let bytes = try writer.frame(
+        plan: plan.encoded, data: pending.input.data, packedData: packed?.bytes ?? [], level: level)
+      return Finished(writer: writer, bytes: bytes, pending: pending)
+    }
+    try writeFinished(isDraining: false)
+  }
+
+  private mutating func writeFinished(isDraining: Bool) throws {
+    guard let finished = try hashing.next(isDraining: isDraining) else { return }
+    writer = finished.writer
+    let pending = finished.pending
+    var progress = pending.input.progress
+    progress.output = finished.bytes.count
     progress.content += pending.takenBytes
-    try write(bytes, progress, pending.isLast)
+    try write(finished.bytes, progress, pending.isLast)
   }
 
   private mutating func addValue(of key: [UInt8], bytes: Int) {
