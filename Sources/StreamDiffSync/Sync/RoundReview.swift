@@ -35,7 +35,7 @@ struct RoundReview: Sendable {
     if let finder = finder.take() {
       renames = try await pool.run { [source] in try finder.find(reading: source.readDirectoryRecords) }
     }
-    options.onRenames?(renames.links)
+    options.onRenames?(renames)
     var deletions = targeted(planned)
     deletions.plan.excuse(renames)
     let size = (entries: source.tree.count, files: source.countedEntries - notCreated)

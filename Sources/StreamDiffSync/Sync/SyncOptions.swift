@@ -79,7 +79,7 @@ public struct SyncOptions: Sendable {
   /// later round: somebody else has changed it meanwhile.
   public var onPlan: (@Sendable (_ round: Int, _ operations: [PlannedOperation]) -> Void)?
   /// Called at the end of a round's comparison, with the content that the receiver has under other names.
-  var onRenames: (@Sendable ([Renames.Link]) -> Void)?
+  var onRenames: (@Sendable (Renames) -> Void)?
   /// Called with each batch of operations before it is sent, which is after the deletion guard has passed.
   package var onSend: (@Sendable ([PlannedOperation]) -> Void)?
   /// `onPlan` needs only paths and kinds of change. Without this, a session with `onPlan` fetches the full key and digest

@@ -64,11 +64,12 @@ HOTFIXES = {
     "small-files": (PAGES, dict.fromkeys(PAGES, b"staged"), PAGES),
     "fix-edits": (LIVE, {"models/live.bin": noise(2)}, {"models/live.bin": MODEL[:9000] + b"fix" + MODEL[9000:]}),
     "fix-renames": (LIVE, {}, {"moved/live.bin": MODEL}),
+    "fix-renames-and-edits": (LIVE, {}, {"moved/next.bin": MODEL[:9000] + b"fix" + MODEL[9000:]}),
     "fix-shares": (LIVE, {"extra": noise(2), "old": noise(3)}, LIVE | {"extra": noise(2), "new": noise(3)}),
 }
 
 
-@pytest.mark.main_rows("replaced", "small-files", "fix-edits", "fix-renames", "fix-shares")
+@pytest.mark.main_rows("replaced", "small-files", "fix-edits", "fix-renames", "fix-renames-and-edits", "fix-shares")
 @pytest.mark.parametrize("case", HOTFIXES)
 def test_a_hotfix_sends_only_what_no_version_has(releases, monkeypatch, case):
     monkeypatch.setenv("STREAMDIFF_CACHE_DIR", "")

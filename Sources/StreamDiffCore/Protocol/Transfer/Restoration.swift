@@ -7,7 +7,7 @@ package struct Restoration: Hashable, Sendable {
     fileprivate var bytes: [[UInt8]: Int] = [:]
     /// The paths that the version lacks.
     fileprivate var added: Set<[UInt8]> = []
-    /// For each file whose content the version has under another name, that name.
+    /// For each file that the version has under another name, with or without an edit, that name.
     package var oldNames: [[UInt8]: [UInt8]] = [:]
 
     package init() {}
@@ -51,9 +51,15 @@ package struct Restoration: Hashable, Sendable {
       if let oldName = baseline.oldNames[path], baseline.bytes[oldName] == 0, !needed.contains(oldName) {
         oldNames[path] = oldName
         savedBytes += bytes
-      } else if !baseline.added.contains(path), remainingBytes <= bytes / 2 {
+      } else if baseline.added.contains(path) {
+        continue
+      } else if remainingBytes <= bytes / 2 {
         edited.insert(path)
         savedBytes += bytes - remainingBytes
+      } else if newest.added.contains(path) {
+        // Deltas may save much even if every piece has changed, as in a model, and they need an old version.
+        edited.insert(path)
+        savedBytes += bytes
       }
     }
     guard savedBytes >= PatchFootprint.leastBytes else { return nil }

@@ -298,7 +298,7 @@ final class PushPatchSender: Sendable {
       verdict.withLock { $0.scope?.add(patchable) }
       if kind == .plain { notePlan(operations, round: round) }
     }
-    check.onRenames = { links in verdict.withLock { $0.renames = links } }
+    check.onRenames = { renames in verdict.withLock { $0.renames = renames.links } }
     let position = try await withThrowingTaskGroup(of: KeyspacePosition?.self) {
       [check, base, source] group in
       defer { group.cancelAll() }

@@ -19,6 +19,8 @@ struct Renames: Sendable {
   var moves: [Move] = []
   /// Deleted files that a new one with mostly the same pieces replaces.
   var edits: [Move] = []
+  /// The two names of each of `edits`, if the peer deletes.
+  var editedLinks: [Link] = []
   /// The files with pieces that are in neither `moves` nor `edits`.
   var unrelated = UnrelatedFiles()
   /// The local files of `links`, and the changed local files with the same content.
@@ -156,6 +158,7 @@ struct RenameFinder: Sendable {
       if let copy = copies.takeCopy(of: contents) {
         edited.insert(copy)
         renames.edits.append(move)
+        if isPush { renames.editedLinks.append(Renames.Link(local: added[copy].path, remote: old.path)) }
       } else if !contents.isEmpty {
         renames.unrelated.deleted.append(move)
       }

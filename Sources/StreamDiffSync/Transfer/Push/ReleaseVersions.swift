@@ -25,7 +25,8 @@ struct ReleaseVersions {
       // A comparison that breaks off begins again.
       session.onCompare = { _ in difference.withLock { $0 = Restoration.Difference() } }
       session.onPlan = { _, operations in difference.withLock { $0.add(operations) } }
-      session.onRenames = { links in
+      session.onRenames = { renames in
+        let links = renames.links + renames.editedLinks
         let oldNames = Dictionary(links.map { ($0.local, $0.remote) }) { first, _ in first }
         difference.withLock { $0.oldNames = oldNames }
       }

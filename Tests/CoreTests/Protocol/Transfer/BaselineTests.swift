@@ -71,13 +71,18 @@ import Testing
   }
 
   /// - Parameter bytes: 0 for a deletion.
-  private static func difference(_ bytes: [String: Int], renamed: [String: String] = [:])
+  private static func difference(
+    _ bytes: [String: Int], renamed: [String: String] = [:], added: Set<String> = []
+  )
     -> Restoration.Difference
   {
     var difference = Restoration.Difference()
     for (path, count) in bytes {
       let change: PlannedOperation.Change = count == 0 ? .delete : .put(valueBytes: count)
-      difference.add([PlannedOperation(key: Array(path.utf8) + [0], change: change, expectation: .any)])
+      difference.add([
+        PlannedOperation(
+          key: Array(path.utf8) + [0], change: change, expectation: added.contains(path) ? .absent : .any)
+      ])
     }
     for (new, old) in renamed { difference.oldNames[Array(new.utf8)] = Array(old.utf8) }
     return difference
@@ -97,6 +102,15 @@ import Testing
     #expect(restoration.edited == [Array("edited".utf8)])
     #expect(restoration.oldNames == [Array("moved".utf8): Array("old/name".utf8)])
     #expect(restoration.directories == [Array("old/".utf8)])
+  }
+
+  @Test("a file whose pieces have all changed comes from the channel only if the newest version lacks it")
+  func rewrittenFile() {
+    let sizes = ["model": 1 << 20]
+    let lacking = Self.difference(sizes, added: ["model"])
+    #expect(Restoration(from: Self.difference(sizes), over: lacking)?.edited == [Array("model".utf8)])
+    #expect(Restoration(from: Self.difference(sizes), over: Self.difference(sizes)) == nil)
+    #expect(Restoration(from: lacking, over: lacking) == nil)
   }
 
   @Test("nothing is restored for a few bytes, or over content that a new file needs")
