@@ -324,17 +324,14 @@ extension RepositoryPush: RetainedVersions {
     return try await push(source, options, in: session, after: pin)
   }
 
-  /// The version of the channel, or of `stable` for a new one, if building on it costs much less than building on the latest.
+  /// The donor of a release, if a channel still names it, and building on it costs much less than building on the latest.
   private func closerVersion(
     than latest: RepositoryManifest.Keyspace?, to source: some SyncSource, _ options: SyncOptions,
     in catalog: Catalog
   ) async throws -> (number: UInt64, keyspace: RepositoryManifest.Keyspace)? {
-    // A guarded session must count against the latest version.
-    guard let release, let latest, !options.isCompareOnly, options.deletions == .allowed,
-      Self.isExact(source, options),
-      latest.position.root != source.tree.root,
-      let tag = catalog.head.tag(named: release.target.channel) ?? catalog.head.tag(named: .stable),
-      tag.version != catalog.head.versions.last?.number
+    guard let donor = options.donor, let latest, !options.isCompareOnly, Self.isExact(source, options),
+      latest.position.root != source.tree.root, donor != catalog.head.versions.last?.number,
+      catalog.head.tags.contains(where: { $0.version == donor })
     else { return nil }
     func cost(over keyspace: RepositoryManifest.Keyspace) async throws -> Int {
       let content = try await writer.cache.content(of: keyspace, layers: keyspace.layers.count, in: catalog)
@@ -346,12 +343,12 @@ extension RepositoryPush: RetainedVersions {
     let overLatest = try await cost(over: latest)
     guard overLatest >= PatchFootprint.leastBytes else { return nil }
     do {
-      guard let live = try await catalog.manifest(ofListed: tag.version)[latest.name],
+      guard let live = try await catalog.manifest(ofListed: donor)[latest.name],
         live.kind == latest.kind,
         try await cost(over: live) + PatchFootprint.leastBytes <= overLatest,
         try await LostObjects.find(in: [live], of: catalog) == nil
       else { return nil }
-      return (tag.version, live)
+      return (donor, live)
     } catch  where RepositoryError(damageIn: error) != nil {
       return nil
     }

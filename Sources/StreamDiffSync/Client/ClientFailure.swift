@@ -118,6 +118,13 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
   /// Whether the server has refused a change because of the caller's role.
   package var isChangeDenied: Bool { statusReason == .needsWriter || statusReason == .needsOperator }
 
+  func preceded(by text: String) -> Self {
+    var failure = self
+    failure.detail = text + detail
+    if let advice = context?.advice { failure = failure.with(advice.remedy, after: text + advice.problem) }
+    return failure
+  }
+
   /// Appends a hint to `detail`, unless a nested call has done so.
   func adding(hint: String) -> Self {
     var failure = self

@@ -101,6 +101,8 @@ public struct SyncOptions: Sendable {
   var greetsFirst: Bool = false
   /// A copy of what the receiver probably has. If so, a patch replaces the first comparison.
   package var base: PushBase?
+  /// The number of the version from which a release may reuse files. See `PushPlan.Delivery.approved`.
+  package var donor: UInt64?
   /// Where the session keeps temporary files.
   package var spool: SpoolSpace = .temporary
   /// See `PullRequest.follows`.

@@ -208,6 +208,6 @@ def test_a_new_channel_also_passes_against_the_newest_version_but_not_with_a_wro
     for wrong in ({"notes": b"unrelated"}, releases.work / "empty"):
         (releases.work / "empty").mkdir(exist_ok=True)
         for flags in ((), ("--dry-run",)):
-            releases.run(wrong, *flags, to="preview", code=5)
+            assert "stable or the newest version" in releases.run(wrong, *flags, to="preview", code=5).stderr
     assert len(history(server)) == 2
     assert releases.publish(LIVE | {"index": b"next"}, to="preview")["entries_changed"] == 1

@@ -27,15 +27,11 @@ package struct PushPlan: Hashable, Sendable {
   /// Whether comparisons with `references` must precede the delivery.
   package let comparesFirst: Bool
   package let delivery: Delivery
-  /// The root of the local copy that would be the best base; `nil` if any copy will do.
-  package let base: Digest?
 
   /// - Parameters:
   ///   - baseline: `nil` unless the push is that of a release.
   ///   - condition: what the caller itself requires of the newest version. A session has only one condition.
   package init(source root: Digest, baseline: Baseline?, if condition: RootCondition = .any) {
-    let nearest = baseline?.version ?? baseline?.stable
-    base = nearest?.root
     if let version = baseline?.version {
       references = [.version(version)]
     } else if let stable = baseline?.stable {
@@ -47,10 +43,17 @@ package struct PushPlan: Hashable, Sendable {
       (delivery, comparesFirst) = (.substitute(substitute), root != baseline?.version?.root)
     } else if let version = baseline?.version, baseline?.isNewest == true, condition == .any {
       (delivery, comparesFirst) = (.onTop(of: version), false)
-    } else if let nearest {
+    } else if let nearest = Self.nearest(in: baseline) {
       (delivery, comparesFirst) = (.approved(donor: nearest), true)
     } else {
       (delivery, comparesFirst) = (.ordinary, false)
     }
+  }
+
+  /// The root of the local copy that would be the best base; `nil` if any copy will do. It does not depend on the source.
+  package static func base(after baseline: Baseline?) -> Digest? { nearest(in: baseline)?.root }
+
+  private static func nearest(in baseline: Baseline?) -> VersionLog.Version? {
+    baseline?.version ?? baseline?.stable
   }
 }

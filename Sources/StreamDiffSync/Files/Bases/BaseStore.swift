@@ -92,7 +92,7 @@ struct BaseStore: Sendable {
   )
     -> (any SyncSource)?
   {
-    let best = PushPlan(source: source.tree.root, baseline: baseline).base
+    let best = PushPlan.base(after: baseline)
     let exact = copy(.automatic, holding: best)
     guard exact != nil || copy(.asked, holding: best) == nil else { return nil }
     let kept = exact ?? copy(.automatic, for: channel)

@@ -225,7 +225,7 @@ struct PushBases: Sendable {
     confirming isCurrent: (Digest) async throws -> Bool
   ) async throws -> any SyncSource {
     let check = ScanMeter()
-    let best = PushPlan(source: source.tree.root, baseline: try await options.baseline?()).base
+    let best = PushPlan.base(after: try await options.baseline?())
     let (kept, record) = try await observer.show(.scan(check, as: .readingBase)) {
       await FileThreads.run {
         let copy = memory.store.copy(.asked, holding: best) ?? memory.store.copy(.asked, for: options.channel)

@@ -97,7 +97,12 @@ struct PushDriver {
       return try await plan(&attempt)
     case .judge(let reference):
       let verdict = try await versions.compare(attempt, with: reference)
-      (progress.verdicts[reference], progress.judged) = (verdict, verdict.result)
+      progress.judged = verdict.result
+      if !progress.verdicts.isEmpty {
+        progress.judged?.refusal = verdict.result.refusal?.preceded(
+          by: "a new channel must resemble stable or the newest version; in the newest one, ")
+      }
+      progress.verdicts[reference] = verdict
       return .judged(passes: verdict.result.refusal == nil)
     case .send(let delivery):
       progress.sent = try await send(&attempt, as: delivery)

@@ -71,6 +71,7 @@ struct ReleaseVersions {
     async throws
   {
     guard !attempt.hasBegun else { return }
+    attempt.options.donor = donor.number
     if attempt.options.deletions == .guarded { attempt.options.deletions = .allowed }
     // The request names the new choice, so that no guarded push resumes this draft.
     attempt.options.publish = options.publishRequest(for: attempt.local, deletions: attempt.options.deletions)

@@ -18,19 +18,18 @@ import Testing
     ] {
       #expect(plan.delivery == .approved(donor: live) && plan.comparesFirst)
       #expect(plan.references == [.version(live)])
-      #expect(plan.base == live.root)
     }
+    #expect(PushPlan.base(after: baseline.overtaken) == live.root)
   }
 
   @Test("a new channel is judged against stable and then the newest version, and reuses the files of stable")
   func newChannel() {
     let stable = Self.version(1)
-    let plan = PushPlan(
-      source: numberedRoot(9),
-      baseline: Baseline(version: nil, isNewest: false, substitutes: [], stable: stable))
+    let baseline = Baseline(version: nil, isNewest: false, substitutes: [], stable: stable)
+    let plan = PushPlan(source: numberedRoot(9), baseline: baseline)
     #expect(plan.references == [.version(stable), .newest])
     #expect(plan.delivery == .approved(donor: stable) && plan.comparesFirst)
-    #expect(plan.base == stable.root)
+    #expect(PushPlan.base(after: baseline) == stable.root)
     let first = PushPlan(
       source: numberedRoot(9), baseline: Baseline(version: nil, isNewest: false, substitutes: []))
     #expect(first.delivery == .ordinary && !first.comparesFirst)
