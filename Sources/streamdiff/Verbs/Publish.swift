@@ -43,8 +43,9 @@ struct Publish: ReleaseCommand {
   @Flag(help: "Allow deletion of more than half of the files.") var deleteAnyway = false
   @Flag(help: "Send what symbolic links lead to.") var copyLinks = false
   @Flag(help: "Keep the copy of SOURCE for the next patch, however large it is.") var keepBase = false
-  @Flag(help: "Keep no copy of SOURCE for the next patch, and remove the last one.") var noKeepBase: Bool =
-    false
+  @Flag(help: "Keep no copy of SOURCE for the next patch, and remove those of all channels.") var noKeepBase:
+    Bool =
+      false
   @Option(
     help: ArgumentHelp("A copy of the previous version, for a patch.", valueName: "old"), completion: .file())
   var base: String?

@@ -121,8 +121,27 @@ def test_channels_with_unrelated_content_get_a_copy_each(publish, tmp_path, flag
     assert [is_small(each) for each in results] == [False, False, False, True, True, True]
     copies = set(map(copy_of, results))
     assert sum(copy.exists() for copy in copies) == 2
+    for summary in copy_of(results[0]).parent.glob("*/summary"):
+        summary.write_bytes(b"")
     command("publish", source, "app:staging", "--no-keep-base")
     assert not any(copy.exists() for copy in copies)
+
+
+@pytest.mark.usefixtures("publish")
+def test_the_copies_of_two_channels_share_equal_files_until_one_changes(tmp_path):
+    video = random.Random(1).randbytes(5_000_000)
+
+    def release(seed, step, video):
+        files = {"model": weights(seed, 2 * SIZE, step), "video": video}
+        source = write_tree(tmp_path / "source", files)
+        result = json.loads(command("publish", source, f"app:channel{seed}", "--json").stdout)
+        return next(path for path in copy_of(result).iterdir() if path.stat().st_size == len(video))
+
+    first, second = [release(seed, step, video) for step in range(2) for seed in range(2)][-2:]
+    assert first != second and first.samefile(second)
+    edited = b"edit" + video[4:]
+    assert release(0, 2, edited).read_bytes() == edited
+    assert second.read_bytes() == video
 
 
 def test_no_keep_base_names_a_copy_that_it_cannot_remove(publish, tmp_path, small_disk, monkeypatch):

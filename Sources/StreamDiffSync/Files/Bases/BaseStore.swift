@@ -1,10 +1,11 @@
 import Glibc
 import StreamDiffCore
 
-/// The copies that a publisher keeps of one keyspace of one destination, as the bases of its next patches.
+/// What a publisher keeps of one keyspace of one destination, as the bases of its next patches: copies, and the record of its
+/// last source.
 ///
-/// All channels share one `KeptBase`, until one of them needs its own. A release finds a copy by its root, whichever policy
-/// or address has left it. Functions that are not `async` block.
+/// All channels share one `KeptBase`, until one of them needs its own. Equal files of two copies are hard links. A release
+/// finds a copy by its root, whichever policy or address has left it. Functions that are not `async` block.
 struct BaseStore: Sendable {
   /// Each policy has its own folder, so an automatic copy never displaces one that the user has asked for.
   enum Policy: String {
@@ -18,25 +19,63 @@ struct BaseStore: Sendable {
   typealias Comparison = @Sendable ([UInt8]) -> UInt64
 
   private static let maximumMarks: Int = 256
+  private static let maximumRecords: Int = 256
+  private static let maximumRecordBytes: Int = 2 << 20
+  /// The bytes of `keyspace` with which the name of a channel's own copy from `--keep-base` begins.
+  private static let prefixBytes: Int = 16
 
   private let cache: String
-  private let name: Digest
+  private var name: Digest
+  /// See `CopySummary.keyspace`. It also names the record that holds the `name` of the latest push to any destination.
   private let keyspace: Digest
+  private let records: PrivateDirectory
 
   /// Creates nothing.
-  /// - Parameter keyspace: see `CopySummary.keyspace`.
-  init(in cache: String, named name: Digest, keyspace: Digest) {
+  init(in cache: String, for keyspace: KeyspaceName, at destination: String) {
     self.cache = cache
-    self.name = name
-    self.keyspace = keyspace
+    name = SHA256.digest(PathText.bytes("\(geteuid())\0\(destination)\0\(keyspace)"))
+    self.keyspace = SHA256.digest(PathText.bytes("\(geteuid())\0\(keyspace)"))
+    records = PrivateDirectory(cache, suffix: ".source")
   }
+
+  // MARK: The last source
+
+  var lastSource: SourceRecord? {
+    records.read(name, limit: Self.maximumRecordBytes).flatMap { SourceRecord(decoding: $0) }
+  }
+
+  /// The store of the latest push, if that went to another destination. It may be another address of the same group.
+  var ofOtherAddress: BaseStore? {
+    var reader = LittleEndianReader(records.read(keyspace, limit: Digest.byteCount) ?? [])
+    guard let latest = reader.digest(), latest != name else { return nil }
+    var other = self
+    other.name = latest
+    return other
+  }
+
+  func save(lastSource record: SourceRecord?) {
+    guard let record else {
+      unlink(PathText.cString(records.path(of: name)))
+      return
+    }
+    try? records.write(record.encode(), as: name, isDurable: false)
+    try? records.write(name.bytes, as: keyspace, isDurable: false)
+    records.prune(keepingFiles: Self.maximumRecords, bytes: .max)
+  }
+
+  // MARK: Copies
 
   /// The copy for one channel: its own if it has or needs one, and otherwise the shared one.
   func copy(_ policy: Policy, for channel: VersionTag? = nil, needsOwn: Bool = false) -> KeptBase {
     let shared = KeptBase(in: cache, folder: policy.rawValue, named: name)
     guard let channel else { return shared }
-    let own = KeptBase(
-      in: cache, folder: policy.rawValue, named: SHA256.digest(name.bytes + Array(channel.description.utf8)))
+    var ownName = SHA256.digest(name.bytes + Array(channel.description.utf8))
+    if policy == .asked {
+      // `allCopies` must find this copy even if a crash has destroyed its summary.
+      let bytes = Array(keyspace.bytes.prefix(Self.prefixBytes) + ownName.bytes.dropFirst(Self.prefixBytes))
+      ownName = Digest(copying: bytes.span.bytes)
+    }
+    let own = KeptBase(in: cache, folder: policy.rawValue, named: ownName)
     return needsOwn || PathText.exists(own.path) ? own : shared
   }
 
@@ -60,7 +99,9 @@ struct BaseStore: Sendable {
   /// The copies of this keyspace for all channels and addresses, and the automatic ones whose keyspace is unknown.
   var allCopies: [KeptBase] {
     let (asked, automatic) = (copy(.asked), copy(.automatic))
-    return [asked, automatic] + asked.neighbors().filter { $0.summary?.keyspace == keyspace }
+    let prefix = keyspace.bytes.prefix(Self.prefixBytes)
+    return [asked, automatic]
+      + asked.neighbors().filter { $0.name.bytes.starts(with: prefix) || $0.summary?.keyspace == keyspace }
       + automatic.neighbors().filter { ($0.summary?.keyspace ?? keyspace) == keyspace }
   }
 
@@ -71,7 +112,12 @@ struct BaseStore: Sendable {
   ) async throws -> (bytes: UInt64, missing: [[UInt8]]) {
     let content = source.content
     let (files, size) = await FileThreads.run { (content.buckets, diskBytes(of: content)) }
-    return try await kept.update(to: source, mayEdit: mayEdit, meter: meter, lockTimeout: lockTimeout) {
+    let siblings = await FileThreads.run {
+      allCopies.filter { $0.path != kept.path && PathText.exists($0.path) }
+    }
+    return try await kept.update(
+      to: source, beside: siblings, mayEdit: mayEdit, meter: meter, lockTimeout: lockTimeout
+    ) {
       isComplete in
       CopySummary(
         keyspace: keyspace, root: content.tree.root, diskBytes: size, files: isComplete ? files : nil)

@@ -30,7 +30,7 @@ package struct KeptBase: Sendable {
 
   /// Holds the copies of all keyspaces.
   private let parent: String
-  private var name: Digest
+  private(set) var name: Digest
 
   /// Creates nothing.
   init(in cache: String, folder: String, named name: Digest) {
@@ -103,12 +103,14 @@ package struct KeptBase: Sendable {
 
   /// Makes the copy equal to `source`, copying only the contents that it lacks.
   /// - Parameters:
+  ///   - siblings: other copies, whose files this one may share.
   ///   - mayEdit: allows `KeptEdit`. Pass `false` after a push without a patch, which a damaged copy may have caused.
   ///   - summarize: makes the summary, before the files are written and after all have been.
   /// - Returns: the size of the copy, and the paths that have changed since their scan and are missing from it.
   /// - Throws: a `FileError`, after which no copy is left unless another push is writing it.
   func update(
-    to source: DirectorySource, mayEdit: Bool, meter: ScanMeter, lockTimeout: Duration,
+    to source: DirectorySource, beside siblings: [KeptBase], mayEdit: Bool, meter: ScanMeter,
+    lockTimeout: Duration,
     summarize: @escaping Summarize
   ) async throws -> (
     bytes: UInt64, missing: [[UInt8]]
@@ -119,7 +121,7 @@ package struct KeptBase: Sendable {
     return try await withTaskCancellationHandler {
       try await FileThreads.run { () throws in
         do {
-          return try write(source, in: lock, mayEdit: mayEdit, meter, summarize) {
+          return try write(source, in: lock, beside: siblings, mayEdit: mayEdit, meter, summarize) {
             isCancelled.load(ordering: .relaxed)
           }
         } catch let error as FileError {
@@ -153,7 +155,8 @@ package struct KeptBase: Sendable {
   }
 
   private func write(
-    _ source: DirectorySource, in directory: OpenFile, mayEdit: Bool, _ meter: ScanMeter,
+    _ source: DirectorySource, in directory: OpenFile, beside siblings: [KeptBase], mayEdit: Bool,
+    _ meter: ScanMeter,
     _ summarize: Summarize, isCancelled: () -> Bool
   ) throws
     -> (bytes: UInt64, missing: [[UInt8]])
@@ -165,6 +168,7 @@ package struct KeptBase: Sendable {
     var bytes = wanted.values.reduce(UInt64(0)) { $0 + ($1.file?.size ?? 0) }
     let names = try RootedDirectory.names(in: directory, path: path)
     var outdated = Set(names.filter { wanted.removeValue(forKey: $0) == nil })
+    for sibling in siblings { wanted = wanted.filter { !sibling.link($0.key, into: directory) } }
     let edits =
       mayEdit ? KeptEdit.plan(for: wanted, taking: &outdated, in: directory, former: loadIndex) : [:]
     // Old contents go first, so that two versions never need space together.
@@ -200,6 +204,13 @@ package struct KeptBase: Sendable {
     }
     if missing.isEmpty { try save(summarize(true), in: directory) }
     return (bytes, missing)
+  }
+
+  /// Gives one of its files a further name in another copy. `KeptEdit` spares such a file.
+  /// - Returns: `false` if it lacks the file, or the file system has no hard links.
+  private func link(_ name: [UInt8], into directory: OpenFile) -> Bool {
+    let file = PathText.cString("\(path)/\(PathText.string(name))")
+    return withCString(name) { linkat(AT_FDCWD, file, directory.descriptor, $0, 0) } == 0
   }
 
   private func save(_ summary: CopySummary, in directory: OpenFile) throws {

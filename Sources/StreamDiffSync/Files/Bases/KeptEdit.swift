@@ -44,7 +44,7 @@ struct KeptEdit {
     }
     let name = old.keptName
     var status = stat()
-    // A tool that removes duplicates may have made it a hard link to one of the user's files.
+    // Another copy may share it. A tool that removes duplicates may even have linked it to one of the user's files.
     guard withCString(name, { fstatat(directory.descriptor, $0, &status, AT_SYMLINK_NOFOLLOW) }) == 0,
       status.st_mode & S_IFMT == S_IFREG, status.st_nlink == 1, status.st_size == old.size
     else { return nil }

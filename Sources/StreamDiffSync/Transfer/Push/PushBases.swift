@@ -11,7 +11,7 @@ struct PushBases: Sendable {
     var base: Result<PushBase, Fallback> = .failure(.noKnownBase)
     /// See `ChangeList.hasOwnLayout`.
     fileprivate(set) var hasOwnLayout: Bool = false
-    fileprivate var memory: Memory?
+    fileprivate var store: BaseStore?
     /// The source's path without symbolic links, as of its scan.
     fileprivate var path: String?
 
@@ -26,45 +26,6 @@ struct PushBases: Sendable {
         $0.file?.size ?? 0 >= Fallback.notableBytes && !known.contains($0.path)
       }.map(\.path)
       return Set(FileSuccession.namesakes(of: deleted, among: added).map { added[$0.new] })
-    }
-  }
-
-  /// What the cache directory holds for one keyspace of one destination.
-  fileprivate struct Memory: Sendable {
-    private static let maximumRecords = 256
-    private static let maximumRecordBytes = 2 << 20
-
-    let store: BaseStore
-    private let records: PrivateDirectory
-    private let directory: String
-    private let name: Digest
-    /// Names the file that holds the `name` of the latest push to such a keyspace of any destination.
-    private let latest: Digest
-
-    init(in directory: String, named name: Digest, latest: Digest) {
-      store = BaseStore(in: directory, named: name, keyspace: latest)
-      records = PrivateDirectory(directory, suffix: ".source")
-      (self.directory, self.name, self.latest) = (directory, name, latest)
-    }
-
-    /// The memory of the latest push, if that went to another destination. It may be another address of the same group.
-    func other() -> Memory? {
-      var reader = LittleEndianReader(records.read(latest, limit: Digest.byteCount) ?? [])
-      return reader.digest().flatMap { $0 == name ? nil : Memory(in: directory, named: $0, latest: latest) }
-    }
-
-    func load() -> SourceRecord? {
-      records.read(name, limit: Self.maximumRecordBytes).flatMap { SourceRecord(decoding: $0) }
-    }
-
-    func save(_ record: SourceRecord?) {
-      guard let record else {
-        unlink(PathText.cString(records.path(of: name)))
-        return
-      }
-      try? records.write(record.encode(), as: name, isDurable: false)
-      try? records.write(name.bytes, as: latest, isDurable: false)
-      records.prune(keepingFiles: Self.maximumRecords, bytes: .max)
     }
   }
 
@@ -83,11 +44,11 @@ struct PushBases: Sendable {
     var choice = Choice()
     if case .directory(let source) = local {
       choice = await FileThreads.run {
-        let memory = memory(for: source)
-        if options.baseKeeping == .never { memory.map(removeCopies) }
+        let store = store(for: source)
+        if options.baseKeeping == .never { store.map(removeCopies) }
         return Choice(
-          hasOwnLayout: true, memory: memory, path: source.location.resolvedPath,
-          former: memory?.load()?.largeFiles.map(\.path) ?? [])
+          hasOwnLayout: true, store: store, path: source.location.resolvedPath,
+          former: store?.lastSource?.largeFiles.map(\.path) ?? [])
       }
     }
     if let path = options.base {
@@ -113,17 +74,15 @@ struct PushBases: Sendable {
   /// Whether the keyspace may keep paths that the scan of a base leaves out.
   private var isFiltered: Bool { !exclusions.isEmpty && !options.deletesExcluded }
 
-  private func memory(for source: DirectorySource) -> Memory? {
+  private func store(for source: DirectorySource) -> BaseStore? {
     let directory = options.cacheDirectory(
       outside: source.location.file == nil ? source.location.path : nil, excluding: exclusions)
-    let identity = PathText.bytes("\(geteuid())\0\(client.destination)\0\(keyspace)")
-    let latest = SHA256.digest(PathText.bytes("\(geteuid())\0\(keyspace)"))
-    return directory.map { Memory(in: $0, named: SHA256.digest(identity), latest: latest) }
+    return directory.map { BaseStore(in: $0, for: keyspace, at: client.destination) }
   }
 
   /// The user may be withdrawing a secret, and must know of a copy that stays. Blocks.
-  private func removeCopies(in memory: Memory) {
-    for copy in memory.store.allCopies {
+  private func removeCopies(in store: BaseStore) {
+    for copy in store.allCopies {
       copy.remove()
       guard PathText.exists(copy.path) else { continue }
       observer.warn("--no-keep-base could not remove \(PathText.display(copy.path)): delete it yourself")
@@ -185,13 +144,13 @@ struct PushBases: Sendable {
   }
 
   private func automaticBase(for local: LocalSource, _ choice: Choice) async throws -> (any SyncSource)? {
-    guard options.settings.delta != .never, case .directory(let source) = local, let memory = choice.memory,
+    guard options.settings.delta != .never, case .directory(let source) = local, let store = choice.store,
       let baseline = try await options.baseline?()
     else { return nil }
     let meter = ScanMeter()
     return try await observer.show(.scan(meter, as: .readingBase)) {
       await FileThreads.run {
-        memory.store.automaticBase(
+        store.automaticBase(
           for: source.content, on: options.channel, replacing: baseline, meter: meter)
       }
     }
@@ -202,14 +161,14 @@ struct PushBases: Sendable {
   ) async throws -> any SyncSource {
     guard options.settings.delta != .never else { throw Fallback.deltaNever }
     guard case .directory(let source) = local else { throw Fallback.notFiles }
-    guard let memory = choice.memory, early?.hasFoundEmptyKeyspace != true else { throw Fallback.noKnownBase }
-    if client.sendsPatches, let other = await FileThreads.run({ memory.other() }),
+    guard let store = choice.store, early?.hasFoundEmptyKeyspace != true else { throw Fallback.noKnownBase }
+    if client.sendsPatches, let other = await FileThreads.run({ store.ofOtherAddress }),
       let base = try? await base(
         in: other, of: source, as: format, choice, beside: early, confirming: isKeyspaceRoot)
     {
       return base
     }
-    return try await base(in: memory, of: source, as: format, choice, beside: early) { _ in true }
+    return try await base(in: store, of: source, as: format, choice, beside: early) { _ in true }
   }
 
   private func isKeyspaceRoot(_ root: Digest) async throws -> Bool {
@@ -220,7 +179,7 @@ struct PushBases: Sendable {
 
   /// - Parameter isCurrent: tells whether a base with this root is worth using. It is called only if that would pay.
   private func base(
-    in memory: Memory, of source: DirectorySource, as format: SourceFormat, _ choice: Choice,
+    in store: BaseStore, of source: DirectorySource, as format: SourceFormat, _ choice: Choice,
     beside early: EarlyPush?,
     confirming isCurrent: (Digest) async throws -> Bool
   ) async throws -> any SyncSource {
@@ -228,8 +187,8 @@ struct PushBases: Sendable {
     let best = PushPlan.base(after: try await options.baseline?())
     let (kept, record) = try await observer.show(.scan(check, as: .readingBase)) {
       await FileThreads.run {
-        let copy = memory.store.copy(.asked, holding: best) ?? memory.store.copy(.asked, for: options.channel)
-        return (copy.content(asBaseOf: source.content, meter: check), memory.load())
+        let copy = store.copy(.asked, holding: best) ?? store.copy(.asked, for: options.channel)
+        return (copy.content(asBaseOf: source.content, meter: check), store.lastSource)
       }
     }
     if let kept, kept.tree.root != source.tree.root || client.sendsPatches,
@@ -304,15 +263,15 @@ struct PushBases: Sendable {
   func remember(_ attempt: PushAttempt, _ choice: Choice, in result: inout PushResult) async throws {
     guard case .directory(let source) = attempt.local else { return }
     let isPatched = result.isPatched && !result.isFallbackLarge
-    guard let memory = choice.memory else {
+    guard let store = choice.store else {
       if options.keepsBase { observer.warn("--keep-base keeps no copy: \(PushOptions.cacheIsUnusable)") }
       return
     }
     let isOutdated = !options.keepsBase && result.summary.entriesChanged > 0
-    let (store, channel, sentBytes) = (memory.store, options.channel, result.summary.bytesSent)
+    let (channel, sentBytes) = (options.channel, result.summary.bytesSent)
     let baseline = try await options.baseline?()
     await FileThreads.run {
-      memory.save(choice.path.flatMap { SourceRecord(of: source, at: $0) })
+      store.save(lastSource: choice.path.flatMap { SourceRecord(of: source, at: $0) })
       if isOutdated { store.copy(.asked, for: channel).remove() }
       if options.keepsBase { store.copy(.automatic, for: channel).remove() }
       store.copy(.asked).pruneIdle()
