@@ -81,8 +81,14 @@ package final class PlanSummary: Sendable {
     }
   }
 
+  /// The planned bytes of all files.
+  var fileBytes: UInt64 { state.withLock { $0.fileBytes.values.reduce(0, +) } }
+
   /// The planned bytes of a file.
   func bytes(of path: [UInt8]) -> UInt64 { state.withLock { $0.fileBytes[Self.hash(path)] ?? 0 } }
+
+  /// Whether the plan changes a file of which the receiver has another version.
+  func replaces(_ path: [UInt8]) -> Bool { state.withLock { $0.replaced.contains(Self.hash(path)) } }
 
   /// The planned bytes of a file; 0 unless the receiver has another version of it.
   func replacedBytes(of path: [UInt8]) -> UInt64 {

@@ -163,6 +163,22 @@ def test_unrelated_content_travels_once_and_without_a_patch(publish, tmp_path):
     assert has_arrived(tmp_path)
 
 
+@pytest.mark.parametrize("withdrawn", [{"model": weights(9, 3 * SIZE)}, {}], ids=["replaced", "deleted"])
+@pytest.mark.usefixtures("publish")
+def test_a_patch_says_why_a_large_file_has_travelled_whole(tmp_path, withdrawn):
+    library = {"library": weights(2, 4 * SIZE)}
+    publish_files(tmp_path, library | {"model": weights(1, 3 * SIZE)})
+    (tmp_path / "source/model").unlink()
+    publish_files(tmp_path, library | withdrawn)
+    command("rollback", "app")
+    hotfix = publish_files(tmp_path, {"model": weights(1, 3 * SIZE, 1)})
+    assert hotfix["patched"] and "not the channel's version" in hotfix["patch_fallback"]
+    retrained = publish_files(tmp_path, {"model": weights(3, 3 * SIZE)})
+    assert retrained["patched"] and "model has travelled whole, because it hardly" in retrained["patch_fallback"]
+    assert "patch_fallback" not in publish_files(tmp_path, {"added": weights(4, 3 * SIZE)})
+    assert has_arrived(tmp_path)
+
+
 def publish_files(work, files, *flags):
     return json.loads(command("publish", write_tree(work / "source", files), "app", "--json", *flags).stdout)
 

@@ -34,4 +34,12 @@ package struct RootPatchProgress: Hashable, Sendable {
 
   /// Whether the base has saved less than a tenth.
   package var savesLittle: Bool { output > unaided / 10 * 9 }
+
+  /// Whether the base has saved next to nothing on a part of one frame. If it has saved much on the frame, only a part that
+  /// dominates the frame and accounts for its size can be told from the others.
+  package func savesLittle(onPartOf bytes: Int) -> Bool {
+    if savesLittle { return true }
+    guard bytes > content / 2 else { return false }
+    return output > scaled(toContent: bytes).unaided / 10 * 9
+  }
 }

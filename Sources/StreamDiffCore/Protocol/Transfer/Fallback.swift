@@ -42,6 +42,10 @@ package enum Fallback: Error, Hashable, Sendable, CustomStringConvertible {
   case patchInterrupted
   case patchRefused(String)
 
+  // A patch has brought a large file that has an older version, and has saved nothing on it.
+  case unlikeFile(String)
+  case fileOfOtherVersion(String)
+
   /// The base of a push differs from the keyspace.
   package struct StaleBase: Hashable, Sendable, CustomStringConvertible {
     /// Why the push does not patch the files that match.
@@ -92,11 +96,11 @@ package enum Fallback: Error, Hashable, Sendable, CustomStringConvertible {
       .baseUnreadable,
       .resumedPush, .emptyKeyspace, .staleBase:
       "unknown_base"
-    case .otherFiles: "other_files"
+    case .otherFiles, .fileOfOtherVersion: "other_files"
     case .lackingFiles: "lacking_files"
     case .excludedKeys, .sparedEntries: "excluded_keys"
     case .deadlines: "deadlines"
-    case .smallGain, .littleResemblance, .costlyScan, .emptySource, .mostlyNew: "small_gain"
+    case .smallGain, .littleResemblance, .costlyScan, .emptySource, .mostlyNew, .unlikeFile: "small_gain"
     case .slowEncoder: "slow_encoder"
     case .busy: "busy"
     case .noSpace, .patchTookSpace: "no_space"
@@ -137,6 +141,10 @@ package enum Fallback: Error, Hashable, Sendable, CustomStringConvertible {
     case .offerIgnored: "the server is older, or runs with --delta never"
     case .patchInterrupted: "the patch was interrupted"
     case .patchRefused(let reason): "the server reports: \(reason)"
+    case .unlikeFile(let path):
+      "\(path) has travelled whole, because it hardly resembles its old version in the base"
+    case .fileOfOtherVersion(let path):
+      "\(path) has travelled whole, because the base on this machine is not the channel's version, but a withdrawn one or that of another channel"
     }
   }
 }

@@ -24,6 +24,11 @@ package struct Restoration: Hashable, Sendable {
         if isRecord, operation.expectation == .absent { added.insert(path) }
       }
     }
+
+    /// Whether the source has new content for a file that the version has, perhaps under another name.
+    package func replaces(_ path: [UInt8]) -> Bool {
+      oldNames[path] != nil || bytes[path, default: 0] > 0 && !added.contains(path)
+    }
   }
 
   /// The paths at which the source equals the channel's version.

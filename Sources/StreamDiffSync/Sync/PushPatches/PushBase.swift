@@ -18,6 +18,7 @@ package final class PushBase: Sendable {
   private let warn: @Sendable (Fallback) -> Void
   private let route: Mutex<PushRoute>
   private let restored: Mutex<RestoredFiles?> = Mutex(nil)
+  private let whole: Mutex<[[UInt8]: Int]> = Mutex([:])
 
   /// - Parameters:
   ///   - isFiltered: whether the base was read with exclusions.
@@ -37,6 +38,12 @@ package final class PushBase: Sendable {
   var action: PushRoute.Action { route.withLock(\.action) }
 
   var restoredFiles: RestoredFiles? { restored.withLock { $0 } }
+
+  /// For each large file, the bytes of the last patch for which this copy has saved nothing.
+  var wholeBytes: [[UInt8]: Int] {
+    get { whole.withLock { $0 } }
+    set { whole.withLock { $0 = newValue } }
+  }
 
   /// Makes the receiver take some files from a channel's version, whatever this copy holds.
   func restore(_ files: RestoredFiles) {

@@ -381,6 +381,9 @@ final class PushPatchSender: Sendable {
       )
       if receiver.patchEffort == .quick { encoder.effort = { adaptation.patchEffort } }
       encoder.highestLevel = adaptation.highestLevel
+      var wholeBytes: [[UInt8]: Int] = [:]
+      encoder.didSendWhole = { wholeBytes[$0, default: 0] += $1 }
+      defer { base.wholeBytes = wholeBytes }
       let isLong = kind == .directory && source.tree.count - 2 * source.countedEntries > 1 << 20
       let lacksLongLists = isLong && !receiver.patchAbilities.contains(.longLists)
       base.step(.encoding(contentBytes: encoder.header.putBytes, lacksLongLists: lacksLongLists))

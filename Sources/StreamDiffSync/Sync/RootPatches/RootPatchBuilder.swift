@@ -45,6 +45,8 @@ struct RootPatchBuilder {
   var usesSpareCores: () -> Bool = { true }
   /// `false` if this program has cut the target's pieces, as a decoder will.
   var checksCuts: Bool = true
+  /// Learns of the large parts of files for which the base has saved nothing, before their frame is written.
+  var didSendWhole: (_ path: [UInt8], _ bytes: Int) -> Void = { _, _ in }
   /// Rises with each frame.
   private(set) var frameNumber = 0
   private(set) var needs: PatchAbilities = []
@@ -69,11 +71,13 @@ struct RootPatchBuilder {
     let writer: RootPatchFrameWriter
     let bytes: [UInt8]
     let pending: Pending
+    let readsBase: Bool
   }
 
   /// A frame whose data has been read.
   private struct Pending: Sendable {
     var input: FramePacker.Input
+    let runs: [DeflateFiles.Run]
     let takenBytes: Int
     let isLast: Bool
   }
@@ -261,7 +265,7 @@ struct RootPatchBuilder {
         pieces: frame.pieces,
         progress: try RootPatchProgress(data: data, output: 0), weight: weight,
         deflate: deflate, guessed: guessed)
-      return Pending(input: input, takenBytes: frame.takenBytes, isLast: isLast)
+      return Pending(input: input, runs: frame.runs, takenBytes: frame.takenBytes, isLast: isLast)
     }
   }
 
@@ -287,7 +291,7 @@ struct RootPatchBuilder {
       var writer = writer
       let bytes = try writer.frame(
         plan: plan.encoded, data: pending.input.data, packedData: packed?.bytes ?? [], level: level)
-      return Finished(writer: writer, bytes: bytes, pending: pending)
+      return Finished(writer: writer, bytes: bytes, pending: pending, readsBase: !plan.references.isEmpty)
     }
     try writeFinished(isDraining: false)
   }
@@ -298,6 +302,10 @@ struct RootPatchBuilder {
     let pending = finished.pending
     var progress = pending.input.progress
     progress.output = finished.bytes.count
+    for run in pending.runs where run.bytes.count >= Self.leastSharedBytes {
+      guard !finished.readsBase || progress.savesLittle(onPartOf: run.bytes.count) else { continue }
+      didSendWhole(run.file.path, run.bytes.count)
+    }
     progress.content += pending.takenBytes
     try write(finished.bytes, progress, pending.isLast)
   }

@@ -24,6 +24,8 @@ package struct RootPatchEncoder {
   package var highestLevel: Int32 = .max
   /// Asked for each frame. The bytes of the patch do not depend on the answers.
   package var usesSpareCores: () -> Bool = { true }
+  /// See `RootPatchBuilder.didSendWhole`. An estimate does not call it.
+  var didSendWhole: (_ path: [UInt8], _ bytes: Int) -> Void = { _, _ in }
   package let header: RootPatchHeader
   private let old: RootPatchContent
   private let new: RootPatchContent
@@ -182,6 +184,7 @@ package struct RootPatchEncoder {
       abilities: abilities, search: search, sampling: sampling, write: write)
     builder.usesSpareCores = usesSpareCores
     builder.repeats = repeats
+    if sampling == nil { builder.didSendWhole = didSendWhole }
     builder.checksCuts = !changes.hasOwnLayout
     return builder
   }

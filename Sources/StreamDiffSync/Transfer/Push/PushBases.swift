@@ -16,17 +16,7 @@ struct PushBases: Sendable {
     fileprivate var path: String?
 
     /// The large files of the last push.
-    fileprivate var former: [[UInt8]] = []
-
-    /// The new large files that have taken the place of deleted ones, as the next checkpoint does.
-    fileprivate func successors(in local: LocalSource) -> Set<[UInt8]> {
-      guard case .directory(let source) = local else { return [] }
-      let (deleted, known) = (former.filter { source.content.entry($0) == nil }, Set(former))
-      let added = source.content.entries.filter {
-        $0.file?.size ?? 0 >= Fallback.notableBytes && !known.contains($0.path)
-      }.map(\.path)
-      return Set(FileSuccession.namesakes(of: deleted, among: added).map { added[$0.new] })
-    }
+    fileprivate(set) var former: [[UInt8]] = []
   }
 
   let keyspace: KeyspaceName
@@ -222,43 +212,6 @@ struct PushBases: Sendable {
 
   // MARK: After the push
 
-  /// Says how the changes have travelled, and why a large part of them had no patch.
-  /// - Parameter result: has its byte counts.
-  func explain(_ choice: Choice, in result: inout PushResult, of attempt: PushAttempt) {
-    let local = attempt.local
-    let plan = attempt.log
-    let moved = client.sendsPatches ? result.summary.bytesSent : result.summary.bytesReceived
-    let isLarge = moved >= Fallback.notableBytes && result.summary.mode != .full
-    let successors = isLarge && plan.deleted > 0 ? choice.successors(in: local) : []
-    switch choice.base {
-    case .success(let base):
-      result.isPatched = base.isUsed
-      let fallback = base.fallback(payloadBytes: attempt.payloadBytes)
-      result.patchFallback =
-        options.base != nil
-        ? fallback?.description
-        : isLarge ? fallback.map { "with the last push's content as the base, \($0)" } : nil
-      if isLarge, fallback == .littleResemblance {
-        result.patchFallback = Fallback.littleResemblance.description
-      }
-    case .failure(let reason):
-      guard isLarge, plan.replacedBytes >= Fallback.notableBytes || !successors.isEmpty else { return }
-      result.patchFallback = reason.description
-    }
-    result.isFallbackLarge = isLarge && result.patchFallback != nil
-    guard isLarge, !result.isPatched, client.sendsPatches, options.base == nil, !options.keepsBase,
-      options.settings.delta != .never, case .directory(let source) = local
-    else { return }
-    let reused = result.summary.bytesReused
-    let resent = source.content.entries.first { entry in
-      guard let size = entry.file?.size, size >= Fallback.notableBytes else { return false }
-      let changed =
-        successors.contains(entry.path) ? plan.bytes(of: entry.path) : plan.replacedBytes(of: entry.path)
-      return BasePolicy.hasResent(fileOf: size, changed: changed, reused: reused)
-    }
-    result.resentFile = resent?.path
-  }
-
   /// Records the source of a complete push, and renews or removes its copy. A failure only costs the next patch.
   func remember(_ attempt: PushAttempt, _ choice: Choice, in result: inout PushResult) async throws {
     guard case .directory(let source) = attempt.local else { return }
@@ -313,7 +266,7 @@ struct PushBases: Sendable {
 }
 
 extension PushOptions {
-  fileprivate var keepsBase: Bool { baseKeeping == .always }
+  var keepsBase: Bool { baseKeeping == .always }
 
   fileprivate static let cacheIsUnusable =
     "the cache directory is off or inside SOURCE: set STREAMDIFF_CACHE_DIR to another directory, or --exclude it"

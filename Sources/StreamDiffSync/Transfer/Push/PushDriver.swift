@@ -29,6 +29,12 @@ struct PushDriver {
     var judged: PushResult?
     var sent: PushResult?
     var remainingDamage: ClientFailure?
+
+    /// The version that a release has been compared with before it was sent.
+    var donor: (root: Digest, difference: Restoration.Difference)? {
+      for case (.version(let version), let verdict) in verdicts { return (version.root, verdict.difference) }
+      return nil
+    }
   }
 
   private var options: PushOptions { transfer.options }
@@ -235,7 +241,10 @@ struct PushDriver {
     await transfer.warnOfHistory(after: result.version, client)
     start.finish(&result.summary)
     guard !attempt.options.isCompareOnly else { return result }
-    bases.explain(choice, in: &result, of: attempt)
+    PatchExplanation(
+      choice: choice, attempt: attempt, options: options, sendsPatches: client.sendsPatches,
+      channel: progress.donor
+    ).add(to: &result)
     if result.isComplete { try await bases.remember(attempt, choice, in: &result) }
     return result
   }
