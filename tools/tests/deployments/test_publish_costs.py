@@ -50,6 +50,21 @@ def test_each_process_hashes_a_changed_byte_as_seldom_as_it_can(tmp_path, monkey
     assert dict(zip(roles, passes, strict=True)) == {"publisher": 2, "server": 1, "machine": 1}
 
 
+def test_the_publisher_hashes_few_keys(fleet, tmp_path):
+    """Besides the pieces and the frames, at most 8 % of a model's size: the keys of both versions, and their leaves."""
+    size = 40_000_000
+    counter = write_tree(tmp_path, {"counter": bytes(8)}) / "counter"
+    library = shim(tmp_path, ROOT / "tools/tests/shims/counted_hashes.c")
+
+    def hashed(step):
+        source = write_tree(tmp_path / "source", {"model": weights(1, size, step)})
+        command("publish", source, "app", LD_PRELOAD=library, HASHED_BYTES=counter, STREAMDIFF_SHA256="libcrypto")
+        return int.from_bytes(counter.read_bytes(), sys.byteorder)
+
+    first = hashed(0)
+    assert 0 < (hashed(1) - first) / size - 2 <= 0.08
+
+
 def test_the_publisher_reads_a_changed_model_and_its_base_four_times(fleet, tmp_path):
     """Once each for the scan, the patch, its base and the next copy."""
     size = 8_000_000
