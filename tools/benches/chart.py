@@ -19,7 +19,7 @@ from updates_picture import Update, save
 def medians(name: str, link: int, runs: list[Any]) -> Update:
     seconds, megabytes = [], []
     for run in ("laptop", "fresh", "rsync"):
-        wanted = {"row": name, "link": link, "is_tenth": False, "run": run}
+        wanted = {"row": name, "link": link, "is_tenth": False, "setting": "one", "run": run}
         repeats = [each for each in runs if wanted.items() <= each.items()]
         require(repeats, f"the results lack the run {run} of {name} at {link} Mbit/s; run `tools/bench ship --all`")
         seconds.append(statistics.median(each["seconds"] for each in repeats))

@@ -1,9 +1,9 @@
 """tools/bench ship: the time from the start of `publish` until a running `deploy` has switched.
 
-It runs this build, the former release and rsync. The client and the follower are behind a link with a round trip of
-20 ms, without TLS. rsync does the same two hops from a SOURCE that is updated in place: `-az --delete` to a daemon,
-then `-az --link-dest` into a new tree, each followed by `sync`. Each run starts from a new server, and ends with a
-comparison of the deployed tree. No bulk data has crossed the link before, so the server does not know its rate.
+It runs this build, the former release and rsync. The client and the followers are behind a link with a round trip of
+20 ms, and use tokens of a server from `init`. rsync does the same two hops without TLS, from a SOURCE that is updated
+in place: `-az --delete` to a daemon, then `-az --link-dest` into a new tree, each followed by `sync`. Each run starts
+from a new server, sends the first version over the link, and ends with a comparison of the deployed trees.
 
   laptop    `publish` from a SOURCE that is updated in place, with a warm cache
   fresh     `publish` from a fresh checkout, with an empty cache
@@ -11,7 +11,11 @@ comparison of the deployed tree. No bulk data has crossed the link before, so th
   rollback  `rollback` after the last of those modes
 
 By default it measures `line`, `json`, `libraries` and `jar` at 200 Mbit/s. --all adds the rows that `tools/bench chart`
-draws, `libraries` at the other rates, and a tenth of `files` and `weights`. The targets are for medians at 200 Mbit/s.
+draws, `libraries` at the other rates, a tenth of `files` and `weights`, and the trees in the other settings:
+
+  one       one machine; the targets are for its medians at 200 Mbit/s
+  uplink    the client uploads at 20 Mbit/s
+  ten       ten machines share the link
 
 A process's cell is CPU seconds (MB read / written by system calls), until the process is idle again. The server's
 seconds are also split: `encodes` is all that it uses while an encoder runs, and `receives` is the rest. The MB of each
@@ -61,8 +65,16 @@ class CPUTarget(NamedTuple):
     most: float = MAX_SLOWDOWN
 
 
-JSON_TARGETS = (CPUTarget("the server's patch", "fresh", lambda run: run.encoding_cpu),)
+def laptop_targets(publisher: float | None, everyone: float) -> tuple[CPUTarget, ...]:
+    total = CPUTarget("all three processes", "laptop", lambda run: run.total_cpu, everyone)
+    if publisher is None:
+        return (total,)
+    return (CPUTarget("the publisher", "laptop", lambda run: run.usage["client"].cpu, publisher), total)
+
+
+JSON_TARGETS = (*laptop_targets(0.8, 0.8), CPUTarget("the server's patch", "fresh", lambda run: run.encoding_cpu))
 LIBRARY_TARGETS = (
+    *laptop_targets(0.85, 0.8),
     CPUTarget("the server's patch", "fresh", lambda run: run.encoding_cpu),
     CPUTarget("both sides of the push", "fresh", lambda run: run.usage["client"].cpu + run.receiving_cpu),
 )
@@ -78,7 +90,6 @@ class Row(NamedTuple):
     # The bytes of both hops from a laptop, as a ratio to those of rsync.
     laptop_bytes: float | None = None
     is_scalable: bool = False
-    flags: tuple[str, ...] = ()
     cpu_targets: tuple[CPUTarget, ...] = ()
 
 
@@ -89,12 +100,16 @@ def fixed(versions: Callable[[Path], Versions]) -> Callable[[Path, float], Versi
 ROWS = {
     "line": Row("Site of 20 pages\none line added", fixed(one_line), {"laptop": 0.55, "fresh": 0.55}),
     "django": Row(
-        "Source tree\nDjango 5.1 to 5.2", fixed(source_tree), {"laptop": 0.7, "fresh": 0.9}, laptop_bytes=0.3
+        "Source tree\nDjango 5.1 to 5.2",
+        fixed(source_tree),
+        {"laptop": 0.75, "fresh": 0.8},
+        laptop_bytes=0.3,
+        cpu_targets=laptop_targets(None, 0.85),
     ),
     "json": Row(
         "JSON tree\nbotocore 1.44.0 to 1.44.5",
         fixed(json_tree_step),
-        {"laptop": 0.8, "fresh": 1.1},
+        {"laptop": 0.8, "fresh": 1.0},
         laptop_bytes=0.3,
         cpu_targets=JSON_TARGETS,
     ),
@@ -102,9 +117,8 @@ ROWS = {
     "libraries": Row(
         "Shared libraries\nNumPy 2.1.3 to 2.2.0",
         fixed(libraries),
-        {"laptop": 0.8, "fresh": 1.1},
+        {"laptop": 0.7, "fresh": 1.4},
         laptop_bytes=0.17,
-        flags=("--delete-anyway",),
         cpu_targets=LIBRARY_TARGETS,
     ),
     "pandas": Row("Shared libraries\npandas 2.2.2 to 2.2.3", fixed(pandas_libraries), cpu_targets=LIBRARY_TARGETS),
@@ -118,9 +132,10 @@ ROWS = {
     "weights": Row(
         "Generated weights, 300 MB\n0.74 % of the values changed",
         weights,
-        {"laptop": 0.4, "fresh": 0.9},
+        {"laptop": 0.45, "fresh": 0.9},
         laptop_bytes=0.01,
         is_scalable=True,
+        cpu_targets=laptop_targets(0.8, 0.7),
     ),
     "model": Row("DistilBERT in bf16, 134 MB\nto its real SST-2 fine-tune", fixed(rounded_fine_tune)),
     "step": Row("DistilBERT in bf16, 134 MB\na generated sparse step", fixed(sparse_step)),
@@ -133,8 +148,7 @@ SCALED_ROWS = ("files", "weights")
 # In Mbit/s.
 MAIN_LINK = 200
 LINKS = (MAIN_LINK, 20, 1000)
-# What a link carries in a second.
-BYTES_PER_MBIT = 125_000
+TREE_ROWS = ("django", "json", "libraries")
 RESULTS = ROOT / ".build/ship.json"
 
 # The bounds for the weights with a base.
@@ -145,15 +159,24 @@ FOLLOWER_WRITE_CALLS = 1999
 GROWTH = 11
 
 
+class Setting(NamedTuple):
+    machines: int = 1
+    link_flags: tuple[str, ...] = ()
+
+
+SETTINGS = {"one": Setting(), "uplink": Setting(link_flags=("--up", "rate=20mbit")), "ten": Setting(machines=10)}
+
+
 class Case(NamedTuple):
     row: str
     link: int
     # A tenth of the row's data, which is measured without rsync and the rollback.
     is_tenth: bool = False
+    setting: str = "one"
 
     @property
     def name(self) -> str:
-        return f"{self.row}{'/10' if self.is_tenth else ''}"
+        return f"{self.row}{'/10' if self.is_tenth else ''}{'' if self.setting == 'one' else f'/{self.setting}'}"
 
 
 # The repeats of each run: a mode or `rollback`, `former` of either, or `rsync`.
@@ -171,8 +194,15 @@ def plan(options: argparse.Namespace) -> list[Case]:
         names += [SECOND_PAIRS[name] for name in names if name in SECOND_PAIRS]
     if options.cpu_ratios:
         names = [name for name in names if ROWS[name].cpu_targets]
-    cases = [Case(name, link) for name in dict.fromkeys(names) for link in options.links]
+    cases = [
+        Case(name, link, setting=setting)
+        for name in dict.fromkeys(names)
+        for link in options.links
+        for setting in options.settings
+    ]
     if options.all:
+        others = [setting for setting in SETTINGS if setting not in options.settings]
+        cases += [Case(name, MAIN_LINK, setting=setting) for name in TREE_ROWS for setting in others]
         cases += [Case(ROW_ON_ALL_LINKS, link) for link in LINKS if link not in options.links]
     if options.scaling:
         scaled = [case for case in cases if ROWS[case.row].is_scalable]
@@ -190,19 +220,20 @@ def measure(case: Case, versions: Versions, options: argparse.Namespace, repeat:
     if options.cpu_ratios:
         modes = sorted({each.mode for each in ROWS[case.row].cpu_targets})
     runs = {}
-    with Lab("--rate", f"{case.link}mbit", "--rtt", "20ms") as lab:
+    machines, link_flags = SETTINGS[case.setting]
+    with Lab("--rate", f"{case.link}mbit", "--rtt", "20ms", *link_flags) as lab:
         for turn, mode in enumerate(modes, repeat):
             for run, binary in in_turns(zip((mode, former(mode)), builds(options), strict=False), turn):
                 is_former = run != mode
-                with workspace() as work, Pipeline(work, versions, lab, ROWS[case.row].flags, binary) as pipeline:
-                    pipeline.start(case.link * BYTES_PER_MBIT if options.known_link else 0)
+                with workspace() as work, Pipeline(work, versions, lab, machines, binary) as pipeline:
+                    pipeline.start()
                     runs[run] = pipeline.update(mode, None if is_former else profile(mode))
                     if mode == modes[-1] and not (options.no_rollback or case.is_tenth):
                         rollback = former("rollback") if is_former else "rollback"
                         runs[rollback] = pipeline.roll_back(None if is_former else profile("rollback"))
         if not (options.no_rsync or case.is_tenth):
             with workspace() as work:
-                runs["rsync"] = ship_with_rsync(work, versions, lab)
+                runs["rsync"] = ship_with_rsync(work, versions, lab, machines)
     return runs
 
 
@@ -242,7 +273,7 @@ def bounds(results: Results, scale: float) -> dict[str, tuple[float, float]]:
     figures = {}
     for case, runs in results.items():
         for mode in (mode for mode in MODES if mode in runs):
-            name, seconds = f"{case.row}, {case.link} Mbit/s, {mode}:", median_seconds(runs[mode])
+            name, seconds = f"{case.name}, {case.link} Mbit/s, {mode}:", median_seconds(runs[mode])
             if "rsync" in runs and (most := target(case, mode, scale)):
                 figures[f"{name} time over rsync's"] = (seconds / median_seconds(runs["rsync"]), most)
             most = ROWS[case.row].laptop_bytes
@@ -266,7 +297,7 @@ def cpu_ratios(results: Results) -> dict[str, tuple[float, float]]:
     figures = {}
     for case, runs in results.items():
         for title, mode, seconds, most in ROWS[case.row].cpu_targets:
-            if case.link != MAIN_LINK or former(mode) not in runs:
+            if case != Case(case.row, MAIN_LINK) or former(mode) not in runs:
                 continue
             now, before = (statistics.median(map(seconds, runs[run])) for run in (mode, former(mode)))
             require(now > 0 and before > 0, f"{case.row}: no CPU time was measured for {title}")
@@ -296,7 +327,7 @@ def save(results: Results, options: argparse.Namespace) -> None:
         for each in repeats
     ]
     machine = {"processor": processor()[0], "cores": len(os.sched_getaffinity(0))}
-    settings = {"scale": options.scale, "known_link": options.known_link}
+    settings = {"scale": options.scale}
     options.output.write_text(json.dumps(machine | settings | {"runs": runs}, indent=1) + "\n")
 
 
@@ -317,7 +348,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--repeats", type=int, default=1, help="runs of each kind, of which the median counts (1)")
     parser.add_argument("--no-rsync", action="store_true")
     parser.add_argument("--no-rollback", action="store_true")
-    parser.add_argument("--known-link", action="store_true", help="an earlier push shows the server the link's rate")
+    parser.add_argument("--settings", nargs="+", choices=SETTINGS, default=["one"])
     parser.add_argument("--scaling", action="store_true", help="also ship a tenth of each generated row")
     parser.add_argument("--scale", type=float, default=1.0, help="shrinks generated rows for a trial without targets")
     parser.add_argument("--perf", choices=ROLES, help="record this process in each timed run, beside the results")
@@ -332,7 +363,7 @@ def parse_options() -> argparse.Namespace:
             parser.error("--cpu-ratios needs the former release; remove --no-former")
         options.no_rsync = options.no_rollback = True
         if not any(case.link == MAIN_LINK for case in plan(options)):
-            parser.error(f"--cpu-ratios needs a JSON tree, libraries or a jar at {MAIN_LINK} Mbit/s")
+            parser.error(f"--cpu-ratios needs a tree, weights or a jar at {MAIN_LINK} Mbit/s")
     return options
 
 

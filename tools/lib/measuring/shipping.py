@@ -1,23 +1,25 @@
-"""Ships one update from a client through a server to a follower, with StreamDiff or with rsync.
+"""Ships one update from a client through a server to some followers, with StreamDiff or with rsync.
 
-The client and the follower run in the left host of a lab, and the server in the right one.
+The client and the followers run in the left host of a lab, and the server in the right one.
 """
 
 import contextlib
 import ctypes
+import json
 import os
 import select
 import shutil
 import subprocess
 import time
 from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from background_command import BackgroundCommand
 from follower_bytes import link_bytes
-from lab import Host, Lab, served
-from local_files import wait_until_cacheable, write_tree
+from lab import Lab
+from local_files import wait_until_cacheable
 from process_usage import Usage, cpu_during_thread, profiled, settle, usage
 from rsync import Rsync
 from streamdiff_tools import require, require_data, scratch
@@ -27,12 +29,14 @@ from update_data import Versions, fresh_copy
 ROLES = ("client", "server", "follower")
 MODES = ("laptop", "fresh", "base")
 KEYSPACE = "app"
+# The lab's host has no other server.
+PORT = 7400
 TIMEOUT_SECONDS = 900
 IN_MOVED_TO = 0x80
 
 
 class Shipment(NamedTuple):
-    # Both count from the start of the client: until the follower's switch, and until the client's exit.
+    # Both count from the start of the client: until the last follower's switch, and until the client's exit.
     seconds: float
     exit_seconds: float
     # As each program counts them, in both directions.
@@ -40,7 +44,7 @@ class Shipment(NamedTuple):
     pull_bytes: int
     # Of both hops, with packet headers.
     link_bytes: int
-    # By role. For rsync, only the CPU time is measured.
+    # By role, for all followers together. For rsync, only the CPU time is measured.
     usage: dict[str, Usage]
     # The part of the server's CPU seconds during which it ran an encoder.
     encoding_cpu: float = 0
@@ -98,132 +102,166 @@ def renames_into(directory: Path) -> Iterator[int]:
 
 
 class Pipeline(contextlib.ExitStack):
-    """A new server and a running `deploy` that both have the old version, and a SOURCE that the client has published.
+    """A server from `init`, running machines that have the old version, and a SOURCE that the client has published.
 
-    All three run `binary`. `flags` go to each `publish`.
+    All of them run `binary`, and all data crosses the link.
     """
 
-    def __init__(self, work: Path, versions: Versions, lab: Lab, flags: Sequence[str], binary: Path) -> None:
+    def __init__(self, work: Path, versions: Versions, lab: Lab, machines: int, binary: Path) -> None:
         super().__init__()
         self.work, self.lab, self.binary = work, lab, binary
         self.old, self.new = versions
-        self.source, self.dest = work / "source", work / "dest"
-        self.pushing = ("publish", self.source, KEYSPACE, *flags)
+        self.source = work / "source"
+        self.dests = [work / f"dest-{number}" for number in range(machines)]
+        self.pushing = ("publish", self.source, KEYSPACE)
 
-    def start(self, earlier_bytes: int) -> None:
-        """The first copies bypass the link, which saves minutes.
-
-        If `earlier_bytes` is not 0, the client pushes so many to another keyspace through it, which shows its rate.
-        """
-        self.server, remote = self.enter_context(served(self.lab, self.work / "state", self.binary))
-        self.common = (*remote, "--json")
-        pulling = ("deploy", KEYSPACE, self.dest)
+    def start(self) -> None:
+        self.serve()
+        self.tokens = {"client": self.invite("--publish"), "follower": self.invite()}
         fresh_copy(self.old, self.source)
-        self.run_on(self.lab.right, "client", *self.pushing)
-        self.run_on(self.lab.right, "follower", *pulling, "--once")
-        if earlier_bytes:
-            earlier = write_tree(self.work / "earlier", {"file": os.urandom(earlier_bytes)})
-            self.run_on(self.lab.left, "client", "push", earlier, "--keyspace", "earlier")
-        # A push that changes nothing and the follower's first round fill the scan caches.
+        self.run(self.prefix("client"), *self.pushing)
+        for dest in self.dests:
+            self.run(self.prefix("follower", dest.name), "deploy", KEYSPACE, dest, "--once")
+        # A push that changes nothing and each follower's first round fill the scan caches.
         wait_until_cacheable()
-        self.run_on(self.lab.right, "client", *self.pushing)
-        self.follower = self.enter_context(self.launch(pulling, self.prefix(self.lab.left, "follower")))
-        self.follower.wait_until(self.follower.lines, "its first round")
+        self.run(self.prefix("client"), *self.pushing)
+        self.followers = [
+            self.enter_context(self.launch(("deploy", KEYSPACE, dest), self.prefix("follower", dest.name)))
+            for dest in self.dests
+        ]
+        for follower in self.followers:
+            follower.wait_until(follower.lines, "its first round")
+
+    def serve(self) -> None:
+        setup, address = self.work / "setup", f"{self.lab.right.address}:{PORT}"
+        self.on_server = self.lab.right.command("env", f"STREAMDIFF_SETUP={setup}")
+        self.run(self.on_server, "init", address, "--setup", setup)
+        serving = ("serve", "--data-dir", setup / "data", "--listen", f"0.0.0.0:{PORT}")
+        self.server = self.enter_context(
+            BackgroundCommand(self.work, *serving, prefix=self.on_server, binary=self.binary)
+        )
+        self.server.wait_until(lambda: "ready" in self.server.stdout.read_text(), "the server's start")
+
+    def invite(self, *flags: str) -> str:
+        return str(json.loads(self.run(self.on_server, "invite", KEYSPACE, *flags, "--json"))["token"])
 
     def launch(self, arguments: Sequence[object], prefix: Sequence[str]) -> BackgroundCommand:
         """A command would wait for a token on an open standard input."""
         return BackgroundCommand(
-            self.work, *arguments, *self.common, prefix=prefix, binary=self.binary, stdin=subprocess.DEVNULL
+            self.work, *arguments, "--json", prefix=prefix, binary=self.binary, stdin=subprocess.DEVNULL
         )
 
-    def prefix(self, host: Host, role: str) -> list[str]:
-        """Each role has its own cache, as on separate machines."""
-        return list(host.command("env", f"STREAMDIFF_CACHE_DIR={self.work / f'{role}-cache'}"))
+    def prefix(self, role: str, name: str = "client") -> list[str]:
+        """Each process has its own cache and state, as on separate machines."""
+        home = self.work / f"{name}-home"
+        variables = {
+            "STREAMDIFF_CACHE_DIR": home / "cache",
+            "XDG_STATE_HOME": home / "state",
+            "STREAMDIFF_TOKEN": self.tokens[role],
+        }
+        return list(self.lab.left.command("env", *(f"{key}={value}" for key, value in variables.items())))
 
-    def run_on(self, host: Host, role: str, *arguments: object) -> None:
-        line = [*self.prefix(host, role), str(self.binary), *map(str, arguments), *self.common]
+    def run(self, prefix: Sequence[str], *arguments: object) -> str:
+        line = [*prefix, str(self.binary), *map(str, arguments)]
         done = subprocess.run(line, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
-        require(done.returncode == 0, f"{line}: exit {done.returncode}: {done.stderr}")
+        require(done.returncode == 0, f"{arguments}: exit {done.returncode}: {done.stderr}")
+        return done.stdout
 
     def update(self, mode: str, profile: Profile | None) -> Shipment:
         """The base is a copy that the client has never scanned."""
         if mode == "fresh":
             fresh_copy(self.new, self.source)
-            shutil.rmtree(self.work / "client-cache")
+            shutil.rmtree(self.work / "client-home")
         else:
             update_in_place(self.source, self.new)
         shipment = self.ship([*self.pushing, *(["--base", self.old] if mode == "base" else [])], profile)
-        require_equal(self.new, self.dest / "current")
+        for dest in self.dests:
+            require_equal(self.new, dest / "current")
         return shipment
 
     def roll_back(self, profile: Profile | None) -> Shipment:
         shipment = self.ship(["rollback", KEYSPACE], profile)
-        require_equal(self.old, self.dest / "current")
+        for dest in self.dests:
+            require_equal(self.old, dest / "current")
         return shipment
 
     def ship(self, arguments: Sequence[object], profile: Profile | None) -> Shipment:
-        """Runs a client that moves the channel. The usage of the server and the follower counts until they are idle."""
+        """Runs a client that moves the channel. The usage of the other processes counts until they are idle."""
         # The shell holds the client back until the meters are ready.
-        prefix = ["sh", "-c", 'read go < "$0" && exec "$@"', str(self.work / "gate")]
+        prefix = ["sh", "-c", 'read go < "$0" && exec "$@"', str(self.work / "gate"), *self.prefix("client")]
         os.mkfifo(self.work / "gate")
         with contextlib.ExitStack() as stack:
             stack.callback((self.work / "gate").unlink)
-            prefix += self.prefix(self.lab.left, "client")
             client = stack.enter_context(self.launch(arguments, prefix))
-            pids = dict(zip(ROLES, (client.process.pid, self.server.pid, self.follower.process.pid), strict=True))
-            settle(list(pids.values()))
+            commands = zip(ROLES, ([client], [self.server], self.followers), strict=True)
+            pids = {role: [each.process.pid for each in running] for role, running in commands}
+            everyone = [pid for each in pids.values() for pid in each]
+            settle(everyone)
             if profile:
-                stack.enter_context(profiled(pids[profile.role], profile.output))
-            rounds, link = len(self.follower.lines()), link_bytes(self.lab)
-            before = {role: usage(pid) for role, pid in pids.items()}
-            encoding = stack.enter_context(cpu_during_thread(self.server.pid, "sd-encoder"))
+                stack.enter_context(profiled(pids[profile.role][0], profile.output))
+            rounds, link = [len(each.lines()) for each in self.followers], link_bytes(self.lab)
+            before = {role: total_usage(each) for role, each in pids.items()}
+            encoding = stack.enter_context(cpu_during_thread(self.server.process.pid, "sd-encoder"))
             seconds, exit_seconds = self.time_switch(client)
-            self.follower.wait_until(
-                lambda: any(each["switched"] for each in self.follower.lines()[rounds:]), "the end of its round"
-            )
-            settle(list(pids.values()))
-            used = {role: usage(pid).since(before[role]) for role, pid in pids.items()}
-            pushed, pulled = transferred(client.lines()[-1]), sum(map(transferred, self.follower.lines()[rounds:]))
+            for follower, earlier in zip(self.followers, rounds, strict=True):
+                wait_for_switch(follower, earlier)
+            settle(everyone)
+            used = {role: total_usage(each).since(before[role]) for role, each in pids.items()}
+            pushed = transferred(client.lines()[-1])
+            lines = (line for each, count in zip(self.followers, rounds, strict=True) for line in each.lines()[count:])
+            pulled = sum(map(transferred, lines))
         return Shipment(seconds, exit_seconds, pushed, pulled, link_bytes(self.lab) - link, used, encoding.result())
 
     def time_switch(self, client: BackgroundCommand) -> tuple[float, float]:
-        """Releases the client, and sleeps until it has ended and `current` leads to another tree.
+        """Releases the client, and sleeps until it has ended and every `current` leads to another tree.
 
-        Returns the seconds until the switch and until the exit. The client is not reaped, so /proc keeps its usage.
+        Returns the seconds until the last switch and until the exit. The client is not reaped, so /proc has its usage.
         """
-        former = (self.dest / "current").readlink()
         with contextlib.ExitStack() as stack:
-            renames = stack.enter_context(renames_into(self.dest))
-            client_exit, follower_exit = (os.pidfd_open(each.process.pid) for each in (client, self.follower))
-            for descriptor in (client_exit, follower_exit):
+            links = {stack.enter_context(renames_into(dest)): dest / "current" for dest in self.dests}
+            former = {renames: link.readlink() for renames, link in links.items()}
+            client_exit, *follower_exits = (os.pidfd_open(each.process.pid) for each in (client, *self.followers))
+            for descriptor in (client_exit, *follower_exits):
                 stack.callback(os.close, descriptor)
             times: dict[int, float] = {}
             with open(self.work / "gate", "w") as gate:
                 start = time.monotonic()
                 gate.write("\n")
-            while pending := [each for each in (renames, client_exit) if each not in times]:
-                ready = select.select([*pending, follower_exit], [], [], TIMEOUT_SECONDS)[0]
+            while pending := [each for each in (*links, client_exit) if each not in times]:
+                ready = select.select([*pending, *follower_exits], [], [], TIMEOUT_SECONDS)[0]
                 now = time.monotonic() - start
-                if not ready or follower_exit in ready:
-                    require(False, f"the follower has ended or does not switch: {self.follower.stderr.read_text()}")
+                if not ready or set(follower_exits) & set(ready):
+                    errors = "".join(each.stderr.read_text() for each in self.followers)
+                    require(False, f"a follower has ended or does not switch: {errors}")
                 if client_exit in ready:
                     times[client_exit] = now
                     ended = os.waitid(os.P_PIDFD, client_exit, os.WEXITED | os.WNOWAIT)
                     require(ended and ended.si_status == 0, f"the client failed: {client.stderr.read_text()}")
-                if renames in ready:
+                for renames in links.keys() & ready:
                     os.read(renames, 1 << 16)
-                    if (self.dest / "current").readlink() != former:
+                    if links[renames].readlink() != former[renames]:
                         times[renames] = now
-            return times[renames], times[client_exit]
+            return max(times[each] for each in links), times[client_exit]
 
 
-def ship_with_rsync(work: Path, versions: Versions, lab: Lab) -> Shipment:
-    """Updates a daemon's copy, and builds a new tree from it beside the former one. `sync` follows each hop."""
+def total_usage(pids: Sequence[int]) -> Usage:
+    return Usage._make(map(sum, zip(*map(usage, pids), strict=True)))
+
+
+def wait_for_switch(follower: BackgroundCommand, earlier_rounds: int) -> None:
+    follower.wait_until(
+        lambda: any(each["switched"] for each in follower.lines()[earlier_rounds:]), "the end of its round"
+    )
+
+
+def ship_with_rsync(work: Path, versions: Versions, lab: Lab, machines: int) -> Shipment:
+    """Updates a daemon's copy. All machines then build a new tree beside the former one. `sync` follows each hop."""
     old, new = versions
     daemon = Rsync(work, lab.right.address, lab.right.command, lab.left.command)
+    trees = [work / f"next-{number}" for number in range(machines)]
     try:
         source, former = fresh_copy(old, work / "source"), work / "former"
-        # rsync replaces a changed file by a rename, so the three trees may share their files.
+        # rsync replaces a changed file by a rename, so the trees may share their files.
         for tree in (former, daemon.target):
             subprocess.run(["cp", "-alT", source, tree], check=True)
         time.sleep(1)  # rsync compares times in whole seconds, and the old version may have just been generated
@@ -231,14 +269,19 @@ def ship_with_rsync(work: Path, versions: Versions, lab: Lab) -> Shipment:
         link = link_bytes(lab)
         sizes: list[int] = []
 
-        def hop(*arguments: object) -> Any:
-            return rsync_transfer(daemon, lambda: sizes.append(daemon.copy("-az", *arguments)), is_synced=True)
+        def hop(*copies: Sequence[object]) -> Any:
+            def copy_all() -> None:
+                with ThreadPoolExecutor(len(copies)) as pool:
+                    sizes.append(sum(pool.map(lambda arguments: daemon.copy("-az", *arguments), copies)))
 
-        push = hop("--delete", f"{source}/", daemon.url)
-        pull = hop(f"--link-dest={former}", daemon.url, work / "next")
+            return rsync_transfer(daemon, copy_all, is_synced=True)
+
+        push = hop(("--delete", f"{source}/", daemon.url))
+        pull = hop(*((f"--link-dest={former}", daemon.url, tree) for tree in trees))
     finally:
         daemon.stop()
-    require_equal(new, work / "next")
+    for tree in trees:
+        require_equal(new, tree)
     seconds = (push.client_cpu, push.server_cpu + pull.server_cpu, pull.client_cpu)
     used = {role: Usage(cpu) for role, cpu in zip(ROLES, seconds, strict=True)}
     return Shipment(push.seconds + pull.seconds, push.seconds, sizes[0], sizes[1], link_bytes(lab) - link, used)
