@@ -323,6 +323,8 @@ CHECKS = [
         ("--repo in both releases: new repository", mixed_rollouts.check_repository, (NEW, OLD)),
         ("--repo: a hotfix beside an old prune", mixed_hotfixes.check_old_prune, (OLD,)),
         ("the guard of a patch: the same verdicts", mixed_verdicts.check_patched_pushes, (OLD,)),
+        ("the guard of a patch: --prefix", mixed_verdicts.check_prefix, (OLD,)),
+        ("the guard of a patch: --follow", mixed_verdicts.check_follow, (OLD,)),
     ),
     # These need a release with the verbs, but without rollouts in batches.
     *for_releases(
