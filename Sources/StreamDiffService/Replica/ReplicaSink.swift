@@ -23,6 +23,8 @@ public final class ReplicaSink: SyncSink {
   private struct Run: Sendable {
     let operations: OperationRun
     let done: Done
+    /// `nil` unless the run may wait for further ones.
+    let arrival: BatchFill.Arrival?
     var bytes: Int { operations.operations.bytes.count }
   }
 
@@ -49,6 +51,12 @@ public final class ReplicaSink: SyncSink {
     /// Goes into the command with the last run of a patch.
     var mirrorPosition: MirrorPosition?
     var writesDraft = false
+    var fillsBatches: Bool = false
+    /// The bytes of all commands so far, and how many of the waiting runs may wait no longer.
+    var gatheredBytes: Int = 0
+    var flushedRuns: Int = 0
+    /// When the next timer looks at the waiting runs.
+    var wakeTime: Duration?
   }
 
   private let replica: Replica
@@ -145,7 +153,9 @@ public final class ReplicaSink: SyncSink {
     patches.patcher?.noteRun(from: run.firstOrdinal)
     try state.withLock { state in
       if let failure = state.failure { throw failure }
-      state.waiting.append(Run(operations: run, done: done))
+      let arrival = state.fillsBatches ? BatchFill.Arrival(of: run.operations, at: .uptime) : nil
+      state.waiting.append(Run(operations: run, done: done, arrival: arrival))
+      if run.endsPatch { state.flushedRuns = state.waiting.count }
       state.acceptedBytes += run.operations.bytes.count
     }
     // The session goes on receiving while a pack is synced.
@@ -154,8 +164,21 @@ public final class ReplicaSink: SyncSink {
     await state.wait { [self] in $0.acceptedBytes <= commandLimit($0) * Self.commandBytes ? () : nil }
   }
 
-  public func seal() async throws -> any SyncContent {
+  /// Lets the runs of a client's push wait for further ones, as `BatchFill` decides. Plain keys never wait.
+  func fillBatches(of options: inout SyncOptions) {
+    guard placesPieces else { return }
+    state.withLock { $0.fillsBatches = true }
+    options.willAwaitSink = { [self] in await flush() }
+  }
+
+  /// Ends the wait of all runs so far.
+  func flush() async {
+    state.withLock { $0.flushedRuns = $0.waiting.count }
     await proposeWaiting()
+  }
+
+  public func seal() async throws -> any SyncContent {
+    await flush()
     await state.wait {
       $0.failure != nil || $0.waiting.isEmpty && $0.gathered.isEmpty && !$0.isProposing ? () : nil
     }
@@ -271,9 +294,9 @@ public final class ReplicaSink: SyncSink {
   }
 
   private func gather(_ state: inout State) -> [Run]? {
-    guard !state.waiting.isEmpty, state.commandsInFlight < commandLimit(state), state.failure == nil else {
-      return nil
-    }
+    guard !state.waiting.isEmpty, state.commandsInFlight < commandLimit(state), state.failure == nil,
+      isDue(&state)
+    else { return nil }
     var runs: [Run] = []
     var bytes = 0
     var count = 0
@@ -283,9 +306,26 @@ public final class ReplicaSink: SyncSink {
       guard runs.isEmpty || bytes <= Self.commandBytes && count <= ChunkReader.runOperations else { break }
       runs.append(next)
       state.waiting.removeFirst()
+      state.gatheredBytes += next.bytes
     }
+    state.flushedRuns = max(0, state.flushedRuns - runs.count)
     state.commandsInFlight += 1
     return runs
+  }
+
+  /// Whether the waiting runs make a command now. If not, a timer asks again.
+  private func isDue(_ state: inout State) -> Bool {
+    guard state.fillsBatches, state.flushedRuns == 0 else { return true }
+    let due = BatchFill.dueTime(of: state.waiting.lazy.compactMap(\.arrival), after: state.gatheredBytes)
+    guard due > .uptime else { return true }
+    if let wakeTime = state.wakeTime, wakeTime <= due { return false }
+    state.wakeTime = due
+    Task {
+      try? await Task.sleep(for: due - .uptime)
+      self.state.withLock { if $0.wakeTime == due { $0.wakeTime = nil } }
+      await proposeWaiting()
+    }
+    return false
   }
 
   private func batch(of runs: [Run]) -> OperationBatch {

@@ -128,7 +128,7 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
       return .compared(
         SyncPosition(index: state.content.index, content: state.content.tree.position), differences: 0)
     }
-    try await wait { $0.runsInFlight == 0 }
+    try await awaitSink()
     end()
     return outcome
   }
@@ -138,7 +138,7 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
       return try await transport.receive()
     } catch {
       // What arrived before the connection was lost counts as progress, and does not travel again.
-      if !Task.isCancelled { try await wait { $0.runsInFlight == 0 } }
+      if !Task.isCancelled { try await awaitSink() }
       throw error
     }
   }
@@ -303,7 +303,7 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
   }
 
   private func seal() async throws -> [SyncAction] {
-    try await wait { $0.runsInFlight == 0 }
+    try await awaitSink()
     let content = try await sink.seal()
     return state.withLock { state in
       state.compared = exchange(&state.content, with: content)
@@ -346,6 +346,11 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
   }
 
   // MARK: Waiting
+
+  private func awaitSink() async throws {
+    await options.willAwaitSink?()
+    try await wait { $0.runsInFlight == 0 }
+  }
 
   /// Waits until `isTrue`. Used by the receiving task alone.
   /// - Throws: the sink's failure, or `CancellationError` when the session is over.

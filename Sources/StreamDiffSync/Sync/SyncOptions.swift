@@ -103,6 +103,8 @@ public struct SyncOptions: Sendable {
   package var base: PushBase?
   /// The number of the version from which a release may reuse files. See `PushPlan.Delivery.approved`.
   package var donor: UInt64?
+  /// Receiver: called before the session waits until its sink has applied all runs. No further run comes until then.
+  package var willAwaitSink: (@Sendable () async -> Void)?
   /// Where the session keeps temporary files.
   package var spool: SpoolSpace = .temporary
   /// See `PullRequest.follows`.

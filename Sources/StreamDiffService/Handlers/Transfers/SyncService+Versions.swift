@@ -39,6 +39,7 @@ extension SyncService {
     options.spool = replica.patches.spool
     let sink = ReplicaSink(replica: replica, keyspace: hello.keyspace, kind: kind, session: hello.session)
     sink.isAbandoned.set { transport.isCancelled }
+    sink.fillBatches(of: &options)
     sink.patches.request(through: tuning)
     let writer = DraftWriter(sink, replica: replica, keyspace: hello.keyspace)
     let push = try AtomicPush(hello, kind: kind, writer: writer, transport: transport, pool: pool) {

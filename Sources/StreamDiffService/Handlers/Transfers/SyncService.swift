@@ -165,6 +165,7 @@ struct SyncService: Sendable {
     options.spool = replica.patches.spool
     let sink = ReplicaSink(replica: replica, keyspace: hello.keyspace, kind: kind, session: hello.session)
     sink.isAbandoned.set { transport.isCancelled }
+    sink.fillBatches(of: &options)
     // By then the session is the keyspace's only writer.
     options.onOpen = { try await checkArchive($0, of: kind, hello, transport) }
     if !hello.isCompareOnly { sink.patches.request(through: tuning) }
