@@ -1,4 +1,5 @@
 public import StreamDiffCore
+import StreamDiffStorage
 
 /// What a replica has done. A server passes the same counters to the replica that it opens after a repair.
 public final class ReplicaCounters: Sendable {
@@ -86,6 +87,7 @@ public final class ReplicaCounters: Sendable {
       .counter("sessions_refused_superseded", "Commands from an older connection, or after a gap."),
       supersededRefusals.value)
     report.add(.counter("state_batches", "RocksDB write batches."), batches.value)
+    report.add(.counter("state_lookups", "RocksDB lookups of single keys."), Database.lookups.value)
     report.add(.counter("state_flushes", "RocksDB flushes."), flushes.value)
     report.add(.counter("reads_damaged", "Reads that found corrupt data."), damagedReads.value)
     report.add(.counter("scrubbed_bytes", "Bytes checked by scrubs."), scrubbedBytes.value)

@@ -66,15 +66,15 @@ extension Replica {
   func add(draft batch: OperationBatch, at places: PlacedPieces?, to proposal: BulkProposal) async throws {
     let entries = try store.latestEntries()
     let keyspace = store.keyspace(named: batch.keyspace)
-    let parts = try await Self.historyReads.run { [store, isLastCopy] in
-      if isLastCopy, let keyspace {
-        try store.storedVersions(of: keyspace.name)?.checkReplacing(batch.operations, in: keyspace)
+    let parts = try await Self.historyReads.run { [store, isLastCopy] () -> [OperationBatch] in
+      guard let keyspace else { return [batch] }
+      let records = ReplacedRecords(of: batch.operations, in: keyspace, entries)
+      if isLastCopy {
+        try store.storedVersions(of: keyspace.name)?.checkReplacing(batch.operations, in: keyspace, records)
       }
       // Other members may have to copy the pieces that this one leaves in their packs.
       let copiesPacked = !store.isOnlyCopy || store.layout < .packsWithHistory
-      return try batch.splitByReplacedBytes { key in
-        try keyspace.flatMap { try entries.valueBytes(of: key, in: $0, countsPacked: copiesPacked) } ?? 0
-      }
+      return try batch.splitByReplacedBytes { try records.valueBytes(of: $0, countsPacked: copiesPacked) }
     }
     var range: Range<Int> = 0..<0
     for part in parts {

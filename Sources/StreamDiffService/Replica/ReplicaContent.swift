@@ -129,6 +129,8 @@ extension ReplicaContent: DueKeyIndex {
 }
 
 extension ReplicaContent: DeltaBase {
+  package var readsInAnyOrder: Bool { keyspace?.kind == .directory }
+
   package func expectations(of keys: [[UInt8]]) throws -> [Expectation] {
     guard let keyspace, !keys.isEmpty else { return keys.map { _ in .absent } }
     var records = try view.digests(in: keyspace, ranges: keys.map { (lower: $0, upper: $0 + [0]) })[...]

@@ -3,13 +3,15 @@ package import StreamDiffCore
 /// Reads what a command will read when it is applied. The last copy of a state proposes no command that would halt it.
 extension StoredVersions {
   /// - Throws: `.damaged` if a draft could not save the values that the operations replace.
-  package func checkReplacing(_ operations: EncodedOperations, in keyspace: KeyspaceRecord)
+  package func checkReplacing(
+    _ operations: EncodedOperations, in keyspace: KeyspaceRecord, _ records: ReplacedRecords
+  )
     throws(StorageError)
   {
     guard state.head != nil else { return }
     var hash = SHA256()
     for operation in operations where operation.expectation != .absent {
-      try checkReplacing(Array(operations.bytes[operation.key]), in: keyspace, &hash)
+      try checkReplacing(Array(operations.bytes[operation.key]), in: keyspace, records, &hash)
     }
   }
 
@@ -22,10 +24,13 @@ extension StoredVersions {
     guard work != .forget else { return }
     var hash = SHA256()
     var bytes = 0
+    let records = ReplacedRecords(of: .none, in: keyspace, entries)
     for (key, record) in page.records where bytes < size.bytes {
       if work == .revert {
         let restored = record.digest(of: key, using: &hash)
-        guard let replaced = try checkReplacing(key, in: keyspace, unless: restored, &hash) else { continue }
+        guard let replaced = try checkReplacing(key, in: keyspace, records, unless: restored, &hash) else {
+          continue
+        }
         bytes += replaced
       }
       try checkRestoring(record, of: key, in: keyspace)
@@ -37,10 +42,11 @@ extension StoredVersions {
   /// - Returns: the size of the value that is replaced, or 0 for an absent key; `nil` if the key stays as it is.
   @discardableResult
   private func checkReplacing(
-    _ key: [UInt8], in keyspace: KeyspaceRecord, unless unchanged: Digest? = nil, _ hash: inout SHA256
+    _ key: [UInt8], in keyspace: KeyspaceRecord, _ records: ReplacedRecords, unless unchanged: Digest? = nil,
+    _ hash: inout SHA256
   ) throws(StorageError) -> Int? {
     do throws(StorageError) {
-      let stored = try entries.reads.digestRecord(at: StoreKey.prefix(.digests, keyspace.id) + key)
+      let stored = try records.record(of: key)
       guard stored?.digest != unchanged else { return nil }
       guard let stored else { return 0 }
       let record = DigestRecord(key: key, digest: stored.digest, valueBytes: stored.valueBytes)

@@ -1,7 +1,7 @@
 import CRocksDB
 import CRocksDBShims
 import Glibc
-import StreamDiffCore
+package import StreamDiffCore
 import Synchronization
 
 /// RocksDB, configured for the state: one column family, and no write-ahead log, since the replica has its own. Every
@@ -26,6 +26,9 @@ package final class Database: StateEngine, @unchecked Sendable {
       self.compresses = compresses
     }
   }
+
+  /// The records that all databases of this process have looked up by their keys.
+  package static let lookups: Count = Count()
 
   package let path: String
   let handle: OpaquePointer

@@ -1,5 +1,6 @@
 import CRocksDB
 import CRocksDBShims
+import StreamDiffCore
 
 /// A RocksDB snapshot: the database at one moment.
 final class DatabaseSnapshot: @unchecked Sendable {  // constant; RocksDB releases it on any thread
@@ -40,6 +41,7 @@ struct DatabaseReads: EngineReads, @unchecked Sendable {  // constant; RocksDB l
   func read(
     _ key: UnsafeRawBufferPointer, _ body: (UnsafeRawBufferPointer) throws(StorageError) -> Void
   ) throws(StorageError) -> Bool {
+    Database.lookups.add(1)
     let slice = try database.check {
       rocksdb_get_pinned(database.handle, options, key.characters, key.count, $0)
     }
@@ -52,6 +54,7 @@ struct DatabaseReads: EngineReads, @unchecked Sendable {  // constant; RocksDB l
   }
 
   func read(batch keys: [[UInt8]], _ body: ([UnsafeRawBufferPointer?]) throws -> Void) throws {
+    Database.lookups.add(keys.count)
     let sizes = keys.map { $0.count }
     var joined: [UInt8] = []
     joined.reserveCapacity(sizes.reduce(0, +))

@@ -36,16 +36,10 @@ package struct EngineEntries: EntrySource, Sendable {
   package func damage(_ detail: String) -> StorageError { StorageError(mismatchAt: reads.path, detail) }
 
   /// The size of a stored value, without reading it; `nil` if the key is absent.
-  /// - Parameter countsPacked: if not, a piece in a pack has the size 0.
-  package func valueBytes(of key: [UInt8], in keyspace: KeyspaceRecord, countsPacked: Bool = true)
-    throws(StorageError) -> Int?
-  {
+  package func valueBytes(of key: [UInt8], in keyspace: KeyspaceRecord) throws(StorageError) -> Int? {
     let stored = StoreKey.prefix(.digests, keyspace.id) + key
     return try stored.withBytes { (stored) throws(StorageError) in
-      try reads.get(stored) { value in
-        guard let record = StoredDigest(value) else { return Limits.valueBytes }
-        return countsPacked || record.place == nil ? record.valueBytes : 0
-      }
+      try reads.get(stored) { StoredDigest($0)?.valueBytes ?? Limits.valueBytes }
     }
   }
 }

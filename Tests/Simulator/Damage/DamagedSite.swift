@@ -136,7 +136,10 @@ package struct DamagedSite {
     let isUnreadable = head.first.map { (try? store.view().get($0.key, in: keyspace)) == nil } ?? false
     // Without the check, the fault has begun just after it.
     do {
-      if random.oneIn(2) { try store.storedVersions(of: Self.name)?.checkReplacing(operations, in: keyspace) }
+      if random.oneIn(2), let versions = try store.storedVersions(of: Self.name) {
+        try versions.checkReplacing(
+          operations, in: keyspace, ReplacedRecords(of: operations, in: keyspace, versions.entries))
+      }
     } catch {
       guard error.code == .damaged, !error.provesLoss else { throw Broken("a push is refused: \(error)") }
       return group.count(.refusedPush)

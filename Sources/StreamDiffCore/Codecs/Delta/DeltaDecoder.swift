@@ -10,6 +10,13 @@ package protocol DeltaBase: Sendable {
 
   /// For each key, the expectation that holds while its entry is unchanged; `.any` if the sink checks none.
   func expectations(of keys: [[UInt8]]) throws -> [Expectation]
+
+  /// Whether `readValues` takes keys that do not ascend, such as the pieces of a file in file order.
+  var readsInAnyOrder: Bool { get }
+}
+
+extension DeltaBase {
+  package var readsInAnyOrder: Bool { false }
 }
 
 /// Rebuilds the operations of a `DeltaGroup`. The group may be hostile: the output never exceeds one command, and is

@@ -17,6 +17,8 @@ struct PatchEncoding {
   private static let secondEncodingBytes: Int = 64 << 20
   /// Less new content is encoded sooner than the leader answers.
   private static let leastFetchedBytes: Int = 256 << 10
+  /// The memory for the list of changes. It holds those of about 200 MB of new content in large files.
+  private static let listBytes: Int = 4 << 20
   /// How often a job that pauses or fetches looks at its state.
   private static let pollPeriod: Duration = .milliseconds(20)
 
@@ -124,10 +126,12 @@ struct PatchEncoding {
       state.withLock { $0[running: job.id]?.prospect.wait = RootPatchWait() }
       let policy = RootPatchPolicy(patchBytes: keeper.makeSpool().capacity)
       if policy.isWorthEncoding(from: old.tree.position, to: new.tree.position) || !job.omitted.isEmpty {
-        var encoder = try RootPatchEncoder(
+        let changes = try ChangeList(
           from: InterruptibleContent(content: old.readInFileOrder, check: step),
-          to: InterruptibleContent(content: new.readInFileOrder, check: step),
-          kind: job.keyspace.kind, abilities: key.abilities, omitting: job.omitted)
+          to: InterruptibleContent(content: new.readInFileOrder, check: step)
+        ).recorded(memoryBytes: Self.listBytes, space: keeper.spool)
+        var encoder = try RootPatchEncoder(
+          changes, kind: job.keyspace.kind, abilities: key.abilities, omitting: job.omitted)
         guard keeper.admit(job, putBytes: encoder.header.putBytes) else { throw Deferred() }
         if isAwaited, job.origin != .mirror {
           let effort = keeper.effort(for: job.keyspace.name)

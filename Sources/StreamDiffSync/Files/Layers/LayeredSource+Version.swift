@@ -27,6 +27,7 @@ private struct ContentAndVersions: SyncContent, DeltaBase {
 
   var index: LogIndex { present.index }
   var tree: MerkleTree { present.tree }
+  var readsInAnyOrder: Bool { present.readsInAnyOrder && versions.allSatisfy(\.readsInAnyOrder) }
 
   func readRecords(from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord])
     throws

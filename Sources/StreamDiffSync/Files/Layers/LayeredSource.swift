@@ -118,8 +118,7 @@ package struct LayeredSource: SyncSource, DeltaBase {
   private func read(
     _ values: [(location: ChangeLayer.Location, bytes: Int)], _ visit: (Int, RawSpan) throws -> Void
   ) throws {
-    // A directory opens a file again for each read, and takes keys in any order. Other bases may require ascending keys.
-    let needsOrder = !(base is DirectoryBase)
+    let needsOrder = !base.readsInAnyOrder
     var keys: [[UInt8]] = []
     func readBase(before end: Int) throws {
       guard !keys.isEmpty else { return }

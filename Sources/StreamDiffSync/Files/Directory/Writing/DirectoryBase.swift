@@ -9,6 +9,7 @@ struct DirectoryBase: SyncContent, DeltaBase {
 
   var index: LogIndex { content.index }
   var tree: MerkleTree { content.tree }
+  var readsInAnyOrder: Bool { true }
 
   func readRecords(
     from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord]
