@@ -42,6 +42,9 @@ final class DraftWriter: Sendable {
     try await sink.apply(run, done: done)
   }
 
+  /// See `ReplicaSink.flush`.
+  func flush() async { await sink.flush() }
+
   /// The state with every applied run. It needs neither a log entry nor another member: if the session has lost its
   /// draft meanwhile, `publish` fails.
   func view() async throws -> StateView {

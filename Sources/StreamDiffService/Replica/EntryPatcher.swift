@@ -39,15 +39,16 @@ final class EntryPatcher: Sendable {
     if !patches.recipients(isBaseKnown: false).isEmpty { activate() }
   }
 
-  /// Whether a follower would gain from `adopt`.
-  var wantsOrigins: Bool { !patches.recipients(isBaseKnown: true).isEmpty }
-
-  /// Takes what a client's patch shows about the round's base. Call it before the round's first command.
-  func adopt(_ origins: PatchOrigins) {
-    selector.withLock { $0.patch = origins }
+  /// Prepares for what a client's patch shows about the round's base. Call it before the round's first command.
+  /// - Returns: `nil` if no follower would gain from that.
+  func traceOrigins(in space: SpoolSpace) -> (any OriginTracer)? {
+    guard !patches.recipients(isBaseKnown: true).isEmpty else { return nil }
+    selector.withLock { $0.patch = PatchOrigins(store: PatchOrigins.store(in: space)) }
     isBaseKnown.store(true, ordering: .relaxed)
-    isActive.store(true, ordering: .relaxed)
+    return self
   }
+
+  private var isSelecting: Bool { isActive.load(ordering: .relaxed) || isBaseKnown.load(ordering: .relaxed) }
 
   /// A nearby sender would send pieces in digest order and read nothing. Deltas reveal the base; see `BaseSelector`.
   private func activate() {
@@ -58,7 +59,7 @@ final class EntryPatcher: Sendable {
 
   /// Notes values that the session reads.
   func noteReads(of keys: [[UInt8]]) {
-    guard isActive.load(ordering: .relaxed) else { return }
+    guard isSelecting else { return }
     reads.withLock { reads in
       guard reads.bytes < Self.maximumReadBytes else { return }
       reads.open += keys
@@ -81,8 +82,8 @@ final class EntryPatcher: Sendable {
   /// - Returns: `nil` if no follower gains from a patch.
   func parts(of batch: OperationBatch) async -> PatchedParts? {
     let isWanted = !recipients.isEmpty
-    if isWanted { activate() }
-    guard isActive.load(ordering: .relaxed) else { return nil }
+    if isWanted, !isSelecting { activate() }
+    guard isSelecting else { return nil }
     let keys = takeReads(before: batch.firstOrdinal + UInt64(batch.operations.count))
     // After a failure the entry travels unpatched. The session's own reads report a damaged state.
     let references = try? await MemberPatches.encoders.run { [self] in
@@ -124,6 +125,19 @@ final class EntryPatcher: Sendable {
   }
 
   private static func bytes(of keys: [[UInt8]]) -> Int { keys.reduce(0) { $0 + $1.count + 48 } }
+}
+
+extension EntryPatcher: OriginTracer {
+  func noteRead(of key: [UInt8], _ value: RawSpan) {
+    selector.withLock { $0.patch?.noteRead(of: key, value) }
+  }
+
+  func note(_ change: RootPatchChange) { selector.withLock { $0.patch?.note(change) } }
+
+  func forgetOrigins() {
+    selector.withLock { $0.patch = nil }
+    isBaseKnown.store(false, ordering: .relaxed)
+  }
 }
 
 extension ReplicaContent: DeltaObserver {

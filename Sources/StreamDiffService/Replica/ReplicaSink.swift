@@ -80,11 +80,8 @@ public final class ReplicaSink: SyncSink {
   /// Passes a client's patch on to those who pull, and its origins to the patches for followers.
   var pushPatches: PushPatchHooks {
     var hooks = PushPatchHooks()
-    hooks.traceOrigins = { [patches] in
-      guard let patcher = patches.patcher, patcher.wantsOrigins else { return nil }
-      return { patcher.adopt($0) }
-    }
     let keeper = replica.patches
+    hooks.traceOrigins = { [patches] in patches.patcher?.traceOrigins(in: keeper.spool) }
     hooks.earlierVersions = { [keyspace] in
       try keeper.store.view().earlierVersions(
         of: keyspace, unlessNewestIs: $0, reportingDamageTo: keeper.replica.status)

@@ -166,6 +166,10 @@ package struct RootPatchChange: Sendable {
   package var origins: [Range<Int>]
   /// Whether the key is that of a piece, with a digest that the decoder has computed from the value.
   package var isHashedPiece: Bool = false
+  /// For such a piece, its first position in the list of its file, and its offset in the file.
+  package var place: (index: Int, offset: UInt64)?
+  /// For a deletion, the size of the value if the decoder knows it, as it does for pieces and pages.
+  package var deletedBytes: Int = 0
 
   package init(key: [UInt8], put: (record: DigestRecord, value: Value)?, origins: [Range<Int>] = []) {
     (self.key, self.put, self.origins) = (key, put, origins)

@@ -67,8 +67,13 @@ final class AtomicPush: Sendable {
     }
     do {
       if let sinkOpening = try await prepare() {
+        let isFresh = writer.isOpen && state.withLock { $0.start == .fresh }
+        let draft = isFresh ? PatchedDraft(writer, after: sinkOpening.lastOrdinal) : nil
+        var patches = patches
+        patches.draft = draft
         try await SyncSession.receivePush(
-          hello, into: Sink(push: self, opening: sinkOpening), over: transport, options: options, pool: pool,
+          hello, into: Sink(push: self, opening: sinkOpening, patched: draft), over: transport,
+          options: options, pool: pool,
           patches: patches)
       } else {
         try await greet()
@@ -301,11 +306,12 @@ final class AtomicPush: Sendable {
   private struct Sink: SyncSink {
     let push: AtomicPush
     let opening: SinkOpening
+    let patched: PatchedDraft?
 
     func content() async throws -> any SyncContent { opening.content }
     func open(for sender: Hello?) async throws -> SinkOpening { opening }
     func apply(_ run: OperationRun, done: @escaping ReplicaSink.Done) async throws {
-      try await push.apply(run, done: done)
+      try await push.apply(patched?.renumbering(run) ?? run, done: done)
     }
     func seal() async throws -> any SyncContent { try await push.seal() }
   }

@@ -73,6 +73,26 @@ struct ChangeLayer: Sendable {
 
   func change(of key: [UInt8]) throws -> Change? { try changes(from: key, to: key + [0], limit: 1).first }
 
+  /// Visits all changes in key order.
+  func forEachChange(_ visit: (Change) throws -> Void) throws {
+    var start: [UInt8]? = []
+    while let lower = start {
+      let page = try changes(from: lower, to: nil, limit: SyncLimits.recordsPerRead)
+      try page.forEach(visit)
+      start = page.last.map { $0.key + [0] }
+    }
+  }
+
+  /// - Returns: `nil` unless the layer itself holds the value.
+  func value(of change: Change) throws -> [UInt8]? {
+    guard let put = change.put else { return nil }
+    if case .inline(let value) = put.location { return value }
+    guard case .spilled(let place) = put.location else { return nil }
+    var value: [UInt8]?
+    try read([(place, put.valueBytes)]) { value = $1.withUnsafeBytes { Array($0) } }
+    return value
+  }
+
   /// Reads values that are adjacent in one file with one call, and checks them.
   func read(_ values: [(place: Spilled, bytes: Int)], _ visit: (Int, RawSpan) throws -> Void) throws {
     guard let first = values.first?.place else { return }

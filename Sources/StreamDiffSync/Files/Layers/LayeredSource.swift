@@ -11,6 +11,12 @@ package struct LayeredSource: SyncSource, DeltaBase {
   package struct Difference: Sendable {
     package let operation: PlannedOperation
     fileprivate let put: ChangeLayer.Put?
+    /// The entry that the base has; set only by `differences`.
+    fileprivate(set) var old: DigestRecord?
+
+    var new: DigestRecord? {
+      put.map { DigestRecord(key: operation.key, digest: $0.digest, valueBytes: $0.valueBytes) }
+    }
 
     /// Whether it puts a piece whose key may state another digest than its bytes have.
     var putsUnverifiedPiece: Bool {
@@ -45,15 +51,10 @@ package struct LayeredSource: SyncSource, DeltaBase {
     var next = self
     next.layer = layer
     var tree = base.tree
-    var start: [UInt8]? = []
     var usedFiles: Set<Int> = []
-    while let lower = start {
-      let page = try next.layer.changes(from: lower, to: nil, limit: SyncLimits.recordsPerRead)
-      for change in page {
-        _ = tree.touch(change.key)
-        if case .spilled(let place)? = change.put?.location { usedFiles.insert(place.file) }
-      }
-      start = page.last.map { $0.key + [0] }
+    try layer.forEachChange { change in
+      _ = tree.touch(change.key)
+      if case .spilled(let place)? = change.put?.location { usedFiles.insert(place.file) }
     }
     next.layer.releaseFiles(except: usedFiles)
     _ = try tree.refresh(reading: &next)
@@ -167,13 +168,13 @@ package struct LayeredSource: SyncSource, DeltaBase {
         try base.readRecords(from: change.key, to: next, limit: Self.leastPage, into: &records)
         (below, isBaseRead) = (records[...], records.count < Self.leastPage)
       }
-      let old = below.first.flatMap { $0.key == change.key ? $0.digest : nil }
+      let old = below.first.flatMap { $0.key == change.key ? $0 : nil }
       // A later layer may have undone the change of an earlier one.
-      guard old != change.put?.digest else { continue }
+      guard old?.digest != change.put?.digest else { continue }
       let operation = PlannedOperation(
         key: change.key, change: change.put.map { .put(valueBytes: $0.valueBytes) } ?? .delete,
-        expectation: old.map { .digest($0) } ?? .absent)
-      page.append(Difference(operation: operation, put: change.put))
+        expectation: old.map { .digest($0.digest) } ?? .absent)
+      page.append(Difference(operation: operation, put: change.put, old: old))
     }
     return (page, next)
   }

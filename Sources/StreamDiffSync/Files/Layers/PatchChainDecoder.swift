@@ -12,6 +12,7 @@ package final class PatchChainDecoder: Sendable {
     var missing: ArraySlice<UInt64>
     var open: (decoder: RootPatchDecoder, writer: ChangeLayerWriter)?
     var needs: PatchAbilities = []
+    var header: RootPatchHeader?
   }
 
   struct Options: Sendable {
@@ -26,6 +27,19 @@ package final class PatchChainDecoder: Sendable {
     var space: SpoolSpace = .temporary
     /// Sees each key that a patch changes, and tells whether to keep the change. Its error ends the decoding.
     var admit: @Sendable ([UInt8]) throws -> Bool = { _ in true }
+
+    func makeDecoder(
+      over base: any DeltaBase, at root: Digest, kind: KeyspaceKind, putBytes: Int, _ limit: WorkLimit
+    ) -> RootPatchDecoder {
+      var decoder = RootPatchDecoder(
+        base: base, root: isPartial ? nil : root, kind: kind, readsAhead: readsAhead,
+        spillDirectory: space.place(for: PieceArray.largestFileBytes, result: putBytes).directory
+      ) { try limit.check() }
+      decoder.trace = trace
+      decoder.hashesOnce = !isPartial
+      decoder.held = HeldPieces(store: PatchOrigins.store(in: space))
+      return decoder
+    }
   }
 
   /// The size of a patch that is sent while it is encoded. Its last frame ends it, and no other patch may follow.
@@ -61,6 +75,9 @@ package final class PatchChainDecoder: Sendable {
 
   /// What the complete patches have needed.
   package var needs: PatchAbilities { state.withLock { $0.needs } }
+
+  /// The header of the last complete patch. Its changes have the header's checksum.
+  var header: RootPatchHeader? { state.withLock { $0.header } }
 
   /// Takes the next bytes of the patches, in any split.
   /// - Parameter observe: sees each change. Its error ends the decoding.
@@ -103,6 +120,7 @@ package final class PatchChainDecoder: Sendable {
     state.content = try content.adding(&writer)
     if !options.isPartial { try Self.check(state.content, has: header.to.root) }
     state.needs.formUnion(decoder.needs)
+    state.header = header
     state.missing.removeFirst()
   }
 
@@ -110,14 +128,8 @@ package final class PatchChainDecoder: Sendable {
   private func begin(_ start: [UInt8], over content: LayeredSource) -> (RootPatchDecoder, ChangeLayerWriter) {
     let putBytes = (try? RootPatchHeader(decoding: start[...]))?.putBytes ?? 0
     let writer = ChangeLayerWriter(over: content.layer, in: options.space, putBytes: putBytes)
-    var decoder = RootPatchDecoder(
-      base: content, root: options.isPartial ? nil : content.tree.root, kind: kind,
-      readsAhead: options.readsAhead,
-      spillDirectory: options.space.place(for: PieceArray.largestFileBytes, result: putBytes).directory
-    ) { [limit] in try limit.check() }
-    decoder.trace = options.trace
-    decoder.hashesOnce = !options.isPartial
-    decoder.held = HeldPieces(store: PatchOrigins.store(in: options.space))
+    let decoder = options.makeDecoder(
+      over: content, at: content.tree.root, kind: kind, putBytes: putBytes, limit)
     return (decoder, writer)
   }
 
@@ -137,46 +149,5 @@ package final class PatchChainDecoder: Sendable {
   private static func check(_ content: LayeredSource, has root: Digest) throws {
     guard content.tree.root != root else { return }
     throw SyncProtocolError(.dataLoss, "the patch leads to root \(content.tree.root) instead of \(root)")
-  }
-}
-
-/// Ends work that was cancelled or makes too little progress. The time between `pause` and `resume` does not count.
-private final class WorkLimit: Sendable {
-  /// The time that a byte of output earns, and that a change earns by itself.
-  private static let timePerByte = Duration.microseconds(1)
-  private static let timePerChange = Duration.microseconds(100)
-
-  private struct State {
-    /// The time of work that progress has not made up for. Progress earns no time in advance.
-    var spent = Duration.zero
-    var resumed = ContinuousClock.now
-    var isCancelled = false
-  }
-
-  private let time: Duration?
-  private let state = Mutex(State())
-
-  init(_ time: Duration?) { self.time = time }
-
-  func cancel() { state.withLock { $0.isCancelled = true } }
-  func resume() { state.withLock { $0.resumed = .now } }
-  func pause() { state.withLock { $0.spent += .now - $0.resumed } }
-
-  func advance(by bytes: Int) {
-    guard time != nil else { return }
-    state.withLock { state in
-      let now = ContinuousClock.now
-      let earned = Self.timePerChange + Self.timePerByte * bytes
-      state.spent = max(.zero, state.spent + (now - state.resumed) - earned)
-      state.resumed = now
-    }
-  }
-
-  func check() throws {
-    let state = state.withLock { $0 }
-    if state.isCancelled { throw CancellationError() }
-    if let time, state.spent + (.now - state.resumed) >= time {
-      throw RootPatchError("decoding it has made too little progress for \(time)")
-    }
   }
 }

@@ -29,6 +29,8 @@ package struct RootPatchDecoder: Sendable {
     var isKept: [Bool]
     /// The pieces of the new list that the old one lacks.
     var added = PieceIndex()
+    /// The size of the new list's pieces so far.
+    var size: UInt64 = 0
 
     /// Notes the piece that was appended to the list.
     /// - Parameter oldIndex: a position of the piece in the old list, if the caller knows one.
@@ -181,7 +183,7 @@ package struct RootPatchDecoder: Sendable {
     case .deleteAll(let prefix):
       try claim(KeyRange(under: prefix))
       let base = base
-      try base.forEachRecord(under: prefix) { try delete($0.key, emit) }
+      try base.forEachRecord(under: prefix) { try delete($0.key, bytes: $0.valueBytes, emit) }
     case .beginFile(let key, let head): try beginFile(key, head: head)
     case .source(let key):
       let source = try base.file(key)
@@ -252,9 +254,11 @@ package struct RootPatchDecoder: Sendable {
   private mutating func append(
     hashed item: FileList.Item, _ bytes: [UInt8], origins: [Range<Int>], _ emit: Emit
   ) throws {
+    let place = file.map { (index: $0.list.pieces.count, offset: $0.size) }
     try append(item, .bytes(bytes)) {
       var change = RootPatchChange(key: $0.key, put: $0.put, origins: origins)
       change.isHashedPiece = true
+      change.place = place
       try emit(change)
     }
   }
@@ -266,6 +270,7 @@ package struct RootPatchDecoder: Sendable {
     }
     if count == limits.short { hasBuiltLongList = true }
     try file?.list.pieces.append(item, holding: limits.held, spillDirectory: directory)
+    file?.size += UInt64(item.length)
   }
 
   /// Adds a piece to the new list, and emits it unless the file already has it.
@@ -281,18 +286,21 @@ package struct RootPatchDecoder: Sendable {
   private mutating func endFile(_ emit: Emit) throws {
     guard let file = file.take() else { throw RootPatchError("a file ends before it begins") }
     let path = file.list.path
-    var oldPages: Set<Digest> = []
-    try file.old?.list.deriveRecord { page, _ in oldPages.insert(page.digest) }
+    var oldPages: [Digest: Int] = [:]
+    try file.old?.list.deriveRecord { page, _ in oldPages[page.digest] = page.length }
     let record = try file.list.deriveRecord { page, value in
-      guard oldPages.remove(page.digest) == nil else { return }
+      guard oldPages.removeValue(forKey: page.digest) == nil else { return }
       try put(DirectoryKey.page(path, page.digest), page, .bytes(value), emit)
     }
     guard record.count <= Limits.valueBytes else { throw RootPatchError("a record is too large") }
     try put(file.list.recordKey, record, emit)
-    for page in oldPages.sorted() { try delete(DirectoryKey.page(path, page), emit) }
+    for (page, bytes) in oldPages.sorted(by: { $0.key < $1.key }) {
+      try delete(DirectoryKey.page(path, page), bytes: bytes, emit)
+    }
     guard let old = file.old else { return }
     for index in file.isKept.indices where !file.isKept[index] && old.index.isFirst(index) {
-      try delete(old.list.key(of: old.list.pieces[index]), emit)
+      let piece = try old.list.pieces[index]
+      try delete(old.list.key(of: piece), bytes: piece.length, emit)
     }
   }
 
@@ -314,8 +322,10 @@ package struct RootPatchDecoder: Sendable {
     try emit(RootPatchChange(key: key, put: (record, value)))
   }
 
-  private mutating func delete(_ key: [UInt8], _ emit: Emit) throws {
+  private mutating func delete(_ key: [UInt8], bytes: Int = 0, _ emit: Emit) throws {
     totals.add(deletionOf: key)
-    try emit(RootPatchChange(key: key, put: nil))
+    var change = RootPatchChange(key: key, put: nil)
+    change.deletedBytes = bytes
+    try emit(change)
   }
 }

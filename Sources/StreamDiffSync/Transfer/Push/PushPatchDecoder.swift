@@ -5,8 +5,10 @@ import Synchronization
 package struct PushPatchHooks: Sendable {
   /// The retained versions before the newest one, with the oldest last. None if the newest one has this root.
   package var earlierVersions: @Sendable (Digest) throws -> [EarlierVersion] = { _ in [] }
-  /// Called before a patch is decoded. Its result, if any, gets the patch's origins before the first write.
-  package var traceOrigins: @Sendable () -> (@Sendable (PatchOrigins) -> Void)? = { nil }
+  /// Called before a patch is decoded.
+  package var traceOrigins: @Sendable () -> (any OriginTracer)? = { nil }
+  /// The draft of an atomic push, if it equals the content that the session compares, and can take operations.
+  package var draft: (any PatchDraft)?
   /// The disk space that writes may still take, in bytes.
   package var freeBytes: @Sendable () -> Int = { .max }
   /// Where the decoded changes wait.
@@ -22,8 +24,31 @@ package struct PushPatchHooks: Sendable {
   package init() {}
 }
 
-/// Decodes the patch of one push while it arrives, into layers over the content that the push replaces.
+/// Learns what a decoder reads from its base, and what it makes of that, before the changes are written. See `PatchOrigins`.
+package protocol OriginTracer: Sendable {
+  func noteRead(of key: [UInt8], _ value: RawSpan)
+  func note(_ change: RootPatchChange)
+  /// The patch has failed, and a comparison follows.
+  func forgetOrigins()
+}
+
+/// Decodes the patch of one push while it arrives.
+///
+/// A whole patch of a directory goes straight into the draft, if there is one. Any other may meet conflicts or spare entries,
+/// so it becomes layers over the content that the push replaces, from which a session plans the operations.
 final class PushPatchDecoder: Sendable {
+  enum Decoded: Sendable {
+    /// The new content. It is the sender's, unless the patch is partial.
+    case layers(LayeredSource)
+    /// The draft has the sender's content.
+    case draft(DraftPatchWriter.Outcome)
+  }
+
+  private enum Target: Sendable {
+    case layers(PatchChainDecoder)
+    case draft(DraftPatchWriter)
+  }
+
   private struct State {
     /// The patch so far; `nil` before its first part, and once it does not fit.
     var spool: PatchSpool?
@@ -40,8 +65,8 @@ final class PushPatchDecoder: Sendable {
   /// Whether the result also has files from earlier versions.
   private let hasRestoredFiles: Bool
   private let hooks: PushPatchHooks
-  private let tracer: OriginTracer?
-  private let decoder: PatchChainDecoder
+  private let tracer: (any OriginTracer)?
+  private let target: Target
   private let state = Mutex(State())
 
   /// - Parameters:
@@ -50,7 +75,7 @@ final class PushPatchDecoder: Sendable {
   init(
     for offer: PatchOffer, base: LayeredSource.Base, startingAt start: LayeredSource? = nil,
     kind: KeyspaceKind, leadingTo root: Digest, isPartial: Bool,
-    hooks: PushPatchHooks
+    hooks: PushPatchHooks, meter: SyncMeter
   ) {
     self.base = base
     self.kind = kind
@@ -59,12 +84,17 @@ final class PushPatchDecoder: Sendable {
     hasRestoredFiles = start != nil
     keepsEntries = offer.keepsExtra || offer.sparesOthers
     // The patches for followers can refer only to the present content.
-    tracer = start != nil ? nil : hooks.traceOrigins().map { OriginTracer(in: hooks.spool, report: $0) }
+    tracer = start != nil ? nil : hooks.traceOrigins()
     var options = PatchChainDecoder.Options(
       timeLimit: IdleTimeout.serverSilence / 3, readsAhead: true, isPartial: isPartial, space: hooks.spool)
     if let tracer { options.trace = { tracer.noteRead(of: $0, $1) } }
-    decoder = PatchChainDecoder(
-      over: start ?? LayeredSource(base), kind: kind, sizes: [PatchChainDecoder.unknownSize], options)
+    if let draft = hooks.draft, kind == .directory, !isPartial, !keepsEntries, start == nil {
+      target = .draft(DraftPatchWriter(over: base, leadingTo: root, into: draft, meter: meter, options))
+    } else {
+      target = .layers(
+        PatchChainDecoder(
+          over: start ?? LayeredSource(base), kind: kind, sizes: [PatchChainDecoder.unknownSize], options))
+    }
   }
 
   /// Valid once the patch is complete.
@@ -77,37 +107,55 @@ final class PushPatchDecoder: Sendable {
   func answer(_ question: PatchQuestion) throws -> [UInt8] { try question.answer(from: base) }
 
   /// Takes the next bytes of the patch.
-  /// - Returns: the new content, once the patch is complete. It is the sender's, unless the patch is partial.
-  func decode(_ part: [UInt8], on pool: ReadPool) async throws -> LayeredSource? {
-    try await withTaskCancellationHandler {
-      try await pool.run { [self] in try state.withLock { try decode(part, &$0) } }
-    } onCancel: {
-      decoder.cancel()
+  /// - Returns: `nil` until the patch is complete.
+  /// - Throws: `DraftPatchWriter.DraftFailure`. After any other error, call `abandon`.
+  func decode(_ part: [UInt8], on pool: ReadPool) async throws -> Decoded? {
+    switch target {
+    case .draft(let writer):
+      try await pool.run { [self] in state.withLock { save(part, &$0) } }
+      return try await writer.decode(part) { [tracer] in tracer?.note($0) }.map(Decoded.draft)
+    case .layers(let decoder):
+      return try await withTaskCancellationHandler {
+        try await pool.run { [self] in try state.withLock { try decode(part, with: decoder, &$0) } }
+      } onCancel: {
+        decoder.cancel()
+      }.map(Decoded.layers)
     }
   }
 
-  private func decode(_ part: [UInt8], _ state: inout State) throws -> LayeredSource? {
+  /// Removes all traces of an incomplete or refused patch, so that a comparison can follow.
+  func abandon() async throws {
+    tracer?.forgetOrigins()
+    guard case .draft(let writer) = target else { return }
+    do { try await writer.undo() } catch let failure as DraftPatchWriter.DraftFailure { throw failure.cause }
+  }
+
+  private func save(_ part: [UInt8], _ state: inout State) {
+    if !exchange(&state.hasBegun, with: true) { state.spool = hooks.makeSpool() }
+    do { try state.spool?.append(part) } catch { state.spool = nil }
+  }
+
+  private func decode(_ part: [UInt8], with decoder: PatchChainDecoder, _ state: inout State) throws
+    -> LayeredSource?
+  {
     try decoder.decode(part) { change in
       tracer?.note(change)
       state.hashed.note(change)
       try state.space.reserve(for: change, freeBytes: hooks.freeBytes)
     }
-    if !exchange(&state.hasBegun, with: true) { state.spool = hooks.makeSpool() }
-    do { try state.spool?.append(part) } catch { state.spool = nil }
+    save(part, &state)
     guard decoder.isComplete else { return nil }
     let content = try decoder.finish(expecting: root)
     guard try causesOperations(content) else {
       throw RootPatchError("none of its changes fits the keyspace")
     }
-    tracer?.finish()
     return content
   }
 
   /// Offers the complete patch to later receivers. Blocks.
-  func handOver(leadingTo content: LayeredSource) {
-    state.withLock { state in
-      hooks.verified(try? state.spool.take().flatMap { try reusablePatch(in: $0, leadingTo: content) })
-    }
+  func handOver(_ decoded: Decoded) {
+    let spool = state.withLock { $0.spool.take() }
+    hooks.verified(try? spool.flatMap { try reusablePatch(in: $0, decoded) })
   }
 
   /// Without operations the local sender has no round to seal, or an empty one, which tells the sink that the push is complete.
@@ -121,15 +169,34 @@ final class PushPatchDecoder: Sendable {
     return hasPut
   }
 
-  /// - Returns: `nil` unless the patch pays, and its header is the one that this server would have written.
-  private func reusablePatch(in spool: PatchSpool, leadingTo content: LayeredSource) throws -> RootPatch? {
-    guard content.tree.root == root else { return nil }
-    let own = try RootPatchEncoder(from: LayeredSource(base), to: content, kind: kind, abilities: .all)
-    let patch = spool.finish(own.header, needs: decoder.needs, sample: own.sample)
-    guard patch.byteCount <= RootPatchPolicy(patchBytes: .max).largestPatch(own.header),
-      try patch.read(count: RootPatchHeader.byteCount) == own.header.encoded
-    else { return nil }
-    return patch
+  /// The decoder has checked the header's totals against the changes. The result proves the rest of the header.
+  /// - Returns: `nil` unless the patch pays, and leads from the base to the sender's content.
+  private func reusablePatch(in spool: PatchSpool, _ decoded: Decoded) throws -> RootPatch? {
+    let patch: RootPatch
+    switch (decoded, target) {
+    case (.draft(let outcome), _):
+      patch = spool.finish(outcome.header, needs: outcome.needs, sample: outcome.sample)
+    case (.layers(let content), .layers(let decoder)):
+      guard let header = decoder.header, !hasRestoredFiles, header.from == base.tree.root,
+        header.to == content.tree.position, header.to.root == root
+      else { return nil }
+      patch = spool.finish(header, needs: decoder.needs, sample: try content.sample(in: kind))
+    case (.layers, .draft): preconditionFailure("a draft's decoder has made layers")
+    }
+    return patch.byteCount <= RootPatchPolicy(patchBytes: .max).largestPatch(patch.header) ? patch : nil
+  }
+}
+
+extension LayeredSource {
+  fileprivate func sample(in kind: KeyspaceKind) throws -> ChangeSample {
+    var sample = ChangeSample()
+    var start: [UInt8]? = []
+    while let lower = start {
+      let (page, next) = try differences(from: lower)
+      for difference in page { sample.add(from: difference.old, to: difference.new, in: kind) }
+      start = next
+    }
+    return sample
   }
 }
 
@@ -154,22 +221,4 @@ struct HashedPieces: Sendable {
     return exceptions.isEmpty
       || !operations.contains { exceptions.hasPath(of: Array(operations.bytes[$0.key])) }
   }
-}
-
-/// Notes what a decoder reads from its base, and what it makes of that.
-private final class OriginTracer: Sendable {
-  private let report: @Sendable (PatchOrigins) -> Void
-  /// `nil` after the decoding.
-  private let origins: Mutex<PatchOrigins?>
-
-  init(in space: SpoolSpace, report: @escaping @Sendable (PatchOrigins) -> Void) {
-    origins = Mutex(PatchOrigins(store: PatchOrigins.store(in: space)))
-    self.report = report
-  }
-
-  func noteRead(of key: [UInt8], _ value: RawSpan) { origins.withLock { $0?.noteRead(of: key, value) } }
-
-  func note(_ change: RootPatchChange) { origins.withLock { $0?.note(change) } }
-
-  func finish() { origins.withLock { $0.take() }.map(report) }
 }

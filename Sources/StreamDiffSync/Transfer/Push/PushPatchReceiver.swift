@@ -4,12 +4,13 @@ import Synchronization
 
 /// The receiver's side of a push that offers a patch. It is the receiving session's transport.
 ///
-///     client ─ patch ─▶ decoder ─ layers ─▶ local sender ─ first round ─▶ receiving session
-///        └──────────────── a comparison, or later rounds ─────────────────────────┘
+///     client ─ patch ─▶ decoder ─┬─ operations ─▶ draft ─ an empty round ────────▶ receiving session
+///        │                       └─ layers ─▶ local sender ─ first round ────────────┤
+///        └──────────────── a comparison, or later rounds ────────────────────────────┘
 ///
 /// The patch is untrusted. It reads only the content that the session compares, or a retained version of that keyspace, and its
-/// root is checked before the first write. A partial patch brings only some files, as the first round of a comparison may. The
-/// local sender writes what the client would have, in the same order and with the same expectations, so
+/// root is checked before any reader can see a change. A partial patch brings only some files, as the first round of a
+/// comparison may. The local sender writes what the client would have, in the same order and with the same expectations, so
 /// concurrent writes cause conflicts as usual. The client gets the acknowledgements and the seal, and runs any later round.
 final class PushPatchReceiver: Sendable {
   private enum Phase {
@@ -22,6 +23,8 @@ final class PushPatchReceiver: Sendable {
     /// The session has accepted the offer.
     case decoding(PushPatchDecoder)
     case applying(HashedPieces?)
+    /// The draft has the result of the patch, and the session publishes it.
+    case sealing
   }
 
   private struct State {
@@ -124,7 +127,8 @@ final class PushPatchReceiver: Sendable {
   private func route(_ message: SyncMessage) async throws {
     switch (message, state.withLock { $0.phase }) {
     case (.report(let report), _): options.meter.update(report: report)
-    case (_, .applying): throw SyncProtocolError(.protocolViolation, "the sender continues after its patch")
+    case (_, .applying), (_, .sealing):
+      throw SyncProtocolError(.protocolViolation, "the sender continues after its patch")
     case (.rootPatch(let bytes), .answering(let decoder)):
       let question = try PatchQuestion(decoding: bytes)
       let answer = try await pool.run { try decoder.answer(question) }
@@ -136,6 +140,9 @@ final class PushPatchReceiver: Sendable {
       try await decode(try PatchStream.part(in: bytes, meter: options.meter), with: decoder)
     // These parts have left before the refusal arrived.
     case (.rootPatch, .remote) where state.withLock({ $0.hello?.takesPatch == true }): break
+    case (_, .answering(let decoder)), (_, .decoding(let decoder)):
+      try await abandon(decoder)
+      try await route(message)
     default:
       state.withLock { state in
         state.phase = .remote
@@ -150,8 +157,8 @@ final class PushPatchReceiver: Sendable {
     do {
       guard question.isLast, let offer = sender.patchOffer, let root = sender.root else { return }
       state.withLock { $0.isWorking = true }
-      let decoder = try await pool.run { [hooks] in
-        try base.makeDecoder(for: offer, leadingTo: root, hooks: hooks)
+      let decoder = try await pool.run { [hooks, options] in
+        try base.makeDecoder(for: offer, leadingTo: root, hooks: hooks, meter: options.meter)
       }
       state.withLock { state in
         state.phase = .decoding(decoder)
@@ -164,19 +171,50 @@ final class PushPatchReceiver: Sendable {
 
   private func decode(_ part: [UInt8], with decoder: PushPatchDecoder) async throws {
     state.withLock { $0.isWorking = true }
+    let result: PushPatchDecoder.Decoded?
     do {
-      guard let content = try await decoder.decode(part, on: pool) else {
-        return state.withLock { $0.isWorking = false }
-      }
-      state.withLock { [hashed = decoder.hashedPieces] in $0.phase = .applying(hashed) }
-      isHandingOver.update { $0 = true }
-      defer { isHandingOver.update { $0 = false } }
-      await decoded.put(content)
-      // The local sender has begun, so a failure here must not refuse the patch.
-      try? await pool.run { decoder.handOver(leadingTo: content) }
+      result = try await decoder.decode(part, on: pool)
+    } catch let failure as DraftPatchWriter.DraftFailure {
+      throw failure.cause
     } catch {
-      try await refuse(error)
+      try Task.checkCancellation()
+      try await abandon(decoder)
+      return try await refuse(error)
     }
+    guard let result else { return state.withLock { $0.isWorking = false } }
+    isHandingOver.update { $0 = true }
+    defer { isHandingOver.update { $0 = false } }
+    switch result {
+    case .layers(let content):
+      state.withLock { [hashed = decoder.hashedPieces] in $0.phase = .applying(hashed) }
+      await decoded.put(content)
+    case .draft: try await endRound()
+    }
+    // The round has begun, so a failure here must not refuse the patch.
+    try? await pool.run { decoder.handOver(result) }
+  }
+
+  /// Makes the session seal the draft, by a round without operations.
+  private func endRound() async throws {
+    let lastOrdinal = state.withLock { state in
+      state.phase = .sealing
+      return state.hello?.lastOrdinal ?? .zero
+    }
+    var writer = ChunkWriter(firstOrdinal: lastOrdinal + 1)
+    guard
+      let chunk = try writer.nextChunk(
+        settings: ChunkSettings(bytes: 1 << 16, encoding: .plain), ending: true)
+    else {
+      preconditionFailure("a round ends without a chunk")
+    }
+    await toReceiver.put(.chunk(chunk))
+  }
+
+  /// The client will compare with the content in the session's hello, so the draft must have that content again.
+  private func abandon(_ decoder: PushPatchDecoder) async throws {
+    state.withLock { $0.isWorking = true }
+    try await decoder.abandon()
+    state.withLock { ($0.phase, $0.isWorking) = (.remote, false) }
   }
 
   /// Tells the client to compare instead.
@@ -227,7 +265,16 @@ final class PushPatchReceiver: Sendable {
 extension PushPatchReceiver: SyncTransport {
   var link: ConnectionLink? { remote.link }
   var endsByReturning: Bool { remote.endsByReturning }
-  var hasLocalChunks: Bool { if case .applying = state.withLock({ $0.phase }) { true } else { false } }
+  var hasLocalChunks: Bool {
+    switch state.withLock({ $0.phase }) {
+    case .applying, .sealing: true
+    case .remote, .answering, .restoring, .decoding: false
+    }
+  }
+
+  private var hasLocalSender: Bool {
+    if case .applying = state.withLock({ $0.phase }) { true } else { false }
+  }
 
   func hasVerifiedPieces(in operations: EncodedOperations) -> Bool {
     // A chunk that the client has sent before its patch may still be queued.
@@ -244,15 +291,15 @@ extension PushPatchReceiver: SyncTransport {
     case .hello(let hello): return try await remote.send(.hello(answer(with: hello)))
     case .hint(let hint):
       state.withLock { $0.hint = hint }
-      if hasLocalChunks { await toSender.put(.hint(Self.withoutSettings(hint))) }
-    case .ack where hasLocalChunks: await toSender.put(message)
+      if hasLocalSender { await toSender.put(.hint(Self.withoutSettings(hint))) }
+    case .ack where hasLocalSender: await toSender.put(message)
     case .sealResult(var result) where hasLocalChunks:
       result.lastSequence = state.withLock { state in
         (state.phase, state.isWorking) = (.remote, false)
         return state.lastSequence
       }
       return try await remote.send(.sealResult(result))
-    default: if hasLocalChunks { return await toSender.put(message) }
+    default: if hasLocalSender { return await toSender.put(message) }
     }
     try await remote.send(message)
   }
@@ -272,7 +319,8 @@ extension PushPatchReceiver: SyncTransport {
       } else {
         let isPartial = !hello.isAtBase(of: offer)
         let decoder = PushPatchDecoder(
-          for: offer, base: base, kind: kind, leadingTo: root, isPartial: isPartial, hooks: hooks)
+          for: offer, base: base, kind: kind, leadingTo: root, isPartial: isPartial, hooks: hooks,
+          meter: options.meter)
         state.withLock { $0.phase = isPartial ? .answering(decoder) : .decoding(decoder) }
       }
     } else {

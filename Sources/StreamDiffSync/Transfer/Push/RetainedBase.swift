@@ -50,7 +50,8 @@ final class RetainedBase: Sendable {
     })
   }
 
-  func makeDecoder(for offer: PatchOffer, leadingTo root: Digest, hooks: PushPatchHooks) throws
+  func makeDecoder(for offer: PatchOffer, leadingTo root: Digest, hooks: PushPatchHooks, meter: SyncMeter)
+    throws
     -> PushPatchDecoder
   {
     let search = search.withLock { $0 }
@@ -63,6 +64,6 @@ final class RetainedBase: Sendable {
     }
     return PushPatchDecoder(
       for: offer, base: present, startingAt: start, kind: kind, leadingTo: root,
-      isPartial: kind == .directory, hooks: hooks)
+      isPartial: kind == .directory, hooks: hooks, meter: meter)
   }
 }
