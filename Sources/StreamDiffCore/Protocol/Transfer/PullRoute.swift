@@ -32,7 +32,7 @@ package struct PullRoute: Sendable {
   /// The latest hello's.
   private var target: ChangePlan.Target?
   /// The patches that wait for their verdict, or are being written.
-  private var decoded: (patches: Int, isWhole: Bool)?
+  private var decoded: (patches: Int, isWhole: Bool, sharesDisk: Bool)?
   private var hasFreedSpace: Bool = false
 
   /// - Parameter isSingleRound: whether the source may end a call without waiting for the seal.
@@ -57,7 +57,8 @@ package struct PullRoute: Sendable {
       case (_, .outOfSpace(let detail, let hadPartialFiles)): outOfSpace(detail, hadPartialFiles)
       case (.scan, .scanned(let found)): scanned(found)
       case (.call(let call), .greeted(let greeting)): greeted(greeting, in: call)
-      case (.receive, .decoded(let patches, let isWhole)): received(patches, isWhole: isWhole)
+      case (.receive, .decoded(let patches, let isWhole, let sharesDisk)):
+        received(patches, isWhole: isWhole, sharesDisk: sharesDisk)
       case (.receive, .unusable(let fault)), (.write, .unusable(let fault)): discardPatches(after: fault)
       case (.plan(.outline), .outlineMissing): .plan(.comparison)
       case (.plan(let evidence), .planned(let target, let isEqual)):
@@ -138,7 +139,7 @@ package struct PullRoute: Sendable {
   private mutating func fetched(_ writing: Writing) -> Action {
     switch writing {
     // All that remains is to delete the files that the base leaves out.
-    case .equal where probes.first == .reduced: return received(0, isWhole: true)
+    case .equal where probes.first == .reduced: return received(0, isWhole: true, sharesDisk: true)
     case .equal: return .finish(.equal)
     case .reachedTarget: return .finish(.complete)
     case .differs(let isFinal):
@@ -187,8 +188,8 @@ package struct PullRoute: Sendable {
 
   // MARK: Patches
 
-  private mutating func received(_ patches: Int, isWhole: Bool) -> Action {
-    decoded = (patches, isWhole)
+  private mutating func received(_ patches: Int, isWhole: Bool, sharesDisk: Bool) -> Action {
+    decoded = (patches, isWhole, sharesDisk)
     guard destination.needsPlan else { return beginWriting(after: .layers) }
     // Partial patches are only a part of the change, so the guard needs a comparison.
     return .plan(isWhole ? .layers : .comparison)
@@ -211,6 +212,7 @@ package struct PullRoute: Sendable {
       // The source may have patches for the entire destination.
       if probes.first == .reduced { return skipProbe() }
       wantsPatches = false
+    case .lasting(.patchTookSpace) where destination.canFreeSpace: return .finish(.outOfSpace)
     case .lasting(let reason):
       fallback = reason
       wantsPatches = false
@@ -220,7 +222,7 @@ package struct PullRoute: Sendable {
 
   /// Begins again if that frees space. The clearance stays, because the destination may have a part of the change by now.
   private mutating func outOfSpace(_ detail: String, _ hadPartialFiles: Bool) -> Action {
-    if action == .write, patchFailure == nil {
+    if action == .write, patchFailure == nil, decoded?.sharesDisk == true, !destination.canFreeSpace {
       fallback = .patchTookSpace("\(detail), while the disk held the decoded patches")
     } else if hadPartialFiles, !hasFreedSpace {
       hasFreedSpace = true

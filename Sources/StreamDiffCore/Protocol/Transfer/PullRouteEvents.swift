@@ -63,8 +63,10 @@ extension PullRoute {
   package enum Event: Hashable, Sendable {
     case scanned(Destination)
     case greeted(Greeting)
-    /// - Parameter isWhole: whether the patches reach the target.
-    case decoded(patches: Int, isWhole: Bool)
+    /// - Parameters:
+    ///   - isWhole: whether the patches reach the target.
+    ///   - sharesDisk: false if they take no space in the destination beyond that of the new files.
+    case decoded(patches: Int, isWhole: Bool, sharesDisk: Bool = true)
     /// The patches cannot be decoded, or their result cannot be read or written.
     case unusable(PatchFault)
     /// The source has sent operations in place of an outline.
@@ -86,6 +88,8 @@ extension PullRoute {
     package var hasPartialFiles: Bool = false
     /// Whether it is a deployment's unfinished next tree, so that the guard counts against the current one.
     package var isScratchTree: Bool = false
+    /// Whether the caller makes space and pulls again if the disk is full. That is cheaper than giving up the patches.
+    package var canFreeSpace: Bool = false
 
     package init() {}
   }

@@ -154,6 +154,9 @@ final class Deployment: Sendable {
   /// Whether an earlier pull has left a tree to continue.
   var hasNext: Bool { has(Self.next) }
 
+  /// Whether there is a next tree, and no patch has been half applied to it.
+  var canContinueNext: Bool { hasNext && !has("\(Self.next)/\(PathText.string(PlacedFiles.markName))") }
+
   /// Starts the next tree as a copy of `base`.
   /// - Parameters:
   ///   - requiresKept: whether the copy must have the excluded paths, because no pull brings them back.

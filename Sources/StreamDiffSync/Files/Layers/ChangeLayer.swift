@@ -9,6 +9,8 @@ struct ChangeLayer: Sendable {
     case spilled(Spilled)
     /// The base has the same value under this key.
     case base([UInt8])
+    /// A `PiecePlacer` has written it to its file in the sink. The layer cannot read it.
+    case placed
   }
 
   struct Spilled: Sendable {
@@ -155,6 +157,8 @@ struct ChangeLayerWriter {
       at: value.count <= Self.inlineBytes ? .inline(value) : spill(value, isHashedPiece: isHashedPiece))
   }
 
+  mutating func put(placed record: DigestRecord) throws { try put(record, at: .placed) }
+
   /// Puts the value that `source` has in the content below this writer's changes. Does not read it.
   mutating func put(_ record: DigestRecord, copying source: [UInt8]) throws {
     guard let change = try below.change(of: source) else { return try put(record, at: .base(source)) }
@@ -209,7 +213,7 @@ struct ChangeLayerWriter {
 }
 
 /// Encoding: `entry digest | value length u32 | 0 | value`, or `… | 1 | file u32 | offset u64 | CRC32C u32 | is hashed u8`,
-/// or `… | 2 | key`.
+/// or `… | 2 | key`, or `… | 3` for a placed piece.
 extension ChangeLayer.Put {
   fileprivate var encoded: [UInt8] {
     var bytes = digest.bytes
@@ -223,6 +227,7 @@ extension ChangeLayer.Put {
       bytes.append(littleEndian: place.checksum.rawValue)
       bytes.append(place.isHashedPiece ? 1 : 0)
     case .base(let key): bytes += [2] + key
+    case .placed: bytes.append(3)
     }
     return bytes
   }
@@ -239,7 +244,7 @@ extension ChangeLayer.Put {
           isHashedPiece: reader.u8() == 1))
     } else {
       let rest = Array(bytes.suffix(reader.remaining))
-      location = tag == 0 ? .inline(rest) : .base(rest)
+      location = tag == 0 ? .inline(rest) : tag == 2 ? .base(rest) : .placed
     }
     self.init(digest: digest, valueBytes: Int(length), location: location)
   }

@@ -30,7 +30,7 @@ extension LayeredSource {
   {
     let failure = FirstFailure()
     var ordinal = Ordinal(1)
-    let pages = DifferencePages(of: self, kind: kind)
+    let pages = DifferencePages(of: self, kind: kind, meter: meter)
     while let page = try await reading({ try pages.next() }) {
       var rest = page[...]
       while !rest.isEmpty {
@@ -71,15 +71,16 @@ extension LayeredSource {
   }
 }
 
-/// The differences of a content from its base, in the order of writing. Calls block.
+/// The differences of a content from its base, in the order of writing. It only counts placed pieces. Calls block.
 private final class DifferencePages: Sendable {
   private let content: LayeredSource
   private let kind: KeyspaceKind
+  private let meter: SyncMeter
   /// The first key that is not read yet, and what has been read and not returned.
   private let state: Mutex<(start: [UInt8]?, order: FileOrder)>
 
-  init(of content: LayeredSource, kind: KeyspaceKind) {
-    (self.content, self.kind) = (content, kind)
+  init(of content: LayeredSource, kind: KeyspaceKind, meter: SyncMeter) {
+    (self.content, self.kind, self.meter) = (content, kind, meter)
     let space = content.layer.place?.directory.map { SpoolSpace(home: $0) } ?? .temporary
     state = Mutex(([], FileOrder(space: space)))
   }
@@ -93,7 +94,11 @@ private final class DifferencePages: Sendable {
       let (page, next) = try content.differences(from: lower)
       state.start = next
       guard kind == .directory else { return page }
-      state.order.add(page.map(\.operation))
+      let placed = page.filter(\.isPlaced)
+      meter.operations.add(placed.count)
+      meter.appliedOperations.add(placed.count)
+      meter.plainBytes.add(placed.reduce(0) { $0 + $1.operation.bytes })
+      state.order.add(page.compactMap { $0.isPlaced ? nil : $0.operation })
       return []
     }
   }

@@ -18,6 +18,11 @@ package struct LayeredSource: SyncSource, DeltaBase {
       put.map { DigestRecord(key: operation.key, digest: $0.digest, valueBytes: $0.valueBytes) }
     }
 
+    /// Whether the sink has the value already.
+    var isPlaced: Bool {
+      if case .placed? = put?.location { true } else { false }
+    }
+
     /// Whether it puts a piece whose key may state another digest than its bytes have.
     var putsUnverifiedPiece: Bool {
       guard let put, ContentID(key: operation.key)?.isPiece == true else { return false }
@@ -134,6 +139,7 @@ package struct LayeredSource: SyncSource, DeltaBase {
       case .base(let key):
         if needsOrder, let last = keys.last, !KeyOrder.precedes(last, key) { try readBase(before: start) }
         keys.append(key)
+      case .placed: throw SyncLocalError(.sourceChanged, "a layer does not have a piece that is in its file")
       case .inline(let value):
         try readBase(before: start)
         try value.withUnsafeBytes { try visit(start, $0.bytes) }

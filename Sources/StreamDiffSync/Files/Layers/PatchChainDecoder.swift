@@ -27,6 +27,8 @@ package final class PatchChainDecoder: Sendable {
     var space: SpoolSpace = .temporary
     /// Sees each key that a patch changes, and tells whether to keep the change. Its error ends the decoding.
     var admit: @Sendable ([UInt8]) throws -> Bool = { _ in true }
+    /// Takes the new pieces instead of the layer. Only for a single patch, because a later one may need to read them.
+    var placer: PiecePlacer?
 
     func makeDecoder(
       over base: any DeltaBase, at root: Digest, kind: KeyspaceKind, putBytes: Int, _ limit: WorkLimit
@@ -105,6 +107,7 @@ package final class PatchChainDecoder: Sendable {
       limit.advance(by: change.key.count + (change.put?.record.valueBytes ?? 0))
       try observe(change)
       guard let (record, value) = change.put else { return try writer.delete(change.key) }
+      if try options.placer?.place(change) == true { return try writer.put(placed: record) }
       switch value {
       case .bytes(let bytes): try writer.put(record, value: bytes, isHashedPiece: change.isHashedPiece)
       case .copy(let source): try writer.put(record, copying: source)
@@ -117,6 +120,7 @@ package final class PatchChainDecoder: Sendable {
       return
     }
     let header = try decoder.finish()
+    try options.placer?.finish()
     state.content = try content.adding(&writer)
     if !options.isPartial { try Self.check(state.content, has: header.to.root) }
     state.needs.formUnion(decoder.needs)
@@ -127,7 +131,9 @@ package final class PatchChainDecoder: Sendable {
   /// - Parameter start: the first bytes of a patch.
   private func begin(_ start: [UInt8], over content: LayeredSource) -> (RootPatchDecoder, ChangeLayerWriter) {
     let putBytes = (try? RootPatchHeader(decoding: start[...]))?.putBytes ?? 0
-    let writer = ChangeLayerWriter(over: content.layer, in: options.space, putBytes: putBytes)
+    // Without the pieces, the layer has little more than their keys.
+    let layerBytes = options.placer?.begin(putBytes: putBytes) == true ? putBytes / 16 : putBytes
+    let writer = ChangeLayerWriter(over: content.layer, in: options.space, putBytes: layerBytes)
     let decoder = options.makeDecoder(
       over: content, at: content.tree.root, kind: kind, putBytes: putBytes, limit)
     return (decoder, writer)

@@ -90,12 +90,13 @@ struct TreeBuilder {
     }
     let isContinued = await FileThreads.run { deployment.hasNext }
     let result: PullResult
-    do { result = try await buildNext(in: deployment) } catch
+    let staying = preserved + kept.map(\.description)
+    var first = self
+    first.options.canFreeSpace = await trees.canFreeSpace(in: deployment, preserving: staying)
+    do { result = try await first.buildNext(in: deployment) } catch
       where ClientFailure(error).cause == .diskFull
     {
-      guard await trees.freeSpace(in: deployment, preserving: preserved + kept.map(\.description)) else {
-        throw error
-      }
+      guard await trees.freeSpace(in: deployment, preserving: staying) else { throw error }
       observer.warn("\(path) is full: removed the old trees that the switch would remove; trying again")
       result = try await buildNext(in: deployment)
     }
@@ -303,7 +304,7 @@ struct TreeBuilder {
   }
 
   private func buildNext(in deployment: Deployment) async throws -> PullResult {
-    let (current, hasNext) = await FileThreads.run { (deployment.base, deployment.hasNext) }
+    let (current, hasNext) = await FileThreads.run { (deployment.base, deployment.canContinueNext) }
     let isSelected = try await unselectedEntry(in: deployment.nextPath) == nil
     let continues = hasNext && isSelected
     if continues { try await trees.linkExcludedFiles(since: nil, in: deployment) }

@@ -27,6 +27,8 @@ final class PatchDownload: Sendable {
   private let baseRoot: Digest
   private let sink: DirectorySink?
   private let decoder: PatchChainDecoder
+  /// Set for a single patch into a deployment's next tree.
+  private let placer: PiecePlacer?
   private let stage: StageMeter
   /// The bytes that an earlier pull has saved.
   private let inherited: UInt64
@@ -49,6 +51,14 @@ final class PatchDownload: Sendable {
     var options = PatchChainDecoder.Options(readsAhead: decodesAhead, isPartial: response.isPartial)
     options.space = sink.spool
     options.admit = { try base.admits($0, isPartial: response.isPartial) }
+    if let tree = sink.directory, tree.isDisposable, !response.isPartial {
+      try tree.withPlacedFiles { files in
+        files.removeAll()
+        files.setMark()
+      }
+      if patches == 1 { options.placer = PiecePlacer(into: tree) }
+    }
+    placer = options.placer
     decoder = PatchChainDecoder(over: base.content, kind: sink.kind, sizes: response.patchSizes, options)
 
     var state = State()
@@ -116,15 +126,25 @@ final class PatchDownload: Sendable {
       stage.begin(.decodingPatch, done: state.decoded, of: byteCount)
       try decodeSaved(&state)
       let content = try decoder.finish(expecting: root)
-      if content.layer.place?.directory != nil, let free = sink?.spool.freeBytes, free < state.resultBytes {
+      if !isPlaced, content.layer.place?.directory != nil, let free = sink?.spool.freeBytes,
+        free < state.resultBytes
+      {
         throw NoSpoolSpace()
       }
       return content
     }
   }
 
-  /// Whether the files that the patches write take at most half of the destination's free space.
-  var hasAmpleSpace: Bool { state.withLock(\.resultBytes) <= (sink?.spool.freeBytes ?? 0) / 2 }
+  /// Whether the new pieces go straight to their files.
+  private var isPlaced: Bool { placer?.isActive == true }
+
+  /// Whether the old files can stay until all new ones are written. Those of a next tree free no space when they go.
+  var hasAmpleSpace: Bool { isPlaced || state.withLock(\.resultBytes) <= (sink?.spool.freeBytes ?? 0) / 2 }
+
+  /// Whether the patches may take space in the destination that a comparison would leave free.
+  func sharesDisk(with content: LayeredSource) -> Bool {
+    !isPlaced || content.layer.place?.directory != nil || sink?.savedPatch?.exists == true
+  }
 
   /// The sizes of the files that the patches write. A chain may write the same file in each of its patches.
   func fileBytes(in content: LayeredSource) -> UInt64 {

@@ -10,6 +10,7 @@ final class PullPatches: Sendable {
     var fitsBesideOldFiles: Bool = false
     /// The sizes of the files that the patches write; 0 if they are unknown.
     var fileBytes: UInt64 = 0
+    var sharesDisk: Bool = true
   }
 
   enum Reception {
@@ -75,7 +76,7 @@ final class PullPatches: Sendable {
         let content = try current.finish(expecting: root)
         return Decoded(
           content: content, patches: current.patches, fitsBesideOldFiles: current.hasAmpleSpace,
-          fileBytes: current.fileBytes(in: content))
+          fileBytes: current.fileBytes(in: content), sharesDisk: current.sharesDisk(with: content))
       }
       download.withLock { $0 = nil }
       return .decoded(decoded)
@@ -92,6 +93,16 @@ final class PullPatches: Sendable {
   func discard() {
     download.withLock { $0 = nil }
     sink.directory?.savedPatch?.remove()
+  }
+
+  /// Prepares a next tree for a comparison: a later pull continues what that has fetched. The saved bytes stay. Blocks.
+  func leaveTree() {
+    guard let tree = sink.directory, tree.isDisposable else { return }
+    download.withLock { $0 = nil }
+    try? tree.withPlacedFiles { files in
+      files.removeAll()
+      files.removeMark()
+    }
   }
 
   private func next(from transport: any SyncTransport) async throws -> [UInt8]? {

@@ -75,6 +75,7 @@ final class PullSession: Sendable {
     destination.needsPlan = needsPlan
     destination.hasForeignFiles = reduced != nil
     destination.hasPartialFiles = sink.hasPartialFiles
+    destination.canFreeSpace = rules.canFreeSpace
     destination.isScratchTree = rules.isGuarded && deployed?.currentTree != nil
     step(.scanned(destination))
     while true {
@@ -111,7 +112,7 @@ final class PullSession: Sendable {
         .unreachable,
         "\(options.keyspace) has changed each time that the deletion guard had passed it: pull again",
         isTransient: true)
-    case .outOfSpace: preconditionFailure("the session has not run out of space")
+    case .outOfSpace: throw FileError(.noSpace, "the destination has no space for the patches")
     }
     let route = route.withLock { $0 }
     let hasComparedMuch = options.meter.payloadBytes.value >= patches.receivedBytes + Fallback.notableBytes
@@ -198,6 +199,7 @@ final class PullSession: Sendable {
     greeting.isAtBase = root == base.content.tree.root
     greeting.isAtDestination = root == sink.before.tree.root
     step(.greeted(greeting))
+    if action != .receive { await FileThreads.run { [patches] in patches.leaveTree() } }
     switch (action, hello.pullResponse) {
     case (.fetch, _): return .accept
     case (.plan(.outline), _):
@@ -207,7 +209,8 @@ final class PullSession: Sendable {
       switch try await patches.receive(response, leadingTo: root, over: base, from: transport) {
       case .decoded(let decoded):
         work.withLock { $0.decoded = decoded }
-        step(.decoded(patches: decoded.patches, isWhole: decoded.content.tree.root == root))
+        let isWhole = decoded.content.tree.root == root
+        step(.decoded(patches: decoded.patches, isWhole: isWhole, sharesDisk: decoded.sharesDisk))
       case .unusable(let fault): step(.unusable(fault))
       }
     default: if route.withLock(\.patchFailure) != nil { patches.discard() }

@@ -96,6 +96,31 @@ import Testing
     }
   }
 
+  @Test("a full disk ends the patches only if a comparison may fit where they do not")
+  func fullDisk() throws {
+    func route(canFreeSpace: Bool) -> PullRoute {
+      var destination = Self.destination()
+      (destination.canFreeSpace, destination.needsPlan) = (canFreeSpace, false)
+      var route = PullRoute(takesPatches: true, isSingleRound: true)
+      route.step(.scanned(destination))
+      let target = ChangePlan.Target(numberedRoot(1))
+      route.step(.greeted(PullRoute.Greeting(target, .patches(isContinued: false, rest: nil))))
+      return route
+    }
+    for canFreeSpace in [false, true] {
+      var receiving = route(canFreeSpace: canFreeSpace)
+      receiving.step(.unusable(.lasting(.patchTookSpace("full"))))
+      #expect((receiving.action == .finish(.outOfSpace)) == canFreeSpace)
+      for sharesDisk in [false, true] {
+        var writing = route(canFreeSpace: canFreeSpace)
+        writing.step(.decoded(patches: 1, isWhole: true, sharesDisk: sharesDisk))
+        try #require(writing.action == .write)
+        writing.step(.outOfSpace("full", hadPartialFiles: false))
+        #expect(writing.action == (sharesDisk && !canFreeSpace ? .scan : .finish(.outOfSpace)))
+      }
+    }
+  }
+
   @Test("a pull outlasts one failure after any action", arguments: SimulatedPull.Fault.allCases)
   func oneFailure(fault: SimulatedPull.Fault) throws {
     var faults = 0

@@ -131,6 +131,15 @@ public final class DirectorySink: SyncSink {
   var spool: SpoolSpace { SpoolSpace(home: location.path) }
   var lastPull: LastPull? { cache?.lastPull }
 
+  /// Whether it is a deployment's next tree, which nobody sees, and has nothing of an earlier pull that is worth keeping.
+  var isDisposable: Bool { next != nil && !hasInheritedPartialFiles }
+
+  func withPlacedFiles<Value: Sendable>(_ body: (PlacedFiles) throws -> Value) throws -> Value {
+    try withWriter { try body($0.staged.partialFiles.placed) }
+  }
+
+  func display(_ path: [UInt8]) -> String { RootedDirectory(root: lock.root, at: location).display(path) }
+
   private func removeUseless() throws(FileError) {
     let tree = RootedDirectory(root: lock.root, at: location)
     for name in useless.withLock({ exchange(&$0, with: []) }) {
@@ -175,6 +184,7 @@ public final class DirectorySink: SyncSink {
       if !keepingPartialFiles { try? self.removeUseless() }
       if !keepingPartialFiles || self.isOutOfSpace.load(ordering: .relaxed) { self.savedPatch?.remove() }
       self.writer.withLock { writer in
+        writer?.staged.partialFiles.placed.removeAll()
         writer?.keepsPartialFiles = keepingPartialFiles
         writer?.isOutOfSpace = self.isOutOfSpace.load(ordering: .relaxed)
         if let writer { self.attempts?.end(with: writer) }

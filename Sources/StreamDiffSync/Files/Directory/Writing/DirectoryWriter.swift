@@ -226,6 +226,7 @@ final class DirectoryWriter {
   private func skip(_ path: [UInt8], _ reason: String) throws {
     partialFiles.remove(partialFiles.files(of: path))
     partialFiles.release(path)
+    try partialFiles.placed.skip(path, countingIn: &skippedContent)
     skipped.add(path, reason)
     changedFiles.remove(path)
     if let assembly = assembly(of: path) {
@@ -401,6 +402,7 @@ final class DirectoryWriter {
     try staged.nameSyncedFiles(waiting: true)
     try handleSetbacks()
     partialFiles.removeAll()
+    partialFiles.placed.removeAll()
     try removalGuard.check(staged, changed: changedFiles, deleted: deletedFiles, in: reported)
     var commit = RoundCommit(staged, postponed: postponed)
     try commit.run()
@@ -411,6 +413,7 @@ final class DirectoryWriter {
     for entry in commit.moved { try list(entry.path) { try metadata.finish(moved: entry) } }
     try reported.settle()
     partialFiles.removeJournal()
+    partialFiles.placed.removeMark()
     let content = reported.content
     let isArchive = content.entry([]) != nil
     unsettledModes.formUnion(borrowed?.take(includingRoot: isArchive) ?? [])

@@ -33,13 +33,15 @@ final class FileAssembly {
     let file: OpenFile
     /// For each piece, whether it is present; empty for a new file.
     var written: [Bool] = []
+    /// The pieces that this pull has written to a new file before its record arrived.
+    var placed: PlacedContent = PlacedContent()
   }
 
   /// A block of most file systems: less saves nothing.
   private static let leastHole = 4096
 
   /// The disk begins to write each complete stretch of this size at once, so that the sync finds little left to do.
-  private static let writeBehindBytes: UInt64 = 4 << 20
+  static let writeBehindBytes: UInt64 = 4 << 20
   /// The disk also begins to write a finished file of this size. Smaller ones are cheaper to write together.
   private static let leastFileBehind: UInt64 = 32 << 10
 
@@ -101,9 +103,15 @@ final class FileAssembly {
   private func startWriting(_ items: [DirectoryRecord.Item]) throws(FileError) {
     let target = try open(items)
     self.target = target
-    if size >= WrittenFiles.leastBytes, target.written.isEmpty { fingerprint = FileFingerprint() }
+    if size >= WrittenFiles.leastBytes, target.written.isEmpty { fingerprint = target.placed.fingerprint }
     checksums = Array(repeating: nil, count: items.count)
-    stage = .writing(Layout(items, written: target.written))
+    var layout = Layout(items, written: target.written)
+    for (index, piece) in target.placed.pieces {
+      checksums[index] = piece.checksum
+      (layout.pieces[index].isWritten, layout.pieces[index].isReceived) = (true, true)
+      meter.written.add(piece.length)
+    }
+    stage = .writing(layout)
   }
 
   /// The file in its present state, for another session; nil before the first piece can be written.
@@ -310,7 +318,11 @@ private struct PieceSources {
   private let old: (content: FileContent, path: [UInt8])?
   private let partialFiles: [PartialFile]
   private let makeOwn: () -> PartialFile?
-  private lazy var own = makeOwn()
+  /// The pieces that the new file has already, and its temporary path.
+  private lazy var own: (pieces: [Digest: FileContent.Piece], path: [UInt8])? = makeOwn().map { file in
+    let present = zip(file.layout.pieces, file.present).compactMap { $1 ? ($0.digest, $0) : nil }
+    return (Dictionary(present) { first, _ in first }, file.temporaryPath)
+  }
   /// The piece of the old version after the last one found. Trying it first saves a search, and keeps runs together.
   private var next = 0
 
@@ -333,18 +345,19 @@ private struct PieceSources {
         return (pieces[next], path)
       }
     }
-    for file in partialFiles + (own.map { [$0] } ?? []) {
+    for file in partialFiles {
       if let piece = file.piece(item.digest), piece.length == item.length {
         return (piece, file.temporaryPath)
       }
     }
-    return nil
+    guard let own, let piece = own.pieces[item.digest], piece.length == item.length else { return nil }
+    return (piece, own.path)
   }
 }
 
 extension UnsafeRawBufferPointer {
   /// Whether all bytes are 0.
-  fileprivate var isZero: Bool {
+  var isZero: Bool {
     guard let first, let baseAddress else { return true }
     return first == 0 && memcmp(baseAddress, baseAddress + 1, count - 1) == 0
   }

@@ -75,6 +75,7 @@ final class PartialFiles {
   private var files: [[UInt8]: [PartialFile]]
   /// The number in the last temporary name.
   private var number: UInt64
+  private(set) lazy var placed: PlacedFiles = PlacedFiles(disk, self)
 
   /// - Parameter seed: makes temporary names of two runs differ.
   init(_ disk: WritableTree, _ files: [PartialFile], seed: UInt64) {
@@ -97,26 +98,40 @@ final class PartialFiles {
     if !found.isEmpty { files[assembly.path, default: []] += found }
   }
 
-  /// Opens the file into which these pieces are written: one of `found` that consists of the same pieces, or a new one.
+  /// Opens the file into which these pieces are written: a placed one, one of `found` that consists of the same pieces, or
+  /// a new one.
   func open(
     _ path: [UInt8], _ items: [DirectoryRecord.Item], _ found: [PartialFile]
   ) throws(FileError) -> FileAssembly.Target {
+    if let target = try placed.open(path, items) { return target }
     for file in found where file.items == items {
-      let (parent, name) = try disk.tree.parent(of: file.temporaryPath)
-      let descriptor = withCString(name) { openat(parent.descriptor, $0, O_RDWR | O_NOFOLLOW | O_CLOEXEC) }
-      guard descriptor >= 0 else { continue }
-      let opened = OpenFile(owning: descriptor)
-      try disk.noteChange(of: file.temporaryPath)
+      guard let opened = try reopen(file.temporaryPath) else { continue }
       return FileAssembly.Target(temporary: file.temporary, file: opened, written: file.present)
     }
-    let (temporary, descriptor) = try make(beside: path) { parent, name in
-      openat(parent, name, O_RDWR | O_CREAT | O_EXCL | O_NOFOLLOW | O_CLOEXEC, 0o600)
-    }
-    let file = OpenFile(owning: descriptor)
+    let (temporary, file) = try makeFile(beside: path)
     if !items.isEmpty {
       try journal.append(PullJournal.Entry(path: path, temporary: temporary, pieces: items))
     }
     return FileAssembly.Target(temporary: temporary, file: file)
+  }
+
+  /// Opens a temporary file for writing, and includes it in the next sync.
+  /// - Returns: `nil` if it cannot be opened. `errno` has the reason.
+  func reopen(_ temporaryPath: [UInt8]) throws(FileError) -> OpenFile? {
+    let (parent, name) = try disk.tree.parent(of: temporaryPath)
+    let descriptor = withCString(name) { openat(parent.descriptor, $0, O_RDWR | O_NOFOLLOW | O_CLOEXEC) }
+    guard descriptor >= 0 else { return nil }
+    let opened = OpenFile(owning: descriptor)
+    try disk.noteChange(of: temporaryPath)
+    return opened
+  }
+
+  /// Creates an empty file under a temporary name in the directory of `path`.
+  func makeFile(beside path: [UInt8]) throws(FileError) -> (number: UInt64, file: OpenFile) {
+    let (temporary, descriptor) = try make(beside: path) { parent, name in
+      openat(parent, name, O_RDWR | O_CREAT | O_EXCL | O_NOFOLLOW | O_CLOEXEC, 0o600)
+    }
+    return (temporary, OpenFile(owning: descriptor))
   }
 
   /// Creates a file or link with `create`, under a temporary name in the directory of `path`.
