@@ -355,6 +355,7 @@ CHECKS = [
     *for_releases(V0_4, V0_4, ("intervals, gates and scoped roles", mixed_reports.check_fleet_features, (OLD, NEW))),
     *for_releases(V0_5, None, ("the way back in either release", mixed_deployments.check_way_back, (OLD, NEW))),
     *for_releases(V0_5, V0_5, ("shared reports and retries", mixed_reports.check_shared_reports, (OLD, NEW))),
+    *for_releases(V0_5, None, ("a patch whose last frame is wrong", mixed_patches.check_refused_patch, (OLD, NEW))),
     *for_releases(V0_5, None, ("deflate frames and held pieces", mixed_patches.check_deflate, (OLD, NEW))),
     *for_releases(V0_5, V0_5, ("saved patches: a downgrade", mixed_patches.check_saved_steps, (OLD, NEW, False))),
     *for_releases(V0_5, V0_5, ("saved patches: also a kill", mixed_patches.check_saved_steps, (OLD, NEW, True))),

@@ -43,14 +43,14 @@ def mounted(image: Path, kind: str) -> Iterator[Path]:
 
 
 class LoopDisk(contextlib.ExitStack):
-    def __init__(self, work: Path, kind: str) -> None:
+    def __init__(self, work: Path, kind: str, mebibytes: int | None = None) -> None:
         super().__init__()
         self.kind = kind
         self.image = work / "disk.img"
         self.cuts: dict[str, Path] = {}
-        command, mebibytes = FORMATS[kind]
+        command, usual = FORMATS[kind]
         self.image.touch()
-        os.truncate(self.image, mebibytes << 20)
+        os.truncate(self.image, (mebibytes or usual) << 20)
         system(*command, self.image)
         self.path = self.enter_context(mounted(self.image, kind))
         device = subprocess.check_output(["findmnt", "-no", "SOURCE", self.path], text=True).strip()

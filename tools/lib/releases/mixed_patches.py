@@ -11,8 +11,10 @@ from local_files import write_tree
 from member_patches import FORCED, counters, lead
 from mirrors import mirror_command
 from mishaps import weights
+from model_releases import WrongLastFrame, push
 from retries import eventually
 from streamdiff_tools import Server, keyspace, require, run, status, wait_until
+from tcp_proxy import Proxy
 from versions import V0_3, V0_6, mixed_group, release_of
 
 
@@ -55,6 +57,19 @@ def check_mishaps(work: Path, old: Path, new: Path) -> None:
                     pulled = json.loads(run("pull", dest, "--json", server=member, binary=client).stdout)
                     expected = not edits or client == member.binary == new
                     require(pulled["patches"] == expected and read_tree(dest) == steps[step], f"{name}: {pulled}")
+
+
+def check_refused_patch(work: Path, old: Path, new: Path) -> None:
+    """The draft has a part of a patch when its last frame fails. Either publisher then compares correctly."""
+    with Server(work / "data", binary=new) as server:
+        push(work, 0, server)
+        for step, publisher in enumerate((old, new), 1):
+            fault = WrongLastFrame(step)
+            with Proxy(server.address, fault) as proxy:
+                result = push(work, step, proxy, publisher)
+            require(fault.has_struck and not result["patched"], f"step {step}: {result}")
+            run("verify", work / f"v{step}", server=server)
+        require(status(server)["counters"]["push_patches_declined"] == 2, "the server has taken a wrong patch")
 
 
 def check_models(work: Path, old: Path, new: Path) -> None:
