@@ -186,6 +186,9 @@ final class PushPatchSender: Sendable {
   /// A comparison handles a source that has changed or cannot be read, and does not need the base.
   private func failure(_ error: any Error) throws -> PushRoute.Event {
     try Task.checkCancellation()
+    if let file = error as? FileError, file.code == .changed, let path = file.path {
+      return .unusable(.patchFailed("\(path) was changed or damaged since it was last read"))
+    }
     return .unusable(error as? Fallback ?? .patchFailed("\(error)"))
   }
 
