@@ -18,7 +18,8 @@ package struct FleetCensus: Sendable {
     let listed = status.machines.filter { $0.position.channel == channel }
     let candidate = position.rollout.flatMap { $0.isRollback ? nil : $0.content.root }
     for machine in listed where machine.held.report.process != process {
-      count(machine, on: current.root, candidate: candidate)
+      let isConnected = status.presence(of: machine.held) == .connected
+      count(machine, isConnected: isConnected, on: current.root, candidate: candidate)
     }
     let groups = status.groups.filter { $0.position.channel == channel }
     func unlisted(_ state: RolloutStatus.State) -> Int {
@@ -33,9 +34,10 @@ package struct FleetCensus: Sendable {
     failed[target.root, default: 0] += unlisted(.failed)
   }
 
-  private mutating func count(_ machine: RolloutStatus.Machine, on current: Digest, candidate: Digest?) {
-    let held = machine.held
-    let report = held.report
+  private mutating func count(
+    _ machine: RolloutStatus.Machine, isConnected: Bool, on current: Digest, candidate: Digest?
+  ) {
+    let report = machine.held.report
     // A machine that has left the channel's version for a candidate does not speak against that version.
     let triesCandidate =
       candidate != nil && [report.running?.root, report.failure?.content?.root].contains(candidate)
@@ -47,7 +49,6 @@ package struct FleetCensus: Sendable {
       // A machine that is ahead of a restored server says nothing about that server's version.
       if machine.position.isOtherContent || machine.position.version > machine.position.target { return }
     }
-    let isConnected = report.follows && !report.hasEnded && !held.isOverdue
     let hasTried = report.running?.root == current || failedRoot == current
     guard isConnected || hasTried else {
       if let startedRoot { runningElsewhere.insert(startedRoot) }

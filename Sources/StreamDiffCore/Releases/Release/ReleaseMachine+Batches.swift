@@ -22,10 +22,8 @@ extension ReleaseMachine {
   /// The followers of a channel that are connected, or may be after a restart of their member.
   private func followers(of channel: VersionTag) -> [MachineReport]? {
     guard let reports, reports.hasAllSavedReports else { return nil }
-    let isStarting = reports.members.contains(where: \.isStarting)
     let machines = reports.machines.map(\.held).filter { $0.report.channel == channel.description }
-    let recent = machines.filter { !$0.isOverdue || $0.isReloaded && isStarting }
-    return recent.map(\.report).filter { $0.follows && !$0.hasEnded }
+    return machines.filter { [.connected, .reconnecting].contains(reports.presence(of: $0)) }.map(\.report)
   }
 
   /// - Returns: `nil` if the channel moves at once, because it has no version or no machines.

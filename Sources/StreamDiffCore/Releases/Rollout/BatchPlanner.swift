@@ -7,11 +7,11 @@ package struct BatchPlanner: Sendable {
   private struct Participant {
     let held: HeldReport
     let turn: TurnReport
+    let presence: Presence
     let knowsPhase: Bool
     let standing: TurnReport.Standing
 
-    var hasLeft: Bool { held.report.hasEnded && held.age >= RolloutGate.restartTime }
-    var isPresent: Bool { !hasLeft && !held.isOverdue && !held.report.hasStopped }
+    var isPresent: Bool { presence == .connected || presence == .restarting }
     var isWaiting: Bool { standing == .preparing || standing == .ready }
     /// Includes the way back after the machine's own failure.
     var isSwitching: Bool { standing == .switching || standing == .failed && held.report.isChanging }
@@ -55,7 +55,7 @@ package struct BatchPlanner: Sendable {
     follow(rollout)
     let channel = rollout.channel.description
     let machines = status.machines.filter { $0.position.channel == channel }
-    let fleet = machines.compactMap { Self.participant($0, in: rollout) }
+    let fleet = machines.compactMap { Self.participant($0, status.presence(of: $0.held), in: rollout) }
     for machine in fleet where machine.standing == .failed {
       let isBeforeSwitch = [.pull, .held, .check].contains(machine.held.report.failure?.stage)
       fail(machine, isBeforeSwitch ? .notReady : .failed)
@@ -109,8 +109,9 @@ package struct BatchPlanner: Sendable {
 
   // MARK: The list
 
-  private static func participant(_ machine: RolloutStatus.Machine, in rollout: BatchRollout) -> Participant?
-  {
+  private static func participant(
+    _ machine: RolloutStatus.Machine, _ presence: Presence, in rollout: BatchRollout
+  ) -> Participant? {
     let report = machine.held.report
     guard let turn = report.turn, report.isOfFollower else { return nil }
     let knowsPhase = turn.phaseStart == rollout.phaseStart
@@ -125,7 +126,8 @@ package struct BatchPlanner: Sendable {
       } else {
         machine.state == .current ? .done : .preparing
       }
-    return Participant(held: machine.held, turn: turn, knowsPhase: knowsPhase, standing: standing)
+    return Participant(
+      held: machine.held, turn: turn, presence: presence, knowsPhase: knowsPhase, standing: standing)
   }
 
   /// Whether some machines have not had the time to report since a restart or an election.
@@ -137,7 +139,7 @@ package struct BatchPlanner: Sendable {
     if machines.contains(where: { $0.held.hidesFollower && $0.held.age < RolloutLimits.silence }) {
       return true
     }
-    let overdue = fleet.filter { $0.held.isOverdue && !$0.held.report.hasEnded }
+    let overdue = fleet.filter(\.presence.isOverdue)
     let lacksTime = overdue.contains {
       $0.knowsPhase && now - start < min(RolloutLimits.silence, $0.held.report.silence)
     }

@@ -34,8 +34,6 @@ package struct RolloutGate: Sendable {
 
   /// Failures that a wait for a count lists.
   private static let listedFailures: Int = 20
-  /// How long a follower that has ended cleanly may take to start again, before it counts as having left the fleet.
-  static let restartTime: Duration = .seconds(5)
 
   package let goal: Goal
   package let status: RolloutStatus
@@ -131,24 +129,21 @@ package struct RolloutGate: Sendable {
     let held = machine.held
     let report = held.report
     guard report.isOfFollower || held.hidesFollower else { return }
-    // A restart of the follower or of its member has until the next report is overdue.
-    let isGone = held.isOverdue || report.hasStopped
+    let presence = status.presence(of: held)
+    // A follower that has ended while it tried the version has until its next report is due to start again.
+    let isGone = presence == .silent || presence == .stopped || presence == .ended && held.isOverdue
     let hasFailed = report.failure?.content == awaited && !report.isRetrying
     let hasTried = hasFailed || report.isChanging && awaited.hasSameRoot(as: report.running)
-    let isConnected = report.follows && !isGone && !report.hasEnded
     // Stopping a machine does not hide what the version has done to it.
     let hasJustTried = hasTried && (goal == .canaries || held.age < report.silence)
     let follower = Follower(identity: held.identity, label: report.label)
-    if isConnected || hasJustTried { expected.insert(follower) }
-    // After an outage of the server, every report is overdue until its machine has had the time to reconnect.
-    let mayReconnect =
-      held.isReloaded && report.follows && !report.hasEnded && status.members.contains(where: \.isStarting)
+    if presence == .connected || hasJustTried { expected.insert(follower) }
     // A single pull, as for releasing a hold, replaces the report of a running service until that reports again.
     let mayReportAgain = held.hidesFollower && held.age < report.silence
-    let mayRestart = !isLast && !isGone && held.age < Self.restartTime
+    let mayRestart = !isLast && presence == .restarting
     // A failure from before a retry counts too, since the machine has never run the version.
     let hasLeftCleanly = report.hasEnded && !hasTried && report.failure?.content != awaited
-    if mayReconnect, isGone {
+    if presence == .reconnecting {
       pending.append(machine)
     } else if mayReportAgain, !hasFailed {
       pending.append(machine)
