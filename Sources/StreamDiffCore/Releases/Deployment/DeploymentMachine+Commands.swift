@@ -38,9 +38,10 @@ extension DeploymentMachine {
       site.record.attempts.displacedTree = site.activated?.name
       round.hasRunExec = true
     }
-    if suspension?.content != content || now >= suspension?.end ?? now {
+    let suspensionEnd = failures[content].suspensionEnd ?? now
+    if now >= suspensionEnd {
       if site.record.attempts.start(command, for: content) { return next }
-      suspension = (content, now + Self.suspensionTime)
+      failures[content].suspensionEnd = now + Self.suspensionTime
     }
     let reason =
       "\(AttemptRecord.startLimit) starts had no result: it may crash the pull or the machine"
@@ -67,7 +68,7 @@ extension DeploymentMachine {
       site.activated = site.current
       site.record.attempts.displacedTree = nil
     }
-    lastExec = nil
+    failures.forget(\.exec)
     if failure?.stage == .exec { failure = nil }
     if let rejection {
       if site.record.attempts.secondChance == .init(content: rejection.content, isUsed: false) {
@@ -89,7 +90,9 @@ extension DeploymentMachine {
   mutating func execFailed(_ reason: String, mayGoBack: Bool, _ now: Duration) -> Action {
     guard let current = site.current else { preconditionFailure("a command has run without a tree") }
     execFailure = execFailure ?? (reason, hasGoneBack: false)
-    lastExec = UnsuccessfulExec(tree: current.name, failure: mayGoBack ? reason : nil, time: now)
+    let exec = FailureMemory.UnsuccessfulExec(
+      tree: current.name, failure: mayGoBack ? reason : nil, time: now)
+    failures.replace(\.exec, by: exec, at: current.offer.content)
     if let rejection {
       if mayGoBack, site.record.attempts.secondChance?.content != rejection.content {
         site.record.attempts.secondChance = .init(content: rejection.content, isUsed: false)
@@ -151,7 +154,7 @@ extension DeploymentMachine {
     repairedEdits = way == .fetch ? round.goodEdits : nil
     execFailure?.hasGoneBack = true
     failure = nil
-    suspension = nil
+    failures.forget(\.suspensionEnd)
     return settings.hasExec ? .exec : .prune(previous: round.previous)
   }
 

@@ -14,18 +14,20 @@ extension DeploymentMachine {
     else {
       return false
     }
-    return turns.channelRejection?.content == named || failure?.content == named
+    return site.record.failures.rejection(of: named) != nil || failure?.content == named
   }
 
-  /// The record has one rejection, so that of the channel's version waits in memory while the machine tries a candidate.
+  /// `DeploymentRecord.rejection` is that of the target, so the channel's moves to the `FailureRecord` while a candidate is tried.
   mutating func keepChannelRejection() {
     if round.isCandidate {
-      if let rejection, rejection.content == turns.channel?.named { turns.channelRejection = rejection }
-    } else if turns.channelRejection?.content != round.target?.content {
-      turns.channelRejection = nil
-    } else if !isOnTrial, !mustGoBack, let known = turns.channelRejection.take() {
-      site.record.rejection = known
+      guard let rejection, rejection.content == turns.channel?.named else { return }
+      site.record.failures.rejections = [rejection]
+      return
     }
+    let target = round.target?.content
+    site.record.failures.rejections.removeAll { $0.content != target }
+    guard !isOnTrial, !mustGoBack, let known = site.record.failures.rejections.popLast() else { return }
+    site.record.rejection = known
   }
 
   /// After the wait, another round confirms the turn.

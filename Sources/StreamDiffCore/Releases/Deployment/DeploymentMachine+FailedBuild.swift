@@ -18,7 +18,7 @@ extension DeploymentMachine {
   /// Whether a round that has failed for lack of disk space is worth repeating.
   package func hasGainedSpace(freeBytes: UInt64, now: Duration) -> Bool {
     guard case .finish(.refused(.diskFull, _)) = action else { return false }
-    return shortage?.isOver(free: freeBytes, now: now) ?? false
+    return failures[round.target?.content].shortage?.isOver(free: freeBytes, now: now) ?? false
   }
 
   func triesKeptTree(after cause: FailureCause) -> Bool {
@@ -58,7 +58,9 @@ extension DeploymentMachine {
       return failed(cause, detail, now)
     }
     let text = "\(detail); \(target.content.name) waits for more disk space"
-    shortage = SpaceShortage(of: target, message: text, free: free, now: now, after: shortage)
+    let earlier = failures[target.content].shortage
+    failures[target.content].shortage = SpaceShortage(
+      of: target, message: text, free: free, now: now, after: earlier)
     return finish(.refused(.diskFull, text), at: .pull, text)
   }
 }

@@ -3,13 +3,6 @@
 /// A command that was ended halfway may have stopped the service, and not started it again. That is acceptable only if the next
 /// version switches at once.
 extension DeploymentMachine {
-  struct UnsuccessfulExec {
-    let tree: String
-    /// `nil` if the driver has ended the command for a newer version.
-    let failure: String?
-    let time: Duration
-  }
-
   /// Limits how often a failing command is repeated, since the rounds of an outage follow each other closely.
   private static let execRetryInterval: Duration = .seconds(30)
   private static let stepTimeLimit: Duration = .seconds(30)
@@ -32,9 +25,9 @@ extension DeploymentMachine {
   }
 
   /// How the command has ended on a live tree that still needs it.
-  var liveExec: UnsuccessfulExec? {
-    guard needsExec, lastExec?.tree == site.current?.name else { return nil }
-    return lastExec
+  var liveExec: FailureMemory.UnsuccessfulExec? {
+    guard needsExec, let exec = failures.latest(\.exec), exec.tree == site.current?.name else { return nil }
+    return exec
   }
 
   /// Whether the command was ended without a result, by a newer version or by a restart.
@@ -71,7 +64,7 @@ extension DeploymentMachine {
     let reason = "ended for \(target.name), which is not ready after \(TimeSpan(Self.stepTimeLimit))"
     let wayBack = execFailed(reason, mayGoBack: true, now)
     // The command still has no result, so it runs again if no way back works.
-    lastExec = nil
+    failures.forget(\.exec)
     return wayBack
   }
 }

@@ -21,7 +21,6 @@ extension DeploymentMachine {
     var place: UInt64 = 0
     /// Whether a round has begun to deploy the candidate.
     var hasJoined: Bool = false
-    var channelRejection: DeploymentRecord.Rejection?
     /// The tree of a dropped candidate that the machine has tried to leave. It tries once.
     var abandonedTree: String?
 
@@ -178,7 +177,7 @@ extension DeploymentMachine {
       if let reason = liveExec?.failure { return execProblem(reason) }
       if let healthFailure, content == turns.rollout?.candidate { return healthFailure }
     }
-    let failures = [obstacle, round.targetFailure, failure].compactMap(\.self)
-    return failures.first { $0.content?.hasSameRoot(as: content) == true }?.message
+    let reported = [obstacle, round.targetFailure, failure].compactMap(\.self)
+    return reported.first { $0.content?.hasSameRoot(as: content) == true }?.message
   }
 }

@@ -55,8 +55,6 @@ package struct DeploymentMachine: Sendable {
     let time: Duration
   }
 
-  private static let longestGuardPause: Duration = .seconds(3600)
-
   package let settings: Settings
   package internal(set) var site: Site = Site()
   package private(set) var action: Action = .finish(.noTarget(isComplete: true))
@@ -66,24 +64,16 @@ package struct DeploymentMachine: Sendable {
 
   var round: Round = Round()
   /// Why the source cannot be followed at present.
-  private(set) var obstacle: MachineReport.Failure?
-  /// The failure of the latest attempt. It stands during a retry.
-  var failure: MachineReport.Failure?
+  var obstacle: MachineReport.Failure?
+  var failures: FailureMemory = FailureMemory()
   private(set) var checked: Content?
-  private(set) var isWriting: Bool = false
-  /// How `--exec` last ended without success in this process.
-  var lastExec: UnsuccessfulExec?
-  /// The content whose commands have too often had no result, and until when they do not run.
-  var suspension: (content: Content, end: Duration)?
+  var isWriting: Bool = false
   /// The edits for which the latest rollback had to pull its version again.
   var repairedEdits: TreeEdits?
   var audit: Audit = .intact(other: nil)
-  var shortage: SpaceShortage?
   var turns: Turns = Turns()
   /// `nil` unless the service has started on the current tree.
   var health: ServiceHealth?
-  /// What the deletion guard has refused. It decides only after a patch has arrived, so each attempt may cost a download.
-  private var guarded: (content: Content?, message: String, since: Duration, retry: Duration)?
   /// A round that is repeated does not wait again.
   private var deadline: Deadline?
   /// Whether `retry` was called, and no round has begun since.
@@ -123,7 +113,9 @@ package struct DeploymentMachine: Sendable {
   package mutating func begin(at found: Site?, now: Duration) {
     if let found {
       if found.current?.name != site.current?.name {
-        (failure, guarded, audit) = (nil, nil, .intact(other: nil))
+        failures.forget(\.attempt)
+        failures.forget(\.refusal)
+        audit = .intact(other: nil)
       }
       site = found
     }
@@ -137,19 +129,19 @@ package struct DeploymentMachine: Sendable {
     if let wayBack = failTrial(now) { return action = wayBack }
     // Another pull has run the command with success after all.
     if mustGoBack, site.current != nil, !needsExec { site.record.rejection = nil }
+    if let good = site.activated?.offer.content {
+      site.record.failures.rejections.removeAll { good.hasSameRoot(as: $0.content) }
+    }
     // An interrupted rollback needs no server.
-    let continuesRollback = rejection != nil && needsExec && lastExec == nil
+    let continuesRollback = rejection != nil && needsExec && failures.latest(\.exec) == nil
     action = starting(mustGoBack ? .goBack(.link) : continuesRollback ? .exec : .resolve, now)
   }
 
   private mutating func forgetFailures() {
     site.record.rejection = nil
     site.record.attempts.secondChance = nil
-    failure = nil
-    shortage = nil
-    guarded = nil
-    suspension = nil
-    turns.channelRejection = nil
+    site.record.failures.rejections = []
+    failures.allowRetries()
   }
 
   /// Takes the content that a session of `resolve` or `build` has found.
@@ -258,11 +250,11 @@ package struct DeploymentMachine: Sendable {
     }
     guard hasTarget, !isHalted else { return .finish(.noTarget(isComplete: !owesExec)) }
     if let end = concludeRollout() ?? leaveDroppedCandidate() { return end }
-    if let shortage, shortage.content == content, !shortage.isOver(free: free, now: now) {
+    if let shortage = failures[content].shortage, !shortage.isOver(free: free, now: now) {
       return finish(.refused(.diskFull, shortage.message), at: .pull, shortage.message)
     }
-    if let guarded, guarded.content == content, now < guarded.retry {
-      return finish(.refused(.deletionGuard, guarded.message), at: .held, guarded.message)
+    if let refusal = failures[content].refusal, now < refusal.retryTime {
+      return finish(.refused(.deletionGuard, refusal.message), at: .held, refusal.message)
     }
     let build = Action.build(
       forbidsLoss: settings.isUnattended && site.record.hold != nil && !isRunning(content))
@@ -369,7 +361,9 @@ package struct DeploymentMachine: Sendable {
     updateTrial(of: tree, replacing: good)
     audit = .intact(other: nil)
     if !needsExec || failure?.stage != .exec || failure?.content != content { failure = nil }
-    (isWriting, shortage, guarded, deadline, execFailure) = (false, nil, nil, nil, nil)
+    failures.forget(\.shortage)
+    failures.forget(\.refusal)
+    (isWriting, deadline, execFailure) = (false, nil, nil)
     (site.record.hold, site.record.rejection) = (nil, nil)
     if !settings.isUnattended, needsPosition { remember(round.position, after: nil) }
     round.next = .finish(.pulled)
@@ -385,47 +379,6 @@ package struct DeploymentMachine: Sendable {
   private mutating func cannotPrepare() -> Action {
     unpreparedTree = site.current?.name
     return round.next
-  }
-
-  // MARK: Failures
-
-  mutating func failed(_ cause: FailureCause, _ detail: String, _ now: Duration) -> Action {
-    if settings.isUnattended, cause == .massDeletion {
-      // The deletions of the last hour are forgotten with time, and at a restart.
-      site.record.hold = .init(content: round.target?.content, message: site.record.hold?.message ?? detail)
-    }
-    if settings.isUnattended, cause == .massDeletion || cause == .deletionGuard {
-      let text = "\(detail); \(settings.deletionAdvice)"
-      let since = guarded.flatMap { $0.content == round.target?.content ? $0.since : nil } ?? now
-      guarded = (round.target?.content, text, since, now + min((now - since) / 2, Self.longestGuardPause))
-      return finish(.refused(cause, text), at: .held, text)
-    }
-    let isHeld = [.deletionGuard, .massDeletion, .switchHeld, .unfinishedPush].contains(cause)
-    // A safeguard refuses a version before the first write.
-    if isHeld { isWriting = round.wasWriting }
-    if isReported(cause) {
-      let noted = MachineReport.Failure(isHeld ? .held : .pull, at: round.target?.content, fitting: detail)
-      if action == .resolve { obstacle = noted } else { failure = noted }
-    }
-    return .finish(.failed)
-  }
-
-  private func isReported(_ cause: FailureCause) -> Bool {
-    switch cause {
-    // An outage is no failure of this machine, unless it ends a pull that has begun.
-    case .outage, .mismatch: !settings.follows && round.target != nil
-    // The pull that holds the lock reports for this destination.
-    case .destinationLocked: false
-    case .missing: settings.isUnattended
-    default: true
-    }
-  }
-
-  mutating func finish(_ outcome: Outcome, at stage: MachineReport.Failure.Stage, _ message: String)
-    -> Action
-  {
-    failure = .init(stage, at: round.target?.content, fitting: message)
-    return .finish(outcome)
   }
 
   func isRunning(_ content: Content?) -> Bool {

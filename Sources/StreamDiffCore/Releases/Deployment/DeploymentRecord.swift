@@ -32,6 +32,8 @@ package struct DeploymentRecord: Hashable, Sendable {
   package var attempts: AttemptRecord = AttemptRecord()
   /// Has its own encoding.
   package var trial: TrialRecord?
+  /// Has its own encoding.
+  package var failures: FailureRecord = FailureRecord()
 
   package init() {}
 
@@ -47,9 +49,7 @@ package struct DeploymentRecord: Hashable, Sendable {
     if let hold {
       fields += [[3], (hold.content ?? .init(version: 0, root: nil)).encode(), hold.message.encodedText]
     }
-    if let rejection {
-      fields += [[4], rejection.content.encode(), rejection.tree.encodedText, rejection.reason.encodedText]
-    }
+    if let rejection { fields += [[4], rejection.encode()] }
     for tree in preserved { fields += [[5], tree.encodedText] }
     return ChecksumPlace.last.adding(to: Array(fields.joined()))
   }
@@ -66,15 +66,22 @@ package struct DeploymentRecord: Hashable, Sendable {
           return nil
         }
         hold = Hold(content: content.root == nil ? nil : content, message: message)
-      case 4:
-        guard let content = MachineReport.Content(reading: &reader), let tree = reader.text(.u16),
-          let reason = reader.text(.u16)
-        else { return nil }
-        rejection = Rejection(content: content, tree: tree, reason: reason)
+      case 4: rejection = Rejection(reading: &reader)
       case 5: preserved.append(reader.text(.u16) ?? "")
       default: return nil
       }
     }
     guard encode() == bytes else { return nil }
+  }
+}
+
+extension DeploymentRecord.Rejection {
+  func encode() -> [UInt8] { content.encode() + tree.encodedText + reason.encodedText }
+
+  init?(reading reader: inout LittleEndianReader) {
+    guard let content = MachineReport.Content(reading: &reader), let tree = reader.text(.u16),
+      let reason = reader.text(.u16)
+    else { return nil }
+    self.init(content: content, tree: tree, reason: reason)
   }
 }

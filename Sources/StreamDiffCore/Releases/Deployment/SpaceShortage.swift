@@ -6,7 +6,6 @@ struct SpaceShortage: Sendable {
   private static let smallestGrowth: UInt64 = 64 << 10
   private static let longestWait: Duration = .seconds(24 * 3600)
 
-  let content: MachineReport.Content
   let message: String
   private let failures: Int
   private let enough: UInt64
@@ -18,9 +17,8 @@ struct SpaceShortage: Sendable {
     of offer: DeploymentMachine.Offer, message: String, free: UInt64, now: Duration,
     after earlier: SpaceShortage?
   ) {
-    content = offer.content
     self.message = message
-    failures = earlier.flatMap { $0.content == offer.content ? min($0.failures + 1, 16) : nil } ?? 0
+    failures = earlier.map { min($0.failures + 1, 16) } ?? 0
     let grown = UInt64(
       clamping: UInt128(free) + UInt128(max(free / 16, Self.smallestGrowth)) << min(failures, 4))
     let shouldFit = free >= offer.bytes

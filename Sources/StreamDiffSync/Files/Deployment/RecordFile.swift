@@ -1,8 +1,9 @@
 import Glibc
 import StreamDiffCore
 
-/// The files of a `DeploymentRecord`: `record`, `attempts` for its `AttemptRecord`, and `trial` for its `TrialRecord`; also
-/// `channel`, for `ChannelMemory`, and `machine`, for `MachineReport.machineID` in hexadecimal. Calls block.
+/// The files of a `DeploymentRecord`: `record`, `attempts` for its `AttemptRecord`, `trial` for its `TrialRecord`, and `failures`
+/// for its `FailureRecord`; also `channel`, for `ChannelMemory`, and `machine`, for `MachineReport.machineID` in hexadecimal.
+/// Calls block.
 ///
 /// Each has a second file with the suffix `.new`. A write overwrites that one and then exchanges the two, so it needs no new
 /// block on a full disk. They are readable for all who can enter their directory, so that a pull under `sudo` does not lock
@@ -13,6 +14,7 @@ struct RecordFile {
   private static let channelName: String = "channel"
   private static let machineName: String = "machine"
   private static let trialName: String = "trial"
+  private static let failuresName: String = "failures"
 
   private let directory: String
 
@@ -28,6 +30,9 @@ struct RecordFile {
         ?? DeploymentRecord(unreadableAt: PathText.display(path))
     record.attempts = read(Self.names.attempts, as: AttemptRecord.init(decoding:)) ?? AttemptRecord()
     record.trial = readTrial()
+    if PathText.exists("\(directory)/\(Self.failuresName)") {
+      record.failures = read(Self.failuresName, as: FailureRecord.init(decoding:)) ?? FailureRecord()
+    }
     return record
   }
 
@@ -49,7 +54,7 @@ struct RecordFile {
     var failure: (any Error)?
     for (name, bytes) in [
       (Self.names.record, record.encode()), (Self.names.attempts, record.attempts.encode()),
-      (Self.trialName, record.trial?.encode() ?? []),
+      (Self.trialName, record.trial?.encode() ?? []), (Self.failuresName, record.failures.encode()),
     ]
     where (try? self.bytes(of: name)) ?? [] != bytes {
       do { try replace(name, by: bytes, in: parent) } catch { failure = error }

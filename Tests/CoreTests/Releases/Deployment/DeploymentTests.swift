@@ -314,6 +314,31 @@ import Testing
     #expect(record.secondChance?.content.version == 7 && record.secondChance?.isUsed == true)
   }
 
+  @Test("the first format of the failures keeps its meaning, and a reader skips what a later release adds")
+  func failuresFormat() throws {
+    let rejection: [UInt8] = [7, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 116, 2, 0, 110, 111]
+    func file(_ fields: [UInt8]...) -> [UInt8] {
+      let body = Array("SDFAIL01".utf8) + fields.joined()
+      return body + [UInt8](littleEndian: CRC32C(body).rawValue)
+    }
+    let first = file([1, 16, 0, 0, 0], rejection, [2, 0, 0, 0, 0])
+    let record = try #require(FailureRecord(decoding: first))
+    #expect(record.rejections.map { "\($0.content.name) \($0.tree) \($0.reason)" } == ["v7 t no"])
+    #expect(record.hasSeenHalt && record.encode() == first)
+    let later = file([9, 2, 0, 0, 0, 1, 2], [1, 17, 0, 0, 0], rejection, [5], [2, 1, 0, 0, 0, 5])
+    #expect(FailureRecord(decoding: later) == record)
+    #expect(FailureRecord().encode() == [] && FailureRecord(decoding: []) == FailureRecord())
+
+    var random = SplitMix64(seed: 1)
+    for _ in 0..<testSize(20_000, sample: 2000) {
+      var fields = Array(later[8..<Int.random(in: 9...later.count - 4, using: &random)])
+      fields[.random(in: fields.indices, using: &random)] ^= .random(in: 1...255, using: &random)
+      #expect(FailureRecord(decoding: file(fields).dropLast(4) + later.suffix(4)) == nil)
+      guard let changed = FailureRecord(decoding: file(fields)) else { continue }
+      #expect(FailureRecord(decoding: changed.encode()) == changed)
+    }
+  }
+
   private func damage(_ intact: [UInt8], using random: inout SplitMix64, recode: ([UInt8]) -> [UInt8]?) {
     for _ in 0..<testSize(20_000, sample: 2000) {
       var body = Array(
