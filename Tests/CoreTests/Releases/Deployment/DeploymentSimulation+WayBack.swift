@@ -27,11 +27,7 @@ extension DeploymentSimulation {
     case 0, 1, 2: trees.edit(using: &random)
     case 3, 4, 5: trees.isFull = !trees.isFull && chance(50)
     case 6: commands.isProbeDown = !commands.isProbeDown && chance(60)
-    default:
-      guard let good = disk.activated?.name, good != disk.current?.name, trees.next?.name != good else {
-        return
-      }
-      trees.kept[good] = nil
+    default: trees.removeGoodTree(of: disk)
     }
   }
 
@@ -123,23 +119,17 @@ extension DeploymentSimulation {
     guard let good = disk.activated, disk.current?.offer.content.root == rejected?.root else {
       throw Violation(description: "it goes back without cause")
     }
-    var name = "\(time)"
+    let isEdited = trees.kept[good.name]?.isEdited == true
+    let event = trees.goBack(way, named: "\(time)", isAtSource: isAtSource(good), in: &disk)
+    guard case .switched = event else { return event }
     if way == .fetch {
-      guard !trees.isFull, isAtSource(good) else { return .failed(.missing, "not pulled", freeBytes: 0) }
       seen.insert(.repair)
     } else {
-      guard let tree = trees.kept[good.name] else { return .treeUnusable }
-      if tree.isEdited, way != .editedTree { return .treeEdited(SimulatedTrees.edits) }
-      if way == .link, trees.isFull { return .failed(.diskFull, "full", freeBytes: 0) }
-      try require(
-        !tree.isEdited || commands.hasFetched, "an edited tree goes live, and the source was not asked")
-      seen.insert(way == .link ? .rollback : tree.isEdited ? .lastResort : .rollbackInPlace)
-      if way != .link { name = good.name }
+      try require(!isEdited || commands.hasFetched, "an edited tree goes live, and the source was not asked")
+      seen.insert(way == .link ? .rollback : isEdited ? .lastResort : .rollbackInPlace)
     }
-    if name != good.name { trees.kept[name] = .init(offer: good.offer) }
-    disk.current = .init(name, good.offer)
     commands.isExecOwed = true
-    return .switched(to: name)
+    return event
   }
 
   /// - Parameter isFault: whether the event comes from a passing fault, and not from the state of the disk and the source.
@@ -175,21 +165,13 @@ extension DeploymentSimulation {
 
   /// The former trees that have the target's content.
   var keptTargets: [(key: String, value: SimulatedTrees.Tree)] {
-    let root = machine.target?.content.root
-    return trees.kept.filter { $0.key != disk.current?.name && $0.value.offer.content.root == root }.sorted {
-      $0.key < $1.key
-    }
+    trees.keptTrees(of: machine.target?.content, in: disk)
   }
 
-  mutating func reuseTree(allowsEdits: Bool) throws -> Machine.Event {
-    guard let target = machine.target?.content, !keptTargets.isEmpty else { return .treeUnusable }
-    guard let (name, tree) = keptTargets.first(where: { allowsEdits || !$0.value.isEdited }) else {
-      return .treeEdited(SimulatedTrees.edits)
-    }
-    if allowsEdits { seen.insert(.editedTreeReused) }
-    trees.next = (.init(offer: .init(target), isEdited: tree.isEdited), name, false)
-    trees.allowsEdits = allowsEdits
-    return .built(isNew: true)
+  mutating func reuseTree(allowsEdits: Bool) -> Machine.Event {
+    let event = trees.reuse(machine.target?.content, allowsEdits: allowsEdits, in: disk)
+    if allowsEdits, case .built = event { seen.insert(.editedTreeReused) }
+    return event
   }
 
   func judgeEditedTarget() throws {

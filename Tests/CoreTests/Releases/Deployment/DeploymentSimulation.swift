@@ -216,9 +216,7 @@ struct DeploymentSimulation {
   }
 
   private mutating func save() {
-    let record = machine.site.record
-    disk.record = DeploymentRecord(decoding: record.encode()) ?? .init(unreadableAt: "")
-    disk.record.attempts = AttemptRecord(decoding: record.attempts.encode()) ?? AttemptRecord()
+    disk.record = machine.site.record.saved
     for change in exchange(&onSave, with: []) { change(&self) }
     if rejected == nil { commands.hasGoodTreeFailed = false }
   }
@@ -269,8 +267,8 @@ struct DeploymentSimulation {
         hasTarget: server.target != nil, .server(server.position, continues: continues),
         freeBytes: hasFaults ? 0 : 1000)
     case .build(let forbidsLoss): return try takeLong() ?? build(forbidsLoss)
-    case .reuseKeptTree: return try reuseTree(allowsEdits: false)
-    case .reuseEditedTree: return try reuseTree(allowsEdits: true)
+    case .reuseKeptTree: return reuseTree(allowsEdits: false)
+    case .reuseEditedTree: return reuseTree(allowsEdits: true)
     case .freeSpace: return try freeSpace()
     case .check:
       if let overdue = try takeLong() { return overdue }
@@ -317,7 +315,7 @@ struct DeploymentSimulation {
   }
 
   private mutating func switchTree() throws -> Machine.Event {
-    guard let round, let next = trees.next.take() else {
+    guard let round, let next = trees.next else {
       throw Violation(description: "no tree to switch to")
     }
     try require(next.tree.offer.content == round.content && next.isChecked, "the tree is not verified")
@@ -325,18 +323,15 @@ struct DeploymentSimulation {
     try require(round.hasAsked && !round.isKnown, "a withdrawn version goes live")
     try require(
       !wait.hasWaited || !wait.isOvertaken, "a version goes live that was replaced during its delay")
-    guard !next.tree.isEdited || trees.allowsEdits else {
+    let event = trees.switchToNext(named: "\(time)", in: &disk)
+    guard case .switched = event else {
       seen.insert(.editBeforeSwitch)
-      return .treeEdited(SimulatedTrees.edits)
+      return event
     }
     if server.target?.version ?? 0 > round.content.version { seen.insert(.finishAfterForwardMove) }
     if next.name != nil { seen.insert(.keptTreeReused) }
-    let name = next.name ?? "\(time)"
-    trees.kept[name] = next.tree
-    disk.current = .init(name, next.tree.offer)
-    if name == disk.activated?.name { disk.activated = disk.current }
     commands.isExecOwed = true
-    return .switched(to: name)
+    return event
   }
 
   private mutating func build(_ forbidsLoss: Bool) throws -> Machine.Event {
@@ -355,11 +350,7 @@ struct DeploymentSimulation {
     }
     if chance(3) { return .skipped("skipped 1") }
     files.isSpaceWanted = trees.isFull && !isRunning
-    if files.isSpaceWanted { return .failed(.diskFull, "full", freeBytes: 0) }
-    trees.next = isRunning ? nil : (.init(offer: .init(content)), nil, false)
-    if isRunning { disk.current?.offer.content = content }
-    if disk.current?.name == disk.activated?.name { disk.activated = disk.current }
-    return .built(isNew: !isRunning)
+    return trees.build(content, in: &disk)
   }
 
   private mutating func readTag() {

@@ -1,7 +1,10 @@
 import StreamDiffCore
 
-/// The trees of a DEST, and what has happened to them.
+/// The trees of a DEST, what has happened to them, and how a driver works on them.
 struct SimulatedTrees {
+  typealias Event = DeploymentMachine.Event
+  typealias Site = DeploymentMachine.Site
+
   struct Tree {
     let offer: DeploymentMachine.Offer
     /// Someone has written to a file, or changed a mode.
@@ -31,4 +34,74 @@ struct SimulatedTrees {
   }
 
   mutating func prune(keeping names: [String?]) { kept = kept.filter { names.contains($0.key) } }
+
+  mutating func removeGoodTree(of site: Site) {
+    guard let good = site.activated?.name, good != site.current?.name, next?.name != good else { return }
+    kept[good] = nil
+  }
+
+  /// The former trees that have this content.
+  func keptTrees(of content: MachineReport.Content?, in site: Site) -> [(key: String, value: Tree)] {
+    let found = kept.filter { $0.key != site.current?.name && $0.value.offer.content.root == content?.root }
+    return found.sorted { $0.key < $1.key }
+  }
+
+  mutating func build(_ content: MachineReport.Content, in site: inout Site) -> Event {
+    let isRunning = content.hasSameRoot(as: site.current?.offer.content)
+    if isFull, !isRunning { return .failed(.diskFull, "full", freeBytes: 0) }
+    next = isRunning ? nil : (.init(offer: .init(content)), nil, false)
+    if isRunning { site.current?.offer.content = content }
+    if site.current?.name == site.activated?.name { site.activated = site.current }
+    return .built(isNew: !isRunning)
+  }
+
+  mutating func reuse(_ content: MachineReport.Content?, allowsEdits: Bool, in site: Site) -> Event {
+    let found = keptTrees(of: content, in: site)
+    guard let content, !found.isEmpty else { return .treeUnusable }
+    guard let (name, tree) = found.first(where: { allowsEdits || !$0.value.isEdited }) else {
+      return .treeEdited(Self.edits)
+    }
+    next = (.init(offer: .init(content), isEdited: tree.isEdited), name, false)
+    self.allowsEdits = allowsEdits
+    return .built(isNew: true)
+  }
+
+  mutating func switchToNext(named newName: String, in site: inout Site) -> Event {
+    guard let next = next.take() else { preconditionFailure("there is no tree to switch to") }
+    guard !next.tree.isEdited || allowsEdits else { return .treeEdited(Self.edits) }
+    let name = next.name ?? newName
+    kept[name] = next.tree
+    site.current = .init(name, next.tree.offer)
+    if name == site.activated?.name { site.activated = site.current }
+    return .switched(to: name)
+  }
+
+  mutating func goBack(
+    _ way: DeploymentMachine.WayBack, named newName: String, isAtSource: Bool, in site: inout Site
+  ) -> Event {
+    guard let good = site.activated else { return .treeUnusable }
+    var name = newName
+    if way == .fetch {
+      guard !isFull, isAtSource else { return .failed(.missing, "not pulled", freeBytes: 0) }
+    } else {
+      guard let tree = kept[good.name] else { return .treeUnusable }
+      if tree.isEdited, way != .editedTree { return .treeEdited(Self.edits) }
+      if way == .link, isFull { return .failed(.diskFull, "full", freeBytes: 0) }
+      if way != .link { name = good.name }
+    }
+    if name != good.name { kept[name] = .init(offer: good.offer) }
+    site.current = .init(name, good.offer)
+    return .switched(to: name)
+  }
+}
+
+extension DeploymentRecord {
+  /// What another process reads from the files of this record.
+  var saved: DeploymentRecord {
+    var read = DeploymentRecord(decoding: encode()) ?? .init(unreadableAt: "")
+    read.attempts = AttemptRecord(decoding: attempts.encode()) ?? AttemptRecord()
+    read.trial = trial.flatMap { TrialRecord(decoding: $0.encode()) }
+    read.failures = FailureRecord(decoding: failures.encode()) ?? FailureRecord()
+    return read
+  }
 }
