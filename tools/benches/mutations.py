@@ -559,7 +559,7 @@ DEPLOYMENT_RULES = [
     ("a restored tag counts as new", "State/History/Lineage", "guard index >= start, ", "guard "),
     ("a copy's old tag counts as new", "Releases/Deployment/HistoryTrail", "[(lastShared + 1)...]", "[lastShared...]"),
     ("the tree from before a restore goes", "Releases/Deployment/DeploymentMachine", "site.record.preserved.append(current.name)", ""),
-    ("a failed version stays live", "Releases/Deployment/DeploymentMachine", "mayGoBack: true", "mayGoBack: false"),
+    ("a failed version stays live", "Releases/Deployment/DeploymentMachine+Commands", "return execFailed(reason, mayGoBack: true", "return execFailed(reason, mayGoBack: false"),
     ("an ended command causes a rollback", "Releases/Deployment/DeploymentMachine", "mayGoBack: false", "mayGoBack: true"),
     ("a failed version is tried again", "Releases/Deployment/DeploymentMachine", "guard rejection.content != content", "guard true"),
     ("the tag is not confirmed", "Releases/Deployment/DeploymentMachine", "settings.hasTag || round.isEarly ? .confirm : .switchTree", ".switchTree"),
@@ -655,7 +655,7 @@ RELEASE_RULES = [
     ("equal content makes a version", "ReleaseMachine", "substitutes: substitutes", "substitutes: []"),
     ("a lost answer counts as a move", "ReleaseMachine", "moves.contains { $0.to == move.version }", "move.version > 0"),
     ("the move precedes its mark", "MovePlan", "actions.append(.move(move))", "actions.insert(.move(move), at: 0)"),
-    ("an untried version counts as good", "LastGoodVersion", "return good(before: current, census) ?? current", "return current"),
+    ("an untried version counts as good", "LastGoodVersion", "else { return good(before: current, census) ?? current", "else { return current"),
     ("a rollback leads to equal content", "LastGoodVersion", "while found.root == current.root {", "while found == current {"),
     ("a second rollback goes further", "ReleaseMachine+Rollback", "position.isRolledBack || ", ""),
 ]  # fmt: skip
@@ -676,14 +676,49 @@ BATCH_RULES = [
     ("the leader advances on an incomplete list", "Releases/Rollout/BatchPlanner", " || !status.hasAllSavedReports", ""),
     ("a new leader does not restart the bake", "Releases/Rollout/BatchPlanner", ", now >= bakeEnd else", " else"),
     ("one more failure is tolerated", "Releases/Rollout/BatchPlanner", "?? rollout.policy.maximumFailures", "?? rollout.policy.maximumFailures + 1"),
-    ("a failure halts the return", "Releases/Rollout/BatchPlanner", "guard !rollout.isDropped, failures", "guard failures"),
     ("a second release does not wait", "State/Batches/StateMachine+Batches", "channel.rollout, running.isRunning {", "channel.rollout, running.isDropped {"),
     ("the candidate is not retained", "State/Batches/StateMachine+Batches", "(in: history).filter(\\.isRunning)", "(in: history).filter(\\.isRollback)"),
     ("a move leaves the rollout running", "State/Versions/StateMachine+Tags", "try endRollout(of: tag, by: move, in: &transaction, &hasher)", ""),
     ("a rollback after a drop leaves the good version", "State/Batches/BatchChange", "change.target == nil, let rollout,", "change.target == nil, let rollout, !rollout.isDropped,"),
-    ("machines return all at once", "Releases/Deployment/DeploymentMachine+Turns", "rollout.candidate : isServing", "rollout.candidate : false"),
+    ("machines return all at once", "Releases/Deployment/DeploymentMachine+Turns", "return isServing && !hasTurn", "return false"),
     ("a machine switches to a dropped candidate", "Releases/Deployment/DeploymentMachine+Turns", "{ round.isWithdrawn = true }", "{}"),
     ("a tree becomes good before the channel names it", "Releases/Deployment/DeploymentMachine+Health", "guard isOnTrial, !needsExec, isRunning(named)", "guard isOnTrial, !needsExec, named != nil"),
+]  # fmt: skip
+
+PLANNER = "Releases/Rollout/BatchPlanner"
+OUTAGE = "Releases/Deployment/ServiceOutage"
+HEALTH = "Releases/Deployment/DeploymentMachine+Health"
+JOB = "Releases/Release/ReleaseMachine+Batches"
+
+# The same for the incidents that the simulated fleet goes through.
+INCIDENT_RULES = [
+    ("a machine that is down holds the way back", PLANNER, "if isDown(machine), machine.standing != .ready { return false }", ""),
+    ("a machine that is down halts the way back", PLANNER, "== nil, !isDown(machine) else", "== nil else"),
+    ("a machine that has died before halts the way back", PLANNER, "guard machine.knowsPhase || rollout.phase == .advancing else { return }", ""),
+    ("a failed start is not down", OUTAGE, "if hasFailedStart, !hasStartedInPhase { return true }", ""),
+    ("failed checks are never down", OUTAGE, " || checkFailureTime >= Self.lastingTime", ""),
+    ("unhealthy before the command is not down", OUTAGE, "if isUnhealthy { commandedPhase = phase }", ""),
+    ("the switch's own failure is excused", OUTAGE, "if hasStartedInPhase, firstStart?.wasServing == true { return false }", ""),
+    ("the return never halts", PLANNER, "isAnyAtRisk ? .open(rollout.cursor.halted) : nil", "isAnyAtRisk ? nil : nil"),
+    ("a failed check halts the return", PLANNER, "if rollout.isDropped, !machine.held.report.hasFailedStart { return }", ""),
+    ("a baked machine returns at once", HEALTH, "return rollout.admits(turns.place) && health?.hasFinishedBake(of: rollout.bake) == false", "return true"),
+    ("a machine returns during a halt", HEALTH, "if isInHalt { return false }", ""),
+    ("a restart forgets the halt", "Releases/Deployment/FailureRecord", "case .halt: hasSeenHalt = true", "case .halt: break"),
+    ("a restart forgets a rejection", "Releases/Deployment/FailureRecord", "rejections.append(rejection)", "_ = rejection"),
+    ("a machine waits for ever for its server", HEALTH, "if turns.hasOutwaitedServer { return true }", ""),
+    ("a failed check does not restart the bake", "Releases/Deployment/ServiceHealth", "    healthySince = nil\n", ""),
+    ("a reboot leaves no time to start", "Releases/Deployment/ServiceHealth", "guard lastCheck >= startDeadline", "guard lastCheck >= start"),
+    ("a failing check is not reported", OUTAGE, "notice = (since, failure.output)", ""),
+    ("a rollback waits for the health check", HEALTH, "round.awaitsHealth = true", ""),
+    ("silence on the candidate is no failure", PLANNER, " where machine.isSilentOnCandidate {", " where !machine.knowsPhase && machine.isSilentOnCandidate {"),
+    ("a clean stop is silence", "Releases/Rollout/Presence", "mayRestart ? .restarting : .ended", "mayRestart ? .restarting : .silent"),
+    ("a silent fleet is released to", JOB, "let fleet = fleet(of: channel), fleet.isAllSilent {", "let fleet = fleet(of: channel), fleet.isAllSilent, !hasReports {"),
+    ("--expect is checked last", JOB, "fleet.followers.count < expectedMachines", "fleet.followers.count < 0"),
+    ("the fleet holds up a rollback", JOB, "guard batches != nil, !goal.isRollback else", "guard batches != nil else"),
+    ("a fix waits for a halted return", JOB, "let rollout = position.rollout, rollout.isInProgress else", "let rollout = position.rollout, rollout.isRunning else"),
+    ("a queued job ships after a rollback", JOB, "rollout.isDropped, rollout.isOperatorsWayBack,", "rollout.isDropped, rollout.isRollback,"),
+    ("an automatic drop refuses a queued job", JOB, "rollout.isDropped, rollout.isOperatorsWayBack, ", "rollout.isDropped, "),
+    ("a rollback leads to an unhealthy version", "Releases/Release/FleetCensus", "unhealthy[startedRoot, default: 0] += 1", "unhealthy[startedRoot] = 0"),
 ]  # fmt: skip
 
 
@@ -691,8 +726,11 @@ class BatchTests(UnitTests):
     mutations = [
         (f"batches: {name}", f"{CORE}/{file}.swift", line, broken, "BatchTests/histories")
         for name, file, line, broken in BATCH_RULES
+    ] + [
+        (f"incidents: {name}", f"{CORE}/{file}.swift", line, broken, "IncidentTests|BatchJobTests|BatchTests")
+        for name, file, line, broken in INCIDENT_RULES
     ]
-    copied = [*UnitTests.copied, "Tests/CoreTests/Releases/Batches"]
+    copied = [*UnitTests.copied, "Tests/CoreTests/Releases/Batches", "Tests/CoreTests/Releases/Deployment/SimulatedTrees.swift"]
 
 
 SIMULATIONS = (CoreSimulation, GroupSimulation, UnitTests, PackTests, DeploymentTests, RouteTests, ReleaseTests, BatchTests)

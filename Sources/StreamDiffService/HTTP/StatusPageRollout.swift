@@ -8,9 +8,9 @@ extension StatusPage {
       done: ["ok", "done"], baking: ["active", "baking"], switching: ["active", "switching"], failed: ["critical", "failed"],
       ready: ["unknown", "waiting"], preparing: ["unknown", "preparing"],
     };
-    const isRunning = batches => ["advancing", "returning", "rolling_back"].includes(batches?.phase);
-    // A candidate that a person has dropped needs no attention.
-    const hasHalted = batches => Boolean(batches?.halt) && batches.halt.cause !== "rollback";
+    const isRunning = batches => ["advancing", "returning", "rolling_back"].includes(batches?.phase) && !batches.halted;
+    // A candidate that a person has dropped needs no attention, unless the return has halted.
+    const hasHalted = batches => Boolean(batches?.halt) && (batches.halted || batches.halt.cause !== "rollback");
     const versionName = number => number ? `v${number}` : "–";
     const machineCount = groups => sum(groups.flatMap(each => Object.values(each.counts)));
     const message = text => text ? clipped("span.message", text) : element("span.message.absent", "No message");
@@ -169,6 +169,8 @@ extension StatusPage {
         return machine.follows ? `Has not switched to v${target} yet` : `Pulled once ${age(machine.age_seconds)} ago, and does not follow`;
       };
       const health = () => {
+        const check = machine.failing_check;
+        if (check) return `Its health check has failed for ${age(check.seconds)}${check.output ? `: ${check.output}` : ""}`;
         if (machine.healthy === null || state === "silent" || failure?.stage === "health") return null;
         return machine.healthy ? "Its health check passes" : "Its health check fails";
       };

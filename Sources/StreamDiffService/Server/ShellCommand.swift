@@ -27,10 +27,12 @@ package final class ShellCommand: Sendable {
   private let process: pid_t
   private let state = Mutex(State())
 
-  /// Runs a command in /bin/sh, with its output on standard error.
-  package convenience init(_ command: String, variables: [String]) throws(ClientFailure) {
+  /// Runs a command in /bin/sh, with both of its output streams on `output`.
+  package convenience init(_ command: String, variables: [String], output: CInt = STDERR_FILENO)
+    throws(ClientFailure)
+  {
     try self.init(
-      arguments: ["/usr/bin/env"] + variables + ["/bin/sh", "-c", command], output: STDERR_FILENO)
+      arguments: ["/usr/bin/env"] + variables + ["/bin/sh", "-c", command], output: output)
   }
 
   /// Runs the program at the path in the first argument, with both of its output streams on `output`.

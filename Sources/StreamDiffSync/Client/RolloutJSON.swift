@@ -23,7 +23,7 @@ extension BatchProgress {
     let progress: [(String, JSON)] = [
       ("phase", .string(rollout.phase.rawValue)), ("batch", .number(rollout.cursor.batch)),
       ("batch_count", .number(rollout.cursor.batches)), ("machines", .object(machines)),
-      ("summary", .string(summary)),
+      ("summary", .string(summary)), ("halted", .bool(rollout.isHalted)),
     ]
     return .object(rollout.members + progress)
   }
@@ -93,12 +93,19 @@ extension RolloutStatus.Machine {
     let batches: [(String, JSON)] = [
       ("takes_turns", .bool(report.turn != nil)), ("turn", .nonEmpty(report.standing?.rawValue)),
       ("healthy", report.isHealthy.map { .bool($0) } ?? .null),
+      ("failing_check", held.failingCheck?.json ?? .null),
     ]
     return .object(names + position.members + details + remarks + batches)
   }
 
   private func result(of stage: MachineReport.Failure.Stage, hasPassed: Bool) -> JSON {
     held.report.failure?.stage == stage ? "failed" : hasPassed ? "passed" : .null
+  }
+}
+
+extension MachineReport.FailingCheck {
+  fileprivate var json: JSON {
+    .object([("seconds", .decimal(duration.seconds)), ("output", .string(output))])
   }
 }
 

@@ -121,6 +121,9 @@ extension TurnReport {
     phaseStart = try ProtoCoding.index(message.phase_start, "phase_start")
     standing = Standing(number: message.standing.rawValue) ?? .switching
     reason = try ProtoCoding.reportText(message.reason, "reason", RolloutLimits.messageBytes)
+    if message.service != STREAMDIFF__V1__MACHINE_REPORT__TURN__SERVICE__UNREPORTED {
+      isAlreadyDown = message.service == STREAMDIFF__V1__MACHINE_REPORT__TURN__SERVICE__ALREADY_DOWN
+    }
   }
 
   func encoded(in arena: inout MessageArena) -> UnsafeMutablePointer<Streamdiff__V1__MachineReport__Turn> {
@@ -129,6 +132,11 @@ extension TurnReport {
       message.phase_start = phaseStart.rawValue
       message.standing = .init(rawValue: standing.number)
       message.reason = arena.string(reason)
+      guard let isAlreadyDown else { return }
+      message.service =
+        isAlreadyDown
+        ? STREAMDIFF__V1__MACHINE_REPORT__TURN__SERVICE__ALREADY_DOWN
+        : STREAMDIFF__V1__MACHINE_REPORT__TURN__SERVICE__NOT_DOWN
     }
   }
 }

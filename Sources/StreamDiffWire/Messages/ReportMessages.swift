@@ -116,6 +116,11 @@ extension MachineReport {
     if message.health != STREAMDIFF__V1__MACHINE_REPORT__HEALTH__UNKNOWN {
       isHealthy = message.health == STREAMDIFF__V1__MACHINE_REPORT__HEALTH__HEALTHY
     }
+    if let check = message.failing_check?.pointee {
+      failingCheck = FailingCheck(
+        duration: ProtoCoding.age(check.duration_ms),
+        output: try ProtoCoding.reportText(check.output, "output", RolloutLimits.checkOutputBytes))
+    }
     if message.remaining_delay_ms > 0 { remainingDelay = ProtoCoding.age(message.remaining_delay_ms) }
     interval = ProtoCoding.interval(message.interval_ms)
     download = (message.download?.pointee).map {
@@ -160,6 +165,12 @@ extension MachineReport {
       message.health =
         isHealthy
         ? STREAMDIFF__V1__MACHINE_REPORT__HEALTH__HEALTHY : STREAMDIFF__V1__MACHINE_REPORT__HEALTH__UNHEALTHY
+    }
+    if let failingCheck {
+      message.failing_check = arena.message(streamdiff__v1__machine_report__failing_check__init) {
+        $0.duration_ms = failingCheck.duration.microseconds / 1000
+        $0.output = $1.string(failingCheck.output)
+      }
     }
     message.retry = retry
     message.retrying = isRetrying ? 1 : 0

@@ -64,6 +64,13 @@ extension Connection {
     case .listVersions: "\(log) lists the versions and channels"
     case .showChannel(let channel): "see \(verb("status", "\(name):\(channel)"))"
     case .chooseVersion: "add --to with a version from \(log)"
+    case .finishReturn(let channel, let number):
+      "\(verb("rollback", "\(name):\(channel)", "--to", "v\(number)")) switches them at once"
+    case .leaveHalt(let channel, let number):
+      "to go forward, publish a fix; to switch them to v\(number) anyway, run \(verb("rollback", "\(name):\(channel)", "--to", "v\(number)")), "
+        + "which moves all at once unless you add --batch"
+    case .retryMachines(let channel):
+      "they switch when they can, and \(command("rollout", "retry", "--channel", "\(channel)")) tries at once"
     case .approveVersion(let number): "add --if-version v\(number) to promote it anyway"
     case .publishFirstVersion: "\(verb("publish", "SOURCE", name)) creates one, unless it holds plain keys"
     case .deployMachine(let channel): "run \(verb("deploy", "\(name):\(channel)", "DEST")) on one"

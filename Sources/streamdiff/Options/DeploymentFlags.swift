@@ -1,4 +1,5 @@
 import ArgumentParser
+import Glibc
 import StreamDiffCore
 import StreamDiffService
 import StreamDiffTransport
@@ -88,18 +89,34 @@ extension DeploymentOptions {
     guard let health else { return }
     // The answers of a service would fill the log.
     let quiet = "exec >/dev/null; \(health)"
-    self.health = HealthCheck(startTimeout: timeout) {
-      try await Self.run(quiet, of: .health, for: $0, timeout: min(timeout, ServiceHealth.timeout))
+    self.health = HealthCheck(startTimeout: timeout) { tree in
+      let errors = try ErrorRelay()
+      do {
+        try await errors.relaying {
+          try await Self.run(
+            quiet, of: .health, for: tree, timeout: min(timeout, ServiceHealth.timeout), errors: errors)
+        }
+      } catch {
+        throw ServiceHealth.CheckFailure(ClientFailure(error).detail, output: errors.lastLine)
+      }
     }
   }
 
   private enum CommandFlag { case check, exec, health }
 
-  private static func run(_ command: String, of flag: CommandFlag, for tree: DeployedTree, timeout: Duration)
+  private static func run(
+    _ command: String, of flag: CommandFlag, for tree: DeployedTree, timeout: Duration,
+    errors: ErrorRelay? = nil
+  )
     async throws
   {
     let values = ["VERSION=\(tree.version.map(String.init) ?? "")", "ROOT=\(tree.root)", "TREE=\(tree.path)"]
-    let process = try ShellCommand(command, variables: values.map { "STREAMDIFF_" + $0 })
+    let process: ShellCommand
+    do {
+      defer { errors?.closeInput() }
+      process = try ShellCommand(
+        command, variables: values.map { "STREAMDIFF_" + $0 }, output: errors?.input ?? STDERR_FILENO)
+    }
     defer {
       for id in process.survivors {
         Output.complain("warning: cannot end process \(id) of --\(flag)")

@@ -57,8 +57,9 @@ struct ChannelStatusOutput {
 
   private var attentionLines: [String] {
     let status = overview.status
-    var lines = status.machines.isEmpty ? [] : status.lines(of: status.machines, on: STDOUT_FILENO)
-    if status.unlisted > 0 { lines.append("and \(status.unlisted) more") }
+    let (machines, unlisted) = overview.attention
+    var lines = machines.isEmpty ? [] : status.lines(of: machines, on: STDOUT_FILENO)
+    if unlisted > 0 { lines.append("and \(unlisted) more") }
     lines += status.warnings.map { "warning: \(RolloutStatus.cell($0))" }
     if selection.channel == nil, let number = status.versionWithoutChannel, !overview.channels.isEmpty {
       lines.append("the newest version, v\(number), is on no channel")
@@ -85,7 +86,7 @@ struct ChannelStatusOutput {
     if overview.channels.isEmpty {
       steps.append(("To create one", connection.hint(verb: ["publish", "SOURCE", "\(keyspace)"])))
     }
-    if overview.status.unlisted > 0 {
+    if overview.attention.unlisted > 0 {
       steps.append(("To list all machines", rolloutCommand(["status", "--all"] + channelFlag)))
     }
     // Commands are never wrapped, so that they can be copied.
@@ -96,6 +97,18 @@ struct ChannelStatusOutput {
     switch step {
     case .rollBack(let channel):
       ("To go back", connection.hint(verb: ["rollback", "\(keyspace):\(channel)"]))
+    case .finishReturn(let unfinished):
+      (
+        "To switch all to v\(unfinished.target) at once",
+        connection.hint(verb: [
+          "rollback", "\(keyspace):\(unfinished.rollout.channel)", "--to", "v\(unfinished.target)",
+        ])
+      )
+    case .publishFix(let channel):
+      (
+        "To go forward with a fix",
+        connection.hint(verb: ["publish", "SOURCE", "\(keyspace):\(channel)", "--batch", "1"])
+      )
     case .retry: ("To try again", rolloutCommand(["retry"] + channelFlag))
     case .releaseHold: ("To release a hold", "follow its details on that machine, as its service's user")
     case .forgetSilent: ("To forget silent ones", rolloutCommand(["forget", "--silent"]))

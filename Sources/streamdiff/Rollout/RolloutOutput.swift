@@ -22,7 +22,10 @@ extension RolloutStatus {
     return lines
   }
 
-  var batchLines: [String] { batches.map { Self.cell("\($0.rollout.channel): \($0.summary)") } }
+  var batchLines: [String] {
+    batches.map { Self.cell("\($0.rollout.channel): \($0.summary)") }
+      + unfinishedReturns.map { "\($0.rollout.channel): \($0.text)" }
+  }
 
   /// How many more machines need attention than `machines` has.
   var unlisted: Int { counts[.failed] + counts[.behind] + counts[.silent] - machines.count }
@@ -107,6 +110,7 @@ extension RolloutStatus.Machine {
       parts.append("waits until \(readable(unixTime: end)) (--spread)")
     }
     if report.isHealthy == false, report.failure?.stage != .health { parts.append("unhealthy") }
+    if let check = held.failingCheck { parts.append(check.text) }
     switch report.standing {
     case .ready: parts.append("waits for its turn")
     case .baking: parts.append("baking")

@@ -44,15 +44,39 @@ struct ChannelWait {
   private func printHalt() {
     let text = "\(target.keyspace) \(HaltOutput(step.stage, status: outcome?.gate.status).text)"
     if connection.json { Output.complain(text) } else { Output.print(text) }
-    if step.stage.rollout?.phase == .halted {
-      let command = connection.hint(verb: ["rollback", "\(target)"])
-      Output.complain(
-        "the others stay where they are: `\(command)` lets them switch, and with --batch tries again")
-    }
+    waysOut.forEach(Output.complain)
     guard let outcome else { return }
     let notable = outcome.gate.status.machines.filter { $0.held.report.isOfFollower && $0.state != .current }
     guard !notable.isEmpty else { return }
     for line in outcome.table(of: notable, total: notable.count) { Output.note(line + "\n") }
+  }
+
+  /// What moves the machines that a halt has left behind.
+  private var waysOut: [String] {
+    let returns = outcome?.gate.status.unfinishedReturns ?? []
+    guard returns.isEmpty else {
+      return returns.map { "\($0.text): \(connection.advice($0.remedy, in: target.keyspace))" }
+    }
+    guard let rollout = step.stage.rollout else { return [] }
+    let start = "the others stay where they are"
+    if rollout.isFix { return ["\(start): publish another fix, or repeat the command to try again"] }
+    if rollout.hasHaltedReturn, let named = step.stage.previous {
+      return ["\(start): \(connection.advice(.leaveHalt(target.channel, to: named), in: target.keyspace))"]
+    }
+    if rollout.isHalted {
+      let command = connection.hint(verb: ["rollback", "\(target)"])
+      return ["\(start): `\(command)` lets them switch, and with --batch tries again"]
+    }
+    let down = (outcome?.gate.status.machines ?? []).filter { machine in
+      let report = machine.held.report
+      return machine.position.version == machine.position.target && report.failure?.stage == .exec
+        && !report.isExecuted
+    }
+    guard let version = down.first?.position.target else { return [] }
+    let names = KeyspaceRollout.Outcome.names(of: down)
+    return [
+      "v\(version) has not started on \(names); if it no longer can, as after a migration, publish a fix"
+    ]
   }
 
   var json: JSON {
@@ -90,7 +114,8 @@ struct ChannelWait {
     }
     list(gate.failures, under: "\(version) has failed on \(machineCount(gate.failed))")
     // The message of a hold names its own remedy.
-    if gate.failures.contains(where: { ![.held, .health].contains($0.held.report.failure?.stage) }) {
+    let mayRetry = gate.failures.contains { ![.held, .health].contains($0.held.report.failure?.stage) }
+    if mayRetry, outcome.movedTag == nil {
       Output.complain(
         "to try \(version) again, run `\(connection.hint(["rollout", "retry"], in: target.keyspace))`")
     } else if gate.failures.contains(where: { $0.held.report.failure?.stage == .held }) {

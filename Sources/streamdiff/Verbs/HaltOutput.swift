@@ -1,4 +1,5 @@
 import StreamDiffCore
+import StreamDiffService
 
 /// The words for a rollout in batches that has halted: why, and where its machines are now.
 struct HaltOutput {
@@ -20,12 +21,19 @@ struct HaltOutput {
   private var outcome: String {
     guard case .dropped(let number) = stage.change else {
       let arrived = machines.count { $0.state == .current }
+      let isFix = stage.rollout?.isFix == true
       return
-        "The rollback has halted with \(arrived) of \(machineCount(machines.count)) on \(stage.version.name)"
+        "The \(isFix ? "move" : "rollback") has halted with \(arrived) of \(machineCount(machines.count)) on \(stage.version.name)"
     }
     guard let number else { return "Another command has removed \(stage.channel)" }
     guard number == stage.previous else { return "Another command has moved \(stage.channel) to v\(number)" }
-    let back = machines.filter { $0.position.version == number }
+    if stage.rollout?.hasHaltedReturn == true {
+      let down = machines.filter { $0.position.version == number && $0.state != .current }
+      let names = down.isEmpty ? "a machine" : KeyspaceRollout.Outcome.names(of: down)
+      return "The return to v\(number) has halted, because v\(number) did not start on \(names)"
+    }
+    // A machine whose service has not started on the version is not back.
+    let back = machines.filter { $0.position.version == number && $0.state == .current }
     guard let halt = stage.rollout?.halt, halt.failures == 1, halt.cause == .failed,
       back.count == machines.count,
       back.contains(where: { $0.held.report.label == halt.name })

@@ -112,11 +112,18 @@ struct ReleaseOutput: Sendable {
   private func undo(of record: ReleaseRecord) -> String? {
     guard let undo = record.undo else { return nil }
     let version = undo.skipsVersions ? ["--to", undo.version.name] : []
-    return "Undo: \(connection.hint(verb: ["rollback", "\(target)"] + version))"
+    var words = ["rollback", "\(target)"] + version
+    if let size = record.batchSize, size != .all { words += ["--batch", size.description] }
+    return "Undo: \(connection.hint(verb: words))"
   }
 
   private func advise(after stage: ReleaseMachine.Stage, of record: ReleaseRecord) {
     if let skipped = stage.rollback.flatMap(Self.skipped) { Output.complain("skipped \(skipped)") }
+    if let number = stage.rollback?.skippedAsFailed.first {
+      let command = connection.hint(verb: ["rollback", "\(target)", "--to", "v\(number)"])
+      Output.complain(
+        "if v\(number) has failed for an outside reason, such as a database, `\(command)` goes there")
+    }
     if let skipped = record.undo.flatMap(Self.skipped) { Output.complain("a rollback skips \(skipped)") }
     for channel in stage.channelsLeft {
       let command = connection.hint(verb: ["rollback", "\(ChannelReference(channel, of: target.keyspace))"])
@@ -140,7 +147,7 @@ struct ReleaseOutput: Sendable {
       return "\(names)\(numbers.count > namedVersions ? " and more" : "") (\(reason))"
     }
     let clauses = [
-      clause(rollback.skippedAsFailed, "failed, or did not reach most machines"),
+      clause(rollback.skippedAsFailed, "failed, was unhealthy, or did not reach most machines"),
       clause(rollback.skippedAsEqual, "the same content"),
     ]
     return rollback.skipsVersions ? clauses.compactMap(\.self).joined(separator: " and ") : nil

@@ -12,7 +12,7 @@ struct RollbackCommand: ReleaseCommand {
         streamdiff rollback site:canary --message 'Checkout fails'
         streamdiff rollback site --to v12 --batch 1
 
-      It skips versions that most machines have not run, and those with the same content as the present one. \
+      It skips versions that most machines have not run or were unhealthy on, and those with the same content as the present one. \
       The exit code is 1 if a connected machine fails, falls silent or times out. A second rollback in a row exits with 5, \
       because it would deploy the version that the first one has withdrawn.
 

@@ -77,7 +77,9 @@ enum MessageSamples {
     report.takesRetries = true
     report.retry = 2
     report.turn = TurnReport(place: 3)
+    report.turn?.isAlreadyDown = true
     report.isHealthy = false
+    report.failingCheck = .init(duration: .seconds(12), output: "connection refused")
     report.warnings = [MachineWarning(.leftBehind, paths: ["db", "uploads/"], hasMore: true)]
     let selection = ReportSelection(names: ["a", "b:/srv"], isSilent: true)
     var page: CollectResponse = CollectResponse()

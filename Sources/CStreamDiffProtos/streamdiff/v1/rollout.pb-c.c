@@ -97,6 +97,12 @@ void   streamdiff__v1__report_response__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__report_response__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__machine_report__failing_check__init
+                     (Streamdiff__V1__MachineReport__FailingCheck         *message)
+{
+  static const Streamdiff__V1__MachineReport__FailingCheck init_value = STREAMDIFF__V1__MACHINE_REPORT__FAILING_CHECK__INIT;
+  *message = init_value;
+}
 void   streamdiff__v1__machine_report__turn__init
                      (Streamdiff__V1__MachineReport__Turn         *message)
 {
@@ -1153,6 +1159,57 @@ const ProtobufCMessageDescriptor streamdiff__v1__report_response__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__report_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
+static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__failing_check__field_descriptors[2] =
+{
+  {
+    "duration_ms",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport__FailingCheck, duration_ms),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "output",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport__FailingCheck, output),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__machine_report__failing_check__field_indices_by_name[] = {
+  0,   /* field[0] = duration_ms */
+  1,   /* field[1] = output */
+};
+static const ProtobufCIntRange streamdiff__v1__machine_report__failing_check__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 2 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__machine_report__failing_check__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.MachineReport.FailingCheck",
+  "FailingCheck",
+  "Streamdiff__V1__MachineReport__FailingCheck",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__MachineReport__FailingCheck),
+  2,
+  streamdiff__v1__machine_report__failing_check__field_descriptors,
+  streamdiff__v1__machine_report__failing_check__field_indices_by_name,
+  1,  streamdiff__v1__machine_report__failing_check__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__machine_report__failing_check__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
 static const ProtobufCEnumValue streamdiff__v1__machine_report__turn__standing__enum_values_by_number[6] =
 {
   { "PREPARING", "STREAMDIFF__V1__MACHINE_REPORT__TURN__STANDING__PREPARING", 0 },
@@ -1189,7 +1246,37 @@ const ProtobufCEnumDescriptor streamdiff__v1__machine_report__turn__standing__de
   streamdiff__v1__machine_report__turn__standing__value_ranges,
   NULL,NULL,NULL,NULL   /* reserved[1234] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__turn__field_descriptors[4] =
+static const ProtobufCEnumValue streamdiff__v1__machine_report__turn__service__enum_values_by_number[3] =
+{
+  { "UNREPORTED", "STREAMDIFF__V1__MACHINE_REPORT__TURN__SERVICE__UNREPORTED", 0 },
+  { "NOT_DOWN", "STREAMDIFF__V1__MACHINE_REPORT__TURN__SERVICE__NOT_DOWN", 1 },
+  { "ALREADY_DOWN", "STREAMDIFF__V1__MACHINE_REPORT__TURN__SERVICE__ALREADY_DOWN", 2 },
+};
+static const ProtobufCIntRange streamdiff__v1__machine_report__turn__service__value_ranges[] = {
+{0, 0},{0, 3}
+};
+static const ProtobufCEnumValueIndex streamdiff__v1__machine_report__turn__service__enum_values_by_name[3] =
+{
+  { "ALREADY_DOWN", 2 },
+  { "NOT_DOWN", 1 },
+  { "UNREPORTED", 0 },
+};
+const ProtobufCEnumDescriptor streamdiff__v1__machine_report__turn__service__descriptor =
+{
+  PROTOBUF_C__ENUM_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.MachineReport.Turn.Service",
+  "Service",
+  "Streamdiff__V1__MachineReport__Turn__Service",
+  "streamdiff.v1",
+  3,
+  streamdiff__v1__machine_report__turn__service__enum_values_by_number,
+  3,
+  streamdiff__v1__machine_report__turn__service__enum_values_by_name,
+  1,
+  streamdiff__v1__machine_report__turn__service__value_ranges,
+  NULL,NULL,NULL,NULL   /* reserved[1234] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__turn__field_descriptors[5] =
 {
   {
     "place",
@@ -1239,17 +1326,30 @@ static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__turn__fiel
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "service",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_ENUM,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport__Turn, service),
+    &streamdiff__v1__machine_report__turn__service__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__machine_report__turn__field_indices_by_name[] = {
   1,   /* field[1] = phase_start */
   0,   /* field[0] = place */
   3,   /* field[3] = reason */
+  4,   /* field[4] = service */
   2,   /* field[2] = standing */
 };
 static const ProtobufCIntRange streamdiff__v1__machine_report__turn__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 4 }
+  { 0, 5 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__machine_report__turn__descriptor =
 {
@@ -1259,7 +1359,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__machine_report__turn__descripto
   "Streamdiff__V1__MachineReport__Turn",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MachineReport__Turn),
-  4,
+  5,
   streamdiff__v1__machine_report__turn__field_descriptors,
   streamdiff__v1__machine_report__turn__field_indices_by_name,
   1,  streamdiff__v1__machine_report__turn__number_ranges,
@@ -1607,7 +1707,7 @@ const ProtobufCEnumDescriptor streamdiff__v1__machine_report__health__descriptor
   streamdiff__v1__machine_report__health__value_ranges,
   NULL,NULL,NULL,NULL   /* reserved[1234] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__field_descriptors[27] =
+static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__field_descriptors[28] =
 {
   {
     "name",
@@ -1933,6 +2033,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__field_desc
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "failing_check",
+    28,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_MESSAGE,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport, failing_check),
+    &streamdiff__v1__machine_report__failing_check__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__machine_report__field_indices_by_name[] = {
   18,   /* field[18] = certificate_expiring */
@@ -1944,6 +2056,7 @@ static const unsigned streamdiff__v1__machine_report__field_indices_by_name[] = 
   16,   /* field[16] = download */
   13,   /* field[13] = ended */
   9,   /* field[9] = executed */
+  27,   /* field[27] = failing_check */
   10,   /* field[10] = failure */
   5,   /* field[5] = follows */
   25,   /* field[25] = health */
@@ -1966,7 +2079,7 @@ static const unsigned streamdiff__v1__machine_report__field_indices_by_name[] = 
 static const ProtobufCIntRange streamdiff__v1__machine_report__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 27 }
+  { 0, 28 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__machine_report__descriptor =
 {
@@ -1976,7 +2089,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__machine_report__descriptor =
   "Streamdiff__V1__MachineReport",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MachineReport),
-  27,
+  28,
   streamdiff__v1__machine_report__field_descriptors,
   streamdiff__v1__machine_report__field_indices_by_name,
   1,  streamdiff__v1__machine_report__number_ranges,

@@ -12,6 +12,8 @@ extension DeploymentMachine {
     package var hasExec: Bool = false
     /// Whether `exec` also waits for a health check. The driver's reasons then say which of the two has failed.
     package var hasHealth: Bool = false
+    /// The time that a service gets to become healthy.
+    package var startTimeout: Duration = .seconds(600)
     /// Decides the machine's place in a rollout in batches; `nil` if it takes no turns.
     package var turnName: String?
     package var isUnattended: Bool = false

@@ -37,6 +37,7 @@ extension DeploymentMachine {
     if command == .exec {
       site.record.attempts.displacedTree = site.activated?.name
       round.hasRunExec = true
+      noteServiceStart()
     }
     let suspensionEnd = failures[content].suspensionEnd ?? now
     if now >= suspensionEnd {
@@ -45,7 +46,7 @@ extension DeploymentMachine {
     }
     let reason =
       "\(AttemptRecord.startLimit) starts had no result: it may crash the pull or the machine"
-    return command == .check ? checkFailed(reason) : execFailed(reason, mayGoBack: true, now)
+    return command == .check ? checkFailed(reason) : startFailed(reason, now)
   }
 
   /// Notes that the pull is told to stop, so that a running command does not count as a start without a result.
@@ -85,6 +86,11 @@ extension DeploymentMachine {
     site.record.attempts.secondChance?.isUsed = true
     site.record.rejection = nil
     if case .finish(.refused(.switchHeld, _)) = round.next { round.next = .finish(.withdrawn) }
+  }
+
+  mutating func startFailed(_ reason: String, _ now: Duration) -> Action {
+    outage.noteFailedStart()
+    return execFailed(reason, mayGoBack: true, now)
   }
 
   mutating func execFailed(_ reason: String, mayGoBack: Bool, _ now: Duration) -> Action {

@@ -18,15 +18,56 @@ extension DeploymentMachine {
   /// Whether the live tree is a candidate's, so that a successful `exec` must not activate it.
   package var isOnTrial: Bool { site.current != nil && site.record.trial?.tree == site.current?.name }
 
-  /// Why the machine has to leave the candidate. The driver then starts a round.
+  /// Why the machine has to leave the candidate without a turn. The driver then starts a round.
   package var trialFailure: String? {
-    guard isOnTrial, !isRunning(turns.channel?.named) else { return nil }
+    guard isOnTrial, !isRunning(turns.channel?.named), mayLeaveAtOnce else { return nil }
     return healthFailure
   }
 
-  /// - Parameter failure: `nil` if the check has succeeded, or there is no command.
-  package mutating func probed(_ probe: ServiceHealth.Probe, failure: String?, now: Duration) {
-    health?.note(probe, failure: failure, now: now)
+  /// Only a machine in its own bake leaves at once. Otherwise one outage of a database would restart all earlier batches together.
+  private var mayLeaveAtOnce: Bool {
+    if isInHalt { return false }
+    if turns.hasOutwaitedServer { return true }
+    guard let channel = turns.channel else { return false }
+    guard let rollout = channel.rollout else { return true }
+    guard isRunning(rollout.candidate) else { return false }
+    return rollout.admits(turns.place) && health?.hasFinishedBake(of: rollout.bake) == false
+  }
+
+  /// When the health check began to fail, if that is long enough ago to be reported.
+  package var checkFailureStart: Duration? { outage.notice?.since }
+
+  /// Whether the running `exec` waits for the health check of a version that the channel has withdrawn.
+  package func awaitsHealthInVain(whileChannelNames named: Content?) -> Bool {
+    guard round.awaitsHealth, !isOnTrial, let named, let running = site.current?.offer.content else {
+      return false
+    }
+    return named.version < running.version && !isRunning(named)
+  }
+
+  /// Takes the result of `nextProbe`.
+  /// - Parameters:
+  ///   - failure: `nil` if the check has succeeded, or there is no command.
+  ///   - hasServer: whether the group has acknowledged the latest report, so that it can give the machine a turn.
+  package mutating func probed(
+    _ probe: ServiceHealth.Probe, failure: ServiceHealth.CheckFailure?, hasServer: Bool, now: Duration
+  ) {
+    guard health?.concerns(probe) == true else { return }
+    health?.note(probe, failure: failure?.reason, now: now)
+    if let failure {
+      outage.note(failure, began: probe.time, now: now)
+    } else {
+      outage = ServiceOutage()
+    }
+    turns.hasOutwaitedServer = !hasServer && outage.checkFailureTime >= settings.startTimeout
+  }
+
+  /// Takes a failed check of a service that `exec` is starting.
+  package mutating func startCheckFailed(
+    _ failure: ServiceHealth.CheckFailure, began: Duration, now: Duration
+  ) {
+    round.awaitsHealth = true
+    outage.note(failure, began: began, now: now)
   }
 
   var isServing: Bool { site.current != nil && !needsExec && trialFailure == nil }
@@ -36,7 +77,9 @@ extension DeploymentMachine {
   mutating func trackHealth(hasExecuted: Bool, _ now: Duration) {
     guard let tree = site.current?.name, !needsExec else { return health = nil }
     guard health?.tree != tree else { return }
-    health = ServiceHealth(of: tree, hasPassed: hasExecuted || !settings.hasHealth, now: now)
+    let hasPassed = hasExecuted || !settings.hasHealth
+    if hasPassed { outage = ServiceOutage() }
+    health = ServiceHealth(of: tree, hasPassed: hasPassed, startTimeout: settings.startTimeout, now: now)
   }
 
   /// Starts or ends the trial when a round has accepted the current tree.

@@ -18,6 +18,8 @@ extension DeploymentMachine {
     report.isChanging = isWriting || needsExec && (action == .exec || !hasExecFailed)
     if trialFailure != nil { report.isChanging = true }
     report.isHealthy = settings.hasHealth ? health?.isHealthy : nil
+    // The sender sets the duration, so that it is no change of the report.
+    report.failingCheck = outage.notice.map { .init(duration: .zero, output: $0.output) }
     report.turn = turnReport
     // The leader gives the next batch its turn only after this machine is back.
     if case .goBack = action, turns.rollout != nil { report.isChanging = true }

@@ -23,6 +23,10 @@ extension DeploymentMachine {
     var hasJoined: Bool = false
     /// The tree of a dropped candidate that the machine has tried to leave. It tries once.
     var abandonedTree: String?
+    /// Whether the service was already down when the machine started it in this phase.
+    var wasDownAtStart: Bool = false
+    /// Whether the health check has failed for the start timeout, and no server is there to give the machine a turn.
+    var hasOutwaitedServer: Bool = false
 
     var rollout: BatchRollout? { channel?.rollout }
   }
@@ -35,6 +39,8 @@ extension DeploymentMachine {
     guard let rollout = view.rollout, rollout.phaseStart != former?.rollout?.phaseStart else { return }
     turns.place = report.place
     turns.hasJoined = false
+    turns.wasDownAtStart = false
+    if rollout.isOperatorsWayBack { outage.noteCommand(starting: rollout.phaseStart) }
     // A publisher who starts another rollout of a failed version wants it tried again.
     let isNewRollout = former != nil && rollout.phaseStart == rollout.id
     if isNewRollout, reasonOfFailure(at: view.goal) != nil { retry() }
@@ -74,7 +80,7 @@ extension DeploymentMachine {
   /// Whether the rollout needs another round at once, as after one that has dealt with the channel's version.
   private var needsRoundForRollout: Bool {
     guard round.target != nil else { return false }
-    if owesReturn, obstacle == nil, !isHalted { return true }
+    if owesReturn, obstacle == nil, !isHeldByHalt { return true }
     guard turns.rollout != nil else { return false }
     return trialFailure != nil || !turns.hasJoined && wantedCandidate != nil
   }
@@ -84,8 +90,15 @@ extension DeploymentMachine {
     guard let rollout = turns.rollout, let target = round.target?.content, !isRunning(target) else {
       return false
     }
-    let needsTurn = rollout.phase == .advancing ? target == rollout.candidate : isServing
-    return needsTurn && !hasTurn
+    if rollout.phase == .advancing { return target == rollout.candidate && !hasTurn }
+    if outage.isAlreadyDown(in: rollout.phaseStart), !rollout.isHalted { return false }
+    return isServing && !hasTurn
+  }
+
+  mutating func noteServiceStart() {
+    let phase = turns.rollout?.phaseStart ?? .zero
+    if outage.isAlreadyDown(in: phase) { turns.wasDownAtStart = true }
+    outage.noteStart(in: phase)
   }
 
   /// Whether the running command keeps the machine from using its turn for the candidate.
@@ -101,13 +114,21 @@ extension DeploymentMachine {
   }
 
   /// A halt may last for days, so the machine does not wait with the lock on DEST.
-  var isHalted: Bool { turns.rollout?.phase == .halted && awaitsTurn }
+  var isHeldByHalt: Bool { isInHalt && awaitsTurn }
+
+  /// Until a new process has heard from its server, the saved state counts.
+  var isInHalt: Bool {
+    guard let channel = turns.channel else { return site.record.failures.hasSeenHalt }
+    return channel.rollout?.isHalted == true
+  }
 
   /// Whether a finished tree has lost its purpose, because a rollout has begun, halted or ended.
   var yieldsToRollout: Bool {
     if case .build = action { return false }
-    if round.isCandidate { return awaitsTurn && (isRetryRequested || trialFailure != nil || isHalted) }
-    if wantedCandidate != nil || isHalted || awaitsTurn && isRetryRequested { return true }
+    if round.isCandidate { return awaitsTurn && (isRetryRequested || trialFailure != nil || isHeldByHalt) }
+    if wantedCandidate != nil || isHeldByHalt || awaitsTurn && isRetryRequested { return true }
+    // Without a server, only the good tree is within reach.
+    if round.hasAwaitedTurn, trialFailure != nil { return true }
     let isPaced = round.hasAwaitedTurn || awaitsTurn
     return isPaced && turns.channel?.named != round.target?.content
   }
@@ -141,6 +162,7 @@ extension DeploymentMachine {
     guard let rollout = turns.rollout else { return idleTurn }
     var report = TurnReport(place: turns.place)
     report.phaseStart = rollout.phaseStart
+    report.isAlreadyDown = turns.wasDownAtStart || outage.isAlreadyDown(in: rollout.phaseStart)
     if !owesReturn, let reason = reasonOfFailure(at: turns.channel?.goal) {
       guard !isRetryRequested else { return report }
       report.standing = .failed
@@ -152,7 +174,8 @@ extension DeploymentMachine {
   }
 
   private var idleTurn: TurnReport? {
-    settings.turnName.map { TurnReport(of: $0, isHealthy: healthFailure == nil && liveExec?.failure == nil) }
+    let isHealthy = healthFailure == nil && liveExec?.failure == nil && checkFailureStart == nil
+    return settings.turnName.map { TurnReport(of: $0, isHealthy: isHealthy) }
   }
 
   private func standing(in rollout: BatchRollout) -> TurnReport.Standing {

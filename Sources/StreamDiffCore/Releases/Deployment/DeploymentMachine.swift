@@ -46,6 +46,8 @@ package struct DeploymentMachine: Sendable {
     var hasAwaitedTurn: Bool = false
     var isLeavingCandidate: Bool = false
     var afterApproval: Action?
+    /// Whether the running `exec` has only a successful health check left to wait for.
+    var awaitsHealth: Bool = false
   }
 
   /// The end of the delay before a switch.
@@ -74,6 +76,7 @@ package struct DeploymentMachine: Sendable {
   var turns: Turns = Turns()
   /// `nil` unless the service has started on the current tree.
   var health: ServiceHealth?
+  var outage: ServiceOutage = ServiceOutage()
   /// A round that is repeated does not wait again.
   private var deadline: Deadline?
   /// Whether `retry` was called, and no round has begun since.
@@ -171,6 +174,7 @@ package struct DeploymentMachine: Sendable {
   package mutating func step(_ event: Event, now: Duration) {
     if let command = action.command { site.record.attempts.end(command) }
     round.isRetry = false
+    round.awaitsHealth = false
     if action == .resolve { round.hasRunExec = false }
     let planned = starting(next(after: event, now), now)
     trackHealth(hasExecuted: action == .exec, now)
@@ -222,7 +226,7 @@ package struct DeploymentMachine: Sendable {
     case (.switchTree, .switched(let tree)): accept(tree: tree)
     case (.switchTree, .treeEdited(let edits)): round.repair.take() ?? keepsBeingEdited(edits)
     case (.exec, .done): executed()
-    case (.exec, .commandFailed(let reason)): execFailed(reason, mayGoBack: true, now)
+    case (.exec, .commandFailed(let reason)): startFailed(reason, now)
     case (.exec, .commandInterrupted(let reason)): execFailed(reason, mayGoBack: false, now)
     case (.prune, .done): needsSpare ? .prepare : round.next
     default: preconditionFailure("\(event) does not answer \(action)")
@@ -243,12 +247,13 @@ package struct DeploymentMachine: Sendable {
       return .finish(.refused(.refusal, message))
     }
     keepChannelRejection()
+    site.record.failures.hasSeenHalt = isOnTrial && isInHalt
     if let rejection, !round.isCandidate || rejection.content != turns.channel?.named {
       guard rejection.content != content else { return keepRejecting(rejection) }
       site.record.rejection = nil
       site.record.attempts.secondChance = nil
     }
-    guard hasTarget, !isHalted else { return .finish(.noTarget(isComplete: !owesExec)) }
+    guard hasTarget, !isHeldByHalt else { return .finish(.noTarget(isComplete: !owesExec)) }
     if let end = concludeRollout() ?? leaveDroppedCandidate() { return end }
     if let shortage = failures[content].shortage, !shortage.isOver(free: free, now: now) {
       return finish(.refused(.diskFull, shortage.message), at: .pull, shortage.message)

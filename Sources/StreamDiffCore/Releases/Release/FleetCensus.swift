@@ -4,6 +4,8 @@ package struct FleetCensus: Sendable {
   private var voters: Int = 0
   private var started: [Digest: Int] = [:]
   private var failed: [Digest: Int] = [:]
+  /// Those of `started` whose health check fails.
+  private var unhealthy: [Digest: Int] = [:]
   /// What the machines that do not vote were running when they last reported.
   private var runningElsewhere: Set<Digest> = []
   /// The labels of the machines that hold the channel's version back.
@@ -57,6 +59,9 @@ package struct FleetCensus: Sendable {
     voters += 1
     if let startedRoot { started[startedRoot, default: 0] += 1 }
     if let failedRoot { failed[failedRoot, default: 0] += 1 }
+    if let startedRoot, startedRoot == report.running?.root, report.isHealthy == false {
+      unhealthy[startedRoot, default: 0] += 1
+    }
   }
 
   var isEmpty: Bool { voters == 0 }
@@ -64,6 +69,10 @@ package struct FleetCensus: Sendable {
   func mostRun(_ version: VersionLog.Version) -> Bool { 2 * started[version.root, default: 0] > voters }
 
   func mostFailed(at version: VersionLog.Version) -> Bool { 2 * failed[version.root, default: 0] > voters }
+
+  func mostAreUnhealthy(on version: VersionLog.Version) -> Bool {
+    2 * unhealthy[version.root, default: 0] > voters
+  }
 
   func isRunByAbsentMachine(_ version: VersionLog.Version) -> Bool { runningElsewhere.contains(version.root) }
 }

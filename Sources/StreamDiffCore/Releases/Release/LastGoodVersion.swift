@@ -1,7 +1,7 @@
 /// Where a rollback leads, and which versions of the channel it passes.
 package struct RollbackTarget: Hashable, Sendable {
   package let version: VersionLog.Version
-  /// Versions that most machines have not run, the newest first.
+  /// Versions that most machines have not run, or on which they were unhealthy, the newest first.
   package var skippedAsFailed: [UInt64] = []
   /// Versions with the content that the rollback withdraws, the newest first.
   package var skippedAsEqual: [UInt64] = []
@@ -10,7 +10,7 @@ package struct RollbackTarget: Hashable, Sendable {
 }
 
 /// The rules for a channel's last good version: the newest that it has named, has not withdrawn, and most of its machines
-/// have run.
+/// have run. One on which most were unhealthy counts only if no earlier good one is retained.
 ///
 /// Reports show only the present. So a publisher judges the channel's version just before it replaces it, and sets a
 /// `ChannelMark` unless that version is good. Without a mark, the previous version is the good one.
@@ -19,6 +19,7 @@ extension ChannelPosition {
   /// - Returns: `nil` if every known version has failed.
   func lastGood(by census: FleetCensus) -> VersionLog.Version? {
     guard let current else { return nil }
+    if census.mostAreUnhealthy(on: current) { return good(before: current, census) ?? current }
     if census.mostRun(current) { return current }
     if census.mostFailed(at: current) { return good(before: current, census) }
     // An operator has chosen this version, and the machines are on their way to it.
@@ -58,6 +59,15 @@ extension ChannelPosition {
 
   private func good(before version: VersionLog.Version, _ census: FleetCensus) -> VersionLog.Version? {
     let candidates = standing(before: version).compactMap { find(.number(VersionNumber($0))) }
+    let healthy = candidates.filter { !census.mostAreUnhealthy(on: $0) }
+    return good(among: healthy, before: version, census) ?? good(among: candidates, before: version, census)
+  }
+
+  private func good(
+    among candidates: [VersionLog.Version], before version: VersionLog.Version, _ census: FleetCensus
+  )
+    -> VersionLog.Version?
+  {
     // Machines that have not followed a rollback yet may run older content under a withdrawn number.
     let chosen = moves.first { $0.withdraws && $0.to < version.number }?.to ?? 0
     let running = candidates.first { $0.number >= chosen && census.mostRun($0) && $0.root != current?.root }

@@ -57,7 +57,9 @@ extension ReleaseMachine {
     case renew(ChannelMark)
     /// Ask these machines of a channel to try its version again.
     case retry([String], on: VersionTag)
-    /// Wait while this rollout is running. Answer `done` if it is the job's own, and the user has declined to wait.
+    /// Wait until `FleetWait` is over for this channel, or the job's timeout.
+    case awaitFleet(VersionTag)
+    /// Wait while this rollout is in progress. Answer `done` if it is the job's own, and the user has declined to wait.
     indirect case watch(BatchRollout, isOwn: Bool)
     /// The channel has its version. Wait for its machines, unless the user has declined that for the last channel.
     indirect case wait(Stage, RolloutGate.Goal)
@@ -137,7 +139,7 @@ extension ReleaseMachine {
 
     /// Whether the remaining machines will not switch to the version.
     package var isHalted: Bool {
-      if case .dropped = change { true } else { rollout?.phase == .halted }
+      if case .dropped = change { true } else { rollout?.isHalted == true }
     }
   }
 }
@@ -157,12 +159,19 @@ package enum ReleaseRefusal: Hashable, Sendable {
   case withdrawn(UInt64, by: VersionLog.Move)
   case alreadyRolledBack(to: UInt64)
   case alreadyDropped(UInt64, for: UInt64)
+  /// The candidate is dropped already, but some machines still run it.
+  indirect case notReturned(UnfinishedReturn)
+  /// The machines are on their way from a halted return to this version.
+  case unfinishedFix(UInt64)
   case neverMoved
   case noGoodVersion
   /// The group cannot roll out in batches, for this reason.
   case noBatches(String)
   /// These machines do not follow a restored server yet.
   case holding([String], on: VersionTag)
+  /// These are all machines of the channel, and none has reported during the timeout.
+  case silentFleet([String], on: VersionTag)
+  case tooFewMachines(Int, expected: Int)
   /// None of these machines can wait for its turn.
   case noTurns([String], on: VersionTag)
   /// Other clients have interfered with every attempt.

@@ -7,11 +7,18 @@ extension ReleaseMachine {
     package let movesFirst: Bool
     /// The labels of the connected machines that cannot take turns.
     package let unpaced: [String]
+    /// For a candidate, the labels of the machines whose service is down already, and is likely to fail the rollout.
+    package internal(set) var unhealthy: [String] = []
+    /// Whether the policy has a bake, and no machine has a health check to watch during it.
+    package internal(set) var bakesWithoutChecks: Bool = false
+    /// Whether a release has to move first, because a return that has halted lets no candidate start.
+    package internal(set) var endsHaltedReturn: Bool = false
   }
 
   /// How long `wait` has to watch the canaries once they run the version, because no rollout has baked it there.
   package var dueBake: Duration? {
-    guard goal.pushes, channel != target, stage?.rollout == nil, let bake = batches?.bake, bake > .zero else {
+    let hasBaked = stage?.rollout?.isRollback == false
+    guard goal.pushes, channel != target, !hasBaked, let bake = batches?.bake, bake > .zero else {
       return nil
     }
     let position = position(of: target)
@@ -19,11 +26,42 @@ extension ReleaseMachine {
     return isPromoted ? nil : bake
   }
 
-  /// The followers of a channel that are connected, or may be after a restart of their member.
-  private func followers(of channel: VersionTag) -> [MachineReport]? {
+  /// - Returns: `nil` without a complete list.
+  private func fleet(of channel: VersionTag) -> ChannelFleet? {
     guard let reports, reports.hasAllSavedReports else { return nil }
-    let machines = reports.machines.map(\.held).filter { $0.report.channel == channel.description }
-    return machines.filter { [.connected, .reconnecting].contains(reports.presence(of: $0)) }.map(\.report)
+    return ChannelFleet(of: channel, in: reports)
+  }
+
+  private func followers(of channel: VersionTag) -> [MachineReport]? { fleet(of: channel)?.followers }
+
+  /// What a release in batches has to do before its first switch. It never holds up a rollback.
+  /// - Returns: `nil` if the machines are ready.
+  mutating func checkFleet() -> Action? {
+    guard batches != nil, !goal.isRollback else { return nil }
+    if position(of: channel).current != nil, let fleet = fleet(of: channel), fleet.isAllSilent {
+      if awaitedFleets.insert(channel).inserted { return .awaitFleet(channel) }
+      return .finish(.refused(.silentFleet(fleet.overdue.map(\.label), on: channel)))
+    }
+    guard position(of: target).current != nil, let fleet = fleet(of: target), !fleet.isAllSilent,
+      fleet.followers.count < expectedMachines
+    else { return nil }
+    return .finish(.refused(.tooFewMachines(fleet.followers.count, expected: expectedMachines)))
+  }
+
+  /// The pacing of a move to another version, with what its publisher should know.
+  func pacingOfMove() -> Pacing? {
+    if goal.isRollback { return pacing(on: channel, movesFirst: true) }
+    let endsHaltedReturn = position(of: channel).rollout?.hasHaltedReturn == true
+    guard var pacing = pacing(on: channel, movesFirst: endsHaltedReturn) else { return nil }
+    pacing.endsHaltedReturn = endsHaltedReturn
+    guard !endsHaltedReturn, let machines = followers(of: channel) else { return pacing }
+    pacing.unhealthy = machines.filter {
+      $0.isHealthy == false || $0.hasFailedStart || $0.failingCheck != nil
+    }.map(\.label)
+    // A check that has no result yet is not in the report.
+    let mayHaveCheck = machines.contains { $0.isHealthy != nil || $0.isChanging }
+    pacing.bakesWithoutChecks = pacing.policy.bake > .zero && !mayHaveCheck && pacing.unhealthy.isEmpty
+    return pacing
   }
 
   /// - Returns: `nil` if the channel moves at once, because it has no version or no machines.
@@ -35,6 +73,11 @@ extension ReleaseMachine {
     if channel != target {
       // Every canary must run the version.
       policy.maximumFailures = 0
+      policy.nextChannel = target
+    }
+    if movesFirst, !goal.isRollback, let rollout = position(of: channel).rollout,
+      rollout.hasHaltedReturn || rollout.isFix
+    {
       policy.nextChannel = target
     }
     let unpaced = (machines ?? []).filter { $0.turn == nil }.map(\.label)
@@ -59,7 +102,7 @@ extension ReleaseMachine {
   /// - Returns: `nil` if the job can move the channel now.
   mutating func joinRollout(of version: Version) -> Action? {
     let position = position(of: channel)
-    guard batches != nil, let rollout = position.rollout, rollout.isRunning else { return nil }
+    guard batches != nil, let rollout = position.rollout, rollout.isInProgress else { return nil }
     guard rollout.content.root == version.root, let own = position.candidate else {
       return .watch(rollout, isOwn: false)
     }
@@ -88,6 +131,7 @@ extension ReleaseMachine {
     }
     stay(awaiting: current, on: channel, .unchanged)
     stage?.ended = rollout
+    endedRollouts.insert(rollout.id)
     return .move(
       Move(
         channel: channel, version: current.number, kind: kind, condition: position.condition,
@@ -97,11 +141,12 @@ extension ReleaseMachine {
   /// Goes on after a move, which may have started a rollout, or dropped a candidate.
   mutating func moved(by move: Move) -> Action {
     let position = position(of: channel)
-    guard let rollout = position.rollout, let current = position.current else {
-      // The machines that have halted a rollback try again with the others.
+    if let ended = stage?.ended, ended.isRollback || ended.isHalted, position.rollout?.holdsMachines != true {
+      // The machines that have halted the way back try again with the others.
       let failed = (followers(of: channel) ?? []).filter { $0.standing == .failed }.map(\.label)
-      return stage?.ended?.isRollback == true && !failed.isEmpty ? .retry(failed, on: channel) : settle()
+      if !failed.isEmpty { return .retry(failed, on: channel) }
     }
+    guard let rollout = position.rollout, let current = position.current else { return settle() }
     if move.kind == .rollback, rollout.isDropped, stage?.previous == current.number {
       // The rollout may have begun since the job read the channel.
       stay(awaiting: current, on: channel, .unchanged)
@@ -110,7 +155,7 @@ extension ReleaseMachine {
     let isOwn = rollout.content.version == move.version || rollout.id == stage?.ended?.id
     guard isOwn else { return settle() }
     stage?.rollout = rollout
-    return rollout.isRunning ? .watch(rollout, isOwn: true) : settle()
+    return rollout.isInProgress ? .watch(rollout, isOwn: true) : settle()
   }
 
   /// Decides from the latest read what has become of the job's rollout.
@@ -126,6 +171,19 @@ extension ReleaseMachine {
     stage?.change = .dropped(for: position.version)
     plan = MovePlan(dropping: version, from: position)
     return continuePlan()
+  }
+
+  /// Refuses the job if an operator has dropped this rollout since the job began. Whatever the job ships was built before that
+  /// decision, and is likely to have the same fault.
+  /// - Parameter version: what the rollout's channel names.
+  func refusal(afterDropOf rollout: BatchRollout, for version: UInt64?) -> ReleaseRefusal? {
+    guard rollout.isDropped, rollout.isOperatorsWayBack, !endedRollouts.contains(rollout.id) else {
+      return nil
+    }
+    let atStart = start[rollout.channel]?.rollout
+    if atStart?.id == rollout.id, atStart?.isDropped == true { return nil }
+    guard let number = candidate?.number, let version else { return nil }
+    return .rolledBackMeanwhile(rollout.channel, version: number, by: rollout.drop(for: version))
   }
 
   /// Goes on after the wait for another job's rollout. Its move is no reason to refuse a promotion.
@@ -147,14 +205,21 @@ extension ChannelPosition {
   /// The drop of a candidate with this content, which counts as a rollback until the channel moves.
   func drop(of root: Digest) -> VersionLog.Move? {
     guard let rollout, rollout.isDropped, rollout.content.root == root, let version else { return nil }
-    var move = VersionLog.Move(from: rollout.content.version, to: version)
+    return rollout.drop(for: version)
+  }
+}
+
+extension BatchRollout {
+  /// The drop of the candidate as a move to the version that the channel names.
+  fileprivate func drop(for version: UInt64) -> VersionLog.Move {
+    var move = VersionLog.Move(from: content.version, to: version)
     move.isRollback = true
-    if let halt = rollout.halt, halt.cause == .rollback {
+    if let halt, halt.cause == .rollback {
       move.writer = halt.name
       move.message = halt.detail
     } else {
       move.writer = "the server"
-      move.message = rollout.haltReason ?? ""
+      move.message = haltReason ?? ""
     }
     return move
   }

@@ -78,6 +78,9 @@ extension ReleaseMachine {
       if let drop = position.drop(of: candidate.root), start[watched]?.drop(of: candidate.root) == nil {
         return .rolledBackMeanwhile(watched, version: candidate.number, by: drop)
       }
+      if let rollout = position.rollout, let refusal = refusal(afterDropOf: rollout, for: position.version) {
+        return refusal
+      }
       guard let start = start[watched], position.wasRolledBack(since: start) else { continue }
       let rollback = position.moves(since: start).first(where: \.withdraws)
       return .rolledBackMeanwhile(watched, version: candidate.number, by: rollback)

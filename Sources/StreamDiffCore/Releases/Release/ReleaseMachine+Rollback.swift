@@ -14,8 +14,12 @@ extension ReleaseMachine {
     guard let current = position.current else { return .finish(.refused(.noChannel(target))) }
     if let selector { return rollBack(to: selector, from: position) }
     if let droppedCandidate {
+      let unfinished = reports?.unfinishedReturns.first { $0.rollout.content.version == droppedCandidate }
+      if let unfinished { return .finish(.refused(.notReturned(unfinished))) }
       return .finish(.refused(.alreadyDropped(droppedCandidate, for: current.number)))
     }
+    // Both the fix and the version before it may stop every machine.
+    if position.rollout?.isFix == true { return .finish(.refused(.unfinishedFix(current.number))) }
     let kind: Move.Kind = position.rollout?.isRollback == true ? .ordinary : .rollback
     if let ending = endRollout(on: target, as: kind) { return ending }
     let isRepeated = position.isRolledBack || position.wasRolledBack(since: start[target] ?? position)

@@ -41,6 +41,8 @@ package struct ReleaseMachine: Sendable {
   let hasReports: Bool
   /// `nil` if all machines switch at once.
   let batches: BatchPolicy?
+  /// A release in batches does not start with fewer machines.
+  let expectedMachines: Int
   /// The channel that is to move next.
   var channel: VersionTag
   var candidate: Version?
@@ -53,6 +55,10 @@ package struct ReleaseMachine: Sendable {
   var stage: Stage?
   var plan: MovePlan?
   var renewal: Renewal = .unchecked
+  /// The ids of the rollouts that this job has ended itself.
+  var endedRollouts: Set<LogIndex> = []
+  /// The channels for whose silent machines the job has waited.
+  var awaitedFleets: Set<VersionTag> = []
 
   private var latest: [VersionTag: ChannelPosition] = [:]
   private var purpose: Purpose = .start
@@ -61,7 +67,7 @@ package struct ReleaseMachine: Sendable {
 
   package init(
     _ goal: Goal, on target: VersionTag, guardsDeletions: Bool = true, batches: BatchPolicy? = nil,
-    hasReports: Bool = true
+    expectedMachines: Int = 0, hasReports: Bool = true
   ) {
     let needsReports = batches != nil || goal.pushes && goal.canaries != nil
     precondition(hasReports || !needsReports, "batches and canaries need reports")
@@ -71,6 +77,7 @@ package struct ReleaseMachine: Sendable {
     self.target = target
     self.guardsDeletions = guardsDeletions
     self.batches = batches
+    self.expectedMachines = expectedMachines
     channel = goal.canaries ?? target
     action = .read(
       [target, goal.canaries].compactMap(\.self), withReports: goal.isRollback || batches != nil)
@@ -97,7 +104,12 @@ package struct ReleaseMachine: Sendable {
       latest[channel] = position
       if let current = position.current, current.number == stage?.version.number { stage?.version = current }
       return moved(by: move)
-    case (.watch(let rollout, isOwn: false), .watched): return read(for: .otherRollout(rollout))
+    case (.awaitFleet, .done): return read(for: .move)
+    case (.watch(let rollout, isOwn: false), .watched(let last)):
+      // A later job may replace the record before the next read.
+      let position = position(of: channel)
+      if let refusal = refusal(afterDropOf: last, for: position.version) { return .finish(.refused(refusal)) }
+      return read(for: .otherRollout(rollout))
     case (.watch, .watched(let rollout)):
       stage?.rollout = rollout
       return read(for: .ownRollout)
@@ -187,8 +199,9 @@ package struct ReleaseMachine: Sendable {
 
   mutating func move(to version: Version, as kind: Move.Kind) -> Action {
     let position = position(of: channel)
+    if let action = checkFleet() { return action }
     if let refusal = batchRefusal(on: channel) { return .finish(.refused(refusal)) }
-    let pacing = pacing(on: channel, movesFirst: goal.isRollback)
+    let pacing = pacingOfMove()
     plan = MovePlan(from: position, to: version, as: kind, by: hasReports ? census : nil, pacing: pacing)
     var stage = Stage(channel: channel, version: version, change: .moved, previous: position.version)
     if pacing?.movesFirst == false { stage.change = .rollingOut }

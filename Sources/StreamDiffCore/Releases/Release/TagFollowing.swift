@@ -13,7 +13,7 @@ package struct TagFollowing: Sendable {
   /// `nil` before the first observation.
   package var channel: ChannelView? { target.map { ChannelView(naming: $0.content, rollout: rollout) } }
 
-  /// - Returns: whether the tag names something else than was known, or its rollout is in another phase.
+  /// - Returns: whether the tag names something else than was known, or its rollout is in another phase or has halted.
   @discardableResult
   package mutating func observe(_ observed: TagTarget, rollout: BatchRollout? = nil, at index: LogIndex)
     -> Bool
@@ -22,8 +22,10 @@ package struct TagFollowing: Sendable {
     let index = max(index, rollout?.revision ?? .zero)
     guard index >= self.index else { return false }
     self.index = index
-    let formerPhase = channel?.rollout?.phaseStart
+    let former = channel?.rollout
     self.rollout = rollout
-    return exchange(&target, with: observed) != observed || channel?.rollout?.phaseStart != formerPhase
+    if exchange(&target, with: observed) != observed { return true }
+    return channel?.rollout?.phaseStart != former?.phaseStart
+      || channel?.rollout?.isHalted != former?.isHalted
   }
 }

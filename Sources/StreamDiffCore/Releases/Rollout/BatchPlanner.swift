@@ -3,18 +3,13 @@
 /// Only the `BatchRollout` is replicated. A new leader makes a new planner, which finds the batch in the reports, and starts
 /// its bake and its timeout again.
 package struct BatchPlanner: Sendable {
-  /// A machine that can take turns.
-  private struct Participant {
-    let held: HeldReport
-    let turn: TurnReport
-    let presence: Presence
-    let knowsPhase: Bool
-    let standing: TurnReport.Standing
+  private typealias Participant = BatchParticipant
 
-    var isPresent: Bool { presence == .connected || presence == .restarting }
-    var isWaiting: Bool { standing == .preparing || standing == .ready }
-    /// Includes the way back after the machine's own failure.
-    var isSwitching: Bool { standing == .switching || standing == .failed && held.report.isChanging }
+  private struct Failure {
+    let halt: BatchRollout.Halt
+    let order: Int
+    /// Whether the machine's report does not show it, so that the cursor has to count it for the next leader.
+    let isLoss: Bool
   }
 
   /// What the planner knows of one phase. Its keys are those of `TurnReport`.
@@ -26,9 +21,13 @@ package struct BatchPlanner: Sendable {
     /// The machines for which the batch waits, and since when.
     var awaited: [UInt64: Duration] = [:]
     /// A failure stays, because the report of a clone may replace it.
-    var failures: [UInt64: (halt: BatchRollout.Halt, order: Int)] = [:]
+    var failures: [UInt64: Failure] = [:]
     /// The machines for which no batch waits any more.
     var abandoned: Set<UInt64> = []
+    /// The machines that were already down. A restart of their process does not change that.
+    var down: Set<UInt64> = []
+    /// Since when a return waits only for such machines.
+    var returnedSince: Duration?
     var incompleteSince: Duration?
     var bakeEnd: Duration?
   }
@@ -36,6 +35,8 @@ package struct BatchPlanner: Sendable {
   /// How long the first batch waits for the other machines to learn of the candidate, and to check it.
   private static let noticeTime: Duration = .seconds(1)
   private static let checkTime: Duration = .seconds(10)
+  /// How long the end of a return waits for machines that were already down, so that the job can tell whether they are back.
+  private static let recoveryTime: Duration = .seconds(30)
 
   private let start: Duration
   private var memory: Memory
@@ -51,16 +52,13 @@ package struct BatchPlanner: Sendable {
   /// - Parameter status: lists all machines of the channel.
   /// - Returns: `nil` while the rollout has to wait.
   package mutating func step(_ rollout: BatchRollout, by status: RolloutStatus, now: Duration) -> BatchStep? {
-    guard rollout.isRunning, !status.hasStaleVersions else { return nil }
+    guard rollout.isInProgress, !status.hasStaleVersions else { return nil }
     follow(rollout)
     let channel = rollout.channel.description
     let machines = status.machines.filter { $0.position.channel == channel }
-    let fleet = machines.compactMap { Self.participant($0, status.presence(of: $0.held), in: rollout) }
-    for machine in fleet where machine.standing == .failed {
-      let isBeforeSwitch = [.pull, .held, .check].contains(machine.held.report.failure?.stage)
-      fail(machine, isBeforeSwitch ? .notReady : .failed)
-    }
-    if let halt = halt(of: rollout, fleet) { return .halt(halt) }
+    let fleet = machines.compactMap { Participant($0, status.presence(of: $0.held), in: rollout) }
+    for machine in fleet { noteReport(of: machine, in: rollout) }
+    if let halt = haltingStep(of: rollout, fleet) { return halt }
 
     let expectsReports = expectsReports(of: machines, fleet, for: rollout, status, now: now)
     if rollout.phase == .advancing, expectsReports || !status.hasAllSavedReports {
@@ -70,20 +68,40 @@ package struct BatchPlanner: Sendable {
     if expectsReports, now - start < RolloutLimits.silence { return nil }
     memory.incompleteSince = nil
 
+    if rollout.phase == .advancing {
+      for machine in fleet where machine.isSilentOnCandidate { fail(machine, .silent, isLoss: false) }
+    }
     let unfinished = fleet.filter { isUnfinished($0, in: rollout, now: now) }
-    if let halt = halt(of: rollout, fleet) { return .halt(halt) }
+    if let halt = haltingStep(of: rollout, fleet) { return halt }
     guard unfinished.allSatisfy({ $0.standing == .baking }) else { return nil }
     let bakeEnd = memory.bakeEnd ?? now + (memory.batch > 0 ? rollout.bake : .zero)
     memory.bakeEnd = bakeEnd
     guard unfinished.isEmpty, now >= bakeEnd else { return nil }
     if waitsForChecks(of: fleet, in: rollout, now: now) { return nil }
     if let cursor = nextBatch(of: rollout, fleet) { return .open(cursor) }
-    // However many failures the policy allows, some machine must have proved the candidate.
-    guard rollout.phase == .advancing, !fleet.contains(where: { $0.standing == .done }) else {
-      return .finish
-    }
+    if rollout.phase == .advancing { return endOfRelease(rollout, fleet, now: now) }
+    return rollout.isDropped && waitsForRecovery(of: fleet, now: now) ? nil : .finish
+  }
+
+  /// However many failures the policy allows, some machine must have proved the candidate.
+  private func endOfRelease(_ rollout: BatchRollout, _ fleet: [Participant], now: Duration) -> BatchStep? {
+    if fleet.contains(where: { $0.standing == .done && !$0.isSilentOnCandidate }) { return .finish }
     if let halt = halt(of: rollout, fleet, tolerating: 0) { return .halt(halt) }
-    return rollout.cursor.batch > 0 ? .halt(.init(.unproven)) : .finish
+    guard rollout.cursor.batch == 0 else { return .halt(.init(.unproven)) }
+    // Silent machines would all switch together when they return.
+    guard fleet.contains(where: \.presence.isOverdue) else { return .finish }
+    return now - start < rollout.policy.timeout ? nil : .halt(.init(.unproven))
+  }
+
+  private mutating func waitsForRecovery(of fleet: [Participant], now: Duration) -> Bool {
+    let since = memory.returnedSince ?? now
+    memory.returnedSince = since
+    let isRecovering = fleet.contains { machine in
+      guard machine.isPresent, isDown(machine) else { return false }
+      if let check = machine.held.failingCheck, check.duration >= Self.recoveryTime { return false }
+      return machine.held.report.isChanging || machine.isWaiting
+    }
+    return isRecovering && now - since < Self.recoveryTime
   }
 
   /// A quick `--check` that fails on any machine then restarts no service.
@@ -105,30 +123,10 @@ package struct BatchPlanner: Sendable {
     memory.batch = rollout.cursor.batch
     memory.awaited = [:]
     memory.bakeEnd = nil
+    memory.returnedSince = nil
   }
 
   // MARK: The list
-
-  private static func participant(
-    _ machine: RolloutStatus.Machine, _ presence: Presence, in rollout: BatchRollout
-  ) -> Participant? {
-    let report = machine.held.report
-    guard let turn = report.turn, report.isOfFollower else { return nil }
-    let knowsPhase = turn.phaseStart == rollout.phaseStart
-    let hadLastTurn = rollout.cursor.batch == 0 && rollout.cursor.places?.contains(turn.place) == true
-    let standing: TurnReport.Standing =
-      if knowsPhase {
-        turn.standing
-      } else if rollout.phase == .advancing {
-        .preparing
-      } else if hadLastTurn || report.isChanging {
-        .switching
-      } else {
-        machine.state == .current ? .done : .preparing
-      }
-    return Participant(
-      held: machine.held, turn: turn, presence: presence, knowsPhase: knowsPhase, standing: standing)
-  }
 
   /// Whether some machines have not had the time to report since a restart or an election.
   private func expectsReports(
@@ -166,42 +164,82 @@ package struct BatchPlanner: Sendable {
   {
     let key = machine.turn.key
     let hasTurn = rollout.admits(machine.turn.place)
+    // A machine of release 0.7.0 needs its turn even if it is down.
+    if isDown(machine), machine.standing != .ready { return false }
     let hasBegun = machine.isSwitching || machine.standing == .baking
     guard hasBegun || hasTurn && machine.isWaiting, !memory.abandoned.contains(key) else { return false }
     guard machine.isPresent else {
-      // A batch begins and ends with a machine that was present, and may span others that were silent before.
-      let isBound = [rollout.cursor.places?.lowerBound, rollout.cursor.places?.upperBound].contains(
-        machine.turn.place)
-      let wasChosen = memory.awaited[key] != nil || isBound || hasBegun && machine.knowsPhase
-      let hasLeftCleanly = machine.held.report.hasEnded && !machine.isSwitching
-      if hasTurn, wasChosen, !hasLeftCleanly { abandon(machine, .silent) }
+      if hasTurn { noteAbsence(of: machine, in: rollout) }
       return false
     }
     let since = memory.awaited[key] ?? now
     memory.awaited[key] = since
     let limit = rollout.policy.timeout + (machine.standing == .baking ? rollout.bake : .zero)
     if now - since < limit { return true }
-    abandon(machine, .timeout)
+    memory.abandoned.insert(key)
+    // A slow download stops no service.
+    if !rollout.isDropped || machine.isSwitching { fail(machine, .timeout, isLoss: true) }
     return false
   }
 
-  private mutating func abandon(_ machine: Participant, _ cause: BatchRollout.Halt.Cause) {
-    memory.abandoned.insert(machine.turn.key)
-    fail(machine, cause)
+  // MARK: Failures
+
+  private func isDown(_ machine: Participant) -> Bool {
+    machine.isAlreadyDown || memory.down.contains(machine.turn.key)
   }
 
-  private mutating func fail(_ machine: Participant, _ cause: BatchRollout.Halt.Cause) {
-    guard memory.failures[machine.turn.key] == nil else { return }
-    let halt = BatchRollout.Halt(cause, name: machine.held.report.label, detail: machine.turn.reason)
-    memory.failures[machine.turn.key] = (halt, memory.failures.count)
+  private mutating func noteReport(of machine: Participant, in rollout: BatchRollout) {
+    if machine.isAlreadyDown, !machine.isWaiting { memory.down.insert(machine.turn.key) }
+    guard machine.standing == .failed else { return }
+    // A machine that keeps serving, on the candidate or on its good tree, is no reason to leave the others on the candidate.
+    if rollout.isDropped, !machine.held.report.hasFailedStart { return }
+    let isBeforeSwitch = [.pull, .held, .check].contains(machine.held.report.failure?.stage)
+    fail(machine, isBeforeSwitch ? .notReady : .failed, isLoss: false)
   }
 
-  /// The return from a dropped candidate goes on whatever fails.
+  /// Judges a machine that has its turn, has not finished it, and does not report.
+  private mutating func noteAbsence(of machine: Participant, in rollout: BatchRollout) {
+    let key = machine.turn.key
+    // A batch begins and ends with a machine that was present, and may span others that were silent before.
+    let bounds = [rollout.cursor.places?.lowerBound, rollout.cursor.places?.upperBound]
+    let hasBegun = machine.knowsPhase && !machine.isWaiting
+    guard memory.awaited[key] != nil || bounds.contains(machine.turn.place) || hasBegun else { return }
+    let hasEnded = machine.presence == .ended
+    if hasEnded, !machine.isSwitching { return }
+    memory.abandoned.insert(key)
+    // The way back has not taken down a machine that has never heard of it.
+    guard machine.knowsPhase || rollout.phase == .advancing else { return }
+    guard hasEnded else { return fail(machine, .silent, isLoss: true) }
+    fail(machine, .failed, detail: "it was stopped before its service had started", isLoss: true)
+  }
+
+  private mutating func fail(
+    _ machine: Participant, _ cause: BatchRollout.Halt.Cause, detail: String? = nil, isLoss: Bool
+  ) {
+    guard memory.failures[machine.turn.key] == nil, !isDown(machine) else { return }
+    let halt = BatchRollout.Halt(
+      cause, name: machine.held.report.label, detail: detail ?? machine.turn.reason)
+    memory.failures[machine.turn.key] = Failure(halt: halt, order: memory.failures.count, isLoss: isLoss)
+  }
+
+  private func haltingStep(of rollout: BatchRollout, _ fleet: [Participant]) -> BatchStep? {
+    guard let halt = halt(of: rollout, fleet) else { return nil }
+    guard rollout.isDropped else { return .halt(halt) }
+    let isAnyAtRisk = fleet.contains { machine in
+      guard machine.isPresent || machine.presence.isOverdue, memory.failures[machine.turn.key] == nil else {
+        return false
+      }
+      return machine.knowsPhase && machine.isWaiting
+        || rollout.content.hasSameRoot(as: machine.held.report.running)
+    }
+    return isAnyAtRisk ? .open(rollout.cursor.halted) : nil
+  }
+
   private func halt(of rollout: BatchRollout, _ fleet: [Participant], tolerating limit: Int? = nil)
     -> BatchRollout.Halt?
   {
     let failures = memory.inheritedLosses + memory.failures.count
-    guard !rollout.isDropped, failures > limit ?? rollout.policy.maximumFailures else { return nil }
+    guard failures > limit ?? rollout.policy.maximumFailures else { return nil }
     var halt = memory.failures.values.min { $0.order < $1.order }?.halt ?? .init(.silent, name: "a machine")
     halt.failures = failures
     halt.switched = switched(in: fleet)
@@ -236,8 +274,7 @@ package struct BatchPlanner: Sendable {
     cursor.places = first...(ahead.last { $0 <= end } ?? first)
     cursor.batches = cursor.batch + (ahead.count + size - 1) / size
     cursor.batch += 1
-    cursor.lost =
-      memory.inheritedLosses + memory.failures.values.count { [.silent, .timeout].contains($0.halt.cause) }
+    cursor.lost = memory.inheritedLosses + memory.failures.values.count(where: \.isLoss)
     return cursor
   }
 }

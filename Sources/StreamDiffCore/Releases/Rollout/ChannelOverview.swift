@@ -27,6 +27,10 @@ package struct ChannelOverview: Sendable {
   /// What an operator can do next.
   package enum Step: Hashable, Sendable {
     case rollBack(channel: String)
+    /// Switch the machines that wait on a dropped candidate to the channel's version.
+    case finishReturn(UnfinishedReturn)
+    /// Publish a version after the way back has halted.
+    case publishFix(channel: String)
     case retry
     case releaseHold
     case forgetSilent
@@ -87,12 +91,32 @@ package struct ChannelOverview: Sendable {
   /// The counts of all machines, and the first ones that need attention.
   package var status: RolloutStatus {
     var status = reports
-    let notable = reports.machines.filter { machine in
-      let hasWarning = machine.held.isNameShared || machine.held.report.certificate?.isNear == true
-      return hasWarning || [.failed, .behind, .silent].contains(machine.state)
-    }
     status.machines = Array(notable.prefix(Self.listedMachines))
     return status
+  }
+
+  /// As `status`, without the machines that only bake or wait in a rollout that is in progress.
+  package var attention: (machines: [RolloutStatus.Machine], unlisted: Int) {
+    let advancing = reports.batches.map(\.rollout).filter(\.isInProgress).map(\.channel.description)
+    let all = notable
+    let urgent = all.filter { machine in
+      let report = machine.held.report
+      let onlyWaits = machine.state == .behind && [.ready, .baking, .done].contains(report.standing)
+      return !onlyWaits || Self.hasWarning(machine) || !advancing.contains(report.channel)
+    }
+    let listed = Array(urgent.prefix(Self.listedMachines))
+    let counts = reports.counts
+    let total = counts[.failed] + counts[.behind] + counts[.silent] - (all.count - urgent.count)
+    return (listed, max(0, total - listed.count))
+  }
+
+  private var notable: [RolloutStatus.Machine] {
+    reports.machines.filter { Self.hasWarning($0) || [.failed, .behind, .silent].contains($0.state) }
+  }
+
+  private static func hasWarning(_ machine: RolloutStatus.Machine) -> Bool {
+    let held = machine.held
+    return held.isNameShared || held.report.certificate?.isNear == true || held.failingCheck != nil
   }
 
   /// The newest first. Each channel's moves keep their order, even if a clock has gone back.
@@ -117,12 +141,17 @@ package struct ChannelOverview: Sendable {
     var steps: [Step] = channels.filter(suggestsRollback).prefix(ChannelHints.listed).map {
       .rollBack(channel: $0.name)
     }
+    let returns = reports.unfinishedReturns.prefix(ChannelHints.listed)
+    for each in returns where each.rollout.holdsMachines {
+      if each.rollout.isHalted { steps.append(.publishFix(channel: each.rollout.channel.description)) }
+      steps.append(.finishReturn(each))
+    }
     let failed = reports.machines.filter { $0.state == .failed }
     let canRetry = failed.contains { machine in
       machine.held.isLiveFollower && machine.position.target > 0 && machine.held.report.standing == nil
         && ![.held, .health].contains(machine.held.report.failure?.stage)
     }
-    if canRetry { steps.append(.retry) }
+    if canRetry || returns.contains(where: { !$0.rollout.holdsMachines }) { steps.append(.retry) }
     if failed.contains(where: { $0.held.report.failure?.stage == .held }) { steps.append(.releaseHold) }
     if reports.counts[.silent] > 0 { steps.append(.forgetSilent) }
     let missing = channels.filter { $0.version == nil && VersionTag($0.name) != nil }

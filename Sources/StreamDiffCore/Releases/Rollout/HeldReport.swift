@@ -32,6 +32,13 @@ package struct HeldReport: Hashable, Sendable {
     return delay - age
   }
 
+  /// The failing health check of a connected machine, with its duration up to now.
+  package var failingCheck: MachineReport.FailingCheck? {
+    guard var check = report.failingCheck, isLiveFollower else { return nil }
+    check.duration += age
+    return check
+  }
+
   /// The newest report of each machine. One that has changed members has several.
   package static func newest(of reports: [HeldReport]) -> [HeldReport] {
     struct Key: Hashable {

@@ -3,6 +3,7 @@ package enum RolloutLimits {
   package static let nameBytes: Int = 128
   package static let destinationBytes: Int = 256
   package static let messageBytes: Int = 512
+  package static let checkOutputBytes: Int = 160
   /// Reports that one member holds. Each takes about 400 bytes, and at most 3 KiB.
   package static let reports: Int = 50_000
   /// Reports of one certificate identity on one member. A whole fleet may share a certificate.
@@ -68,6 +69,19 @@ package struct MachineReport: Hashable, Sendable {
     }
   }
 
+  /// A health check that keeps failing. That is no `Failure` while the service may still be starting.
+  package struct FailingCheck: Hashable, Sendable {
+    /// For how long it had failed when the machine sent the report.
+    package var duration: Duration
+    /// The last line of its standard error.
+    package var output: String
+
+    package init(duration: Duration, output: String) {
+      self.duration = duration
+      self.output = output
+    }
+  }
+
   package struct CertificateExpiry: Hashable, Sendable {
     /// Seconds since 1970.
     package var time: UInt64
@@ -111,6 +125,7 @@ package struct MachineReport: Hashable, Sendable {
   package var turn: TurnReport?
   /// `nil` without a result of `--health`.
   package var isHealthy: Bool?
+  package var failingCheck: FailingCheck?
 
   package init(name: String) { self.name = name }
 
@@ -121,6 +136,8 @@ package struct MachineReport: Hashable, Sendable {
   /// The failure of `--check` or `--exec`, which outlasts the process.
   package var commandFailure: Failure? { failure.flatMap { [.check, .exec].contains($0.stage) ? $0 : nil } }
 
+  /// Whether `--exec` or the first health check has failed on the live tree, and is not running again.
+  var hasFailedStart: Bool { failure?.stage == .exec && !isExecuted && !isChanging }
   /// Whether the client numbers its reports, as every pull does.
   var isOrdered: Bool { process != 0 && sequence != 0 }
   var shouldFollow: Bool { isOfFollower && !hasEnded }
@@ -157,5 +174,13 @@ package struct ReporterIdentity: Hashable, Sendable {
   package init(_ identity: CallerIdentity) {
     name = MachineReport.fit(identity.description.utf8, into: RolloutLimits.nameBytes)
     key = SHA256.digest(CallerIdentity(names: identity.names, role: nil).encoded)
+  }
+}
+
+extension MachineReport.FailingCheck {
+  /// Such as "its health check has failed for 12 s: connection refused". The text is untrusted.
+  package var text: String {
+    let line = output.isEmpty ? "" : ": \(output)"
+    return "its health check has failed for \(readable(seconds: duration.seconds.rounded()))\(line)"
   }
 }

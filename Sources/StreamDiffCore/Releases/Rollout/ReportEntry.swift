@@ -38,6 +38,7 @@ struct ReportEntry: Sendable {
     var part = report
     (part.sequence, part.download) = (0, nil)
     if part.remainingDelay != nil { part.remainingDelay = .zero }
+    part.failingCheck?.duration = .zero
     return part
   }
 

@@ -163,6 +163,7 @@ package struct RolloutStatus: Hashable, Sendable {
       if !held.report.warnings.isEmpty { warned.append(held.report) }
       var isListed: Bool =
         query.listsAll || ![.current, .unversioned].contains(machine.state) || held.isNameShared || isExpiring
+      if held.failingCheck != nil { isListed = true }
       if let awaited = query.awaited { isListed = count(held, awaiting: awaited) }
       if isListed, query.limit > 0 { listed[machine.state, default: []].append(machine) }
     }
@@ -219,8 +220,9 @@ extension RolloutStatus.Group {
 }
 
 extension RolloutStatus.Machine {
-  fileprivate var order: (String, String, String) {
-    (held.report.name, held.report.destination, held.identity.name)
+  /// A failing check goes first, so that a short list of a large fleet shows the machine that holds up its rollout.
+  fileprivate var order: (Int, String, String, String) {
+    (held.failingCheck == nil ? 1 : 0, held.report.name, held.report.destination, held.identity.name)
   }
 }
 

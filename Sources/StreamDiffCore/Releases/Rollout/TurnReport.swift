@@ -16,6 +16,8 @@ package struct TurnReport: Hashable, Sendable {
   package var standing: Standing = .preparing
   /// Why the machine has failed.
   package var reason: String = ""
+  /// Whether the service is down for another reason than this phase's switch; `nil` from release 0.7.0.
+  package var isAlreadyDown: Bool?
 
   package init(place: UInt64) { self.place = place }
 
@@ -30,11 +32,13 @@ package struct TurnReport: Hashable, Sendable {
   package func delay(after sent: TurnReport?) -> Duration? {
     guard let sent, sent.place == place, sent.standing != .failed else { return nil }
     if phaseStart == .zero { return RolloutLimits.repetition }
+    if isAlreadyDown == true, sent.isAlreadyDown != true { return nil }
     return [.preparing, .switching].contains(standing) ? Self.quickStep : nil
   }
 
   /// Where the machine would be if its health changed before it learns of the phase.
   var otherPlace: UInt64 { place ^ Self.healthyBit }
+  var wasHealthy: Bool { place & Self.healthyBit != 0 }
   /// Identifies the machine whatever its health.
   var key: UInt64 { place & ~Self.healthyBit }
 }
@@ -54,9 +58,9 @@ package struct BatchProgress: Hashable, Sendable {
 
   package var machines: Int { counts.values.reduce(0, +) }
 
-  /// Such as "batch 2 of 12, baking for 30s"; `nil` unless the rollout is running.
+  /// Such as "batch 2 of 12, baking for 30s"; `nil` unless the rollout is in progress.
   package var activity: String? {
-    guard rollout.isRunning else { return nil }
+    guard rollout.isInProgress else { return nil }
     let cursor = rollout.cursor
     guard cursor.batch > 0 else { return rollout.isDropped ? "returning" : "waiting for the first batch" }
     let batch = "batch \(cursor.batch) of \(cursor.batches)"
@@ -71,9 +75,14 @@ package struct BatchProgress: Hashable, Sendable {
     let reason = rollout.haltReason ?? ""
     switch rollout.phase {
     case .advancing: return "rolling out \(rollout.content.name), \(progress)"
+    case .rollingBack where rollout.isFix: return "moving to \(rollout.content.name), \(progress)"
     case .rollingBack: return "rolling back to \(rollout.content.name), \(progress)"
+    case .returning where rollout.isHalted:
+      return "\(reason); the return has halted, because the channel's version did not start on a machine"
     case .returning: return "\(reason); \(progress)"
     case .dropped: return "\(reason); the channel has not moved"
+    case .halted where rollout.isFix:
+      return "\(reason); the move has halted, and the waiting machines stay until the next release"
     case .halted:
       return
         "\(reason); the rollback has halted, and the waiting machines stay until the next rollback or release"

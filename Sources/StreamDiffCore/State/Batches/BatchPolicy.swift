@@ -41,6 +41,7 @@ package struct BatchPolicy: Hashable, Sendable {
   package var timeout: Duration
   package var maximumFailures: Int
   /// For canaries, the channel that is to get the version next. A drop counts as a rollback there too.
+  /// A release that moves first always names its target; see `BatchRollout.isFix`.
   package var nextChannel: VersionTag?
 
   package init(

@@ -1,7 +1,7 @@
 /// A channel's replicated record of a rollout in batches. Its size does not depend on the fleet.
 ///
 ///     release    advancing ─▶ the channel moves, and the record is removed
-///                    └─▶ returning ─▶ dropped
+///                    └─▶ returning ─▶ dropped, unless it halts
 ///     rollback   the channel moves ─▶ rollingBack ─▶ the record is removed
 ///                                          └─▶ halted
 ///
@@ -103,8 +103,18 @@ package struct BatchRollout: Hashable, Sendable {
     revision = index
   }
 
-  /// Whether the leader has to advance it.
+  /// Whether it retains its version, and keeps another release from starting. That includes a return that has halted.
   package var isRunning: Bool { holdsMachines && phase != .halted }
+  /// Whether the leader has to advance it.
+  package var isInProgress: Bool { holdsMachines && !isHalted }
+  /// Whether the waiting machines stay where they are until an operator acts.
+  package var isHalted: Bool { phase == .halted || hasHaltedReturn }
+  /// A return halts by a batch without places, which every release can store, and which admits no machine.
+  package var hasHaltedReturn: Bool { phase == .returning && cursor.batch > 0 && cursor.places == nil }
+  /// Whether a release has used the move of a rollback, because a return had halted. Only a release names a next channel.
+  package var isFix: Bool { isRollback && policy.nextChannel != nil }
+  /// Whether a command, and not a failure, has turned the machines back.
+  package var isOperatorsWayBack: Bool { isRollback || halt?.cause == .rollback }
   /// Whether machines wait for their turns.
   package var holdsMachines: Bool { phase != .dropped }
   package var isDropped: Bool { phase == .returning || phase == .dropped }
@@ -123,7 +133,7 @@ package struct BatchRollout: Hashable, Sendable {
   package var withoutTexts: BatchRollout {
     var short = self
     short.note = VersionNote(session: SessionID(high: 0, low: 0), time: 0, writer: "")
-    short.halt = nil
+    short.halt = halt.map { Halt($0.cause) }
     return short
   }
 
@@ -134,6 +144,16 @@ package struct BatchRollout: Hashable, Sendable {
     let places = cursor.places
     cursor = Cursor()
     cursor.places = places
+  }
+}
+
+extension BatchRollout.Cursor {
+  /// The cursor that halts a return.
+  var halted: Self {
+    var cursor = self
+    cursor.batch = max(1, batch)
+    cursor.places = nil
+    return cursor
   }
 }
 
@@ -154,7 +174,7 @@ extension BatchRollout {
     let timeout = TimeSpan(policy.timeout)
     switch halt.cause {
     case .failed, .notReady: return "\(failure): \(halt.detail)"
-    case .silent: return "\(failure): it fell silent in its turn"
+    case .silent: return "\(failure): it fell silent"
     case .timeout: return "\(failure): its turn took longer than \(timeout)"
     case .rollback:
       return "\(version) was dropped by \(halt.name)\(halt.detail.isEmpty ? "" : " (\(halt.detail))")"

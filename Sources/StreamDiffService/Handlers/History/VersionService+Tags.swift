@@ -69,17 +69,28 @@ extension VersionService {
     }
     let stays = planned.number == current
     if stays, history.rollout?.holdsMachines != true { return (current, false) }
-    if target != nil, !request.isRollback, !stays { try await checkWhole(planned.number, in: name) }
+    let isRelease = !request.isRollback || request.isFix
+    if target != nil, isRelease, !stays { try await checkWhole(planned.number, in: name) }
     try await replica.require(batches == nil ? .channels : .batches)
     defer { if batches != nil || history.rollout != nil { onRolloutChange(name) } }
     let named: VersionNumber? = try await attempt.run {
       guard let batches else { return try await propose(change, after: history) }
       let kind: BatchChange.Kind = request.isRollback ? .rollBack(change, batches) : .release(change, batches)
       try await replica.changeVersions(of: name, .batches(BatchChange(kind)))
+      if stays, request.isRollback { try await restartHaltedReturn(of: change.tag, in: name) }
       return current
     }
     if let own = ownMove(in: try await self.history(of: name, tag: change.tag)) { return (own.to, true) }
     return (named ?? planned.number, false)
+  }
+
+  /// A halt starts the phase `returning` again, in every release's state machine.
+  private func restartHaltedReturn(of tag: VersionTag, in name: KeyspaceName) async throws {
+    guard let rollout = try await history(of: name, tag: tag).rollout, rollout.hasHaltedReturn,
+      let halt = rollout.halt
+    else { return }
+    let step = BatchChange(.step(tag, revision: rollout.revision, .halt(halt), time: UnixTime.milliseconds))
+    try await replica.changeVersions(of: name, .batches(step))
   }
 
   /// The state machine does not recognize a skipping rollback. So a rollback applies only to the move that the leader has
@@ -156,4 +167,9 @@ extension VersionCommand.Action {
     guard case .tag(let logged, tag, _) = self else { return false }
     return if case .number = requested { logged == requested } else { true }
   }
+}
+
+extension VersionRequest {
+  /// Whether a release only borrows the paced move of a rollback; see `BatchRollout.isFix`. It withdraws no version.
+  var isFix: Bool { isRollback && batches?.nextChannel != nil }
 }

@@ -341,7 +341,7 @@ struct VersionService: Sendable {
       throw GRPCStatus(.invalidArgument, "a message has at most \(VersionLimits.messageBytes) bytes")
     }
     var session = request.session ?? .random()
-    if request.isRollback { session = TagMove.skippingSession(for: session) }
+    if request.isRollback, !request.isFix { session = TagMove.skippingSession(for: session) }
     return VersionNote(
       session: session, time: UnixTime.milliseconds, writer: request.writer,
       message: request.message)

@@ -74,7 +74,7 @@ final class BatchCoordinator: Sendable {
   private func hasRunningRollout(_ keyspace: KeyspaceName) async -> Bool {
     do {
       return try await pool.run { [replica] in
-        try replica.view().rollouts(of: keyspace).contains(where: \.isRunning)
+        try replica.view().rollouts(of: keyspace).contains(where: \.isInProgress)
       }
     } catch {
       logger.warning("cannot read the rollouts of keyspace \(keyspace): \(replica.noting(error))")
@@ -115,7 +115,7 @@ final class BatchCoordinator: Sendable {
     async throws
   {
     let now = survey.store.now
-    let rollouts = status.batches.map(\.rollout).filter(\.isRunning)
+    let rollouts = status.batches.map(\.rollout).filter(\.isInProgress)
     planners = planners.filter { id, _ in rollouts.contains { $0.id == id } }
     for rollout in rollouts {
       let step = planners[rollout.id, default: BatchPlanner(for: rollout, now: now)].step(
@@ -125,6 +125,11 @@ final class BatchCoordinator: Sendable {
         .step(rollout.channel, revision: rollout.revision, step, time: UnixTime.milliseconds))
       try await replica.changeVersions(of: keyspace, .batches(change))
       survey.store.revisions.advance(in: keyspace)
+      if case .open(let cursor) = step, cursor.places == nil {
+        logger.warning(
+          "the return from \(rollout.content.name) on \(keyspace):\(rollout.channel) halts: a machine did not come up"
+        )
+      }
       guard case .halt(let halt) = step else { continue }
       var halted = rollout
       halted.halt = halt

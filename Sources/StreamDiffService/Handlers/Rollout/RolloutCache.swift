@@ -94,7 +94,8 @@ final class RolloutCache: Sendable {
       progress.counts[.baking] ?? 0, ["keyspace": name, "channel": channel])
     report.add(
       .gauge("rollout_halted", "1 if the group has halted the rollout, until the next release or move."),
-      rollout.halt.map { $0.cause != .rollback } ?? false, ["keyspace": name, "channel": channel])
+      rollout.isHalted || rollout.halt.map { $0.cause != .rollback } ?? false,
+      ["keyspace": name, "channel": channel])
   }
 
   /// Keeps `listedMachines` machines, in their order. The states take turns, so that the many machines that are behind

@@ -11,6 +11,8 @@ struct DeploymentCommand: Sendable {
   let grace: Duration?
   /// Returns when another version waits; `nil` unless the pull is continuous.
   let waitForNewer: (@Sendable () async throws -> Void)?
+  /// Whether the command has nothing left to do that deserves the grace.
+  let isPointless: @Sendable () -> Bool
   let observer: any TransferObserver
 
   func run(_ command: @escaping @Sendable () async throws -> Void) async throws -> DeploymentMachine.Event {
@@ -32,15 +34,25 @@ struct DeploymentCommand: Sendable {
       if let grace, let waitForNewer {
         group.addTask {
           guard (try? await waitForNewer()) != nil else { return interrupted }
-          observer.warn(
-            "\(name) is still running, and a newer version waits: it is ended in \(TimeSpan(grace))")
-          try? await Task.sleep(for: grace)
-          return .commandInterrupted("ended, because a newer version waits")
+          return .commandInterrupted(await waitOut(grace))
         }
       }
       return await group.next() ?? interrupted
     }
     try Task.checkCancellation()
     return end
+  }
+
+  /// - Returns: why the command has to end.
+  private func waitOut(_ grace: Duration) async -> String {
+    if !isPointless() {
+      observer.warn("\(name) is still running, and a newer version waits: it is ended in \(TimeSpan(grace))")
+    }
+    let end = ContinuousClock.now + grace
+    while .now < end, !Task.isCancelled {
+      if isPointless() { return "ended, because the channel was rolled back" }
+      try? await Task.sleep(until: min(end, .now + ServiceHealth.startInterval))
+    }
+    return "ended, because a newer version waits"
   }
 }

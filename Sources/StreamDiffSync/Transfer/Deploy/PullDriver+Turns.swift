@@ -24,8 +24,13 @@ extension PullDriver {
   /// What a round runs after a switch.
   func serviceStart(_ options: DeploymentOptions?) -> (@Sendable (DeployedTree) async throws -> Void)? {
     guard let health = options?.health else { return options?.activate }
-    return { tree in try await health.start(tree, by: options?.activate) { self.machine.runsDroppedCandidate }
-    }
+    return { tree in try await health.start(tree, by: options?.activate, for: self) }
+  }
+
+  /// Whether a rollback has ended the reason to wait for the service that is starting.
+  var awaitsHealthInVain: Bool {
+    let named = source.following?.news.withLock(\.followed.target)?.content
+    return machine.awaitsHealthInVain(whileChannelNames: named)
   }
 
   /// - Parameter check: `nil` without `--health`. The machine then only asks for the end of a bake.
@@ -38,7 +43,8 @@ extension PullDriver {
       guard change == nil else { continue }
       let failure = try await failure(of: check, on: probe.tree)
       let wasUnhealthy = machine.healthFailure != nil
-      update { $0.probed(probe, failure: failure, now: now) }
+      let hasServer = reporter?.isAcknowledged ?? false
+      update { $0.probed(probe, failure: failure, hasServer: hasServer, now: now) }
       let version = probe.tree.offer.content.name
       if let reason = machine.healthFailure {
         if !wasUnhealthy { observer.warn("\(version) is unhealthy: \(reason)") }
@@ -49,7 +55,9 @@ extension PullDriver {
     }
   }
 
-  private func failure(of check: HealthCheck?, on tree: DeploymentMachine.Tree) async throws -> String? {
+  private func failure(of check: HealthCheck?, on tree: DeploymentMachine.Tree) async throws -> ServiceHealth
+    .CheckFailure?
+  {
     guard let check, let site, let root = tree.offer.content.root else { return nil }
     let place = Deployment.path(of: tree.name, in: site.path)
     let path = await FileThreads.run { PathText.resolved(place) ?? place }

@@ -52,6 +52,7 @@ package final class PullDriver: Sendable {
       settings.isUnattended = settings.follows ? deploying.isUnattended : deploying.keepsHolds
       settings.rollsBack = deploying.rollsBackOnFailure && settings.hasExec
       settings.hasHealth = deploying.health != nil
+      if let health = deploying.health { settings.startTimeout = health.startTimeout }
       if source.following?.takesTurns == true, settings.hasTag { settings.turnName = reporter?.turnName }
       settings.setsAside = deploying.setsAside
       settings.fallsBack = deploying.fallsBack && settings.follows && settings.rollsBack
@@ -69,7 +70,7 @@ package final class PullDriver: Sendable {
   func update(_ change: (inout DeploymentMachine) -> Void) {
     state.update { machine in
       change(&machine)
-      reporter?.note(machine, switchesAt: machine.switchTime.map { start + $0 })
+      reporter?.note(machine, clockStart: start)
     }
   }
 

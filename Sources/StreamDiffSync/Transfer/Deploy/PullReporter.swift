@@ -29,15 +29,17 @@ package final class PullReporter: Sendable {
   private let warnings: Mutex<[String]> = Mutex([])
   /// Whether the latest round has something to report, or an earlier one had.
   private let hasOutcome: Atomic<Bool> = Atomic(false)
+  private let hasServer: Atomic<Bool> = Atomic(false)
   private let building: Mutex<Build?> = Mutex(nil)
   private let client: Mutex<StreamDiffClient?> = Mutex(nil)
 
   /// Each change is a reason for a report.
   private struct State: Equatable {
-    /// Its sequence and its remaining delay are set only in the copies that are sent.
+    /// Its sequence and its durations are set only in the copies that are sent.
     var described: MachineReport
     /// When the machine switches, while it waits for `--spread`.
     var switchTime: ContinuousClock.Instant?
+    var checkFailureStart: ContinuousClock.Instant?
     var retry: RetryProgress = RetryProgress()
     /// How often a member has said that a report would now get a retry.
     var prompts: Int = 0
@@ -112,6 +114,9 @@ package final class PullReporter: Sendable {
     state.update { $0.described.machineID = saved ?? .random(in: 1 ... .max) }
   }
 
+  /// Whether the group has acknowledged the latest report.
+  var isAcknowledged: Bool { hasServer.load(ordering: .relaxed) }
+
   /// Identifies this pull's own report in a status.
   var process: UInt64 { state.withLock(\.described.process) }
 
@@ -163,8 +168,8 @@ package final class PullReporter: Sendable {
   }
 
   /// Takes the machine's state after each step.
-  /// - Parameter switchTime: the end of the delay of `--spread`, while the machine waits for it.
-  func note(_ machine: DeploymentMachine, switchesAt switchTime: ContinuousClock.Instant?) {
+  /// - Parameter clockStart: the instant from which the machine's times count.
+  func note(_ machine: DeploymentMachine, clockStart: ContinuousClock.Instant) {
     building.withLock { building in
       guard case .build = machine.action else { return building = nil }
       building = building ?? Build(receivedBefore: receivedBytes)
@@ -174,7 +179,8 @@ package final class PullReporter: Sendable {
     let hasFinishedRound = if case .finish = machine.action { true } else { false }
     state.update { state in
       machine.describe(in: &state.described)
-      state.switchTime = switchTime
+      state.switchTime = machine.switchTime.map { clockStart + $0 }
+      state.checkFailureStart = machine.checkFailureStart.map { clockStart + $0 }
       state.retry.observe(isRequested: machine.isRetryRequested, hasFinishedRound: hasFinishedRound)
       let hasPulled = machine.action == .finish(.pulled)
       let hasResult = hasPulled || machine.action == .awaitTurn
@@ -265,7 +271,9 @@ package final class PullReporter: Sendable {
     guard isNewConnection || sent != nil && (hasNews || .now >= repetition.due) else { return }
     var report = next.report
     report.remainingDelay = next.switchTime.map { max(ContinuousClock.now.duration(to: $0), .zero) }
+    if let start = next.checkFailureStart { report.failingCheck?.duration = start.duration(to: .now) }
     let delivery = await send(report, on: connection)
+    hasServer.store(delivery == .acknowledged, ordering: .relaxed)
     if report.download != sent?.described.download { repetition.downloadDue = .now + Self.downloadInterval }
     repetition.sent = next
     // After a failure, the report has already tried the connections that it has made.

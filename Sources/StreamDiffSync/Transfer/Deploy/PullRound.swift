@@ -399,7 +399,8 @@ struct PullRound: Sendable {
       { @Sendable in try await self.waitForNewer(following) }
     }
     return try await DeploymentCommand(
-      name: name, grace: options.deployment?.grace, waitForNewer: waitForNewer, observer: driver.observer
+      name: name, grace: options.deployment?.grace, waitForNewer: waitForNewer,
+      isPointless: { [driver] in driver.awaitsHealthInVain }, observer: driver.observer
     )
     .run { try await command?(tree) }
   }

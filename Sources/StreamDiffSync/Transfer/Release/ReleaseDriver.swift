@@ -52,9 +52,10 @@ package struct ReleaseDriver {
     self.observer = observer
     machine = ReleaseMachine(
       goal, on: channel, guardsDeletions: !options.deletesAnyway, batches: options.batches,
-      hasReports: server != nil)
+      expectedMachines: options.expectedMachines, hasReports: server != nil)
     checksRole = source.map { !$0.isDryRun } ?? (goal.canaries != nil)
     record.isOnServer = server != nil
+    record.batchSize = options.batches?.size
   }
 
   private var channels: ServerChannels {
@@ -147,7 +148,7 @@ package struct ReleaseDriver {
     case .untag(let tag): try await channels.versions.untag(tag.description)
     case .move(let move):
       try Task.checkCancellation()
-      move.pacing.map(announce)
+      for warning in move.pacing?.warnings ?? [] { observer.warn(warning) }
       let moved = try await store.perform(move, message: options.message ?? "")
       hasMoved = true
       record.damage = moved.damage
@@ -156,6 +157,7 @@ package struct ReleaseDriver {
       return .named(try await channels.versions.log(of: channel.description, withLineage: true).lineage)
     case .renew(let mark): try await channels.renew(mark)
     case .retry(let labels, let channel): try await channels.retry(labels, on: channel)
+    case .awaitFleet(let channel): try await watcher.awaitFleet(of: channel)
     case .watch(let rollout, let isOwn): return try await watch(rollout, isOwn: isOwn)
     case .wait(let stage, let goal): return try await wait(for: stage, goal)
     case .finish: preconditionFailure("a finished release has no action")
@@ -262,12 +264,33 @@ package struct ReleaseDriver {
       throw error
     }
   }
+}
 
-  private func announce(_ pacing: ReleaseMachine.Pacing) {
-    guard !pacing.unpaced.isEmpty else { return }
-    let time = pacing.movesFirst ? "now" : "at the end"
-    observer.warn(
-      "these machines switch together \(time), because they run release 0.6.0 or pull without --atomic: "
-        + ReleaseRefusal.names(pacing.unpaced))
+extension ReleaseMachine.Pacing {
+  /// What the user should know before the first switch.
+  fileprivate var warnings: [String] {
+    var warnings: [String] = []
+    if !unpaced.isEmpty {
+      let time = movesFirst ? "now" : "at the end"
+      warnings.append(
+        "these machines switch together \(time), because they run release 0.6.0 or pull without --atomic: "
+          + ReleaseRefusal.names(unpaced))
+    }
+    if !unhealthy.isEmpty {
+      let names = ReleaseRefusal.names(unhealthy)
+      let outlook =
+        unhealthy.count <= policy.maximumFailures
+        ? "--max-failures allows for that"
+        : "unless the version cures that, the rollout fails; --max-failures \(unhealthy.count) lets it go on"
+      let canary = "every canary must run the version"
+      warnings.append("already unhealthy: \(names); \(policy.nextChannel == nil ? outlook : canary)")
+    }
+    if bakesWithoutChecks { warnings.append("no machine has --health, so --bake only pauses") }
+    if endsHaltedReturn {
+      warnings.append(
+        "the return from the last candidate has halted, so the channel moves first, and the machines follow in "
+          + "batches without a bake, as in a rollback")
+    }
+    return warnings
   }
 }

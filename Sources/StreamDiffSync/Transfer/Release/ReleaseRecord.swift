@@ -28,6 +28,9 @@ package struct ReleaseRecord: Sendable {
   /// Why the release has ended before the target channel had its version.
   package internal(set) var failure: ClientFailure?
 
+  /// The size of the job's batches, which the command that undoes it repeats.
+  package internal(set) var batchSize: BatchSize?
+
   var isOnServer: Bool = true
 
   /// The warnings about one channel's move.

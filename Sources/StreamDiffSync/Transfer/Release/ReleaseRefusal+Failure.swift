@@ -18,6 +18,7 @@ extension ReleaseRefusal {
   private var kind: ClientFailure.Kind {
     switch self {
     case .noChannel, .noVersion, .noCanary, .silentCanaries, .canariesFailed, .contended: .failed
+    case .silentFleet, .tooFewMachines: .failed
     default: .refused
     }
   }
@@ -54,6 +55,18 @@ extension ReleaseRefusal {
     case .alreadyRolledBack(let number): return "\(target) was already rolled back to v\(number)"
     case .alreadyDropped(let candidate, let number):
       return "\(target) was already rolled back to v\(number), when v\(candidate) was dropped"
+    case .notReturned(let unfinished):
+      let state = unfinished.rollout.isHalted ? ", because the return has halted" : ""
+      let channel = ChannelReference(unfinished.rollout.channel, of: target.keyspace)
+      return "\(channel) was already rolled back to v\(unfinished.target), but \(unfinished.text)\(state)"
+    case .unfinishedFix(let number):
+      return
+        "\(target) has not finished its move to v\(number), and the return to the version before it had halted, so neither is safe"
+    case .silentFleet(let labels, let name):
+      return "\(name) has not moved, because all of its machines are silent (\(Self.names(labels)))"
+    case .tooFewMachines(let count, let expected):
+      let machines = expected == 1 ? "1 machine" : "\(expected) machines"
+      return "\(channel) has not moved: expected \(machines), but \(channel) has \(count)"
     case .neverMoved: return "\(target) has no previous version"
     case .noGoodVersion:
       return "each earlier version of \(target) has failed, has the same content, or is forgotten"
@@ -77,11 +90,12 @@ extension ReleaseRefusal {
     switch self {
     case .noChannel, .noVersion: .listVersions
     case .noCanary(let canaries): .deployMachine(canaries)
-    case .silentCanaries: .forgetSilentMachines
+    case .silentCanaries, .silentFleet: .forgetSilentMachines
+    case .notReturned(let unfinished): unfinished.remedy
     case .rolledBackMeanwhile(let name, _, _), .unexpectedVersion(let name, _, _): .showChannel(name)
-    case .movedMeanwhile, .older: .showChannel(channel)
+    case .movedMeanwhile, .older, .tooFewMachines: .showChannel(channel)
     case .withdrawn(let number, _): .approveVersion(number)
-    case .alreadyRolledBack, .alreadyDropped, .neverMoved, .noGoodVersion: .chooseVersion
+    case .alreadyRolledBack, .alreadyDropped, .unfinishedFix, .neverMoved, .noGoodVersion: .chooseVersion
     case .canariesFailed, .contended, .noBatches, .holding, .noTurns: nil
     }
   }

@@ -4,6 +4,9 @@ import Synchronization
 
 /// The waits of a release, with their progress.
 struct ReleaseWatcher: Sendable {
+  /// The machines that a wait for a rollout lists. The server sends those with a failing check first in each state.
+  private static let listedMachines: Int = 20
+
   let channels: ServerChannels
   let options: ReleaseOptions
   let observer: any TransferObserver
@@ -20,13 +23,15 @@ struct ReleaseWatcher: Sendable {
     }
     let reading = Mutex(ProgressReading(.waitingForMachines))
     return try await observer.show(.waiting { reading.withLock { $0 } }) {
-      try await channels.rollout.wait(
+      var notices = CheckNotices(observer: observer)
+      return try await channels.rollout.wait(
         for: stage.version, goal, channel: stage.channel.description, rules: rules,
         until: .now + options.timeout
       ) { state in
         let next = ProgressReading(
           .waitingForMachines, done: UInt64(state.gate.running), of: UInt64(state.gate.required))
         reading.withLock { $0 = next }
+        notices.show(for: state.gate.pending)
       }
     }
   }
@@ -38,22 +43,42 @@ struct ReleaseWatcher: Sendable {
     try await observer.show(.waiting { [reading] in reading }) { try await Task.sleep(for: time) }
   }
 
-  /// Waits while a rollout is running. The group limits that time, so only an outage can time out here.
+  /// Waits for the machines of a channel that are all silent, at most for the timeout.
+  func awaitFleet(of channel: VersionTag) async throws {
+    observer.warn(
+      "all machines on \(channel) are silent: waiting up to \(TimeSpan(options.timeout)) for them")
+    var query = RolloutQuery()
+    query.channel = channel.description
+    query.listsAll = true
+    let start = ContinuousClock.now
+    try await observer.show(.waiting { ProgressReading(.waitingForMachines) }) {
+      var wait = FleetWait()
+      while .now < start + options.timeout {
+        let fleet = ChannelFleet(of: channel, in: try await confirmedStatus(query))
+        if wait.isOver(with: fleet, now: start.duration(to: .now)) { return }
+        try await Task.sleep(for: RolloutPace.longestHold)
+      }
+    }
+  }
+
+  /// Waits while a rollout is in progress. The group limits that time, so only an outage can time out here.
   /// - Returns: its last known state.
   func end(of rollout: BatchRollout) async throws -> BatchRollout {
     let latest = Mutex(BatchProgress(rollout))
     var query = RolloutQuery()
     query.channel = rollout.channel.description
-    query.limit = 0
+    query.limit = Self.listedMachines
     query.holdTime = RolloutPace.longestHold
     try await observer.show(.waiting { ProgressReading(latest.withLock { $0 }) }) {
       var previous: BatchRollout?
+      var notices = CheckNotices(observer: observer)
       while true {
         let start = ContinuousClock.now
         let status = try await confirmedStatus(query)
         guard let progress = status.batches.first(where: { $0.rollout.id == rollout.id }) else { return }
         latest.withLock { $0 = progress }
-        guard progress.rollout.isRunning else { return }
+        guard progress.rollout.isInProgress else { return }
+        notices.show(for: status.machines)
         logNewBatch(of: progress, after: previous)
         previous = progress.rollout
         query.afterRevision = status.revision
@@ -83,6 +108,29 @@ struct ReleaseWatcher: Sendable {
       }
       guard .now < end else { throw failure }
       try await Task.sleep(for: RolloutPace.pauses.lowerBound)
+    }
+  }
+}
+
+/// Names the machines whose health check fails while a release waits for them.
+private struct CheckNotices {
+  private static let interval: Duration = .seconds(60)
+  /// Limits the lines of one interval.
+  private static let maximumMachines: Int = 5
+
+  let observer: any TransferObserver
+  /// When each machine was named, for those of the last interval.
+  private var shown: [String: ContinuousClock.Instant] = [:]
+
+  init(observer: any TransferObserver) { self.observer = observer }
+
+  mutating func show(for machines: [RolloutStatus.Machine]) {
+    shown = shown.filter { .now < $0.value + Self.interval }
+    for held in machines.map(\.held) where shown.count < Self.maximumMachines {
+      guard let check = held.failingCheck, shown[held.report.label] == nil else { continue }
+      shown[held.report.label] = .now
+      let version = held.report.running.map { " on \($0.name)" } ?? ""
+      observer.warn(printable("\(held.report.label)\(version): \(check.text)".utf8))
     }
   }
 }

@@ -1,29 +1,37 @@
 import StreamDiffCore
 
-/// What the service of one version does.
-enum ServiceBehavior: Equatable {
-  case works, failsCheck, doesNotStart
-  case crashes(after: Duration)
-}
-
 /// A machine that runs `deploy --check --exec --health`. It plays the driver of a real `DeploymentMachine`.
 struct BatchHost {
+  /// The server as one host finds it.
+  struct Server {
+    let view: ChannelView
+    let retained: [UInt64]
+    /// The answer to `fallBack`.
+    var fallback: MachineReport.Content?
+  }
+
+  static let startTimeout = Duration.seconds(60)
+  private static let grace = Duration.seconds(20)
+
   let name: String
-  /// An outside cause, such as a lost database, that makes the checks of a started service fail.
-  var isCutOff = false
+  var service = SimulatedService()
+  var trees = SimulatedTrees()
+  /// Whether the host reaches no server. Its service runs on.
+  var isLinkCut = false
+  /// Whether a safeguard refuses each new version.
+  var refusesVersions = false
   var isDead = false
   var hasEnded = false
   private(set) var machine: DeploymentMachine
   private(set) var site = DeploymentMachine.Site()
-  /// `nil` from a switch until its command has succeeded.
-  private(set) var serviceStart: Duration?
-  private(set) var starts = 0
   private(set) var view: ChannelView?
   private var process: UInt64
   private var sequence: UInt64 = 0
   private var needsRound = true
   private var roundEnd = Duration.zero
-  private var trees = 0
+  private var treeCount = 0
+  /// When the running `exec` began, and since when a newer version has waited for it.
+  private var exec: (start: Duration, waitingSince: Duration?)?
 
   init(_ name: String, process: UInt64) {
     var settings = DeploymentMachine.Settings()
@@ -32,7 +40,11 @@ struct BatchHost {
     settings.hasCheck = true
     settings.hasExec = true
     settings.hasHealth = true
+    settings.startTimeout = Self.startTimeout
+    settings.isUnattended = true
     settings.rollsBack = true
+    settings.setsAside = true
+    settings.fallsBack = true
     settings.turnName = name
     machine = DeploymentMachine(settings)
     self.name = name
@@ -41,6 +53,10 @@ struct BatchHost {
 
   var isUp: Bool { !isDead && !hasEnded }
   var running: UInt64? { site.current?.offer.content.version }
+  /// `nil` from a switch until its command and its first check have succeeded.
+  var serviceStart: Duration? { service.start }
+  var starts: Int { service.launches }
+  var isAboutToLaunch: Bool { machine.action == .exec && exec == nil }
 
   mutating func report() -> MachineReport {
     sequence += 1
@@ -54,14 +70,28 @@ struct BatchHost {
     return report
   }
 
+  /// Starts a new process, which knows only what DEST holds.
   mutating func restart(now: Duration) {
-    site.record.trial = site.record.trial.flatMap { TrialRecord(decoding: $0.encode()) }
+    site.record = site.record.saved
     machine = DeploymentMachine(machine.settings)
     machine.begin(at: site, now: now)
     process += 1
     view = nil
+    exec = nil
+    needsRound = true
     isDead = false
     hasEnded = false
+  }
+
+  /// Ends all faults of the host, as an operator would.
+  mutating func repair(now: Duration) {
+    service.isSick = false
+    isLinkCut = false
+    trees.isFull = false
+    refusesVersions = false
+    guard isUp, site.record.hold != nil else { return }
+    site.record.hold = nil
+    restart(now: now)
   }
 
   mutating func retry() {
@@ -70,67 +100,76 @@ struct BatchHost {
   }
 
   mutating func observe(_ latest: ChannelView) {
-    if latest.named != view?.named || latest.rollout?.phaseStart != view?.rollout?.phaseStart {
+    let isNewPhase = latest.rollout?.phaseStart != view?.rollout?.phaseStart
+    if latest.named != view?.named || isNewPhase || latest.rollout?.isHalted != view?.rollout?.isHalted {
       needsRound = true
     }
     view = latest
     machine.observed(channel: latest)
   }
 
-  mutating func checkHealth(_ behaviors: [UInt64: ServiceBehavior], now: Duration) {
-    guard let probe = machine.nextProbe, probe.time <= now, let serviceStart else { return }
-    var fails = isCutOff
-    if case .crashes(let time) = behaviors[running!], now >= serviceStart + time { fails = true }
-    machine.probed(probe, failure: fails ? "exit code 7" : nil, now: now)
+  mutating func checkHealth(in environment: ServiceEnvironment, hasServer: Bool, now: Duration) {
+    guard let probe = machine.nextProbe, probe.time <= now else { return }
+    let failure = service.check(running!, in: environment, now: now)
+    machine.probed(probe, failure: failure, hasServer: hasServer, now: now)
     if machine.trialFailure != nil { needsRound = true }
   }
 
   /// Performs one action.
-  /// - Parameter channel: `nil` without a quorum.
+  /// - Parameter server: `nil` without a quorum or a link.
   /// - Returns: `false` if the machine waits.
-  @discardableResult
-  mutating func step(_ channel: ChannelView?, _ behaviors: [UInt64: ServiceBehavior], now: Duration) -> Bool {
+  mutating func step(_ server: Server?, _ environment: inout ServiceEnvironment, now: Duration) -> Bool {
     defer { site.record = machine.site.record }
     if case .finish(let outcome) = machine.action {
-      let retries =
-        ![.pulled, .noTarget(isComplete: true)].contains(outcome) && now >= roundEnd + .seconds(5)
-      guard needsRound || outcome == .withdrawn || machine.needsAnotherRound || retries else {
-        return false
-      }
+      let isIncomplete =
+        ![.pulled, .noTarget(isComplete: true)].contains(outcome) || machine.execFailure != nil
+      let isDue = needsRound || outcome == .withdrawn || machine.needsAnotherRound
+      guard isDue || isIncomplete && now >= roundEnd + .seconds(5) else { return false }
       needsRound = false
       machine.begin(at: site, now: now)
       return true
     }
-    guard let event = perform(channel, behaviors, now: now) else { return false }
+    guard let event = perform(server, &environment, now: now) else { return false }
+    switch event {
+    case .switched, .fellBack: service.stop()
+    default: break
+    }
     machine.step(event, now: now)
     roundEnd = now
     return true
   }
 
-  private mutating func perform(
-    _ channel: ChannelView?, _ behaviors: [UInt64: ServiceBehavior], now: Duration
-  )
+  private mutating func perform(_ server: Server?, _ environment: inout ServiceEnvironment, now: Duration)
     -> DeploymentMachine.Event?
   {
+    let outage = DeploymentMachine.Event.failed(.outage, "no server", freeBytes: 0)
+    let target = machine.target?.content
     switch machine.action {
-    case .resolve: return channel.map { resolve($0) } ?? .failed(.outage, "no quorum", freeBytes: 0)
-    case .build: return .built(isNew: machine.target?.content.version != running)
+    case .resolve: return server.map { resolve($0.view) } ?? outage
+    case .build: return server == nil ? outage : build(target!)
+    case .reuseKeptTree: return trees.reuse(target, allowsEdits: false, in: site)
+    case .reuseEditedTree: return trees.reuse(target, allowsEdits: true, in: site)
+    case .freeSpace: return .nothingFreed
     case .check:
-      if behaviors[machine.target!.content.version] == .failsCheck { return .commandFailed("exit code 1") }
+      if environment.behaviors[target!.version] == .failsCheck { return .commandFailed("exit code 1") }
     case .awaitTurn: if machine.awaitsTurn, !machine.isObsolete { return nil }
     case .confirm, .confirmAgain:
-      guard let channel else { return .unanswered }
-      observe(channel)
-      machine.observed(TagState(naming: channel.named))
-    case .switchTree: return switchTo(machine.target!)
-    case .goBack: return switchTo(site.activated!.offer)
+      guard let server else { return .unanswered }
+      observe(server.view)
+      machine.observed(TagState(naming: server.view.named))
+    case .switchTree: return trees.switchToNext(named: newTreeName(), in: &site)
+    case .goBack(let way):
+      let isAtSource = server?.retained.contains(site.activated?.offer.content.version ?? 0) == true
+      return trees.goBack(way, named: newTreeName(), isAtSource: isAtSource, in: &site)
+    case .fallBack: return fallBack(to: server?.fallback)
     case .exec:
-      starts += 1
-      if behaviors[running!] == .doesNotStart { return .commandFailed("it did not become healthy") }
-      serviceStart = now
-      if !machine.isOnTrial { site.activated = site.current }
+      guard let end = startService(in: &environment, now: now) else { return nil }
+      exec = nil
+      return end
     case .approve: site.activated = site.current
-    default: break
+    case .prune(let previous): trees.prune(keeping: [site.current?.name, site.activated?.name, previous])
+    case .discard: trees.next = nil
+    case .delay, .giveWay, .prepare, .finish: break
     }
     return .done
   }
@@ -141,13 +180,52 @@ struct BatchHost {
     observe(channel)
     needsRound = false
     if candidate != nil { machine.offeredCandidate() }
-    return .resolved(hasTarget: true, nil, freeBytes: 0)
+    return .resolved(hasTarget: true, nil, freeBytes: trees.isFull ? 0 : 1 << 30)
   }
 
-  private mutating func switchTo(_ offer: DeploymentMachine.Offer) -> DeploymentMachine.Event {
-    trees += 1
-    site.current = .init("\(trees)", offer)
-    serviceStart = nil
-    return .switched(to: "\(trees)")
+  private mutating func build(_ target: MachineReport.Content) -> DeploymentMachine.Event {
+    if refusesVersions, let running, running != target.version {
+      return .failed(.massDeletion, "too many deletions", freeBytes: 0)
+    }
+    trees.allowsEdits = false
+    if !trees.keptTrees(of: target, in: site).isEmpty { machine.foundKeptTree(ofVersion: target.version) }
+    return trees.build(target, in: &site)
+  }
+
+  private mutating func fallBack(to good: MachineReport.Content?) -> DeploymentMachine.Event {
+    guard let good, case .built(isNew: true) = trees.build(good, in: &site),
+      case .switched = trees.switchToNext(named: newTreeName(), in: &site)
+    else { return .treeUnusable }
+    return .fellBack(to: site.current!)
+  }
+
+  /// Runs `--exec`, and then one check for each call.
+  private mutating func startService(in environment: inout ServiceEnvironment, now: Duration)
+    -> DeploymentMachine.Event?
+  {
+    if exec == nil {
+      guard service.launch(running!, in: &environment, now: now) else { return .commandFailed("exit code 1") }
+      exec = (now, nil)
+    }
+    guard let failure = service.check(running!, in: environment, now: now) else {
+      service.start = now
+      if !machine.isOnTrial { site.activated = site.current }
+      return .done
+    }
+    machine.startCheckFailed(failure, began: now, now: now)
+    if machine.runsDroppedCandidate { return .commandFailed("its rollout has ended") }
+    if now >= exec!.start + Self.startTimeout { return .commandFailed("it did not become healthy") }
+    let known = [machine.target?.content, site.record.rejection?.content, site.current?.offer.content]
+    let hasMoved = view != nil && view?.rollout?.candidate == nil && !known.contains(view?.named)
+    guard hasMoved || machine.isMissingTurn else { return nil }
+    let since = exec?.waitingSince ?? now
+    exec?.waitingSince = since
+    let ends = now >= since + Self.grace || machine.awaitsHealthInVain(whileChannelNames: view?.named)
+    return ends ? .commandInterrupted("ended") : nil
+  }
+
+  private mutating func newTreeName() -> String {
+    treeCount += 1
+    return "\(treeCount)"
   }
 }

@@ -7,7 +7,8 @@ import Testing
   private let policy = BatchPolicy(size: .machines(1), bake: .seconds(5))
   private var stage: ReleaseMachine.Stage?
   private var oldMachines: [HeldReport] = []
-  private var unpaced: [String]?
+  private var pacing: ReleaseMachine.Pacing?
+  private var unpaced: [String]? { pacing?.unpaced }
 
   /// Three machines run v2, and have run v1.
   init() throws {
@@ -40,7 +41,7 @@ import Testing
     }
     try fleet.finish()
     var job = job
-    job.step(.watched(rollout))
+    job.step(.watched(fleet.group.rollout.flatMap { $0.id == rollout.id ? $0 : nil } ?? rollout))
     return try run(job)
   }
 
@@ -48,10 +49,10 @@ import Testing
     var job = start
     while true {
       switch job.action {
-      case .finish, .watch: return job
+      case .finish, .watch, .awaitFleet: return job
       case .read:
-        let reports = fleet.hosts.indices.map {
-          HeldReport(fleet.hosts[$0].report(), from: .anonymous, age: .zero)
+        let reports = fleet.currentStatus.machines.map(\.held).filter { held in
+          fleet.hosts.contains { $0.name == held.report.name }
         }
         job.step(.read([try fleet.group.position], reports: fleet.group.status(of: reports + oldMachines)))
       case .push:
@@ -61,7 +62,7 @@ import Testing
         try fleet.group.apply(.tag(.number(VersionNumber(version)), tag, moves: false))
         job.step(.done)
       case .move(let move):
-        unpaced = move.pacing?.unpaced
+        pacing = move.pacing
         try fleet.change { try $0.perform(move) }
         job.step(.moved(try fleet.group.position))
       case .retry(let names, _):
@@ -141,6 +142,159 @@ import Testing
     let job = try publish()
     #expect(isAlone ? job.action == .finish(.refused(.noTurns(["old"], on: .stable))) : unpaced == ["old"])
     #expect(fleet.group.retains(3) == !isAlone)
+  }
+
+  @Test(
+    "an operator's drop refuses the job that waits behind it, and no later one", arguments: [false, true])
+  func queuedJob(isRecordReplaced: Bool) throws {
+    try publish()
+    var queued = try publish()
+    try fleet.run { $0.switches.count == 1 }
+    try rollBack()
+    let later = try publish()
+    try fleet.finish()
+    let dropped = try #require(fleet.group.rollout)
+    if isRecordReplaced { try resume(later) }
+    queued.step(.watched(dropped))
+    guard case .finish(.refused(.rolledBackMeanwhile(.stable, version: 4, let drop))) = queued.action else {
+      throw BatchSimulation.Violation(description: "\(queued.action)")
+    }
+    #expect(drop?.from == 3 && drop?.to == 2)
+    if !isRecordReplaced { try resume(later) }
+    #expect(fleet.group.rollout?.candidate?.version == 5)
+  }
+
+  @Test("an operator's drop refuses a job that is still uploading")
+  func uploadingJob() throws {
+    try publish()
+    var job = ReleaseMachine(.publish(via: nil), on: .stable)
+    job.step(.read([try fleet.group.position], reports: nil))
+    try rollBack()
+    guard case .finish(.refused(.rolledBackMeanwhile)) = try run(job).action else {
+      throw BatchSimulation.Violation(description: "the job has moved the channel to \(fleet.group.named)")
+    }
+  }
+
+  /// v3 migrates the database, and then fails on the last machine. One more machine fails to return.
+  private func haltReturn(after batches: Int = 2) throws {
+    fleet.behaviors[3] = .migrates
+    let job = try publish()
+    try fleet.run { $0.hosts.count { $0.running == 3 && $0.serviceStart != nil } == batches }
+    fleet.behaviors[3] = .doesNotStart
+    try resume(job)
+    #expect(stage?.isHalted == true && fleet.group.rollout?.hasHaltedReturn == true)
+  }
+
+  @Test("a rollback counts the machines that still run the dropped version, and one with --to moves them")
+  func unfinishedReturn() throws {
+    try haltReturn()
+    guard case .finish(.refused(.notReturned(let unfinished))) = try rollBack().action else {
+      throw BatchSimulation.Violation(description: "the rollback does not count the machines")
+    }
+    #expect(unfinished.text == "1 machine still runs the dropped v3")
+    #expect(unfinished.remedy == .leaveHalt(.stable, to: 2))
+    fleet.environment.schema = 0
+    _ = try run(ReleaseMachine(.rollback(to: .number(VersionNumber(2)), condition: .any), on: .stable))
+    try fleet.run(for: 5)
+    #expect(running == [2, 2, 2] && fleet.hosts.allSatisfy { $0.serviceStart != nil })
+  }
+
+  @Test("a fix starts although the return has halted", arguments: [false, true])
+  func fixAfterHalt(inBatches: Bool) throws {
+    try haltReturn()
+    try publish(inBatches: inBatches)
+    #expect(fleet.group.named.version == 4 && pacing?.endsHaltedReturn == (inBatches ? true : nil))
+    try fleet.finish()
+    #expect(running == [4, 4, 4] && fleet.hosts.allSatisfy { $0.serviceStart != nil })
+  }
+
+  @Test("after a fix has failed too, a plain rollback is refused, and an outage moves no machine")
+  func failedFix() throws {
+    for _ in 0..<3 { fleet.addHost() }
+    try fleet.run(for: 6)
+    try haltReturn(after: 5)
+    fleet.behaviors[4] = .doesNotStart
+    try resume(publish())
+    try #require(fleet.group.rollout?.phase == .halted)
+    #expect(try rollBack().action == .finish(.refused(.unfinishedFix(4))))
+    let remaining = running.count { $0 == 3 }
+    try publish()
+    fleet.environment.databaseDownUntil = fleet.now + .seconds(8)
+    try fleet.run(for: 8)
+    #expect(remaining == 3 && running.count { $0 == 3 } == 3)
+    try fleet.finish()
+    #expect(running.allSatisfy { $0 == 5 })
+  }
+
+  @Test(
+    "a release names the machines that are unhealthy before it, and they go first", arguments: [false, true])
+  func unhealthyMachine(isStarting: Bool) throws {
+    fleet.hosts[1].service.isSick = true
+    if isStarting { fleet.hosts[1].restart(now: fleet.now) }
+    try fleet.run(for: 8)
+    try publish()
+    #expect(pacing?.unhealthy == ["web-1"] && pacing?.bakesWithoutChecks == false)
+    try fleet.run { !$0.switches.isEmpty }
+    #expect(fleet.switches[0].host == 1)
+  }
+
+  @Test(
+    "a rollback skips a version on which the machines were unhealthy, if an earlier one is retained",
+    arguments: [ServiceBehavior.works, .doesNotStart], [false, true])
+  func unhealthyVersion(next: ServiceBehavior, retainsEarlier: Bool) throws {
+    if !retainsEarlier {
+      try fleet.group.apply(.untag(.stable))
+      try fleet.change { try $0.move(to: 2) }
+    }
+    fleet.behaviors = [2: .crashes(after: .seconds(1)), 3: next]
+    try fleet.run(for: 6)
+    try publish(inBatches: false)
+    try fleet.run(for: 15)
+    try rollBack()
+    #expect(fleet.group.named.version == (retainsEarlier ? 1 : 2))
+    #expect(stage?.rollback?.skippedAsFailed == (retainsEarlier ? [2] : []))
+  }
+
+  @Test("a release waits for a silent fleet, and a rollback does not", arguments: [false, true])
+  func silentFleet(returns: Bool) throws {
+    for index in fleet.hosts.indices { fleet.hosts[index].isLinkCut = true }
+    try fleet.run(for: 31)
+    var job = try publish()
+    try #require(job.action == .awaitFleet(.stable))
+    var wait = FleetWait()
+    func isOver(at second: Int) -> Bool {
+      wait.isOver(with: ChannelFleet(of: .stable, in: fleet.currentStatus), now: .seconds(second))
+    }
+    #expect(![0, 100].contains(where: isOver))
+    fleet.hosts[0].isLinkCut = !returns
+    #expect([101, 130, 131].map(isOver) == [false, false, returns])
+    job.step(.done)
+    job = try run(job)
+    guard !returns else { return #expect(fleet.group.rollout?.candidate?.version == 3) }
+    #expect(job.action == .finish(.refused(.silentFleet(["web-0", "web-1", "web-2"], on: .stable))))
+    #expect(fleet.group.named.version == 2)
+    try rollBack(inBatches: true)
+    #expect(fleet.group.named.version == 1)
+  }
+
+  @Test("machines that have stopped cleanly are not waited for")
+  func stoppedFleet() throws {
+    for index in fleet.hosts.indices {
+      fleet.hosts[index].hasEnded = true
+      try fleet.report(index)
+      fleet.hosts[index].isDead = true
+    }
+    try fleet.run(for: 31)
+    #expect(try publish().action == .finish(.done) && fleet.group.named.version == 3)
+  }
+
+  @Test("--expect is checked before the first switch, but not before a rollback")
+  func expectedMachines() throws {
+    let job = try run(ReleaseMachine(.publish(via: nil), on: .stable, batches: policy, expectedMachines: 4))
+    #expect(job.action == .finish(.refused(.tooFewMachines(3, expected: 4))) && fleet.group.rollout == nil)
+    _ = try run(
+      ReleaseMachine(.rollback(to: nil, condition: .any), on: .stable, batches: policy, expectedMachines: 4))
+    #expect(fleet.group.named.version == 1)
   }
 
   @Test("a channel without machines moves at once")

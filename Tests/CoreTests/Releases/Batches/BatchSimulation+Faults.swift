@@ -5,21 +5,45 @@ extension BatchSimulation {
   mutating func runHistory(seconds: Int) throws {
     isRough = true
     for _ in 0..<seconds {
-      if now >= noQuorumUntil, chance(group.rollout?.isRunning == true ? 2 : 15) { try command() }
-      if chance(5) { fault() }
+      if now >= noQuorumUntil, chance(group.rollout?.isInProgress == true ? 2 : 15) { try command() }
+      if chance(6) { try fault() }
       try run(for: 1)
     }
     isRough = false
-    for index in hosts.indices { hosts[index].isCutOff = false }
+    environment.schema = 0
+    environment.behaviors = behaviors.mapValues { $0 == .migrates ? .works : $0 }
+    for index in hosts.indices {
+      if hosts[index].isLinkCut || hosts[index].site.record.hold != nil { latecomers.insert(index) }
+      hosts[index].repair(now: now)
+    }
     try finish()
-    if group.rollout?.phase == .halted { try change { try $0.move(to: nil) } }
-    try finish()
+    if group.rollout?.isHalted == true { try change { try $0.move(to: $0.named.version) } }
+    try eventually(within: BatchHost.startTimeout * 2) { try $0.judgeEnd() }
+    try change { try $0.move(to: $0.push()) }
+    try eventually(within: .seconds(35)) { fleet in
+      for host in fleet.hosts where host.isUp {
+        let serves = host.running == fleet.group.named.version && host.serviceStart != nil
+        try fleet.require(serves, "a fix misses \(host.name)")
+      }
+    }
+  }
+
+  private mutating func eventually(within time: Duration, _ rule: (Self) throws -> Void) throws {
+    let end = now + time
+    while now < end, (try? rule(self)) == nil { try run(for: 5) }
+    try rule(self)
+  }
+
+  private func judgeEnd() throws {
     let named = group.named.version
-    for host in hosts where host.isUp && host.site.activated != nil {
+    for (index, host) in hosts.enumerated()
+    where host.isUp && host.site.activated != nil && !damaged.contains(index) {
       try require(!host.machine.isOnTrial || host.running == named, "\(host.name) keeps a dropped candidate")
     }
     guard behaviors[named, default: .works] == .works else { return }
-    for host in hosts where host.isUp && host.site.record.rejection?.content.version != named {
+    for host in hosts where host.isUp {
+      let rejections = host.site.record.failures.rejections + [host.site.record.rejection].compactMap(\.self)
+      guard !rejections.contains(where: { $0.content.version == named }) else { continue }
       try require(
         host.running == named && host.serviceStart != nil,
         "\(host.name) does not serve the channel's v\(named)")
@@ -37,7 +61,7 @@ extension BatchSimulation {
       timeout: Self.timeout, maximumFailures: pick(0, 0, 0, 1))
     let behavior: ServiceBehavior = pick(
       .works, .works, .works, .works, .failsCheck, .doesNotStart, .crashes(after: .seconds(5)),
-      .crashes(after: .seconds(25)))
+      .crashes(after: .seconds(25)), .neverHealthy, .migrates, .migrates)
     let named = group.named.version
     let rollout = group.rollout
     switch Int.random(in: 0..<14, using: &random) {
@@ -55,27 +79,52 @@ extension BatchSimulation {
       if let rollout, rollout.phase == .dropped {
         try change { try $0.release(rollout.content.version, policy) }
       }
+    case _ where rollout?.hasHaltedReturn == true:
+      let number = try group.push()
+      behaviors[number] = behavior
+      try change { try $0.rollBack(to: number, policy) }
     default:
       try release(behavior, policy)
       try require(rollout?.isRunning != true || group.rollout == rollout, "a second release has not waited")
     }
   }
 
-  private mutating func fault() {
+  private mutating func fault() throws {
     let index = hosts.indices.randomElement(using: &random)!
-    switch Int.random(in: 0..<12, using: &random) {
+    switch Int.random(in: 0..<20, using: &random) {
     case 0, 1, 2: elect(after: .seconds(pick(0, 2, 10)))
-    case 3: incompleteUntil = now + .seconds(pick(5, 20, 120))
+    case 3, 17: incompleteUntil = now + .seconds(pick(5, 20, 120, 120))
     case 4: addHost()
     case 5: addHost(named: chance(50) ? hosts[index].name : nil)
     case 6: hosts[index].isDead = true
     case 7:
       hosts[index].hasEnded = true
-      report(index)
-    case 8: hosts[index].isCutOff.toggle()
+      try report(index)
+    case 8, 9: hosts[index].service.isSick.toggle()
+    case 10, 11: environment.databaseDownUntil = now + .seconds(pick(1, 6, 6, 45))
+    case 12:
+      latecomers.insert(index)
+      hosts[index].isLinkCut.toggle()
+    case 13: hosts[index].refusesVersions = chance(50)
+    case 14, 15: damageDisk(of: index)
+    case 16:
+      latecomers.insert(index)
+      hosts[index].service.reboot(now: now)
+      hosts[index].restart(now: now)
     default:
       latecomers.insert(index)
       hosts[index].restart(now: now)
     }
+  }
+
+  private mutating func damageDisk(of index: Int) {
+    damaged.insert(index)
+    var trees = hosts[index].trees
+    switch Int.random(in: 0..<3, using: &random) {
+    case 0: trees.isFull.toggle()
+    case 1: trees.edit(using: &random)
+    default: trees.removeGoodTree(of: hosts[index].site)
+    }
+    hosts[index].trees = trees
   }
 }

@@ -9,7 +9,7 @@ struct BatchSimulation {
 
   var group: BatchGroup
   var hosts: [BatchHost] = []
-  var behaviors: [UInt64: ServiceBehavior] = [:]
+  var environment = ServiceEnvironment()
   /// Whether machines are slow, and reports and proposals are late or lost.
   var isRough = false
   var noQuorumUntil = Duration.zero
@@ -18,6 +18,12 @@ struct BatchSimulation {
   var seen: Set<String> = []
   /// The hosts that the leader cannot count in this phase: they have joined, restarted or returned during it.
   var latecomers: Set<Int> = []
+  /// The hosts whose reports lack the fields that release 0.7.0 does not know.
+  var formerRelease: Set<Int> = []
+  /// The hosts whose reports are held up.
+  var muted: Set<Int> = []
+  /// The hosts whose good tree may be out of reach.
+  var damaged: Set<Int> = []
   private(set) var now = Duration.zero
   /// The hosts in the order in which they have switched during rollouts, and to what.
   private(set) var switches: [(host: Int, version: UInt64)] = []
@@ -32,6 +38,12 @@ struct BatchSimulation {
   private var dropped: Set<UInt64> = []
   /// The hosts that have used a turn and whose service is not up yet, with their rollouts.
   private var switching: [Int: LogIndex] = [:]
+  /// The hosts whose working service a switch has stopped, until it has started again.
+  private var stopped: [Int: (phase: LogIndex, failingSince: Duration?)] = [:]
+  /// The hosts that have last found a halt when they asked the server for their target.
+  private var halted: Set<Int> = []
+  /// The versions that each host has started.
+  private var started: [Int: Set<UInt64>] = [:]
   private var largestBatch = 0
 
   init(seed: UInt64, machines: Int) throws {
@@ -39,6 +51,22 @@ struct BatchSimulation {
     group = try BatchGroup()
     for _ in 0..<machines { addHost() }
     try run(for: 6)
+  }
+
+  var behaviors: [UInt64: ServiceBehavior] {
+    get { environment.behaviors }
+    set { environment.behaviors = newValue }
+  }
+
+  /// The reports that the hosts would send now.
+  var currentStatus: RolloutStatus {
+    let current = hosts.filter { !$0.isDead && !$0.isLinkCut }.map { host in
+      var host = host
+      return HeldReport(host.report(), from: .anonymous, age: .zero)
+    }
+    let earlier = reports.values.filter { held in !current.contains { $0.report.name == held.report.name } }
+    return group.status(
+      of: current + earlier.map { HeldReport($0.report, from: .anonymous, age: now - $0.time) })
   }
 
   mutating func chance(_ percent: Int) -> Bool { Int.random(in: 0..<100, using: &random) < percent }
@@ -69,6 +97,7 @@ struct BatchSimulation {
     }
     try require(!dropped.contains(named), "the channel names the dropped v\(named)")
     guard let rollout = group.rollout else { return }
+    if rollout.hasHaltedReturn { seen.insert("halted return") }
     if rollout.id != before?.id {
       largestBatch = 0
       latecomers = latecomers.filter { !isListed($0) }
@@ -97,7 +126,7 @@ struct BatchSimulation {
 
   /// Runs until no rollout does, and lets the machines catch up.
   mutating func finish() throws {
-    try run { $0.group.rollout?.isRunning != true && $0.now >= $0.noQuorumUntil }
+    try run { $0.group.rollout?.isInProgress != true && $0.now >= $0.noQuorumUntil }
     try run(for: 15)
   }
 
@@ -111,15 +140,20 @@ struct BatchSimulation {
 
   private mutating func tick() throws {
     now += .seconds(1)
-    let view = now >= noQuorumUntil ? group.view : nil
+    let server =
+      now >= noQuorumUntil
+      ? BatchHost.Server(view: group.view, retained: group.versions.map(\.number.rawValue)) : nil
     for index in hosts.indices where hosts[index].isUp {
-      if let view, view != hosts[index].view, !isRough || chance(50) { hosts[index].observe(view) }
-      hosts[index].checkHealth(behaviors, now: now)
-      for _ in 0..<4 { guard try step(index, view) else { break } }
-      report(index)
+      let reached = hosts[index].isLinkCut ? nil : server
+      if let view = reached?.view, view != hosts[index].view, !isRough || chance(50) {
+        hosts[index].observe(view)
+      }
+      hosts[index].checkHealth(in: environment, hasServer: reached != nil, now: now)
+      for _ in 0..<4 { guard try step(index, reached) else { break } }
+      try report(index)
     }
     deliverReports()
-    guard view != nil else { return }
+    guard server != nil else { return }
     try plan()
     for proposal in proposals where proposal.arrival <= now {
       try change { try $0.take(proposal.step, at: proposal.revision) }
@@ -130,49 +164,104 @@ struct BatchSimulation {
   // MARK: Machines
 
   /// - Returns: whether the host goes on within this second.
-  private mutating func step(_ index: Int, _ view: ChannelView?) throws -> Bool {
-    let action = hosts[index].machine.action
+  private mutating func step(_ index: Int, _ reached: BatchHost.Server?) throws -> Bool {
+    let before = hosts[index]
+    let action = before.machine.action
     if isRough, chance(action == .exec ? 60 : 15) { return false }
-    let wasServing = hosts[index].serviceStart != nil && hosts[index].machine.trialFailure == nil
-    if case .goBack = action, hosts[index].serviceStart != nil {
-      try require(
-        hosts[index].site.activated != hosts[index].site.current, "a health check reverts a good tree")
+    if case .goBack = action, before.serviceStart != nil {
+      try require(before.site.activated != before.site.current, "a health check reverts a good tree")
     }
-    if action == .exec {
+    if before.isAboutToLaunch {
       try require(
-        hosts[index].serviceStart == nil || hosts[index].site.activated == nil,
-        "a service restarts without a switch")
+        before.serviceStart == nil || before.site.activated == nil, "a service restarts without a switch")
     }
-    guard hosts[index].step(view, behaviors, now: now) else { return false }
-    if let good = hosts[index].site.activated?.offer.content.version {
+    var server = reached
+    if action == .fallBack { server?.fallback = try fallback(for: index) }
+    var shared = environment
+    defer { environment = shared }
+    guard hosts[index].step(server, &shared, now: now) else { return false }
+
+    let host = hosts[index]
+    if let good = host.site.activated?.offer.content.version {
       try require(everNamed.contains(good), "the unproven v\(good) has become a good tree")
     }
-    if action == .exec { switching[index] = nil }
-    if hosts[index].machine.action == .switchTree, wasServing {
-      try judgeSwitch(of: index, hasQuorum: view != nil)
+    if action == .resolve, let server {
+      if server.view.rollout?.isHalted == true { halted.insert(index) } else { halted.remove(index) }
     }
-    return hosts[index].machine.action != .exec
+    if action == .exec || host.serviceStart != nil && action != .confirm && action != .confirmAgain {
+      switching[index] = nil
+    }
+    if action == .exec, host.serviceStart != nil { started[index, default: []].insert(host.running!) }
+    if host.serviceStart != nil, !host.machine.action.switches { stopped[index] = nil }
+    if host.serviceStart != nil, !action.switches, host.machine.action.switches {
+      try judgeStop(of: index)
+      if host.machine.action == .switchTree { try judgeSwitch(of: index, hasQuorum: server != nil) }
+    }
+    return host.machine.action != .exec
+  }
+
+  private mutating func fallback(for index: Int) throws -> MachineReport.Content? {
+    guard let failed = hosts[index].site.current?.offer.content else { return nil }
+    let position = try group.position
+    let others = FleetCensus(of: position, in: currentStatus, without: hosts[index].report().process)
+    guard let good = position.fallback(from: failed, by: others) else { return nil }
+    seen.insert("fallback")
+    return .init(good)
+  }
+
+  /// Whether a host's checks have failed for so long, or since before the operator's command, that no switch can harm it.
+  private func isAlreadyDown(failingSince: Duration?, in rollout: BatchRollout) -> Bool {
+    guard let failingSince, rollout.phase != .advancing else { return false }
+    // The machine counts from the time at which a check was due, and learns of the command a little later.
+    if now - failingSince >= .seconds(28) { return true }
+    return rollout.isOperatorsWayBack
+  }
+
+  /// Judges a host that has decided to stop its service, by what that host knows of the rollout.
+  private mutating func judgeStop(of index: Int) throws {
+    let host = hosts[index]
+    let isInHalt = host.view.map { $0.rollout?.isHalted == true } ?? halted.contains(index)
+    try require(!isInHalt, "\(host.name) stops its service during a halt")
+    guard let rollout = host.view?.rollout, rollout.id == group.rollout?.id else { return }
+    let takesChannelFirst = rollout.phase == .advancing && host.running != rollout.content.version
+    let isOwnChoice = host.machine.action != .switchTree || host.machine.target?.content == rollout.content
+    if takesChannelFirst, !isOwnChoice { return }
+    stopped[index] = (rollout.phaseStart, host.service.failingSince)
+    largestBatch = max(largestBatch, rollout.policy.size.count(of: hosts.count))
+    let counted = stopped.filter { other, stop in
+      stop.phase == rollout.phaseStart && isCounted(other)
+        && !isAlreadyDown(failingSince: stop.failingSince, in: rollout)
+    }
+    try require(
+      counted.count <= largestBatch + rollout.policy.maximumFailures,
+      "the switches of one phase have stopped \(counted.keys.sorted())")
   }
 
   private mutating func judgeSwitch(of index: Int, hasQuorum: Bool) throws {
-    let target = hosts[index].machine.target!.content
+    let host = hosts[index]
+    let target = host.machine.target!.content
     try require(hasQuorum, "a machine switches without a quorum")
     let isCandidate = target == group.rollout?.candidate
     try require(
       isCandidate || everNamed.contains(target.version), "a machine switches to a dropped candidate")
     guard let rollout = group.rollout, rollout.holdsMachines, isCandidate || rollout.phase != .advancing
     else { return }
-    try require(rollout.phase != .halted, "a machine switches in a halted rollback")
     switches.append((index, target.version))
+    guard rollout.phase == .advancing || host.service.failingSince == nil else { return }
     switching[index] = rollout.id
-    largestBatch = max(largestBatch, rollout.policy.size.count(of: hosts.count))
     let counted = switching.filter { $0.value == rollout.id && isCounted($0.key) }
+    let isNewPhase = counted.keys.contains { stopped[$0]?.phase != rollout.phaseStart }
+    // A machine of the former phase that has not come up is already down, and one that has timed out may be tolerated.
+    let hasStuckMachine = counted.keys.contains { hosts[$0].service.failingSince != nil }
+    guard !hasStuckMachine || !isNewPhase && rollout.policy.maximumFailures == 0 else { return }
     try require(counted.count <= largestBatch, "\(counted.keys.sorted()) are switching at once")
   }
 
   /// The leader sees only one of several clones, so the others may lag.
   private func isCounted(_ index: Int) -> Bool {
-    hosts[index].isUp && !latecomers.contains(index) && hosts.count { $0.name == hosts[index].name } == 1
+    let host = hosts[index]
+    return host.isUp && !host.isLinkCut && !latecomers.contains(index)
+      && hosts.count { $0.name == host.name } == 1
   }
 
   private func isListed(_ index: Int) -> Bool {
@@ -182,8 +271,15 @@ struct BatchSimulation {
 
   // MARK: Reports
 
-  mutating func report(_ index: Int) {
-    let report = hosts[index].report()
+  mutating func report(_ index: Int) throws {
+    guard !hosts[index].isLinkCut, !muted.contains(index) else { return }
+    var report = hosts[index].report()
+    if formerRelease.contains(index) { report.turn?.isAlreadyDown = nil }
+    let claimsStart =
+      report.isExecuted || report.isHealthy == true || [.baking, .done].contains(report.standing)
+    try require(!claimsStart || hosts[index].serviceStart != nil, "\(report.name) reports a start in vain")
+    if report.turn?.isAlreadyDown == true { seen.insert("already down") }
+    if report.failure?.stage == .held { seen.insert("hold") }
     sent[index]?.report.sequence = report.sequence
     if let last = sent[index], last.report == report, now - last.time < .seconds(9) { return }
     // A machine repeats a report that no member has acknowledged.
@@ -205,7 +301,7 @@ struct BatchSimulation {
   // MARK: The leader
 
   private mutating func plan() throws {
-    guard let rollout = group.rollout, rollout.isRunning else { return }
+    guard let rollout = group.rollout, rollout.isInProgress else { return }
     if planner?.id != rollout.id { planner = (rollout.id, BatchPlanner(for: rollout, now: now)) }
     var status = group.status(
       of: reports.values.map { HeldReport($0.report, from: .anonymous, age: now - $0.time) })
@@ -215,7 +311,13 @@ struct BatchSimulation {
     proposals.append(
       (step, rollout.revision, now + .seconds(isRough ? Int.random(in: 0...3, using: &random) : 0)))
     if case .halt = step { return }
-    if rollout.phase == .advancing { try judgeProgress(of: rollout, by: status) }
+    guard rollout.phase == .advancing else { return }
+    try judgeProgress(of: rollout, by: status)
+    guard step == .finish else { return }
+    let missed = hosts.indices.filter {
+      isCounted($0) && started[$0]?.contains(rollout.content.version) != true
+    }
+    try require(missed.count <= rollout.policy.maximumFailures, "the release succeeds without \(missed)")
   }
 
   private func judgeProgress(of rollout: BatchRollout, by status: RolloutStatus) throws {
@@ -226,11 +328,17 @@ struct BatchSimulation {
     try require(now - electionTime >= rollout.bake, "a new leader has not restarted the bake")
     guard rollout.policy.maximumFailures == 0 else { return }
     for index in hosts.indices where isCounted(index) && hosts[index].running == rollout.content.version {
-      guard let start = hosts[index].serviceStart else { continue }
-      try require(now - start >= rollout.bake, "\(hosts[index].name) has not baked")
+      guard hosts[index].serviceStart != nil else { continue }
+      try require(hosts[index].service.longestHealth >= rollout.bake, "\(hosts[index].name) has not baked")
       if case .crashes(let time) = behaviors[rollout.content.version] {
         try require(time > rollout.bake, "a version that crashes has passed its bake")
       }
     }
+  }
+}
+
+extension DeploymentMachine.Action {
+  fileprivate var switches: Bool {
+    if case .goBack = self { true } else { self == .switchTree || self == .fallBack }
   }
 }

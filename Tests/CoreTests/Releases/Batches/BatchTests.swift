@@ -36,7 +36,8 @@ import Testing
     }
     let wanted =
       BatchRollout.Phase.allCases.map(\.rawValue) + [
-        "failed", "silent", "rollback", "incomplete_list", "second pass",
+        "failed", "silent", "rollback", "incomplete_list", "second pass", "halted return", "already down",
+        "hold", "fallback",
       ]
     if seeds.count >= 100 { #expect(Set(wanted).subtracting(seen) == []) }
   }
@@ -67,10 +68,10 @@ import Testing
   func lateFailure() throws {
     try release(untilBatch: 3)
     let first = fleet.switches[0].host
-    fleet.hosts[first].isCutOff = true
+    fleet.hosts[first].service.isSick = true
     try fleet.finish()
     #expect(halt?.switched == 2 && running == [1, 1, 1, 1])
-    fleet.hosts[first].isCutOff = false
+    fleet.hosts[first].service.isSick = false
     try fleet.release(.crashes(after: .seconds(100)), policy)
     try fleet.run(for: 200)
     #expect(running == [3, 3, 3, 3] && fleet.hosts[first].report().failure?.stage == .health)
@@ -107,34 +108,42 @@ import Testing
     try release(untilBatch: 1)
     for host in fleet.hosts.indices {
       fleet.hosts[host].hasEnded = true
-      fleet.report(host)
+      try fleet.report(host)
     }
     try fleet.finish()
     #expect(halt?.cause == .unproven)
   }
 
-  @Test("a late report does not let a machine into a full batch of a rollback")
-  func lateReport() throws {
-    var simulation = try BatchSimulation(seed: 1151, machines: 5)
-    try simulation.runHistory(seconds: 40)
-    #expect(simulation.seen.contains("rolling_back"))
+  @Test("a late report does not let a machine into a full batch of a rollback", arguments: 0..<4)
+  func lateReport(host: Int) throws {
+    fleet.muted = [host]
+    try fleet.change { try $0.move(to: $0.push()) }
+    try fleet.run(for: 4)
+    policy.size = .machines(2)
+    try fleet.change { try $0.rollBack(to: nil, policy) }
+    try fleet.run(for: 1)
+    fleet.muted = []
+    try fleet.finish()
+    #expect(fleet.switches.count == 4 && running == [1, 1, 1, 1])
   }
 
   @Test("one failed check is no failure")
   func hiccup() throws {
     let host = try release(untilBatch: 1)
-    fleet.hosts[host].isCutOff = true
+    fleet.hosts[host].service.isSick = true
     try fleet.run(for: 2)
-    fleet.hosts[host].isCutOff = false
+    fleet.hosts[host].service.isSick = false
     try fleet.finish()
     #expect(running == [2, 2, 2, 2])
   }
 
   @Test("an unhealthy machine goes first", arguments: 0..<4)
   func unhealthyFirst(host: Int) throws {
-    fleet.hosts[host].isCutOff = true
+    fleet.hosts[host].service.isSick = true
     try fleet.run(for: 6)
-    #expect(try release(untilBatch: 1) == host)
+    try fleet.release(.works, policy)
+    try fleet.run { !$0.switches.isEmpty }
+    #expect(fleet.switches[0].host == host)
   }
 
   @Test(
@@ -167,7 +176,7 @@ import Testing
     try fleet.run(for: 31)
     let stopped = try release(untilBatch: 3)
     fleet.hosts[stopped].hasEnded = true
-    fleet.report(stopped)
+    try fleet.report(stopped)
     try fleet.finish()
     #expect(running == [2, 2])
   }

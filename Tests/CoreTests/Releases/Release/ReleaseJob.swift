@@ -62,7 +62,7 @@ struct ReleaseJob {
       server.settle()
       let gate = RolloutGate(goal, awaiting: .init(stage.version), list(stage.channel, on: server))
       return .waited(gate, hasChannelMoved: server.version(of: stage.channel) != stage.version.number)
-    case .retry, .watch, .finish: break
+    case .retry, .awaitFleet, .watch, .finish: break
     }
     return .done
   }

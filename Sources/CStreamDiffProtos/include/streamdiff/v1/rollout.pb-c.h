@@ -19,6 +19,7 @@ PROTOBUF_C__BEGIN_DECLS
 typedef struct Streamdiff__V1__ReportRequest Streamdiff__V1__ReportRequest;
 typedef struct Streamdiff__V1__ReportResponse Streamdiff__V1__ReportResponse;
 typedef struct Streamdiff__V1__MachineReport Streamdiff__V1__MachineReport;
+typedef struct Streamdiff__V1__MachineReport__FailingCheck Streamdiff__V1__MachineReport__FailingCheck;
 typedef struct Streamdiff__V1__MachineReport__Turn Streamdiff__V1__MachineReport__Turn;
 typedef struct Streamdiff__V1__MachineReport__Warning Streamdiff__V1__MachineReport__Warning;
 typedef struct Streamdiff__V1__MachineReport__Download Streamdiff__V1__MachineReport__Download;
@@ -63,6 +64,18 @@ typedef enum _Streamdiff__V1__MachineReport__Turn__Standing {
   STREAMDIFF__V1__MACHINE_REPORT__TURN__STANDING__FAILED = 5
     PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__MACHINE_REPORT__TURN__STANDING)
 } Streamdiff__V1__MachineReport__Turn__Standing;
+/*
+ * Whether the service is down for another reason than the switch of this phase.
+ */
+typedef enum _Streamdiff__V1__MachineReport__Turn__Service {
+  /*
+   * outside a rollout, and from release 0.7.0
+   */
+  STREAMDIFF__V1__MACHINE_REPORT__TURN__SERVICE__UNREPORTED = 0,
+  STREAMDIFF__V1__MACHINE_REPORT__TURN__SERVICE__NOT_DOWN = 1,
+  STREAMDIFF__V1__MACHINE_REPORT__TURN__SERVICE__ALREADY_DOWN = 2
+    PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__MACHINE_REPORT__TURN__SERVICE)
+} Streamdiff__V1__MachineReport__Turn__Service;
 typedef enum _Streamdiff__V1__MachineReport__Warning__Kind {
   /*
    * a former tree has files that no version has, and `deploy` keeps them
@@ -185,6 +198,23 @@ struct  Streamdiff__V1__ReportResponse
     , 0, 0 }
 
 
+struct  Streamdiff__V1__MachineReport__FailingCheck
+{
+  ProtobufCMessage base;
+  /*
+   * for how long the check had failed when the machine sent this report
+   */
+  uint64_t duration_ms;
+  /*
+   * the last line of its standard error; at most 160 bytes
+   */
+  char *output;
+};
+#define STREAMDIFF__V1__MACHINE_REPORT__FAILING_CHECK__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__machine_report__failing_check__descriptor) \
+    , 0, (char *)protobuf_c_empty_string }
+
+
 struct  Streamdiff__V1__MachineReport__Turn
 {
   ProtobufCMessage base;
@@ -201,10 +231,11 @@ struct  Streamdiff__V1__MachineReport__Turn
    * why it has failed; at most 512 bytes
    */
   char *reason;
+  Streamdiff__V1__MachineReport__Turn__Service service;
 };
 #define STREAMDIFF__V1__MACHINE_REPORT__TURN__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__machine_report__turn__descriptor) \
-    , 0, 0, STREAMDIFF__V1__MACHINE_REPORT__TURN__STANDING__PREPARING, (char *)protobuf_c_empty_string }
+    , 0, 0, STREAMDIFF__V1__MACHINE_REPORT__TURN__STANDING__PREPARING, (char *)protobuf_c_empty_string, STREAMDIFF__V1__MACHINE_REPORT__TURN__SERVICE__UNREPORTED }
 
 
 struct  Streamdiff__V1__MachineReport__Warning
@@ -386,10 +417,14 @@ struct  Streamdiff__V1__MachineReport
    * random, and saved in DEST; tells a machine's new token from a namesake. 0 for none
    */
   uint64_t machine_id;
+  /*
+   * absent until --health has failed for 5 s. It changes no state, because a start may be slow
+   */
+  Streamdiff__V1__MachineReport__FailingCheck *failing_check;
 };
 #define STREAMDIFF__V1__MACHINE_REPORT__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__machine_report__descriptor) \
-    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, 0, 0, NULL, 0, 0, 0, NULL, 0, 0, 0, 0, 0, NULL, 0, 0, 0, 0, 0, 0, 0,NULL, NULL, STREAMDIFF__V1__MACHINE_REPORT__HEALTH__UNKNOWN, 0 }
+    , (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, 0, 0, NULL, 0, 0, 0, NULL, 0, 0, 0, 0, 0, NULL, 0, 0, 0, 0, 0, 0, 0,NULL, NULL, STREAMDIFF__V1__MACHINE_REPORT__HEALTH__UNKNOWN, 0, NULL }
 
 
 struct  Streamdiff__V1__RolloutRequest
@@ -1045,6 +1080,9 @@ Streamdiff__V1__ReportResponse *
 void   streamdiff__v1__report_response__free_unpacked
                      (Streamdiff__V1__ReportResponse *message,
                       ProtobufCAllocator *allocator);
+/* Streamdiff__V1__MachineReport__FailingCheck methods */
+void   streamdiff__v1__machine_report__failing_check__init
+                     (Streamdiff__V1__MachineReport__FailingCheck         *message);
 /* Streamdiff__V1__MachineReport__Turn methods */
 void   streamdiff__v1__machine_report__turn__init
                      (Streamdiff__V1__MachineReport__Turn         *message);
@@ -1460,6 +1498,9 @@ typedef void (*Streamdiff__V1__ReportRequest_Closure)
 typedef void (*Streamdiff__V1__ReportResponse_Closure)
                  (const Streamdiff__V1__ReportResponse *message,
                   void *closure_data);
+typedef void (*Streamdiff__V1__MachineReport__FailingCheck_Closure)
+                 (const Streamdiff__V1__MachineReport__FailingCheck *message,
+                  void *closure_data);
 typedef void (*Streamdiff__V1__MachineReport__Turn_Closure)
                  (const Streamdiff__V1__MachineReport__Turn *message,
                   void *closure_data);
@@ -1631,8 +1672,10 @@ void streamdiff__v1__rollout__share(ProtobufCService *service,
 extern const ProtobufCMessageDescriptor streamdiff__v1__report_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__report_response__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__machine_report__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__machine_report__failing_check__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__machine_report__turn__descriptor;
 extern const ProtobufCEnumDescriptor    streamdiff__v1__machine_report__turn__standing__descriptor;
+extern const ProtobufCEnumDescriptor    streamdiff__v1__machine_report__turn__service__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__machine_report__warning__descriptor;
 extern const ProtobufCEnumDescriptor    streamdiff__v1__machine_report__warning__kind__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__machine_report__download__descriptor;
