@@ -99,6 +99,43 @@ def check_change_of_leader(work: Path, before: Path, after: Path) -> None:
         eventually("verify", "--group", server=group)
 
 
+def check_halted_return(work: Path, old: Path, new: Path) -> None:
+    """Old members store the halt, and a machine of either release stays on the candidate until the fix."""
+    with mixed_group(work, [new, old, old]) as group, Fleet(work, group, old, new) as fleet:
+        eventually("transfer-leader", 1, server=group)
+        run(*fleet.publication(2, "--bake=1h", "--no-wait"), server=group)
+        for machine in fleet.machines:
+            await_report(machine, name=machine.work.name, turn="baking")
+            machine.mark("fail-exec-1")
+        said = run("rollback", "default", "--batch=1", "--timeout=90s", server=group, codes=(1,)).stderr
+        require("1 machine still runs the dropped v2" in said, f"the return has not halted: {said}")
+        eventually("verify", "--group", server=group)
+        live = sorted((each.current / "number").read_text() for each in fleet.machines)
+        require_data(live == ["1", "2"], f"the machines run {live}")
+        run(*fleet.publication(3, "--batch=1"), server=group)
+        fleet.require_release(3)
+        eventually("verify", "--group", server=group)
+
+
+def check_failure_record(work: Path, old: Path, new: Path) -> None:
+    """The old release continues a DEST that has the file `failures`. What it proves there overrides that file."""
+    with Server(work / "data") as server, Fleet(work, server, new, new) as fleet:
+        machine = fleet.machines[0]
+        fault = machine.mark("fail-exec-2")
+        run(*fleet.publication(2), server=server, codes=(1,))
+        run(*fleet.publication(3, "--bake=1h", "--no-wait"), server=server)
+        await_report(machine, name=machine.work.name, version=3, turn="baking")
+        machine.kill()
+        require((machine.dest / ".streamdiff-atomic/failures").stat().st_size, "DEST has no saved rejection")
+        fault.unlink()
+        run("rollback", "default", "--to=v2", "--no-wait", server=server)
+        for binary in (old, new):
+            fleet.start(machine, binary)
+            machine.result(2)
+            machine.kill()
+        require_data(read_tree(machine.current) == release(2), "the machine has left a version that works")
+
+
 def check_repository(work: Path, first: Path, second: Path) -> None:
     """The releases take turns at each verb, and at one DEST. They share their cache and their record of heads."""
     key = work / "sign.key"
