@@ -180,7 +180,8 @@ struct  Streamdiff__V1__BatchPolicy
    */
   uint32_t max_failures;
   /*
-   * for canaries: after a drop, the command `rollback` leaves that channel alone too
+   * For canaries: after a drop, the command `rollback` leaves that channel alone too. Beside VersionRequest.rollback, it marks
+   * a fix after a halted return: the channel moves first, but the move is recorded as a release.
    */
   char *next_channel;
 };
@@ -258,7 +259,7 @@ struct  Streamdiff__V1__BatchRollout
    */
   uint32_t batches;
   /*
-   * the machines whose turn it is; see MachineReport.Turn
+   * The machines whose turn it is; see MachineReport.Turn. A return has halted if this is absent although `batch` is above 0.
    */
   Streamdiff__V1__BatchRollout__Places *places;
   /*
