@@ -321,6 +321,7 @@ CHECKS = [
         ("batches in both releases: an old leader continues", mixed_rollouts.check_change_of_leader, (NEW, OLD)),
         ("batches in both releases: a return halts", mixed_rollouts.check_halted_return, (OLD, NEW)),
         ("batches in both releases: a saved rejection", mixed_rollouts.check_failure_record, (OLD, NEW)),
+        ("the link to the former tree in either release", mixed_deployments.check_previous_link, (OLD, NEW)),
         ("--repo in both releases: old repository", mixed_rollouts.check_repository, (OLD, NEW)),
         ("--repo in both releases: new repository", mixed_rollouts.check_repository, (NEW, OLD)),
         ("--repo: a hotfix beside an old prune", mixed_hotfixes.check_old_prune, (OLD,)),

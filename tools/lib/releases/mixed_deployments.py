@@ -49,3 +49,27 @@ def check_files_set_aside(work: Path, old: Path, new: Path) -> None:
             require(result["bytes_received"] < SIZE // 10, f"v{number} was downloaded whole")
             kept = list(read_tree(machine.dest / "set-aside").values())
             require(kept == [b"only copy"], f"after v{number}, these files are set aside: {kept}")
+
+
+def check_previous_link(work: Path, old: Path, new: Path) -> None:
+    """The former release continues a DEST that has the link. This build removes the link once it is stale."""
+    with Server(work / "data") as server, DeployingMachine(work, server, follows=False) as machine:
+        machine.flags += ["--keep=3"]
+        link = machine.dest / ".streamdiff-previous"
+
+        def deploy(binary: Path, number: int) -> None:
+            done = run(*machine.arguments(), server=server, binary=binary)
+            require(not done.stderr, f"v{number} came with a warning: {done.stderr}")
+            require(read_tree(machine.current) == release(number), f"the tree is not v{number}")
+
+        for number, binary in enumerate((old, new, old, new), start=1):
+            machine.publish(number)
+            deploy(binary, number)
+            require(
+                binary == old or read_tree(link) == release(number - 1), f"v{number} has no link to its former tree"
+            )
+        machine.move(2)
+        deploy(old, 2)
+        require(read_tree(link) == release(3), "the link has not become stale")
+        deploy(new, 2)
+        require(not link.is_symlink(), "the link still names a withdrawn version")

@@ -77,8 +77,8 @@ def test_a_small_change_costs_few_walks_and_syncs(machine, disk):
     assert whole["syncfs"] == (2 if disk.kind == "unjournaled" else 0)
     assert whole["fsync"] <= 8
     assert (before["newfstatat"], before["linkat"], before["openat"]) == (2, 0, 0)
-    # The removal and the scan each take a status.
-    assert (after["newfstatat"], after["unlinkat"], after["linkat"], after["openat"]) == (2, 1, 1, 0)
+    # The removal, the link and the scan each take a status.
+    assert (after["newfstatat"], after["unlinkat"], after["linkat"], after["openat"]) == (3, 1, 1, 0)
     # One for each walk, and two for each old tree's comparison with the current one.
     assert after["listings"] == 7
 
@@ -99,6 +99,23 @@ def test_an_edit_between_the_switch_and_the_pruning_is_undone(machine):
         machine.result(number)
     machine.deploy(release(4))
     assert read_tree(machine.current) == release(4)
+
+
+@pytest.mark.parametrize("files", [8, FILES])
+def test_an_edit_next_to_a_link_or_an_unlink_is_undone(tmp_path, server, files):
+    """A small tree is linked during the build, and a large one after the pruning."""
+    library = shim(tmp_path, SOURCE.with_name("edit_after_call.c"))
+    order = tmp_path / "order"
+    with DeployingMachine(tmp_path, server) as machine:
+        start(machine, "env", f"LD_PRELOAD={library}", f"EDIT_ORDER={order}")
+        machine.deploy(release(1, files))
+        machine.deploy(release(2, files))
+        for number, call in ((3, "unlinkat"), (5, "linkat")):
+            order.symlink_to(f"{call} {machine.current}/d3/f7")
+            machine.deploy(release(number, files))
+            assert not order.is_symlink(), "no edit was made"
+            machine.deploy(release(number + 1, files))
+            assert read_tree(machine.current) == release(number + 1, files)
 
 
 def describe(tree):

@@ -3,15 +3,29 @@ import StreamDiffCore
 
 /// Keeps a deployment's scan cache valid while the current tree's files gain or lose names, which changes their stamps.
 ///
-/// A file gets a new stamp if it had the cached one just before the first such change, and has the same inode, size and
-/// modification time after the last. Any other file keeps its old stamp, so the next scan reads it if it has changed.
-/// Calls block.
+/// A file gets a new stamp only if those changes explain it: the file had the cached stamp just before the first one, and its
+/// change time was never later than the end of the latest one. Any other file keeps its old stamp, so the next scan reads it.
+///
+/// That misses an edit which keeps the size and the modification time, if it falls between the `stat` before a change and the
+/// next tick of the kernel's clock after it. Calls block.
 struct StampRenewal: Sendable {
+  /// The links and unlinks of one inode.
+  private struct NameChanges {
+    /// The stamp before the first one.
+    let original: FileStamp
+    /// When the latest one had ended, in the unit of `FileStamp.changed`.
+    var end: UInt64
+    var isEdited: Bool = false
+
+    func explain(_ stamp: FileStamp) -> Bool {
+      !isEdited && original.hasSameData(as: stamp) && stamp.changed <= end
+    }
+  }
+
   private var entries: [DirectoryEntry]
   private let tree: MerkleTree
   private let cache: ScanCacheFile
-  /// The stamp that each inode had before its names changed.
-  private var seen: [FileStamp.Identity: FileStamp]
+  private var seen: [FileStamp.Identity: NameChanges]
 
   init(_ content: DirectoryContent, for cache: ScanCacheFile) {
     entries = Array(content.entries)
@@ -21,17 +35,20 @@ struct StampRenewal: Sendable {
     for index in entries.indices where !entries[index].isCacheable { entries[index].stamp = nil }
   }
 
-  /// Call it before a file of any tree loses a name.
-  mutating func willUnlink(_ status: stat) {
-    if status.st_nlink > 1 { note(FileStamp(status)) }
-  }
-
-  /// Call it before a tree is linked. It looks only at the files that no removal has shown.
-  mutating func willLink(_ directory: RootedDirectory) {
-    for entry in entries {
-      guard let stamp = entry.stamp, seen[stamp.identity] == nil else { continue }
-      if let status = try? directory.status(of: entry.path) { note(FileStamp(status)) }
+  /// Call it right after a file of any tree has gained or lost a name.
+  /// - Parameter status: taken right before that.
+  mutating func noteNameChange(after status: stat) {
+    var now = timespec()
+    clock_gettime(CLOCK_REALTIME, &now)
+    let end = UInt64(truncatingIfNeeded: now.tv_sec &* 1_000_000_000 &+ now.tv_nsec)
+    let stamp = FileStamp(status)
+    guard var changes = seen[stamp.identity] else {
+      seen[stamp.identity] = NameChanges(original: stamp, end: end)
+      return
     }
+    changes.isEdited = !changes.explain(stamp)
+    changes.end = end
+    seen[stamp.identity] = changes
   }
 
   /// Takes the new stamps from the current tree, and writes the cache.
@@ -50,16 +67,12 @@ struct StampRenewal: Sendable {
     return CachedScan(entries, tree: tree)
   }
 
-  private mutating func note(_ stamp: FileStamp) {
-    if seen[stamp.identity] == nil { seen[stamp.identity] = stamp }
-  }
-
   private mutating func renew(_ presentStamp: ([UInt8]) -> FileStamp?) {
     for index in entries.indices {
-      guard let old = entries[index].stamp, seen[old.identity] == old,
+      guard let old = entries[index].stamp, let changes = seen[old.identity], changes.original == old,
         let new = presentStamp(entries[index].path)
       else { continue }
-      if old.hasSameData(as: new) { entries[index].stamp = new }
+      if changes.explain(new) { entries[index].stamp = new }
     }
     cache.save(DirectoryContent(entries, refreshing: tree))
   }

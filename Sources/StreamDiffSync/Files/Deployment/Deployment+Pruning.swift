@@ -22,6 +22,7 @@ extension Deployment {
   func retire(
     _ tree: TreeName, remaining: [TreeName], _ local: LocalPaths, savesExcluded: Bool, keepsLeftovers: Bool
   ) throws(FileError) {
+    if tree == previous { removePreviousLink() }
     do {
       if savesExcluded, local.hasKept || !local.shared.isEmpty {
         try setAside(from: tree, remaining: remaining, local)
@@ -61,6 +62,7 @@ extension Deployment {
   /// Removes the retired trees, a spare one that is out of date, and their seals.
   func finishPruning() throws(FileError) {
     if base.map({ has(Self.sparePlace(of: $0)) }) != true { retireSpare() }
+    if let previous, !has(Self.place(of: previous)) { removePreviousLink() }
     let present = try deployedTrees() + UnversionedFiles(root: root).unsortedTrees
     // Its seal names the version of an activated tree that is gone.
     TreeSeal.keep(of: present + [activated].compactMap { $0 }, at: path)

@@ -24,12 +24,15 @@ extension Deployment {
     return renewal?.finish(with: found)
   }
 
-  /// Runs `body`, which may link or unlink any file of the current tree.
-  func keepingCache<Value>(_ body: () throws(FileError) -> Value) throws(FileError) -> Value {
+  /// Runs `body`, which may link any file of the current tree. Its argument is `nil` if there is no cache to keep.
+  func keepingCache<Value>(_ body: (TreeLinker.LinkObserver?) throws(FileError) -> Value) throws(FileError)
+    -> Value
+  {
+    let wasDeferred = stamps.withLock { exchange(&$0.isDeferred, with: true) }
     beginRenewal()
-    defer { endRenewal() }
-    if let tree = openBase() { stamps.withLock { $0.renewal?.willLink(tree) } }
-    return try body()
+    defer { if !wasDeferred { saveCache() } }
+    guard stamps.withLock({ $0.renewal != nil }) else { return try body(nil) }
+    return try body { [self] status in noteNameChange(after: status) }
   }
 
   /// Removes a tree with one `stat` for each file, which serves both the cache and `isSpared`.
@@ -40,12 +43,17 @@ extension Deployment {
     beginRenewal()
     defer { endRenewal() }
     let root = root
+    var status: stat?
     try root.removeTree(top) { path in
-      let status = try? root.status(of: top + path)
-      if isSpared(path, status) { return true }
-      if let status { stamps.withLock { $0.renewal?.willUnlink(status) } }
-      return false
+      status = try? root.status(of: top + path)
+      return isSpared(path, status)
+    } didUnlink: {
+      if let status, status.st_nlink > 1 { noteNameChange(after: status) }
     }
+  }
+
+  private func noteNameChange(after status: stat) {
+    stamps.withLock { $0.renewal?.noteNameChange(after: status) }
   }
 
   private func beginRenewal() {

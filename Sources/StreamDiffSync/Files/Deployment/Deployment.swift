@@ -5,6 +5,7 @@ import Synchronization
 /// The destination of atomic pulls, locked against other pulls. All functions block.
 ///
 ///     current                  relative link to the tree in use
+///     .streamdiff-previous     relative link to the tree before it; see `setPrevious`
 ///     trees/NAME/              complete trees, which never change; see `TreeName`
 ///     trees/.next/             the tree that a pull is writing
 ///     trees/.linking/          a tree that is being linked, and becomes .next when that is done
@@ -143,7 +144,7 @@ final class Deployment: Sendable {
   /// Whether the directory also holds something else, such as the files of an ordinary pull.
   var hasOtherEntries: Bool {
     let folders = [Self.trees, Self.shared, SetAside.directory].map { String($0.dropLast()) }
-    let own = [Self.state, Self.currentLink, Volume.lostAndFound] + folders
+    let own = [Self.state, Self.currentLink, Self.previousLink, Volume.lostAndFound] + folders
     return ((try? root.names(in: [])) ?? []).contains { !own.contains(PathText.string($0)) }
   }
 
@@ -186,14 +187,14 @@ final class Deployment: Sendable {
       return linker.omitted
     }
     retireSpare()
-    return try keepingCache { () throws(FileError) in
-      try root.removeTree(Array("\(linking)/".utf8))
+    return try keepingCache { (didLink) throws(FileError) in
+      try removeTree(Array("\(linking)/".utf8))
       try makeDirectory(linking, mode: 0o700)
       // Half a tree would take the last space of a full disk.
-      defer { try? root.removeTree(Array("\(linking)/".utf8)) }
+      defer { try? removeTree(Array("\(linking)/".utf8)) }
       let linker = try TreeLinker(
         linking: path(of: current), into: "\(path)/\(linking)", local, requiresKept: requiresKept,
-        bytecode: bytecode, base: base)
+        bytecode: bytecode, base: base, didLink: didLink)
       try rename(linking, to: Self.next)
       if let warning = linker.ownerWarning { warn(warning) }
       return linker.omitted
@@ -229,15 +230,15 @@ final class Deployment: Sendable {
   /// - Returns: `nil` if that fails. Nothing of the copy then stays.
   func linkSpare(of current: TreeName, _ local: LocalPaths) -> SpareTree? {
     let (all, place) = (Array("\(Self.spares)/".utf8), Self.sparePlace(of: current))
-    let linked = try? keepingCache { () throws(FileError) -> SpareTree in
+    let linked = try? keepingCache { (didLink) throws(FileError) -> SpareTree in
       do throws(FileError) {
-        try root.removeTree(all)
+        try removeTree(all)
         for name in [Self.spares, place] { try makeDirectory(name, mode: 0o700) }
         return try SpareTree(
           linking: path(of: current), named: current, into: "\(path)/\(place)", local,
-          bytecode: PythonCache(of: current, at: path, local))
+          bytecode: PythonCache(of: current, at: path, local), didLink: didLink)
       } catch {
-        try root.removeTree(all)
+        try removeTree(all)
         throw error
       }
     }
@@ -285,7 +286,7 @@ final class Deployment: Sendable {
 
   func has(_ name: String) -> Bool { (try? root.status(of: Array(name.utf8))) != nil }
 
-  private func target(of link: String) -> TreeName? { Self.target(of: link, in: root) }
+  func target(of link: String) -> TreeName? { Self.target(of: link, in: root) }
 
   private static func target(of link: String, in root: RootedDirectory) -> TreeName? {
     guard let target = try? FileReader(root).target(of: Array(link.utf8)) else { return nil }
@@ -307,13 +308,14 @@ final class Deployment: Sendable {
     unsyncedMark.remove()
   }
 
-  /// A short link takes no block. If the disk has no inode for it, the caches give up theirs.
+  /// A short link takes no block. If the disk has no inode for it, the caches and `previousLink` give up theirs.
   func makeLink(_ name: String, holding text: String) throws(FileError) {
     unlinkat(lock.root.descriptor, name, 0)
     if symlinkat(text, lock.root.descriptor, name) == 0 { return }
     let failure = FileError.system("symlink", path: "\(path)/\(name)")
     guard failure.code == .noSpace else { throw failure }
     removeSpare()
+    removePreviousLink()
     // Each cache is named by a digest.
     for file in (try? root.names(in: Array("\(Self.state)/".utf8))) ?? []
     where file.count > 2 * Digest.byteCount {

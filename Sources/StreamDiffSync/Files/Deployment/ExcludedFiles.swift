@@ -9,10 +9,13 @@ struct ExcludedFiles: Sendable {
   /// The directories that this user cannot list. Nothing in them counts as removed.
   private(set) var unreadable: [[UInt8]] = []
 
-  init(in tree: String, _ local: LocalPaths) {
+  /// - Parameter listsLogs: whether to include the files of which `WriteAheadFiles.staysBehind` holds, so that `carry` removes
+  ///   them from this tree.
+  init(in tree: String, _ local: LocalPaths, listsLogs: Bool = false) {
     self.tree = tree
     var inodes: [[UInt8]: UInt64] = [:]
     let directory = local.hasKept ? try? RootedDirectory(opening: TreeLocation(directory: tree)) : nil
+    let logs = listsLogs ? nil : directory.map { WriteAheadFiles(in: $0, local) }
     var waiting: [[UInt8]] = [[]]
     while let parent = waiting.popLast() {
       let entries = try? directory?.entries(in: parent)
@@ -20,7 +23,8 @@ struct ExcludedFiles: Sendable {
       for (path, inode) in entries ?? [] {
         let isDirectory = DirectoryKey.isDirectory(path)
         // A pattern such as ".*" also matches the partial files of a download.
-        if local.isKept(path), !TemporaryName.matches(path[parent.count...]) {
+        if local.isKept(path), !TemporaryName.matches(path[parent.count...]), logs?.staysBehind(path) != true
+        {
           inodes[path] = isDirectory ? 0 : inode
         }
         if isDirectory, !local.isDisposable(path), !local.isShared(path) { waiting.append(path) }

@@ -22,8 +22,9 @@ struct FilesInUse {
     guard local.hasKept else { return }
     let tree = try RootedDirectory(opening: TreeLocation(directory: path))
     let locks: [ino_t: Lock] = Self.locks()
+    let logs = WriteAheadFiles(in: tree, local)
     tree.forEachFile(skipping: local.isDisposable, where: local.isKept) { path, status in
-      guard status.st_mode & S_IFMT == S_IFREG, local.isKept(path) else { return }
+      guard status.st_mode & S_IFMT == S_IFREG, local.isKept(path), !logs.staysBehind(path) else { return }
       for suffix in Self.journals where path.reversed().starts(with: suffix.utf8.reversed()) {
         let database = Array(path.dropLast(suffix.utf8.count))
         if local.isKept(database), Self.isDatabase(database, in: tree, locks) {

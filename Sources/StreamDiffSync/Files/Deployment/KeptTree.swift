@@ -18,10 +18,9 @@ struct KeptTree: Sendable {
     guard let tree = try? RootedDirectory(opening: TreeLocation(directory: inspection.path)) else {
       return nil
     }
-    let own = tree.inodes(skipping: local.contains)
+    let own = tree.inodes(without: local)
     let live =
-      (try? RootedDirectory(opening: TreeLocation(directory: current)))?.inodes(skipping: local.contains)
-      ?? [:]
+      (try? RootedDirectory(opening: TreeLocation(directory: current)))?.inodes(without: local) ?? [:]
     path = inspection.path
     let files = inspection.files.filter { own[$0] != nil }
     self.files = files
@@ -32,9 +31,13 @@ struct KeptTree: Sendable {
 }
 
 extension RootedDirectory {
-  func inodes(skipping isSkipped: ([UInt8]) -> Bool) -> [[UInt8]: FileStamp.Identity] {
+  /// Also leaves out the SQLite files that hold no data.
+  fileprivate func inodes(without local: LocalPaths) -> [[UInt8]: FileStamp.Identity] {
+    let logs = WriteAheadFiles(in: self, local)
     var inodes: [[UInt8]: FileStamp.Identity] = [:]
-    forEachFile(skipping: isSkipped) { inodes[$0] = FileStamp($1).identity }
+    forEachFile(skipping: local.contains) { path, status in
+      if !logs.holdsNoData(path) { inodes[path] = FileStamp(status).identity }
+    }
     return inodes
   }
 }

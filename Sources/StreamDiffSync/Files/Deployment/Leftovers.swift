@@ -12,6 +12,8 @@ struct Leftovers: Sendable {
   private let local: LocalPaths
   /// In key order. Of two entries with one path, the first counts.
   private var shipped: [SealedEntry] = []
+  /// The databases that are no leftovers, and beside which a reader has left files without data.
+  private var readDatabases: Set<[UInt8]> = []
 
   /// Takes a file with a new modification time for edited, and any file of a tree without a seal for added. Blocks.
   /// - Parameter others: the directories that stay, and may have the same files under the same paths.
@@ -47,8 +49,13 @@ struct Leftovers: Sendable {
     return { path, status in
       guard let root, let status else { return true }
       guard status.st_mode & S_IFMT != S_IFDIR else { return false }
+      let logs = WriteAheadFiles(in: root, local)
+      if let database = WriteAheadFile(path)?.database, readDatabases.contains(database) {
+        return !logs.hasEmptyLog(database)
+      }
       var file = describe(path, status, in: root, beside: others)
-      file.hasLeftoverJournal = databases.contains(path)
+      let hasNewCommits = readDatabases.contains(path) && !logs.hasEmptyLog(path)
+      file.hasLeftoverJournal = databases.contains(path) || hasNewCommits
       return file.isLeftover
     }
   }
@@ -62,6 +69,19 @@ struct Leftovers: Sendable {
       guard let status = try? root.status(of: path) else { return false }
       return describe(path, status, in: root, beside: others).isLeftover
     }
+    dropFilesOfReaders(in: root)
+  }
+
+  /// A database that is a leftover keeps even an empty log, because its program may still commit to it.
+  private mutating func dropFilesOfReaders(in root: RootedDirectory) {
+    let logs = WriteAheadFiles(in: root, local)
+    let databases = Set(files.filter(logs.holdsNoData).compactMap(FileNaming.database))
+    let unchanged = databases.subtracting(files)
+    files.removeAll { path in
+      guard let file = WriteAheadFile(path) else { return false }
+      return unchanged.contains(file.database)
+    }
+    readDatabases = unchanged
   }
 
   private func shippedEntry(_ path: [UInt8]) -> SealedEntry? {

@@ -25,6 +25,10 @@ struct SealedEntry: Sendable {
 
   var isDirectory: Bool { path.isEmpty || DirectoryKey.isDirectory(path) }
   var isBytecode: Bool { PythonCache.contains(path) }
+  var isEmptyFile: Bool {
+    var size = SplitMix64(seed: 0)
+    return stamp >> 32 == size.next() & 0xffff_ffff
+  }
 
   /// - Parameter stamp: `nil` for that of `status`.
   init(_ path: [UInt8], _ status: stat, stamp: UInt64? = nil, digest: UInt64 = 0) {

@@ -32,8 +32,10 @@ struct SetAside {
     throws(FileError) -> Bool
   {
     var hasSaved = false
+    let logs = WriteAheadFiles(in: old, local)
     try old.forEachFile(skipping: local.isDisposable, where: local.contains) {
       (path, status) throws(FileError) in
+      if local.isKept(path), logs.holdsNoData(path) { return }
       let identity: FileStamp.Identity = FileStamp(status).identity
       guard [S_IFREG, S_IFLNK, S_IFDIR].contains(status.st_mode & S_IFMT),
         local.isKept(path) || isUnshared(path, identity, in: old, local),

@@ -14,7 +14,7 @@ struct SpareTree: Sendable {
   private struct Directory {
     let path: [UInt8]
     /// The stamp in the current tree before the linking. Each new, removed or replaced name changes it. `nil` if the directory
-    /// holds a local path or bytecode, or if the stamp was too recent to show the next change.
+    /// holds a local path, bytecode or a `WriteAheadFile`, or if the stamp was too recent to show the next change.
     let original: FileStamp?
     let copy: FileStamp
   }
@@ -31,16 +31,19 @@ struct SpareTree: Sendable {
   /// - Parameter path: an empty directory on the file system of `current`.
   init(
     linking current: String, named tree: TreeName, into path: String, _ local: LocalPaths,
-    bytecode: PythonCache
+    bytecode: PythonCache, didLink: TreeLinker.LinkObserver?
   )
     throws(FileError)
   {
     (self.path, self.tree, patterns) = (path, tree, local.patterns)
     let original = try RootedDirectory(opening: TreeLocation(directory: current))
     var stamps: [[UInt8]: FileStamp] = [:]
-    let linker = try TreeLinker(sparing: current, into: path, local, bytecode: bytecode) { entry in
+    let linker = try TreeLinker(sparing: current, into: path, local, bytecode: bytecode, didLink: didLink) {
+      entry in
       if !entry.isEmpty, local.contains(entry) {
         if !local.isDisposable(entry) { stamps[DirectoryKey.directory(of: entry)] = nil }
+      } else if WriteAheadFile(entry) != nil {
+        stamps[DirectoryKey.directory(of: entry)] = nil
       } else if DirectoryKey.isDirectory(entry) {
         stamps[entry] = Self.stamp(ofDirectory: entry, in: original)
       }

@@ -95,6 +95,7 @@ struct TreeInspection: Sendable {
     do { status = try tree.status(of: entry.path) } catch {
       // A version may have a directory that its owner cannot enter. That directory's own entry shows a change of its mode.
       guard error.errorNumber != EACCES else { return intact.append(entry) }
+      if WriteAheadFiles(in: tree, local).explainsChange(of: entry) { return }
       // A directory may be listed only because it held an excluded file.
       if !entry.isDirectory, !entry.isBytecode, !local.contains(entry.path) { removed.append(entry.path) }
       return
@@ -103,6 +104,7 @@ struct TreeInspection: Sendable {
     let state = hasSetID ? .edited : entry.state(given: status)
     if state == .intact { return intact.append(entry.restamped(status)) }
     guard !local.contains(entry.path) else { return }
+    if !hasSetID, WriteAheadFiles(in: tree, local).explainsChange(of: entry) { return }
     if hasSetID { setIDFiles.append(entry.path) }
     if state == .touched, entry.digest != 0 || !entry.isBytecode {
       touched.append((entry, status))

@@ -4,6 +4,9 @@ import StreamDiffCore
 
 /// Makes a second tree with the content of a first: it creates the directories again, and hard-links all other entries.
 struct TreeLinker {
+  /// Is called right after each link, with the status that the file had right before it.
+  typealias LinkObserver = (stat) -> Void
+
   /// Entries that this user may not list or link, and mounts. A pull fetches them again if the keyspace has them.
   private(set) var omitted = SkippedEntries()
   /// What `init(updating:)` has changed, as `KeptScan.update` takes it; `nil` if that is unknown.
@@ -24,6 +27,7 @@ struct TreeLinker {
   private var created: [(path: [UInt8], origin: RootedDirectory)]
   private(set) var linked = 0
   private var lastFailure: FileError?
+  private var didLink: LinkObserver?
 
   /// - Parameters:
   ///   - target: an empty directory on the file system of `current`.
@@ -33,9 +37,10 @@ struct TreeLinker {
   ///     that differ get a new modification time, since an HTTP cache would take an older one for unchanged.
   init(
     linking current: String, into target: String, _ local: LocalPaths, requiresKept: Bool,
-    bytecode: PythonCache, base: (tree: KeptTree, copies: Bool)?
+    bytecode: PythonCache, base: (tree: KeptTree, copies: Bool)?, didLink: LinkObserver?
   ) throws(FileError) {
     try self.init(from: base?.tree.path ?? current, to: target, local, requiresKept: requiresKept)
+    self.didLink = didLink
     created = [([], source)]
     if let (kept, copies) = base {
       try link(copying: copies ? kept.changed : []) {
@@ -57,11 +62,12 @@ struct TreeLinker {
   /// - Parameter visit: takes each entry that it finds, and a directory before it lists that.
   init(
     sparing current: String, into target: String, _ local: LocalPaths, bytecode: PythonCache,
-    visit: ([UInt8]) -> Void
+    didLink: LinkObserver?, visit: ([UInt8]) -> Void
   )
     throws(FileError)
   {
     try self.init(from: current, to: target, local, requiresKept: false)
+    self.didLink = didLink
     created = [([], source)]
     visit([])
     try link { path in
@@ -156,10 +162,9 @@ struct TreeLinker {
   ) throws(FileError) {
     // The update of a parent may have removed it.
     guard let mode = try? target.status(of: directory).st_mode, mode & S_IFMT == S_IFDIR else { return }
-    var missing = Dictionary(try source.entries(in: directory).filter { isWanted($0.path) }.map { ($0, $1) })
-    {
-      first, _ in first
-    }
+    let logs = WriteAheadFiles(in: source, local)
+    let wanted = try source.entries(in: directory).filter { isWanted($0.path) && !logs.staysBehind($0.path) }
+    var missing = Dictionary(wanted.map { ($0, $1) }) { first, _ in first }
     var stale: [[UInt8]] = []
     for (path, inode) in try target.entries(in: directory) {
       let isRight = missing[path].map { DirectoryKey.isDirectory(path) || $0 == inode } ?? false
@@ -181,6 +186,7 @@ struct TreeLinker {
   private mutating func link(
     below start: [[UInt8]] = [[]], copying copied: Set<[UInt8]> = [], _ isWanted: ([UInt8]) -> Bool
   ) throws(FileError) {
+    let logs = WriteAheadFiles(in: source, local)
     var directories = start
     var next = 0
     while next < directories.count {
@@ -188,7 +194,7 @@ struct TreeLinker {
       try omitting(directories[next]) { [source, directory = directories[next]] () throws(FileError) in
         paths = try source.entries(in: directory).map(\.path)
       }
-      directories += try fill(paths.filter(isWanted), copied)
+      directories += try fill(paths.filter { isWanted($0) && !logs.staysBehind($0) }, copied)
       next += 1
     }
   }
@@ -202,14 +208,16 @@ struct TreeLinker {
       let isDirectory = DirectoryKey.isDirectory(path)
       var exists = false
       let isCreated = try omitting(isDirectory ? Array(path.dropLast()) : path) {
-        [source, target] () throws(FileError) in
+        [source, target, didLink] () throws(FileError) in
         let (from, name) = try source.parent(of: path)
         let to = try target.parent(of: path).directory
         // `status` throws `.changed` for an entry that is gone since the listing.
         if isDirectory { _ = try source.status(of: path, named: name, in: from) }
+        let before = isDirectory || didLink == nil ? nil : try? source.status(of: path, named: name, in: from)
         let result = withCString(name) {
           isDirectory ? mkdirat(to.descriptor, $0, 0o700) : linkat(from.descriptor, $0, to.descriptor, $0, 0)
         }
+        if result == 0, let before { didLink?(before) }
         exists = result != 0 && isDirectory && errno == EEXIST
         guard result != 0, !exists else { return }
         let failure = FileError.system(isDirectory ? "mkdir" : "link", path: target.display(path))

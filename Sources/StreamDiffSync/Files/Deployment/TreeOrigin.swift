@@ -51,7 +51,10 @@ struct TreeOrigin {
     let counted = Self.paths(deleted, except: list)
     var plan = ChangePlan(isDirectory: true)
     let location = TreeLocation(directory: Deployment.path(of: tree.description, in: path))
-    try RootedDirectory(opening: location).forEachFile(skipping: local.contains) { path, status in
+    let directory = try RootedDirectory(opening: location)
+    let logs = WriteAheadFiles(in: directory, local)
+    directory.forEachFile(skipping: local.contains) { path, status in
+      guard !logs.holdsNoData(path) else { return }
       // Python adds bytecode by itself, and can do so again.
       guard !PythonCache.contains(path) else { return }
       // About one piece for each 8 KiB.

@@ -7,8 +7,11 @@ extension RootedDirectory {
   /// - Parameters:
   ///   - top: ends in "/", unless it is a single file.
   ///   - isSpared: whether a file stays, by its path below `top`.
+  ///   - didUnlink: follows the removal of the file that `isSpared` has just seen.
   /// - Throws: the first failure, after it has removed everything else.
-  func removeTree(_ top: [UInt8], sparing isSpared: ([UInt8]) -> Bool = { _ in false }) throws(FileError) {
+  func removeTree(
+    _ top: [UInt8], sparing isSpared: ([UInt8]) -> Bool = { _ in false }, didUnlink: () -> Void = {}
+  ) throws(FileError) {
     defer { forget() }
     var waiting = [(path: top, isEmptied: false)]
     var failure: FileError?
@@ -21,6 +24,7 @@ extension RootedDirectory {
         if withCString(name, { unlinkat(parent.descriptor, $0, isDirectory ? AT_REMOVEDIR : 0) }) == 0
           || errno == ENOENT
         {
+          if !isDirectory { didUnlink() }
           continue
         }
         if errno == EISDIR {

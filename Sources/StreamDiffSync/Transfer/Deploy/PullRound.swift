@@ -174,6 +174,7 @@ struct PullRound: Sendable {
     }
     var trees = trees
     trees.goesBack = machine.isReturning
+    trees.previousAfterSwitch = machine.previousTreeAfterSwitch.flatMap { TreeName($0.utf8) }
     switch (action, seal) {
     case (.build(let forbidsLoss), _):
       if forbidsLoss {
@@ -229,6 +230,7 @@ struct PullRound: Sendable {
       }
       return back.event
     case (.prune(let previous), _):
+      if !hasSwitched { await FileThreads.run { deployment.removeStalePreviousLink() } }
       deployment.deferRenewal()
       try await trees.prune(
         in: deployment, previous: previous.flatMap { TreeName($0.utf8) },
@@ -263,7 +265,7 @@ struct PullRound: Sendable {
       offer, root: built.result.deployedRoot, isArchive: built.result.isArchive, publisher: publisher)
     seal = built.isNew ? try await trees.completeNext(verified, in: deployment) : verified
     if !built.isNew {
-      try await trees.keepCurrent(verified, except: built.bytecode, in: deployment)
+      try await trees.keepCurrent(verified, except: built.generated, in: deployment)
     }
     return .built(isNew: built.isNew)
   }

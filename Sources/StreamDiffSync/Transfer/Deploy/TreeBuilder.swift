@@ -7,8 +7,8 @@ struct TreeBuilder {
     var result: PullResult
     /// `false` if the current tree is equal to the keyspace.
     var isNew: Bool = true
-    /// The files of such a tree that Python has added or rewritten.
-    var bytecode: Set<[UInt8]> = []
+    /// The files of such a tree that Python or a reader of a SQLite database has added or rewritten.
+    var generated: Set<[UInt8]> = []
   }
 
   enum Reuse {
@@ -106,22 +106,28 @@ struct TreeBuilder {
       result: result, isNew: !current.matches(result.deployedRoot) || result.summary.entriesChanged > 0)
   }
 
-  /// - Returns: `nil` unless the current tree is equal to the keyspace, apart from what Python has written.
+  /// - Returns: `nil` unless the current tree is equal to the keyspace, apart from `Build.generated`.
   private func confirm(_ current: TreeName, in deployment: Deployment) async throws -> Build? {
     var result = try await pull(to: deployment.path(of: current), isDryRun: true)
-    let bytecode = Set(result.changes.map(\.path))
+    let generated = Set(result.changes.map(\.path))
+    let bytecode = try await FileThreads.run {
+      let tree = try RootedDirectory(opening: TreeLocation(directory: deployment.path(of: current)))
+      let logs = WriteAheadFiles(in: tree, local)
+      return generated.filter { !logs.holdsNoData($0) }
+    }
     let isEqual =
       bytecode.isEmpty || !options.cache.readsEverything && bytecode.allSatisfy(PythonCache.contains)
     guard isEqual, current.matches(result.summary.root) else { return nil }
-    let hasHiddenModes = await FileThreads.run {
-      TreeSeal(of: current, at: path).flatMap { TreeInspection(of: deployment.path(of: current), $0, local) }?
-        .hasHiddenModes == true
+    let inspection = await FileThreads.run {
+      TreeSeal(of: current, at: path).flatMap { TreeInspection(of: deployment.path(of: current), $0, local) }
     }
-    guard !hasHiddenModes else { return nil }
+    guard inspection?.hasHiddenModes != true else { return nil }
+    // Only the seal tells whether a log that is now empty was shipped with data.
+    if generated != bytecode, inspection?.edits != nil { return nil }
     await FileThreads.run { SavedPatch(in: Deployment.statePath(in: path)).remove() }
     result.isDryRun = false
-    if !bytecode.isEmpty { result.forgetChanges() }
-    return Build(result: result, isNew: false, bytecode: bytecode)
+    if !generated.isEmpty { result.forgetChanges() }
+    return Build(result: result, isNew: false, generated: generated)
   }
 
   /// Pulls the content of an edited tree into the next one, or of a missing tree into a copy of the current one.

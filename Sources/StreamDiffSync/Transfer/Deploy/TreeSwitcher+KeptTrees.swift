@@ -109,6 +109,7 @@ extension TreeSwitcher {
     try await checkFilesInUse(warns: false, unlinkingFromNextOf: deployment)
     try await run(showing: .syncing) {
       try checkSharedLinks()
+      deployment.setPrevious(previousAfterSwitch, warn: observer.warn)
       try InPlaceSwitch(deployment: deployment, local: local, warn: observer.warn).run(to: tree, seal)
     }
   }

@@ -9,6 +9,8 @@ struct TreeSwitcher: Sendable {
   let keptTrees: Int
   /// Set for a rollback, which what the failed version has left in its tree must not hold back.
   var goesBack: Bool = false
+  /// See `DeploymentMachine.previousTreeAfterSwitch`.
+  var previousAfterSwitch: TreeName?
   let isGuarded: Bool
   /// See `DeploymentOptions.setsAside`.
   let setsAside: Bool
@@ -102,8 +104,8 @@ struct TreeSwitcher: Sendable {
   }
 
   /// Records that the current tree was found equal to the keyspace.
-  /// - Parameter bytecode: the files in which it differs all the same.
-  func keepCurrent(_ seal: TreeSeal, except bytecode: Set<[UInt8]>, in deployment: Deployment) async throws {
+  /// - Parameter generated: the files in which it differs all the same.
+  func keepCurrent(_ seal: TreeSeal, except generated: Set<[UInt8]>, in deployment: Deployment) async throws {
     let unlisted = try await FileThreads.run { () -> TreeName? in
       try deployment.discardNext()
       guard let current = deployment.current else { return nil }
@@ -118,7 +120,7 @@ struct TreeSwitcher: Sendable {
     guard let unlisted else { return }
     let content = try await scan(deployment.path(of: unlisted), isArchive: seal.isArchive)
     try await FileThreads.run {
-      let listed = try seal.listing(content, in: deployment.path(of: unlisted), except: bytecode)
+      let listed = try seal.listing(content, in: deployment.path(of: unlisted), except: generated)
       listed.save(for: unlisted, at: path)
       TreeOrigin(in: deployment).record(listed, of: unlisted)
     }
@@ -134,7 +136,7 @@ struct TreeSwitcher: Sendable {
     return try await FileThreads.run {
       guard let base = deployment.base else { return nil }
       let files = ExcludedFiles(in: deployment.path(of: base), local)
-      let held = earlier ?? ExcludedFiles(in: deployment.nextPath, local)
+      let held = earlier ?? ExcludedFiles(in: deployment.nextPath, local, listsLogs: true)
       if let warning = try files.carry(to: deployment.nextPath, since: held, local, requiresAll: isGuarded) {
         observer.warn(warning)
       }
@@ -159,6 +161,7 @@ struct TreeSwitcher: Sendable {
       try checkSharedLinks()
       let isFirst = deployment.current == nil
       let scope = deployment.syncScope(ofNext: found.intact, isChecked: hasCheck)
+      deployment.setPrevious(previousAfterSwitch, warn: observer.warn)
       let tree = try deployment.switchToNext(seal.listing(found.intact), syncing: scope)
       if isFirst, deployment.hasOtherEntries {
         observer.warn(

@@ -39,7 +39,9 @@ struct DeployedContent: Sendable {
     let foreign = try await self.plan(deleting: guardsForeignFiles ? deleted : [], except: pulled)
     do { return try Clearance(trusting: plan, except: foreign) } catch {
       let added = TreeOrigin.paths(deleted, except: pulled).filter { !DirectoryKey.isDirectory($0) }
-      let example = added.min { KeyOrder.precedes($0, $1) }.map { ", such as \(printable($0))" } ?? ""
+      // SQLite keeps the journal of a shared database beside it. Sharing only the journal would corrupt the database.
+      let shareable = added.map { FileNaming.database(ofJournal: $0) ?? $0 }
+      let example = shareable.min { KeyOrder.precedes($0, $1) }.map { ", such as \(printable($0))" } ?? ""
       throw SyncLocalError(
         error,
         state:
