@@ -44,6 +44,7 @@ extension Catalog {
       let isNewest = listed == head.versions.last
       let keyspace = try (isNewest ? nil : manifest[name]) ?? soleKeyspace(name, in: manifest)
       version = VersionLog.Version(number: listed.number, root: keyspace.position.root)
+      version.bytes = keyspace.position.bytes
       version.message = manifest.message
       version.isUnusable = (try? soleKeyspace(name, in: manifest)) == nil
     } catch {

@@ -295,14 +295,18 @@ extension RepositoryPush: RetainedVersions {
     try await body(pinned(to: version))
   }
 
-  package func fileSizes(of paths: [[UInt8]], in version: VersionLog.Version) async throws -> [[UInt8]:
-    UInt64]
+  package func records(of paths: [[UInt8]], in version: VersionLog.Version) async throws -> [[UInt8]:
+    DirectoryRecord]
   {
     guard let keyspace = release?.target.keyspace else {
       preconditionFailure("only a release has a baseline")
     }
-    return try await pinned(to: version).retainedSizes(of: paths, in: keyspace, after: PublishRequest())
-      ?? [:]
+    let catalog = try await writer.repository.read()
+    guard let stored = try await catalog.manifest(ofListed: version.number)[keyspace] else { return [:] }
+    let content = try await writer.cache.content(of: stored, layers: stored.layers.count, in: catalog)
+    return try await pool.run {
+      try content.directoryRecords(of: paths.filter { try content.hasRecord(of: $0) })
+    }
   }
 
   /// A client that only compares, with one version.

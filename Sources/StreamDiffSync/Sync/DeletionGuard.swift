@@ -22,6 +22,8 @@ public final class DeletionGuard: Sendable {
     private(set) var hollowed: Set<Int> = []
     /// What a refusal says about files that look replaced, but count as deleted.
     var note: String?
+    /// What a refusal says about the size and the names of the lost files.
+    var loss: String?
     /// The path of one file of `hollowed`.
     private var firstHollowed: [UInt8]?
 
@@ -48,7 +50,7 @@ public final class DeletionGuard: Sendable {
           + "--copy-links pushes what they point to"
       }
       var explained = SyncLocalError(
-        refusal.code, [refusal.detail, links, note].compactMap(\.self).joined(separator: "; "))
+        refusal.code, [refusal.detail, loss, links, note].compactMap(\.self).joined(separator: "; "))
       explained.spansRounds = refusal.spansRounds
       return explained
     }

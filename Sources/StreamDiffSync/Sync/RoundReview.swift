@@ -42,7 +42,7 @@ struct RoundReview: Sendable {
     let unrelated = exchange(&renames.unrelated, with: UnrelatedFiles())
     if options.deletionGuard.refuses(deletions, entries: entries, source: size) {
       try await unrelated.discountSuccessors(
-        in: &deletions, of: source, retainedSizes: options.retainedSizes, on: pool)
+        in: &deletions, of: source, scope: options.succession, retainedSizes: options.retainedSizes, on: pool)
     }
     let isCounted = options.deletionGuard.hasCleared(deletions)
     try options.deletionGuard.pass(deletions, entries: entries, source: size)

@@ -66,8 +66,9 @@ public struct SyncOptions: Sendable {
   var deletionTally: DeletionTally?
   /// Lets the guard pair deleted files with their successors.
   var retainedSizes: UnrelatedFiles.RetainedSizes?
+  var succession: FileSuccession.Scope = .push
   /// The source is one file, which may replace its predecessor under another name. See `ChangePlan.isTargetOneFile`.
-  var replacesPredecessor: Bool = false
+  var replacesPredecessor: Bool { succession == .releaseOfOneFile }
   public var order = Order.contentFirst
   /// Paths that are left as they are at the receiver; the source lacks them.
   public var exclusions = Exclusions.none

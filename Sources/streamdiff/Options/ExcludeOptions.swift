@@ -19,9 +19,11 @@ struct ExcludeOptions: ParsableArguments {
     var patterns: [String] = []
     for path in excludeFrom {
       let name = "--exclude-from \(printable(PathText.bytes(path)))"
-      let bytes = try Self.read(path, named: name)
+      guard path != "-" else { throw ValidationError("\(name): write /dev/stdin for standard input") }
       let found: [String]
-      do { found = try ExcludeFile.patterns(in: bytes) } catch { throw ValidationError("\(name), \(error)") }
+      do { found = try PatternFile.patterns(at: path, named: name) } catch {
+        throw ValidationError(error.detail)
+      }
       if found.isEmpty { Output.complain("\(name) has no patterns, so it excludes nothing") }
       patterns += found
     }
@@ -67,22 +69,8 @@ struct ExcludeOptions: ParsableArguments {
   private static func patterns(inRegularFile path: String) -> [String]? {
     var status = stat()
     guard stat(PathText.cString(path), &status) == 0, status.st_mode & S_IFMT == S_IFREG else { return nil }
-    guard let patterns = try? ExcludeFile.patterns(in: read(path, named: path)) else { return nil }
+    guard let patterns = try? PatternFile.patterns(at: path, named: path) else { return nil }
     // Only exceptions make the order matter.
     return patterns.contains(where: Exclusions.isException) ? patterns : Set(patterns).sorted()
-  }
-
-  private static func read(_ path: String, named name: String) throws(ValidationError) -> [UInt8] {
-    guard path != "-" else { throw ValidationError("\(name): write /dev/stdin for standard input") }
-    func failure() -> ValidationError { ValidationError("\(name): \(String(cString: strerror(errno)))") }
-    guard let file = fopen(PathText.cString(path), "re") else { throw failure() }
-    defer { fclose(file) }
-    var bytes = [UInt8](repeating: 0, count: ExcludeFile.maximumBytes + 1)
-    let count = fread(&bytes, 1, ExcludeFile.maximumBytes + 1, file)
-    guard ferror(file) == 0 else { throw failure() }
-    guard count <= ExcludeFile.maximumBytes else {
-      throw ValidationError("\(name) is larger than \(readable(binary: ExcludeFile.maximumBytes))")
-    }
-    return Array(bytes[..<count])
   }
 }

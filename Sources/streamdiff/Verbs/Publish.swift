@@ -13,13 +13,13 @@ struct Publish: ReleaseCommand {
         streamdiff publish ./public site --via canary
         streamdiff publish ./build shop --batch 1 --bake 30s
 
-      The version is SOURCE without .git. The exit code is 1 if a connected machine fails, falls silent or times out. The \
-      channel then keeps the version, and `streamdiff rollback` moves it back. With --batch or --bake, the channel moves \
+      The version is SOURCE without .git and what SOURCE/.streamdiffignore names. The exit code is 1 if a connected machine \
+      fails, falls silent or times out. The channel then keeps the version, and `streamdiff rollback` moves it back. With --batch or --bake, the channel moves \
       last, and a failure takes the machines back. The server goes on if you end the command.
 
       A SOURCE that holds this command's token or key, or the key of its CA, is refused, and so is one that would delete \
-      more than half of the files. --via promotes only if every canary runs the version, there is at least one, and the \
-      channel has not moved meanwhile. If the channel is rolled back during the upload, it stays there, and the exit code \
+      more than half of the files, replace a file by a Git LFS pointer, or lack the commits in a SQLite -wal file. --via \
+      promotes only if every canary runs the version, there is at least one, and the channel has not moved meanwhile. If the channel is rolled back during the upload, it stays there, and the exit code \
       is 5. `streamdiff push --help-hidden` describes patterns and patches.
 
       With --repo, the first version creates the repository. Its machines send no reports, so the command does not wait for \
@@ -40,7 +40,7 @@ struct Publish: ReleaseCommand {
   @OptionGroup var waiting: WaitOptions
   @OptionGroup var exclusions: ExcludeOptions
   @Flag(help: "Only list what would change.") var dryRun = false
-  @Flag(help: "Allow deletion of more than half of the files.") var deleteAnyway = false
+  @Flag(help: "Allow the loss of more than half of the files, or of content.") var deleteAnyway = false
   @Flag(help: "Send what symbolic links lead to.") var copyLinks = false
   @Flag(help: "Keep the copy of SOURCE for the next patch, however large it is.") var keepBase = false
   @Flag(help: "Keep no copy of SOURCE for the next patch, and remove those of all channels.") var noKeepBase:

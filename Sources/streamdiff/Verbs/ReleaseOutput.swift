@@ -26,7 +26,7 @@ struct ReleaseOutput: Sendable {
   /// - Throws: the failure or the exit code, unless the release is complete.
   func finish(_ record: ReleaseRecord) throws {
     if let source, source.isDryRun, let plan = record.pushed {
-      print(plan: plan, of: source)
+      print(plan: plan, of: source, findings: record.findings)
     } else if connection.json, let json = json(of: record) {
       Output.print(json.text)
       // Otherwise an unknown outcome would print a second object.
@@ -61,8 +61,10 @@ struct ReleaseOutput: Sendable {
     }
   }
 
-  private func print(plan: PushResult, of source: ReleaseSource) {
-    guard !connection.json else { return Output.print(plan.json(isDryRun: true).text) }
+  private func print(plan: PushResult, of source: ReleaseSource, findings: [ReleaseFinding]) {
+    guard !connection.json else {
+      return Output.print(JSON.object(plan.members(isDryRun: true) + [Self.member(findings)]).text)
+    }
     for change in plan.changes { Output.print(change.plannedText) }
     let headline = "would push \(PathText.display(source.path)) to \(target.keyspace)"
     Output.print(plan.summary.text(headline, isPresentRoot: true))
@@ -155,11 +157,34 @@ struct ReleaseOutput: Sendable {
 
   // MARK: JSON
 
-  /// - Returns: `nil` if the release has ended before it had a version.
+  private static func member(_ findings: [ReleaseFinding]) -> (String, JSON) {
+    let objects: [JSON] = findings.map { finding in
+      let paths: [JSON] = finding.paths.map {
+        .string(String(validating: $0, as: UTF8.self) ?? printable($0))
+      }
+      return .object([
+        ("kind", .string(finding.kind.rawValue)), ("refused", .bool(finding.isRefused)),
+        ("paths", .array(paths)), ("count", .number(finding.count)), ("message", .string(finding.message)),
+      ])
+    }
+    return ("findings", .array(objects))
+  }
+
+  /// - Returns: `nil` unless the review has refused the source.
+  private func refusal(in record: ReleaseRecord) -> JSON? {
+    guard let failure = record.failure, record.findings.contains(where: \.isRefused) else { return nil }
+    return .object([
+      ("keyspace", .string("\(target.keyspace)")), ("channel", .string("\(target.channel)")),
+      ("version", .null),
+      ("moved", .bool(false)), ("refused", .string(failure.detail)), Self.member(record.findings),
+    ])
+  }
+
+  /// - Returns: `nil` if the release has ended before it had a version, for another reason than its review.
   private func json(of record: ReleaseRecord) -> JSON? {
     guard
       let version = (record.target ?? record.canaries)?.stage.version.number ?? record.pushed?.version?.number
-    else { return nil }
+    else { return refusal(in: record) }
     var previous = record.target?.stage.previous ?? record.initialVersion
     if case .rollback = goal, record.target?.stage.change == .unchanged { previous = nil }
     var members = record.pushed?.members(isDryRun: false).filter { $0.0 != "version" } ?? []
@@ -168,6 +193,7 @@ struct ReleaseOutput: Sendable {
       ("version", .number(version)), ("previous_version", previous.map { .number($0) } ?? .null),
     ]
     members += repositoryMembers
+    if goal.pushes { members.append(Self.member(record.findings)) }
     let isUnknown = record.failure?.kind == .unknown
     members.append(("moved", isUnknown ? .null : .bool(record.target?.stage.change == .moved)))
     if isUnknown, let failure = record.failure {

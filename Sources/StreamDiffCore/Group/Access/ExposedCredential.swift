@@ -49,7 +49,9 @@ package struct ExposedCredential: Equatable, Sendable {
   }
 
   /// A pattern that excludes the file. A "?" stands for each character that a terminal or an argument cannot carry.
-  package var pattern: String {
+  package var pattern: String { Self.pattern(for: path) }
+
+  package static func pattern(for path: [UInt8]) -> String {
     let anchored = "/" + Self.escaped(path)
     guard anchored.utf8.count > Glob.maximumBytes else { return anchored }
     return "**/" + Self.escaped(Array(path.split(separator: UInt8(ascii: "/")).last ?? []))

@@ -1,7 +1,7 @@
 /// Pairs deleted files with the new ones that succeed them under another number or hash, such as those of the next
 /// checkpoint. Their content may differ entirely, so a pair is safe only while the deleted file can be restored.
 ///
-/// It sorts the files once for each `PathStem`, and needs memory in proportion to their paths.
+/// It sorts the files once for each `PathKinship`, and needs memory in proportion to their paths.
 package enum FileSuccession {
   package struct File: Hashable, Sendable {
     package let path: [UInt8]
@@ -20,6 +20,16 @@ package enum FileSuccession {
   package struct Pair: Hashable, Sendable {
     package let old: Int
     package let new: Int
+  }
+
+  /// Decides which paths are related closely enough.
+  package enum Scope: Sendable {
+    /// The paths are equal apart from numbers and hashes.
+    case push
+    /// They may also differ in the letters of a version.
+    case releaseOfOneFile
+    /// Files of the same directory and extension pair too, however a bundler has named them.
+    case release
   }
 
   private struct Group {
@@ -45,21 +55,55 @@ package enum FileSuccession {
     return deleted.indices.compactMap { old in found[old].map { Pair(old: old, new: $0) } }
   }
 
+  /// Whether each deleted path may have a successor. Only those need their sizes looked up.
+  package static func candidates(of deleted: [[UInt8]], among added: [[UInt8]], in scope: Scope) -> [Bool] {
+    var isCandidate = [Bool](repeating: false, count: deleted.count)
+    for kinship in kinships(in: scope) {
+      let keys = Set(added.compactMap(kinship.key))
+      for old in deleted.indices where !isCandidate[old] {
+        isCandidate[old] = kinship.key(deleted[old]).map(keys.contains) ?? false
+      }
+    }
+    return isCandidate
+  }
+
   /// - Returns: pairs in the order of `deleted`. No file is in two of them.
-  package static func pairs(of deleted: [File], among added: [File]) -> [Pair] {
+  package static func pairs(of deleted: [File], among added: [File], in scope: Scope = .push) -> [Pair] {
     var (old, new) = (largestFirst(deleted), largestFirst(added))
     var pairs: [Pair] = []
-    for stem in PathStem.allCases {
+    for kinship in kinships(in: scope) {
       var groups: [[UInt8]: Group] = [:]
-      for index in old { groups[stem.of(deleted[index].path), default: Group()].old.append(index) }
-      for index in new { groups[stem.of(added[index].path)]?.new.append(index) }
-      let found = groups.values.flatMap { match($0, deleted, added) }
+      for index in old {
+        if let key = kinship.key(deleted[index].path) { groups[key, default: Group()].old.append(index) }
+      }
+      for index in new {
+        if let key = kinship.key(added[index].path) { groups[key]?.new.append(index) }
+      }
+      var found = groups.values.flatMap { match($0, deleted, added) }
+      if kinship == .place, !holdsHalf(added, of: deleted) { found = [] }
       let (pairedOld, pairedNew) = (Set(found.map(\.old)), Set(found.map(\.new)))
       old.removeAll(where: pairedOld.contains)
       new.removeAll(where: pairedNew.contains)
       pairs += found
     }
     return pairs.sorted { $0.old < $1.old }
+  }
+
+  /// The closest comes first.
+  private static func kinships(in scope: Scope) -> [PathKinship] {
+    let stems = PathStem.allCases.map(PathKinship.stem)
+    switch scope {
+    case .push: return stems
+    case .releaseOfOneFile: return stems + [.version]
+    case .release: return stems + [.version, .place]
+    }
+  }
+
+  /// A part of a build has the same directories and extensions as the whole, but fewer bytes.
+  private static func holdsHalf(_ added: [File], of deleted: [File]) -> Bool {
+    let oldBytes = deleted.reduce(0) { $0 + Double($1.size) }
+    let newBytes = added.reduce(0) { $0 + Double($1.size) }
+    return 2 * newBytes >= oldBytes
   }
 
   /// Leaves out empty files.

@@ -9,7 +9,7 @@ package enum PathStem: Int, CaseIterable, Comparable, Sendable {
   case allHashes
 
   /// Stands for what is ignored. No path contains it.
-  private static let wildcard: UInt8 = 0
+  static let wildcard: UInt8 = 0
   /// Characters of the hash that Vite, Rollup and esbuild append to a name.
   private static let bundlerHashLength = 8
   /// From this length on, a word that looks random is a hash wherever it stands.

@@ -8,22 +8,28 @@ package struct Baseline: Hashable, Sendable {
   package let substitutes: [VersionLog.Version]
   /// For a new channel, the version of `stable`; `nil` if there is none, or it has the newest version's content.
   package let stable: VersionLog.Version?
+  /// The keyspace's newest version.
+  private let newest: VersionLog.Version?
 
   package init(
     version: VersionLog.Version?, isNewest: Bool, substitutes: [VersionLog.Version],
-    stable: VersionLog.Version? = nil
+    stable: VersionLog.Version? = nil, newest: VersionLog.Version? = nil
   ) {
     self.version = version
     self.isNewest = isNewest
     self.substitutes = substitutes
     self.stable = stable
+    self.newest = newest
   }
 
   /// Whether the keyspace is known to have a version.
   package var hasVersion: Bool { version != nil || stable != nil }
 
+  /// The version with which `ReleaseReview` compares the source.
+  package var reviewed: VersionLog.Version? { version ?? stable ?? newest }
+
   /// This baseline after another push has published a version.
   package var overtaken: Baseline {
-    Baseline(version: version, isNewest: false, substitutes: substitutes, stable: stable)
+    Baseline(version: version, isNewest: false, substitutes: substitutes, stable: stable, newest: newest)
   }
 }

@@ -100,6 +100,11 @@ package struct ChangePlan: Sendable {
   /// Stops counting a removed file, because it was renamed or has a successor.
   package mutating func excuse(_ path: ArraySlice<UInt8>) { excusedFiles.insert(path.hashValue) }
 
+  /// Whether a file is removed, and has neither a new name nor a successor.
+  package func loses(_ path: ArraySlice<UInt8>) -> Bool {
+    removals.files.contains(path.hashValue) && !excusedFiles.contains(path.hashValue)
+  }
+
   /// Whether the receiver holds nothing but one file, and that file has a new name or a successor.
   var replacesOnlyFile: Bool {
     heldFiles == 1 && removals.directories.isEmpty && removals.files == excusedFiles

@@ -47,7 +47,11 @@ package struct Clearance: Sendable {
     }
     if plan.isDirectory {
       let heldRecords = plan.heldRecords + gone.records
-      try DeletionRefusal.check(removals.records, of: heldRecords, .records, earlier: counted.records)
+      guard 2 * removals.records <= heldRecords else {
+        throw DeletionRefusal(
+          count: removals.files.count, total: heldFiles ?? 0, unit: .files, isBySize: true,
+          earlier: counted.files.count)
+      }
     }
     counted = removals
   }
@@ -107,14 +111,16 @@ package struct DeletionRefusal: Error, Hashable, Sendable {
     case files
     case entries
     case lines
-    case records = "records and pieces of files"
   }
 
   package let count: Int
+  /// 0 if a comparison was still counting.
   package let total: Int
   package let unit: Unit
   var isTargetEmpty: Bool = false
   var isTargetOneFile: Bool = false
+  /// Whether the size of the files exceeds the limit, and not their number.
+  var isBySize: Bool = false
   /// How many of `count` have passed in earlier rounds.
   var earlier: Int = 0
 
@@ -129,12 +135,17 @@ package struct DeletionRefusal: Error, Hashable, Sendable {
   ///   - source: what the receiver becomes equal to.
   ///   - state: what the transfer has done already, if the counts do not tell.
   package func message(source: String, state: String? = nil) -> String {
-    let loss = "this would delete \(count) of the \(total) \(unit.rawValue) there"
+    let share = total > 0 || !isBySize ? "\(count) of the \(total)" : "at least \(count)"
+    let loss = "this would delete \(share) \(unit.rawValue) there"
     let done = state ?? (earlier == 0 ? "nothing has been changed" : "\(earlier) have been deleted before")
     if isTargetOneFile {
       let lost = count == 0 ? "this would delete the directories there" : loss
       return
         "\(source) is one file, which may replace only a single file of a similar name and size: \(lost); \(done)"
+    }
+    if isBySize {
+      let lost = count == 0 ? "this would delete directories there" : loss
+      return "\(lost), which by size is more than half; \(done)"
     }
     return isTargetEmpty ? "\(source) is empty: \(loss); \(done)" : "\(loss), more than half; \(done)"
   }

@@ -7,6 +7,8 @@ package struct Restoration: Hashable, Sendable {
     fileprivate var bytes: [[UInt8]: Int] = [:]
     /// The paths that the version lacks.
     fileprivate var added: Set<[UInt8]> = []
+    /// For each path, the number of the version's entries that a push would delete.
+    private var deletions: [[UInt8]: Int] = [:]
     /// For each file that the version has under another name, with or without an edit, that name.
     package var oldNames: [[UInt8]: [UInt8]] = [:]
 
@@ -17,12 +19,19 @@ package struct Restoration: Hashable, Sendable {
         let path = Array(ContentID.path(of: operation.key))
         guard case .put(let valueBytes) = operation.change else {
           bytes[path, default: 0] += 0
+          deletions[path, default: 0] += 1
           continue
         }
         bytes[path, default: 0] += operation.key.count + valueBytes
         let isRecord = operation.key.count == path.count + 1
         if isRecord, operation.expectation == .absent { added.insert(path) }
       }
+    }
+
+    /// The replaced files that lose the most pieces.
+    package func mostReduced(limit: Int) -> [[UInt8]] {
+      let replaced = deletions.filter { replaces($0.key) }
+      return replaced.sorted { $0.value > $1.value }.prefix(limit).map(\.key)
     }
 
     /// Whether the source has new content for a file that the version has, perhaps under another name.

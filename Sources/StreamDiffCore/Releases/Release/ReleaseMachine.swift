@@ -180,7 +180,7 @@ package struct ReleaseMachine: Sendable {
     return .push(
       Baseline(
         version: position.current, isNewest: position.isAtNewest, substitutes: substitutes,
-        stable: position.stableForNewChannel))
+        stable: position.stableForNewChannel, newest: position.versions.first))
   }
 
   /// The channels' versions that make a push unnecessary, because no channel would have to move down to reach them.

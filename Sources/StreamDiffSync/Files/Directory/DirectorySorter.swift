@@ -114,7 +114,7 @@ public struct DirectorySorter<Source: SyncSource>: OperationSorter {
     if isFile { deletions.extra += 1 }
     deleted = path
     isDeletionSkipped = options.leavesAlone(path)
-    if isDeletionSkipped, isFile, try sourceHas(path + [UInt8(ascii: "/")]) {
+    if isDeletionSkipped, isFile, try source.hasRecord(of: path + [UInt8(ascii: "/")]) {
       guard !options.exclusions.contains(path) else {
         throw SyncLocalError(
           .inTheWay,
@@ -152,7 +152,7 @@ public struct DirectorySorter<Source: SyncSource>: OperationSorter {
   private mutating func fileInTheWay(of path: [UInt8]) throws -> ArraySlice<UInt8>? {
     for slash in path.indices.reversed() where path[slash] == UInt8(ascii: "/") {
       if freeDirectory.starts(with: path[...slash]) { break }
-      if try sourceHas(Array(path[..<slash])) { return path[..<slash] }
+      if try source.hasRecord(of: Array(path[..<slash])) { return path[..<slash] }
     }
     freeDirectory = path.lastIndex(of: UInt8(ascii: "/")).map { Array(path[...$0]) } ?? []
     return nil
@@ -179,13 +179,6 @@ public struct DirectorySorter<Source: SyncSource>: OperationSorter {
     } else {
       sorted.now.append((released.record, false))
     }
-  }
-
-  private func sourceHas(_ path: [UInt8]) throws -> Bool {
-    let key = DirectoryKey.record(path)
-    var records: [DigestRecord] = []
-    try source.readRecords(from: key, to: key + [0], limit: 1, into: &records)
-    return !records.isEmpty
   }
 }
 

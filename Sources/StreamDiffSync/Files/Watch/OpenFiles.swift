@@ -88,8 +88,10 @@ extension UnfinishedFile {
   /// How long a new file must stay unchanged, to reveal a writer that opens it again for each write.
   private static let quietTime = Duration.milliseconds(250)
 
-  static func remainingQuietTime(of source: DirectorySource) -> Duration {
-    let newest = source.content.entries.lazy.compactMap(\.stamp?.changed).max() ?? 0
+  /// - Parameter change: the last change of a directory, in Unix nanoseconds.
+  static func remainingQuietTime(of source: DirectorySource, after change: UInt64, at now: UInt64) -> Duration
+  {
+    let newest = max(change, source.content.entries.lazy.compactMap(\.stamp?.changed).max() ?? 0)
     let age = Duration.seconds(max(0, Double(now) - Double(newest)) / 1e9)
     return max(.zero, quietTime - age)
   }

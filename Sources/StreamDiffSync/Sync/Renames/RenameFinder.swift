@@ -148,7 +148,8 @@ struct RenameFinder: Sendable {
         isPush ? $0.local : $0.remote
       })
     let added = changes.filter { $0.onlySide == (isPush ? .local : .remote) && !taken.contains($0.path) }
-    guard !added.isEmpty else { return }
+    // A push names the lost files in its refusal.
+    guard isPush || !added.isEmpty else { return }
     let samples = added.map { isPush ? $0.sample : EditedCopies.Sample(ids[$0.remoteIDs]) }
     var copies = EditedCopies(among: samples)
     var edited: Set<Int> = []
@@ -172,7 +173,9 @@ struct RenameFinder: Sendable {
   /// - Parameter localContents: the sorted pages and pieces of a local file, if this side deletes.
   func find(reading read: Read, localContents: ([UInt8]) -> [ContentID] = { _ in [] }) throws -> Renames {
     var renames = Renames(isComplete: isComplete)
-    guard changes.count > 1, changes.contains(where: { $0.onlySide != .local }) else { return renames }
+    guard changes.count > 1 || deletingSide == .remote && changes.first?.onlySide == .remote,
+      changes.contains(where: { $0.onlySide != .local })
+    else { return renames }
     var local = try localFiles(read)
     for index in changes.indices where changes[index].onlySide != .local {
       match(index, in: &local, &renames)

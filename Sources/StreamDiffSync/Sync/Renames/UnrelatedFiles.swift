@@ -5,6 +5,9 @@ struct UnrelatedFiles: Sendable {
   /// Reads the sizes of files in the version that a push replaces; `nil` unless that version stays retained afterwards.
   typealias RetainedSizes = @Sendable (_ paths: [[UInt8]]) async throws -> [[UInt8]: UInt64]?
 
+  /// The number of deleted files whose sizes are read although they cannot have a successor. Each read is a request.
+  private static let measuredFiles: Int = 1000
+
   var deleted: [Renames.Move] = []
   var added: [(path: [UInt8], pieces: Int)] = []
 
@@ -19,34 +22,70 @@ struct UnrelatedFiles: Sendable {
       + "only in an atomic push that retains the previous version, and in `pull --atomic` of its result"
   }
 
-  /// Stops counting the deleted files that have a successor, if the receiver retains them.
+  /// Stops counting the deleted files that have a successor, if the receiver retains them. For a refusal, it notes
+  /// which files are still lost.
   func discountSuccessors(
-    in round: inout DeletionGuard.Round, of source: any SyncSource, retainedSizes: RetainedSizes?,
-    on pool: ReadPool
+    in round: inout DeletionGuard.Round, of source: any SyncSource, scope: FileSuccession.Scope,
+    retainedSizes: RetainedSizes?, on pool: ReadPool
   ) async throws {
-    let namesakes = try await pool.run { self.namesakes }
-    guard let example = namesakes.first else { return }
-    let candidates = namesakes.map { deleted[$0.old] }
-    guard let oldSizes = try await retainedSizes?(candidates.map(\.oldPath)) else {
-      round.note = note(on: example)
-      return
+    let (isCandidate, namesakes) = try await pool.run {
+      let paths = deleted.map(\.oldPath)
+      return (FileSuccession.candidates(of: paths, among: added.map(\.path), in: scope), self.namesakes)
     }
-    let pairs = try await pool.run {
-      let newSizes = try source.fileSizes(of: added.map(\.path))
-      let old = candidates.map {
-        FileSuccession.File(
-          path: $0.oldPath, size: oldSizes[$0.oldPath] ?? 0, pieces: $0.contents.count(where: \.isPiece))
-      }
-      let new = added.map {
-        FileSuccession.File(path: $0.path, size: newSizes[$0.path] ?? 0, pieces: $0.pieces)
-      }
-      return FileSuccession.pairs(of: old, among: new)
+    let largestFirst = deleted.indices.sorted { deleted[$0].contents.count > deleted[$1].contents.count }
+    let largest = Set(largestFirst.prefix(Self.measuredFiles))
+    let measured = deleted.indices.filter { isCandidate[$0] || largest.contains($0) }.map { deleted[$0] }
+    guard !measured.isEmpty else { return }
+    let oldSizes = try await retainedSizes?(measured.map(\.oldPath))
+    if let oldSizes {
+      let pairs = try await pool.run { try self.pairs(of: measured, oldSizes, in: source, scope: scope) }
+      for pair in pairs { round.plan.excuse(measured[pair.old].oldPath[...]) }
     }
-    for pair in pairs { round.plan.excuse(candidates[pair.old].oldPath[...]) }
-    let paired = Set(pairs.map(\.old))
-    let unpaired = candidates.indices.filter { !paired.contains($0) }.map { candidates[$0] }
-    guard let largest = unpaired.max(by: { $0.contents.count < $1.contents.count }) else { return }
-    round.note = "\(printable(largest.oldPath)) has no successor of its own with a similar size"
+    let plan = round.plan
+    let lost = largestFirst.map { deleted[$0].oldPath }.filter { plan.loses($0[...]) }
+    round.loss = Self.describe(lost, sizes: oldSizes)
+    if oldSizes == nil {
+      round.note = namesakes.first.map(note)
+    } else {
+      let related = Set(namesakes.map { deleted[$0.old].oldPath })
+      round.note = lost.first(where: related.contains).map {
+        "\(printable($0)) has no successor of its own with a similar size"
+      }
+    }
+  }
+
+  /// Blocks.
+  private func pairs(
+    of files: [Renames.Move], _ oldSizes: [[UInt8]: UInt64], in source: any SyncSource,
+    scope: FileSuccession.Scope
+  ) throws -> [FileSuccession.Pair] {
+    let newSizes = try source.fileSizes(of: added.map(\.path))
+    let old = files.map {
+      FileSuccession.File(
+        path: $0.oldPath, size: oldSizes[$0.oldPath] ?? 0, pieces: $0.contents.count(where: \.isPiece))
+    }
+    let new = added.map {
+      FileSuccession.File(path: $0.path, size: newSizes[$0.path] ?? 0, pieces: $0.pieces)
+    }
+    return FileSuccession.pairs(of: old, among: new, in: scope)
+  }
+
+  /// - Parameter lost: those with the most pieces first.
+  private static func describe(_ lost: [[UInt8]], sizes: [[UInt8]: UInt64]?) -> String? {
+    guard !lost.isEmpty else { return nil }
+    let limit = ReleaseFinding.maximumPaths
+    guard let sizes else {
+      let names = lost.prefix(limit).map { printable($0) }
+      return "the loss includes \(ReleaseFinding.list(names, of: names.count))"
+    }
+    let known = lost.compactMap { path in sizes[path].map { (path: path, size: $0) } }
+    let names = known.sorted { $0.size > $1.size }.prefix(limit).map {
+      "\(printable($0.path)) (\(readable(bytes: $0.size)))"
+    }
+    guard !names.isEmpty else { return nil }
+    let bytes = readable(bytes: known.reduce(UInt64(0)) { $0 &+ $1.size })
+    let amount = known.count < lost.count ? "at least \(bytes)" : bytes
+    return "the loss is \(amount), in \(ReleaseFinding.list(Array(names), of: lost.count))"
   }
 }
 
@@ -60,15 +99,29 @@ extension SyncSource {
   }
 
   /// Blocks.
+  package func hasRecord(of path: [UInt8]) throws -> Bool {
+    let key = DirectoryKey.record(path)
+    var records: [DigestRecord] = []
+    try readRecords(from: key, to: key + [0], limit: 1, into: &records)
+    return !records.isEmpty
+  }
+
+  /// Blocks.
   /// - Parameter paths: files of this content, in key order.
   package func fileSizes(of paths: [[UInt8]]) throws -> [[UInt8]: UInt64] {
-    var sizes: [[UInt8]: UInt64] = [:]
+    try directoryRecords(of: paths).mapValues(\.size)
+  }
+
+  /// Blocks.
+  /// - Parameter paths: files of this content, in key order.
+  package func directoryRecords(of paths: [[UInt8]]) throws -> [[UInt8]: DirectoryRecord] {
+    var records: [[UInt8]: DirectoryRecord] = [:]
     var rest = paths[...]
     while !rest.isEmpty {
       try readDirectoryRecords(Array(rest.prefix(SessionLimits.batchOperations))) {
-        sizes[rest.removeFirst()] = $0.size
+        records[rest.removeFirst()] = $0
       }
     }
-    return sizes
+    return records
   }
 }

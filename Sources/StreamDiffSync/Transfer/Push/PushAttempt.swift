@@ -124,7 +124,7 @@ struct PushAttempt {
       var check = SyncOptions(keyspace: options.keyspace, kind: options.kind, session: .random())
       check.isCompareOnly = true
       check.exclusions = options.exclusions
-      check.replacesPredecessor = options.replacesPredecessor
+      check.succession = options.succession
       check.retainedSizes = options.retainedSizes
       _ = try await local.push(to: client, options: check)
     }

@@ -28,6 +28,8 @@ struct PushDriver {
     var verdicts: [PushPlan.Reference: ReleaseVersions.Verdict] = [:]
     var judged: PushResult?
     var sent: PushResult?
+    /// What the review of a dry run refuses.
+    var reviewRefusal: ClientFailure?
     var remainingDamage: ClientFailure?
 
     /// The version that a release has been compared with before it was sent.
@@ -145,7 +147,12 @@ struct PushDriver {
     let (bases, local, format) = (bases, scanned.local, format)
     let needsBase = !scanned.options.isCompareOnly
     async let chosen = needsBase ? bases.choose(for: local, as: format, beside: early) : nil
-    try await transfer.requireFinished(&scanned, scannedFrom: scanStart, mayOverlap: !scanned.mayHaveDraft)
+    do {
+      try await transfer.requireFinished(&scanned, scannedFrom: scanStart, mayOverlap: !scanned.mayHaveDraft)
+    } catch {
+      let refusal = await options.review?.refusal(ofOpen: local)
+      throw refusal ?? error
+    }
     if let chosen = try await chosen {
       choice = chosen
       scanned.options.base = try? chosen.base.get()
@@ -182,6 +189,8 @@ struct PushDriver {
       guard options.isDryRun || attempt.local.unread.isEmpty else {
         throw ClientFailure(unpublished: attempt.local.unread)
       }
+      progress.reviewRefusal = try await options.review?.run(attempt, after: baseline?.reviewed, in: versions)
+      if let refusal = progress.reviewRefusal, !options.isDryRun { throw refusal }
     }
     let isDirectory = if case .directory = attempt.local { true } else { false }
     return .planned(source: attempt.local.tree.root, isDirectory: isDirectory, baseline)
@@ -231,6 +240,7 @@ struct PushDriver {
       result.summary.entriesChanged = judged.summary.entriesChanged
       result.deleted = judged.deleted
     }
+    if let refusal = progress.reviewRefusal { result.refusal = refusal }
     if release != nil {
       // The publisher moves the channel next, even to content that has needed no seal.
       result.version?.missedChannels = []

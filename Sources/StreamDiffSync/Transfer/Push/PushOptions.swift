@@ -33,6 +33,8 @@ public struct PushOptions: Sendable {
   package var baseline: (@Sendable () async throws -> Baseline)?
   /// Whether to warn if the source includes `.git`, because anybody may be able to read the destination.
   package var warnsOfGit: Bool = false
+  /// Reviews the source of that release before anything is stored.
+  var review: SourceReview?
   /// The channel of that release.
   var channel: VersionTag?
   public var cache = ScanCache.standard

@@ -219,7 +219,7 @@ struct PushTransfer {
     session.isCompareOnly = options.isDryRun
     session.deletions = options.deletions
     session.deletionTally = options.deletionTally
-    session.replacesPredecessor = options.baseline != nil && options.format == .file
+    if options.baseline != nil { session.succession = options.format == .file ? .releaseOfOneFile : .release }
     session.overwrites = options.overwrites
     session.writer = WriterQueue.name
     if !options.deletesExcluded { session.exclusions = exclusions }

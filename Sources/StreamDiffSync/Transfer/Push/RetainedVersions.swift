@@ -7,9 +7,16 @@ package protocol RetainedVersions: Sendable {
   func comparing<Value>(with version: VersionLog.Version, _ body: (any PushClient) async throws -> Value)
     async throws -> Value
   /// - Parameter paths: in key order.
-  func fileSizes(of paths: [[UInt8]], in version: VersionLog.Version) async throws -> [[UInt8]: UInt64]
+  /// - Returns: the records of those paths that the version has.
+  func records(of paths: [[UInt8]], in version: VersionLog.Version) async throws -> [[UInt8]: DirectoryRecord]
   /// The same versions on a server, which keeps drafts and can restore files from them; `nil` for a repository.
   var onServer: KeyspaceVersions? { get }
+}
+
+extension RetainedVersions {
+  func fileSizes(of paths: [[UInt8]], in version: VersionLog.Version) async throws -> [[UInt8]: UInt64] {
+    try await records(of: paths, in: version).mapValues(\.size)
+  }
 }
 
 extension KeyspaceVersions: RetainedVersions {
@@ -32,6 +39,7 @@ extension PushClient {
     var options = SyncOptions(keyspace: keyspace, kind: kind, session: .random())
     options.isCompareOnly = true
     options.deletions = .guarded
+    options.succession = .release
     options.deletionGuard = DeletionGuard(source: name)
     options.retainedSizes = { try await retainedSizes(of: $0, in: keyspace, after: PublishRequest()) }
     var refusal: ClientFailure?

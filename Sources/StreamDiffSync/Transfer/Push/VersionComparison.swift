@@ -45,19 +45,14 @@ extension KeyspaceVersions {
     }
   }
 
-  func records(of paths: [[UInt8]], in version: VersionLog.Version) async throws -> [[UInt8]: DirectoryRecord]
+  package func records(of paths: [[UInt8]], in version: VersionLog.Version) async throws -> [[UInt8]:
+    DirectoryRecord]
   {
     try await reading(version) { reader in
       var records: [[UInt8]: DirectoryRecord] = [:]
       try await reader.forEachRecord(of: paths, in: keyspace) { records[$0] = $1 }
       return records
     }
-  }
-
-  package func fileSizes(of paths: [[UInt8]], in version: VersionLog.Version) async throws -> [[UInt8]:
-    UInt64]
-  {
-    try await records(of: paths, in: version).mapValues(\.size)
   }
 
   /// Asks the log whether a read has failed because its version is gone. The server gives no typed reason for that.
@@ -128,7 +123,8 @@ private struct VersionChange {
     var round = sorter.deletions
     round.plan.excuse(renames)
     try await renames.unrelated.discountSuccessors(
-      in: &round, of: new, retainedSizes: { _ in old.mapValues(\.size) }, on: versions.client.pool)
+      in: &round, of: new, scope: .release, retainedSizes: { _ in old.mapValues(\.size) },
+      on: versions.client.pool)
     let files = try await countFiles(in: to)
     try deletionGuard.pass(round, entries: from.entries, source: (to.entries, files))
   }

@@ -11,6 +11,7 @@ package struct ReleaseDriver {
   private let source: ReleaseSource?
   private let options: ReleaseOptions
   private let observer: any TransferObserver
+  private let review: SourceReview
   private var machine: ReleaseMachine
   private var record: ReleaseRecord = ReleaseRecord()
   /// The failure that ends the release, unless the machine recovers from it.
@@ -50,6 +51,7 @@ package struct ReleaseDriver {
     self.source = source
     self.options = options
     self.observer = observer
+    review = SourceReview(allowsLoss: options.deletesAnyway, observer: observer)
     machine = ReleaseMachine(
       goal, on: channel, guardsDeletions: !options.deletesAnyway, batches: options.batches,
       expectedMachines: options.expectedMachines, hasReports: server != nil)
@@ -81,6 +83,7 @@ package struct ReleaseDriver {
 
   private mutating func finish(_ outcome: ReleaseMachine.Outcome) async -> ReleaseRecord {
     scanning.take()?.abandon()
+    record.findings = review.findings
     if let updateCopy = record.pushed?.updateCopy.take(), !Task.isCancelled { note(await updateCopy()) }
     switch outcome {
     case .done: record.undo = machine.undo
@@ -189,7 +192,8 @@ package struct ReleaseDriver {
 
   private func beginPush() -> ReleasePush {
     guard let source else { preconditionFailure("a release without a source has nothing to push") }
-    return ReleasePush(source, for: machine.target, of: store, options: options, observer: observer)
+    return ReleasePush(
+      source, for: machine.target, of: store, options: options, review: review, observer: observer)
   }
 
   private mutating func push(against baseline: Baseline) async throws -> ReleaseMachine.Event {

@@ -11,7 +11,8 @@ public struct ReleaseOptions: Sendable {
   public var timeout: Duration
   /// The rollout is incomplete if fewer machines run the version.
   public var expectedMachines: Int = 0
-  /// Lets a version lack more than half of the files that the channel has.
+  /// Lets a version lack more than half of the files that the channel has, or hold a Git LFS pointer or an outdated SQLite
+  /// database in place of real content.
   public var deletesAnyway: Bool = false
   /// `nil` if all machines switch at once.
   package var batches: BatchPolicy?
@@ -32,7 +33,8 @@ public struct ReleaseOptions: Sendable {
   }
 }
 
-/// A directory or one file to publish. A directory is published without `.git`.
+/// A directory or one file to publish. A directory is published without `.git`, StreamDiff's own cache and state, and
+/// what its file `.streamdiffignore` names.
 public struct ReleaseSource: Sendable {
   public var path: String
   /// Glob patterns of paths that the version leaves out.
@@ -61,8 +63,12 @@ public struct ReleaseSource: Sendable {
   }
 
   /// The push of a release, with all safeguards on.
+  /// - Parameter notify: takes the messages about the source's ignore file.
   /// - Throws: `.refused` if the choices do not fit the source.
-  package func pushOptions(_ release: ReleaseOptions) throws(ClientFailure) -> PushOptions {
+  package func pushOptions(_ release: ReleaseOptions, notify: (String) -> Void = { _ in })
+    throws(ClientFailure)
+    -> PushOptions
+  {
     var options = PushOptions(deletions: release.deletesAnyway ? .allowed : .guarded, isDryRun: isDryRun)
     if PathText.isFile(path) {
       guard exclude.isEmpty, !isArchive else {
@@ -72,8 +78,9 @@ public struct ReleaseSource: Sendable {
       }
       options.format = .file
     } else {
-      // It comes last, so that no exception overrides it.
-      options.exclude = exclude + [".git"]
+      let ignored = try PatternFile.ignored(in: path, notify: notify)
+      // No exception overrides a later pattern.
+      options.exclude = ignored + exclude + [".git"] + OwnDirectories(in: path, cache: cache).patterns
       if isArchive { options.format = .archive }
     }
     options.isAtomic = true

@@ -8,12 +8,13 @@ final class ReleasePush: Sendable {
 
   init(
     _ source: ReleaseSource, for channel: VersionTag, of channels: any ChannelStore, options: ReleaseOptions,
-    observer: any TransferObserver
+    review: SourceReview, observer: any TransferObserver
   ) {
     let baseline = AsyncCondition<Baseline?>(nil)
     self.baseline = baseline
     task = Task {
-      var pushing = try source.pushOptions(options)
+      var pushing = try source.pushOptions(options, notify: observer.warn)
+      pushing.review = review
       pushing.channel = channel
       pushing.cache.secrets = channels.secretSearch()
       pushing.baseline = { try await baseline.waitUnlessCancelled { $0 } }

@@ -20,6 +20,7 @@ package struct ReleaseRecord: Sendable {
   /// What the target channel named when the release began.
   package internal(set) var initialVersion: UInt64?
   package internal(set) var pushed: PushResult?
+  package internal(set) var findings: [ReleaseFinding] = []
   package internal(set) var canaries: Step?
   package internal(set) var target: Step?
   package internal(set) var undo: RollbackTarget?

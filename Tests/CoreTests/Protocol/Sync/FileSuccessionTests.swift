@@ -60,6 +60,35 @@ import Testing
     #expect(FileSuccession.namesakes(of: [Array(old.utf8)], among: [Array(new.utf8)]).isEmpty)
   }
 
+  @Test(
+    "a release pairs more than a push, and a single file needs a related name",
+    arguments: [
+      ("app-2.0rc1.jar", "app-2.0.jar", true, true), ("tzdata2025a", "tzdata2025b", true, true),
+      ("app-1.0-SNAPSHOT/bin/app", "app-1.0/bin/app", true, true), ("a-1.0.dev3/x", "a-1.0b1/x", true, true),
+      ("js/index.BvDSY1aH.js", "js/Mraktzjd.js", false, true), ("app.jar", "backup.jar", false, true),
+      ("js/one.js", "lib/two.js", false, false), ("one.js", "two.css", false, false),
+      ("server", "client", false, false), ("v1.c", "v1.h", false, false),
+    ])
+  func scopes(old: String, new: String, asOneFile: Bool, inDirectory: Bool) {
+    func isPaired(in scope: FileSuccession.Scope) -> Bool {
+      let isPaired = !FileSuccession.pairs(of: [Self.file(old)], among: [Self.file(new)], in: scope).isEmpty
+      #expect(
+        FileSuccession.candidates(of: [Array(old.utf8)], among: [Array(new.utf8)], in: scope) == [isPaired])
+      return isPaired
+    }
+    #expect(!isPaired(in: .push))
+    #expect(isPaired(in: .releaseOfOneFile) == asOneFile)
+    #expect(isPaired(in: .release) == inDirectory)
+  }
+
+  @Test("the small files of a build do not pass for all of it")
+  func partOfABuild() {
+    let old = [Self.file("one.js"), Self.file("two.js"), Self.file("main.js", 5000)]
+    let new = [Self.file("six.js"), Self.file("ten.js"), Self.file("core.js", 5000)]
+    #expect(FileSuccession.pairs(of: old, among: new, in: .release).count == 3)
+    #expect(FileSuccession.pairs(of: old, among: Array(new.prefix(2)), in: .release).isEmpty)
+  }
+
   @Test("nearly all hashes of a bundler are recognized")
   func bundlerHashes() {
     var random = SplitMix64(seed: 1)

@@ -25,7 +25,8 @@ import Testing
     plan.remove(parts: 40, of: pathBytes("model"))
     #expect(Self.refusal(of: plan) == nil)
     plan.remove(parts: 1, of: pathBytes("model"))
-    #expect(Self.refusal(of: plan)?.contains("51 of the 100 records and pieces") == true)
+    #expect(
+      Self.refusal(of: plan)?.contains("1 of the 10 files there, which by size is more than half") == true)
     plan.excuse(pathBytes("model"))
     #expect(Self.refusal(of: plan) == nil)
   }
@@ -33,7 +34,7 @@ import Testing
   @Test("directories count as records, unless some file has moved")
   func directories() {
     let removed = Self.names(0..<5) + ["gone/"]
-    #expect(Self.refusal(of: ChangePlan(removing: removed))?.contains("51 of the 100") == true)
+    #expect(Self.refusal(of: ChangePlan(removing: removed))?.contains("which by size is more") == true)
     #expect(Self.refusal(of: ChangePlan(removing: removed, renamed: ["moved"])) == nil)
   }
 

@@ -10,7 +10,8 @@ public struct DirectorySource: SyncSource {
   /// What a session has found changed since the scan.
   private var changes: SourceChanges
   private let cache: ScanCacheFile?
-  private let options: ScanOptions
+  let options: ScanOptions
+  let excluded: ExcludedPaths
 
   /// Sockets, pipes and devices, which are left out. Printable.
   public let skipped: [String]
@@ -56,7 +57,7 @@ public struct DirectorySource: SyncSource {
   ) -> DirectorySource {
     DirectorySource(
       location: location, content: scan.content, unread: scan.unread, changes: changes, cache: scan.cache,
-      options: options,
+      options: options, excluded: scan.excluded,
       skipped: scan.skipped.map { printable($0) },
       setIDFiles: scan.setIDFiles.map { printable($0) },
       capabilityFiles: scan.capabilityFiles.map { printable($0) },

@@ -1,0 +1,58 @@
+import Glibc
+import StreamDiffCore
+
+/// The write-ahead log of a SQLite database on disk. It is read without SQLite, which would write to both files.
+struct DatabaseLog {
+  /// A longer log is not read. SQLite keeps one to about 4 MB, unless a reader or a large transaction holds it up.
+  private static let maximumBytes: UInt64 = 1 << 30
+
+  private let path: String
+  private let stamp: FileStamp
+
+  /// - Returns: `nil` unless the path leads to a file that is long enough to hold a commit.
+  init?(at path: String) {
+    var status = stat()
+    guard stat(PathText.cString(path), &status) == 0, status.st_mode & S_IFMT == S_IFREG,
+      status.st_size > SQLiteLog.headerBytes
+    else { return nil }
+    self.path = path
+    stamp = FileStamp(status)
+  }
+
+  /// In Unix seconds.
+  var modified: UInt64 { stamp.modified / 1_000_000_000 }
+
+  /// A checkpoint leaves the log in place, so only the pages show whether its commits are in the database. Blocks.
+  /// - Returns: `nil` if the log cannot be read or understood, is too long, or has changed meanwhile.
+  func hasCommits(missingFrom database: OpenFile) -> Bool? {
+    guard stamp.size <= Self.maximumBytes else { return nil }
+    let descriptor = open(PathText.cString(path), O_RDONLY | O_NONBLOCK | O_CLOEXEC)
+    guard descriptor >= 0 else { return nil }
+    let file = OpenFile(owning: descriptor)
+    do {
+      guard var log = SQLiteLog(header: try file.bytes(at: 0, count: SQLiteLog.headerBytes)) else {
+        return nil
+      }
+      var index = 0
+      while log.offset(ofFrame: index) < stamp.size {
+        let frame = try file.bytes(at: log.offset(ofFrame: index), count: log.frameBytes)
+        guard log.add(frame: frame) else { break }
+        index += 1
+      }
+      if try Self.differs(log, in: file, from: database) { return true }
+      return stamp.hasSameData(as: try file.status(path: path)) ? false : nil
+    } catch {
+      return nil
+    }
+  }
+
+  private static func differs(_ log: SQLiteLog, in file: OpenFile, from database: OpenFile) throws -> Bool {
+    for (page, frame) in log.committedFrames {
+      let start = log.offset(ofFrame: frame) + UInt64(SQLiteLog.frameHeaderBytes)
+      let logged = try file.bytes(at: start, count: log.pageSize)
+      let stored = try database.bytes(at: UInt64(page - 1) * UInt64(log.pageSize), count: log.pageSize)
+      if logged != stored { return true }
+    }
+    return false
+  }
+}

@@ -1,0 +1,301 @@
+"""`publish` accepts ordinary releases, and refuses or warns of broken builds, with a server and with `--repo`."""
+
+import json
+import os
+import random
+import shlex
+import shutil
+import sqlite3
+import subprocess
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from background_command import BackgroundCommand
+from file_trees import read_tree
+from local_files import write_tree
+from proxy_faults import Hold
+from streamdiff_tools import Server, run
+from tcp_proxy import Proxy
+
+POINTER = b"version https://git-lfs.github.com/spec/v1\noid sha256:%s\nsize 200000\n" % (b"4d" * 32)
+KEY = b"-----BEGIN PRIVATE KEY-----\nbm90IGEga2V5\n-----END PRIVATE KEY-----\n"
+PAGES = {f"page-{number}.html": b"page %d" % number for number in range(8)}
+
+
+def noise(name, size=200_000):
+    return random.Random(name).randbytes(size)
+
+
+class Project:
+    """A source, and a keyspace or a repository of its own."""
+
+    def __init__(self, work, *flags, key=None):
+        self.work, self.flags, self.key, self.name = work, flags, key, work.name
+        self.source = work / "source"
+
+    def build(self, files):
+        shutil.rmtree(self.source, ignore_errors=True)
+        self.source.mkdir()
+        return write_tree(self.source, files)
+
+    def run(self, verb, *arguments, code=0):
+        if self.key:
+            arguments += ("--trust", f"{self.key}.pub") if verb == "deploy" else ("--sign-key", self.key)
+        return run(verb, *arguments, *self.flags, codes=(code,))
+
+    def publish(self, *flags, source=None, channel="stable", code=0):
+        return self.run("publish", source or self.source, f"{self.name}:{channel}", *flags, code=code)
+
+    def release(self, files, *flags, **options):
+        self.build(files)
+        return self.publish(*flags, **options)
+
+    def findings(self, *flags, **options):
+        """The paths of each kind. A warning must be on standard error too, and a refusal must fail the command."""
+        done = self.publish("--json", *flags, **options)
+        found = json.loads(done.stdout)["findings"]
+        assert all(finding["message"] in done.stderr for finding in found)
+        assert any(finding["refused"] for finding in found) == (done.returncode == 5)
+        return {finding["kind"]: finding["paths"] for finding in found}
+
+    def live(self):
+        self.run("deploy", self.name, self.work / "machine", "--once")
+        return read_tree(self.work / "machine/current")
+
+
+@pytest.fixture(scope="module")
+def shared(tmp_path_factory):
+    with Server(tmp_path_factory.mktemp("server") / "data") as running:
+        yield running
+
+
+@pytest.fixture
+def served(shared, tmp_path):
+    return Project(tmp_path, "--server", shared.address)
+
+
+@pytest.fixture(params=["server", "repository"])
+def project(request, tmp_path):
+    if request.param == "server":
+        return request.getfixturevalue("served")
+    run("repo", "keygen", tmp_path / "sign.key")
+    return Project(tmp_path, "--repo", tmp_path / "releases", key=tmp_path / "sign.key")
+
+
+# Ordinary releases
+
+
+def bundle(name):
+    return {"index.html": name.encode(), f"assets/{name}": noise(name)}
+
+
+def test_the_spelling_of_a_hash_decides_nothing(project):
+    project.release(bundle("index.BvDSY1aH.js"))
+    assert "warning" not in project.release(bundle("Mraktzjd.js")).stderr
+    project.release(bundle("main.abcdwxyz.js"), channel="canary")
+    trust = ["--trust", f"{project.key}.pub"] if project.key else []
+    canary = project.work / "canary"
+    with BackgroundCommand(project.work, "deploy", f"{project.name}:canary", canary, *trust, *project.flags) as job:
+        job.wait_until((canary / "current").exists, "the canary")
+        project.run("promote", project.name)
+    assert project.live() == bundle("main.abcdwxyz.js")
+
+
+def test_a_single_file_needs_a_related_name(served, tmp_path):
+    for name, code in (("app-2.0rc1.jar", 0), ("app-2.0.jar", 0), ("backup.jar", 5)):
+        served.publish(source=write_tree(tmp_path, {name: noise(name)}) / name, code=code)
+
+
+def test_a_push_keeps_its_rule(served):
+    served.run("push", served.build(bundle("index.js")), "--atomic", "--keyspace", served.name)
+    served.run("push", served.build(bundle("other.js")), "--keyspace", served.name, code=5)
+    write_tree(served.source, bundle("index.js") | {"assets/index.js": POINTER})
+    assert served.run("push", served.source, "--keyspace", served.name).stderr == ""
+
+
+def test_a_refusal_names_the_files_and_their_bytes(project):
+    project.release(PAGES | {"model": noise(1, 2_000_000), "data": noise(2)})
+    message = project.release(PAGES, code=5).stderr
+    assert "2 of the 10 files" in message and "records" not in message
+    assert "the loss is 2.2 MB, in model (2.0 MB) and data (200.0 kB)" in message
+
+
+# Git LFS
+
+
+@pytest.mark.quick
+def test_a_pointer_does_not_replace_a_model(project):
+    good = PAGES | {"model.bin": noise(1)}
+    project.release(good)
+    project.build(good | {"model.bin": POINTER})
+    for flags in (["--dry-run"], [], []):
+        assert project.findings(*flags, code=5) == {"lfs_pointer_replaces_content": ["model.bin"]}
+    assert "git lfs pull" in project.publish(channel="new", code=5).stderr
+    assert project.live() == good
+    assert project.findings("--delete-anyway") == {"lfs_pointer_replaces_content": ["model.bin"]}
+    write_tree(project.source, {"page-0.html": b"edited"})
+    assert project.findings() == {}
+
+
+def test_the_review_uses_the_channel_and_not_the_newest_version(served):
+    served.release(PAGES | {"model.bin": noise(1)})
+    served.release(PAGES | {"model.bin": POINTER}, "--delete-anyway", channel="trial")
+    served.publish(code=5)
+
+
+# Warnings
+
+
+def test_each_warning_comes_once(project):
+    project.release(PAGES | {"catalog.db": noise(1)})
+    keys = {f"tls/{number}.pem": KEY + b"%d" % number for number in range(4)}
+    harmless = {".env.example": b"KEY=", "tls/ca.pem": b"-----BEGIN CERTIFICATE-----\n", "talk.key": b"slides"}
+    project.build(PAGES | keys | harmless | {"catalog.db": b"", "logo.png": POINTER, ".env": b"KEY=1"})
+    (project.source / "latest").symlink_to(project.source / "page-0.html")
+    (project.source / "shell").symlink_to("/bin/sh")
+    expected = {
+        "new_lfs_pointer": ["logo.png"],
+        "file_shrank": ["catalog.db"],
+        "absolute_link_into_source": ["latest"],
+        "new_secret": [".env", "tls/0.pem", "tls/1.pem"],
+    }
+    assert project.findings("--dry-run") == project.findings() == expected
+    assert project.findings() == {}
+    (project.source / "tls").rename(project.source / "certificates")
+    write_tree(project.source, {".env": b"KEY=2"})
+    assert project.findings() == {}
+
+
+def test_a_build_without_content_gets_a_warning(served):
+    served.build({"index.html": b"", "app.js": b""})
+    (served.source / "assets").symlink_to("missing")
+    assert served.findings() == {"no_content": []}
+    assert served.findings() == {}
+
+
+def test_the_warning_of_private_files_has_a_command_that_works(served):
+    served.release(PAGES)
+    subprocess.run(["chmod", "-R", "go-rwx", served.source], check=True)
+    command = served.publish().stderr.split("`")[1]
+    write_tree(served.source, {"page-0.html": b"edited"})
+    assert served.findings() == {}
+    subprocess.run(shlex.split(command), check=True)
+    assert all(path.stat().st_mode & 0o004 for path in served.source.iterdir())
+
+
+# SQLite
+
+
+def commit_and_die(database, script):
+    """Leaves the log behind, as a job that is killed does."""
+    program = "import os, sqlite3, sys; db = sqlite3.connect(sys.argv[1]); db.executescript(sys.argv[2]); os._exit(0)"
+    subprocess.run([sys.executable, "-c", program, database, f"pragma journal_mode=wal; {script}"], check=True)
+    assert Path(f"{database}-wal").stat().st_size > 0
+
+
+def test_a_database_does_not_go_without_its_commits(project, tmp_path):
+    database = tmp_path / "catalog.db"
+    commit_and_die(database, "create table prices(n); pragma wal_checkpoint")
+    assert project.findings(source=database) == {}
+    published = database.read_bytes()
+    commit_and_die(database, "insert into prices values(1)")
+    assert database.read_bytes() == published
+    for _ in range(2):
+        assert project.findings(source=database, code=5) == {"database_lacks_commits": ["catalog.db"]}
+    with closing(sqlite3.connect(database)) as writer:
+        writer.execute("select * from prices").fetchall()
+        assert "wal_checkpoint(TRUNCATE)" in project.publish(source=database, code=5).stderr
+        writer.execute("pragma wal_checkpoint(TRUNCATE)")
+    assert project.findings(source=database) == {}
+
+
+def test_only_a_committed_log_that_is_left_out_matters(served, tmp_path):
+    database = served.build(PAGES) / "catalog.db"
+    commit_and_die(database, "create table prices(n)")
+    log = Path(f"{database}-wal")
+    os.utime(log, (1, 1))
+    assert served.findings("--exclude", "*-wal") == {"database_may_lack_commits": ["catalog.db"]}
+    assert served.findings("--exclude", "*-wal") == {}
+    os.utime(log, (2**32, 2**32))
+    assert served.findings("--exclude", "*-wal") == {"database_may_lack_commits": ["catalog.db"]}
+    assert served.findings() == {}
+    os.utime(log, (1, 1))
+    assert served.findings("--exclude", "*-wal") == {"database_may_lack_commits": ["catalog.db"]}
+
+    linked = Project(tmp_path / "linked", *served.flags)
+    write_tree(linked.source, PAGES)
+    (linked.source / "catalog.db").symlink_to(database)
+    linked.publish("--copy-links", code=5)
+    log.write_bytes(log.read_bytes()[:-1])
+    assert linked.findings("--copy-links") == {}
+    log.write_bytes(noise(1, 5000))
+    assert linked.findings("--copy-links") == {"database_may_lack_commits": ["catalog.db"]}
+
+
+# A build that is still running
+
+CHANGES = {
+    "comes": (lambda source: (source / "assets/late.js").write_text("late"), 1),
+    "goes": (lambda source: (source / "page-0.html").unlink(), 1),
+    "is-replaced": (lambda source: (source / "build.log").replace(source / "page-0.html"), 1),
+    "is-excluded": (lambda source: (source / "assets/late.log").write_text("late"), 0),
+}
+
+
+@pytest.mark.parametrize("name", CHANGES)
+def test_a_name_that_changes_after_the_scan_stops_the_version(served, shared, tmp_path, name):
+    change, code = CHANGES[name]
+    size = 3_000_000
+    served.release(PAGES)
+    write_tree(served.source, {"assets/model": noise(1, size), "build.log": b"log"})
+    hold = Hold(0, replies=True)
+    with Proxy(shared.address, hold) as proxy:
+        words = ["publish", served.source, served.name, "--exclude", "*.log", "--server", proxy.address]
+        with BackgroundCommand(tmp_path, *words) as job:
+            counters = Path(f"/proc/{job.process.pid}/io")
+            job.wait_until(lambda: hold.is_holding and int(counters.read_text().split()[1]) > size, "the scan")
+            change(served.source)
+            hold.resume()
+            assert job.process.wait(90) == code, job.stderr.read_text()
+    if code:
+        assert "nothing was published" in job.stderr.read_text()
+        assert served.live() == PAGES
+
+
+# What a version leaves out
+
+
+def test_the_ignore_file_needs_no_flag(project):
+    rules = b"\xef\xbb\xbf# secrets\r\n.env\r\n*.log\r\n!keep.log\r\n!drop.log\r\n"
+    kept = PAGES | {".streamdiffignore": rules, "keep.log": b"1"}
+    done = project.release(kept | {".env": b"KEY=1", "a/b.log": b"2", "drop.log": b"3"}, "--exclude", "drop.log")
+    assert f"using 4 patterns from {project.source}/.streamdiffignore" in done.stderr
+    assert {path: data for path, data in project.live().items() if data is not None} == kept
+
+
+def test_an_ignore_file_that_cannot_be_used_stops_the_release(served):
+    path = served.build({".env": b"KEY=1"}) / ".streamdiffignore"
+    for text, problem in (("a\n.env # secret\n", "line 2"), ("./.env\n", "matches nothing")):
+        path.write_text(text)
+        message = served.publish(code=64).stderr
+        assert ".streamdiffignore" in message and problem in message
+    path.unlink()
+    path.symlink_to("missing")
+    assert "regular file" in served.publish(code=64).stderr
+
+
+def test_the_own_cache_and_state_stay_out_of_the_version(project, tmp_path, monkeypatch):
+    files = PAGES | {".local/notes": b"the user's"}
+    project.build(files)
+    monkeypatch.delenv("STREAMDIFF_CACHE_DIR")
+    monkeypatch.setenv("XDG_CACHE_HOME", str(project.source / ".cache [ci]"))
+    monkeypatch.setenv("XDG_STATE_HOME", str(project.source / ".local/state"))
+    project.publish()
+    other = write_tree(tmp_path / "other", {"secret": noise(1)})
+    project.run("publish", other, f"{project.name}-other", "--keep-base")
+    assert noise(1) in read_tree(project.source).values()
+    assert "nothing changed" in project.publish().stdout
+    assert project.live() == files
