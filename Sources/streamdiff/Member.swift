@@ -105,7 +105,8 @@ struct Member: AsyncParsableCommand {
       abstract: "Remove members permanently.",
       discussion: """
         A quorum of the remaining voters has to answer. A removed member's data directory can never rejoin. To bring \
-        the server back, start it with an empty one.
+        the server back, start it with an empty one. Its key can read all data until you revoke it, with the command \
+        that this one prints.
         """)
 
     @OptionGroup var server: ServerOptions
@@ -114,15 +115,33 @@ struct Member: AsyncParsableCommand {
     func run(on connection: Connection) async throws {
       do {
         try await connection.withClient { client in
-          let known = try await client.members().map(\.nodeID)
+          let members = try await client.members()
+          let known = members.map(\.nodeID)
           if let unknown = nodes.nodes.first(where: { !known.contains($0) }) {
             throw ClientFailure(.refused, "node \(unknown) is no member of this group")
           }
           try await client.remove(nodes.ids)
+          if connection.files != nil { adviseRevocation(members, hasToken: connection.files?.token != nil) }
           try await Member.show(client, json: server.json)
         }
       } catch {
         throw Exit.because(of: error, on: connection, json: server.json)
+      }
+    }
+
+    /// - Parameter hasToken: whether the group is known to have a CA from `init` or `certs`.
+    private func adviseRevocation(_ members: [ServerStatus.Member], hasToken: Bool) {
+      // `invite` asks only its own host by default, which may be among the removed ones.
+      let remaining = members.filter { !nodes.nodes.contains($0.nodeID) }
+      let servers = remaining.map { printable($0.address.utf8) }.joined(separator: ",")
+      let alternative = hasToken ? "" : "deny its certificate in each member's roles.conf, or "
+      for node in nodes.nodes {
+        let command = shellCommandLine([
+          "streamdiff", "invite", "--revoke", "member-\(node)", "--server", servers,
+        ])
+        Output.complain(
+          "the key of node \(node) can still read all data: \(alternative)run `\(command)` on the host that has ca.key"
+        )
       }
     }
   }

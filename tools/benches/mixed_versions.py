@@ -325,6 +325,7 @@ CHECKS = [
         ("--repo in both releases: old repository", mixed_rollouts.check_repository, (OLD, NEW)),
         ("--repo in both releases: new repository", mixed_rollouts.check_repository, (NEW, OLD)),
         ("--repo: a hotfix beside an old prune", mixed_hotfixes.check_old_prune, (OLD,)),
+        ("tokens: members' keys beside an old leader", mixed_tokens.check_member_keys, (OLD,)),
         ("the guard of a patch: the same verdicts", mixed_verdicts.check_patched_pushes, (OLD,)),
         ("the guard of a patch: --prefix", mixed_verdicts.check_prefix, (OLD,)),
         ("the guard of a patch: --follow", mixed_verdicts.check_follow, (OLD,)),

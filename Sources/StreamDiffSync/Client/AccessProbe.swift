@@ -43,6 +43,11 @@ package struct AccessProbe: Sendable {
     }
   }
 
+  /// The verified certificate with which a server answers; `nil` if it does not.
+  package func certificate(of server: ServerAddress) async -> Certificate? {
+    try? await dialer.connect(to: server).serverCertificate
+  }
+
   /// Whether the server says that the client may write to some keyspace.
   package func mayWrite(at server: ServerAddress) async -> Bool {
     (try? await dialer.connect(to: server).mayWrite()) ?? false

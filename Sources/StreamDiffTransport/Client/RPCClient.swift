@@ -213,6 +213,9 @@ public final class RPCClient: Sendable {
     queue.post { [connection] in connection.value.onNewAddresses = body }
   }
 
+  /// `nil` without TLS.
+  package var serverCertificate: Certificate? { handshake?.serverCertificate }
+
   /// Whether this side would accept the same server at another host.
   package func acceptsServer(as host: String) -> Bool {
     handshake?.serverCertificate?.isValid(forHost: host) ?? true

@@ -82,14 +82,17 @@ package struct CertificateDirectory {
   }
 
   /// Replaces the certificate and the key of a server. The files keep their permissions, and the certificate its hosts.
-  package func renewNode(_ name: String, adding hosts: [String], lifetime: Duration) throws(TLSError)
-    -> Certificate
+  /// - Parameters:
+  ///   - name: that of the files.
+  ///   - subject: the common name of the new certificate.
+  package func renewNode(_ name: String, as subject: String, adding hosts: [String], lifetime: Duration)
+    throws(TLSError) -> Certificate
   {
     let certificatePath = "\(path)/\(name).crt"
     let former =
       (try? Certificate.all(in: CredentialFile.read(certificatePath), path: certificatePath))?[0].hosts ?? []
     let (certificate, key) = try sign(
-      name, role: .node, hosts: former + hosts.filter { !former.contains($0) }, lifetime: lifetime)
+      subject, role: .node, hosts: former + hosts.filter { !former.contains($0) }, lifetime: lifetime)
     for (file, bytes) in [("\(path)/\(name).key", key.pem), (certificatePath, certificate.pem)] {
       try CredentialFile.replace(file, bytes, access: .init(of: file) ?? .init(mode: 0o600))
     }

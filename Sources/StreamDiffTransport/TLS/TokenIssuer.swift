@@ -14,6 +14,8 @@ package struct TokenIssuer {
     /// Seconds since 1970.
     package var issueTime: UInt64 { dates.issued }
     package var expiryTime: UInt64 { dates.expires }
+    /// False for a member's key that is known only from its revocation.
+    package var hasDates: Bool { dates.expires > 0 }
   }
 
   /// The lifetime of a certificate that only serves to ask the members. It allows for members whose clocks are ahead.
@@ -64,16 +66,25 @@ package struct TokenIssuer {
     return (token, entry, try records(of: ledger, missingFrom: group))
   }
 
-  package func revoke(_ name: TokenName) throws(TLSError) {
-    try edit(merging: nil) { ledger in ledger.revoke(name) }
+  package func revoke(_ names: [TokenName]) throws(TLSError) {
+    try edit(merging: nil) { ledger in
+      for name in names { ledger.revoke(name) }
+    }
+  }
+
+  /// Makes records of these members' keys, and of this host's own, so that every host with the CA can list them.
+  package func recordKeys(of certificates: [Certificate] = []) throws(TLSError) {
+    // A missing file must stay missing, so that `invite` and `init --restore` report it.
+    guard access(rolesPath, F_OK) == 0 else { return }
+    try edit(merging: nil, listing: certificates) { _ in }
   }
 
   /// Adds the verified ones of a group's grants and revocations to `roles.conf`. A lost file gets all of them.
   package func adopt(_ values: [[UInt8]]) throws(TLSError) {
     let records = values.compactMap(TokenRecord.init(decoding:))
     if try CredentialFile.readIfPresent(rolesPath) == nil {
-      let grants = records.filter { !$0.rule.isRevocation }.sorted { $0.dates.issued > $1.dates.issued }
-      let own = try read().records.last { !$0.rule.isRevocation }
+      let grants = records.filter(\.rule.isGrant).sorted { $0.dates.issued > $1.dates.issued }
+      let own = try read().records.last(where: \.rule.isGrant)
       let newest = grants.first(where: try verifier().isAuthentic)
       if let setup = (own ?? newest)?.setup {
         try replace(rolesPath, by: Array("\(RolesStamp(setup: setup, serial: 0))\n".utf8))
@@ -100,7 +111,7 @@ package struct TokenIssuer {
   /// - Parameter limit: for the size of `roles.conf`.
   @discardableResult
   private func edit(
-    merging group: [TokenRecord]?, limit: Int = CredentialFile.maximumBytes,
+    merging group: [TokenRecord]?, listing keys: [Certificate] = [], limit: Int = CredentialFile.maximumBytes,
     _ change: (inout TokenLedger) throws(TLSError) -> Void
   ) throws(TLSError) -> TokenLedger {
     let lock = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
@@ -114,6 +125,10 @@ package struct TokenIssuer {
     ledger.signRevocations(by: signer.sign)
     // A line without a readable certificate stays local.
     ledger.signGrants(newSetup: .random(in: 1 << 60 ... .max), dates: { try? dates(of: $0) }, by: signer.sign)
+    for certificate in keys + ownCertificate {
+      guard let name = TokenName(key: certificate.name) else { continue }
+      ledger.list(name, dates: .init(certificate), by: signer.sign)
+    }
     let text = ledger.text
     guard text.count <= limit else {
       throw TLSError(
@@ -139,7 +154,7 @@ package struct TokenIssuer {
 
   /// The tokens that have been issued, in the order of their names.
   package func names(in ledger: TokenLedger) throws(TLSError) -> [TokenName] {
-    var names = Set(ledger.records.filter { !$0.rule.isRevocation }.map(\.rule.name))
+    var names = Set(ledger.records.filter(\.rule.isGrant).map(\.rule.name))
     if access("\(path)/tokens", F_OK) == 0 || errno != ENOENT {
       let files = try CredentialFile.names(in: "\(path)/tokens").filter { $0.hasSuffix(".crt") }
       names.formUnion(files.compactMap { TokenName(String($0.dropLast(".crt".count))) })
@@ -156,6 +171,31 @@ package struct TokenIssuer {
       if let dates = signed[name] { return Entry(name: name, rights: rights, dates: dates) }
       return Entry(name: name, rights: rights, dates: try dates(of: name))
     }
+  }
+
+  /// The members' keys that have a record or are in use, in the order of their nodes and then of their issue.
+  package func keys(in ledger: TokenLedger, inUse: [Certificate]) -> [Entry] {
+    var dates: [TokenName: TokenRecord.Dates] = [:]
+    for record in ledger.records where record.rule.name.node != nil {
+      if record.rule.isListing || dates[record.rule.name] == nil { dates[record.rule.name] = record.dates }
+    }
+    for certificate in ownCertificate + inUse {
+      if let name = TokenName(key: certificate.name) { dates[name] = .init(certificate) }
+    }
+    let roles = ledger.roles
+    let entries = dates.map {
+      Entry(name: $0.key, rights: roles.rights(of: $0.key.identity), dates: $0.value)
+    }
+    func position(_ entry: Entry) -> (UInt64, UInt64, String) {
+      (entry.name.node?.rawValue ?? 0, entry.issueTime, entry.name.description)
+    }
+    return entries.sorted { position($0) < position($1) }
+  }
+
+  /// Empty unless the directory has a readable certificate of a server.
+  private var ownCertificate: [Certificate] {
+    let chain = (try? Certificate.all(inFile: "\(path)/node.crt")) ?? []
+    return Array(chain.prefix(1))
   }
 
   /// The group and `roles.conf` replace a damaged line of `tokens/records`.
@@ -192,9 +232,10 @@ package struct TokenIssuer {
     try probe(TokenName.issuer, role: role, servers: servers)
   }
 
-  /// Makes credentials with the name of a token, to learn how the members treat it.
+  /// Makes credentials with the name of a token or a key, to learn how the members treat it.
   package func probe(as name: TokenName, servers: [String]) throws(TLSError) -> TLSFiles {
-    try probe(name.description, role: nil, servers: servers)
+    let example = name.isPattern ? "\(name.description.dropLast())probe" : name.description
+    return try probe(example, role: name.identity.role, servers: servers)
   }
 
   private func probe(_ name: String, role: AccessRole?, servers: [String]) throws(TLSError) -> TLSFiles {

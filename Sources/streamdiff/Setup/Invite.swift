@@ -16,12 +16,14 @@ struct Invite: AsyncParsableCommand {
         sudo streamdiff invite --list
         sudo streamdiff invite --revoke web-1
         sudo streamdiff invite --member b.example.com
+        sudo streamdiff invite --revoke member-3
 
       Run it where `streamdiff init` ran. By default a token reads only NAME, lasts as long as the CA, and may be shared by \
       many machines. Standard output has only the token.
 
       The group replicates each grant and revocation, and the command returns when all members have it. Otherwise it names \
-      those that lack the change, and exits with 2.
+      those that lack the change, and exits with 2. Without a leader, --list warns that it may be incomplete, and \
+      --revoke and --check need a full name.
 
       \(Exit.table)
       """)
@@ -40,9 +42,11 @@ struct Invite: AsyncParsableCommand {
       "The token's lifetime. Default: 365d with --publish or --operator, otherwise that of the CA.",
       valueName: "90d"))
   var validFor: TimeSpan?
-  @Flag(help: "List the tokens with their rights and expiry.") var list = false
-  @Option(help: ArgumentHelp("Revoke the token with this name or label.", valueName: "label")) var revoke:
-    String?
+  @Flag(help: "List the tokens and the members' keys, with their rights and expiry.") var list = false
+  @Option(
+    help: ArgumentHelp(
+      "Revoke the token or key with this name or label. member-N is all keys of node N.", valueName: "label"))
+  var revoke: String?
   @Option(
     help: ArgumentHelp(
       "Replicate any pending changes, and check that all members agree on this token.", valueName: "label"))
@@ -85,8 +89,7 @@ struct Invite: AsyncParsableCommand {
       let issuer = TokenIssuer(directory)
       let named = try server.map(ServerOptions.addresses(in:))
       if list {
-        let records = await groupRecords(of: directory, named: named)
-        return try printList(issuer.entries(in: issuer.ledger(with: records)))
+        return try await TokenInventory(of: directory, named: named).show(json: json)
       }
       // A new file would replace the rules that a running server has kept in memory, including its deny rules.
       guard try PathText.exists(issuer.rolesPath) || issuer.names(in: issuer.ledger()).isEmpty else {
@@ -105,25 +108,26 @@ struct Invite: AsyncParsableCommand {
       } else if let purpose {
         let survey = try await MemberSurvey(of: directory, named: named)
         try await survey.checkCertificates(at: named ?? [])
-        try await issue(for: purpose, issuer, survey)
+        let isUnused = try TokenInventory.isComplete(withoutServer: directory, named: named)
+        try await issue(for: purpose, issuer, survey, isUnused: isUnused)
       } else {
-        let records = await groupRecords(of: directory, named: named)
-        let token = try find(revoke ?? check ?? "", in: issuer.ledger(with: records), issuer)
-        // The revocation must not wait for a server that does not answer.
-        if revoke != nil { try issuer.revoke(token) }
-        try await confirm(token, issuer, MemberSurvey(of: directory, named: named), records: records)
+        try await revokeOrCheck(in: directory, named: named)
       }
     } catch  where !(error is ValidationError) {
       throw Exit.because(of: error)
     }
   }
 
-  private func issue(for purpose: TokenPurpose, _ issuer: TokenIssuer, _ survey: MemberSurvey) async throws {
+  private func issue(for purpose: TokenPurpose, _ issuer: TokenIssuer, _ survey: MemberSurvey, isUnused: Bool)
+    async throws
+  {
     var replication = await TokenReplication(issuer, at: survey.addresses)
+    // The grant gets its record now, and the server stores that when it starts.
+    let group = isUnused && survey.addresses.isEmpty ? [] : replication.records
     let (token, entry, missing) = try issuer.issue(
       for: purpose, label: name ?? purpose.defaultLabel,
       lifetime: validFor?.duration ?? purpose.defaultLifetime,
-      servers: survey.publicAddresses, group: replication.records)
+      servers: survey.publicAddresses, group: group)
     await replication.send(missing)
     if !json {
       Output.note(
@@ -133,7 +137,7 @@ struct Invite: AsyncParsableCommand {
       Output.note("\n\(nextStep(for: purpose))\n")
     }
     let gaps = try await survey.gaps(for: entry.name, with: entry.rights)
-    try finish(entry.name, [("token", .string(token.text))] + entry.members, gaps, survey, replication)
+    try finish("\(entry.name)", [("token", .string(token.text))] + entry.members, gaps, survey, replication)
   }
 
   private func nextStep(for purpose: TokenPurpose) -> String {
@@ -148,26 +152,37 @@ struct Invite: AsyncParsableCommand {
     }
   }
 
-  private func confirm(
-    _ token: TokenName, _ issuer: TokenIssuer, _ survey: MemberSurvey, records: [TokenRecord]?
-  ) async throws {
-    var replication = await TokenReplication(issuer, at: survey.addresses, known: records)
-    try await replication.synchronize()
-    let rights = try issuer.ledger().roles.rights(of: token.identity)
-    let gaps = try await survey.gaps(for: token, with: rights)
-    if !json, gaps.isEmpty {
-      Output.print(
-        revoke != nil
-          ? "revoked \(token)"
-          : "all members agree on \(token): \(rights.isLockedOut ? "revoked" : "\(rights)")")
+  private func revokeOrCheck(in directory: String, named: [ServerAddress]?) async throws {
+    let text = revoke ?? check ?? ""
+    let issuer = TokenIssuer(directory)
+    var inventory = try await TokenInventory(of: directory, named: named)
+    let names = try await inventory.find(text, location: location)
+    if revoke != nil {
+      // The revocation of a token must not wait for a server that does not answer.
+      if names[0].node != nil { try await MemberSurvey(of: directory, named: named).checkUnused(names) }
+      try issuer.revoke(names)
     }
-    try finish(
-      token, [("name", .string("\(token)")), ("revoked", .bool(rights.isLockedOut))], gaps, survey,
-      replication)
+    let survey = try await MemberSurvey(of: directory, named: named)
+    var replication = await TokenReplication(issuer, at: survey.addresses, known: inventory.group)
+    try await replication.synchronize()
+    let roles = try issuer.ledger().roles
+    var gaps: [MemberSurvey.Gap] = []
+    var isRevoked = true
+    for name in names {
+      let rights = roles.rights(of: name.identity)
+      let found = try await survey.gaps(for: name, with: rights)
+      gaps += found.filter { gap in !gaps.contains { $0.member == gap.member } }
+      isRevoked = isRevoked && rights.isLockedOut
+      guard !json, found.isEmpty else { continue }
+      let state = rights.isLockedOut ? "revoked" : "\(rights)"
+      Output.print(revoke != nil ? "revoked \(name)" : "all members agree on \(name): \(state)")
+    }
+    let name = names.count == 1 ? "\(names[0])" : text
+    try finish(name, [("name", .string(name)), ("revoked", .bool(isRevoked))], gaps, survey, replication)
   }
 
   private func finish(
-    _ token: TokenName, _ members: [(String, JSON)], _ gaps: [MemberSurvey.Gap], _ survey: MemberSurvey,
+    _ name: String, _ members: [(String, JSON)], _ gaps: [MemberSurvey.Gap], _ survey: MemberSurvey,
     _ replication: TokenReplication
   ) throws {
     let lacking = gaps.map { JSON.object([("member", .string($0.member)), ("reason", .string($0.reason))]) }
@@ -176,67 +191,6 @@ struct Invite: AsyncParsableCommand {
     if json { Output.print(JSON.object(members + outcome).text) }
     try survey.report(
       gaps, unreplicated: replication.failure,
-      check: location.hint(["invite", "--check", "\(token)"] + (server.map { ["--server", $0] } ?? [])))
-  }
-
-  /// After a restore, only the group may know a token.
-  /// - Returns: `nil` unless it answers quickly.
-  private func groupRecords(of directory: String, named: [ServerAddress]?) async -> [TokenRecord]? {
-    // A damaged server.conf must not prevent a revocation.
-    let servers = MemberSurvey.contacts(of: try? ServerSetup(in: directory), named: named)
-    return await TokenReplication(TokenIssuer(directory), at: servers, waitsForLeader: false).records
-  }
-
-  private func find(_ text: String, in ledger: TokenLedger, _ issuer: TokenIssuer) throws -> TokenName {
-    let roles = ledger.roles
-    // A token whose record is lost still has its rights, so it can be revoked by its full name.
-    if let name = TokenName(text), roles.rights(of: name.identity) != Rights() { return name }
-    let matches = TokenName.matching(text, among: try issuer.names(in: ledger), roles: roles)
-    guard matches.count != 1 else { return matches[0] }
-    let problem = matches.isEmpty ? "no token is" : "\(matches.count) tokens are"
-    throw ClientFailure(
-      .failed,
-      "\(problem) called '\(printable(text.utf8.prefix(80)))': take a full name from `\(location.hint(["invite", "--list"]))`"
-    )
-  }
-
-  private func printList(_ entries: [TokenIssuer.Entry]) {
-    guard !json else {
-      return Output.print(JSON.object([("tokens", .array(entries.map { .object($0.members) }))]).text)
-    }
-    let rows = entries.map { entry in
-      [
-        "\(entry.name)", entry.issued, entry.expiryDay,
-        entry.state == .valid ? "\(entry.rights)" : entry.state.rawValue,
-      ]
-    }
-    Output.print(TextTable.lines([["NAME", "ISSUED", "EXPIRES", "RIGHTS"]] + rows).joined(separator: "\n"))
-  }
-}
-
-extension TokenIssuer.Entry {
-  fileprivate enum State: String { case valid, revoked, expired, ungranted }
-
-  fileprivate var state: State {
-    if rights.isLockedOut { return .revoked }
-    if expiryTime < Certificate.currentTime { return .expired }
-    return rights == Rights() ? .ungranted : .valid
-  }
-
-  fileprivate var issued: String { readable(timestamp: issueTime) }
-
-  private var expiry: String { readable(timestamp: expiryTime).split(separator: "T").joined(separator: " ") }
-
-  fileprivate var expiryDay: String {
-    guard expiryTime < Certificate.noExpiry else { return "never" }
-    return String(Certificate.validity(until: expiryTime).trimmingPrefix("until "))
-  }
-
-  var members: [(String, JSON)] {
-    [
-      ("name", .string("\(name)")), ("label", .string(name.label)), ("rights", .string("\(rights)")),
-      ("issued", .string(issued)), ("expires", .string(expiry)),
-      ("state", .string(state.rawValue)),
-    ]
+      check: location.hint(["invite", "--check", name] + (server.map { ["--server", $0] } ?? [])))
   }
 }

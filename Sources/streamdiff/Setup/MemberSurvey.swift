@@ -20,7 +20,7 @@ struct MemberSurvey {
   private let issuer: TokenIssuer
   /// The addresses that new tokens hold.
   private(set) var publicAddresses: [String]
-  private var members: [(name: String, address: ServerAddress)] = []
+  private var members: [(node: NodeID, name: String, address: ServerAddress)] = []
   /// The member that has answered, and then the others; empty if none has.
   private(set) var addresses: [ServerAddress] = []
   /// Why the members are unknown.
@@ -42,6 +42,9 @@ struct MemberSurvey {
         let status = try await client.opened(awaitingAcceptance: true).closing {
           try await $0.status(roots: false)
         }
+        if status.members.isEmpty, asked.count > 1 {
+          throw ClientFailure(.unreachable, "\(server) waits to be added to a group")
+        }
         list(status, answeredAt: server, isLocal: server == setup?.localAddress, addsAddresses: named == nil)
         self.addresses = [server] + members.map(\.address).filter { $0 != server && $0.port > 0 }
       } catch {
@@ -49,26 +52,28 @@ struct MemberSurvey {
       }
     }
     // A server that has never run belongs to no group, and reads its roles when it starts.
-    let hasNeverRun = (try? setup.map { try CredentialFile.names(in: $0.dataDirectory) })?.allSatisfy {
-      $0.hasPrefix(".")
-    }
-    if !members.isEmpty || hasNeverRun == true { failure = nil }
+    if !members.isEmpty || setup?.isUnused == true { failure = nil }
   }
 
   /// The servers to ask first.
   static func contacts(of setup: ServerSetup?, named: [ServerAddress]?) -> [ServerAddress] {
-    (setup.map { [$0.localAddress] } ?? []) + (named ?? []).filter { $0 != setup?.localAddress }
+    guard let setup else { return named ?? [] }
+    let others = named ?? (setup.hasData ? [] : setup.otherMembers)
+    return [setup.localAddress] + others.filter { $0 != setup.localAddress }
   }
 
   private mutating func list(
     _ status: ServerStatus, answeredAt server: ServerAddress, isLocal: Bool, addsAddresses: Bool
   ) {
-    guard status.members.count > 1 else { return members = [("the server (\(server))", server)] }
+    guard status.members.count > 1 else {
+      return members = [(NodeID(status.nodeID), "the server (\(server))", server)]
+    }
     for member in status.members {
       let isOwn = isLocal && member.nodeID == status.nodeID
       // No connection to port 0 succeeds, so a member without a valid address counts as one that cannot be asked.
       let address = ServerAddress(member.address) ?? ServerAddress(host: server.host, port: 0)
-      members.append(("node \(member.nodeID) (\(printable(member.address.utf8)))", isOwn ? server : address))
+      let name = "node \(member.nodeID) (\(printable(member.address.utf8)))"
+      members.append((NodeID(member.nodeID), name, isOwn ? server : address))
       if addsAddresses, !isOwn, address.port > 0, !publicAddresses.contains("\(address)") {
         publicAddresses.append("\(address)")
       }
@@ -86,6 +91,37 @@ struct MemberSurvey {
     }
   }
 
+  /// The certificate with which each member serves; `nil` for one that does not answer.
+  func certificates() async throws -> [(node: NodeID, certificate: Certificate?)] {
+    let probe = try AccessProbe(issuer.probe(role: .node, servers: publicAddresses))
+    let requests = members.map { member in Task { await probe.certificate(of: member.address) } }
+    var found: [(node: NodeID, certificate: Certificate?)] = []
+    for (member, request) in zip(members, requests) { found.append((member.node, await request.value)) }
+    return found
+  }
+
+  /// Refuses the revocation of keys that a member may need, because it would cut that member off for good.
+  func checkUnused(_ keys: [TokenName]) async throws {
+    guard !members.isEmpty else {
+      throw ClientFailure(
+        .unreachable,
+        "nothing was revoked, because no member says which keys are in use: start the server, or name the running "
+          + "members with --server")
+    }
+    for (node, certificate) in try await certificates() {
+      let holder = KeyHolder(node: node, key: certificate?.name)
+      guard let needed = keys.first(where: holder.needs) else { continue }
+      let removal = "`streamdiff member remove \(node.rawValue)`"
+      let reason =
+        if let key = holder.key {
+          "is a member and uses the key \(key): run \(removal), or renew its certificate and revoke that key by its name"
+        } else {
+          "is a member that does not answer, and may use \(needed): start it, or run \(removal)"
+        }
+      throw ClientFailure(.refused, "nothing was revoked, because node \(node.rawValue) \(reason)")
+    }
+  }
+
   /// Waits until each member admits the token, or refuses it, as this machine's `roles.conf` says.
   func gaps(for name: TokenName, with rights: Rights) async throws -> [Gap] {
     if let failure { return [Gap(member: "the server", reason: "cannot be asked: \(failure.detail)")] }
@@ -97,12 +133,14 @@ struct MemberSurvey {
     let waits = members.map { member in
       Task { await probe.wait(for: member.address, isAllowed: isAllowed, until: deadline) }
     }
+    let subject = name.node == nil ? "the token" : "the key \(name)"
+    let cause = name.node == nil ? "" : ", as release 0.7.0 does until its own roles.conf denies it"
     var gaps: [Gap] = []
     for (member, wait) in zip(members, waits) {
       switch await wait.value {
       case nil: break
-      case .allowed: gaps.append(Gap(member: member.name, reason: "still accepts the token"))
-      case .denied: gaps.append(Gap(member: member.name, reason: "does not accept the token yet"))
+      case .allowed: gaps.append(Gap(member: member.name, reason: "still accepts \(subject)\(cause)"))
+      case .denied: gaps.append(Gap(member: member.name, reason: "does not accept \(subject) yet"))
       case .failed(let failure):
         gaps.append(
           Gap(member: member.name, reason: "cannot be asked: \(failure.detail)", isUnreachable: true))
@@ -134,5 +172,14 @@ struct MemberSurvey {
       }
     Output.complain("the change is in \(issuer.rolesPath); \(remedy). Then run `\(check)`")
     throw failure == nil ? Exit.partial : Exit.unreachable
+  }
+}
+
+extension ServerSetup {
+  /// Whether the directory knows all tokens, because its server has neither run nor been part of a group.
+  var isUnused: Bool {
+    guard !PathText.exists(memberPath), !PathText.exists(invitationsPath) else { return false }
+    let names = try? CredentialFile.names(in: dataDirectory)
+    return names?.allSatisfy { $0.hasPrefix(".") || $0 == "lost+found" } ?? false
   }
 }

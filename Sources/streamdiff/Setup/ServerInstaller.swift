@@ -50,10 +50,18 @@ struct ServerInstaller {
     certifiedHosts([setup.address.host] + others + [setup.localAddress.host])
   }
 
+  /// The new key gets a name of its own, so that the former one can be revoked.
   static func renewCertificate(of setup: ServerSetup, adding hosts: [String]) throws(TLSError) -> Certificate
   {
-    try CertificateDirectory(setup.directory, startsIn1970: true).renewNode(
-      ServerSetup.nodeName, adding: certifiedHosts(of: setup, adding: hosts), lifetime: lifetime)
+    var random = SystemRandomNumberGenerator()
+    let name = TokenName(renewing: try setup.memberNode() ?? NodeID(1), using: &random)
+    // A damaged roles.conf must not prevent a renewal. The next `invite` records the key then.
+    let issuer = TokenIssuer(setup.directory)
+    try? issuer.recordKeys()
+    defer { try? issuer.recordKeys() }
+    return try CertificateDirectory(setup.directory, startsIn1970: true).renewNode(
+      ServerSetup.nodeName, as: "\(name)", adding: certifiedHosts(of: setup, adding: hosts),
+      lifetime: lifetime)
   }
 
   private var hasPackagedUnit: Bool {

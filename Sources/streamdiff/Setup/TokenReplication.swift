@@ -46,19 +46,35 @@ struct TokenReplication {
     await send(try issuer.synchronize(with: records))
   }
 
+  /// Sends the records of new keys to a group that has a leader now. Otherwise the next `invite` does that.
+  static func shareKeys(of issuer: TokenIssuer, with servers: [ServerAddress]) async {
+    var replication = await TokenReplication(issuer, at: servers, waitsForLeader: false)
+    try? await replication.synchronize()
+  }
+
   mutating func send(_ missing: [TokenRecord]) async {
-    guard !missing.isEmpty else { return }
-    do { try await call(within: Self.writeTimeout, retries: true) { try await $0.replicate(missing) } } catch
-    {
+    guard !servers.isEmpty else { return }
+    let tokens = missing.filter { $0.rule.name.node == nil }
+    let keys = missing.filter { $0.rule.name.node != nil }
+    do {
+      if !tokens.isEmpty {
+        try await call(within: Self.writeTimeout, retries: true) { try await $0.replicate(tokens) }
+      }
+      guard !keys.isEmpty else { return }
+      // A leader of release 0.7.0 refuses these records in `Tokens.Add`, but takes them as plain values.
+      try await call(as: .operator, within: Self.writeTimeout, retries: true) { client in
+        for record in keys { _ = try await client.put(record.key, record.bytes, in: .reserved) }
+      }
+    } catch {
       failure = ClientFailure(error)
     }
   }
 
   private func call<Value: Sendable>(
-    within timeout: Duration, retries: Bool,
+    as role: AccessRole = .node, within timeout: Duration, retries: Bool,
     _ body: @escaping @Sendable (StreamDiffClient) async throws -> Value
   ) async throws -> Value {
-    let files = try issuer.probe(role: .node, servers: servers.map(\.description))
+    let files = try issuer.probe(role: role, servers: servers.map(\.description))
     let client = try StreamDiffClient.forSetup(servers, files: files, retries: retries)
     let value = try await client.closing { client in
       try await withDeadline(.now + timeout) { try await body(client) }

@@ -7,7 +7,10 @@ extension EntryPoints {
     dictionary: ["deny", "reader ", "operator ", "CN="].map { Array($0.utf8) },
     seeds: {
       let name = TokenName("token-web-5f0c29ab")!
-      let rules = [TokenRule(revoking: name), TokenRule(granting: name, for: .deploying(.default))]
+      let rules = [
+        TokenRule(revoking: name), TokenRule(granting: name, for: .deploying(.default)),
+        TokenRule(revoking: TokenName(key: "member-2-*")!),
+      ]
       return rules.map { rule in TokenRecord(rule, setup: 1, serial: 2) { _ in [3] }.bytes }
     }
   ) { input, seen in

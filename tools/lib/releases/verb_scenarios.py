@@ -29,7 +29,8 @@ def _tokens(outputs: Outputs, work: Path) -> None:
     initialized = outputs.run("init", f"127.0.0.1:{server.port}", setup)
     outputs.run("init --renew", setup)
     with server:
-        token = outputs.run("invite", "site", setup)["token"]
+        invited = outputs.run("invite", "site", setup)
+        token = invited["token"]
         login = command("login", "--json", STREAMDIFF_TOKEN=token, XDG_CONFIG_HOME=work / "config")
         outputs.add("login", json.loads(login.stdout))
         outputs.run("invite --check", "site", setup)
@@ -39,7 +40,7 @@ def _tokens(outputs: Outputs, work: Path) -> None:
         with member.invitation(work / "setup") as invite:
             outputs.add("invite --member", invite.lines()[0])
             outputs.run("init --join", "--token-file", invite.stdout, "--setup", member.setup)
-    outputs.run("invite --revoke", "site", setup, code=4)
+    outputs.run("invite --revoke", invited["name"], setup, code=4)
     outputs.run("invite --list", setup)
     outputs.run("init --restore", setup)
 

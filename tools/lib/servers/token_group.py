@@ -17,6 +17,22 @@ def admits(server: Server, invited: dict) -> bool:
     return done.returncode == 0
 
 
+def key_flags(setup: Path) -> list[str]:
+    """Makes a client use the key of a member."""
+    return [f"--tls-ca={setup}/ca.crt", f"--tls-cert={setup}/node.crt", f"--tls-key={setup}/node.key"]
+
+
+def key_reads(server: Server, setup: Path) -> bool:
+    done = command("snapshot", "list", "--server", server.address, *key_flags(setup), code=None)
+    require(done.returncode == 0 or "permission denied" in done.stderr, done.stderr)
+    return done.returncode == 0
+
+
+def listed_keys(setup: Path) -> dict[str, str]:
+    keys = json.loads(command("invite", "--list", "--json", "--setup", setup).stdout)["keys"]
+    return {key["name"]: "in use" if key["in_use"] else key["state"] for key in keys}
+
+
 def stored_records(server: InitializedServer) -> dict[str, bytes]:
     entries = map(json.loads, server.operate("scan", "token/", "--keyspace", RESERVED).stdout.splitlines())
     return {entry["key"]: base64.b64decode(entry["value_base64"]) for entry in entries}

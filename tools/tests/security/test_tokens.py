@@ -132,7 +132,7 @@ def test_only_the_roles_file_grants_rights(tmp_path):
     with server:
         assert "no role" in server.operate("status", code=5).stderr
         command("status", STREAMDIFF_TOKEN=invited[0]["token"])
-    assert "4 tokens are called" in command("invite", "--revoke=site", "--setup", server.setup, code=1).stderr
+        assert "4 tokens are called" in command("invite", "--revoke=site", "--setup", server.setup, code=1).stderr
     assert server.invite("--revoke", invited[0]["name"], code=4)["revoked"]
 
 

@@ -24,15 +24,20 @@ package struct MemberName: Hashable, Sendable, CustomStringConvertible {
   package var description: String { "member-\(node.rawValue)-\(String(suffix, radix: 16))" }
 
   /// Chooses the node id for an invitation. An address keeps its id, so that a repeated invitation continues the first.
-  /// - Parameter invited: earlier invitations, whose hosts may still join.
-  package static func node(at address: String, members: [PeerAddress], invited: [PeerAddress]) -> NodeID {
-    let pending = invited.filter { invitation in !members.contains { $0.node == invitation.node } }
+  /// - Parameters:
+  ///   - invited: earlier invitations, whose hosts may still join.
+  ///   - retired: the ids whose invitations are all revoked, including any new one.
+  package static func node(
+    at address: String, members: [PeerAddress], invited: [PeerAddress], retired: Set<NodeID> = []
+  ) -> NodeID {
+    let taken = retired.union(members.map(\.node))
+    let pending = invited.filter { !taken.contains($0.node) }
     let known = members + pending
     if let same = known.first(where: { $0.address.lowercased() == address.lowercased() }) { return same.node }
     // Counting up from the highest id avoids those of most removed members.
     let used = Set(known.map(\.node.rawValue))
     var number = used.max() ?? 0
-    while number == 0 || used.contains(number) { number &+= 1 }
+    while number == 0 || used.contains(number) || retired.contains(NodeID(number)) { number &+= 1 }
     return NodeID(number)
   }
 }

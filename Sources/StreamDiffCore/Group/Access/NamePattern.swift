@@ -34,10 +34,10 @@ struct NamePattern: Hashable, Sendable {
   }
 
   init(_ token: TokenName) {
-    head = token.description
-    text = Kind.common.rawValue + head
+    head = token.isPattern ? String(token.description.dropLast()) : token.description
+    text = Kind.common.rawValue + token.description
     kind = .common
-    tail = nil
+    tail = token.isPattern ? "" : nil
   }
 
   /// A name that the pattern matches has one of these among its `indexKeys(of:)`; `nil` for a pattern with a `*`.

@@ -48,7 +48,7 @@ package struct RolesFile: Hashable, Sendable {
       if let found = RolesStamp(text) {
         stamp = found
         stampLines.insert(number)
-      } else if let rule = TokenRule(text) {
+      } else if let rule = TokenRule(text), !rule.isListing {
         add(rule, line: number)
       } else if !content.isEmpty, content.first != UInt8(ascii: "#") {
         append(try Self.rule(content, line: number))

@@ -30,7 +30,7 @@ package struct MemberTokens: Sendable {
     let candidates = isReplayed ? stored : grants + stored
     var granted: Set<TokenRule> = []
     grants = candidates.filter { record in
-      guard !record.rule.isRevocation, stamp?.precedes(record) == true else { return false }
+      guard record.rule.isGrant, stamp?.precedes(record) == true else { return false }
       return isAuthentic(record) && granted.insert(record.rule).inserted
     }
 
@@ -51,10 +51,15 @@ extension RolesFile {
     return roles
   }
 
+  /// The ids that no invitation can use, because `member-N-*` is revoked.
+  package var retiredNodes: Set<NodeID> { Set(tokenRules.filter(\.name.isPattern).compactMap(\.name.node)) }
+
   /// Equal on members that grant and revoke the same tokens. It has 48 bits, so that a metric holds it exactly.
+  /// It leaves out members' keys, as release 0.7.0 does for the same `roles.conf`.
   package var tokenDigest: UInt64 {
     var digest: UInt64 = 0
-    for rule in tokenRules where rule.isRevocation || !rights(of: rule.name.identity).isLockedOut {
+    for rule in tokenRules where rule.name.node == nil {
+      guard rule.isRevocation || !rights(of: rule.name.identity).isLockedOut else { continue }
       digest ^= SHA256.digest(Array(rule.description.utf8)).shortened
     }
     return digest >> 16

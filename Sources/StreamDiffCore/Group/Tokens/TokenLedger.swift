@@ -51,8 +51,8 @@ package struct TokenLedger: Sendable {
     isCurrent = true
     var known = Set(records)
     let verified = group.filter { known.contains($0) || isAuthentic($0) }
-    let grants = verified.filter { !$0.rule.isRevocation }.sorted { $0.serial < $1.serial }
-    let ownGrants = records.filter { !$0.rule.isRevocation }
+    let grants = verified.filter(\.rule.isGrant).sorted { $0.serial < $1.serial }
+    let ownGrants = records.filter(\.rule.isGrant)
     var setup = stamp?.setup ?? ownGrants.last?.setup
     var wanted: [TokenRecord] = []
     if let stamp {
@@ -73,6 +73,9 @@ package struct TokenLedger: Sendable {
       records.append(revocation)
       add(revocation.rule)
     }
+    for listing in verified where listing.rule.isListing && known.insert(listing).inserted {
+      records.append(listing)
+    }
     // Release 0.6.0 reads only the file, so a revoked token must not have its grant there alone.
     let granted = Set(file.tokenRules.map(\.name))
     for record in records where record.rule.isRevocation && granted.contains(record.rule.name) {
@@ -85,7 +88,7 @@ package struct TokenLedger: Sendable {
   package func records(missingFrom group: [TokenRecord]) -> [TokenRecord] {
     let present = Set(records).intersection(group)
     let rules = Set(present.map(\.rule))
-    return records.filter { !rules.contains($0.rule) && ($0.rule.isRevocation || file.contains($0.rule)) }
+    return records.filter { !rules.contains($0.rule) && (!$0.rule.isGrant || file.contains($0.rule)) }
   }
 
   // MARK: Changes
@@ -99,7 +102,14 @@ package struct TokenLedger: Sendable {
   /// Adds the token's `deny` line. `signRevocations` makes its record.
   package mutating func revoke(_ name: TokenName) { add(TokenRule(revoking: name)) }
 
-  /// Makes a record for each `deny` line of a token. Release 0.6.0 revokes with nothing but that line.
+  /// Makes the record of a member's key, unless it has one.
+  package mutating func list(_ key: TokenName, dates: TokenRecord.Dates, by sign: ([UInt8]) -> [UInt8]) {
+    let rule = TokenRule(listing: key)
+    guard !records.contains(where: { $0.rule == rule }) else { return }
+    records.append(TokenRecord(rule, dates: dates, signedBy: sign))
+  }
+
+  /// Makes a record for each `deny` line of a token or a key. Release 0.6.0 revokes with nothing but that line.
   package mutating func signRevocations(by sign: ([UInt8]) -> [UInt8]) {
     let signed = Set(records.map(\.rule))
     for rule in file.tokenRules where rule.isRevocation && !signed.contains(rule) {

@@ -1,4 +1,5 @@
-/// A grant or a revocation, signed with the CA's key. The group keeps these records in `KeyspaceName.reserved`.
+/// A grant, a revocation or the listing of a member's key, signed with the CA's key. The group keeps these records in
+/// `KeyspaceName.reserved`.
 ///
 ///     "SDTOKN01" | the line of roles.conf, as u16 size and text | setup u64 | serial u64 | issued u64 | expires u64 | signature
 ///

@@ -18,6 +18,7 @@ package enum SystemdUnit {
     Description=StreamDiff server
     Wants=\(network)
     After=\(network)
+    RequiresMountsFor=\(word(dataDirectory))
 
     [Service]
     Type=notify
@@ -49,6 +50,9 @@ package enum SystemdUnit {
   /// A drop-in that gives the package's unit another data directory.
   package static func serverOverride(program: String, dataDirectory: String) -> String {
     """
+    [Unit]
+    RequiresMountsFor=\(word(dataDirectory))
+
     [Service]
     ExecStart=
     ExecStart=\(commandLine(program, ["serve", "--data-dir", dataDirectory])) $STREAMDIFF_OPTIONS

@@ -15,6 +15,18 @@ import Testing
     }
   }
 
+  @Test func aUnitWaitsForTheMountOfItsDataDirectory() {
+    let units = [
+      SystemdUnit.server(program: "/bin/streamdiff", user: "streamdiff", dataDirectory: "/mnt/a b"),
+      SystemdUnit.serverOverride(program: "/bin/streamdiff", dataDirectory: "/mnt/a b"),
+    ]
+    for unit in units {
+      let section = unit.split(separator: "\n").prefix { $0 != "[Service]" }
+      #expect(section.first == "[Unit]")
+      #expect(section.contains(#"RequiresMountsFor="/mnt/a b""#))
+    }
+  }
+
   @Test func aCommentPassesNoOptions() {
     #expect(!SystemdUnit.passesOptions(unit: "# $STREAMDIFF_OPTIONS\nExecStart=/bin/streamdiff serve\n"))
   }

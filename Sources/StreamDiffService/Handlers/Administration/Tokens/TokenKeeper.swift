@@ -44,7 +44,7 @@ final class TokenKeeper: Sendable {
   /// Held while the disk is used. Event loops never take this lock.
   private let state: Mutex<State> = Mutex(State())
   private let problem: Mutex<String?> = Mutex(nil)
-  private let task: Mutex<Task<Void, any Error>?> = Mutex(nil)
+  private let tasks: Mutex<[Task<Void, any Error>]> = Mutex([])
 
   init(_ tls: TLSCredentials, _ configuration: ReplicaConfiguration, logger: Logger) {
     self.tls = tls
@@ -86,10 +86,47 @@ final class TokenKeeper: Sendable {
         }
       }
     }
-    task.withLock { $0 = following }
+    let storing = Task { try await storeIssuedRecords(on: pool, current) }
+    tasks.withLock { $0 = [following, storing] }
   }
 
-  func stop() { task.withLock { $0.take() }?.cancel() }
+  func stop() {
+    for task in tasks.withLock({ exchange(&$0, with: []) }) { task.cancel() }
+  }
+
+  /// Once this server leads, it stores the records that `init` and `invite` have signed on its host while it did not run.
+  /// Its backups would lack those tokens otherwise.
+  private func storeIssuedRecords(on pool: ReadPool, _ current: @Sendable () -> Replica?) async throws {
+    let directory = tls.files.ca.lastIndex(of: "/").map { String(tls.files.ca[..<$0]) } ?? "."
+    var backoff = Backoff(from: .milliseconds(5), to: Self.pollInterval)
+    do {
+      guard try await pool.run({ try !TokenIssuer(directory).ledger().records.isEmpty }) else { return }
+      while true {
+        if let replica = current(), replica.refusalToLead == nil,
+          let missing = try await pool.run({ try self.records(in: directory, missingFrom: replica) })
+        {
+          if !missing.isEmpty { try await replica.replicate(missing) }
+          return
+        }
+        try await backoff.wait()
+      }
+    } catch  where !Task.isCancelled {
+      logger.warning("backups may lack tokens of \(directory) until the next `streamdiff invite`: \(error)")
+    }
+  }
+
+  /// Blocks.
+  /// - Returns: `nil` until the replica has applied its log.
+  private func records(in directory: String, missingFrom replica: Replica) throws -> [TokenRecord]? {
+    refresh(from: replica)
+    let stored = state.withLock { state -> [TokenRecord]? in
+      guard let inputs = state.inputs, inputs.isReplayed else { return nil }
+      return inputs.entries.compactMap { state.stored[$0.digest] }
+    }
+    guard let stored else { return nil }
+    return try TokenIssuer(directory).ledger().records(missingFrom: stored).filter(
+      tls.tokenVerifier.isAuthentic)
+  }
 
   func report(to report: inout StatusReport) {
     report.add(
