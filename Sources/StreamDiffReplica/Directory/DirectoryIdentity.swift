@@ -9,7 +9,8 @@ public import StreamDiffStorage
 ///     members      only in a group: its members as the directory knew them last (GroupMembers.encode), and the CRC32C of that
 ///                  u32 LE; for who has lost the state, which has them too
 ///     addresses    only there if the group has moved: the new addresses (AddressOverride.encode)
-///     left         only there if the replica has given up groups (`LostGroup`): their ids, one a line
+///     left         only there if the replica has given up groups (`LostGroup`): for each a line with its id, and a line
+///                  "ID HOST:PORT" with the replica's address in it. Release 0.7.0 neither reads nor writes the second
 ///     incomplete   only there if entries are missing that the directory has promised to keep: why
 ///     withdrawn    only there while a member waits for a repair: "state NUMBER CAUSE\n" (`WithdrawalCause`). The log says
 ///                  only that it does; earlier releases ignore the file. It becomes `withdrawn.last` afterwards
@@ -92,15 +93,28 @@ extension DataDirectory {
 
   /// The groups that the replica has given up.
   func leftGroups(_ fileSystem: any FileSystem) throws(StorageError) -> [GroupID] {
-    let text = try fileSystem.readFile(path + "/" + Self.leftName, limit: 1 << 20) ?? []
-    return text.split(separator: UInt8(ascii: "\n")).compactMap {
-      GroupID(String(decoding: $0, as: UTF8.self))
-    }
+    try Self.leftLines(in: path, fileSystem).compactMap { GroupID($0) }
   }
 
-  func noteLeft(_ group: GroupID, _ fileSystem: any FileSystem) throws(StorageError) {
-    let lines = try leftGroups(fileSystem).filter { $0 != group } + [group]
+  /// The replica's addresses in the groups that it has given up, the oldest first.
+  package static func formerMemberships(
+    in path: String, _ fileSystem: any FileSystem
+  ) throws(StorageError) -> [FormerMembership] {
+    try leftLines(in: path, fileSystem).compactMap { FormerMembership(line: $0) }
+  }
+
+  func noteLeft(_ membership: FormerMembership, _ fileSystem: any FileSystem) throws(StorageError) {
+    let id = membership.group.description
+    let others = try Self.leftLines(in: path, fileSystem).filter { !$0.hasPrefix(id) }
+    let lines = others + [id, membership.line]
     try fileSystem.replaceFile(path + "/" + Self.leftName, with: lines.flatMap { Array("\($0)\n".utf8) })
+  }
+
+  private static func leftLines(in path: String, _ fileSystem: any FileSystem) throws(StorageError)
+    -> [String]
+  {
+    let text = try fileSystem.readFile(path + "/" + leftName, limit: 1 << 20) ?? []
+    return text.split(separator: UInt8(ascii: "\n")).map { String(decoding: $0, as: UTF8.self) }
   }
 
   /// Notes durably that the directory belongs to a group that has taken it in. Its log may be empty.

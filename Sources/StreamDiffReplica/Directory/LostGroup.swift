@@ -49,6 +49,7 @@ package enum LostGroup {
         .foreign, path: directory.path, "this replica has nothing of the group yet: choose another survivor")
     }
     try checkSurvivor(log, directory, configuration)
+    let membership = FormerMembership(group: group, address: member.address)
     member.role = .voter
     member.address = address ?? member.address
     guard GroupMember.isAddress(member.address) else {
@@ -57,7 +58,7 @@ package enum LostGroup {
         "--advertise takes HOST:PORT of at most \(GroupMember.addressBytes) bytes")
     }
     // First, so that a repetition after a crash is recognized.
-    try directory.noteLeft(group, fileSystem)
+    try directory.noteLeft(membership, fileSystem)
     let next = GroupMembers(group: draw(), version: current.version + 1, members: [member])
     let last = EntryID(log.lastIndex + 1, term: max(log.hardState.term, log.lastTerm).next)
     try log.save(HardState(term: last.term, vote: member.node, commit: last.index))
@@ -86,5 +87,21 @@ package enum LostGroup {
     let store = try ReplicaRecovery.openState(beside: log, directory, configuration)
     defer { try? store.close() }
     try log.checkPacks(after: store.recoveredIndex)
+  }
+}
+
+/// The address that a replica had in a group that it has given up.
+package struct FormerMembership: Sendable {
+  package let group: GroupID
+  package let address: String
+
+  var line: String { "\(group) \(address)" }
+}
+
+extension FormerMembership {
+  init?(line: String) {
+    let words = line.split(separator: " ")
+    guard words.count == 2, let group = GroupID(words[0]) else { return nil }
+    self.init(group: group, address: String(words[1]))
   }
 }

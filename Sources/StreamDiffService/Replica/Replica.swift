@@ -22,6 +22,8 @@ public final class Replica: Sendable {
   typealias StuckDrop = @Sendable (KeyspaceRecord) async throws -> Replica
 
   public let configuration: ReplicaConfiguration
+  /// The groups that this replica has given up by force.
+  let formerMemberships: [FormerMembership]
   let parts: SteppedReplica
   let watches: WatchHub
   let patches: RootPatchKeeper
@@ -62,6 +64,9 @@ public final class Replica: Sendable {
     adopting copy: StateRecord? = nil, logger: Logger, start: ContinuousClock.Instant = .now,
     links: (NodeID, GroupMembers) -> (any PeerLinks)? = { _, _ in nil }
   ) throws(StorageError) {
+    let memberships = try? DataDirectory.formerMemberships(
+      in: configuration.directory, configuration.fileSystem)
+    formerMemberships = memberships ?? []
     let bells = ReplicaPart.allCases.map { _ in Doorbell() }
     var seeded = configuration
     seeded.seed = .random(in: 0 ... .max)

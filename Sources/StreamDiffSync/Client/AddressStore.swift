@@ -9,7 +9,7 @@ struct AddressStore: Sendable {
   private let directories: [PrivateDirectory]
   private let names: [Digest]
 
-  init(for token: AccessToken) {
+  init(for token: AccessToken, suffix: String) {
     names = token.servers.flatMap { server in token.authorities.map { SHA256.digest($0 + Array(server.utf8)) }
     }
     // The state directory of another unit may be the very tree that the command copies.
@@ -17,7 +17,7 @@ struct AddressStore: Sendable {
       $0.contains("/streamdiff-deploy/") ? $0 : nil
     }
     let parents: [String?] = [service, UserDirectory.state.path(), ScanCache.standard.directory]
-    directories = parents.compactMap(\.self).map { PrivateDirectory($0 + "/addresses", suffix: ".list") }
+    directories = parents.compactMap(\.self).map { PrivateDirectory($0 + "/addresses", suffix: suffix) }
   }
 
   func load(warn: (String) -> Void) -> AddressList? {

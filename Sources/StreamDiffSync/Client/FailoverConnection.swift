@@ -273,6 +273,7 @@ final class FailoverConnection: Sendable {
           let obstacle = round.obstacle(
             error, atFallback: server, isConfirmed: addressBook.isConfirmed(server))
         {
+          addressBook.noteRefusal(at: server, printable(obstacle.status.message.utf8))
           error = obstacle
           isUnusable = true
         }
@@ -328,8 +329,8 @@ final class FailoverConnection: Sendable {
       // Another call may have connected meanwhile.
       if let open = state.open(to: server, after: failed) { return open }
       state.leave()
-      winner.rpc.attach(metadata(for: winner.server, state))
       let group = requiredGroup(at: winner.server, state).flatMap { GroupID($0) }
+      winner.rpc.attach(metadata(for: winner.server, state))
       addressBook?.listen(to: winner.rpc, at: winner.server, requiring: group)
       state.hasFailed = false
       state.rpc = winner.rpc
@@ -354,14 +355,14 @@ final class FailoverConnection: Sendable {
 
   /// An address that the caller did not name is used only for the group that named it.
   private func requiredGroup(at server: ServerAddress, _ state: State) -> String? {
-    if servers.contains(server) { return nil }
+    if servers.contains(server), addressBook?.avoidedGroup == nil { return nil }
     return addressBook?.group?.description ?? state.redirect?.group
   }
 
   private func metadata(for server: ServerAddress, _ state: State) -> Metadata {
     var fields = [Redirect.request]
     if let group = requiredGroup(at: server, state) { fields.append(HeaderField(Redirect.groupField, group)) }
-    if addressBook != nil { fields.append(AddressSource.request) }
+    fields += addressBook?.fields ?? []
     let relays = state.relays.unreachable.map { HeaderField(Redirect.relayField, $0.description) }
     return state.pin?.metadata ?? Metadata(fields: fields + relays)
   }

@@ -5,6 +5,8 @@ package import StreamDiffWire
 package struct Redirect: Hashable, Sendable {
   package static let leaderField = RPCError.leaderField
   package static let groupField = "streamdiff-group"
+  /// Names a forced group that must not answer in place of the one in `groupField`.
+  package static let avoidedGroupField: String = "streamdiff-avoided-group"
   /// Asks a follower to redirect a call instead of forwarding it.
   package static let request = HeaderField("streamdiff-redirect", "yes")
   /// Names a leader that the client cannot reach, so that a follower relays the call instead of redirecting it.

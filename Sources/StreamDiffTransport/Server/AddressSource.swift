@@ -7,12 +7,13 @@ package struct AddressSource: Sendable {
   package static let request: HeaderField = HeaderField(field, "yes")
 
   /// Refuses a call that is meant for another group.
-  let refusal: @Sendable (Metadata) -> RPCError?
+  let refusal: @Sendable (GRPCRequestHead) -> RPCError?
   /// Returns `nil` while the server's list may be out of date.
   let list: @Sendable () -> String?
 
-  package init(refusal: @escaping @Sendable (Metadata) -> RPCError?, list: @escaping @Sendable () -> String?)
-  {
+  package init(
+    refusal: @escaping @Sendable (GRPCRequestHead) -> RPCError?, list: @escaping @Sendable () -> String?
+  ) {
     self.refusal = refusal
     self.list = list
   }
@@ -20,9 +21,9 @@ package struct AddressSource: Sendable {
 
 extension ServerConnection {
   /// Comes before the check of roles. A client would take a denial by another group for the answer of its own.
-  func refusalOfGroup(in metadata: Metadata) -> RPCError? {
-    guard metadata[AddressSource.field] != nil, caller.identity != nil else { return nil }
-    return shared.router.addresses?.refusal(metadata)
+  func refusalOfGroup(in head: GRPCRequestHead) -> RPCError? {
+    guard head.metadata[AddressSource.field] != nil, caller.identity != nil else { return nil }
+    return shared.router.addresses?.refusal(head)
   }
 
   /// Adds the group's addresses to the head of a response, if the caller has asked for them and may make the call.

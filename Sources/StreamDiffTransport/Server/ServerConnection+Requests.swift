@@ -19,7 +19,7 @@ extension ServerConnection {
     } catch {
       return reject(error, stream)
     }
-    if let refusal = refusalOfGroup(in: head.metadata) {
+    if let refusal = refusalOfGroup(in: head) {
       shared.counters.callEnded(refusal.status.code)
       submit(GRPCResponse.trailersOnly(refusal.status, refusal.trailers), on: stream, endStream: true)
       return

@@ -1,6 +1,7 @@
 """A member that `invite --member` and `init --join` set up."""
 
 import contextlib
+import json
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -36,3 +37,11 @@ class InvitedMember(Server):
             self.start()
             require(invite.process.wait(120) == 0, invite.stderr.read_text())
             return invite.stderr.read_text()
+
+
+def force_new_group(survivor: Server) -> str:
+    """Starts a stopped member as a new group. Returns the id of the lost one."""
+    group = json.loads(command("check", "--data-dir", survivor.data_dir, "--json").stdout)["group"]
+    survivor.arguments = (*survivor.arguments, f"--force-new-group={group}")
+    survivor.start()
+    return str(group)

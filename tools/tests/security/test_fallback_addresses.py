@@ -9,6 +9,7 @@ import pytest
 
 from background_command import BackgroundCommand
 from initialized_server import InitializedServer, command
+from invited_member import force_new_group
 from local_files import write_tree
 from streamdiff_tools import Server, free_port, wait_until
 
@@ -55,8 +56,9 @@ def joining(first, number):
     return Server(files / "data", f"--node-id={number}", "--join", *tls)
 
 
-def publish(first, text):
-    first.operate("publish", write_tree(first.setup.parent / text, {"page": text.encode()}), "site", "--no-wait")
+def publish(first, text, *flags):
+    tree = write_tree(first.setup.parent / text, {"page": text.encode()})
+    first.operate("publish", tree, "site", "--no-wait", *flags)
 
 
 class Machine(BackgroundCommand):
@@ -70,6 +72,9 @@ class Machine(BackgroundCommand):
 
     def wait_for(self, text):
         self.wait_until(lambda: self.page.exists() and self.page.read_text() == text, f"version {text}")
+
+    def wait_for_message(self, text):
+        self.wait_until(lambda: text in self.stderr.read_text(), f"the message '{text}'")
 
     def wait_for_addresses(self, *servers):
         self.wait_until(lambda: saved(self.state) == {each.address for each in servers}, "the saved addresses")
@@ -95,9 +100,107 @@ def test_a_machine_follows_the_other_members_and_returns_to_a_restore(first, tmp
             publish(first, "three")
             machine.wait_for("three")
             with with_setup_of(first, tmp_path / "restored", first.port):
-                machine.wait_for_addresses()
+                machine.wait_for_message("staying with the group")
                 publish(first, "four")
                 machine.wait_for("four")
+                machine.wait_for_addresses()
+
+
+def test_a_machine_keeps_its_group_while_an_empty_server_has_the_first_address(first, tmp_path):
+    token = first.invite("site")["token"]
+    publish(first, "one")
+    empty = with_setup_of(first, tmp_path / "empty", first.port)
+    with joining(first, 2) as second:
+        with Machine(tmp_path, token) as machine:
+            first.operate("member", "add", f"2={second.address}", "--promote")
+            publish(first, "two")
+            machine.wait_for("two")
+            first.operate("member", "remove", 1)
+            machine.wait_for_addresses(second)
+        first.kill()
+        second.stop()
+        with empty, Machine(tmp_path, token) as machine:
+            machine.wait_for_message("may belong to another group")
+            machine.wait_for_addresses()
+
+        # The machine restarts, and the server that has replaced its list is gone.
+        second.start()
+        with Machine(tmp_path, token) as machine:
+            publish(first, "three", "--server", second.address)
+            machine.wait_for("three")
+
+        with empty:
+            publish(first, "four", "--server", second.address)
+            variables = {"XDG_STATE_HOME": machine.state, "STREAMDIFF_TOKEN": token}
+            assert "staying with" in command("deploy", "site", tmp_path / "dest", "--once", **variables).stderr
+            assert machine.page.read_text() == "four"
+
+            with Machine(tmp_path, token) as machine:
+                machine.wait_for_message("staying with the group")
+                publish(first, "stranger")
+                publish(first, "five", "--server", second.address)
+                machine.wait_for("five")
+                command("deploy", "site", tmp_path / "dest", "--once", "--accept-loss", **variables)
+                publish(first, "six")
+                machine.wait_for("six")
+
+
+def test_a_machine_leaves_a_first_host_that_was_forced_beside_its_group(first, tmp_path):
+    token = first.invite("site")["token"]
+    publish(first, "one")
+    with joining(first, 2) as second, joining(first, 3) as third, Machine(tmp_path, token) as machine:
+        first.operate("member", "add", f"2={second.address}", f"3={third.address}", "--promote")
+        machine.wait_for_addresses(first, second, third)
+        first.stop()
+        publish(first, "two")
+        machine.wait_for("two")
+        force_new_group(first)
+        machine.wait_for_message("staying with the group")
+        publish(first, "three", "--server", second.address)
+        machine.wait_for("three")
+        assert machine.stderr.read_text().count("staying with the group") == 1
+        publish(first, "four")
+        machine.wait_for("four")
+
+
+def test_a_forced_survivor_is_used_only_at_its_former_address(first, tmp_path):
+    token = first.invite("site")["token"]
+    publish(first, "one")
+    with joining(first, 2) as second, joining(first, 3) as third, Machine(tmp_path, token) as machine:
+        first.operate("member", "add", f"2={second.address}", f"3={third.address}", "--promote")
+        machine.wait_for_addresses(first, second, third)
+        second.stop()
+        older = shutil.copytree(second.data_dir, tmp_path / "older")
+        publish(first, "two")
+        machine.wait_for("two")
+        first.kill()
+        third.kill()
+
+        # The copy even claims the address of its original.
+        drill = Server(older, *second.arguments, f"--advertise={second.address}")
+        drill.port = third.port
+        try:
+            force_new_group(drill)
+            machine.wait_for_message(f"fallback address {third.address}: it belongs to another group")
+        finally:
+            drill.kill()
+
+        lost = force_new_group(second)
+        assert (second.data_dir / "left").read_text() == f"{lost}\n{lost} {second.address}\n"
+        machine.wait_for_message("does not continue the history")
+        assert machine.page.read_text() == "two"
+
+        # The former members come back and elect a leader, without the survivor.
+        first.start()
+        third.start()
+        publish(first, "old group", "--server", third.address)
+        machine.wait_for("old group")
+        wait_until(lambda: "node 2 refuses this replica" in first.log_text(), 60, "the refusal of a former peer")
+        first.kill()
+        third.kill()
+        publish(first, "three", "--server", second.address)
+        machine.wait_for("three")
+        machine.wait_for_addresses(second)
 
 
 def test_a_machine_leaves_a_first_server_that_was_removed(first, tmp_path):

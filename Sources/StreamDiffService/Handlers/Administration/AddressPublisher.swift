@@ -31,7 +31,8 @@ final class AddressPublisher: Sendable {
   static func source(for replica: Replica, pool: ReadPool) -> AddressSource {
     let publisher = AddressPublisher(replica: replica, pool: pool)
     publisher.load()
-    return AddressSource(refusal: { replica.refusal(ofCallWith: $0) }, list: { publisher.list() })
+    return AddressSource(
+      refusal: { replica.refusal(ofCallWith: $0.metadata, to: $0.authority) }, list: { publisher.list() })
   }
 
   private func list() -> String? {

@@ -26,7 +26,7 @@ final class LeaderForwarding: Sendable {
   /// The request's fields that describe one hop.
   private static let hopFields: Set<String> = [
     Redirect.request.name, Redirect.relayField, Redirect.groupField, Caller.header, "traceparent",
-    "tracestate", AddressSource.field,
+    "tracestate", AddressSource.field, Redirect.avoidedGroupField,
   ]
   /// The longest time that a unary call holds its place, also if its client has gone. A relayed call may set a later deadline.
   private static let maximumTime = Duration.seconds(120)
@@ -265,14 +265,26 @@ extension Replica {
   var redirect: ReplicaError? { refusalToLead.flatMap { $0.code == .notLeader ? $0 : nil } }
 
   /// Refuses a call that another group redirected or forwarded to this address.
-  func refusal(ofCallWith metadata: Metadata) -> RPCError? {
+  /// - Parameter authority: the address that the caller has dialed; `nil` once `AddressSource` has checked it.
+  func refusal(ofCallWith metadata: Metadata, to authority: String? = nil) -> RPCError? {
     guard let wanted = metadata[Redirect.groupField] else { return nil }
     let own = members.map { "\($0.group)" }
     guard wanted != own, !continuesSingleServer(wanted) else { return nil }
+    // Members never ask for addresses, so those of a lost group stay shut out.
+    let isFromClient = metadata[AddressSource.field] != nil
+    let isAvoided = metadata[Redirect.avoidedGroupField] == own
+    if isFromClient, !isAvoided, continuesLostGroup(wanted, at: authority) { return nil }
     let message =
       "the call is for group \(printable(wanted.utf8.prefix(64))), but this address belongs to "
       + "\(own.map { "group \($0)" } ?? "a single server"): check the addresses in `streamdiff member list`"
     return .status(GRPCStatus(.unavailable, message, reason: .otherGroup), trailers: RPCError.notApplied)
+  }
+
+  /// Clients look for a forced survivor at its former address. At any other address it may be a copy in a drill.
+  private func continuesLostGroup(_ id: String, at authority: String?) -> Bool {
+    guard let former = formerMemberships.last(where: { $0.group.description == id }) else { return false }
+    guard let authority else { return true }
+    return ServerAddress(authority.lowercased()) == ServerAddress(former.address.lowercased())
   }
 
   /// Clients know a single server by the id of its directory, and may have missed that it has grown into a group.

@@ -330,7 +330,7 @@ package final class PullDriver: Sendable {
           return false
         }
       }
-      if let site, limit != nil || machine.site.record.rejection != nil {
+      if let site, limit != nil || machine.site.record.rejection != nil || source.avoidsServer {
         group.addTask {
           try await self.waitForChange(of: site)
           return false

@@ -11,6 +11,10 @@ package final class ServerSource: VersionSource {
   /// Bounds the answer when many failed machines ask about each other. The server counts the rest.
   private static let listedMachines: Int = 200
 
+  typealias Location = (
+    log: VersionLog?, history: FollowedHistory, position: DeploymentMachine.SourcePosition?
+  )
+
   private struct Watched {
     /// Only an unattended follower replaces it. Its rounds check the history that DEST remembers.
     var history: FollowedHistory
@@ -30,8 +34,10 @@ package final class ServerSource: VersionSource {
 
   package let tag: VersionTag?
   package let following: Following?
-  private let client: StreamDiffClient
-  private let keyspace: KeyspaceName
+  let client: StreamDiffClient
+  let keyspace: KeyspaceName
+  /// The history that DEST had followed when the latest round began.
+  let followedTrail: Mutex<HistoryTrail?> = Mutex(nil)
   private let pushes: PushWaiter?
   private let deadlines: DeadlinePoll?
   private let watched: Mutex<Watched>
@@ -65,19 +71,19 @@ package final class ServerSource: VersionSource {
     await deadlines?.refresh()
     if let following, let noticed = resolveFromWatch(for: machine, following) { return noticed }
     if let following, following.isUnattended {
-      let found = try await locate(continuing: machine.followed.trail)
+      let found = try await locateFollowedGroup(of: machine)
       watched.withLock { $0.lastRead = found.log.map { ($0, found.history.position?.history) } }
       return (reader(of: found.log, for: machine, in: found.history, following), found.position)
     }
     if tag != nil { try await client.open() }
     var position: DeploymentMachine.SourcePosition?
     if machine.settings.isUnattended {
-      position = try await locate(continuing: machine.followed.trail).position
+      position = try await locateFollowedGroup(of: machine).position
     } else if machine.needsPosition {
       position = try? await locate(continuing: nil).position
     }
     if let following {
-      let log = tag == nil ? nil : try await readTag()
+      let log = tag == nil ? nil : try await readTag(withMoves: true)
       watched.withLock { $0.lastRead = log.map { ($0, nil) } }
       return (reader(of: log, for: machine, in: watched.withLock(\.history), following), position)
     }
@@ -91,13 +97,13 @@ package final class ServerSource: VersionSource {
     async let member: Void? = try? client.prepareRead(of: keyspace)
     async let place: Void? = needsHistory ? try? call(history.check) : nil
     let versions = client.versions(of: keyspace)
-    let log = try await versions.log(of: tag.description)
+    let log = try await versions.log(of: tag.description, movesOf: needsHistory ? tag.description : "")
     _ = await (member, place)
     // Without a place in the history, a deployment asks for one after its build.
     let known = history.hasReached(log) ? history : FollowedHistory(of: keyspace)
-    return reader(
-      of: try versions.subject(of: log),
-      followed: .init(kind: log.kind, history: known, wasArchive: wasArchive))
+    let version = try versions.subject(of: log)
+    let found = reader(of: version, followed: .init(kind: log.kind, history: known, wasArchive: wasArchive))
+    return found.noting(log.moves, to: MachineReport.Content(version))
   }
 
   /// Takes a deployment's target from the watch, which saves reading the tag. The round still confirms it before the switch.
@@ -202,7 +208,7 @@ package final class ServerSource: VersionSource {
     if watched.withLock(\.target)?.content != reader.content {
       reader.handshake.checkConnection = history.check
     }
-    return reader
+    return reader.noting(log.moves, to: MachineReport.Content(version))
   }
 
   private func reader(of version: VersionLog.Version, followed: VersionPin.Followed) -> VersionReader {
@@ -214,14 +220,12 @@ package final class ServerSource: VersionSource {
   }
 
   /// Reads the target and the server's place in history on one connection, so that both are from the same server.
-  private func locate(continuing trail: HistoryTrail?) async throws -> (
-    log: VersionLog?, history: FollowedHistory, position: DeploymentMachine.SourcePosition?
-  ) {
+  func locate(continuing trail: HistoryTrail?) async throws -> Location {
     try await client.open()
     let (log, history, continues) = try await call { rpc in
       let known = FollowedHistory(of: keyspace, continuing: trail)
       async let early: Void? = try? known.check(on: rpc)
-      let log = try await self.log(on: rpc, withLineage: true)
+      let log = try await self.log(on: rpc, withMoves: tag != nil, withLineage: true)
       // An answer from before the log was read may not cover its version.
       if await early != nil, known.hasReached(log) { return (log, known, true) }
       do { try await known.check(on: rpc) } catch let failure as ClientFailure
@@ -262,7 +266,7 @@ package final class ServerSource: VersionSource {
   }
 
   /// - Returns: `nil` if the keyspace is missing or has no versions.
-  private func log(on rpc: RPCClient, withMoves: Bool = false, withLineage: Bool = false) async throws
+  func log(on rpc: RPCClient, withMoves: Bool = false, withLineage: Bool = false) async throws
     -> VersionLog?
   {
     var request = VersionRequest(keyspace: keyspace.description)
@@ -286,7 +290,7 @@ package final class ServerSource: VersionSource {
     }
   }
 
-  private func tagged(in log: VersionLog?) -> VersionLog.Version? {
+  func tagged(in log: VersionLog?) -> VersionLog.Version? {
     tag.flatMap { tag in log?.versions.first { $0.tags.contains(tag.description) } }
   }
 

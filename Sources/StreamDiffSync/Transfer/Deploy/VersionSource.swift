@@ -10,6 +10,9 @@ package protocol VersionSource: Sendable {
   /// The local files that reading the source needs.
   var inputs: [PullInput] { get }
 
+  /// Whether the source passes over a server that DEST has refused.
+  var avoidsServer: Bool { get }
+
   /// Adds to `following.news` until the task is cancelled. An error ends the follower.
   func watch(_ following: Following) async throws
 
@@ -45,6 +48,8 @@ package protocol VersionSource: Sendable {
 }
 
 extension VersionSource {
+  package var avoidsServer: Bool { false }
+
   package func beginRound(in space: PullSpace) async {}
   package func endRound(keepingDownloads: Bool) async {}
 
@@ -108,6 +113,8 @@ package struct VersionReader: Sendable {
   var content: MachineReport.Content?
   /// Whether `content` is a rollout's candidate, which the tag does not name yet.
   var isCandidate: Bool = false
+  /// How the tag came to its version; `nil` if the follower has watched it get there.
+  var tagState: TagState?
   var handshake: Handshake = Handshake()
   var pushes: PushWaiter?
   /// Interrupts the reads that block a thread.
@@ -117,6 +124,13 @@ package struct VersionReader: Sendable {
   init(_ client: any PullClient, of keyspace: KeyspaceName) {
     self.client = client
     self.keyspace = keyspace
+  }
+
+  /// This reader with the latest moves of its tag, the newest first.
+  package func noting(_ moves: [VersionLog.Move], to named: MachineReport.Content) -> VersionReader {
+    var reader = self
+    reader.tagState = TagState(naming: named, moves: moves)
+    return reader
   }
 
   /// Runs `body` with the handshake for its sessions, and again if it has to wait for a push.
