@@ -303,6 +303,15 @@ struct Serve: AsyncParsableCommand {
       text.split(separator: ",", omittingEmptySubsequences: false), option: "--peers \(text)")
   }
 
+  private func warnOfInferredGroup(of setup: ServerSetup, logger: Logger) {
+    guard !PathText.exists(setup.memberPath) else { return }
+    let message =
+      "this server has invited members and has no data, so it waits to be added to their group. If nobody has joined, "
+      + "empty the data directory and run `streamdiff init --restore BACKUP`, or remove \(setup.invitationsPath) to start "
+      + "without data"
+    logger.warning("\(message)")
+  }
+
   func run() async throws {
     let logger = monitoring.startLogging()
     tunables.warnWithoutEffect()
@@ -320,10 +329,11 @@ struct Serve: AsyncParsableCommand {
       replica.peers = try Self.peers(flags.peers)
       replica.joins = flags.join
       if flags.nodeID == nil, flags.peers == nil, !ServerSetup.hasData(in: directory),
-        let node = try setup?.joinedNode()
+        let setup, let node = try setup.memberNode()
       {
         replica.nodeID = node
         replica.joins = true
+        warnOfInferredGroup(of: setup, logger: logger)
       }
       replica.zone = zones.zone
       replica.lostGroup = flags.forceNewGroup.flatMap { GroupID($0) }

@@ -326,6 +326,7 @@ CHECKS = [
         ("--repo in both releases: new repository", mixed_rollouts.check_repository, (NEW, OLD)),
         ("--repo: a hotfix beside an old prune", mixed_hotfixes.check_old_prune, (OLD,)),
         ("tokens: members' keys beside an old leader", mixed_tokens.check_member_keys, (OLD,)),
+        ("tokens: an emptied first host and a forced survivor", mixed_verbs.check_lost_hosts, (OLD,)),
         ("the guard of a patch: the same verdicts", mixed_verdicts.check_patched_pushes, (OLD,)),
         ("the guard of a patch: --prefix", mixed_verdicts.check_prefix, (OLD,)),
         ("the guard of a patch: --follow", mixed_verdicts.check_follow, (OLD,)),

@@ -25,7 +25,8 @@ struct InitCommand: AsyncParsableCommand {
 
       --restore BACKUP COPY brings a lost server back, with its channels and tokens. BACKUP is a repository or an export. \
       COPY is a copy of the setup directory of any age, or its ca.key with --address. Leave out COPY if the setup is in \
-      place, and BACKUP too if the data is. It overwrites no data, and rebuilds the certificate, the owners and the unit.
+      place, and BACKUP too if the data is. It overwrites no data, and rebuilds the certificate, the owners and the unit. \
+      It refuses an address of a group that still has a quorum.
 
       \(Exit.table)
       """)
@@ -210,6 +211,7 @@ struct InitCommand: AsyncParsableCommand {
     }
     let certificate = try ServerInstaller.renewCertificate(of: setup, adding: hosts)
     try await Task.sleep(for: MemberSurvey.reloadTime)
+    await TokenReplication.shareKeys(of: TokenIssuer(directory), with: [setup.localAddress])
     let result = JSON.object([
       ("hosts", .array(certificate.hosts.map { .string($0) })), ("expires", .string(certificate.expiry)),
     ])

@@ -24,21 +24,25 @@ struct MemberInvitation {
     let names = try ServerAddress.certifiable(host.split(separator: ",", omittingEmptySubsequences: false))
     let address = names[0]
     let setup = try ServerSetup(in: directory)
-    guard let asked = servers ?? setup.map({ [$0.localAddress] }) else {
+    var named = servers
+    if named == nil, let member = await otherMember(of: setup) { named = [member] }
+    guard let asked = named ?? setup.map({ [$0.localAddress] }) else {
       throw ValidationError("`init` has not set up \(directory), so name the servers with --server")
     }
     let members = try await currentMembers(at: asked)
     var group = members.map { PeerAddress(node: NodeID($0.nodeID), address: $0.address) }
     // A single server reports the address on which it listens.
-    if group.count == 1, let reached = servers?.first ?? setup?.address {
+    if group.count == 1, let reached = named?.first ?? setup?.address {
       group = [PeerAddress(node: group[0].node, address: "\(reached)")]
     }
-    let node = try reserveNode(at: address, in: group)
+    let node = try reserveNode(at: address, in: group, by: setup)
     let others = group.filter { $0.node != node }.map(\.address)
     let credentials = try MemberCredentials(
       for: node, hosts: ServerInstaller.certifiedHosts(names.map(\.host) + ["127.0.0.1"]),
       servers: others + ["\(address)"], lifetime: ServerInstaller.lifetime,
       signedBy: CertificateDirectory(directory, startsIn1970: true))
+    try TokenIssuer(directory).recordKeys(of: [credentials.certificate])
+    await TokenReplication.shareKeys(of: TokenIssuer(directory), with: asked)
     show(credentials, for: address)
 
     let name = "node \(node.rawValue) (\(address))"
@@ -60,9 +64,37 @@ struct MemberInvitation {
           "; if it has lost its data, run `streamdiff member remove \(node.rawValue)`, and this command again"
       )
     }
+    if let setup {
+      try noteMembership(of: setup, in: group + [PeerAddress(node: node, address: "\(address)")])
+    }
     Output.note("added \(name), which votes once it has the group's data\n")
     try await repeatUntilDone { try await asOperator(at: known) { try await $0.promote([node]) } }
     reportPromotion(of: name, in: try await asOperator(at: known) { try await $0.members() })
+    if others.count == 1 { warnOfOlderTokens(naming: others[0]) }
+  }
+
+  /// Makes the inviting host wait to be added if it loses its data, as a host from `init --join` does.
+  private func noteMembership(of setup: ServerSetup, in group: [PeerAddress]) throws {
+    let address = "\(setup.address)".lowercased()
+    guard let own = group.first(where: { $0.address.lowercased() == address }) else { return }
+    try setup.saveMembership(of: own.node, with: group.filter { $0.node != own.node }.map(\.address))
+  }
+
+  private func warnOfOlderTokens(naming first: String) {
+    Output.complain(
+      "warning: tokens from before now name no other member than \(first). Machines learn the others, but a fresh CI "
+        + "runner fails while that host is down: issue new tokens once all members have joined, or use a name that leads "
+        + "to all members")
+  }
+
+  /// Finds a member to ask in place of a host that has lost its data.
+  private func otherMember(of setup: ServerSetup?) async -> ServerAddress? {
+    guard let setup, !setup.hasData else { return nil }
+    for server in setup.otherMembers {
+      let members = try? await currentMembers(at: [server])
+      if members?.isEmpty == false { return server }
+    }
+    return nil
   }
 
   private func currentMembers(at asked: [ServerAddress]) async throws -> [ServerStatus.Member] {
@@ -75,7 +107,9 @@ struct MemberInvitation {
   }
 
   /// Records the id in `invitations/ID`, so that two hosts that have not joined yet get different ones.
-  private func reserveNode(at address: ServerAddress, in group: [PeerAddress]) throws -> NodeID {
+  private func reserveNode(at address: ServerAddress, in group: [PeerAddress], by setup: ServerSetup?) throws
+    -> NodeID
+  {
     guard group.contains(where: { $0.address.lowercased() != "\(address)".lowercased() }) else {
       throw ClientFailure(.refused, "\(address) is this server: name the host of the new member")
     }
@@ -91,13 +125,13 @@ struct MemberInvitation {
     let lock = open(folder, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
     defer { close(lock) }
     guard flock(lock, LOCK_EX) == 0 else { throw ClientFailure(.failed, "cannot lock \(folder)") }
-    var invited: [PeerAddress] = []
-    for name in try CredentialFile.names(in: folder) {
-      guard let number = UInt64(name), number > 0 else { continue }
-      let line = try CredentialFile.read("\(folder)/\(name)").prefix { $0 != UInt8(ascii: "\n") }
-      invited.append(PeerAddress(node: NodeID(number), address: String(decoding: line, as: UTF8.self)))
+    var invited = try ServerSetup.invitations(in: directory)
+    // The first host has no invitation, and keeps its id as the others do.
+    if let setup, let own = try setup.memberNode(), !invited.contains(where: { $0.node == own }) {
+      invited.append(PeerAddress(node: own, address: "\(setup.address)"))
     }
-    let node = MemberName.node(at: "\(address)", members: group, invited: invited)
+    let retired = try TokenIssuer(directory).ledger().roles.retiredNodes
+    let node = MemberName.node(at: "\(address)", members: group, invited: invited, retired: retired)
     try CredentialFile.replace(
       "\(folder)/\(node.rawValue)", Array("\(address)\n".utf8), access: .init(mode: 0o644))
     return node

@@ -52,7 +52,7 @@ struct MemberJoin {
       throw ClientFailure.unchanged("the line is for \(setup.address), and this server is \(former.address)")
     }
     // A running server takes a new certificate, but no other settings.
-    let keepsNode = try isRenewal || setup.joinedNode() == node
+    let keepsNode = try isRenewal || setup.memberNode() == node
     if former != setup || !keepsNode { try await installer.checkStopped() }
   }
 
@@ -116,7 +116,7 @@ struct MemberJoin {
     }
     try write(setup.keyPath, files.key, mode: 0o600)
     try write(setup.certificatePath, files.certificate)
-    try write(setup.memberPath, Array(ServerSetup.memberText(node).utf8))
+    try setup.saveMembership(of: node, with: group.map(\.description))
     if former != setup { try setup.save() }
   }
 }

@@ -1,4 +1,3 @@
-import Glibc
 import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffService
@@ -11,6 +10,8 @@ import StreamDiffTransport
 struct ServerRestore {
   let installer: ServerInstaller
   private let copy: SetupCopy?
+  /// The setup that was in place, and that of the copy.
+  private let formerSetups: [ServerSetup]
 
   private var setup: ServerSetup { installer.setup }
   private var authority: CertificateDirectory { CertificateDirectory(setup.directory, startsIn1970: true) }
@@ -39,6 +40,8 @@ struct ServerRestore {
       storedData = directory + "/data"
     }
     self.copy = copy
+    let copied = try? copy?.settings()
+    formerSetups = [present, copied].compactMap(\.self)
     installer = ServerInstaller(
       in: directory, address: address, listen: listen ?? stored?.listen(for: address),
       dataDirectory: dataDirectory ?? storedData)
@@ -68,6 +71,7 @@ struct ServerRestore {
     do {
       try copy?.fill(installer)
       try checkCredentials()
+      try await FormerGroup(of: formerSetups, restoredAs: setup).check()
       if !PathText.exists(setup.rolesPath) { try rebuildRoles(from: records) }
       if !PathText.exists(setup.path) { try setup.save() }
       try CredentialFile.createParents(of: setup.dataDirectory)
@@ -103,6 +107,7 @@ struct ServerRestore {
     try checkCredentials()
     // Refuses a newer format.
     _ = try DataDirectory(inspecting: setup.dataDirectory)
+    if !setup.hasMemberData { try await FormerGroup(of: formerSetups, restoredAs: setup).check() }
     try await rebuild()
   }
 
@@ -166,7 +171,7 @@ struct ServerRestore {
   private func rebuild() async throws {
     if try ServerSetup(in: setup.directory) != setup { try setup.save() }
     // Restored data is that of a single server, whichever member this host has been.
-    if !setup.hasMemberData { unlink(setup.memberPath) }
+    if !setup.hasMemberData { try setup.forgetGroup() }
     if PathText.exists(setup.caKeyPath) { _ = try ServerInstaller.renewCertificate(of: setup, adding: []) }
     let user = try await installer.serverUser()
     if let user {

@@ -72,7 +72,7 @@ struct SetupOption: ParsableArguments {
 struct ServerSetup: Equatable {
   static let systemDirectory = "/etc/streamdiff"
   static let fileName = "server.conf"
-  /// Holds the node id from `init --join`, because release 0.6.0 refuses further settings in `server.conf`.
+  /// Holds a member's node id and its group's addresses, because release 0.6.0 refuses further settings in `server.conf`.
   static let memberName = "member.conf"
   static let nodeName = "node"
 
@@ -89,6 +89,7 @@ struct ServerSetup: Equatable {
   var caPath: String { "\(directory)/ca.crt" }
   var caKeyPath: String { "\(directory)/ca.key" }
   var memberPath: String { "\(directory)/\(Self.memberName)" }
+  var invitationsPath: String { "\(directory)/invitations" }
   var files: [String] { [caKeyPath, caPath, certificatePath, keyPath, rolesPath, memberPath, path] }
 
   var hasData: Bool { Self.hasData(in: dataDirectory) }
@@ -155,17 +156,64 @@ extension ServerSetup {
     self.init(directory: directory, address: address, listen: listen, dataDirectory: data)
   }
 
-  static func memberText(_ node: NodeID) -> String {
-    "# With an empty data directory, `streamdiff serve` waits to be added to the group as this node.\nnode-id = \(node.rawValue)\n"
+  /// - Parameter others: the addresses of the other members.
+  func saveMembership(of node: NodeID, with others: [String]) throws(TLSError) {
+    let text = """
+      # With an empty data directory, `streamdiff serve` waits to be added to the group as this node.
+      node-id = \(node.rawValue)
+      # `streamdiff init --restore` asks these members whether the group still serves.
+      others = "\(others.joined(separator: ","))"
+
+      """
+    try CredentialFile.replace(
+      memberPath, Array(text.utf8), access: .init(of: memberPath) ?? .init(mode: 0o644))
   }
 
-  /// - Returns: `nil` unless `init --join` has filled the directory.
-  func joinedNode() throws(TLSError) -> NodeID? {
-    guard PathText.exists(memberPath) else { return nil }
+  /// The node as which the server waits to be added, if it has no data.
+  /// - Returns: `nil` unless the server has joined a group, or has invited a member.
+  func memberNode() throws(TLSError) -> NodeID? {
+    guard PathText.exists(memberPath) else { return hasInvited ? NodeID(1) : nil }
     guard let number = try Self.settings(in: memberPath)["node-id"].flatMap({ UInt64($0) }), number > 0 else {
       throw TLSError("\(memberPath) must set node-id = N")
     }
     return NodeID(number)
+  }
+
+  /// Invitations are all that release 0.7.0 has recorded of its growth. The server's user may be unable to list them.
+  private var hasInvited: Bool {
+    guard let invited = try? Self.invitations(in: directory) else { return PathText.exists(invitationsPath) }
+    return !invited.isEmpty
+  }
+
+  /// The addresses of the other members that this setup has heard of. Some may have left, or never have joined.
+  var otherMembers: [ServerAddress] {
+    let listed = (try? Self.settings(in: memberPath)["others"])?.split(separator: ",").map(String.init)
+    let invited = (try? Self.invitations(in: directory))?.map(\.address)
+    var seen: Set<ServerAddress> = [address]
+    let addresses = (listed ?? []) + (invited ?? [])
+    return addresses.compactMap { ServerAddress($0) }.filter { seen.insert($0).inserted }
+  }
+
+  /// Reads the files `invitations/ID` of a setup directory.
+  static func invitations(in directory: String) throws(TLSError) -> [PeerAddress] {
+    let folder = "\(directory)/invitations"
+    guard PathText.exists(folder) else { return [] }
+    var invited: [PeerAddress] = []
+    for name in try CredentialFile.names(in: folder) {
+      guard let number = UInt64(name), number > 0 else { continue }
+      let line = try CredentialFile.read("\(folder)/\(name)").prefix { $0 != UInt8(ascii: "\n") }
+      invited.append(PeerAddress(node: NodeID(number), address: String(decoding: line, as: UTF8.self)))
+    }
+    return invited
+  }
+
+  /// Makes this the setup of a single server.
+  func forgetGroup() throws(TLSError) {
+    for invitation in try Self.invitations(in: directory) {
+      unlink("\(invitationsPath)/\(invitation.node.rawValue)")
+    }
+    rmdir(invitationsPath)
+    unlink(memberPath)
   }
 
   private static func settings(in path: String) throws(TLSError) -> [String: String] {

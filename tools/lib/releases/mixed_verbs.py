@@ -12,7 +12,7 @@ from background_command import BackgroundCommand
 from deployed_machine import release
 from file_trees import read_tree
 from initialized_server import InitializedServer
-from invited_member import InvitedMember
+from invited_member import InvitedMember, force_new_group
 from local_files import write_tree
 from retries import eventually
 from streamdiff_tools import Server, free_port, require, require_data, run, wait_until
@@ -207,3 +207,33 @@ def check_later_setups(work: Path, old: Path) -> None:
     run("init", "--restore", work / "backup.sdx", work / "copy", setup)
     with Server(work / "restored/data", setup, binary=old) as restored:
         require_data("value" in run(*read, server=restored, binary=old).stdout, "the restore lacks the key")
+
+
+def check_lost_hosts(work: Path, old: Path) -> None:
+    """The old release waits on an emptied first host, and finds and serves a forced survivor."""
+    page = work / "dest/current/page"
+    with contextlib.ExitStack() as running:
+        first = running.enter_context(InitializedServer(work))
+        (work / "site.token").write_text(first.invite("site")["token"])
+        member = running.push(InvitedMember(work / "member"))
+        member.join(first.setup)
+        words = ("deploy", "site", work / "dest", f"--token-file={work}/site.token")
+        machine = running.enter_context(BackgroundCommand(work, *words, binary=old))
+
+        def ship(text: str) -> None:
+            first.operate("publish", write_tree(work / text, {"page": text.encode()}), "site", "--no-wait")
+            machine.wait_until(lambda: page.exists() and page.read_text() == text, text)
+
+        ship("grown")
+        first.kill()
+        shutil.rmtree(first.data_dir)
+        first.binary = old
+        first.start()
+        require("node 1 waits" in first.log_text(), "the emptied first host serves")
+        member.stop()
+        force_new_group(member)
+        ship("forced")
+        member.stop()
+        member.binary = old
+        member.start()
+        ship("downgraded")

@@ -9,7 +9,7 @@ import pytest
 
 from background_command import BackgroundCommand
 from initialized_server import InitializedServer, command
-from invited_member import InvitedMember
+from invited_member import InvitedMember, force_new_group
 from local_files import write_tree
 from recordings import certificate_date
 from streamdiff_tools import ROOT, Server, wait_until
@@ -58,6 +58,13 @@ def test_an_untouched_machine_outlives_growth_a_loss_a_renewal_and_a_restore(run
     release("in a group")
 
     first.kill()
+    shutil.rmtree(first.data_dir)
+    first.start()
+    assert "node 1 waits" in first.log_text()
+    first.operate("member", "remove", 1)
+    release("beside the emptied first server")
+
+    first.kill()
     shutil.rmtree(first.setup)
     release("without the first server")
     assert not admits(second, leaked) and not admits(third, leaked)
@@ -70,8 +77,12 @@ def test_an_untouched_machine_outlives_growth_a_loss_a_renewal_and_a_restore(run
     second.start()
     release("after a renewal")
 
-    first.operate("snapshot", "export", tmp_path / "backup.sdx")
     second.kill()
+    third.stop()
+    force_new_group(third)
+    release("after a forced group")
+
+    first.operate("snapshot", "export", tmp_path / "backup.sdx")
     third.kill()
     said = command("init", "--restore", tmp_path / "backup.sdx", copy, "--setup", first.setup).stderr
     assert "revocations" in said and "may be lost" in said
