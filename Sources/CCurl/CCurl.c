@@ -40,6 +40,7 @@ const char *streamdiff_curl_load(struct streamdiff_curl *functions) {
   LOAD_MEMBER(multi_info_read);
   LOAD_MEMBER(slist_append);
   LOAD_MEMBER(slist_free_all);
+  LOAD_MEMBER(getdate);
 
   CURLcode code = global_init(CURL_GLOBAL_DEFAULT);
   return code == CURLE_OK ? NULL : functions->easy_strerror(code);

@@ -15,6 +15,7 @@ enum Program {
     do {
       try TokenInput.protect(arguments: Array(CommandLine.arguments.dropFirst()))
       try RepositoryKeyOptions.checkSecrets(in: CommandLine.arguments)
+      RepositoryKeyOptions.warnOfRepeatedTrust(in: CommandLine.arguments)
       try await StreamDiff.runTraced()
     } catch { failure = error }
     await ShellCommand.finishTerminations()

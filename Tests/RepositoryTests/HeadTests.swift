@@ -117,7 +117,7 @@ struct HeadTests {
     for trust in [paths[1], signing.verifyingKey.description] {
       #expect(try RepositoryKeys(signKeyFile: paths[0], trust: trust, encryptKeyFile: paths[2]) == expected)
     }
-    let swapped = #expect(throws: RepositoryError.self) { try VerifyingKey(fileOrText: paths[0]) }
+    let swapped = #expect(throws: RepositoryError.self) { try TrustedKeys.read(paths[0]) }
     #expect(swapped?.detail.hasSuffix("it is a private key, for --sign-key") == true)
     let secret = String(decoding: encryption.fileText.dropLast(), as: UTF8.self)
     let pasted = #expect(throws: RepositoryError.self) { try EncryptionKey(file: secret) }

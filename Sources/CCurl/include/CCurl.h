@@ -20,6 +20,7 @@ struct streamdiff_curl {
   CURLMsg *(*multi_info_read)(CURLM *, int *);
   struct curl_slist *(*slist_append)(struct curl_slist *, const char *);
   void (*slist_free_all)(struct curl_slist *);
+  time_t (*getdate)(const char *, const time_t *);
 };
 
 // Loads and initializes libcurl, and fills `functions`. Returns NULL, or the reason for a failure. Call it once.

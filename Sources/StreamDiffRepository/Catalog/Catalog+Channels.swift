@@ -43,9 +43,7 @@ extension Catalog {
       let manifest = try await manifest(of: listed)
       let isNewest = listed == head.versions.last
       let keyspace = try (isNewest ? nil : manifest[name]) ?? soleKeyspace(name, in: manifest)
-      version = VersionLog.Version(number: listed.number, root: keyspace.position.root)
-      version.bytes = keyspace.position.bytes
-      version.message = manifest.message
+      version = VersionLog.Version(keyspace, in: manifest)
       version.isUnusable = (try? soleKeyspace(name, in: manifest)) == nil
     } catch {
       guard RepositoryError(damageIn: error) != nil else { throw error }
@@ -64,5 +62,14 @@ extension Catalog {
       throw RepositoryError(.conflict, "v\(number) of \(repository.store.address) has been pruned meanwhile")
     }
     return try await manifest(of: listed)
+  }
+}
+
+extension VersionLog.Version {
+  init(_ keyspace: RepositoryManifest.Keyspace, in manifest: RepositoryManifest) {
+    self.init(number: manifest.version, root: keyspace.position.root)
+    bytes = keyspace.position.bytes
+    created = manifest.time
+    message = manifest.message
   }
 }

@@ -23,6 +23,13 @@ package struct Catalog: Sendable {
 
   package var codec: ObjectCodec { ObjectCodec(repository: head.id, encryption: repository.keys.encryption) }
 
+  /// The order of the keys counts before that of the generations, which a stolen key may have raised.
+  func isNewer(than other: Catalog) -> Bool {
+    guard head.id == other.head.id else { return false }
+    guard signer == other.signer else { return repository.keys.replaces(other.signer, by: signer) }
+    return head.generation > other.head.generation
+  }
+
   // MARK: Reading
 
   package func manifest(at selector: RepositoryHead.Selector) async throws -> RepositoryManifest {

@@ -4,17 +4,32 @@ import StreamDiffSync
 
 extension RepositoryKeys {
   /// Reads the keys that the options name.
-  /// - Parameter trust: a file with a public key, or the key's text.
+  /// - Parameter trust: a file with public keys, or their text.
   package init(signKeyFile: String?, trust: String?, encryptKeyFile: String?) throws {
-    self.init(
-      signing: try signKeyFile.map(SigningKey.init(file:)),
-      trusted: try trust.map(VerifyingKey.init(fileOrText:)),
-      encryption: try encryptKeyFile.map(EncryptionKey.init(file:)))
-    if let signing, let trusted, signing.verifyingKey != trusted {
-      throw RepositoryError(
-        .refused, "--sign-key belongs to \(signing.verifyingKey), but --trust names \(trusted): give only one"
-      )
+    let signing = try signKeyFile.map(SigningKey.init(file:))
+    var listed = try trust.map(TrustedKeys.read)?[...] ?? []
+    if let own = signing?.verifyingKey, !listed.isEmpty {
+      guard listed.contains(own) else {
+        throw RepositoryError(
+          .refused,
+          "--sign-key belongs to \(own), but --trust names \(TrustedKeys.text(of: Array(listed))): give only one, "
+            + "or replace the key with `streamdiff repo rekey`")
+      }
+      // A writer must not build on what an earlier key has signed.
+      listed = listed.drop { $0 != own }
     }
+    self.init(
+      signing: signing, trusted: listed.first, encryption: try encryptKeyFile.map(EncryptionKey.init(file:)))
+    spares = Array(listed.dropFirst())
+  }
+
+  /// The keys that replace a repository's signing key.
+  /// - Parameter trust: has the present key.
+  package init(replacing trust: String, bySignKeyFile path: String, encryptKeyFile: String?) throws {
+    try self.init(signKeyFile: nil, trust: trust, encryptKeyFile: encryptKeyFile)
+    let key = try SigningKey(file: path)
+    if !signers.contains(key.verifyingKey) { spares.append(key.verifyingKey) }
+    signing = key
   }
 
   /// Refuses the text of a secret key in place of its file, before another error quotes it.
@@ -41,23 +56,22 @@ extension SigningKey {
   package func write(to path: String) throws { try KeyFile.create(path, pem, mode: 0o600) }
 }
 
-extension VerifyingKey {
-  package init(fileOrText argument: String) throws {
-    if argument.hasPrefix(Self.textPrefix) || argument.hasPrefix("-----BEGIN PUBLIC") {
-      guard let key = VerifyingKey(text: Array(argument.utf8)) else {
-        throw RepositoryError(
-          .refused, "--trust is not a complete key: expected \(Self.textPrefix) and 44 characters of base64")
-      }
-      self = key
-      return
-    }
-    let text = try KeyFile.read(argument)
-    guard let key = VerifyingKey(text: text) else {
-      throw KeyFile.mismatch(argument, text, expected: "an Ed25519 public key")
-    }
-    self = key
+extension TrustedKeys {
+  /// - Parameter argument: a file, or the keys themselves.
+  /// - Returns: at least one key.
+  package static func read(_ argument: String) throws -> [VerifyingKey] {
+    let prefix = VerifyingKey.textPrefix
+    let isText = argument.hasPrefix(prefix) || argument.hasPrefix("-----BEGIN PUBLIC")
+    let text = try isText ? Array(argument.utf8) : KeyFile.read(argument)
+    let keys = try parse(text)
+    guard keys.isEmpty else { return keys }
+    guard isText else { throw KeyFile.mismatch(argument, text, expected: "an Ed25519 public key") }
+    throw RepositoryError(
+      .refused, "--trust is not a complete key: expected \(prefix) and 44 characters of base64")
   }
+}
 
+extension VerifyingKey {
   /// Never replaces a file.
   package func write(to path: String) throws { try KeyFile.create(path, pem, mode: 0o644) }
 }

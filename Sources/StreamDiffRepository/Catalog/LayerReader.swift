@@ -101,15 +101,21 @@ package final class LayerReader: Sendable {
     guard let first = run.blocks.first, let last = run.blocks.last else { return [:] }
     let pack = table.values.all[table.values.locate(first).pack]
     let start = table.values[first].range.lowerBound
-    return try await source.range(start..<table.values[last].range.upperBound, of: pack.object) { stored in
+    func decode(_ number: Int, in stored: [UInt8]) throws -> [UInt8] {
+      let block = table.values.locate(number).block
+      let range = pack.blocks[block].range
+      return try codec.block(
+        block, of: pack, as: .values, stored: stored.dropFirst(range.lowerBound - start).prefix(range.count))
+    }
+    func damagedPart(of stored: [UInt8]) -> Range<Int>? {
+      let damaged = run.blocks.filter { (try? decode($0, in: stored)) == nil }
+      guard let first = damaged.first, let last = damaged.last else { return nil }
+      return table.values[first].range.lowerBound..<table.values[last].range.upperBound
+    }
+    let range = start..<table.values[last].range.upperBound
+    return try await source.range(range, of: pack.object, damagedPart: damagedPart) { stored in
       var blocks: [Int: [UInt8]] = [:]
-      for number in run.blocks {
-        let block = table.values.locate(number).block
-        let range = pack.blocks[block].range
-        blocks[number] = try codec.block(
-          block, of: pack, as: .values, stored: stored.dropFirst(range.lowerBound - start).prefix(range.count)
-        )
-      }
+      for number in run.blocks { blocks[number] = try decode(number, in: stored) }
       return blocks
     }
   }

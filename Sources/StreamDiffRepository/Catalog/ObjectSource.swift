@@ -43,11 +43,11 @@ package final class ObjectSource: Sendable {
   /// `nil` unless a pull reads the repository.
   private let pullSpace: Mutex<PullSpace?> = Mutex(nil)
 
-  init(_ store: any ObjectStore, cacheDirectory: String?) {
+  init(_ store: any ObjectStore, cacheDirectory: String?, warn: @escaping @Sendable (String) -> Void) {
     self.store = store
     self.cacheDirectory = cacheDirectory
     cache = cacheDirectory.map(IndexCache.init)
-    downloader = Downloader(store)
+    downloader = Downloader(store, warn: warn)
   }
 
   var memory: ReadMemory { pullSpace.withLock { $0 == nil ? .standard : .pull } }
@@ -87,11 +87,16 @@ package final class ObjectSource: Sendable {
     return stored
   }
 
-  /// - Parameter decode: checks the blocks in the range.
-  func range<Value>(_ range: Range<Int>, of object: ObjectReference, decode: ([UInt8]) throws -> Value)
-    async throws -> Value
-  {
-    try await request(object) { try await downloader.fetch(object, range: range) { try decode($0) } }
+  /// - Parameters:
+  ///   - damagedPart: see `Downloader.fetch`.
+  ///   - decode: checks the blocks in the range.
+  func range<Value>(
+    _ range: Range<Int>, of object: ObjectReference, damagedPart: @escaping ([UInt8]) -> Range<Int>?,
+    decode: ([UInt8]) throws -> Value
+  ) async throws -> Value {
+    try await request(object) {
+      try await downloader.fetch(object, range: range, damagedPart: damagedPart, check: { try decode($0) })
+    }
   }
 
   /// The caller checks the blocks in the range.

@@ -12,7 +12,7 @@ package final class Repository: Sendable {
   package let source: ObjectSource
   /// The newest manifest that was read or written. A writer needs it again for the next version.
   let lastManifest = Mutex<(object: ObjectReference, manifest: RepositoryManifest)?>(nil)
-  let memory: HeadMemory
+  private let memories: SignerMemories
   let stateDirectory: String?
 
   /// Makes no request.
@@ -23,9 +23,12 @@ package final class Repository: Sendable {
     self.store = store
     self.keys = keys
     stateDirectory = local.stateDirectory
-    source = ObjectSource(store, cacheDirectory: local.cacheDirectory)
-    memory = HeadMemory(of: store, keys: keys, in: local, warn: warn)
+    source = ObjectSource(store, cacheDirectory: local.cacheDirectory, warn: warn)
+    memories = SignerMemories(of: store, keys: keys, in: local, warn: warn)
   }
+
+  /// What this machine has seen under the first key.
+  var memory: HeadMemory { memories.first }
 
   // MARK: Reading the head
 
@@ -38,7 +41,7 @@ package final class Repository: Sendable {
     return catalog.seen == known.seen ? nil : catalog
   }
 
-  func forgetHeadsOfThisProcess() { memory.forgetOwnHeads() }
+  func forgetHeadsOfThisProcess() { memories.forgetOwnHeads() }
 
   package func readForWriting() async throws -> Catalog {
     let catalog = try await read()
@@ -48,7 +51,7 @@ package final class Repository: Sendable {
 
   /// - Returns: `nil` if there is no head, whatever this machine has seen before.
   package func readIfPresent() async throws -> Catalog? {
-    let recalled = try await CodecThreads.pool.run { try self.memory.recall() }
+    let recalled = try await CodecThreads.pool.run { try self.memories.recall() }
     return try await read(reusing: nil, after: recalled)
   }
 
@@ -61,9 +64,9 @@ package final class Repository: Sendable {
   }
 
   private func read(reusing known: Catalog?) async throws -> Catalog {
-    let recalled = try await CodecThreads.pool.run { try self.memory.recall() }
+    let recalled = try await CodecThreads.pool.run { try self.memories.recall() }
     guard let catalog = try await read(reusing: known, after: recalled) else {
-      throw recalled.isEmpty
+      throw recalled.allSatisfy(\.isEmpty)
         ? RepositoryError(
           .notFound,
           "there is no repository at \(store.address): check the address, or create one with `streamdiff repo init`"
@@ -74,9 +77,9 @@ package final class Repository: Sendable {
     return catalog
   }
 
-  private func read(reusing known: Catalog?, after recalled: [HeadMemory.Record]) async throws -> Catalog? {
+  private func read(reusing known: Catalog?, after recalled: [[HeadMemory.Record]]) async throws -> Catalog? {
     guard let catalog = try await fetch(reusing: known) else { return nil }
-    try await CodecThreads.pool.run { try self.memory.check(catalog.head, catalog.seen, against: recalled) }
+    try await CodecThreads.pool.run { try self.memories.check(catalog, against: recalled) }
     await remember(catalog)
     return catalog
   }
@@ -111,7 +114,7 @@ package final class Repository: Sendable {
 
   /// Runs also in a cancelled task.
   private func remember(_ catalog: Catalog) async {
-    _ = await CodecThreads.start { self.memory.remember(catalog.seen) }.result
+    _ = await CodecThreads.start { self.memories.remember(catalog) }.result
   }
 
   // MARK: Writing the head
@@ -162,6 +165,7 @@ package final class Repository: Sendable {
   /// Replaces the head of `base`, unless another writer has done so.
   func swap(to next: RepositoryHead, from base: Catalog) async throws -> Catalog {
     try base.checkWritable()
+    try await store.waitForLaterHeadDate()
     // The condition of the put is not enough: a single writer sends none, and MinIO accepts it for a deleted head.
     guard let current = try await fetch(reusing: base) else { throw lostHead }
     guard current.seen == base.seen else { throw conflict }

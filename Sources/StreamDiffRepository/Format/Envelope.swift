@@ -4,14 +4,25 @@ import StreamDiffCore
 package struct RepositoryKeys: Hashable, Sendable {
   package var signing: SigningKey?
   package var trusted: VerifyingKey?
+  /// The keys that may replace `trusted`, in that order.
+  package var spares: [VerifyingKey] = []
   package var encryption: EncryptionKey?
 
   package init(signing: SigningKey? = nil, trusted: VerifyingKey? = nil, encryption: EncryptionKey? = nil) {
     (self.signing, self.trusted, self.encryption) = (signing, trusted, encryption)
   }
 
-  /// The key whose signature a head must have.
+  /// The first key whose signature a head may have.
   package var signer: VerifyingKey? { trusted ?? signing?.verifyingKey }
+
+  /// All those keys. A reader that has seen a head of one of them accepts no earlier one again.
+  package var signers: [VerifyingKey] { signer.map { [$0] + spares } ?? [] }
+
+  /// Whether both keys are trusted, and `later` comes after `earlier`.
+  func replaces(_ earlier: VerifyingKey?, by later: VerifyingKey?) -> Bool {
+    guard let earlier, let later else { return false }
+    return signers.drop { $0 != earlier }.dropFirst().contains(later)
+  }
 
   /// Whether these keys detect a head that the storage has made up.
   package var authenticates: Bool { signer != nil || encryption != nil }
@@ -69,12 +80,15 @@ package struct Envelope: Sendable {
     func isSigned(by key: VerifyingKey) -> Bool {
       key.accepts(content.suffix(SigningKey.signatureBytes), of: kind.context + unsigned)
     }
-    if let expected = keys.signer, !isSigned(by: expected) {
+    let proven = keys.signers.first(where: isSigned)
+    if keys.signer != nil, proven == nil {
+      let expected = keys.signers.map(\.description).joined(separator: " or ")
       let isUnsigned = content.count > 5 && content[5] & Self.signed == 0
       throw RepositoryError(
         .untrusted,
         "\(subject) is not signed\(isUnsigned ? ", but you gave the key" : " by the key that you gave,") \(expected): "
-          + "check the key and the address; if both are right, the storage has been tampered with")
+          + "check the key and the address, and whether the key was replaced; if not, the storage has been tampered with"
+      )
     }
 
     var reader = FieldReader(content[...], of: kind == .head ? "the head" : "a manifest")
@@ -95,7 +109,7 @@ package struct Envelope: Sendable {
     id = try reader.id()
     let signer =
       flags & Self.signed == 0 ? nil : VerifyingKey(raw: Array(try reader.raw(VerifyingKey.byteCount)))
-    guard keys.signer.map({ $0 == signer }) ?? signer.map(isSigned) ?? true else {
+    guard proven.map({ $0 == signer }) ?? signer.map(isSigned) ?? true else {
       throw RepositoryError(
         .untrusted, "\(subject) has an invalid signature: the storage has been tampered with")
     }

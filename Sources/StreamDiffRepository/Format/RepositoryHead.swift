@@ -113,11 +113,26 @@ package struct RepositoryHead: Hashable, Sendable {
   }
 
   func replacing(_ manifests: [UInt64: ObjectReference], token: UInt64) -> RepositoryHead {
-    var next = successor(token)
-    next.versions = versions.map {
-      Version(number: $0.number, time: $0.time, manifest: manifests[$0.number] ?? $0.manifest)
+    func replaced(_ version: Version) -> Version {
+      Version(
+        number: version.number, time: version.time, manifest: manifests[version.number] ?? version.manifest)
     }
+    var next = successor(token)
+    next.versions = versions.map(replaced)
+    next.retired = retired.map { Retired(version: replaced($0.version), since: $0.since) }
     return next
+  }
+
+  /// This head without some versions. A tag of such a version goes back to its previous one, or is removed.
+  func forgetting(_ numbers: Set<UInt64>) -> RepositoryHead {
+    var head = self
+    head.versions.removeAll { numbers.contains($0.number) }
+    head.retired.removeAll { numbers.contains($0.version.number) }
+    head.tags = tags.compactMap { tag in
+      let kept = [tag.version, tag.previous].compactMap(\.self).filter { !numbers.contains($0) }
+      return kept.first.map { Tag(name: tag.name, version: $0, previous: kept.dropFirst().first) }
+    }
+    return head
   }
 
   private func successor(_ token: UInt64) -> RepositoryHead {

@@ -82,6 +82,7 @@ package struct HeadRebuild: Sendable {
   package func write() async throws {
     try await repository.checkConditions(isSingleWriter: head.isSingleWriter)
     let stored = Envelope.seal(head.encoded, as: .head, id: head.id, keys: repository.keys)
+    try await repository.store.waitForLaterHeadDate()
     try await repository.store.put(ObjectName.head, stored, if: condition)
     _ = try await repository.read()
   }

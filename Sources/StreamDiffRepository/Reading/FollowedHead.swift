@@ -11,31 +11,45 @@ struct FollowedHead: Sendable {
   /// The latest date of any version that `deploy` has seen, in Unix seconds; `nil` for a pull.
   private let newestTime: UInt64?
 
-  /// - Parameter text: the line of a `SeenHead`, and perhaps the time.
+  /// `nil` for an unsigned head, and in the records of release 0.7.0.
+  private let signer: VerifyingKey?
+
+  /// - Parameter text: the line of a `SeenHead`, perhaps the time or "-", and perhaps the key.
   init?(_ text: String) {
     let words = text.split(whereSeparator: \.isWhitespace)
     let line = words.prefix(Self.wordsOfSeenHead).joined(separator: " ")
     guard let seen = SeenHead(line: Array(line.utf8)) else { return nil }
     self.seen = seen
     newestTime = words.dropFirst(Self.wordsOfSeenHead).first.flatMap { UInt64($0) }
+    signer = words.dropFirst(Self.wordsOfSeenHead + 1).first.flatMap { VerifyingKey(text: Array($0.utf8)) }
   }
 
   /// - Parameter channel: that of `deploy`; `nil` for a pull.
   init(_ catalog: Catalog, on channel: VersionTag?, after earlier: FollowedHead?) {
     seen = catalog.seen
-    let times = catalog.head.versions.map(\.time) + [earlier?.newestTime ?? 0]
+    signer = catalog.signer
+    var times = catalog.head.versions.map(\.time)
+    // A stolen key may have signed any date.
+    let isNewKey = catalog.repository.keys.replaces(earlier?.signer, by: signer)
+    times.append(isNewKey ? 0 : earlier?.newestTime ?? 0)
     newestTime = channel == nil ? nil : times.max()
   }
 
   var text: String {
     let line = String(decoding: seen.line, as: UTF8.self)
-    guard let newestTime else { return line }
-    return "\(line.dropLast()) \(newestTime)\n"
+    let time = newestTime.map { "\($0)" }
+    if let signer { return "\(line.dropLast()) \(time ?? "-") \(signer)\n" }
+    return time.map { "\(line.dropLast()) \($0)\n" } ?? line
   }
 
   /// Why the machine must not follow this head; `nil` if it may.
   func objection(to catalog: Catalog, on channel: VersionTag?) -> RepositoryError? {
-    let head = catalog.head
+    let (head, keys) = (catalog.head, catalog.repository.keys)
+    if let signer, let earlier = catalog.signer, keys.replaces(earlier, by: signer) {
+      return RepositoryError(replaced: earlier, by: signer)
+    }
+    // The head that this machine has seen may be a thief's.
+    if head.id == seen.id, keys.replaces(signer, by: catalog.signer) { return nil }
     let number = channel.flatMap(head.tag(named:))?.version
     if head.id == seen.id, let newestTime, let named = head.versions.last(where: { $0.number == number }),
       named.time > newestTime

@@ -36,6 +36,10 @@ package final class RepositorySource: VersionSource {
     var polls: Int = 0
     /// The followed tag in the head of the latest round.
     var resolvedTag: RepositoryHead.Tag?
+    /// The key of that head.
+    var resolvedSigner: VerifyingKey?
+    /// Why the latest poll has failed. Until the next one, rounds get this error instead of asking the storage too.
+    var pollFailure: ObjectStoreError?
   }
 
   /// Each pause is the interval times a random factor, so that clients which start together drift apart.
@@ -45,6 +49,8 @@ package final class RepositorySource: VersionSource {
   private static let staleTolerance: Duration = HeadCaching.standardAge * 3
   /// Web servers make an ETag of a file's size and time, which a copied head may share with its predecessor.
   private static let pollsPerFullRead: Int = 30
+  /// The longest pause that `Retry-After` gets between two polls, because it also delays a rollback.
+  private static let longestRequestedPause: Duration = .seconds(300)
   package static let standardInterval: Duration = .seconds(10)
 
   package let tag: VersionTag?
@@ -92,7 +98,10 @@ package final class RepositorySource: VersionSource {
           + remedy + machine.settings.lossAdvice
       ).caused(by: .switchHeld)
     }
-    state.withLock { $0.resolvedTag = tag.flatMap(catalog.head.tag(named:)) }
+    state.withLock { state in
+      state.resolvedTag = tag.flatMap(catalog.head.tag(named:))
+      state.resolvedSigner = catalog.signer
+    }
     let position = DeploymentMachine.SourcePosition.repository(
       head: FollowedHead(catalog, on: channel, after: followed).text)
     guard let choice = try await choose(in: catalog), !waits(for: choice) else { return (nil, position) }
@@ -102,7 +111,9 @@ package final class RepositorySource: VersionSource {
       state.warnings = choice.warnings
       return stored
     }
-    return (VersionReader(stored), position)
+    guard let named = tag.flatMap(catalog.head.tag(named:)) else { return (VersionReader(stored), position) }
+    let move = VersionLog.Move(from: named.previous, to: named.version)
+    return (VersionReader(stored).noting([move], to: .init(version: named.version, root: nil)), position)
   }
 
   /// A head records only the last move of a tag.
@@ -153,11 +164,16 @@ package final class RepositorySource: VersionSource {
     var needsRound = true
     try await loop.run {
       let counts = repository.store.meter.counts
-      let catalog = try await readHead()
+      let catalog = try await poll()
       let choice = try await choose(in: catalog)
       // A round records the head in DEST. Otherwise an older head could bring a version that came and went between two polls.
       let named = tag.flatMap(catalog.head.tag(named:))
       if following.isUnattended, state.withLock({ exchange(&$0.resolvedTag, with: named) }) != named {
+        needsRound = true
+      }
+      if following.isUnattended,
+        state.withLock({ exchange(&$0.resolvedSigner, with: catalog.signer) }) != catalog.signer
+      {
         needsRound = true
       }
       if let choice, waits(for: choice) { return .complete }
@@ -169,7 +185,10 @@ package final class RepositorySource: VersionSource {
       }
       return .complete
     } waitForChange: { _ in
-      try await Task.sleep(for: interval * .random(in: Self.jitter))
+      let requested = state.withLock { $0.pollFailure?.requestedDelay } ?? .zero
+      // Machines that were told the same time must not return together.
+      let pause = min(requested * .random(in: 1...Self.jitter.upperBound), Self.longestRequestedPause)
+      try await Task.sleep(for: max(pause, interval * .random(in: Self.jitter)))
     } classify: { error in
       if following.isUnattended {
         // DEST remembers the head, and another pull may have accepted a different one since.
@@ -184,18 +203,30 @@ package final class RepositorySource: VersionSource {
     }
   }
 
+  private func poll() async throws -> Catalog {
+    do {
+      let catalog = try await requestHead()
+      state.withLock { $0.pollFailure = nil }
+      return catalog
+    } catch {
+      state.withLock { $0.pollFailure = error as? ObjectStoreError }
+      throw error
+    }
+  }
+
   private func readHead() async throws -> Catalog {
+    if let failure = state.withLock(\.pollFailure) { throw failure }
+    return try await requestHead()
+  }
+
+  private func requestHead() async throws -> Catalog {
     let read =
       if let known = state.withLock(\.catalog) {
         try await readHead(after: known)
       } else { try await state.withLock(\.pull).readHead() }
     return state.withLock { state in
       // The poll and a round may read at the same time.
-      if let other = state.catalog, other.head.id == read.head.id,
-        other.head.generation > read.head.generation
-      {
-        return other
-      }
+      if let other = state.catalog, other.isNewer(than: read) { return other }
       state.catalog = read
       return read
     }

@@ -12,17 +12,20 @@ package final class Download: Sendable {
   let range: Range<Int>
   /// Whether the range is the entire object, so that a longer object is an error.
   let isWhole: Bool
+  /// Whether the requests ask for the origin's bytes, because a cache may hold damaged ones.
+  let bypassesCaches: Bool
   private let onArrival: @Sendable (_ bytes: [UInt8], _ offset: Int) -> Void
   private let state: Mutex<State> = Mutex(State())
 
   /// - Parameter onArrival: sees what the storage sends, also outside `range`. It may block.
   init(
-    _ name: String, range: Range<Int>, isWhole: Bool = false,
+    _ name: String, range: Range<Int>, isWhole: Bool = false, bypassesCaches: Bool = false,
     onArrival: @escaping @Sendable (_ bytes: [UInt8], _ offset: Int) -> Void = { _, _ in }
   ) {
     self.name = name
     self.range = range
     self.isWhole = isWhole
+    self.bypassesCaches = bypassesCaches
     self.onArrival = onArrival
   }
 

@@ -27,6 +27,9 @@ package protocol ObjectStore: Sendable {
   @discardableResult
   func put(_ name: String, _ bytes: [UInt8], if condition: PutCondition) async throws -> EntityTag?
 
+  /// Returns once a new head would get a later date than the one that this store has last read or written.
+  func waitForLaterHeadDate() async throws
+
   /// Lists the objects whose names start with `prefix`, at any depth.
   func list(prefix: String, after cursor: ListingCursor?) async throws -> ListingPage
 
@@ -36,6 +39,9 @@ package protocol ObjectStore: Sendable {
 
 extension ObjectStore {
   package var endpoint: String? { nil }
+
+  /// A directory sets the date itself.
+  package func waitForLaterHeadDate() async throws {}
 }
 
 /// Identifies the content of an object (RFC 9110 §8.8.3). Only the store that issued a tag can interpret it.

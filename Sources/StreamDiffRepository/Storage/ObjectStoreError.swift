@@ -34,6 +34,8 @@ package struct ObjectStoreError: ClientFailureConvertible, Equatable, CustomStri
   /// Whether the object is missing, or a read was denied in the way that S3 reports a missing object to a caller who may
   /// not list the bucket.
   package let mayBeMissing: Bool
+  /// How long the server has asked its clients to wait.
+  var requestedDelay: Duration = .zero
 
   package init(_ code: Code, _ detail: String, mayBeMissing: Bool = false) {
     (self.code, self.detail, self.mayBeMissing) = (code, detail, mayBeMissing || code == .missing)

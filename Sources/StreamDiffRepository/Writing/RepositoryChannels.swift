@@ -14,6 +14,8 @@ package final class RepositoryChannels: ChannelStore {
   private let writer: VersionWriter
   /// The head of the latest read, and the versions that the release may still ask about.
   private let known: Mutex<(head: RepositoryHead?, numbers: Set<UInt64>)> = Mutex((nil, []))
+  /// The versions of the latest read, the newest first.
+  private let described: Mutex<[VersionLog.Version]> = Mutex([])
 
   private var repository: Repository { release.repository }
 
@@ -36,6 +38,10 @@ package final class RepositoryChannels: ChannelStore {
   // MARK: Reading
 
   package func positions(of channels: [VersionTag], mayBeNew: Bool) async throws -> [ChannelPosition] {
+    // The release decides as of the moment before the push's write, and nothing may fail after that write.
+    if let move = release.move {
+      return channels.map { Self.position(of: $0, among: knownVersions(after: move), under: move.formerTags) }
+    }
     guard let catalog = try await release.read(mayBeNew: mayBeNew) else {
       return channels.map { ChannelPosition(of: $0, in: nil) }
     }
@@ -45,7 +51,12 @@ package final class RepositoryChannels: ChannelStore {
     if goal.pushes, let index = versions.firstIndex(where: { $0.number == current && !$0.isUnusable }) {
       versions[index].isUnusable = try await loss(in: versions[index].number, of: catalog) != nil
     }
-    return channels.map { Self.position(of: $0, among: versions, in: catalog.head) }
+    described.withLock { [versions] in $0 = versions }
+    return channels.map { Self.position(of: $0, among: versions, under: catalog.head.tags) }
+  }
+
+  private func knownVersions(after move: ChannelMove) -> [VersionLog.Version] {
+    [move.version] + described.withLock { $0 }
   }
 
   /// The versions that a decision can depend on. A repository may have thousands of others.
@@ -68,13 +79,16 @@ package final class RepositoryChannels: ChannelStore {
   }
 
   private static func position(
-    of channel: VersionTag, among versions: [VersionLog.Version], in head: RepositoryHead
+    of channel: VersionTag, among versions: [VersionLog.Version], under tags: [RepositoryHead.Tag]
   )
     -> ChannelPosition
   {
     var log = VersionLog()
-    log.versions = versions
-    if let tag = head.tag(named: channel), tag.previous != nil {
+    for var version in versions {
+      version.tags = tags.filter { $0.version == version.number }.map(\.name.description)
+      log.versions.append(version)
+    }
+    if let tag = tags.first(where: { $0.name == channel }), tag.previous != nil {
       log.moves = [VersionLog.Move(from: tag.previous, to: tag.version)]
     }
     return ChannelPosition(of: channel, in: log)
@@ -101,6 +115,10 @@ package final class RepositoryChannels: ChannelStore {
   package func perform(_ move: ReleaseMachine.Move, message: String) async throws -> (
     position: ChannelPosition, damage: String?
   ) {
+    if let made = release.move {
+      precondition(move.version == made.version.number, "the push has moved the channel to another version")
+      return (Self.position(of: move.channel, among: knownVersions(after: made), under: made.head.tags), nil)
+    }
     guard goal.isRollback else {
       return try await writer.retryingLostSwaps {
         try await swap(for: move, in: writer.read { _, _ in nil }.catalog)
@@ -135,13 +153,14 @@ package final class RepositoryChannels: ChannelStore {
           + "Publish its content again with --delete-anyway")
     }
     // Nothing may fail after the swap, so the versions are read before it.
-    var versions = try await catalog.versions(numbers, of: keyspace)
+    let versions = try await catalog.versions(numbers, of: keyspace)
     let request = try RepositoryHead.Tagging(move.channel, moves: true, if: move.condition)
     let head = try await catalog.replaceTags(catalog.head.tags(after: request, naming: move.version)).head
-    for index in versions.indices {
-      let number = versions[index].number
-      versions[index].tags = head.tags.filter { $0.version == number }.map(\.name.description)
+    if case .promote = goal, let withdrawn = read?.tag(named: move.channel)?.withdrawal(after: move.version) {
+      release.warn(
+        "warning: v\(move.version) is older than v\(withdrawn), which was withdrawn from \(move.channel). A repository "
+          + "records only the last move, so check that v\(move.version) was not withdrawn before")
     }
-    return (Self.position(of: move.channel, among: versions, in: head), damage)
+    return (Self.position(of: move.channel, among: versions, under: head.tags), damage)
   }
 }

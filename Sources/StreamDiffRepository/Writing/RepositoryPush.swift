@@ -171,15 +171,9 @@ package final class RepositoryPush: PushClient {
       return (report, try await update.mergingEarlierLayers(of: entry, uploader: uploader, pool: pool))
     }
     if let entry {
-      let others =
-        latest.manifest?.storedKeyspaces.filter { ($0.name.deadlinesOwner ?? $0.name) != entry.name } ?? []
-      // Beside a release's keyspace there can only be emptied ones.
-      let manifest = try await writer.publish(
-        release == nil ? others + [entry] : [entry], after: latest, origin: .push,
-        message: options.publish?.message ?? "",
-        tags: Self.tags(for: options, after: latest, addsVersion: true), extending: parent?.number)
-      options.resumeState.note(PublishedVersion(number: manifest.version, isNew: true))
-      release?.pushedVersion = manifest.version
+      let number = try await publish(entry, after: latest, extending: parent?.number, options)
+      options.resumeState.note(PublishedVersion(number: number, isNew: true))
+      release?.pushedVersion = number
     } else if !options.isCompareOnly, let manifest = latest.manifest {
       try await writer.replaceTags(
         Self.tags(for: options, after: latest, addsVersion: false), in: latest.catalog)
@@ -187,6 +181,24 @@ package final class RepositoryPush: PushClient {
       release?.pushedVersion = manifest.version
     }
     return report
+  }
+
+  /// - Returns: the number of the new version.
+  private func publish(
+    _ entry: RepositoryManifest.Keyspace, after latest: VersionWriter.Latest, extending parent: UInt64?,
+    _ options: SyncOptions
+  ) async throws -> UInt64 {
+    let message = options.publish?.message ?? ""
+    if let release {
+      return try await release.publish(
+        entry, message: message, after: latest, extending: parent, with: writer)
+    }
+    let stored = latest.manifest?.storedKeyspaces ?? []
+    let others = stored.filter { ($0.name.deadlinesOwner ?? $0.name) != entry.name }
+    let tags = try Self.tags(for: options, after: latest, addsVersion: true)
+    let published = try await writer.publish(
+      others + [entry], after: latest, origin: .push, message: message, tags: tags, extending: parent)
+    return published.version
   }
 
   /// The repository's tags after a push.

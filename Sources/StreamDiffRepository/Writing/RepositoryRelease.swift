@@ -8,6 +8,9 @@ package final class RepositoryRelease: Sendable {
     var isVacant: Bool = false
     var hasCreated: Bool = false
     var pushedVersion: UInt64?
+    /// The tags when the release began; `nil` before its first read.
+    var initialTags: [RepositoryHead.Tag]?
+    var move: ChannelMove?
   }
 
   let repository: Repository
@@ -34,6 +37,18 @@ package final class RepositoryRelease: Sendable {
     set { state.withLock { $0.pushedVersion = newValue } }
   }
 
+  /// `nil` unless the push has moved the channel.
+  var move: ChannelMove? {
+    get { state.withLock(\.move) }
+    set { state.withLock { $0.move = newValue } }
+  }
+
+  /// Whether the channel is where the release has first found it.
+  func isChannelUnmoved(in head: RepositoryHead) -> Bool {
+    guard let tags = state.withLock(\.initialTags) else { return false }
+    return head.tag(named: target.channel) == tags.first { $0.name == target.channel }
+  }
+
   /// An empty repository that is stored nowhere, for comparisons before the first upload; `nil` once there is a real one.
   var vacancy: Catalog? {
     guard state.withLock(\.isVacant) else { return nil }
@@ -46,7 +61,10 @@ package final class RepositoryRelease: Sendable {
     // Asked first, because another job on this host may create the repository meanwhile.
     let wasSeen = try await CodecThreads.pool.run { self.repository.memory.hasRecords }
     let catalog = try await repository.readIfPresent()
-    state.withLock { $0.isVacant = catalog == nil }
+    state.withLock { state in
+      state.isVacant = catalog == nil
+      state.initialTags = state.initialTags ?? catalog?.head.tags ?? []
+    }
     if let catalog { return catalog }
     let address = repository.store.address
     guard !wasSeen else {

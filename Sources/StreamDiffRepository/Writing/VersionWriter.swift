@@ -86,7 +86,8 @@ final class VersionWriter: Sendable {
   /// Lists a new version in the head. Its objects must be durable.
   func publish(
     _ keyspaces: [RepositoryManifest.Keyspace], after latest: Latest, origin: RepositoryManifest.Origin,
-    message: String, tags: [RepositoryHead.Tag]? = nil, extending parent: UInt64? = nil
+    message: String, tags: [RepositoryHead.Tag]? = nil, extending parent: UInt64? = nil,
+    warnsOfFirstTag: Bool = true
   ) async throws -> RepositoryManifest {
     let now = UInt64(clamping: time(nil))
     if let last = latest.catalog.head.versions.last, VersionClock.isFuture(last.time, now: now) {
@@ -97,7 +98,7 @@ final class VersionWriter: Sendable {
     let (catalog, manifest) = try await latest.catalog.publish(
       keyspaces.sorted { $0.name < $1.name }, origin: origin, time: now, message: message, tags: tags,
       extending: parent)
-    warnOfFirstTag(in: catalog, after: latest.catalog)
+    if warnsOfFirstTag { warnOfFirstTag(in: catalog, after: latest.catalog) }
     remember(Latest(catalog: catalog, manifest: manifest))
     return manifest
   }

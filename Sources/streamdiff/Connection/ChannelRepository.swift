@@ -20,7 +20,8 @@ struct ChannelWriterOptions: ParsableArguments {
 struct ChannelReaderOptions: ParsableArguments {
   @Option(help: ChannelRepository.addressHelp) var repo: String?
   @Option(
-    help: ArgumentHelp("Public key that must have signed the repository.", valueName: "key|file"),
+    help: ArgumentHelp(
+      "Public key that must have signed the repository, and any spare keys.", valueName: "key|file"),
     completion: .file())
   var trust: String?
   @Option(help: ChannelRepository.encryptionHelp, completion: .file()) var encryptKey: String?
@@ -151,7 +152,7 @@ struct ChannelRepository: Sendable {
     var local = LocalState.standard
     // DEST remembers the head. It may be the only writable directory, and --accept-loss can reset it.
     local.stateDirectory = nil
-    let caching = interval.map(HeadCaching.init(pollingEvery:)) ?? HeadCaching()
+    let caching = interval.map { HeadCaching(pollingEvery: $0, isUnattended: true) } ?? HeadCaching()
     return RepositoryPull(of: target, in: try openToRead(target.keyspace, caching: caching, local: local))
   }
 

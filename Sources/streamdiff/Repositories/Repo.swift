@@ -19,7 +19,7 @@ struct Repo: AsyncParsableCommand {
       """,
     subcommands: [
       Keygen.self, Init.self, Backup.self, Restore.self, Log.self, Tag.self, Untag.self, Verify.self,
-      Prune.self, Rebuild.self,
+      Prune.self, Rebuild.self, Rekey.self,
     ])
 
   /// - Parameter examples: command lines without `streamdiff repo`.

@@ -40,7 +40,7 @@ extension Repo {
       var policy = retention.rules
       policy.forgottenVersions = Set(forget.joined())
       if repack { policy.grace = 0 }
-      let target = try repository.openToWrite(caching: head.caching)
+      let target = try repository.openToWrite(caching: HeadCaching(lifetime: head.headMaxAge?.duration))
       var result = try await Pruner(policy).prune(target.read(), now: UInt64(time(nil)), isDryRun: dryRun)
       if let warning = result.warning { Output.complain(warning) }
       let repacked: Int? = repack && !dryRun ? try await repack(target, after: &result) : nil
@@ -64,7 +64,7 @@ extension Repo {
     /// Three years of a version every 10 seconds.
     private static let longestRange: UInt64 = 10_000_000
 
-    private static func numbers(_ text: String) throws -> ClosedRange<UInt64> {
+    static func numbers(_ text: String) throws -> ClosedRange<UInt64> {
       let ends = text.split(separator: "-", maxSplits: 1, omittingEmptySubsequences: false).map {
         RepositoryHead.Selector(String($0))
       }

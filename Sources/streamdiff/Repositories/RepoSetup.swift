@@ -10,7 +10,7 @@ extension Repo {
       "init",
       "Create an empty repository.",
       """
-      The keys given here sign and encrypt the repository permanently; `repo keygen` makes them. An existing repository is \
+      The keys given here sign and encrypt the repository; `repo keygen` makes them, and only the signing key can be replaced. An existing repository is \
       never overwritten. The bucket must exist.
 
       Writers exclude each other with conditional writes. Storage that ignores them is refused without --single-writer.

@@ -5,7 +5,9 @@ import StreamDiffService
 
 /// The keys of a command that only reads a repository.
 struct RepositoryReadKeys: ParsableArguments {
-  @Option(help: ArgumentHelp("Public key that must have signed the repository.", valueName: "key|file"))
+  @Option(
+    help: ArgumentHelp(
+      "Public key that must have signed the repository, and any spare keys.", valueName: "key|file"))
   var trust: String?
   @Option(help: ArgumentHelp("Key of an encrypted repository.", valueName: "file"))
   var encryptKey: String?
@@ -29,6 +31,13 @@ struct RepositoryReadKeys: ParsableArguments {
     -> Repository
   {
     let keys = try RepositoryKeys(signKeyFile: signKey, trust: trust, encryptKeyFile: encryptKey)
+    return try open(url, with: keys, headerFile: headerFile, local: local, caching: caching)
+  }
+
+  func open(
+    _ url: String, with keys: RepositoryKeys, headerFile: String? = nil, local: LocalState = .standard,
+    caching: HeadCaching
+  ) throws -> Repository {
     let address = try RepositoryAddress(url)
     guard acceptDisk == nil || address.isDirectory else {
       throw ClientFailure(.refused, "--accept-disk needs a directory: omit it for \(address)")
@@ -60,15 +69,20 @@ struct RepositoryKeyOptions: ParsableArguments {
     }
   }
 
+  /// The parser keeps only the last value of a repeated option.
+  static func warnOfRepeatedTrust(in arguments: [String]) {
+    let options = arguments.prefix { $0 != "--" }
+    guard options.count(where: { $0 == "--trust" || $0.hasPrefix("--trust=") }) > 1 else { return }
+    Output.complain(
+      "warning: only the last --trust counts; to trust several keys, put them in one file, the present one first"
+    )
+  }
+
   /// Reads the key files, but makes no request.
   func open(_ url: String) throws -> Repository { try reading.open(url, signKey: signKey) }
 
-  /// Refuses a web server, also if the command would find nothing to write.
-  func openToWrite(_ url: String, caching: HeadCaching = HeadCaching()) throws -> Repository {
-    let repository = try reading.open(url, signKey: signKey, caching: caching)
-    let address = repository.store.address
-    guard !address.isWeb else { throw address.unsupportedOverHTTP("written").clientFailure }
-    return repository
+  func openToWrite(_ url: String, caching: HeadCaching) throws -> Repository {
+    try reading.open(url, signKey: signKey, caching: caching).writable()
   }
 }
 
@@ -91,21 +105,20 @@ struct RepositoryOptions: ParsableArguments {
     return settings.rateMax
   }
 
-  func openToWrite(caching: HeadCaching = HeadCaching()) throws -> Repository {
+  func openToWrite(caching: HeadCaching = .keepingLifetime) throws -> Repository {
     try keys.openToWrite(url, caching: caching).limited(to: rateMax)
   }
 }
 
-/// `--head-max-age`, for the commands that would otherwise store the head with `no-cache`.
+/// `--head-max-age`. Without it, a push stores the head with `no-cache`, and a prune keeps its lifetime.
 struct HeadAgeOption: ParsableArguments {
   @Option(
     help: ArgumentHelp("In S3, let caches keep the head this long. `publish` stores 5s.", valueName: "time"))
   var headMaxAge: TimeSpan?
 
-  var caching: HeadCaching { HeadCaching(lifetime: headMaxAge?.duration ?? .zero) }
-
   func validate() throws {
-    guard let age = headMaxAge?.duration, age > .seconds(3600) || age.components.attoseconds != 0 else {
+    guard let age = headMaxAge?.duration, age > HeadCaching.longestLifetime || age.components.attoseconds != 0
+    else {
       return
     }
     throw ValidationError(
@@ -141,6 +154,12 @@ struct RepositoryReadOptions: ParsableArguments {
 }
 
 extension Repository {
+  /// Refuses a web server, also if the command would find nothing to write.
+  func writable() throws -> Repository {
+    guard !store.address.isWeb else { throw store.address.unsupportedOverHTTP("written").clientFailure }
+    return self
+  }
+
   /// - Parameter rate: the value of `--rate-max`.
   func limited(to rate: String?) throws -> Repository {
     store.meter.throttle.rate = try RepositoryOptions.rate(rate)
@@ -173,7 +192,10 @@ struct PushRepositoryOptions: ParsableArguments {
     }
   }
 
-  func open() throws -> Repository? { try repo.map { try keys.openToWrite($0, caching: head.caching) } }
+  func open() throws -> Repository? {
+    let caching = HeadCaching(lifetime: head.headMaxAge?.duration ?? .zero)
+    return try repo.map { try keys.openToWrite($0, caching: caching) }
+  }
 }
 
 /// `pull --repo`.

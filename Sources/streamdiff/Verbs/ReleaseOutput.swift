@@ -52,7 +52,15 @@ struct ReleaseOutput: Sendable {
     _ step: ReleaseRecord.Step, of record: ReleaseRecord, headline: String, closing: String? = nil
   ) {
     wait(of: step).print(headline, closing: closing)
+    if createsChannel(step.stage) { Output.complain("created the channel \(step.stage.channel)") }
     for warning in record.warnings(for: step.stage) { Output.complain("warning: \(warning)") }
+  }
+
+  /// The first version needs no such line for `stable`, and `advise` has a longer one if machines follow other channels.
+  private func createsChannel(_ stage: ReleaseMachine.Stage) -> Bool {
+    guard goal.pushes, stage.change == .moved, stage.previous == nil else { return false }
+    let isFirstRelease = stage.channel == .stable && stage.version.number == 1
+    return !isFirstRelease && stage.followedInstead.isEmpty
   }
 
   private func printBase(of record: ReleaseRecord) {

@@ -31,10 +31,11 @@ struct RepositoryService {
     }
   }
 
-  /// The settings of the unit. It holds the public key itself, so that the key's file need not stay.
+  /// The settings of the unit. It holds the public keys themselves, so that their file need not stay.
   var settings: RepositorySettings {
     RepositorySettings(
-      address: directory ?? source.settings.address, trust: pull.repository.keys.signer?.description,
+      address: directory ?? source.settings.address,
+      trust: TrustedKeys.text(of: pull.repository.keys.signers),
       encryptKey: source.settings.encryptKey.map(PathIdentity.absolute),
       headerFile: source.settings.headerFile.map(PathIdentity.absolute))
   }

@@ -138,7 +138,8 @@ struct DownloadTests {
         [.cut(5000), .wrongBytes, .cut(5000), .wrongBytes], ["all", "5000-99999", "all", "5000-99999"],
         .damaged
       ),
-      ([.wrongBytes], ["all"], .damaged),
+      ([.wrongBytes], ["all", "all"], nil),
+      ([.wrongBytes, .wrongBytes], ["all", "all"], .damaged),
     ]
     for (faults, ranges, code) in cases {
       let origin = Origin(bytes, faults: faults)

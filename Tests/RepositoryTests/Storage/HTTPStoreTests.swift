@@ -236,3 +236,28 @@ struct HTTPStoreTests {
     }
   }
 }
+
+struct HeadDateTests {
+  private let start = ContinuousClock.now
+
+  @Test(
+    "a writer waits only until the store's clock has left the head's second",
+    arguments: [(100, 1), (101, 0), (5000, 0), (99, 2), (7, 2), (nil, 1)] as [(Int?, Int)])
+  func wait(date: Int?, seconds: Int) {
+    var head = HeadDate()
+    head.read(modified: 100, date: date, now: start)
+    #expect(head.passedAt == start + .seconds(seconds))
+  }
+
+  @Test("a later response can shorten the wait after a write, and a newer head starts it again")
+  func afterWrite() {
+    var head = HeadDate()
+    head.wrote(date: 100, now: start)
+    head.read(modified: nil, date: 100, now: start + .milliseconds(200))
+    #expect(head.passedAt == start + .seconds(1))
+    head.read(modified: 100, date: 101, now: start + .milliseconds(400))
+    #expect(head.passedAt == start + .milliseconds(400))
+    head.read(modified: 101, date: 101, now: start + .milliseconds(500))
+    #expect(head.passedAt == start + .milliseconds(1500))
+  }
+}

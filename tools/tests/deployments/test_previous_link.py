@@ -65,6 +65,20 @@ def test_it_stays_after_a_failed_check_and_names_no_version_whose_command_has_fa
     assert previous(machine) == 2
 
 
+@pytest.mark.parametrize("source", ["watched", "asked once", "repository"])
+def test_it_names_no_version_whose_rollback_the_machine_has_missed(tmp_path, server, source):
+    with Machine(tmp_path, None if source == "repository" else server, follows=source == "watched") as machine:
+        machine.deploy(1)
+        machine.deploy(2)
+        assert previous(machine) == 1
+        machine.kill()
+        machine.move(1)
+        machine.publish(3)
+        machine.sync()
+        machine.result(3)
+        assert previous(machine) is None
+
+
 def test_it_names_no_unhealthy_version(machine):
     machine.flags += [f"--health=test ! -e {machine.work}/sick-$STREAMDIFF_VERSION"]
     machine.deploy(1)

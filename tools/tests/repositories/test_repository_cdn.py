@@ -10,7 +10,7 @@ from faulty_proxy import FaultyProxy, Reply
 from local_files import write_tree
 from object_stores import Bucket, CachingNginx
 from repository_fleet import RepositoryFleet
-from streamdiff_tools import run
+from streamdiff_tools import run, wait_until
 
 
 @pytest.fixture
@@ -141,23 +141,25 @@ def test_a_rollback_passes_a_large_upload_and_wins(fleet, s3_proxy):
     assert fleet.channels() == {"stable": 1}
 
 
-def test_a_publish_that_is_killed_before_its_move_can_be_repeated(fleet, s3_proxy):
+@pytest.mark.parametrize(("fault", "version"), [("lose request", 1), ("lose reply", 2)])
+def test_a_publish_that_is_killed_at_its_write_can_be_repeated(fleet, s3_proxy, fault, version):
     fleet.publish("one")
 
-    def second_swap(request):
-        if is_head(request, "PUT") and sum(is_head(each, "PUT") for each in s3_proxy.requests) > 1:
-            job.process.kill()
-            return "lose request"
-        return None
+    def kill(request):
+        if not is_head(request, "PUT"):
+            return None
+        job.process.kill()
+        return fault
 
-    s3_proxy.arm(second_swap)
+    s3_proxy.arm(kill)
     (fleet.build / "page").write_text("two")
     job = fleet.start("publish", fleet.build, "app", *fleet.writing)
     assert job.process.wait(300) == -9
     s3_proxy.arm()
-    assert "v2, is on no channel" in fleet.verb("status", "app").stdout
+    wait_until(lambda: fleet.channels() == {"stable": version}, 60, "the outcome of the write")
+    assert "on no channel" not in fleet.verb("status", "app").stdout
     result = json.loads(fleet.publish("two", "--json").stdout)
-    assert (result["version"], result["moved"]) == (2, True)
+    assert (result["version"], result["moved"]) == (2, version == 1)
 
 
 def test_only_polls_accept_a_cached_head(fleet, bucket, edge, s3_proxy):

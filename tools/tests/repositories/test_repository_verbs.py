@@ -36,7 +36,7 @@ def test_a_version_goes_from_the_canaries_to_stable_and_back(fleet):
     assert f"created the repository {fleet.url}" in first.stderr and "send no reports" in first.stdout
     assert "nothing changed" in fleet.publish("one").stdout
     assert "no previous version" in fleet.verb("rollback", "app", code=5).stderr
-    assert fleet.publish("two", to="app:canary").stderr == ""
+    assert fleet.publish("two", to="app:canary").stderr == "streamdiff: created the channel canary\n"
     fleet.deploy_once("web")
     assert read_tree(fleet.work / "web/current") == {"page": b"one", "style.css": b"css"}
 

@@ -40,7 +40,7 @@ final class CurlConnection: @unchecked Sendable {
   /// A transfer that stays below this many bytes per second for `StorageLimits.stallTimeout` has stalled.
   private static let stalledRate = 64
 
-  private static let library: Result<streamdiff_curl, ObjectStoreError> = {
+  fileprivate static let library: Result<streamdiff_curl, ObjectStoreError> = {
     var functions = streamdiff_curl()
     guard let reason = streamdiff_curl_load(&functions) else { return .success(functions) }
     return .failure(
@@ -287,5 +287,14 @@ final class CurlConnection: @unchecked Sendable {
     return HTTPFailure(
       cause: cause, wasSent: streamdiff_curl_get_long(easy, CURLINFO_REQUEST_SIZE) > 0,
       detail: printable(text.utf8), isInHandshake: code == CURLE_SSL_CONNECT_ERROR)
+  }
+}
+
+extension HTTPResponse {
+  /// Reads a header in any of HTTP's date formats, as Unix seconds.
+  func time(in header: Header) -> Int? {
+    guard let text = headers[header], case .success(let curl) = CurlConnection.library else { return nil }
+    let seconds = curl.getdate(text, nil)
+    return seconds < 0 ? nil : seconds
   }
 }

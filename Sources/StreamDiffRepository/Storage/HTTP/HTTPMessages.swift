@@ -34,6 +34,8 @@ package struct HTTPResponse: Sendable {
   /// The only headers that are kept.
   package enum Header: String, CaseIterable {
     case etag
+    case date
+    case lastModified = "last-modified"
     case cacheControl = "cache-control"
     case contentRange = "content-range"
     case contentType = "content-type"
@@ -59,6 +61,22 @@ package struct HTTPResponse: Sendable {
   }
 
   var isSuccess: Bool { (200..<300).contains(status) }
+
+  /// The delay that `Retry-After` asks for, in seconds or as a date (RFC 9110 §10.2.3). A date counts from the server's
+  /// clock, if the response shows that.
+  /// - Parameter now: in Unix seconds.
+  package func requestedDelay(now: Int) -> Duration {
+    guard let text = headers[.retryAfter], !text.isEmpty else { return .zero }
+    if text.utf8.allSatisfy({ 0x30...0x39 ~= $0 }) { return .seconds(UInt32(text) ?? .max) }
+    guard let end = time(in: .retryAfter) else { return .zero }
+    return .seconds(max(0, end - (time(in: .date) ?? now)))
+  }
+
+  /// Whether the object goes on after the range that this response has.
+  func hasBytes(after position: Int) -> Bool {
+    guard let total = headers[.contentRange]?.split(separator: "/").last else { return false }
+    return total == "*" || Int(total) ?? 0 > position
+  }
 
   /// A tag goes back into a header, so one that is long or not plain text is dropped.
   var tag: EntityTag? {

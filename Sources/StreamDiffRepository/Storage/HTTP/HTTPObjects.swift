@@ -1,3 +1,4 @@
+import Glibc
 import StreamDiffCore
 import Synchronization
 
@@ -25,8 +26,9 @@ final class HTTPObjects: Sendable {
   let address: RepositoryAddress
   let meter = StorageMeter()
   let caching: HeadCaching
-  /// Whether the head had a lifetime when it was last fetched.
-  let isHeadCacheable: Mutex<Bool> = Mutex(false)
+  /// The lifetime that the head had when it was last fetched; `nil` before that.
+  let headLifetime: Mutex<Duration?> = Mutex(nil)
+  let headDate: Mutex<HeadDate> = Mutex(HeadDate())
   private let dialect: any HTTPDialect
   private let sender: any HTTPSender
   private let hasResponded = Atomic(false)
@@ -43,15 +45,24 @@ final class HTTPObjects: Sendable {
     var request = try request(.get, name)
     request.responseLimit = limit
     request.headers["If-None-Match"] = tag?.text
-    let response = try await send(request, subject: address.describe(name)) {
-      $0 == 200 || $0 == 304 && tag != nil
-    }
+    let isHead = name == ObjectName.head
+    let hasReadHead = headLifetime.withLock { $0 != nil }
+    let isSentOnce = isHead && !caching.repeatsRequestForHead(hasReadHead: hasReadHead)
+    var policy = RetryPolicy(isRepeatable: true)
+    let response = try await send(
+      request, subject: address.describe(name), expecting: { $0 == 200 || $0 == 304 && tag != nil },
+      following: &policy, isOutdated: { isSentOnce })
+    if isHead { note(head: response) }
     if response.status == 304 { return nil }
-    if name == ObjectName.head {
-      isHeadCacheable.withLock { $0 = response.headers[.cacheControl]?.hasPrefix("max-age=") == true }
-    }
     guard !response.exceedsLimit else { throw address.tooLarge(name, limit: limit) }
     return StoredObject(bytes: response.body, tag: response.tag)
+  }
+
+  private func note(head response: HTTPResponse) {
+    let (modified, date) = (response.time(in: .lastModified), response.time(in: .date))
+    headDate.withLock { $0.read(modified: modified, date: date, now: .now) }
+    guard response.status == 200 else { return }
+    headLifetime.withLock { $0 = HeadCaching.lifetime(in: response.headers[.cacheControl]) }
   }
 
   func get(_ name: String, range: Range<Int>) async throws -> [UInt8] {
@@ -68,6 +79,8 @@ final class HTTPObjects: Sendable {
       do {
         let response = try await send(part)
         if part.isServed { return }
+        // A server may send less than the range (RFC 9110 §15.3.7).
+        if download.position > part.range.lowerBound, response.hasBytes(after: download.position) { continue }
         guard response.isCloseDelimited, part.hasProgressed else {
           // The caller's check reports an object that is too short.
           if part.header == nil { return }
@@ -88,6 +101,7 @@ final class HTTPObjects: Sendable {
     // A server may ignore the header, and send the object from its start.
     request.responseLimit = part.range.upperBound
     request.headers["Range"] = part.header
+    if part.download.bypassesCaches { bypassCaches(&request) }
     request.consume = { [self, request] response in
       guard interception(in: response, to: request, subject: subject) == nil, part.take(response) else {
         return false
@@ -106,6 +120,13 @@ final class HTTPObjects: Sendable {
       throw ObjectStoreError(.failed, "\(subject): the server sent another range than requested")
     }
     return response
+  }
+
+  /// Many caches ignore the header, but keep a copy for each query. All readers send the same query for a minute, so that
+  /// a fleet costs the origin few requests.
+  private func bypassCaches(_ request: inout HTTPRequest) {
+    request.headers["Cache-Control"] = "no-cache"
+    if address.isWeb { request.url += "?fresh=\(time(nil) / 60)" }
   }
 
   /// Only the start of a body can reveal a web page.
@@ -133,7 +154,8 @@ final class HTTPObjects: Sendable {
     }
   }
 
-  /// - Parameter isOutdated: whether the request asks for bytes that have arrived meanwhile. It is then not repeated.
+  /// - Parameter isOutdated: whether the request is not worth repeating, because its bytes have arrived meanwhile or the
+  ///   next poll replaces it.
   private func send(
     _ request: HTTPRequest, subject: String, expecting: (Int) -> Bool, following policy: inout RetryPolicy,
     isOutdated: () -> Bool = { false }
@@ -146,7 +168,7 @@ final class HTTPObjects: Sendable {
       attempt.meter = meter
       try await dialect.prepare(&attempt)
       let delay: Duration?
-      let error: ObjectStoreError
+      var error: ObjectStoreError
       switch try await sendOnce(attempt) {
       case .success(let response):
         if let interception = interception(in: response, to: attempt, subject: subject) {
@@ -159,6 +181,7 @@ final class HTTPObjects: Sendable {
           continue
         }
         error = dialect.error(for: response, to: attempt, subject: subject)
+        error.requestedDelay = response.requestedDelay(now: time(nil))
         let code = dialect.errorCode(in: response)
         delay = error.isFull ? nil : policy.delay(after: response, code: code, using: &random)
       case .failure(let failure):

@@ -15,7 +15,7 @@ struct RangeRequest: Sendable {
     return "bytes=\(range.lowerBound)-\(range.upperBound - 1)"
   }
 
-  var statuses: [Int] { header == nil ? [200] : [200, 206, 416] }
+  var statuses: [Int] { header == nil ? [200, 206] : [200, 206, 416] }
 
   /// Whether the download has all that it needs of this range.
   var isServed: Bool { download.isComplete || download.position >= range.upperBound }

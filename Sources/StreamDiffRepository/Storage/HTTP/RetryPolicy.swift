@@ -1,3 +1,4 @@
+import Glibc
 package import StreamDiffCore
 
 /// Decides whether and when one request is sent again.
@@ -17,7 +18,7 @@ package struct RetryPolicy {
   /// For a server that has never responded, since its address is probably wrong. Less than a second in all.
   static let brief = Backoff(from: .milliseconds(100), to: .milliseconds(400))
   private static let timeouts = 3
-  private static let longestRequestedDelay = 30
+  private static let longestRequestedDelay: Duration = .seconds(30)
 
   private let isRepeatable: Bool
   private var backoff = patient
@@ -36,8 +37,8 @@ package struct RetryPolicy {
     guard let setback = Self.setback(status: response.status, code: code), allowsRetry(after: setback) else {
       return nil
     }
-    let requested = response.headers[.retryAfter].flatMap { Int($0) } ?? 0
-    return max(backoff.next(using: &random), .seconds(min(max(0, requested), Self.longestRequestedDelay)))
+    let requested = response.requestedDelay(now: time(nil))
+    return max(backoff.next(using: &random), min(requested, Self.longestRequestedDelay))
   }
 
   /// - Parameter hasResponded: whether the server has answered any request of this process.

@@ -66,21 +66,34 @@ final class S3Store: ObjectStore {
     request.addChecksum()
     request.isRepeatable = condition == .none
     request.headers["Content-Type"] = "application/octet-stream"
-    request.headers["Cache-Control"] = objects.caching.storedHeader(for: name)
+    let lifetime = objects.headLifetime.withLock { $0 } ?? .zero
+    request.headers["Cache-Control"] = objects.caching.storedHeader(for: name, present: lifetime)
     switch condition {
     case .none: break
     case .absent: request.headers["If-None-Match"] = "*"
     case .matching(let tag): request.headers["If-Match"] = form == .asSent ? tag.strong : tag.unquoted
     }
-    return try await objects.send(request, subject: address.describe(name)) { (200..<300).contains($0) }.tag
+    let response = try await objects.send(request, subject: address.describe(name)) {
+      (200..<300).contains($0)
+    }
+    if name == ObjectName.head {
+      objects.headDate.withLock { $0.wrote(date: response.time(in: .date), now: .now) }
+    }
+    return response.tag
+  }
+
+  func waitForLaterHeadDate() async throws {
+    guard let time = objects.headDate.withLock(\.passedAt), time > .now else { return }
+    try await Task.sleep(until: time)
   }
 
   private func warnOfLostLifetime() {
-    guard objects.caching.lifetime == .zero, objects.isHeadCacheable.withLock({ exchange(&$0, with: false) })
-    else { return }
+    guard objects.caching.lifetime == .zero else { return }
+    let lost = objects.headLifetime.withLock { exchange(&$0, with: .zero) }
+    guard let lost, lost > .zero else { return }
     warn(
       "warning: this command stores the head of \(address) with no-cache, so every poll will reach the bucket: "
-        + "use the verbs, or give `push` and `repo prune` --head-max-age 5s")
+        + "use the verbs, or give --head-max-age 5s")
   }
 
   /// Reads only the start of the object.

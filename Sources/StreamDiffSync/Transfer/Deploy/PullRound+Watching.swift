@@ -150,3 +150,11 @@ extension PullRound {
     }
   }
 }
+
+extension PullRound {
+  /// Whether the live version was rolled back while this machine was away, so that it goes straight to a later one.
+  var hasMissedWithdrawal: Bool {
+    guard let state = reader?.tagState, let live = machine.site.current else { return false }
+    return state.hasWithdrawn(live.offer.content)
+  }
+}

@@ -174,7 +174,9 @@ struct PullRound: Sendable {
     }
     var trees = trees
     trees.goesBack = machine.isReturning
-    trees.previousAfterSwitch = machine.previousTreeAfterSwitch.flatMap { TreeName($0.utf8) }
+    if !hasMissedWithdrawal {
+      trees.previousAfterSwitch = machine.previousTreeAfterSwitch.flatMap { TreeName($0.utf8) }
+    }
     switch (action, seal) {
     case (.build(let forbidsLoss), _):
       if forbidsLoss {
