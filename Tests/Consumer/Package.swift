@@ -12,5 +12,8 @@ let package = Package(
     .executableTarget(
       name: "client-only", dependencies: [.product(name: "StreamDiffSync", package: "streamdiff")],
       path: "ClientOnly"),
+    .executableTarget(
+      name: "release", dependencies: [.product(name: "StreamDiffSync", package: "streamdiff")],
+      path: "Release"),
   ]
 )

@@ -27,3 +27,4 @@
 @_exported import struct StreamDiffCore.ZoneName
 @_exported import enum StreamDiffCore.RootCondition
 @_exported import struct StreamDiffCore.VersionTag
+@_exported import enum StreamDiffCore.BatchSize

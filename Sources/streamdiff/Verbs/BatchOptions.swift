@@ -14,19 +14,6 @@ struct BatchOptions: ParsableArguments {
     ArgumentHelp("How long each batch must stay healthy.", valueName: "time")
   }
 
-  /// - Returns: `nil` if all machines switch at once. A bake alone makes them one batch.
-  func policy(bake: TimeSpan? = nil) throws(ValidationError) -> BatchPolicy? {
-    guard batch != nil || bake != nil else {
-      if maxFailures != nil { throw ValidationError("--max-failures needs --batch") }
-      return nil
-    }
-    let time = bake?.duration ?? .zero
-    guard time <= BatchPolicy.longestTime else {
-      throw ValidationError("--bake takes at most \(TimeSpan(BatchPolicy.longestTime))")
-    }
-    return BatchPolicy(size: batch ?? .all, bake: time, maximumFailures: Int(maxFailures ?? 0))
-  }
-
   private static func parse(size text: String) throws -> BatchSize {
     guard let size = BatchSize(text) else {
       throw ValidationError("give a number of machines such as 2, or a share from 1% to 100%")

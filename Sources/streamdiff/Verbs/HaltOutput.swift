@@ -14,8 +14,7 @@ struct HaltOutput {
 
   /// Such as "v8 failed on web-2: …. web-2 is back on v7, and the other 11 machines never left it".
   var text: String {
-    let reason = stage.rollout?.haltReason ?? "\(stage.version.name) was dropped"
-    return RolloutStatus.cell("\(reason). \(outcome)")
+    RolloutStatus.cell("\(stage.haltReason). \(outcome)")
   }
 
   private var outcome: String {

@@ -49,7 +49,7 @@ struct Promote: ReleaseCommand {
 
   func run() async throws {
     let options = try waiting.options(
-      message: message, deletesAnyway: deleteAnyway, batches: batches.policy(bake: bake))
+      message: message, deletesAnyway: deleteAnyway, batches: batches, bake: bake)
     try await release(.promote(from: source.channel, approved: ifVersion), options)
   }
 

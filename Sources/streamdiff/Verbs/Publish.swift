@@ -51,14 +51,24 @@ struct Publish: ReleaseCommand {
   var base: String?
   @Flag(help: "Read every file, even if the scan cache shows it unchanged.") var checksum = false
   @Flag(help: "Include times, owners, extended attributes, hard links and special files.") var archive = false
+  @Option(
+    help: ArgumentHelp(
+      "Write every decision of the controller and its inputs, as NDJSON.", valueName: "file"),
+    completion: .file())
+  var trace: String?
   @OptionGroup(title: "Repository") var repository: ChannelWriterOptions
   @OptionGroup(title: "Connection") var server: ServerOptions
+  @OptionGroup(title: "Adaptation") var tunables: TunableOptions
 
   func validate() throws {
     guard case .path? = LocationArgument(argument: source).local else {
       throw ValidationError("SOURCE is a directory or a file; `streamdiff push` reads streams and databases")
     }
     if keepBase, noKeepBase { throw ValidationError("choose either --keep-base or --no-keep-base") }
+    if let trace, PathIdentity.isWithin(trace, source) {
+      throw ValidationError("--trace \(trace) is inside SOURCE, \(source): choose another path")
+    }
+    _ = try tunables.settings()
     guard let via else { return }
     guard via != target.channel else {
       throw ValidationError("--via needs another channel than \(target.channel), such as canary")
@@ -70,7 +80,7 @@ struct Publish: ReleaseCommand {
 
   func run() async throws {
     let options = try waiting.options(
-      message: message, deletesAnyway: deleteAnyway, batches: batches.policy(bake: bake))
+      message: message, deletesAnyway: deleteAnyway, batches: batches, bake: bake)
     var files = ReleaseSource(source, exclude: try exclusions.patterns())
     files.copiesLinks = copyLinks
     files.isArchive = archive
@@ -81,6 +91,19 @@ struct Publish: ReleaseCommand {
     files.cache.readsEverything = checksum
     do { _ = try files.pushOptions(options) } catch { throw ValidationError(error.detail) }
     MisplacedPatterns.warn(of: files.exclude, in: LocationArgument(argument: source))
-    try await release(.publish(via: via), of: files, options)
+    files.settings = try tunables.settings()
+    let file = try openTrace()
+    files.trace = file?.trace
+    var failure: (any Error)?
+    do { try await release(.publish(via: via), of: files, options, tunables: tunables) } catch {
+      failure = error
+    }
+    await file?.close()
+    if let failure { throw failure }
+  }
+
+  private func openTrace() throws -> TraceFile? {
+    guard let trace else { return nil }
+    do { return try TraceFile(trace) { Output.complain($0) } } catch { throw Exit.because(of: error) }
   }
 }

@@ -19,24 +19,21 @@ struct WaitOptions: ParsableArguments {
     if let expect, expect < 0 { throw ValidationError("--expect takes a number of machines") }
   }
 
-  func options(message: String?, deletesAnyway: Bool = false, batches: BatchPolicy?) throws(ValidationError)
-    -> ReleaseOptions
+  func options(message: String?, deletesAnyway: Bool = false, batches: BatchOptions, bake: TimeSpan? = nil)
+    throws(ValidationError) -> ReleaseOptions
   {
-    if noWait, timeout != nil, batches == nil {
-      throw ValidationError("--timeout has no effect with --no-wait")
-    }
-    if batches != nil, let time = timeout?.duration, time < .seconds(1) || time > BatchPolicy.longestTime {
-      throw ValidationError("--timeout: give each batch 1s to \(TimeSpan(BatchPolicy.longestTime))")
-    }
-    if let message, message.utf8.count > VersionLimits.messageBytes {
-      throw ValidationError("--message has at most \(VersionLimits.messageBytes) bytes")
-    }
     var options = ReleaseOptions(message: message, waits: !noWait)
     options.timeout = timeout?.duration ?? options.timeout
-    options.batches = batches
-    if let timeout { options.batches?.timeout = timeout.duration }
+    options.batchSize = batches.batch
+    options.bake = bake?.duration
+    options.maximumFailures = Int(batches.maxFailures ?? 0)
     options.expectedMachines = expect ?? 0
     options.deletesAnyway = deletesAnyway
+    if options.batches == nil {
+      if batches.maxFailures != nil { throw ValidationError("--max-failures needs --batch") }
+      if noWait, timeout != nil { throw ValidationError("--timeout has no effect with --no-wait") }
+    }
+    if let limit = options.exceededLimit { throw ValidationError("--\(limit)") }
     return options
   }
 }
@@ -49,12 +46,16 @@ protocol ReleaseCommand: AsyncParsableCommand {
 }
 
 extension ReleaseCommand {
-  func release(_ goal: ReleaseMachine.Goal, of source: ReleaseSource? = nil, _ options: ReleaseOptions)
-    async throws
-  {
+  func release(
+    _ goal: ReleaseMachine.Goal, of source: ReleaseSource? = nil, _ options: ReleaseOptions,
+    tunables: TunableOptions? = nil
+  ) async throws {
     let connection = try await Connection.forVerb(server, or: repository.settings)
     try connection.repository?.check(goal, on: target.keyspace, of: source, options)
-    let output = ReleaseOutput(goal: goal, target: target, source: source, connection: connection)
+    if connection.repository != nil { try tunables?.checkForRepository(hasTrace: source?.trace != nil) }
+    tunables?.warnWithoutEffect()
+    let output = ReleaseOutput(
+      goal: goal, target: target, source: source, connection: connection, tunables: tunables)
     var source = source
     source?.secrets = connection.secrets + (connection.repository?.inputs ?? [])
     do {
@@ -84,7 +85,7 @@ extension ChannelRepository {
     if options.message != nil, !output.goal.pushes {
       Output.complain("warning: a repository does not record the --message of a move")
     }
-    let release = try release(of: target)
+    let release = try release(of: target, rateMax: output.tunables?.rateMax)
     let channels = try RepositoryChannels(for: output.goal, release)
     let driver = ReleaseDriver(
       output.goal, on: target.channel, source: source, options: options, store: channels,

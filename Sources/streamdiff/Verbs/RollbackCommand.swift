@@ -40,6 +40,6 @@ struct RollbackCommand: ReleaseCommand {
   func run() async throws {
     let goal = ReleaseMachine.Goal.rollback(
       to: to.flatMap { VersionSelector($0) }, condition: moving.condition.value)
-    try await release(goal, waiting.options(message: moving.message, batches: batches.policy()))
+    try await release(goal, waiting.options(message: moving.message, batches: batches))
   }
 }

@@ -100,6 +100,41 @@ import Testing
     }
   }
 
+  @Test("a release refuses batches that it cannot run, and a bake that it cannot watch")
+  func invalidBatches() async throws {
+    try write(["page"], in: source)
+    let cases: [(size: BatchSize?, bake: Duration?, waits: Bool, cause: String)] = [
+      (.machines(0), nil, true, "batchSize is 0"),
+      (.percent(101), nil, true, "batchSize is 101%"),
+      (nil, .seconds(-1), true, "bake cannot be negative"),
+      (nil, .seconds(1), false, "batchSize and bake need a release that waits"),
+    ]
+    try await withClient { client in
+      let stable = client.channel(of: .default)
+      for (size, bake, waits, cause) in cases {
+        var options = ReleaseOptions(waits: waits)
+        options.batchSize = size
+        options.bake = bake
+        let failure = await expectFailure(ClientFailure.self) { [options] in
+          try await stable.publish(ReleaseSource(source), options: options)
+        }
+        #expect(failure?.kind == .refused)
+        #expect(failure?.detail.hasPrefix(cause) == true)
+      }
+    }
+  }
+
+  @Test("an error about a token does not quote it")
+  func invalidTokens() {
+    let text = "sdtoken1" + String(repeating: "Q", count: 60)
+    let truncated = #expect(throws: ClientFailure.self) { try ClientToken(text) }
+    let misplaced = #expect(throws: ClientFailure.self) { try ClientToken(file: text) }
+    for failure in [truncated, misplaced] {
+      #expect(failure?.kind == .refused)
+      #expect(failure?.detail.contains("QQQ") == false)
+    }
+  }
+
   @Test("neither a pull nor a push deletes most of its destination unless the caller allows it")
   func deletionGuards() async throws {
     try write(["a"], in: source)

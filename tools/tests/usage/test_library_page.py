@@ -5,7 +5,7 @@ import pytest
 from streamdiff_tools import ROOT
 
 
-@pytest.mark.parametrize("example", ["Embedded", "ClientOnly"])
+@pytest.mark.parametrize("example", ["Embedded", "ClientOnly", "Release"])
 def test_manual_shows_the_example(example):
     program = (ROOT / "Tests/Consumer" / example / "main.swift").read_text()
     assert f"```swift\n{program}```" in (ROOT / "Sources/streamdiff/CommandLine.docc/Library.md").read_text()

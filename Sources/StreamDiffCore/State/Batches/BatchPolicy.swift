@@ -1,6 +1,8 @@
 /// How many machines switch at a time.
-package enum BatchSize: Hashable, Sendable, CustomStringConvertible {
+public enum BatchSize: Hashable, Sendable, CustomStringConvertible {
+  /// At least 1.
   case machines(Int)
+  /// A share of the channel's machines, from 1 to 100.
   case percent(Int)
 
   package static let all: BatchSize = .percent(100)
@@ -13,7 +15,7 @@ package enum BatchSize: Hashable, Sendable, CustomStringConvertible {
     self = isShare ? .percent(Int(number)) : .machines(Int(number))
   }
 
-  package var description: String {
+  public var description: String {
     switch self {
     case .machines(let count): "\(count)"
     case .percent(let share): "\(share)%"

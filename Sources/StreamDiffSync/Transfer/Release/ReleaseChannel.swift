@@ -6,13 +6,16 @@ public struct ReleaseResult: Sendable {
   public let version: UInt64
   /// What the channel named before; `nil` if it is new.
   public let previousVersion: UInt64?
-  /// `false` if the channel had this content already, or another job has given it a newer version.
+  /// `false` if the channel had this content already, another job has given it a newer version, or its batches have halted.
+  /// A rollback moves the channel before its batches.
   public let hasMoved: Bool
   /// Whether all connected machines run the version, and at least the expected number. Also true without a wait.
   public let isComplete: Bool
   public let runningMachines: Int
   /// The names of the machines that have failed, fallen silent or timed out.
   public let failedMachines: [String]
+  /// Why a rollout in batches has ended before all machines had the version; otherwise `nil`.
+  public let haltReason: String?
   /// Where a rollback leads from this release; `nil` if it has nothing to undo.
   public let undoVersion: UInt64?
   /// `nil` for a promotion and a rollback.
@@ -23,11 +26,25 @@ public struct ReleaseResult: Sendable {
     version = step.stage.version.number
     previousVersion = step.stage.previous
     hasMoved = step.stage.change == .moved
-    isComplete = step.wait == nil || gate?.verdict == .done
+    haltReason = step.stage.isHalted ? printable(step.stage.haltReason.utf8) : nil
+    isComplete = !step.stage.isHalted && (step.wait == nil || gate?.verdict == .done)
     runningMachines = gate?.running ?? 0
-    failedMachines = gate?.unsuccessful.map(\.held.report.label) ?? []
+    let failed: [String] = gate?.unsuccessful.map(\.held.report.label) ?? []
+    // The machine that has halted the batches may be back on the former version, and report no failure.
+    let halting: String? = step.stage.haltingMachine
+    failedMachines = failed + [halting].compactMap(\.self).filter { !failed.contains($0) }
     undoVersion = record.undo?.version.number
     push = record.pushed
+  }
+}
+
+extension ReleaseMachine.Stage {
+  /// Why the stage has halted, provided that `isHalted` is true.
+  package var haltReason: String { rollout?.haltReason ?? "\(version.name) was dropped" }
+
+  fileprivate var haltingMachine: String? {
+    guard isHalted, let halt = rollout?.halt else { return nil }
+    return [.failed, .notReady, .silent, .timeout].contains(halt.cause) ? halt.name : nil
   }
 }
 
@@ -39,7 +56,8 @@ extension RolloutGate {
 
 /// One channel of a keyspace. Its methods do what the commands of the same names do, and wait for the machines.
 ///
-/// A method throws only before the channel has moved. After that, a machine's failure gives a result that is not complete.
+/// A machine's failure gives a result that is not complete, unless it is a canary. A method throws only before the channel has
+/// moved, or if it cannot watch its batches to their end. The group then goes on with them.
 public struct ReleaseChannel: Sendable {
   fileprivate let client: StreamDiffClient
   fileprivate let target: ChannelReference
@@ -70,11 +88,12 @@ public struct ReleaseChannel: Sendable {
   /// - Parameters:
   ///   - version: another version to go to.
   ///   - ifVersion: the version that the channel must name.
-  /// - Throws: `.refused` for a second rollback in a row, and if no good version is retained.
+  /// - Throws: `.refused` for a second rollback in a row, if no good version is retained, and for a `bake`.
   public func rollback(
     to version: UInt64? = nil, ifVersion: UInt64? = nil, options: ReleaseOptions = ReleaseOptions(),
     onWarning: @escaping @Sendable (String) -> Void = { _ in }
   ) async throws(ClientFailure) -> ReleaseResult {
+    guard options.bake == nil else { throw ClientFailure(.refused, "a rollback takes no bake") }
     let goal = ReleaseMachine.Goal.rollback(
       to: version.map { .number(VersionNumber($0)) },
       condition: ifVersion.map { .version(VersionNumber($0)) } ?? .any)
@@ -95,6 +114,7 @@ public struct ReleaseChannel: Sendable {
     ).run()
     for step in [record.canaries, record.target].compactMap(\.self) {
       (record.warnings(for: step.stage) + step.machineWarnings).forEach(warn)
+      if step.stage.isHalted { warn(printable(step.stage.haltReason.utf8)) }
     }
     if let failure = record.failure { throw failure }
     guard let step = record.target else { preconditionFailure("a release has ended without its channel") }

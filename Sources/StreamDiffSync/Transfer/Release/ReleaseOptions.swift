@@ -1,5 +1,5 @@
 import Glibc
-package import StreamDiffCore
+public import StreamDiffCore
 
 /// The choices that publishing, promoting and rolling back share. The defaults are those of the commands.
 public struct ReleaseOptions: Sendable {
@@ -7,15 +7,19 @@ public struct ReleaseOptions: Sendable {
   public var message: String?
   /// Whether to wait until the channel's machines run the version. A release always waits for its canaries.
   public var waits: Bool
-  /// How long to wait for the machines of each channel.
+  /// How long to wait for the machines of each channel, or for each batch.
   public var timeout: Duration
   /// The rollout is incomplete if fewer machines run the version.
   public var expectedMachines: Int = 0
   /// Lets a version lack more than half of the files that the channel has, or hold a Git LFS pointer or an outdated SQLite
   /// database in place of real content.
   public var deletesAnyway: Bool = false
-  /// `nil` if all machines switch at once.
-  package var batches: BatchPolicy?
+  /// How many machines switch at a time. A published or promoted version reaches the channel only after the last batch.
+  public var batchSize: BatchSize?
+  /// How long each batch must stay healthy. Without `batchSize`, all machines are one batch. A rollback takes no bake.
+  public var bake: Duration?
+  /// A rollout in batches halts when more machines fail.
+  package var maximumFailures: Int = 0
 
   public init(message: String? = nil, waits: Bool = true, timeout: Duration = .seconds(600)) {
     self.message = message
@@ -23,9 +27,37 @@ public struct ReleaseOptions: Sendable {
     self.timeout = timeout
   }
 
-  func check() throws(ClientFailure) {
+  /// `nil` if all machines switch at once.
+  package var batches: BatchPolicy? {
+    guard batchSize != nil || bake != nil else { return nil }
+    return BatchPolicy(
+      size: batchSize ?? .all, bake: bake ?? .zero, timeout: timeout, maximumFailures: maximumFailures)
+  }
+
+  /// What exceeds the limits of a release. The text begins with the name that the property and its flag share.
+  package var exceededLimit: String? {
     if let message, message.utf8.count > VersionLimits.messageBytes {
-      throw ClientFailure(.refused, "a message has at most \(VersionLimits.messageBytes) bytes")
+      return "message has at most \(VersionLimits.messageBytes) bytes"
+    }
+    guard let batches else { return nil }
+    let longest = BatchPolicy.longestTime
+    if batches.bake < .zero { return "bake cannot be negative" }
+    if batches.bake > longest { return "bake takes at most \(TimeSpan(longest))" }
+    if timeout < .seconds(1) || timeout > longest {
+      return "timeout: give each batch 1s to \(TimeSpan(longest))"
+    }
+    return nil
+  }
+
+  func check() throws(ClientFailure) {
+    if let exceededLimit { throw ClientFailure(.refused, exceededLimit) }
+    if let batchSize, BatchSize(batchSize.description) == nil {
+      throw ClientFailure(
+        .refused, "batchSize is \(batchSize): give at least 1 machine, or a share from 1% to 100%")
+    }
+    // Without a wait, the result could not tell whether the channel gets the version.
+    if batches != nil, !waits {
+      throw ClientFailure(.refused, "batchSize and bake need a release that waits")
     }
     if expectedMachines > 0, !waits {
       throw ClientFailure(.refused, "expectedMachines needs a release that waits")
@@ -50,6 +82,8 @@ public struct ReleaseSource: Sendable {
   package var isDryRun: Bool = false
   /// See `PushOptions.secrets`.
   package var secrets: [PullInput] = []
+  package var settings: AdaptationSettings = AdaptationSettings()
+  package var trace: AdaptationTrace?
 
   public init(_ path: String, exclude: [String] = []) {
     self.path = path
@@ -90,6 +124,8 @@ public struct ReleaseSource: Sendable {
     options.baseKeeping = baseKeeping
     options.cache = cache
     options.secrets = secrets
+    options.settings = settings
+    options.trace = trace
     options.refusesSecrets = true
     options.refusesUnfinishedFiles = true
     options.refusesDamage = true
