@@ -41,7 +41,7 @@ struct Compact: ClientCommand {
         for line in report.space.map(Self.lines) ?? [] { Output.print("  \(line)") }
       } catch {
         let failure = ClientFailure(error)
-        Output.complain("\(address): \(failure.detail)")
+        Output.complain("\(address): \(failure.detail)\(Exit.advice(for: failure, on: connection))")
         results.append(.object([("address", .string(address)), ("failure", .string(failure.detail))]))
         exit = exit ?? Exit.code(of: failure)
       }

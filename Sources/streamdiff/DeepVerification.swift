@@ -29,7 +29,7 @@ struct DeepVerification {
     for (address, connection) in servers {
       let finding = Finding(address: address, result: await read(connection))
       findings.append(finding)
-      if !isJSON { Output.print(Self.lines(finding).joined(separator: "\n")) }
+      if !isJSON { Output.print(Self.lines(finding, on: connection).joined(separator: "\n")) }
     }
     let failures = findings.compactMap(\.failure)
     if isJSON {
@@ -58,9 +58,10 @@ struct DeepVerification {
 
   // MARK: Output
 
-  private static func lines(_ finding: Finding) -> [String] {
+  private static func lines(_ finding: Finding, on connection: Connection) -> [String] {
     switch finding.result {
-    case .failure(let failure): return ["\(finding.address): not read: \(failure.detail)"]
+    case .failure(let failure):
+      return ["\(finding.address): not read: \(failure.detail)\(Exit.advice(for: failure, on: connection))"]
     case .success(let reading):
       let verdict =
         reading.damageCount > 0

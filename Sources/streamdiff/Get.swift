@@ -2,7 +2,7 @@ import ArgumentParser
 import StreamDiffCore
 import StreamDiffService
 
-struct Get: KeyspaceCommand {
+struct Get: NamedCommand {
   static let configuration = CommandConfiguration(
     commandName: "get",
     abstract: "Print the value of a key and nothing else.",
@@ -10,7 +10,7 @@ struct Get: KeyspaceCommand {
       Examples:
         streamdiff get colour
         streamdiff get session/42 --deadline
-        streamdiff get css/site.css --keyspace site > site.css
+        streamdiff get css/site.css --in site > site.css
 
       In a directory keyspace the key is a path: the bytes of the file, or the target of the link, are \
       printed. `ls` lists the paths. Other gRPC clients read files with the Files service, not with KeyValue.Get.
@@ -21,6 +21,7 @@ struct Get: KeyspaceCommand {
 
   @OptionGroup var server: ServerOptions
   @OptionGroup var keyspace: KeyspaceOptions
+  @OptionGroup var named: NameOption
   @OptionGroup var reading: ConsistencyOptions
   @OptionGroup var snapshot: SnapshotReadOptions
   @Argument(help: "A key, or a path in a directory keyspace.") var key: String
@@ -33,7 +34,10 @@ struct Get: KeyspaceCommand {
       "The root that the proof must lead to; implies --proof. Exits with 3 otherwise.", valueName: "hex"))
   var root: String?
 
+  var selection: ChannelSelection? { named.target }
+
   func validate() throws {
+    try snapshot.validate(with: selection)
     if deadline, proof || root != nil {
       throw ValidationError("a proof covers only the value: omit --deadline, or --proof and --root")
     }
@@ -45,10 +49,11 @@ struct Get: KeyspaceCommand {
   func run(on connection: Connection) async throws {
     do {
       let key = try keyBytes(key)
-      try await snapshot.withClient(connection, of: keyspace.name, reading.consistency) { client in
+      let view = snapshot.completed(by: selection)
+      try await view.withClient(connection, of: keyspace.name, reading.consistency) { client in
         let entry = try await client.get(key, in: keyspace.name)
         // A file or a proof takes further calls, and a push must not change the version between them.
-        guard snapshot.at == nil, entry.version != nil, entry.kind == .directory || proof || root != nil
+        guard view.at == nil, entry.version != nil, entry.kind == .directory || proof || root != nil
         else {
           return try await read(key, entry, from: client)
         }
@@ -57,7 +62,7 @@ struct Get: KeyspaceCommand {
         }
       }
     } catch {
-      throw Exit.because(of: error, on: connection)
+      throw exit(after: error, on: connection)
     }
   }
 

@@ -2,18 +2,20 @@ import ArgumentParser
 import StreamDiffCore
 import StreamDiffService
 
-struct ListFiles: KeyspaceCommand {
+struct ListFiles: NamedCommand {
   static let configuration = CommandConfiguration(
     commandName: "ls",
     abstract: "List files with their modes and sizes, or the keyspaces.",
     discussion: """
       Examples:
-        streamdiff ls --keyspace site
+        streamdiff ls --in site
+        streamdiff ls --in site:canary
         streamdiff ls css --keyspace site --recursive --at v12
         streamdiff ls --keyspaces
 
       Prints the mode, the size in bytes and the path, all from one consistent view. An archive also has owners and \
-      modification times. Directories end in "/", and bytes that are not printable appear as \\xNN.
+      modification times. Directories end in "/", and bytes that are not printable appear as \\xNN. --in lists the \
+      version of a channel, `stable` by default, and --keyspace the newest content.
 
       \(Exit.table)
       The exit code is 1 if the path does not exist.
@@ -21,6 +23,7 @@ struct ListFiles: KeyspaceCommand {
 
   @OptionGroup var server: ServerOptions
   @OptionGroup var keyspace: KeyspaceOptions
+  @OptionGroup var named: NameOption
   @OptionGroup var reading: ConsistencyOptions
   @OptionGroup var snapshot: SnapshotReadOptions
   @Argument(help: "A directory or a file; the top directory by default.") var path: String?
@@ -28,21 +31,26 @@ struct ListFiles: KeyspaceCommand {
     false
   @Flag(help: "List the keyspaces instead of files.") var keyspaces = false
 
+  var selection: ChannelSelection? { named.target }
+
   func validate() throws {
+    try snapshot.validate(with: selection)
+    if keyspaces, selection != nil { throw ValidationError("--keyspaces lists all keyspaces: omit --in") }
     guard keyspaces, path != nil || recursive || snapshot.at != nil else { return }
     throw ValidationError("--keyspaces lists the present keyspaces: omit the path, --recursive and --at")
   }
 
   func run(on connection: Connection) async throws {
     do {
-      try await snapshot.withClient(connection, of: keyspace.name, reading.consistency) { client in
+      let view = snapshot.completed(by: selection)
+      try await view.withClient(connection, of: keyspace.name, reading.consistency) { client in
         if keyspaces { return try await listKeyspaces(client) }
         do { try await listFiles(client) } catch let failure as ClientFailure {
           throw await hinted(failure, client)
         }
       }
     } catch {
-      throw Exit.because(of: error, on: connection)
+      throw exit(after: error, on: connection)
     }
   }
 
@@ -53,7 +61,9 @@ struct ListFiles: KeyspaceCommand {
       listed.contains(where: { $0.name == path })
     else { return failure }
     return ClientFailure(
-      failure.kind, "\(failure.detail); to list the keyspace \(name), use --keyspace \(name)")
+      failure.kind,
+      "\(failure.detail); to list the keyspace \(name), use --keyspace \(name), or --in \(name) for its release"
+    )
   }
 
   private func listFiles(_ client: StreamDiffClient) async throws {

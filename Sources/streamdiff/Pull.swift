@@ -8,7 +8,7 @@ import StreamDiffTransport
 struct Pull: KeyspaceCommand {
   static let configuration = CommandConfiguration(
     commandName: "pull",
-    abstract: "Deploy a version, or make a directory, a file, etcd or Redis equal to a keyspace.",
+    abstract: "Make a directory, a file, etcd or Redis equal to a keyspace.",
     discussion: """
       Examples:
         streamdiff pull ./copy --keyspace site
@@ -69,8 +69,8 @@ struct Pull: KeyspaceCommand {
     @OptionGroup var keyspace: KeyspaceOptions
     @Option(
       help: ArgumentHelp(
-        "Read a version (v12 or a tag) or a snapshot (its index); with --repo, a version, a tag or a time. With --follow, a tag.",
-        valueName: "version"))
+        "Read a version (v12 or a tag) or a snapshot (its index, or @latest); with --repo, a version, a tag or a time. With --follow, a tag.",
+        valueName: "version"), completion: SnapshotSelector.defaultCompletionKind)
     var at: String?
     @OptionGroup var output: DestinationFormatOptions
     @Flag(help: "Read every file of DEST, even if the scan cache shows it unchanged.") var checksum = false
@@ -148,7 +148,7 @@ struct Pull: KeyspaceCommand {
     let check = flags.exclusions.makeChangeCheck()
     let patterns = try flags.exclusions.sent(selecting: flags.paths).texts
     MisplacedPatterns.warn(of: patterns, in: dest, subdirectory: deployment.atomic ? "current" : "")
-    tunables.warnWithoutEffect(isRequest: true)
+    tunables.warnWithoutEffect()
     do {
       var runner = PullRunner(
         connection: connection, keyspace: keyspace.name, tag: flags.tag, dest: dest,

@@ -48,7 +48,7 @@ extension Push {
         if result.remaining > 0 { exit = exit ?? Exit.verification }
       } catch {
         let failure = ClientFailure(error)
-        Output.complain("\(address): \(failure.detail)")
+        Output.complain("\(address): \(failure.detail)\(Exit.advice(for: failure, on: connection))")
         replicas.append(.object([("address", .string(address)), ("failure", .string(failure.detail))]))
         exit = exit ?? Exit.code(of: failure)
       }

@@ -8,7 +8,7 @@ import StreamDiffTransport
 struct Push: KeyspaceCommand {
   static let configuration = CommandConfiguration(
     commandName: "push",
-    abstract: "Publish a version, or make a keyspace equal to a directory, a file, etcd or Redis.",
+    abstract: "Make a keyspace equal to a directory, a file, etcd or Redis.",
     discussion: """
       Examples:
         streamdiff push ./site
@@ -214,6 +214,7 @@ struct Push: KeyspaceCommand {
       await file?.close()
       let result = try outcome.get()
       report(result)
+      if !flags.dryRun, repository.repo == nil { tunables.warn(ofIgnoredIn: result) }
       if let refusal = result.refusal { throw refusal }
       if !result.isComplete { throw Exit.failed }
       if result.unsupported.count > 0 { throw Exit.partial }

@@ -64,14 +64,21 @@ struct StreamDiff: AsyncParsableCommand {
       Or try it on one machine, without tokens:
         streamdiff serve --data-dir ./data
 
-      The other commands take --keyspace, and --login or --server.
+      Given a NAME such as site, a command finds your token by itself:
+        streamdiff status site
+        streamdiff version diff site v1 v2
+        streamdiff verify ./public site
+        streamdiff ls --in site
+
+      Without a NAME, commands take --keyspace, and --login or --server.
 
       \(Exit.table)
       """,
     version: version,
     groupedSubcommands: [
       CommandGroup(
-        name: "Shipping", subcommands: [Publish.self, Deploy.self, Promote.self, RollbackCommand.self]),
+        name: "Shipping",
+        subcommands: [Publish.self, Deploy.self, Promote.self, RollbackCommand.self, Status.self]),
       CommandGroup(name: "Setup", subcommands: [InitCommand.self, Login.self, Invite.self]),
       CommandGroup(
         name: "Transfer and version",
@@ -81,7 +88,7 @@ struct StreamDiff: AsyncParsableCommand {
         subcommands: [ListFiles.self, Get.self, Put.self, Expire.self, Delete.self, Scan.self, Watch.self]),
       CommandGroup(
         name: "Server",
-        subcommands: [Serve.self, Status.self, Health.self, Member.self, TransferLeader.self, Certs.self]),
+        subcommands: [Serve.self, Health.self, Member.self, TransferLeader.self, Certs.self]),
       CommandGroup(
         name: "Backup and migration",
         subcommands: [Repo.self, Snapshot.self, MirrorCommand.self, Migrate.self]),

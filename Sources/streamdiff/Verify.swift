@@ -3,14 +3,15 @@ import Glibc
 import StreamDiffCore
 import StreamDiffService
 
-struct Verify: KeyspaceCommand {
+struct Verify: NamedCommand {
   static let configuration = CommandConfiguration(
     commandName: "verify",
     abstract:
       "Compare a directory, a file of NDJSON, etcd or Redis with a keyspace, or replicas with each other or their own digests.",
     discussion: """
       Examples:
-        streamdiff verify ./site
+        streamdiff verify ./public site
+        streamdiff verify /srv/site/current site:canary
         streamdiff verify users.ndjson --keyspace users --json
         streamdiff verify etcd://127.0.0.1:2379 --prefix /app/ --keyspace app
         streamdiff verify --group
@@ -19,6 +20,9 @@ struct Verify: KeyspaceCommand {
       Reads every byte of PATH and writes nothing on either side. Each line names one difference: `differs`, \
       `missing` (only the keyspace has it) or `extra` (only PATH has it). Pieces that an interrupted push left in the keyspace \
       do not count as differences. After `push --copy-links`, give that flag here too.
+
+      With NAME, it compares PATH with the version of that channel, and finds its token as `publish` does. It skips \
+      what `publish` leaves out of PATH, or the shared paths of a machine's DEST/current.
 
       With --group, each replica computes the root of its whole state at the same log entry. The command lists each \
       root as `equal` to the majority's, `differs` or `unknown`. A replica that differs stops serving and repairs \
@@ -44,13 +48,26 @@ struct Verify: KeyspaceCommand {
   @OptionGroup(title: "etcd and Redis") var store: StoreOptions
   @Argument(help: "A directory, a file of NDJSON, an export file, etcd://HOST:PORT or redis://HOST:PORT.")
   var path: LocationArgument?
+  @Argument(help: ChannelReference.help, transform: ChannelSelection.parse) var selection: ChannelSelection?
   @Flag(help: "Compare the replicas of the group with each other.") var group = false
   @Flag(help: "Have each server read everything that it holds, and check it against its digests.") var deep =
     false
 
+  /// PATH, if it is compared with a release.
+  private var releasedPath: String? {
+    guard selection != nil, case .path(let text)? = path?.local else { return nil }
+    return text
+  }
+
   func validate() throws {
     try store.validate(for: path, hasFormat: input.format != .automatic)
     try input.validateLinks(for: path)
+    try snapshot.validate(with: selection)
+    if selection == nil { try server.reserveStandardInput() }
+    if selection != nil, releasedPath == nil || input.key != nil {
+      throw ValidationError(
+        "NAME takes a directory or a file, as `publish` does; name other keyspaces with --keyspace")
+    }
     guard snapshot.at == nil || path != nil else { throw ValidationError("--at needs PATH") }
     guard !exclusions.isGiven && paths.isEmpty || path != nil else {
       throw ValidationError("--exclude, --exclude-from and --path need PATH")
@@ -92,9 +109,15 @@ struct Verify: KeyspaceCommand {
           Output.write(found.flatMap { "\($0.kind.rawValue)  \(PathText.listed($0.key))\n".utf8 })
         }
       }
-      let result = try await snapshot.withClient(connection, of: keyspace.name) { client in
+      let release = try releasedPath.map { path in
+        try ReleaseExclusions(for: path, adding: exclusions) { Output.complain($0) }
+      }
+      let format: SourceFormat = releasedPath.map(PathText.isFile) == true ? .file : input.format
+      let view = snapshot.completed(by: selection)
+      let result = try await view.withClient(connection, of: keyspace.name) { client in
         try await client.verify(
-          location, against: keyspace.name, format: input.format, excluding: exclusions,
+          location, against: keyspace.name, format: format, excluding: release?.stored ?? exclusions,
+          locally: release?.local,
           copyingLinks: input.copyLinks, observer: server.observer, onFound: list)
       }
       result.unsupported.complain()
@@ -125,7 +148,7 @@ struct Verify: KeyspaceCommand {
       if !result.isEqual { throw Exit.verification }
       if result.unsupported.count > 0 { throw Exit.partial }
     } catch {
-      throw Exit.because(of: error, on: connection)
+      throw exit(after: error, on: connection)
     }
   }
 

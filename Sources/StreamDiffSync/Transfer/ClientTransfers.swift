@@ -83,14 +83,17 @@ extension StreamDiffClient {
       observer: WarningObserver(onWarning: onWarning), onFound: { _ in })
   }
 
+  /// - Parameter localExclusions: replaces `exclusions` for `location`.
   /// - Parameter onFound: receives all differences as they are found, without a limit.
   package func verify(
     _ location: TransferLocation, against keyspace: KeyspaceName, format: SourceFormat = .automatic,
-    excluding exclusions: Exclusions = .none, copyingLinks: Bool = false, observer: any TransferObserver,
+    excluding exclusions: Exclusions = .none, locally localExclusions: Exclusions? = nil,
+    copyingLinks: Bool = false, observer: any TransferObserver,
     onFound: @escaping @Sendable ([VerifyResult.Difference]) -> Void
   ) async throws(ClientFailure) -> VerifyResult {
     let verification = Verification(
       location: location, keyspace: keyspace, format: format, exclusions: exclusions,
+      exclusionsHere: localExclusions ?? exclusions,
       links: copyingLinks ? CopiedLinks(sparing: secrets) : nil, observer: observer,
       onFound: onFound)
     do { return try await verification.run(self) } catch { throw ClientFailure(error) }

@@ -42,6 +42,8 @@ struct Verification {
   let keyspace: KeyspaceName
   let format: SourceFormat
   let exclusions: Exclusions
+  /// What the scan of `location` leaves out; at least `exclusions`.
+  let exclusionsHere: Exclusions
   let links: CopiedLinks?
   let observer: any TransferObserver
   let onFound: @Sendable ([VerifyResult.Difference]) -> Void
@@ -100,6 +102,7 @@ struct Verification {
   private func localExclusions(_ opened: OpenedSource, _ kind: KeyspaceKind, _ client: StreamDiffClient)
     async throws -> Exclusions
   {
+    let exclusions = exclusionsHere
     if exclusions.selection != nil, kind != .directory {
       throw ClientFailure(.refused, Exclusions.pathsNeedDirectory)
     }

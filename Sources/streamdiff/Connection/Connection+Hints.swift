@@ -27,8 +27,8 @@ extension Connection {
     return shellCommandLine(["streamdiff"] + words + arguments + (wasPasted ? ["--token-file", "-"] : []))
   }
 
-  /// A command line that reaches the same group, for a command that takes `--keyspace`.
-  func hint(_ words: [String], in keyspace: KeyspaceName) -> String {
+  /// A command line that reaches the same group, for a command that takes only `--keyspace`.
+  private func hint(_ words: [String], in keyspace: KeyspaceName) -> String {
     let usesLogin = profile == nil && token?.isFile == true
     return hint(verb: words + ["--keyspace", "\(keyspace)"] + (usesLogin ? ["--login"] : []))
   }
@@ -44,6 +44,12 @@ extension Connection {
     if let remedy = failure.remedy {
       failure = ClientFailure(failure.kind, "\(failure.problem); \(advice(remedy, in: keyspace))")
     }
+    // A server words this hint without knowing how the command has named the keyspace.
+    let unnamed = "`streamdiff version log`"
+    if failure.detail.contains(unnamed) {
+      let named = "`\(hint(verb: ["version", "log", "\(keyspace)"]))`"
+      failure = ClientFailure(failure.kind, failure.detail.replacing(unnamed, with: named))
+    }
     return Exit.because(of: failure, on: self, json: json && printsJSON)
   }
 
@@ -57,7 +63,6 @@ extension Connection {
   /// Words a remedy in the flags of the verbs.
   func advice(_ remedy: Remedy, in keyspace: KeyspaceName) -> String {
     func verb(_ words: String...) -> String { "`\(hint(verb: words))`" }
-    func command(_ words: String...) -> String { "`\(hint(words, in: keyspace))`" }
     let name = keyspace.description
     let log = repository.map { "`\($0.logCommand(for: keyspace))`" } ?? verb("version", "log", name)
     return switch remedy {
@@ -70,15 +75,16 @@ extension Connection {
       "to go forward, publish a fix; to switch them to v\(number) anyway, run \(verb("rollback", "\(name):\(channel)", "--to", "v\(number)")), "
         + "which moves all at once unless you add --batch"
     case .retryMachines(let channel):
-      "they switch when they can, and \(command("rollout", "retry", "--channel", "\(channel)")) tries at once"
+      "they switch when they can, and \(verb("rollout", "retry", "--in", "\(name):\(channel)")) tries at once"
     case .approveVersion(let number): "add --if-version v\(number) to promote it anyway"
     case .publishFirstVersion: "\(verb("publish", "SOURCE", name)) creates one, unless it holds plain keys"
     case .deployMachine(let channel): "run \(verb("deploy", "\(name):\(channel)", "DEST")) on one"
-    case .forgetSilentMachines: "\(command("rollout", "forget", "--silent")) removes retired machines"
+    case .forgetSilentMachines:
+      "\(verb("rollout", "forget", "--silent", "--in", name)) removes retired machines"
     case .usePublishingRole:
       "to publish or roll back, use the role operator, or a token from `streamdiff invite \(name) --publish`"
     case .waitForOtherPush, .waitForOtherPull: "run this command again when that has ended"
-    case .repairDamage: "run \(command("push", "SOURCE", "--repair")) with an intact copy"
+    case .repairDamage: "run `\(hint(["push", "SOURCE", "--repair"], in: keyspace))` with an intact copy"
     // A machine reports these to the server, where the flags of its connection would mislead.
     case .acceptLoss: "`deploy --once --accept-loss` releases the hold"
     case .acceptDeletions: "`deploy --once --accept-loss --delete-anyway` releases the hold"

@@ -55,12 +55,15 @@ struct ServerOptions: ParsableArguments {
   }
 
   func validate() throws {
-    if tokenFile == "-", ["push", "put", "verify", "snapshot"].contains(CommandLine.arguments[1]) {
-      throw ValidationError(
-        "this command may read its data from standard input: put the token in a file or in STREAMDIFF_TOKEN")
-    }
+    if ["push", "put", "snapshot"].contains(CommandLine.arguments[1]) { try reserveStandardInput() }
     _ = try profile()
     _ = try server.map(Self.addresses)
+  }
+
+  func reserveStandardInput() throws(ValidationError) {
+    guard tokenFile == "-" else { return }
+    throw ValidationError(
+      "this command may read its data from standard input: put the token in a file or in STREAMDIFF_TOKEN")
   }
 
   /// The flag or variable that supplies the servers and the credentials.

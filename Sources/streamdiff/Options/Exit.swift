@@ -39,14 +39,12 @@ enum Exit {
   }
 
   /// Explains a failure that a default causes. Servers and the library do not know the flags that override it.
-  private static func advice(for failure: ClientFailure, on connection: Connection?) -> String {
+  static func advice(for failure: ClientFailure, on connection: Connection?) -> String {
     let isVerb = connection?.isForVerb == true
     if failure.missingKeyspace == .default, !isVerb {
       return "; pass --keyspace with a name that `streamdiff ls --keyspaces` lists"
     }
-    if failure.isTransient, failure.unreachedServer == ServerAddress("127.0.0.1"),
-      connection?.token == nil
-    {
+    if connection?.token == nil, findsNoLocalServer(failure, on: connection) {
       if isVerb {
         return
           "; give a token from `streamdiff init` or `invite` to `streamdiff login`, or start `streamdiff serve`"
@@ -55,6 +53,14 @@ enum Exit {
         ? "; pass --login to use your saved token" : "; start `streamdiff serve`, or pass --server"
     }
     return ""
+  }
+
+  private static func findsNoLocalServer(_ failure: ClientFailure, on connection: Connection?) -> Bool {
+    let local = ServerAddress(host: "127.0.0.1", port: ServerAddress.defaultPort)
+    if failure.isTransient, failure.unreachedServer == local { return true }
+    // A wait, and a reader of a snapshot, connect with their first call.
+    return TokenInput.hasLogin && connection?.addresses == [local] && failure.kind == .unreachable
+      && failure.detail.hasSuffix(String(cString: strerror(ECONNREFUSED)))
   }
 
   static func code(of failure: ClientFailure) -> ExitCode {

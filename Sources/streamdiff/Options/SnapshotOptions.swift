@@ -59,17 +59,60 @@ struct SnapshotPolicyOptions: ParsableArguments {
   }
 }
 
+/// A snapshot on the command line.
+enum SnapshotSelector: ExpressibleByArgument {
+  case index(UInt64)
+  case latest
+
+  /// No tag begins with "@".
+  static let latestName = "@latest"
+  static var defaultCompletionKind: CompletionKind { .list([latestName]) }
+  static var help: ArgumentHelp { "The snapshot's index, or @latest for the newest one." }
+
+  init?(argument: String) {
+    guard argument == Self.latestName || UInt64(argument) != nil else { return nil }
+    self = UInt64(argument).map { .index($0) } ?? .latest
+  }
+
+  /// Says which snapshot is the newest, because the server may have taken one by itself since the user did.
+  func resolve(with client: StreamDiffClient) async throws(ClientFailure) -> UInt64 {
+    if case .index(let index) = self { return index }
+    try await client.open()
+    guard let newest = try await client.snapshots().last?.manifest else {
+      throw ClientFailure(.failed, "the server has no snapshot: `streamdiff snapshot create` takes one")
+    }
+    let index = newest.index.rawValue
+    Output.complain(
+      "\(Self.latestName) is snapshot \(index) (\(newest.kind), \(readable(timestamp: newest.created)))")
+    return index
+  }
+}
+
 /// The option `--at`.
 struct SnapshotReadOptions: ParsableArguments {
   @Option(
     help: ArgumentHelp(
-      "Read a version (v12 or a tag; see `version log`), or the snapshot with this index (see `snapshot list`).",
-      valueName: "version|index"))
+      "Read a version (v12 or a tag; see `version log`), or a snapshot (its index, or @latest; see `snapshot list`).",
+      valueName: "version|index"), completion: SnapshotSelector.defaultCompletionKind)
   var at: String?
 
+  private var snapshot: SnapshotSelector? { at.flatMap { SnapshotSelector(argument: $0) } }
+
   func validate() throws {
-    guard let at, UInt64(at) == nil, VersionSelector(at) == nil else { return }
-    throw ValidationError("--at takes a version such as v12, a tag, or the index of a snapshot")
+    guard let at, snapshot == nil, VersionSelector(at) == nil else { return }
+    throw ValidationError("--at takes a version such as v12, a tag, the index of a snapshot, or @latest")
+  }
+
+  /// Refuses `--at` beside the channel of a NAME.
+  func validate(with name: ChannelSelection?) throws {
+    if at != nil, name?.channel != nil { throw ValidationError("give either NAME:CHANNEL or --at") }
+  }
+
+  /// Without `--at`, a NAME stands for the version of its channel, as for `deploy`.
+  func completed(by name: ChannelSelection?) -> SnapshotReadOptions {
+    var options = SnapshotReadOptions()
+    options.at = at ?? name.map { "\($0.channel ?? .stable)" }
+    return options
   }
 
   /// Runs `body` with a client that reads the chosen version or snapshot, and closes it.
@@ -78,8 +121,7 @@ struct SnapshotReadOptions: ParsableArguments {
     _ body: (StreamDiffClient) async throws -> Value
   ) async throws -> Value {
     // A snapshot is read over a connection of its own.
-    let isSnapshot = at.flatMap { UInt64($0) } != nil
-    let client = isSnapshot ? try connection.client() : try await connection.connect(consistency)
+    let client = snapshot != nil ? try connection.client() : try await connection.connect(consistency)
     return try await client.closing { try await read(keyspace, with: $0) { try await body($0) } }
   }
 
@@ -89,7 +131,7 @@ struct SnapshotReadOptions: ParsableArguments {
     _ body: nonisolated(nonsending) (StreamDiffClient) async throws -> Value
   ) async throws -> Value {
     guard let at else { return try await body(client) }
-    guard let index = UInt64(at) else {
+    guard let index = try await snapshot?.resolve(with: client) else {
       if case .number? = VersionSelector(at),
         let note = try? await client.versions(of: keyspace).log().ownNumbers
       {
@@ -103,7 +145,9 @@ struct SnapshotReadOptions: ParsableArguments {
         isOpen = true
         return try await body($0)
       }
-    } catch let failure as ClientFailure where !isOpen && failure.kind == .failed {
+    } catch let failure as ClientFailure
+      where !isOpen && failure.kind == .failed && at != SnapshotSelector.latestName
+    {
       let log = try? await client.versions(of: keyspace).log()
       guard log?.versions.contains(where: { $0.number == index }) == true else { throw failure }
       throw ClientFailure(.failed, "\(failure.detail); for version \(index), write --at v\(index)")

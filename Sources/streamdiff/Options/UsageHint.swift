@@ -1,4 +1,5 @@
 import ArgumentParser
+import StreamDiffCore
 
 /// Adds the remedy to ArgumentParser's errors for mistakes that users of other tools make.
 enum UsageHint {
@@ -28,15 +29,29 @@ enum UsageHint {
     }?.1
   }
 
+  /// Turns the controller's flags into NAME=VALUE.
+  private static func settings(givenAsFlagsIn arguments: [String]) -> [String] {
+    var settings: [String] = []
+    for (word, next) in zip(arguments, arguments.dropFirst() + ["VALUE"]) where word.hasPrefix("--") {
+      let setting = String(word.dropFirst(2))
+      guard Tunable(rawValue: String(setting.prefix { $0 != "=" })) != nil else { continue }
+      settings.append(setting.contains("=") ? setting : "\(setting)=\(next)")
+    }
+    return settings
+  }
+
   private static func improve(_ message: String, in arguments: [String]) -> String? {
     guard let first = arguments.first else { return nil }
+    if first == "tune", case let settings = settings(givenAsFlagsIn: arguments), !settings.isEmpty {
+      return "`tune` takes settings, not flags. Write: \(shellCommandLine(["streamdiff", "tune"] + settings))"
+    }
     if message.lowercased().contains("unexpected argument"),
       ["push", "pull", "verify", "ls"].contains(first),
       let address = misplacedServer(in: arguments, refusedBy: message)
     {
       return "\(message). This command takes one path; name the server with --server \(address)."
     }
-    if message.hasPrefix("Unexpected argument"), ["push", "pull", "verify", "ls"].contains(first) {
+    if message.hasPrefix("Unexpected argument"), ["push", "pull", "ls"].contains(first) {
       return "\(message). This command takes one path; name a keyspace with --keyspace."
     }
     let quoted = message.split(separator: "'")
@@ -45,6 +60,9 @@ enum UsageHint {
     let unknown = "Unknown option '\(option)'."
     if option == "--delete", ["push", "pull"].contains(first) {
       return "\(unknown) A \(first) deletes by default; --no-delete turns that off."
+    }
+    if option == "--repo", let advice = ChannelRepository.alternative(to: first) {
+      return "\(unknown) This command needs a server. \(advice)"
     }
     if option == "--keyspace", first == "status" { return "\(unknown) Write: streamdiff status NAME" }
     if option == "--ttl", let advice = ttlAdvice[first] { return "\(unknown) \(advice)" }

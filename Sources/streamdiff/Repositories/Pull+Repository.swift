@@ -33,6 +33,9 @@ extension Pull {
     }
     try refuse(
       server.tokenFile != nil || server.login, "a token has no effect with --repo, which needs no server")
+    try refuse(
+      flags.at == SnapshotSelector.latestName,
+      "a repository has no snapshots: omit --at for its newest version")
     do { _ = try flags.at.map(RepositoryHead.Selector.parse) } catch {
       throw ValidationError("--at: \(error)")
     }

@@ -2,10 +2,10 @@ import ArgumentParser
 import StreamDiffCore
 import StreamDiffService
 
-/// The argument of `status`: a keyspace, and perhaps one of its channels.
+/// The NAME of `status` or of a `NamedCommand`: a keyspace, and perhaps one of its channels.
 struct ChannelSelection {
   let keyspace: KeyspaceName
-  /// `nil` for all channels.
+  /// `nil` unless the NAME has one.
   let channel: VersionTag?
 
   static func parse(_ text: String) throws -> ChannelSelection {

@@ -16,6 +16,7 @@ struct ChannelStatusOutput {
   let unreadTags: Int
 
   private var keyspace: KeyspaceName { selection.keyspace }
+  private var name: String { selection.channel.map { "\(keyspace):\($0)" } ?? "\(keyspace)" }
 
   var lines: [String] {
     let sections: [[String]] = [
@@ -33,7 +34,6 @@ struct ChannelStatusOutput {
   }
 
   private var headline: String {
-    let name = selection.channel.map { "\(keyspace):\($0)" } ?? "\(keyspace)"
     let counts = overview.status.counts
     guard counts.total > 0 else { return "\(name): no machine has reported" }
     return "\(name): \(machineCount(counts.total)) (\(Tint.states(in: counts.text)))"
@@ -87,7 +87,8 @@ struct ChannelStatusOutput {
       steps.append(("To create one", connection.hint(verb: ["publish", "SOURCE", "\(keyspace)"])))
     }
     if overview.attention.unlisted > 0 {
-      steps.append(("To list all machines", rolloutCommand(["status", "--all"] + channelFlag)))
+      steps.append(
+        ("To list all machines", connection.hint(verb: ["rollout", "status", "--all", "--in", name])))
     }
     // Commands are never wrapped, so that they can be copied.
     return TableLayout(steps.map { [$0.purpose + ":", $0.command] }, hasHeadings: false, width: nil).lines()
@@ -109,18 +110,16 @@ struct ChannelStatusOutput {
         "To go forward with a fix",
         connection.hint(verb: ["publish", "SOURCE", "\(keyspace):\(channel)", "--batch", "1"])
       )
-    case .retry: ("To try again", rolloutCommand(["retry"] + channelFlag))
+    case .retry: ("To try again", connection.hint(verb: ["rollout", "retry", "--in", name]))
     case .releaseHold: ("To release a hold", "follow its details on that machine, as its service's user")
-    case .forgetSilent: ("To forget silent ones", rolloutCommand(["forget", "--silent"]))
+    case .forgetSilent:
+      (
+        "To forget silent ones",
+        connection.hint(verb: ["rollout", "forget", "--silent", "--in", "\(keyspace)"])
+      )
     case .publish(let channel):
       ("To create the channel", connection.hint(verb: ["publish", "SOURCE", "\(keyspace):\(channel)"]))
     }
-  }
-
-  private var channelFlag: [String] { selection.channel.map { ["--channel", "\($0)"] } ?? [] }
-
-  private func rolloutCommand(_ words: [String]) -> String {
-    connection.hint(["rollout"] + words, in: keyspace)
   }
 
   /// Counts the machines by the version that they run, the largest groups first: "9 on v12, 1 on v11".

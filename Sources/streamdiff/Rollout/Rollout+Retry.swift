@@ -3,7 +3,7 @@ import StreamDiffCore
 import StreamDiffService
 
 extension Rollout {
-  struct Retry: KeyspaceCommand {
+  struct Retry: ChannelCommand {
     static let configuration: CommandConfiguration = CommandConfiguration(
       commandName: "retry",
       abstract: "Ask machines that have failed to try their version again.",
@@ -15,14 +15,15 @@ extension Rollout {
         is selected, or if a name matches no failed machine. The other machines are still asked.
 
         Examples:
-          streamdiff rollout retry --keyspace site
-          streamdiff rollout retry web-7 --channel stable --keyspace site
+          streamdiff rollout retry --in site
+          streamdiff rollout retry web-7 --in site:stable
 
         \(Exit.table)
         """)
 
     @OptionGroup var server: ServerOptions
     @OptionGroup var keyspace: KeyspaceOptions
+    @OptionGroup var named: NameOption
     @OptionGroup var filter: ChannelOptions
     @Argument(help: "Machines as `rollout status` names them. Default: all that have failed.")
     var machines: [String] = []
@@ -34,17 +35,17 @@ extension Rollout {
     }
 
     func run(on connection: Connection) async throws {
-      let selection = RetrySelection(names: Set(machines), channel: filter.channel)
+      let selection = RetrySelection(names: Set(machines), channel: channel)
       let outcome: RetrySelection.Outcome
       do {
         outcome = try await connection.withClient { try await $0.rollout(of: keyspace.name).retry(selection) }
       } catch {
-        throw Exit.because(of: error, on: connection)
+        throw exit(after: error, on: connection)
       }
       Output.print(
         server.json
-          ? outcome.json(of: keyspace.name).text : outcome.text(of: keyspace.name, channel: filter.channel))
-      for line in outcome.complaints(about: keyspace.name, channel: filter.channel) { Output.complain(line) }
+          ? outcome.json(of: keyspace.name).text : outcome.text(of: keyspace.name, channel: channel))
+      for line in outcome.complaints(about: keyspace.name, channel: channel) { Output.complain(line) }
       if !outcome.isComplete { throw Exit.failed }
     }
   }

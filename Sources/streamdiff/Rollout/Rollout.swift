@@ -8,10 +8,10 @@ struct Rollout: AsyncParsableCommand {
     abstract: "See which machine runs which version, and wait for a rollout.",
     discussion: """
       Examples:
-        streamdiff rollout status --keyspace site
-        streamdiff rollout wait v12 --channel stable --all --keyspace site
-        streamdiff rollout retry --keyspace site
-        streamdiff rollout forget web-7 --keyspace site
+        streamdiff rollout status --in site
+        streamdiff rollout wait v12 --all --in site:stable
+        streamdiff rollout retry --in site
+        streamdiff rollout forget web-7 --in site
 
       Each `deploy`, `pull --follow` and `pull --atomic` reports to its server. Readers of a repository do not report.
 
@@ -31,7 +31,7 @@ struct Rollout: AsyncParsableCommand {
     }
   }
 
-  struct Status: KeyspaceCommand {
+  struct Status: ChannelCommand {
     /// Machines that the text lists without `--all`.
     private static let listed: Int = 100
 
@@ -43,20 +43,21 @@ struct Rollout: AsyncParsableCommand {
         report. --json lists every machine.
 
         Example:
-          streamdiff rollout status --keyspace site
+          streamdiff rollout status --in site
 
         \(Exit.table)
         """)
 
     @OptionGroup var server: ServerOptions
     @OptionGroup var keyspace: KeyspaceOptions
+    @OptionGroup var named: NameOption
     @OptionGroup var filter: ChannelOptions
     @Flag(help: "List every machine, instead of the first \(Status.listed) that need attention.")
     var all: Bool = false
 
     func run(on connection: Connection) async throws {
       var query: RolloutQuery = RolloutQuery()
-      query.channel = filter.channel
+      query.channel = channel
       query.listsAll = all || server.json
       if !query.listsAll { query.limit = Self.listed }
       do {
@@ -64,15 +65,15 @@ struct Rollout: AsyncParsableCommand {
           try await $0.rollout(of: keyspace.name).status(query)
         }
         if server.json { return Output.print(status.json(of: keyspace.name).text) }
-        Output.print(status.lines(of: keyspace.name, channel: filter.channel).joined(separator: "\n"))
+        Output.print(status.lines(of: keyspace.name, channel: channel).joined(separator: "\n"))
         status.channelHint(for: keyspace.name, on: connection).map(Output.complain)
       } catch {
-        throw Exit.because(of: error, on: connection)
+        throw exit(after: error, on: connection)
       }
     }
   }
 
-  struct Wait: KeyspaceCommand {
+  struct Wait: ChannelCommand {
     static let configuration: CommandConfiguration = CommandConfiguration(
       commandName: "wait",
       abstract: "Wait until enough machines run a version.",
@@ -82,14 +83,15 @@ struct Rollout: AsyncParsableCommand {
         A pipeline should name the version that its own push has printed, because another one may move the tag.
 
         Examples:
-          streamdiff rollout wait v12 --channel canary --count 2 --keyspace site
-          streamdiff rollout wait v12 --channel stable --all --timeout 15m --keyspace site
+          streamdiff rollout wait v12 --count 2 --in site:canary
+          streamdiff rollout wait v12 --all --timeout 15m --in site:stable
 
         \(Exit.table)
         """)
 
     @OptionGroup var server: ServerOptions
     @OptionGroup var keyspace: KeyspaceOptions
+    @OptionGroup var named: NameOption
     @OptionGroup var filter: ChannelOptions
     @Argument(
       help: "A version, such as v12, or a tag.",
@@ -120,7 +122,7 @@ struct Rollout: AsyncParsableCommand {
       do {
         outcome = try await connection.withClient { client in
           try await client.rollout(of: keyspace.name).wait(
-            for: target, count.map { .count($0) } ?? .all, channel: filter.channel,
+            for: target, count.map { .count($0) } ?? .all, channel: channel,
             timeout: timeout?.duration ?? .seconds(300)
           ) { state in
             let earlier = exchange(&shown, with: server.json ? [] : state.progressLines)
@@ -128,14 +130,14 @@ struct Rollout: AsyncParsableCommand {
           }
         }
       } catch {
-        throw Exit.because(of: error, on: connection)
+        throw exit(after: error, on: connection)
       }
       if server.json { Output.print(outcome.json(of: keyspace.name).text) } else { outcome.print() }
       if outcome.gate.verdict != .done { throw Exit.failed }
     }
   }
 
-  struct Forget: KeyspaceCommand {
+  struct Forget: NamedCommand {
     static let configuration: CommandConfiguration = CommandConfiguration(
       commandName: "forget",
       abstract: "Remove retired machines from the status.",
@@ -144,19 +146,27 @@ struct Rollout: AsyncParsableCommand {
         deploys returns with its next report. The exit code is 1 if a name matches no machine.
 
         Examples:
-          streamdiff rollout forget web-7 web-8:/srv/site --keyspace site
-          streamdiff rollout forget --silent --keyspace site
+          streamdiff rollout forget web-7 web-8:/srv/site --in site
+          streamdiff rollout forget --silent --in site
 
         \(Exit.table)
         """)
 
     @OptionGroup var server: ServerOptions
     @OptionGroup var keyspace: KeyspaceOptions
+    @OptionGroup var named: NameOption
     @Argument(
       help: "Machines as `rollout status` names them. A host's name alone stands for all its destinations.")
     var machines: [String] = []
     @Flag(help: "Forget only machines that are silent or have ended; without names, all of those.")
     var silent: Bool = false
+
+    var selection: ChannelSelection? {
+      get throws {
+        try named.keyspace(
+          refusingChannel: "`forget` does not select by channel: leave it out, and name the machines")
+      }
+    }
 
     func validate() throws {
       guard silent || !machines.isEmpty else {
@@ -175,7 +185,7 @@ struct Rollout: AsyncParsableCommand {
             ReportSelection(names: Set(machines), isSilent: silent))
         }
       } catch {
-        throw Exit.because(of: error, on: connection)
+        throw exit(after: error, on: connection)
       }
       Output.print(server.json ? outcome.json(of: keyspace.name).text : outcome.text(of: keyspace.name))
       for name in outcome.unknownNames {
@@ -184,6 +194,25 @@ struct Rollout: AsyncParsableCommand {
         )
       }
       if !outcome.unknownNames.isEmpty { throw Exit.failed }
+    }
+  }
+}
+
+/// A command on the machines of one channel, or of all. `--channel` or the NAME selects them.
+protocol ChannelCommand: NamedCommand {
+  var named: NameOption { get }
+  var filter: Rollout.ChannelOptions { get }
+}
+
+extension ChannelCommand {
+  var channel: String? { named.target?.channel?.description ?? filter.channel }
+
+  var selection: ChannelSelection? {
+    get throws {
+      guard named.target?.channel == nil || filter.channel == nil else {
+        throw ValidationError("give either NAME:CHANNEL or --channel")
+      }
+      return named.target
     }
   }
 }

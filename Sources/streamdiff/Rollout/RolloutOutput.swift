@@ -35,7 +35,8 @@ extension RolloutStatus {
     guard let number = versionWithoutChannel else { return nil }
     let channels = Set(groups.compactMap { VersionTag($0.position.channel)?.description })
     let channel = channels.count > 1 ? "CHANNEL" : channels.first ?? "stable"
-    let command = connection.hint(["version", "tag", "v\(number)", channel, "--move"], in: keyspace)
+    let name = [connection.isForVerb ? "--in" : "--keyspace", "\(keyspace)"]
+    let command = connection.hint(verb: ["version", "tag", "v\(number)", channel, "--move"] + name)
     return "the newest version, v\(number), is on no channel: `\(command)` rolls it out"
   }
 

@@ -14,8 +14,10 @@ extension Snapshot {
       example: "export backup.sdx")
 
     @OptionGroup var server: ServerOptions
-    @Option(help: ArgumentHelp("Read the snapshot with this index; see `snapshot list`.", valueName: "index"))
-    var at: UInt64?
+    @Option(
+      help: ArgumentHelp(
+        "Read the snapshot with this index, or @latest; see `snapshot list`.", valueName: "index"))
+    var at: SnapshotSelector?
     @OptionGroup var reading: ConsistencyOptions
     @Argument(help: "The file to write, or - for standard output; the result then goes to standard error.")
     var file: String
@@ -37,7 +39,10 @@ extension Snapshot {
 
     private func checkComplete(_ summary: ExportSummary) throws(ClientFailure) {
       guard !summary.gaps.isEmpty else { return }
-      let note = at.map { "; a repair does not mend snapshot \($0), so export a new one afterwards" } ?? ""
+      let note =
+        at == nil
+        ? ""
+        : "; a repair does not mend snapshot \(summary.manifest.index.rawValue), so export a new one afterwards"
       throw ClientFailure(.verification, ClientFailure.incompleteBackup.detail + note)
     }
 
@@ -59,7 +64,7 @@ extension Snapshot {
         }
       }
       return try await connection.client().closing { client in
-        try await client.withSnapshot(at: LogIndex(at)) { try await body($0) }
+        try await client.withSnapshot(at: LogIndex(at.resolve(with: client))) { try await body($0) }
       }
     }
 
@@ -155,7 +160,7 @@ extension Snapshot {
 
     @OptionGroup var server: ServerOptions
     @OptionGroup var explicitKeyspace: ExplicitKeyspaceOptions
-    @Argument(help: "The snapshot's index.") var index: UInt64
+    @Argument(help: SnapshotSelector.help) var index: SnapshotSelector
     @Flag(help: "Keep entries that were added since the snapshot.") var noDelete = false
     @Flag(help: "Allow deletion of more than half of the keyspace.") var deleteAnyway = false
     @Flag(help: "Only list what would be written and deleted.") var dryRun = false
@@ -176,12 +181,14 @@ extension Snapshot {
       let options = PushOptions(
         deletions: noDelete ? .none : deleteAnyway ? .allowed : .guarded, isDryRun: dryRun)
       let outcome = await SignalHandler.ending {
-        try await connection.withClient {
-          try await $0.rollback(
+        try await connection.withClient { client in
+          let index = try await self.index.resolve(with: client)
+          let result = try await client.rollback(
             keyspace.name, to: LogIndex(index), options: options, observer: server.observer)
+          return (index, result)
         }
       }
-      let result = try outcome.get()
+      let (index, result) = try outcome.get()
       let headline = "\(dryRun ? "would roll" : "rolled") \(keyspace.name) back to snapshot \(index)"
       if !server.json { for change in result.changes { Output.print(change.plannedText) } }
       Output.print(

@@ -12,8 +12,8 @@ struct Snapshot: AsyncParsableCommand {
         streamdiff snapshot export backup.sdx
         streamdiff snapshot restore backup.sdx --data-dir ./restored
 
-      A snapshot stays on the replicas' disks; `pull`, `get`, `scan` and `verify` read it with --at. An export is a \
-      backup in one file on this machine.
+      A snapshot stays on the replicas' disks; `pull`, `get`, `scan` and `verify` read it with --at, by its index \
+      or as @latest. An export is a backup in one file on this machine.
 
       \(Exit.table)
       """,
@@ -74,7 +74,7 @@ struct Snapshot: AsyncParsableCommand {
       "Delete a snapshot on every member.", "Its readers lose their leases.", example: "delete 1042")
 
     @OptionGroup var server: ServerOptions
-    @Argument(help: "The snapshot's index.") var index: UInt64
+    @Argument(help: SnapshotSelector.help) var index: SnapshotSelector
     @Flag(help: "Delete it only on the replica in --server. This needs no quorum.") var local = false
 
     func execute(on connection: Connection) async throws {
@@ -83,7 +83,11 @@ struct Snapshot: AsyncParsableCommand {
       }
       // A fallback would be another replica.
       let target = local ? connection.redirected(to: connection.addresses) : connection
-      try await target.withClient { try await $0.deleteSnapshot(LogIndex(index), locally: local) }
+      let index = try await target.withClient { client in
+        let index = try await self.index.resolve(with: client)
+        try await client.deleteSnapshot(LogIndex(index), locally: local)
+        return index
+      }
       Output.print(server.json ? JSON.object([("index", .number(index))]).text : "deleted snapshot \(index)")
     }
   }
@@ -111,11 +115,16 @@ struct Snapshot: AsyncParsableCommand {
       example: "revoke 9f3c51d2a07be684")
 
     @OptionGroup var server: ServerOptions
-    @Argument(help: "A lease's id, or a snapshot's index for all its leases.") var lease: String
+    @Argument(
+      help: "A lease's id, or a snapshot's index or @latest for all its leases.",
+      completion: SnapshotSelector.defaultCompletionKind)
+    var lease: String
 
     func execute(on connection: Connection) async throws {
-      let index = LogIndex(UInt64(lease) ?? 0)
-      let (leases, failure) = try await connection.collect { try await $0.revokeLeases(id: lease, on: index) }
+      let (leases, failure) = try await connection.collect { client in
+        let index = try await SnapshotSelector(argument: lease)?.resolve(with: client)
+        return try await client.revokeLeases(id: lease, on: LogIndex(index ?? 0))
+      }
       if !leases.isEmpty { return Output.print(SnapshotLease.listing(leases, isJSON: server.json)) }
       if let failure { throw failure }
       throw ClientFailure(.failed, "no lease matches \(lease): see `streamdiff snapshot leases`")

@@ -117,7 +117,8 @@ struct ChannelWait {
     let mayRetry = gate.failures.contains { ![.held, .health].contains($0.held.report.failure?.stage) }
     if mayRetry, outcome.movedTag == nil {
       Output.complain(
-        "to try \(version) again, run `\(connection.hint(["rollout", "retry"], in: target.keyspace))`")
+        "to try \(version) again, run `\(connection.hint(verb: ["rollout", "retry", "--in", "\(target.keyspace)"]))`"
+      )
     } else if gate.failures.contains(where: { $0.held.report.failure?.stage == .held }) {
       Output.complain(
         "a command that releases a hold must run on that machine, with its service's user and flags")

@@ -39,10 +39,11 @@ extension Versions {
       "Move a tag back to the version that it named before.",
       "A second rollback in a row exits with 5, because it would deploy the version that the first one has withdrawn. "
         + "Needs the role operator, and works below the disk floor.",
-      example: "rollback stable --if-version v12")
+      example: "rollback stable --if-version v12 --in site")
 
     @OptionGroup var server: ServerOptions
     @OptionGroup var keyspace: KeyspaceOptions
+    @OptionGroup var named: NameOption
     @Argument(help: "The tag.") var name: String
     @OptionGroup var moving: MoveOptions
 
@@ -65,10 +66,11 @@ extension Versions {
       "moves",
       "List the latest moves of a tag, the newest first.",
       "The group keeps \(VersionLimits.movesPerTag) moves for each tag, until the tag is removed.",
-      example: "moves stable")
+      example: "moves stable --in site")
 
     @OptionGroup var server: ServerOptions
     @OptionGroup var keyspace: KeyspaceOptions
+    @OptionGroup var named: NameOption
     @OptionGroup var reading: ConsistencyOptions
     @Argument(help: "The tag.") var name: String
 

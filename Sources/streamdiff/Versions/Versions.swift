@@ -8,10 +8,10 @@ struct Versions: AsyncParsableCommand {
     abstract: "List, compare, tag and roll back the versions of a keyspace.",
     discussion: """
       Examples:
-        streamdiff version log --keyspace site
-        streamdiff version diff v11 --keyspace site
-        streamdiff version revert v11 --keyspace site
-        streamdiff version tag v12 stable --move --keyspace site
+        streamdiff version log site
+        streamdiff version diff site v11 v12
+        streamdiff version revert v11 --in site
+        streamdiff version tag v12 stable --move --in site
 
       Each `publish` or `push --atomic` creates a version. Name one by its number, as in v12, or by a tag; `pull`, \
       `get`, `scan` and `verify` read it with --at. Without a subcommand, this prints the version of the program.
@@ -23,64 +23,49 @@ struct Versions: AsyncParsableCommand {
       Keep.self,
     ])
 
+  static var nameHelp: ArgumentHelp {
+    ArgumentHelp(
+      "The keyspace, in place of --keyspace. The command then finds its token as `publish` does.",
+      valueName: "name")
+  }
+
   func run() { Output.print(StreamDiff.version) }
 
-  static func command(_ name: String, _ abstract: String, _ details: String, example: String)
+  static func command(
+    _ name: String, _ abstract: String, _ details: String, example: String, forms: [String] = []
+  )
     -> CommandConfiguration
   {
-    CommandConfiguration(
-      commandName: name, abstract: abstract,
-      discussion: "\(details)\n\nExample:\n  streamdiff version \(example) --keyspace site\n\n\(Exit.table)")
+    let usage = forms.map { "streamdiff version \(name) [<options>] \($0)" }.joined(separator: "\n")
+    return CommandConfiguration(
+      commandName: name, abstract: abstract, usage: forms.isEmpty ? nil : usage,
+      discussion: "\(details)\n\nExample:\n  streamdiff version \(example)\n\n\(Exit.table)")
   }
 
   struct Log: VersionSubcommand {
+    private static let sizeNote =
+      "SIZE includes the files' names, modes and digests; `publish` counts only their content."
+
     static let configuration = command(
       "log",
       "List the retained versions, the newest first.",
-      "RETAINED is the size of the replaced entries that are kept for a version. A tag in parentheses marks the version "
+      "\(sizeNote) RETAINED is the size of the replaced entries that are kept for a version. A tag in parentheses marks the version "
         + "that it named before its last move. --json has the complete roots.",
-      example: "log")
+      example: "log site")
 
-    @Argument(
-      help: "The keyspace, in place of --keyspace. The command then finds its token as `publish` does.")
-    var name: String?
+    @Argument(help: Versions.nameHelp) var name: String?
     @OptionGroup var server: ServerOptions
     @OptionGroup var keyspace: KeyspaceOptions
+    @OptionGroup var named: NameOption
     @OptionGroup var reading: ConsistencyOptions
 
     var consistency: Consistency { reading.consistency }
-
-    func validate() throws {
-      guard let name else { return }
-      guard keyspace.given == nil else { throw ValidationError("give either NAME or --keyspace") }
-      guard try ChannelSelection.parse(name).channel == nil else {
-        throw ValidationError(
-          "all channels share one log: leave out the channel, or see its moves with `status`")
-      }
-    }
-
-    mutating func run() async throws {
-      guard let name else {
-        let connection = try resolveConnection()
-        return try await run(on: connection)
-      }
-      keyspace.given = name
-      try await runAsVerb(on: Connection.forVerb(server))
-    }
-
-    private func runAsVerb(on connection: Connection) async throws {
-      do {
-        try await connection.connect(consistency).closing {
-          try await execute($0.versions(of: keyspace.name))
-        }
-      } catch {
-        throw connection.exit(after: error, in: keyspace.name)
-      }
-    }
+    var nameOperand: String? { name }
 
     func execute(_ versions: KeyspaceVersions) async throws {
       let log = try await versions.countedLog()
       print(log.json, or: log.lines.joined(separator: "\n"))
+      if log.kind == .directory, !server.json, Output.isTerminal { Output.note(Self.sizeNote + "\n") }
     }
   }
 
@@ -88,16 +73,22 @@ struct Versions: AsyncParsableCommand {
     static let configuration = command(
       "diff",
       "List the files or keys that differ between two versions.",
-      "Each line says whether a path or key was added, changed or deleted on the way from FROM to TO.",
-      example: "diff v11 v12")
+      "Each line says whether a path or key was added, changed or deleted on the way from FROM to TO. NAME needs both "
+        + "versions; without it, TO is the newest version by default.",
+      example: "diff site v11 v12", forms: ["<name> <from> <to>", "<from> [<to>]"])
 
     @OptionGroup var server: ServerOptions
     @OptionGroup var keyspace: KeyspaceOptions
+    @OptionGroup var named: NameOption
     @OptionGroup var reading: ConsistencyOptions
-    @Argument(help: "A version, such as v11, or a tag.") var from: String
-    @Argument(help: "Another version; the newest by default.") var to: String?
+    @Argument(help: Versions.nameHelp) var first: String
+    @Argument(help: ArgumentHelp("A version, such as v11, or a tag.", valueName: "from")) var second: String?
+    @Argument(help: ArgumentHelp("Another version.", valueName: "to")) var third: String?
 
     var consistency: Consistency { reading.consistency }
+    var nameOperand: String? { third == nil ? nil : first }
+    private var from: String { third == nil ? first : second ?? first }
+    private var to: String? { third ?? second }
 
     func validate() throws {
       try check(version: from)
@@ -116,10 +107,11 @@ struct Versions: AsyncParsableCommand {
       "revert",
       "Publish the content of an earlier version as a new version.",
       "No content crosses the network. The command returns when readers see the new version.",
-      example: "revert v11 --message 'v12 broke the login'")
+      example: "revert v11 --message 'v12 broke the login' --in site")
 
     @OptionGroup var server: ServerOptions
     @OptionGroup var keyspace: KeyspaceOptions
+    @OptionGroup var named: NameOption
     @Argument(help: "A version, such as v11, or a tag.") var target: String
     @Option(help: ArgumentHelp("Exit with 5 unless the newest version has this root.", valueName: "hex"))
     var ifRoot: String?
@@ -150,10 +142,11 @@ struct Versions: AsyncParsableCommand {
       "Name a version, or move a tag to it.",
       "A tagged version is retained until its tags are removed. With --move, the version that loses the tag is retained "
         + "until the next move, and the machines on that channel deploy the new one. Moving needs the role operator.",
-      example: "tag v12 stable --move --if-version v11")
+      example: "tag v12 stable --move --if-version v11 --in site")
 
     @OptionGroup var server: ServerOptions
     @OptionGroup var keyspace: KeyspaceOptions
+    @OptionGroup var named: NameOption
     @Argument(help: "A version, such as v12, or a tag.") var target: String
     @Argument(help: "The new tag. It must not look like a number or a version.") var name: String
     @Flag(help: "Take the tag from the version that has it, in one step.") var move = false
@@ -179,11 +172,16 @@ struct Versions: AsyncParsableCommand {
       "untag",
       "Remove a tag.",
       "Its version, and its previous one, are forgotten unless `keep` or another tag retains them. Works below the disk floor.",
-      example: "untag stable")
+      example: "untag site canary", forms: ["[<name>] <tag>"])
 
     @OptionGroup var server: ServerOptions
     @OptionGroup var keyspace: KeyspaceOptions
-    @Argument(help: "The tag.") var name: String
+    @OptionGroup var named: NameOption
+    @Argument(help: Versions.nameHelp) var first: String
+    @Argument(help: ArgumentHelp("The tag or channel.", valueName: "tag")) var second: String?
+
+    var nameOperand: String? { second == nil ? nil : first }
+    private var name: String { second ?? first }
 
     func validate() throws { try check(tag: name) }
 
@@ -198,10 +196,11 @@ struct Versions: AsyncParsableCommand {
       "discard",
       "Remove the unpublished changes of a failed push.",
       "Published versions stay. The next push sends those changes again. Works below the disk floor.",
-      example: "discard")
+      example: "discard --in site")
 
     @OptionGroup var server: ServerOptions
     @OptionGroup var keyspace: KeyspaceOptions
+    @OptionGroup var named: NameOption
 
     func execute(_ versions: KeyspaceVersions) async throws {
       let hadDraft = try await versions.discard()
@@ -215,13 +214,23 @@ struct Versions: AsyncParsableCommand {
     static let configuration = command(
       "keep",
       "Set how many versions are retained, and forget the older ones.",
-      "Tagged versions stay too. Forgetting cannot be undone. Works below the disk floor.", example: "keep 5")
+      "Tagged versions stay too. Forgetting cannot be undone. Works below the disk floor.",
+      example: "keep site 5", forms: ["[<name>] <count>"])
 
     @OptionGroup var server: ServerOptions
     @OptionGroup var keyspace: KeyspaceOptions
-    @Argument(help: "How many of the newest versions to retain.") var count: Int
+    @OptionGroup var named: NameOption
+    @Argument(help: Versions.nameHelp) var first: String
+    @Argument(help: ArgumentHelp("How many of the newest versions to retain.", valueName: "count"))
+    var second: Int?
+
+    var nameOperand: String? { second == nil ? nil : first }
+    private var count: Int { second ?? Int(first) ?? 0 }
 
     func validate() throws {
+      guard second != nil || Int(first) != nil else {
+        throw ValidationError("give the number of versions to retain, as in `version keep site 5`")
+      }
       if 1...VersionLimits.versions ~= count { return }
       throw ValidationError(VersionRefusal.keepOutOfRange(count).description(for: keyspace.name))
     }
@@ -234,7 +243,10 @@ struct Versions: AsyncParsableCommand {
 }
 
 /// A command on the history of one keyspace.
-protocol VersionSubcommand: KeyspaceCommand, Sendable {
+protocol VersionSubcommand: NamedCommand, Sendable {
+  var named: NameOption { get }
+  /// The NAME before the other operands, if the command line has one.
+  var nameOperand: String? { get }
   var consistency: Consistency { get }
 
   func execute(_ versions: KeyspaceVersions) async throws
@@ -242,12 +254,22 @@ protocol VersionSubcommand: KeyspaceCommand, Sendable {
 
 extension VersionSubcommand {
   var consistency: Consistency { .linearizable }
+  var nameOperand: String? { nil }
+
+  var selection: ChannelSelection? {
+    get throws {
+      try named.keyspace(
+        or: nameOperand,
+        refusingChannel:
+          "all channels share one history: leave out the channel, or see its moves with `status`")
+    }
+  }
 
   func run(on connection: Connection) async throws {
     do {
       try await connection.connect(consistency).closing { try await execute($0.versions(of: keyspace.name)) }
     } catch {
-      throw Exit.because(of: error, on: connection, json: server.json)
+      throw exit(after: error, on: connection, printsJSON: true)
     }
   }
 

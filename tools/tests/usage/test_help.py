@@ -64,7 +64,8 @@ def test_the_overview_begins_with_shipping_a_version(commands):
     assert [name for name, _ in shown[:6]] == ["publish", "deploy", "rollback", "init", "login", "invite"]
     for name, arguments in shown:
         assert mentioned(arguments) <= flags(commands[name])[1]
-    assert "version" not in commands["snapshot"]["abstract"]
+    assert not any("version" in commands[name]["abstract"] for name in ("snapshot", "push", "pull"))
+    assert "\n  status " in overview.split("SHIPPING SUBCOMMANDS:")[1].split("\n\n")[0]
 
 
 def test_commands_are_grouped_and_start_with_an_example(commands):

@@ -118,6 +118,12 @@ def test_bash_completes_paths_commands_and_flags(tmp_path, monkeypatch):
         "serve --data-dir ~/pu\t": f"serve --data-dir {tmp_path}/home/public/",
         "snapshot export pu\t\t": "snapshot export public/index",
         "version roll\t": "version rollback",
+        "verify pu\t site:canary --js\t": "verify public/ site:canary --json",
+        "version diff site v1 v2 --js\t": "version diff site v1 v2 --json",
+        "rollout retry --in site:canary --js\t": "rollout retry --in site:canary --json",
+        "ls --in\t\t site": "ls --in site",
+        "pull --at \t": "pull --at @latest",
+        "snapshot delete \t": "snapshot delete @latest",
     }
     typed = "".join(f"streamdiff {line}\n" for line in cases) + "exit\n"
     streams = ("stdin", "stdout", "stderr")
