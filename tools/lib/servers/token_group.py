@@ -6,6 +6,7 @@ import shutil
 from pathlib import Path
 
 from initialized_server import InitializedServer, command
+from invited_member import InvitedMember
 from streamdiff_tools import Server, require
 
 RESERVED = "_streamdiff.access"
@@ -52,5 +53,5 @@ def forged(grant: bytes) -> bytes:
     return grant[:8] + len(line).to_bytes(2, "little") + line + grant[10 + size :]
 
 
-def copy_setup(server: InitializedServer, target: Path) -> Path:
+def copy_setup(server: InitializedServer | InvitedMember, target: Path) -> Path:
     return shutil.copytree(server.setup, target, ignore=shutil.ignore_patterns("data"))

@@ -7,7 +7,7 @@ import pytest
 
 from object_stores import Bucket, CachingNginx
 from repository_fleet import RepositoryFleet
-from streamdiff_tools import run, run_json
+from streamdiff_tools import ROOT, run, run_json
 
 
 class Keys:
@@ -113,6 +113,15 @@ def test_a_reader_leaves_a_thief_for_the_next_key_and_never_returns(fleet, keys,
         messages = [fleet.deploy_once("web", code=codes[0]).stderr, run(*pull, codes=codes[1:]).stderr]
         assert fleet.live("web") == (tmp_path / "copy/page").read_text() == page
     assert all(f"has already seen {keys.public} replace" in message for message in messages)
+
+
+def test_a_stored_record_keeps_its_place_among_the_keys(tmp_path):
+    fixture = ROOT / "Tests/Fixtures/rekeyed-1"
+    deploy = ("deploy", "app", tmp_path / "web", "--once", "--trust", fixture / "trusted.pub", "--repo")
+    run(*deploy, fixture / "before")
+    shutil.copyfile(fixture / "record", tmp_path / "web/.streamdiff-atomic/record")
+    assert "replace that key" in run(*deploy, fixture / "before", codes=(5,)).stderr
+    run(*deploy, fixture / "after")
 
 
 def test_a_damaged_or_unwanted_version_is_not_signed(fleet, keys, tmp_path):

@@ -11,7 +11,7 @@ from background_command import BackgroundCommand
 from initialized_server import InitializedServer, command
 from invited_member import force_new_group
 from local_files import write_tree
-from streamdiff_tools import Server, free_port, wait_until
+from streamdiff_tools import ROOT, Server, free_port, wait_until
 
 
 @pytest.fixture(autouse=True)
@@ -186,7 +186,8 @@ def test_a_forced_survivor_is_used_only_at_its_former_address(first, tmp_path):
             drill.kill()
 
         lost = force_new_group(second)
-        assert (second.data_dir / "left").read_text() == f"{lost}\n{lost} {second.address}\n"
+        recorded = (ROOT / "Tests/Fixtures/member-2/left").read_text()
+        assert (second.data_dir / "left").read_text() == recorded.format(group=lost, address=second.address)
         machine.wait_for_message("does not continue the history")
         assert machine.page.read_text() == "two"
 

@@ -9,7 +9,7 @@ import pytest
 from background_command import BackgroundCommand
 from initialized_server import InitializedServer, command
 from invited_member import InvitedMember
-from streamdiff_tools import free_port
+from streamdiff_tools import ROOT, free_port
 from token_group import copy_setup
 
 
@@ -35,7 +35,8 @@ def test_an_emptied_first_host_is_not_restored_but_added_again(running, tmp_path
     assert "fresh CI runner" in second.join(first.setup)
     assert "fresh CI runner" not in third.join(first.setup)
     settings = [line for line in (first.setup / "member.conf").read_text().splitlines() if line[0] != "#"]
-    assert settings == ["node-id = 1", f'others = "{second.address},{third.address}"']
+    recorded = (ROOT / "Tests/Fixtures/member-2/member.conf").read_text()
+    assert settings == recorded.format(second=second.address, third=third.address).splitlines()
     if growth == "inferred":
         (first.setup / "member.conf").unlink()
     backup = tmp_path / "backup.sdx"
