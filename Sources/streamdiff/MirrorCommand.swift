@@ -111,7 +111,7 @@ struct MirrorCommand: AsyncParsableCommand {
   private var channel: VersionTag? { at.first.flatMap { VersionTag($0) } }
 
   func run() async throws {
-    tunables.warnWithoutEffect(isRequest: true)
+    tunables.warnWithoutEffect()
     do {
       try await client(.to).closing { target in
         if detach {

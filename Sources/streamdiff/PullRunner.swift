@@ -28,6 +28,9 @@ struct PullRunner: Sendable {
   /// Returns `nil` for a pull from a server.
   var openRepository: @Sendable () throws -> RepositoryPull? = { nil }
 
+  /// A follower says only once that its patches ignore some settings.
+  let needsPatchNote: AsyncCondition<Bool> = AsyncCondition(true)
+
   var isAtomic: Bool { options.deployment != nil }
 
   func run(to location: TransferLocation) async throws {
@@ -73,6 +76,11 @@ struct PullRunner: Sendable {
     _ result: PullResult, of keyspace: KeyspaceName, requests: Int? = nil, time: UInt64? = nil
   ) {
     let deploys = isAtomic && !options.isDryRun
+    if result.patches > 0, let note = TunableOptions.note(onPatchWith: options.requestedSettings),
+      needsPatchNote.withLock({ exchange(&$0, with: false) })
+    {
+      Output.complain(note)
+    }
     defer { DeploymentOutput.complain(about: result.deployed, hasHealth: options.deployment?.health != nil) }
     if connection.json {
       var members = deploys ? DeploymentOutput.members(result.deployed) : []

@@ -126,13 +126,12 @@ struct Tune: ClientCommand {
 
   private func execute(on client: StreamDiffClient) async throws -> TuningOutput {
     let (settings, reset) = try requested()
-    let tuning =
-      isChange
-      ? try await client.tune(settings, reset: reset, peer: peer, isPersistent: persist)
-      : try await client.tuning(peer: peer)
+    var tuning = try await client.tuning(peer: peer)
+    let former = isChange ? tuning.settings : nil
+    if isChange { tuning = try await client.tune(settings, reset: reset, peer: peer, isPersistent: persist) }
     warn(of: settings, in: tuning)
     let output = TuningOutput(
-      tuning: tuning, address: client.address.description, peer: peer, isChange: isChange)
+      tuning: tuning, address: client.address.description, peer: peer, former: former)
     let removed = Set(reset).subtracting(settings.map(\.name))
     if peer == nil, !persist, let note = output.note(afterRemoving: removed) { Output.complain(note) }
     return output
@@ -142,7 +141,8 @@ struct Tune: ClientCommand {
   private func warn(of settings: [Setting], in tuning: ServerTunables) {
     var holding = AdaptationSettings()
     for setting in tuning.settings { try? holding.set(setting.name, to: setting.value) }
-    let idle = holding.ineffective(among: settings.compactMap { Tunable(rawValue: $0.name) })
-    if let idle { Output.complain("\(idle)") }
+    for tunable in settings.compactMap({ Tunable(rawValue: $0.name) }) {
+      if let idle = holding.ineffective(among: [tunable]) { Output.complain("\(idle)") }
+    }
   }
 }

@@ -1,7 +1,5 @@
 /// Sums up what the controller did during one transfer, for a line of its summary.
 package struct ControllerSummary: Sendable {
-  /// A transfer that has sent for less time has shown no limit.
-  private static let leastSeconds: Double = 0.5
   /// A codec counts from this share of the chunks' bytes. The lists of pieces are compressed even if no file is.
   private static let leastCodecShare: Double = 0.02
   /// A limit is named from this share of the sending time.
@@ -63,25 +61,25 @@ package struct ControllerSummary: Sendable {
   /// - Parameters:
   ///   - contentBytes: what the receiver has made of the payload.
   ///   - payloadBytes: the size of the chunks and patches.
-  /// - Returns: `nil` if too little was sent to say anything.
-  package func text(contentBytes: UInt64, payloadBytes: UInt64, now: Duration) -> String? {
-    guard let session, payloadBytes > 0 else { return nil }
+  package func figures(contentBytes: UInt64, payloadBytes: UInt64, now: Duration) -> ControllerFigures {
+    var figures = ControllerFigures(contentBytes: contentBytes, payloadBytes: payloadBytes)
+    figures.roundTrip = roundTrip
+    guard let session, payloadBytes > 0 else { return figures }
     let hasPatches = Double(payloadBytes) > chunkBytes.values.reduce(0, +)
     let time = (hasPatches ? nil : sending) ?? Self.extend(session, to: now)
     let seconds = (time.upperBound - time.lowerBound).seconds
-    guard seconds >= Self.leastSeconds else { return nil }
-    var figures = ["\(readable(bytes: UInt64(min(1e15, Double(payloadBytes) / seconds))))/s"]
-    if let roundTrip { figures.append(Self.rounded(roundTrip.seconds * 1000, "ms")) }
-    if lostBytes > wireBytes / 1000 { figures.append(Self.rounded(lostBytes / wireBytes * 100, "% loss")) }
+    figures.seconds = seconds
+    if lostBytes > wireBytes / 1000 { figures.loss = lostBytes / wireBytes }
+    // A sender starts with zstd, also for data that does not shrink.
+    let hasShrunk = payloadBytes < contentBytes - contentBytes / 200
+    if hasShrunk || hasPatches { figures.encoding = encoding }
+    guard seconds >= ControllerFigures.leastSeconds else { return figures }
     let parts = SpeedLimit.Part.allCases.filter {
       limitSeconds[$0, default: 0] >= seconds * Self.leastLimitShare
     }
-    let limit = parts.max { limitSeconds[$0, default: 0] < limitSeconds[$1, default: 0] }
-    // A sender starts with zstd, also for data that does not shrink.
-    let hasShrunk = payloadBytes < contentBytes - contentBytes / 200
-    let encodings = !hasShrunk && !hasPatches ? "not compressed" : encodings
-    return "\(readable(bytes: contentBytes)) as \(readable(bytes: payloadBytes)), \(encodings)"
-      + "\(limit.map { "; \($0.subject(given: advice)) was the limit" } ?? "") (\(figures.joined(separator: ", ")))"
+    figures.limit = parts.max { limitSeconds[$0, default: 0] < limitSeconds[$1, default: 0] }
+    figures.advice = advice
+    return figures
   }
 
   private static func extend<Bound>(_ range: ClosedRange<Bound>?, to value: Bound) -> ClosedRange<Bound> {
@@ -92,15 +90,9 @@ package struct ControllerSummary: Sendable {
     chunkBytes[codec, default: 0] > chunkBytes.values.reduce(0, +) * Self.leastCodecShare
   }
 
-  private var encodings: String {
-    guard let levels, wasUsed(.zstd) else {
-      return wasUsed(.snappy) ? "snappy" : chunkBytes.isEmpty ? "in patches" : "not compressed"
-    }
-    return levels.count == 1
-      ? "zstd \(levels.lowerBound)" : "zstd \(levels.lowerBound) to \(levels.upperBound)"
-  }
-
-  private static func rounded(_ number: Double, _ unit: String) -> String {
-    "\(number < 0.95 ? ReasonText.tenths(number) : "\(Int(min(1e15, number).rounded()))") \(unit)"
+  private var encoding: ControllerFigures.Encoding {
+    if let levels, wasUsed(.zstd) { return .zstd(levels: levels) }
+    if wasUsed(.snappy) { return .snappy }
+    return chunkBytes.isEmpty ? .patches : .plain
   }
 }

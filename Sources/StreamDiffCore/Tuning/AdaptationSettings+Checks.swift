@@ -59,8 +59,14 @@ extension AdaptationSettings {
 
   /// - Returns: the first of the `given` tunables that has no effect with this policy or codec.
   public func ineffective(among given: some Sequence<Tunable>) -> TunableError? {
-    for tunable in given where !uses(tunable) {
+    for tunable in given {
       let what = "\(tunable.rawValue) \(text(of: tunable))"
+      if tunable == .levelMin, mayIgnoreLevelMin {
+        return TunableError(
+          tunable,
+          "\(what) holds only while the controller chooses zstd: set codec to zstd to compress always")
+      }
+      guard !uses(tunable) else { continue }
       guard let needed = tunable.policy, needed != policy else {
         return TunableError(
           tunable, "\(what) has no effect with codec \(codec.rawValue): set codec to zstd or auto")
@@ -73,6 +79,17 @@ extension AdaptationSettings {
           + "\(needed.rawValue)\(bounds)")
     }
     return nil
+  }
+
+  /// Whether an operator who has asked for strong compression may get none.
+  private var mayIgnoreLevelMin: Bool {
+    levelMin > 0 && (codec == .auto ? policy == .model : !codec.hasLevels)
+  }
+
+  /// The `given` tunables that say how chunks are made, and so nothing about a patch.
+  package static func ignoredByPatches(among given: [Tunable]) -> [Tunable] {
+    let forPatches: Set<Tunable> = [.rateMax, .congestion, .delta, .window]
+    return given.filter { !forPatches.contains($0) }
   }
 
   /// Whether the tunable has an effect with this policy and codec.

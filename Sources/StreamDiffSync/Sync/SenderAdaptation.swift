@@ -179,6 +179,7 @@ final class SenderAdaptation: Sendable {
     let result = tuning.negotiating(state.hints.hint.settings, refused: state.refusal?.control)
     var settings = result.settings.limited(toChunks: resumeState.chunkLimit)
     state.rejected = result.rejected
+    meter.negotiatedSettings = result.settings
     if settings.codec == .snappy, !state.peerTakesSnappy { settings.codec = .zstd }
     if state.peerDeclinesCompression { settings.codec = .none }
     guard settings != state.controller.settings else { return }

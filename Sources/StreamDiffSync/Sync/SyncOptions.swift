@@ -187,6 +187,7 @@ public final class SyncMeter: Sendable {
   private let currentReport = Mutex<AdaptationReport?>(nil)
   private let start = ContinuousClock.now
   private let summary: Mutex<ControllerSummary> = Mutex(ControllerSummary())
+  private let negotiated: Mutex<AdaptationSettings?> = Mutex(nil)
   private let reportListener = SharedClosure<@Sendable (AdaptationReport) -> Void>()
   private let latest = Mutex<(hello: Hello?, deadlines: DeadlineSummary?)>((nil, nil))
 
@@ -246,9 +247,14 @@ public final class SyncMeter: Sendable {
     patchedBytes.add(bytes)
   }
 
-  /// See `ControllerSummary.text`.
-  var controllerSummary: String? {
-    summary.withLock { $0 }.text(
+  /// A sender's settings after its receiver's requests; `nil` before the receiver's hello.
+  var negotiatedSettings: AdaptationSettings? {
+    get { negotiated.withLock { $0 } }
+    set { negotiated.withLock { $0 = newValue } }
+  }
+
+  var controllerFigures: ControllerFigures {
+    summary.withLock { $0 }.figures(
       contentBytes: rebuiltBytes - patchedBytes.value, payloadBytes: payloadBytes.value, now: .now - start)
   }
 }

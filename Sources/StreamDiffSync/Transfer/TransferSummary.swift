@@ -27,8 +27,9 @@ public struct TransferSummary: Sendable {
   public internal(set) var deadlinesNotCarried = 0
   /// Whether the entries are the files and links of a directory.
   package internal(set) var countsFiles = false
-  /// How the data was sent and what limited it; `nil` for a short transfer.
-  package internal(set) var controller: String?
+  package internal(set) var controller: ControllerFigures = ControllerFigures()
+  /// The settings with which a push has sent, after the server's requests.
+  package internal(set) var settings: AdaptationSettings?
 }
 
 extension SyncOutcome {

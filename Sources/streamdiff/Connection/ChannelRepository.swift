@@ -119,10 +119,12 @@ struct ChannelRepository: Sendable {
   }
 
   /// Reads the keys, but makes no request.
-  func release(of target: ChannelReference) throws -> RepositoryRelease {
+  func release(of target: ChannelReference, rateMax: String?) throws -> RepositoryRelease {
     let caching = HeadCaching(lifetime: HeadCaching.standardAge)
     let repository = try open(target.keyspace, signKey: settings.signKey, caching: caching, local: .standard)
-    return RepositoryRelease(of: target, in: repository, below: try base.open()) { Output.complain($0) }
+    return RepositoryRelease(of: target, in: try repository.limited(to: rateMax), below: try base.open()) {
+      Output.complain($0)
+    }
   }
 
   // MARK: Reading

@@ -86,7 +86,7 @@ extension Publish: ShortHelpCommand {
   static let namesOtherOptions = false
   static let commonOptions = [
     "--message", "--via", "--batch", "--bake", "--no-wait", "--timeout", "--exclude", "--dry-run",
-    "--delete-anyway", "--no-keep-base", "--token-file", "--server", "--repo", "--json",
+    "--delete-anyway", "--no-keep-base", "--rate-max", "--token-file", "--server", "--repo", "--json",
   ]
 }
 
@@ -94,7 +94,7 @@ extension Deploy: ShortHelpCommand {
   static let namesOtherOptions = false
   static let commonOptions = [
     "--service", "--remove", "--once", "--check", "--exec", "--health", "--shared", "--disposable", "--keep",
-    "--name", "--token-file", "--server", "--repo", "--json",
+    "--name", "--rate-max", "--token-file", "--server", "--repo", "--json",
   ]
 }
 

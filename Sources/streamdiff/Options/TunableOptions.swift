@@ -1,5 +1,6 @@
 import ArgumentParser
 import StreamDiffCore
+import StreamDiffService
 
 /// Flags for the adaptive controller's tunables. `Tunable` defines their names and ranges.
 struct TunableOptions: ParsableArguments {
@@ -82,7 +83,7 @@ struct TunableOptions: ParsableArguments {
     name: .long, parsing: .unconditional,
     help: Self.help(
       .rateMax, "rate",
-      "Largest sending rate of each session, after compression; comparing is not counted"))
+      "Largest rate of each transfer, after compression"))
   var rateMax: String?
 
   @Option(
@@ -136,6 +137,13 @@ struct TunableOptions: ParsableArguments {
   /// A given setting that has no effect on a repository.
   var firstForServers: Setting? { given.first { $0.name != Tunable.rateMax.rawValue } }
 
+  /// Refuses the flags of a verb that mean nothing without a server.
+  func checkForRepository(hasTrace: Bool = false) throws(ValidationError) {
+    guard let flag = hasTrace ? "trace" : firstForServers?.name else { return }
+    throw ValidationError(
+      "--\(flag) has no effect with a repository, which takes only --rate-max: leave it out")
+  }
+
   /// The defaults, changed by the given settings.
   /// - Throws: the first invalid value or contradiction.
   func settings() throws(ValidationError) -> AdaptationSettings {
@@ -149,12 +157,41 @@ struct TunableOptions: ParsableArguments {
   }
 
   /// Warns about settings without effect. They are allowed: a script may change only the policy.
-  func warnWithoutEffect(isRequest: Bool = false) {
-    let idle =
-      isRequest
-      ? try? AdaptationSettings.check(requested: given)
-      : (try? settings())?.ineffective(among: values.map(\.tunable))
-    if let idle { Output.complain("--\(idle.detail)") }
+  func warnWithoutEffect() {
+    var holding = AdaptationSettings()
+    for (tunable, text) in values { try? holding.set(tunable, to: text) }
+    for (tunable, _) in values {
+      if let idle = holding.ineffective(among: [tunable]) { Output.complain("--\(idle.detail)") }
+    }
+  }
+
+  /// Says which flags a finished push has not followed.
+  func warn(ofIgnoredIn result: PushResult) {
+    if let used = result.summary.settings, let own = try? settings(),
+      result.summary.controller.payloadBytes > 0
+    {
+      for (tunable, _) in values where used.text(of: tunable) != own.text(of: tunable) {
+        Output.complain(
+          "the server has replaced --\(tunable.rawValue) by \(used.text(of: tunable)); `tune` shows its settings"
+        )
+      }
+    }
+    guard result.summary.controller.encoding == .patches else { return }
+    // The sender of a push encodes its patch, within the highest level.
+    if let note = Self.note(onPatchWith: given.filter { $0.name != Tunable.levelMax.rawValue }) {
+      Output.complain(note)
+    }
+  }
+
+  /// Names the settings that a transfer in patches does not use; `nil` if there are none.
+  static func note(onPatchWith settings: [Setting]) -> String? {
+    let ignored = AdaptationSettings.ignoredByPatches(
+      among: settings.compactMap { Tunable(rawValue: $0.name) })
+    guard !ignored.isEmpty else { return nil }
+    let flags = ignored.map { "--\($0.rawValue)" }.joined(separator: ", ")
+    return
+      "the changes travelled as a patch, to which \(flags) \(ignored.count == 1 ? "does" : "do") not apply; "
+      + "--delta never turns patches off"
   }
 
   /// The settings to request from a server. Only the server can check them against its own.

@@ -18,7 +18,7 @@ extension TransferSummary {
   func text(_ what: String, isPresentRoot: Bool = false) -> String {
     let rate = readable(bytes: UInt64(seconds > 0 ? Double(bytesLogical) / seconds : 0))
     let (sent, received) = (readable(bytes: bytesSent), readable(bytes: bytesReceived))
-    let controllerLine = seconds > 1 ? controller.map { "\n\($0)" } ?? "" : ""
+    let controllerLine = seconds > 1 ? controller.text.map { "\n\($0)" } ?? "" : ""
     return """
       \(what): \(entriesChanged) changed, \(EntryCount(entriesTotal, areFiles: countsFiles)) of \(readable(bytes: bytesLogical)) in all
       sent \(sent), received \(received) in \(fixed(seconds, digits: 2)) s (\(rate)/s)\

@@ -7,7 +7,10 @@ struct TuningOutput {
   /// The address to which the command has connected.
   let address: String
   let peer: String?
-  let isChange: Bool
+  /// The settings before the command's change; `nil` if it changes nothing.
+  let former: [Setting]?
+
+  private var isChange: Bool { former != nil }
 
   var member: String { tuning.nodeID.map { "node \($0) at \(address)" } ?? address }
 
@@ -16,9 +19,11 @@ struct TuningOutput {
     let rows = tuning.settings.map { setting in
       let tunable = Tunable(rawValue: setting.name)
       let usual = tunable.map(defaults.text) ?? setting.value
+      var marks: [String] = usual == setting.value ? [] : ["* (default: \(usual))"]
+      if let old = formerValue(of: setting) { marks.append("was \(printable(old.utf8))") }
       return [
-        printable(setting.name.utf8), printable(setting.value.utf8),
-        usual == setting.value ? "" : "* (default: \(usual))", tunable?.purpose ?? "", tunable?.values ?? "",
+        printable(setting.name.utf8), printable(setting.value.utf8), marks.joined(separator: ", "),
+        tunable?.purpose ?? "", tunable?.values ?? "",
       ]
     }
     let heads = ["NAME", peer.map { "FOR \($0)" } ?? "VALUE", "CHANGED", "MEANING", "TAKES"]
@@ -41,6 +46,11 @@ struct TuningOutput {
       "\(member) keeps \(Self.text(kept)) from tunables.conf or its flags; --persist changes the file too"
   }
 
+  /// - Returns: `nil` unless the command has changed the setting.
+  private func formerValue(of setting: Setting) -> String? {
+    former?.first { $0.name == setting.name && $0.value != setting.value }?.value
+  }
+
   private var changed: [Setting] {
     let defaults = AdaptationSettings()
     return tuning.settings.filter { Tunable(rawValue: $0.name).map(defaults.text) != $0.value }
@@ -60,11 +70,14 @@ struct TuningOutput {
     let peers = tuning.peers.map {
       JSON.object([("peer", .string($0.peer)), ("settings", Self.json($0.settings))])
     }
+    let replaced = tuning.settings.compactMap { setting in
+      formerValue(of: setting).map { Setting(name: setting.name, value: $0) }
+    }
     return .object([
       ("peer", peer.map { .string($0) } ?? .null), ("settings", Self.json(tuning.settings)),
       ("peers", .array(peers)),
       ("sessions", .number(tuning.sessions)), ("node_id", tuning.nodeID.map { .number($0) } ?? .null),
-      ("address", .string(address)),
+      ("address", .string(address)), ("previous", Self.json(replaced)),
     ])
   }
 

@@ -69,6 +69,7 @@ struct Deploy: AsyncParsableCommand {
     false
   @OptionGroup(title: "Repository") var repository: ChannelReaderOptions
   @OptionGroup(title: "Connection") var server: ServerOptions
+  @OptionGroup(title: "Adaptation") var tunables: TunableOptions
 
   func validate() throws {
     guard case .path? = LocationArgument(argument: dest).local, !dest.isEmpty else {
@@ -90,6 +91,7 @@ struct Deploy: AsyncParsableCommand {
     try DeploymentFlags.checkRanges(keep: keep, execTimeout: execTimeout)
     try ReportFlags.check(name: name)
     try ReportFlags.check(interval: interval)
+    _ = try tunables.requested()
   }
 
   /// The options that a service's `deploy` takes unchanged.
@@ -107,6 +109,7 @@ struct Deploy: AsyncParsableCommand {
     list.add("--spread", spread)
     list.add("--interval", interval)
     list.add("--delete-anyway", if: deleteAnyway)
+    for setting in tunables.given { list.add("--\(setting.name)", setting.value) }
     return list.words
   }
 
@@ -131,6 +134,7 @@ struct Deploy: AsyncParsableCommand {
     deployment.fallsBack = true
     var options = PullOptions(exclude: patterns, isDryRun: false)
     options.deployment = deployment
+    options.requestedSettings = tunables.given
     options.deletions = deleteAnyway ? .allowed : .guarded
     // Containers that share a volume start at the same time, so a single pull waits for the lock on DEST.
     if once { options.lockWait = .seconds(600) }
@@ -156,6 +160,8 @@ struct Deploy: AsyncParsableCommand {
     if remove || service { return try await changeService() }
     let connection = try await Connection.forVerb(server, or: repository.settings)
     try connection.repository?.checkForReading(target.keyspace, on: target.channel)
+    if connection.repository != nil { try tunables.checkForRepository() }
+    tunables.warnWithoutEffect()
     var options = options(excluding: patterns)
     options.inputs += connection.repository?.inputs ?? []
     var runner = PullRunner(
@@ -166,7 +172,11 @@ struct Deploy: AsyncParsableCommand {
     if let source = connection.repository {
       let polls = once ? nil : interval?.duration ?? RepositorySource.standardInterval
       runner.repositoryURL = try source.url(of: target.keyspace)
-      runner.openRepository = { [target] in try source.pull(of: target, pollingEvery: polls) }
+      runner.openRepository = { [target, rateMax = tunables.rateMax] in
+        let pull = try source.pull(of: target, pollingEvery: polls)
+        _ = try pull.repository.limited(to: rateMax)
+        return pull
+      }
     }
     MisplacedPatterns.warn(of: patterns, in: runner.dest, subdirectory: "current")
     do {
@@ -204,6 +214,9 @@ struct Deploy: AsyncParsableCommand {
         connection = try Connection(server, or: saved)
       }
       try connection.repository?.checkForReading(target.keyspace, on: target.channel)
+      let saved = try Self.parse(options + ["--", "\(target)", dest]).tunables
+      if connection.repository != nil { try saved.checkForRepository() }
+      saved.warnWithoutEffect()
       try await installer.install(with: options, on: connection)
     } catch  where !(error is ValidationError) {
       throw Exit.because(of: error)

@@ -11,6 +11,7 @@ struct ReleaseOutput: Sendable {
   let target: ChannelReference
   let source: ReleaseSource?
   let connection: Connection
+  let tunables: TunableOptions?
   /// What the JSON of a release to a repository has in addition.
   var repositoryMembers: [(String, JSON)] = []
 
@@ -25,8 +26,10 @@ struct ReleaseOutput: Sendable {
 
   /// - Throws: the failure or the exit code, unless the release is complete.
   func finish(_ record: ReleaseRecord) throws {
+    if let pushed = record.pushed, source?.isDryRun == false { tunables?.warn(ofIgnoredIn: pushed) }
+    defer { if !connection.json { upload(in: record)?.lines.forEach(Output.complain) } }
     if let source, source.isDryRun, let plan = record.pushed {
-      print(plan: plan, of: source, findings: record.findings)
+      print(plan: plan, of: source, in: record)
     } else if connection.json, let json = json(of: record) {
       Output.print(json.text)
       // Otherwise an unknown outcome would print a second object.
@@ -40,6 +43,11 @@ struct ReleaseOutput: Sendable {
     print(step, of: record, headline: headline(step.stage, of: record), closing: undo(of: record))
     advise(after: step.stage, of: record)
     if let code = wait(of: step).exitCode { throw code }
+  }
+
+  private func upload(in record: ReleaseRecord) -> UploadOutput? {
+    guard let pushed = record.pushed else { return nil }
+    return UploadOutput(pushed, waitSeconds: record.waitSeconds, hasController: connection.repository == nil)
   }
 
   private func wait(of step: ReleaseRecord.Step) -> ChannelWait {
@@ -69,9 +77,9 @@ struct ReleaseOutput: Sendable {
     }
   }
 
-  private func print(plan: PushResult, of source: ReleaseSource, findings: [ReleaseFinding]) {
+  private func print(plan: PushResult, of source: ReleaseSource, in record: ReleaseRecord) {
     guard !connection.json else {
-      return Output.print(JSON.object(plan.members(isDryRun: true) + [Self.member(findings)]).text)
+      return Output.print(JSON.object(plan.members(isDryRun: true) + members(ofPushIn: record)).text)
     }
     for change in plan.changes { Output.print(change.plannedText) }
     let headline = "would push \(PathText.display(source.path)) to \(target.keyspace)"
@@ -165,6 +173,10 @@ struct ReleaseOutput: Sendable {
 
   // MARK: JSON
 
+  private func members(ofPushIn record: ReleaseRecord) -> [(String, JSON)] {
+    [Self.member(record.findings)] + (upload(in: record)?.members ?? [])
+  }
+
   private static func member(_ findings: [ReleaseFinding]) -> (String, JSON) {
     let objects: [JSON] = findings.map { finding in
       let paths: [JSON] = finding.paths.map {
@@ -201,7 +213,7 @@ struct ReleaseOutput: Sendable {
       ("version", .number(version)), ("previous_version", previous.map { .number($0) } ?? .null),
     ]
     members += repositoryMembers
-    if goal.pushes { members.append(Self.member(record.findings)) }
+    if goal.pushes { members += self.members(ofPushIn: record) }
     let isUnknown = record.failure?.kind == .unknown
     members.append(("moved", isUnknown ? .null : .bool(record.target?.stage.change == .moved)))
     if isUnknown, let failure = record.failure {

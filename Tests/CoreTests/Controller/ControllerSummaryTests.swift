@@ -78,3 +78,9 @@ import Testing
     #expect(text([(1, nil, .zstd, 1000), (1, .network, .zstd, 1000)], pause: .milliseconds(100)) == nil)
   }
 }
+
+extension ControllerSummary {
+  fileprivate func text(contentBytes: UInt64, payloadBytes: UInt64, now: Duration) -> String? {
+    figures(contentBytes: contentBytes, payloadBytes: payloadBytes, now: now).text
+  }
+}

@@ -34,7 +34,8 @@ INCIDENTAL = [
     r"^streamdiff: .*; trying again\n",
     r"^warning: the list may be incomplete: the server started .*\n",
     r"^bash: line \d+: +\d+ (Killed|Terminated) .*\n",
-    r"^[\d.]+ \w?B as [\d.]+ \w?B, .*\)\n",
+    r"^(streamdiff: )?[\d.]+ \w?B as [\d.]+ \w?B, .*\)\n",
+    r"^streamdiff: the scan took .*\n",
     r", reused [\d.]+ \w?B",
 ]
 UNITS = {"B": 1, "kB": 1e3, "MB": 1e6, "GB": 1e9}

@@ -103,6 +103,12 @@ def test_a_new_token_changes_only_the_token(host, service):
     assert (service.current.parent / "reloads").read_text() == "one\ntwo\n"
 
 
+def test_a_service_saves_the_flags_of_the_controller(service):
+    service.install("--rate-max 1MB --level-min -3 < old.token")
+    assert service.first_round()["outcome"] == "current"
+    assert "--level-min=-3 --rate-max 1MB" in service.unit.read_text()
+
+
 def test_a_failed_first_round_is_reported_with_exit_code_0(service):
     service.install("--check false --name failing < old.token")
     result = service.first_round()

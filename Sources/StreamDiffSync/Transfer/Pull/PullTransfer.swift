@@ -367,7 +367,7 @@ struct PullTransfer {
         mode: isEqual ? .equal : sink.before.tree.count == 0 ? .full : .merkle, entriesTotal: there.entries,
         entriesChanged: there.changed, conflicts: 0, bytesLogical: there.bytes,
         bytesReused: meter.reusedBytes.value, root: there.root, countsFiles: sink.kind == .directory,
-        controller: meter.controllerSummary)
+        controller: meter.controllerFigures)
       return PullResult(
         summary: summary, deleted: there.deleted, renamed: there.renamed, skipped: there.skipped,
         skippedCount: there.skippedCount, hasSkippedFiles: there.skippedCount > 0, patches: outcome.patches,

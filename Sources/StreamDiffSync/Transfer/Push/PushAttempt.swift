@@ -94,7 +94,8 @@ struct PushAttempt {
       bytesReused: meter.reusedBytes.value,
       root: outcome.position.content.root,
       deadlinesNotCarried: local.carriesDeadlines ? 0 : meter.peer?.deadlines?.count ?? 0,
-      countsFiles: local.kind == .directory, controller: meter.controllerSummary)
+      countsFiles: local.kind == .directory, controller: meter.controllerFigures,
+      settings: meter.negotiatedSettings)
     return PushResult(
       summary: summary, deleted: log.deleted, comparedAt: log.comparedAt, index: outcome.position.index,
       differing: differing, stillDiffers: stillDiffers, unread: local.unread, refusal: refusal,

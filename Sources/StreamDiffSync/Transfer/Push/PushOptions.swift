@@ -122,6 +122,8 @@ public struct PushResult: Sendable {
   package internal(set) var resentFile: [UInt8]?
   /// The copy that `PushOptions.baseKeeping` has left.
   package internal(set) var keptBase: KeptBase.Report?
+  /// The part of the summary's seconds that went into reading the source.
+  package internal(set) var scanSeconds: Double = 0
   /// Updates an automatic copy. A release calls it while it waits for the machines.
   var updateCopy: (@Sendable () async -> KeptBase.Report?)?
   package internal(set) var unsupported = UnsupportedKeys()

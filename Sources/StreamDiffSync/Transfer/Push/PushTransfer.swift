@@ -19,6 +19,8 @@ struct PushTransfer {
   let observer: any TransferObserver
   /// Serves a push that is not a round of a continuous one.
   let ownWarnings = SourceWarnings()
+  /// The time of all scans so far.
+  let scanTime: AsyncCondition<Duration> = AsyncCondition(.zero)
 
   var warnings: SourceWarnings { options.sourceWarnings ?? ownWarnings }
 
@@ -32,11 +34,13 @@ struct PushTransfer {
     let credentials = CredentialCheck(
       inputs: options.secrets + client.secrets, reported: warnings.credentials, observer: observer,
       refuses: options.refusesSecrets)
+    let start = ContinuousClock.now
     let local = try await ClientFailure.readingSource {
       try await scan(
         as: format, excluding: exclusions, copying: options.copiedLinks(for: client), checking: credentials,
         beside: candidate)
     }
+    scanTime.withLock { $0 += start.duration(to: .now) }
     var early = candidate?.scanEnded(with: local) == true ? candidate : nil
     if try await options.baseline?().hasVersion == true { early = nil }
     try await options.afterScan?()
@@ -139,6 +143,7 @@ struct PushTransfer {
       observer.warn(DeadlineNotice.publication(of: source))
     }
     result.unsupported = local.unsupported
+    result.scanSeconds = scanTime.withLock { $0.seconds }
     guard let watched = options.cache.watched else { return }
     if result.summary.root == local.tree.root { watched.history.isReplaced = false }
     let warning =

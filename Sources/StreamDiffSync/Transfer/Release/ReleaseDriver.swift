@@ -20,6 +20,7 @@ package struct ReleaseDriver {
   private var checksRole: Bool
   /// The first push, which scans while the machine reads the channels.
   private var scanning: ReleasePush?
+  private var pushEnd: ContinuousClock.Instant?
   /// Whether a move has preceded the next `watch`.
   private var hasMoved: Bool = false
 
@@ -84,6 +85,7 @@ package struct ReleaseDriver {
   private mutating func finish(_ outcome: ReleaseMachine.Outcome) async -> ReleaseRecord {
     scanning.take()?.abandon()
     record.findings = review.findings
+    if let pushEnd { record.waitSeconds = pushEnd.duration(to: .now).seconds }
     if let updateCopy = record.pushed?.updateCopy.take(), !Task.isCancelled { note(await updateCopy()) }
     switch outcome {
     case .done: record.undo = machine.undo
@@ -201,6 +203,7 @@ package struct ReleaseDriver {
     let result = try await push.finish(against: baseline)
     let isDryRun = source?.isDryRun == true
     record.pushed = result
+    pushEnd = .now
     if let refusal = result.refusal { throw refusal }
     guard result.isComplete, result.version != nil || isDryRun else {
       throw ClientFailure(.failed, "nothing was published, because not all of the source has arrived")

@@ -21,6 +21,8 @@ package struct ReleaseRecord: Sendable {
   package internal(set) var initialVersion: UInt64?
   package internal(set) var pushed: PushResult?
   package internal(set) var findings: [ReleaseFinding] = []
+  /// The time from the end of the push to the end of the release.
+  package internal(set) var waitSeconds: Double = 0
   package internal(set) var canaries: Step?
   package internal(set) var target: Step?
   package internal(set) var undo: RollbackTarget?
