@@ -57,9 +57,7 @@ def test_the_transcript_leads_to_a_rollback_on_another_host(page, hosts):
             token = printed[0]
         if "--service" in command:
             # The service has made its first pull before a person can type the next line.
-            waited = hosts["laptop"].run(
-                "streamdiff rollout wait stable --count 1 --login --keyspace site --timeout 2m"
-            )
+            waited = hosts["laptop"].run("streamdiff rollout wait stable --count 1 --in site --timeout 2m")
             assert waited.returncode == 0, hosts[host].run("cat /var/log/*.service").stdout
         content = hosts["web-1"].run("cat /srv/site/current/index.html")
         if content.returncode == 0 and deployed[-1:] != [content.stdout]:
