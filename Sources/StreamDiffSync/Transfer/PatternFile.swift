@@ -29,7 +29,12 @@ package enum PatternFile {
     let path = directory.hasSuffix("/") ? directory + ignoreFile : "\(directory)/\(ignoreFile)"
     let name = printable(PathText.bytes(path))
     var status = stat()
-    guard lstat(PathText.cString(path), &status) == 0 else { return [] }
+    guard lstat(PathText.cString(path), &status) == 0 else {
+      if PathText.isFile(ignoreFile), PathText.exists(directory) {
+        notify("warning: ./\(ignoreFile) is not used: put it in SOURCE, or give --exclude-from \(ignoreFile)")
+      }
+      return []
+    }
     guard PathText.isFile(path) else {
       throw ClientFailure(
         .refused, "\(name) does not lead to a regular file: replace it by one, or remove it")

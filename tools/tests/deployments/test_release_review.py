@@ -212,6 +212,31 @@ def test_a_database_does_not_go_without_its_commits(project, tmp_path):
     assert project.findings(source=database) == {}
 
 
+def test_a_database_does_not_go_with_half_a_transaction(served, tmp_path):
+    database = tmp_path / "catalog.db"
+    with closing(sqlite3.connect(database)) as writer:
+        writer.executescript("pragma journal_mode=persist; create table t as select zeroblob(900000) as b")
+    assert Path(f"{database}-journal").exists() and served.findings(source=database) == {}
+    published = database.read_bytes()
+    program = "import os, sqlite3, sys; db = sqlite3.connect(sys.argv[1]); db.executescript(sys.argv[2]); os._exit(0)"
+    script = "pragma cache_size=5; begin; update t set b = printf('%.900000c', 'x')"
+    subprocess.run([sys.executable, "-c", program, database, script], check=True)
+    assert database.read_bytes() != published
+    assert served.findings(source=database, code=5) == {"database_in_transaction": ["catalog.db"]}
+    with closing(sqlite3.connect(database)) as reader:
+        reader.execute("pragma integrity_check").fetchall()
+    assert served.findings(source=database) == {}
+
+
+def test_the_files_of_a_reader_may_go_but_not_a_log_with_data(project):
+    database = {"catalog.db": noise(1, 8192)}
+    project.release(database | {"catalog.db-shm": bytes(32768), "catalog.db-wal": b""})
+    project.release(database)
+    assert project.live() == database
+    project.release(database | {"catalog.db-shm": bytes(32768), "catalog.db-wal": noise(2)})
+    assert "catalog.db-wal" in project.release(database, code=5).stderr
+
+
 def test_only_a_committed_log_that_is_left_out_matters(served, tmp_path):
     database = served.build(PAGES) / "catalog.db"
     commit_and_die(database, "create table prices(n)")
@@ -274,6 +299,12 @@ def test_the_ignore_file_needs_no_flag(project):
     done = project.release(kept | {".env": b"KEY=1", "a/b.log": b"2", "drop.log": b"3"}, "--exclude", "drop.log")
     assert f"using 4 patterns from {project.source}/.streamdiffignore" in done.stderr
     assert {path: data for path, data in project.live().items() if data is not None} == kept
+
+
+def test_an_ignore_file_outside_the_source_gets_a_warning(served, tmp_path, monkeypatch):
+    (tmp_path / ".streamdiffignore").write_text("*.html\n")
+    monkeypatch.chdir(tmp_path)
+    assert "./.streamdiffignore is not used" in served.release(PAGES).stderr
 
 
 def test_an_ignore_file_that_cannot_be_used_stops_the_release(served):

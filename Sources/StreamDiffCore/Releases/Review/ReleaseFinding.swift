@@ -5,6 +5,7 @@ package struct ReleaseFinding: Hashable, Sendable {
     case pointerReplacesContent = "lfs_pointer_replaces_content"
     case databaseLacksCommits = "database_lacks_commits"
     case databaseMayLackCommits = "database_may_lack_commits"
+    case databaseInTransaction = "database_in_transaction"
     case newPointer = "new_lfs_pointer"
     case shrunkFile = "file_shrank"
     case noContent = "no_content"

@@ -61,7 +61,7 @@ package struct ReleaseReview: Sendable {
 
   /// The refusals come first.
   package var findings: [ReleaseFinding] {
-    var all: [ReleaseFinding?] = [lostCommits]
+    var all: [ReleaseFinding?] = [lostCommits, tornDatabases]
     if !isUnchanged { all += [replacedContent, newPointers, shrunkFiles, noContent] }
     all.append(doubtfulDatabases)
     if !isUnchanged { all += [lostPermissions, inwardLinks, newSecrets] }
@@ -119,6 +119,14 @@ package struct ReleaseReview: Sendable {
     guard !databases.isEmpty else { return nil }
     return ReleaseFinding(.databaseLacksCommits, paths: databases.map(\.path), isRefused: !allowsLoss) {
       "the latest commits to \($0) are only in a SQLite -wal file that is left out: \(Self.databaseRemedy)"
+    }
+  }
+
+  private var tornDatabases: ReleaseFinding? {
+    guard !facts.tornDatabases.isEmpty, !(allowsLoss && isUnchanged) else { return nil }
+    return ReleaseFinding(.databaseInTransaction, paths: facts.tornDatabases, isRefused: !allowsLoss) {
+      "a transaction on \($0) is unfinished, and its SQLite -journal file is left out: let the writer finish, or run "
+        + "`PRAGMA integrity_check`, which rolls back the transaction of a dead one"
     }
   }
 
@@ -185,8 +193,8 @@ package struct ReleaseReview: Sendable {
     let paths = facts.secrets.filter { changes[$0]?.before == nil }
     guard !paths.isEmpty else { return nil }
     return ReleaseFinding(.newSecret, paths: paths) {
-      "every machine gets \($0), which may hold secrets: if that is a mistake, replace the secrets, and list "
-        + "such files in .streamdiffignore"
+      "the release includes \($0), which may hold secrets: if that is a mistake, list such files in "
+        + ".streamdiffignore, and replace any secret that was published"
     }
   }
 }

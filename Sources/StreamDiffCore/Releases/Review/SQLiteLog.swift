@@ -9,6 +9,8 @@ package struct SQLiteLog: Sendable {
   package static let frameHeaderBytes: Int = 24
   package static let smallestPage: Int = 512
   package static let databaseHeader: [UInt8] = Array("SQLite format 3".utf8) + [0]
+  /// A rollback journal starts with these bytes only while the database may hold a part of its transaction.
+  package static let hotJournalHeader: [UInt8] = [0xd9, 0xd5, 0x05, 0xf9, 0x20, 0xa1, 0x63, 0xd7]
 
   /// With the lowest bit set, the checksums read big-endian words.
   private static let magic: UInt32 = 0x377f_0682

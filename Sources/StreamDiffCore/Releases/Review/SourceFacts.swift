@@ -38,6 +38,8 @@ package struct SourceFacts: Sendable {
   package var isHollow: Bool = false
   package var pointers: [[UInt8]] = []
   package var databases: [Database] = []
+  /// The SQLite databases that may hold half a transaction, because the version lacks their hot journal.
+  package var tornDatabases: [[UInt8]] = []
   /// The `.env` files and private keys.
   package var secrets: [[UInt8]] = []
   /// The absolute links that lead into the source.

@@ -40,6 +40,11 @@ struct UnrelatedFiles: Sendable {
     if let oldSizes {
       let pairs = try await pool.run { try self.pairs(of: measured, oldSizes, in: source, scope: scope) }
       for pair in pairs { round.plan.excuse(measured[pair.old].oldPath[...]) }
+      if scope != .push {
+        for path in try await pool.run({ try Self.filesOfReaders(among: oldSizes, in: source) }) {
+          round.plan.excuse(path[...])
+        }
+      }
     }
     let plan = round.plan
     let lost = largestFirst.map { deleted[$0].oldPath }.filter { plan.loses($0[...]) }
@@ -68,6 +73,16 @@ struct UnrelatedFiles: Sendable {
       FileSuccession.File(path: $0.path, size: newSizes[$0.path] ?? 0, pieces: $0.pieces)
     }
     return FileSuccession.pairs(of: old, among: new, in: scope)
+  }
+
+  /// The SQLite indexes and empty logs of the databases that stay. They hold no data. Blocks.
+  private static func filesOfReaders(among sizes: [[UInt8]: UInt64], in source: any SyncSource) throws
+    -> [[UInt8]]
+  {
+    try sizes.keys.filter { path in
+      guard let file = WriteAheadFile(path), file.isIndex || sizes[path] == 0 else { return false }
+      return try source.hasRecord(of: file.database)
+    }
   }
 
   /// - Parameter lost: those with the most pieces first.

@@ -38,9 +38,9 @@ struct SourceSurvey {
       return facts.pointers.append(entry.path)
     }
     if isSecret(entry, size: size) { facts.secrets.append(entry.path) }
-    if size.isMultiple(of: UInt64(SQLiteLog.smallestPage)), let database = database(entry) {
-      facts.databases.append(database)
-    }
+    guard size.isMultiple(of: UInt64(SQLiteLog.smallestPage)) else { return }
+    if let database = database(entry) { facts.databases.append(database) }
+    if hasHotJournal(entry) { facts.tornDatabases.append(entry.path) }
   }
 
   private func isSecret(_ entry: DirectoryEntry, size: UInt64) -> Bool {
@@ -62,19 +62,38 @@ struct SourceSurvey {
   /// - Returns: `nil` unless the entry is a SQLite database with a log that the source leaves out, and that matters.
   private func database(_ entry: DirectoryEntry) -> SourceFacts.Database? {
     let logName = WriteAheadFile.log(of: entry.path)
-    let isExcluded = source.excluded.contains(logName)
-    let mayLieElsewhere = tree.singleFile != nil || tree.followsLinks
-    guard isExcluded || mayLieElsewhere, source.content.entry(logName) == nil else { return nil }
-    // SQLite keeps the log beside the file to which a link leads.
-    guard let resolved = PathText.resolved(path(of: entry)),
-      let log = DatabaseLog(at: PathText.string(WriteAheadFile.log(of: PathText.bytes(resolved)))),
-      content(of: entry, bytes: UInt64(SQLiteLog.databaseHeader.count)) == SQLiteLog.databaseHeader,
+    guard let log = omittedFile("-wal", of: entry).flatMap(DatabaseLog.init(at:)), isDatabase(entry),
       let file = try? tree.file(entry.path)
     else { return nil }
+    let isExcluded = source.excluded.contains(logName)
     let lacksCommits = log.hasCommits(missingFrom: file)
     guard lacksCommits != false else { return nil }
     return SourceFacts.Database(
       path: entry.path, lacksCommits: lacksCommits == true, isLogExcluded: isExcluded, logTime: log.modified)
+  }
+
+  private func hasHotJournal(_ entry: DirectoryEntry) -> Bool {
+    guard let path = omittedFile("-journal", of: entry), PathText.isFile(path) else { return false }
+    let descriptor = open(PathText.cString(path), O_RDONLY | O_NONBLOCK | O_CLOEXEC)
+    guard descriptor >= 0 else { return false }
+    let journal = OpenFile(owning: descriptor)
+    let header = try? journal.bytes(at: 0, count: SQLiteLog.hotJournalHeader.count)
+    return header == SQLiteLog.hotJournalHeader && isDatabase(entry)
+  }
+
+  /// The path of a file that SQLite would keep beside the entry; `nil` if the source would include such a file.
+  private func omittedFile(_ suffix: String, of entry: DirectoryEntry) -> String? {
+    let name = entry.path + suffix.utf8
+    let mayLieElsewhere = tree.singleFile != nil || tree.followsLinks
+    guard mayLieElsewhere || source.excluded.contains(name), source.content.entry(name) == nil else {
+      return nil
+    }
+    // SQLite keeps it beside the file to which a link leads.
+    return PathText.resolved(path(of: entry)).map { $0 + suffix }
+  }
+
+  private func isDatabase(_ entry: DirectoryEntry) -> Bool {
+    content(of: entry, bytes: UInt64(SQLiteLog.databaseHeader.count)) == SQLiteLog.databaseHeader
   }
 
   private func path(of entry: DirectoryEntry) -> String {
