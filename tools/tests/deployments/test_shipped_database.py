@@ -3,6 +3,7 @@
 import contextlib
 import os
 import sqlite3
+from pathlib import Path
 
 import pytest
 
@@ -64,6 +65,21 @@ def test_readers_block_no_release_restart_or_rollback(machine, flags, others):
     machine.result(2)
     assert not SIDE_FILES & set(os.listdir(machine.current))
     assert connect(machine, "ro")[1] == 2
+    assert_nothing_to_report(machine)
+
+
+def test_a_reader_of_a_shipped_log_has_edited_nothing(machine):
+    files = version(machine, 1)
+    path = machine.work / "1.db"
+    with contextlib.closing(sqlite3.connect(path)) as writer:
+        writer.executescript("update t set `1` = 7")
+        files |= {f"{NAME}{end}": Path(f"{path}{end}").read_bytes() for end in ("-wal", "-shm")}
+    machine.deploy(files)
+    assert connect(machine, "ro")[1] == 7
+    machine.restart()
+    assert not machine.result(1)["switched"]
+    for number in (2, 3, 4):
+        machine.deploy(version(machine, number, others=4))
     assert_nothing_to_report(machine)
 
 

@@ -49,12 +49,11 @@ struct Leftovers: Sendable {
     return { path, status in
       guard let root, let status else { return true }
       guard status.st_mode & S_IFMT != S_IFDIR else { return false }
-      let logs = WriteAheadFiles(in: root, local)
       if let database = WriteAheadFile(path)?.database, readDatabases.contains(database) {
-        return !logs.hasEmptyLog(database)
+        return hasCommits(to: database, in: root)
       }
       var file = describe(path, status, in: root, beside: others)
-      let hasNewCommits = readDatabases.contains(path) && !logs.hasEmptyLog(path)
+      let hasNewCommits = readDatabases.contains(path) && hasCommits(to: path, in: root)
       file.hasLeftoverJournal = databases.contains(path) || hasNewCommits
       return file.isLeftover
     }
@@ -75,13 +74,20 @@ struct Leftovers: Sendable {
   /// A database that is a leftover keeps even an empty log, because its program may still commit to it.
   private mutating func dropFilesOfReaders(in root: RootedDirectory) {
     let logs = WriteAheadFiles(in: root, local)
-    let databases = Set(files.filter(logs.holdsNoData).compactMap(FileNaming.database))
-    let unchanged = databases.subtracting(files)
+    let databases = Set(files.filter(logs.mayBeOfReader).compactMap(FileNaming.database))
+    let unchanged = databases.subtracting(files).filter { !hasCommits(to: $0, in: root) }
     files.removeAll { path in
       guard let file = WriteAheadFile(path) else { return false }
       return unchanged.contains(file.database)
     }
     readDatabases = unchanged
+  }
+
+  /// Whether the log of a database holds data that the version has not shipped.
+  private func hasCommits(to database: [UInt8], in root: RootedDirectory) -> Bool {
+    let log = WriteAheadFile.log(of: database)
+    guard let status = try? root.status(of: log), status.st_size > 0 else { return false }
+    return shippedEntry(log)?.hasContent(of: status) != true
   }
 
   private func shippedEntry(_ path: [UInt8]) -> SealedEntry? {

@@ -19,6 +19,12 @@ struct WriteAheadFiles {
     return hasEmptyLog(file.database)
   }
 
+  /// Also holds for the index of a log with data, which a reader rebuilds. The caller must judge that log.
+  func mayBeOfReader(_ path: [UInt8]) -> Bool {
+    guard let file = file(at: path) else { return false }
+    return file.isIndex || hasEmptyLog(file.database)
+  }
+
   /// Whether no other tree may get a file, because SQLite would apply it to that tree's version of the database.
   ///
   /// A log with data that is not excluded gets as far as the pull, whose deletion guard must count it.

@@ -113,7 +113,7 @@ struct TreeBuilder {
     let bytecode = try await FileThreads.run {
       let tree = try RootedDirectory(opening: TreeLocation(directory: deployment.path(of: current)))
       let logs = WriteAheadFiles(in: tree, local)
-      return generated.filter { !logs.holdsNoData($0) }
+      return generated.filter { !logs.mayBeOfReader($0) }
     }
     let isEqual =
       bytecode.isEmpty || !options.cache.readsEverything && bytecode.allSatisfy(PythonCache.contains)
