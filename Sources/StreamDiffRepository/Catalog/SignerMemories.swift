@@ -28,6 +28,12 @@ struct SignerMemories: Sendable {
     let (place, head) = (place(of: catalog), catalog.head)
     for later in memories.indices.dropFirst(place + 1) {
       guard try !memories[later].heads(binding: head.id, among: recalled[later]).isEmpty else { continue }
+      guard signers[later] != catalog.repository.keys.signing?.verifyingKey else {
+        throw RepositoryError(
+          .refused,
+          "--sign-key has signed \(address) before, and machines never go back to an earlier key: use a new key"
+        )
+      }
       let error = RepositoryError(replaced: signers[place], by: signers[later])
       throw RepositoryError(error.code, "\(address) is out of date or was tampered with: \(error)")
     }
@@ -51,6 +57,9 @@ extension RepositoryError {
   /// A cache may still hold the last head of a replaced key.
   init(replaced earlier: VerifyingKey, by later: VerifyingKey) {
     self.init(
-      .stale, "its head is signed by \(earlier), but this machine has already seen \(later) replace that key")
+      .stale,
+      "its head is signed by \(earlier), but this machine has already seen \(later) replace that key. A cache may "
+        + "cause this for a moment, and so does a thief of the old key. Check that --trust lists the keys in the order "
+        + "of their use")
   }
 }

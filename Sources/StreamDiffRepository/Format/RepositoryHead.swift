@@ -135,6 +135,26 @@ package struct RepositoryHead: Hashable, Sendable {
     return head
   }
 
+  /// A machine keeps its version if its channel is gone, and that may be a thief's. A channel that has moved therefore
+  /// falls back to an older version. A tag that has only named one version is removed with it.
+  func keepingChannels(forgetting numbers: Set<UInt64>) -> (RepositoryHead, warnings: [String]) {
+    var head = forgetting(numbers)
+    var warnings: [String] = []
+    head.tags = tags.compactMap { tag in
+      if let kept = head.tag(named: tag.name) { return kept }
+      guard tag.previous != nil, let older = head.versions.last(where: { $0.number < tag.version }) else {
+        warnings.append(
+          "\(tag.name) loses its version: its machines keep v\(tag.version) until you publish to it")
+        return nil
+      }
+      warnings.append(
+        "\(tag.name) loses its last two versions, and goes to the next older one, v\(older.number): choose another "
+          + "with `streamdiff rollback --to`")
+      return Tag(name: tag.name, version: older.number, previous: nil)
+    }
+    return (head, warnings)
+  }
+
   private func successor(_ token: UInt64) -> RepositoryHead {
     var next = self
     next.generation += 1

@@ -17,6 +17,8 @@ package struct KeyReplacement: Sendable {
   package let catalog: Catalog
   package let key: VerifyingKey
   package let channels: [Channel]
+  /// One for each channel that loses both its version and its previous one.
+  package let warnings: [String]
 
   /// Whether the repository has the new key already.
   package var isDone: Bool { catalog.signer == key }
@@ -28,7 +30,8 @@ package struct KeyReplacement: Sendable {
     }
     let present = try await repository.read()
     try Self.check(key, forgetting: forgotten, in: present)
-    let head = present.head.forgetting(forgotten)
+    let (head, warnings) = present.head.keepingChannels(forgetting: forgotten)
+    self.warnings = warnings
     let catalog = Catalog(repository, head, signer: present.signer, seen: present.seen, tag: present.tag)
     if present.signer != key { try await Self.verify(catalog, meter: meter) }
     self.catalog = catalog
@@ -74,7 +77,8 @@ package struct KeyReplacement: Sendable {
     guard catalog.signer != key || head.forgetting(forgotten) == head else {
       throw RepositoryError(
         .refused,
-        "the repository has the new key already: remove versions with `streamdiff repo prune --forget`")
+        "the repository has the new key already: publish a good version to each channel, and remove others with "
+          + "`streamdiff repo prune --forget`")
     }
   }
 

@@ -42,12 +42,18 @@ struct FollowedHead: Sendable {
     return time.map { "\(line.dropLast()) \($0)\n" } ?? line
   }
 
+  /// Refuses a head whose key has been replaced. No flag overrides that.
+  func objection(toSignerOf catalog: Catalog) -> RepositoryError? {
+    guard let signer, let earlier = catalog.signer, catalog.repository.keys.replaces(earlier, by: signer)
+    else {
+      return nil
+    }
+    return RepositoryError(replaced: earlier, by: signer)
+  }
+
   /// Why the machine must not follow this head; `nil` if it may.
   func objection(to catalog: Catalog, on channel: VersionTag?) -> RepositoryError? {
     let (head, keys) = (catalog.head, catalog.repository.keys)
-    if let signer, let earlier = catalog.signer, keys.replaces(earlier, by: signer) {
-      return RepositoryError(replaced: earlier, by: signer)
-    }
     // The head that this machine has seen may be a thief's.
     if head.id == seen.id, keys.replaces(signer, by: catalog.signer) { return nil }
     let number = channel.flatMap(head.tag(named:))?.version

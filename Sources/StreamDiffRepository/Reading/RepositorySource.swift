@@ -87,6 +87,13 @@ package final class RepositorySource: VersionSource {
     // A single pull resolves again after it has met another pull, which may have read a newer head.
     let catalog =
       if following != nil, let known = state.withLock(\.catalog) { known } else { try await readHead() }
+    if let objection = machine.recordedHead.flatMap({ FollowedHead($0) })?.objection(toSignerOf: catalog) {
+      state.withLock { $0.catalog = nil }
+      throw ClientFailure(
+        .refused, "\(repository.store.address) is out of date or was tampered with: \(objection)"
+      )
+      .caused(by: .switchHeld)
+    }
     let followed = machine.followed.head.flatMap { FollowedHead($0) }
     let channel = state.withLock(\.pull.application) == nil ? nil : tag
     if let objection = followed?.objection(to: catalog, on: channel) {

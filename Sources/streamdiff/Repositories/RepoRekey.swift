@@ -21,7 +21,7 @@ extension Repo {
     @OptionGroup var repository: RepositoryOptions
     @Option(
       help: ArgumentHelp(
-        "Leave out this version. Its channels go back to their previous one. Repeatable.",
+        "Leave out this version. Its channels go back to an older one. Repeatable.",
         valueName: "v7|v7-v90"),
       transform: Prune.numbers)
     var forget: [ClosedRange<UInt64>] = []
@@ -50,6 +50,7 @@ extension Repo {
         try await KeyReplacement(of: target, forgetting: forgotten, meter: meter)
       }
       if !output.json { Output.print(roots(of: replacement).joined(separator: "\n")) }
+      for warning in replacement.warnings { Output.complain("warning: \(warning)") }
       if !dryRun { try await replacement.write() }
       Output.print(output.json ? json(replacement).text : conclusion(of: replacement))
     }
@@ -83,7 +84,7 @@ extension Repo {
         ("previous_signer", catalog.signer.map { .string($0.description) } ?? .null),
         ("signer", .string(replacement.key.description)),
         ("versions", .array(catalog.head.versions.map { .number($0.number) })),
-        ("channels", .array(channels)),
+        ("channels", .array(channels)), ("warnings", .array(replacement.warnings.map(JSON.string))),
       ])
     }
   }

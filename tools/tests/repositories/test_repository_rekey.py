@@ -113,6 +113,19 @@ def test_a_reader_leaves_a_thief_for_the_next_key_and_never_returns(fleet, keys,
         messages = [fleet.deploy_once("web", code=codes[0]).stderr, run(*pull, codes=codes[1:]).stderr]
         assert fleet.live("web") == (tmp_path / "copy/page").read_text() == page
     assert all(f"has already seen {keys.public} replace" in message for message in messages)
+    assert "--accept-loss" not in fleet.deploy_once("web", "--accept-loss", code=5).stderr
+    assert fleet.live("web") == "one"
+
+
+def test_a_channel_leaves_a_thief_who_has_published_twice(fleet, keys):
+    for page in ("one", "two", "bad", "worse"):
+        fleet.publish(page)
+    fleet.publish("worst", to="app:extra")
+    fleet.deploy_once("web")
+    warnings = keys.replace("--forget=v3-v5").stderr
+    assert "stable loses its last two versions" in warnings and "machines keep v5 until you publish" in warnings
+    fleet.deploy_once("web")
+    assert fleet.live("web") == "two" and fleet.channels() == {"stable": 2}
 
 
 def test_a_stored_record_keeps_its_place_among_the_keys(tmp_path):
@@ -141,6 +154,8 @@ def test_a_damaged_or_unwanted_version_is_not_signed(fleet, keys, tmp_path):
 
     assert "whether the key was replaced" in run("rollback", "app", *fleet.writing[:-1], keys.old, codes=(3,)).stderr
     back = ["repo", "rekey", fleet.url, "--trust", keys.both, "--sign-key", keys.old]
+    assert "never go back" in run(*back, codes=(5,)).stderr
+    back[4] = f"{keys.new}.pub"
     assert "never go back" in run(*back, codes=(5,)).stderr
 
 

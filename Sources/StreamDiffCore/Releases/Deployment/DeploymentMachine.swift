@@ -102,6 +102,9 @@ package struct DeploymentMachine: Sendable {
     return (site.record.trail ?? site.origin, site.record.head)
   }
 
+  /// The repository's head in the record, even if the source need not continue it.
+  package var recordedHead: String? { site.record.head }
+
   /// Whether `resolved` must carry the source's position.
   package var needsPosition: Bool {
     settings.isUnattended || site.record.trail != nil || site.record.head != nil
