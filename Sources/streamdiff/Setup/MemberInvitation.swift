@@ -54,9 +54,7 @@ struct MemberInvitation {
     try await repeatUntilDone { try await checkStarted(address) }
     let isListed = group.contains { $0.node == node }
     do {
-      try await repeatUntilDone {
-        try await asOperator(at: known) { try await $0.add([PeerAddress(node: node, address: "\(address)")]) }
-      }
+      try await add(PeerAddress(node: node, address: "\(address)"), through: known)
     } catch let failure as ClientFailure where failure.kind == .refused && isListed {
       throw Exit.because(
         of: failure,
@@ -71,6 +69,22 @@ struct MemberInvitation {
     try await repeatUntilDone { try await asOperator(at: known) { try await $0.promote([node]) } }
     reportPromotion(of: name, in: try await asOperator(at: known) { try await $0.members() })
     if others.count == 1 { warnOfOlderTokens(naming: others[0]) }
+  }
+
+  /// A host that has lost only its data still answers with its former key, until it takes the new line.
+  private func add(_ member: PeerAddress, through servers: [ServerAddress]) async throws {
+    let problem =
+      "\(member.address) still uses a revoked key: give the line to `streamdiff init --join` there, and restart its server"
+    var hasWarned = false
+    try await repeatUntilDone {
+      do { try await asOperator(at: servers) { try await $0.add([member]) } } catch let failure
+        as ClientFailure
+        where failure.detail.contains(Rights.lockedOutText)
+      {
+        if !exchange(&hasWarned, with: true) { Output.complain(problem) }
+        throw ClientFailure(.unreachable, problem, isTransient: true)
+      }
+    }
   }
 
   /// Makes the inviting host wait to be added if it loses its data, as a host from `init --join` does.

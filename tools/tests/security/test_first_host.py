@@ -69,6 +69,16 @@ def test_an_emptied_first_host_is_not_restored_but_added_again(running, tmp_path
     lose_disk(third)
     assert "init --join" in restore("--setup", third.setup, code=5)
 
+    first.operate("member", "remove", 3)
+    command("invite", "--revoke", "member-3", "--setup", first.setup)
+    third.start()
+    with third.invitation(first.setup) as invite:
+        invite.wait_until(lambda: "still uses a revoked key" in invite.stderr.read_text(), "the advice")
+        third.kill()
+        third.accept(invite.lines()[0]["token"])
+        third.start()
+        assert invite.process.wait(120) == 0, invite.stderr.read_text()
+
 
 def test_an_invitation_that_nobody_used_names_the_ways_out(running, tmp_path):
     first = running.enter_context(InitializedServer(tmp_path))

@@ -78,8 +78,11 @@ package struct Rights: Hashable, Sendable, CustomStringConvertible {
       }
   }
 
+  /// How a refusal describes a revoked key.
+  package static let lockedOutText: String = "locked out by roles.conf"
+
   package var description: String {
-    if isLockedOut { return "locked out by roles.conf" }
+    if isLockedOut { return Self.lockedOutText }
     func highest(_ roles: Set<AccessRole>) -> [String] {
       roles.filter { role in !roles.contains { $0 != role && $0.included.contains(role) } }.map(\.rawValue)
         .sorted()
