@@ -11,6 +11,7 @@ public final class SessionTuning: Sendable {
     var given: Set<Tunable>
     var requested: [Setting]
     var suggested: [Setting] = []
+    var isClient: Bool = false
     var onChange: (@Sendable () -> Void)?
   }
 
@@ -25,11 +26,33 @@ public final class SessionTuning: Sendable {
     state = Mutex(State(settings: settings, given: given, requested: requested))
   }
 
+  /// For a push. Its minimums give way to the server's maximums.
+  static func ofClient(_ settings: AdaptationSettings) -> SessionTuning {
+    let tuning = SessionTuning(settings)
+    tuning.state.withLock { $0.isClient = true }
+    return tuning
+  }
+
   public var settings: AdaptationSettings { state.withLock { $0.settings } }
 
   /// Combines a sender's settings with those that its receiver requests.
   func negotiating(_ requested: [Setting], refused: CongestionControl?) -> SettingsNegotiation {
-    state.withLock { $0.settings.negotiating(requested, given: $0.given, refused: refused) }
+    state.withLock { state in
+      let own = state.isClient ? Self.lowerMinimums(of: state.settings, to: requested) : state.settings
+      return own.negotiating(requested, given: state.given, refused: refused)
+    }
+  }
+
+  private static func lowerMinimums(of settings: AdaptationSettings, to requested: [Setting])
+    -> AdaptationSettings
+  {
+    var (own, asked) = (settings, settings)
+    for setting in requested {
+      if let tunable = Tunable(rawValue: setting.name) { try? asked.set(tunable, to: setting.value) }
+    }
+    if asked.chunkMax < own.chunkMin { try? own.set(.chunkMin, to: asked.text(of: .chunkMax)) }
+    if asked.levelMax < own.levelMin { try? own.set(.levelMin, to: asked.text(of: .levelMax)) }
+    return own
   }
 
   public var requestedSettings: [Setting] {

@@ -228,7 +228,7 @@ struct PushTransfer {
     session.overwrites = options.overwrites
     session.writer = WriterQueue.name
     if !options.deletesExcluded { session.exclusions = exclusions }
-    session.tuning = SessionTuning(options.settings)
+    session.tuning = SessionTuning.ofClient(options.settings)
     session.trace = options.trace
     session.refusals = CongestionRefusals { [observer] control, reason in
       observer.warn("--congestion \(control) is refused by the system, which keeps its own: \(reason)")
