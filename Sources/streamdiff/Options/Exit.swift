@@ -41,8 +41,10 @@ enum Exit {
   /// Explains a failure that a default causes. Servers and the library do not know the flags that override it.
   static func advice(for failure: ClientFailure, on connection: Connection?) -> String {
     let isVerb = connection?.isForVerb == true
+    let takesName = ["version", "rollout"].contains(CommandLine.arguments.dropFirst().first)
+    let release = takesName ? "; for a release, --in NAME is enough" : ""
     if failure.missingKeyspace == .default, !isVerb {
-      return "; pass --keyspace with a name that `streamdiff ls --keyspaces` lists"
+      return "; pass --keyspace with a name that `streamdiff ls --keyspaces` lists\(release)"
     }
     if connection?.token == nil, findsNoLocalServer(failure, on: connection) {
       if isVerb {
@@ -50,7 +52,7 @@ enum Exit {
           "; give a token from `streamdiff init` or `invite` to `streamdiff login`, or start `streamdiff serve`"
       }
       return TokenInput.hasLogin
-        ? "; pass --login to use your saved token" : "; start `streamdiff serve`, or pass --server"
+        ? "; pass --login to use your saved token\(release)" : "; start `streamdiff serve`, or pass --server"
     }
     return ""
   }

@@ -29,21 +29,29 @@ enum UsageHint {
     }?.1
   }
 
-  /// Turns the controller's flags into NAME=VALUE.
-  private static func settings(givenAsFlagsIn arguments: [String]) -> [String] {
-    var settings: [String] = []
-    for (word, next) in zip(arguments, arguments.dropFirst() + ["VALUE"]) where word.hasPrefix("--") {
+  /// Turns the controller's flags into NAME=VALUE, and keeps all other arguments.
+  /// - Returns: `nil` if there is no such flag.
+  private static func withSettings(forFlagsIn arguments: [String]) -> [String]? {
+    var rest = arguments[...]
+    var words: [String] = []
+    while let word = rest.popFirst() {
       let setting = String(word.dropFirst(2))
-      guard Tunable(rawValue: String(setting.prefix { $0 != "=" })) != nil else { continue }
-      settings.append(setting.contains("=") ? setting : "\(setting)=\(next)")
+      guard word.hasPrefix("--"), Tunable(rawValue: String(setting.prefix { $0 != "=" })) != nil else {
+        words.append(word)
+        continue
+      }
+      words.append(setting.contains("=") ? setting : "\(setting)=\(rest.popFirst() ?? "VALUE")")
     }
-    return settings
+    return words == arguments ? nil : words
   }
 
   private static func improve(_ message: String, in arguments: [String]) -> String? {
     guard let first = arguments.first else { return nil }
-    if first == "tune", case let settings = settings(givenAsFlagsIn: arguments), !settings.isEmpty {
-      return "`tune` takes settings, not flags. Write: \(shellCommandLine(["streamdiff", "tune"] + settings))"
+    if first == "tune", let words = withSettings(forFlagsIn: arguments) {
+      return "`tune` takes settings, not flags. Write: \(shellCommandLine(["streamdiff"] + words))"
+    }
+    if message.hasPrefix("Unexpected argument"), first == "rollout" {
+      return "\(message). Give the NAME of a release with --in."
     }
     if message.lowercased().contains("unexpected argument"),
       ["push", "pull", "verify", "ls"].contains(first),
@@ -65,6 +73,12 @@ enum UsageHint {
       return "\(unknown) This command needs a server. \(advice)"
     }
     if option == "--keyspace", first == "status" { return "\(unknown) Write: streamdiff status NAME" }
+    if option == "--in", ["push", "pull"].contains(first) {
+      return "\(unknown) Write: --keyspace NAME --login"
+    }
+    if ["--bwlimit", "--limit-upload", "--limit-download"].contains(option) {
+      return "\(unknown) --rate-max limits a transfer, as in --rate-max 5MB."
+    }
     if option == "--ttl", let advice = ttlAdvice[first] { return "\(unknown) \(advice)" }
     if !option.hasPrefix("--"), ["put", "get", "delete"].contains(first) {
       return "\(unknown) If it is a key or a value, write the options first, then --, then the arguments."

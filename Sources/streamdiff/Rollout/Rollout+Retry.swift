@@ -45,7 +45,12 @@ extension Rollout {
       Output.print(
         server.json
           ? outcome.json(of: keyspace.name).text : outcome.text(of: keyspace.name, channel: channel))
-      for line in outcome.complaints(about: keyspace.name, channel: channel) { Output.complain(line) }
+      let status =
+        connection.isForVerb
+        ? connection.hint(verb: ["status", "\(keyspace.name)"]) : "streamdiff rollout status"
+      for line in outcome.complaints(about: keyspace.name, channel: channel, listedBy: status) {
+        Output.complain(line)
+      }
       if !outcome.isComplete { throw Exit.failed }
     }
   }

@@ -264,9 +264,9 @@ extension RetrySelection.Outcome {
   }
 
   /// Why machines were not asked.
-  func complaints(about keyspace: KeyspaceName, channel: String?) -> [String] {
+  func complaints(about keyspace: KeyspaceName, channel: String?, listedBy command: String) -> [String] {
     var lines = unknownNames.map {
-      "\(keyspace) has no failed machine '\(printable($0.utf8))'\(channelPhrase(channel)); `streamdiff rollout status` lists them"
+      "\(keyspace) has no failed machine '\(printable($0.utf8))'\(channelPhrase(channel)); `\(command)` lists them"
     }
     if singlePulls.count > 0 {
       lines.append("a single pull cannot retry, so run it again on \(singlePulls.text)")

@@ -14,7 +14,7 @@ struct Login: AsyncParsableCommand {
         ssh deploy.example.com sudo streamdiff invite --operator | streamdiff login
 
       It reads the token from --token-file, STREAMDIFF_TOKEN, standard input or a prompt, and saves it in \
-      ~/.config/streamdiff/token with mode 0600. Other commands use it with --login. To log out, delete that file.
+      ~/.config/streamdiff/token with mode 0600. Commands without a NAME use it with --login. To log out, delete that file.
 
       \(Exit.table)
       """)

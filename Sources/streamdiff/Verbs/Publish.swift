@@ -92,6 +92,9 @@ struct Publish: ReleaseCommand {
     do { _ = try files.pushOptions(options) } catch { throw ValidationError(error.detail) }
     MisplacedPatterns.warn(of: files.exclude, in: LocationArgument(argument: source))
     files.settings = try tunables.settings()
+    if base != nil, tunables.given.contains(Setting(name: Tunable.delta.rawValue, value: "never")) {
+      Output.complain("--base has no effect with --delta never")
+    }
     let file = try openTrace()
     files.trace = file?.trace
     var failure: (any Error)?

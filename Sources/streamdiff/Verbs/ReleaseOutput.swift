@@ -26,7 +26,9 @@ struct ReleaseOutput: Sendable {
 
   /// - Throws: the failure or the exit code, unless the release is complete.
   func finish(_ record: ReleaseRecord) throws {
-    if let pushed = record.pushed, source?.isDryRun == false { tunables?.warn(ofIgnoredIn: pushed) }
+    if let pushed = record.pushed, source?.isDryRun == false, connection.repository == nil {
+      tunables?.warn(ofIgnoredIn: pushed)
+    }
     defer { if !connection.json { upload(in: record)?.lines.forEach(Output.complain) } }
     if let source, source.isDryRun, let plan = record.pushed {
       print(plan: plan, of: source, in: record)
@@ -47,7 +49,8 @@ struct ReleaseOutput: Sendable {
 
   private func upload(in record: ReleaseRecord) -> UploadOutput? {
     guard let pushed = record.pushed else { return nil }
-    return UploadOutput(pushed, waitSeconds: record.waitSeconds, hasController: connection.repository == nil)
+    guard connection.repository != nil else { return UploadOutput(pushed, waitSeconds: record.waitSeconds) }
+    return UploadOutput(pushed, waitSeconds: record.waitSeconds, toRepositoryWith: source?.settings)
   }
 
   private func wait(of step: ReleaseRecord.Step) -> ChannelWait {

@@ -54,6 +54,14 @@ def test_both_verbs_keep_to_each_bound(tmp_path, source):
         assert any(line["rate_wait_ns"] for line in found)
 
 
+def test_a_minimum_gives_way_to_the_maximum_of_the_server(tmp_path, server, source):
+    run("tune", "level-max=3", "chunk-max=16KiB", server=server)
+    flags = ["--codec=zstd", "--level-min=9", "--chunk-min=64KiB", "--rate-max=2MB"]
+    done = run("publish", source, "app", *flags, "--trace", tmp_path / "trace", server=server)
+    assert "replaced --level-min by 3" in done.stderr and "replaced --chunk-min by 16KiB" in done.stderr
+    assert {(line["level"], line["chunk"]) for line in decisions(tmp_path / "trace")} == {(3, 16384)}
+
+
 def test_a_patch_keeps_to_the_rate_and_names_the_flags_that_it_ignores(tmp_path, server, source):
     first = run_json("publish", source, "app", "--keep-base", server=server)
     assert first["controller"]["payload_bytes"] > 0
@@ -74,7 +82,9 @@ def test_a_patch_keeps_to_the_rate_and_names_the_flags_that_it_ignores(tmp_path,
 def test_a_repository_takes_only_the_rate(tmp_path, nginx):
     with RepositoryFleet(tmp_path, nginx.root, nginx.url) as fleet:
         write_tree(fleet.build, {"text": text(1)})
-        assert timed("publish", fleet.build, "app", *fleet.writing, "--rate-max=200kB")[1] > 2
+        done, seconds = timed("publish", fleet.build, "app", *fleet.writing, "--rate-max=200kB")
+        assert seconds > 2 and "the server" not in done.stderr
+        assert re.search(r"uploaded 5\d\d\.\d kB.*\n.*the scan took", done.stderr)
         assert timed("deploy", "app", tmp_path / "web", "--once", *fleet.reading, "--rate-max=200kB")[1] > 2
         for refused in (
             fleet.publish("two", "--level-max=3", code=64),
@@ -86,7 +96,9 @@ def test_a_repository_takes_only_the_rate(tmp_path, nginx):
 def test_no_flag_is_ignored_in_silence(server, source):
     said = run("push", source, "--level-min=9", "--growth=2", server=server).stderr
     assert "set codec to zstd" in said and "--growth 2.0 holds with policy threshold only" in said
-    assert "Write: streamdiff tune chunk-max=32KiB" in run("tune", "--chunk-max", "32KiB", codes=(64,)).stderr
+    said = run("tune", "--chunk-max", "32KiB", "--persist", server=server, codes=(64,)).stderr
+    assert f"Write: streamdiff tune chunk-max=32KiB --persist --server {server.address}" in said
+    assert "--rate-max" in run("publish", source, "app", "--bwlimit", "100", codes=(64,)).stderr
     run("tune", "level-max=6", server=server)
     marked = [
         line.split()[0] for line in run("tune", "codec=none", server=server).stdout.splitlines() if " was " in line
