@@ -14,8 +14,15 @@ def unknown(names):
 
 
 def test_commands_name_a_bench():
-    pages = [ROOT / "README.md", ROOT / "tools/README.md", *ROOT.glob("Sources/*/*.docc/*.md")]
+    pages = [ROOT / "README.md", ROOT / "tools/README.md", ROOT / ".github/CONTRIBUTING.md"]
+    pages += ROOT.glob("Sources/*/*.docc/*.md")
     names = [name for page in pages for name in re.findall(r"tools/bench\s+([a-z]\w*)", page.read_text())]
+    assert names and not unknown(names)
+
+
+def test_the_list_of_tools_names_benches():
+    tables = (ROOT / "tools/README.md").read_text().split("## Benchmarks")[1].split("## Folders")[0]
+    names = re.findall(r"^\| `(\w+)", tables, flags=re.MULTILINE)
     assert names and not unknown(names)
 
 

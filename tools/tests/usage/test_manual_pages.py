@@ -67,7 +67,7 @@ def test_every_link_leads_to_an_installed_file_and_a_heading(installed):
 
 
 def test_every_link_in_the_checkout_leads_to_a_file_and_a_heading():
-    patterns = ["*.md", "tools/*.md", "Protos/**/*.md", "Sources/*/*.docc/*.md"]
+    patterns = ["*.md", ".github/*.md", "tools/*.md", "Protos/**/*.md", "Sources/*/*.docc/*.md"]
     broken = [
         f"{page.name}: {target}#{anchor}"
         for pattern in patterns
