@@ -103,7 +103,8 @@ extension RolloutStatus.Machine {
     var parts: [String] = []
     if let failure = report.failure {
       let version: UInt64 = failure.content?.version ?? 0
-      parts.append("\(failure.stage)\(version > 0 ? " of v\(version)" : ""): \(failure.message)")
+      let subject: String = failure.stage == .held ? " back from v\(version)" : " of v\(version)"
+      parts.append("\(failure.stage)\(version > 0 ? subject : ""): \(failure.message)")
     }
     if report.isRetrying { parts.append("asked to try again") }
     if let delay = held.remainingDelay {
