@@ -154,6 +154,8 @@ package enum ReleaseRefusal: Hashable, Sendable {
   /// - Parameter by: `nil` if the channel was removed.
   case rolledBackMeanwhile(VersionTag, version: UInt64, by: VersionLog.Move?)
   case movedMeanwhile(version: UInt64)
+  /// The return from the channel's candidate has halted since the job began, so this version was not built as its fix.
+  case haltedMeanwhile(VersionTag, version: UInt64)
   case unexpectedVersion(VersionTag, expected: TagChange.Condition, found: UInt64?)
   case older(UInt64, than: UInt64)
   case withdrawn(UInt64, by: VersionLog.Move)

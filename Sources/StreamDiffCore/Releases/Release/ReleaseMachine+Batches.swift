@@ -186,6 +186,17 @@ extension ReleaseMachine {
     return .rolledBackMeanwhile(rollout.channel, version: number, by: rollout.drop(for: version))
   }
 
+  /// Refuses a job in batches that began before the channel's return halted. Its version would otherwise count as the fix, and
+  /// reach the channel without a bake.
+  func refusal(afterHaltFor version: Version) -> ReleaseRefusal? {
+    guard batches != nil, let rollout = position(of: channel).rollout, rollout.hasHaltedReturn else {
+      return nil
+    }
+    let atStart = start[channel]?.rollout
+    if atStart?.id == rollout.id, atStart?.hasHaltedReturn == true { return nil }
+    return .haltedMeanwhile(channel, version: version.number)
+  }
+
   /// Goes on after the wait for another job's rollout. Its move is no reason to refuse a promotion.
   mutating func dequeue(after rollout: BatchRollout) -> Action {
     let position = position(of: channel)

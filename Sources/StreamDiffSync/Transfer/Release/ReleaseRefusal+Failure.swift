@@ -25,7 +25,7 @@ extension ReleaseRefusal {
 
   private var isConflict: Bool {
     switch self {
-    case .rolledBackMeanwhile, .movedMeanwhile, .unexpectedVersion: true
+    case .rolledBackMeanwhile, .movedMeanwhile, .haltedMeanwhile, .unexpectedVersion: true
     default: false
     }
   }
@@ -44,6 +44,10 @@ extension ReleaseRefusal {
       return "v\(number) was not put on \(channel): while this job ran, \(watched) was \(event)"
     case .movedMeanwhile(let number):
       return "v\(number) was not promoted to \(channel), because that channel has moved meanwhile"
+    case .haltedMeanwhile(let name, let number):
+      return
+        "v\(number) was not put on \(name), because the return from its last candidate halted while this job ran: "
+        + "if v\(number) is the fix, repeat the command, which then moves the channel without a bake"
     case .unexpectedVersion(let name, let expected, let found):
       let state = found.map { "names v\($0)" } ?? "does not exist"
       return "channel \(name) \(state), but the condition was \(expected.text), so nothing has moved"
@@ -93,6 +97,7 @@ extension ReleaseRefusal {
     case .silentCanaries, .silentFleet: .forgetSilentMachines
     case .notReturned(let unfinished): unfinished.remedy
     case .rolledBackMeanwhile(let name, _, _), .unexpectedVersion(let name, _, _): .showChannel(name)
+    case .haltedMeanwhile(let name, _): .showChannel(name)
     case .movedMeanwhile, .older, .tooFewMachines: .showChannel(channel)
     case .withdrawn(let number, _): .approveVersion(number)
     case .alreadyRolledBack, .alreadyDropped, .unfinishedFix, .neverMoved, .noGoodVersion: .chooseVersion

@@ -208,6 +208,19 @@ import Testing
     #expect(running == [4, 4, 4] && fleet.hosts.allSatisfy { $0.serviceStart != nil })
   }
 
+  @Test("a job that has waited behind a rollout is not the fix of its halted return")
+  func queuedJobAfterHalt() throws {
+    fleet.behaviors[3] = .migrates
+    let job = try publish()
+    let queued = try publish()
+    try fleet.run { $0.hosts.count { $0.running == 3 && $0.serviceStart != nil } == 2 }
+    fleet.behaviors[3] = .doesNotStart
+    try resume(job)
+    try #require(fleet.group.rollout?.hasHaltedReturn == true)
+    #expect(try resume(queued).action == .finish(.refused(.haltedMeanwhile(.stable, version: 4))))
+    #expect(fleet.group.named.version == 2 && fleet.group.rollout?.hasHaltedReturn == true)
+  }
+
   @Test("after a fix has failed too, a plain rollback is refused, and an outage moves no machine")
   func failedFix() throws {
     for _ in 0..<3 { fleet.addHost() }
