@@ -10,6 +10,9 @@ final class ErrorRelay: Sendable {
   private static let idleInterval: Duration = .seconds(1)
   /// What a pipe holds, so that one read takes all that a command has written before its end.
   private static let bufferBytes: Int = 64 << 10
+  /// A check that leaves a process behind on every run would otherwise use up the file descriptors.
+  private static let maximumIdleRelays: Int = 64
+  private static let idleRelays: Atomic<Int> = Atomic(0)
 
   private struct Lines {
     var last: [UInt8] = []
@@ -46,9 +49,18 @@ final class ErrorRelay: Sendable {
     let relay = Task { await self.relay(every: Self.pollInterval) }
     defer {
       relay.cancel()
-      if drain() { Task { await self.relay(every: Self.idleInterval) } }
+      if drain() { relayInBackground() }
     }
     return try await body()
+  }
+
+  /// Beyond the limit, the pipe closes instead.
+  private func relayInBackground() {
+    let count = Self.idleRelays.add(1, ordering: .relaxed).newValue
+    Task {
+      if count <= Self.maximumIdleRelays { await self.relay(every: Self.idleInterval) }
+      Self.idleRelays.subtract(1, ordering: .relaxed)
+    }
   }
 
   private func relay(every interval: Duration) async {

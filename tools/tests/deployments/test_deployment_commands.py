@@ -160,6 +160,32 @@ def test_only_a_failed_check_loses_its_background_processes(server, tmp_path, fl
     assert has_stayed == stays
 
 
+@pytest.mark.exhaustive
+def test_health_checks_that_leave_processes_behind_keep_a_limited_number_of_pipes(server, tmp_path):
+    def left():
+        return [int(line) for line in Path("pids").read_text().split()]
+
+    def pipes():
+        count = 0
+        for descriptor in Path(f"/proc/{deploy.process.pid}/fd").iterdir():
+            with contextlib.suppress(FileNotFoundError):
+                count += os.readlink(descriptor).startswith("pipe:")
+        return count
+
+    Path("pids").touch()
+    run("version", "tag", "v1", "stable", server=server)
+    health = "setsid sh -c 'sleep 600 & echo $! >> pids'; exit 1"
+    name = os.environ["STREAMDIFF_KEYSPACE"]
+    try:
+        with BackgroundCommand(tmp_path, "deploy", name, "dest", "--health", health, server=server) as deploy:
+            for count in (40, 80):
+                deploy.wait_until(lambda count=count: len(left()) >= count, f"{count} checks")
+            assert all(map(is_running, left())) and 64 <= pipes() < 75
+    finally:
+        for pid in left():
+            os.kill(pid, signal.SIGKILL)
+
+
 def test_a_parent_that_ignores_sigchld_hides_no_exit_code(server):
     for code in (1, 0):
         command = ["env", "--ignore-signal=CHLD", BINARY, *PULL, f"--check=exit {code}", "--server", server.address]
