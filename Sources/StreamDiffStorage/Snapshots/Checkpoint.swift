@@ -60,8 +60,13 @@ package final class Checkpoint: Sendable {
     }
   }
 
-  /// The damage that the snapshot is known to share with the state. Blocks.
+  /// The damage that the snapshot is known to share with the state. Call it after `keyspaces`. Blocks.
   package func sharedDamage() -> String? {
+    for keyspace in refresh.view.stored.keyspaces {
+      do { try refresh.view.checkRoot(of: keyspace.name) } catch {
+        return "a read error may hide a key of keyspace \(keyspace.name): \(error)"
+      }
+    }
     _ = try? store.recheckDamage()
     let known = store.knownDamage
     guard let first = known.files.first else { return known.packs.first?.description }

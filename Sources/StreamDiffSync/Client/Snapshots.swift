@@ -25,10 +25,10 @@ extension StreamDiffClient {
   }
 
   /// As `createSnapshot`, with the number of files in each directory keyspace.
-  package func createCountedSnapshot() async throws(ClientFailure) -> SnapshotManifest {
+  package func createCountedSnapshot() async throws(ClientFailure) -> SnapshotInfo {
     let response = try await snapshotCall("Create", SnapshotRequest(countsFiles: true))
     guard let snapshot = response.snapshots.first else { throw Self.emptyResponse }
-    return snapshot.manifest
+    return snapshot
   }
 
   /// As `snapshots`, with the number of files in each directory keyspace.

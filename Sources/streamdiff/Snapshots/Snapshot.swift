@@ -40,11 +40,15 @@ struct Snapshot: AsyncParsableCommand {
     @OptionGroup var server: ServerOptions
 
     func execute(on connection: Connection) async throws {
-      let manifest = try await connection.withClient { try await $0.createCountedSnapshot() }
-      manifest.warnOfUnfinishedPushes(in: "snapshot \(manifest.index.rawValue)")
-      Output.print(
-        server.json
-          ? JSON.object(manifest.json).text : manifest.text("created snapshot \(manifest.index.rawValue)"))
+      let snapshot = try await connection.withClient { try await $0.createCountedSnapshot() }
+      let name = "snapshot \(snapshot.manifest.index.rawValue)"
+      snapshot.manifest.warnOfUnfinishedPushes(in: name)
+      if let damage = snapshot.damage {
+        Output.complain(
+          "warning: \(name) is damaged on this replica, so a restore from it may fail: \(printable(damage.utf8)); "
+            + "run `streamdiff verify --deep`, and take another snapshot after the repair")
+      }
+      Output.print(server.json ? snapshot.json.text : snapshot.manifest.text("created \(name)"))
     }
   }
 

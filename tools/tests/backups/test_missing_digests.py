@@ -186,7 +186,10 @@ def test_an_unreadable_value_without_a_record_fails_a_snapshot_and_can_be_replac
     flip_in(server.data_dir, value)
     server.start()
     run("put", "other", "value", server=server)
-    snapshot = run_json("snapshot", "create", server=server)["index"]
+    created = run("snapshot", "create", "--json", server=server)
+    snapshot = json.loads(created.stdout)["index"]
+    assert f"snapshot {snapshot} is damaged" in created.stderr
+    assert "may hide a key" in json.loads(created.stdout)["damage"]
     run("pull", tmp_path / "copy.ndjson", "--at", snapshot, server=server, codes=(3,))
     run("snapshot", "export", tmp_path / "backup.sdx", server=server, codes=(3,))
     assert not (tmp_path / "backup.sdx").exists()
