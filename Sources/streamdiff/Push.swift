@@ -25,7 +25,7 @@ struct Push: KeyspaceCommand {
       keyspace has one writer at a time: another push waits, then reads SOURCE again.
 
       Deletions come last, after SOURCE has been read. A push that would delete more than half of the files \
-      or entries in the keyspace, more than half of its records and pieces, or anything because SOURCE is empty, \
+      or entries in the keyspace, by number or for files by size, or anything because SOURCE is empty, \
       changes nothing and exits with 5; renamed files do not count. Files of SOURCE that cannot be read, or that keep \
       changing, are listed, and all others are sent; the push then deletes nothing, and exits with 1.
 

@@ -86,15 +86,15 @@ extension Publish: ShortHelpCommand {
   static let namesOtherOptions = false
   static let commonOptions = [
     "--message", "--via", "--batch", "--bake", "--no-wait", "--timeout", "--exclude", "--dry-run",
-    "--delete-anyway", "--no-keep-base", "--rate-max", "--token-file", "--server", "--repo", "--json",
+    "--delete-anyway", "--rate-max", "--token-file", "--server", "--repo", "--json",
   ]
 }
 
 extension Deploy: ShortHelpCommand {
   static let namesOtherOptions = false
   static let commonOptions = [
-    "--service", "--remove", "--once", "--check", "--exec", "--health", "--shared", "--disposable", "--keep",
-    "--name", "--rate-max", "--token-file", "--server", "--repo", "--json",
+    "--service", "--remove", "--once", "--check", "--exec", "--health", "--shared", "--disposable", "--name",
+    "--rate-max", "--token-file", "--server", "--repo", "--json",
   ]
 }
 

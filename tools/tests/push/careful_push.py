@@ -149,7 +149,7 @@ def guards(server, work):
     require(read(server, "big", "directory", work)["big"] == (work / "big/big").read_text(), "new content did not come")
     (work / "big/big").unlink()
     done = run("push", work / "big", "--keyspace", "big", server=server, codes=(5,))
-    require("pieces" in done.stderr, f"most of the pieces would go: {done.stderr}")
+    require("by size is more than half" in done.stderr, f"most of the bytes would go: {done.stderr}")
 
 
 def cut_guards(server, work):
