@@ -16,7 +16,7 @@ package enum PatternFile {
     let count = fread(&bytes, 1, ExcludeFile.maximumBytes + 1, file)
     guard ferror(file) == 0 else { throw failure() }
     guard count <= ExcludeFile.maximumBytes else {
-      throw ClientFailure(.refused, "\(name) is larger than \(ExcludeFile.maximumBytes >> 20) MiB")
+      throw ClientFailure(.refused, "\(name) is larger than \(ByteSize(UInt64(ExcludeFile.maximumBytes)))")
     }
     do { return try ExcludeFile.patterns(in: Array(bytes[..<count])) } catch {
       throw ClientFailure(.refused, "\(name), \(error)")
