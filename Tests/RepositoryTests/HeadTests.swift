@@ -122,7 +122,9 @@ struct HeadTests {
     let secret = String(decoding: encryption.fileText.dropLast(), as: UTF8.self)
     let pasted = #expect(throws: RepositoryError.self) { try EncryptionKey(file: secret) }
     #expect(pasted?.detail.contains(secret.suffix(20)) == false)
-    #expect("\(expected)".contains("an encryption key") && !"\(expected)".contains("["))
+    // The empty list is that of the spare keys. Any other would be the bytes of a secret.
+    let shown = "\(expected)".replacingOccurrences(of: "[]", with: "")
+    #expect(shown.contains("an encryption key") && !shown.contains("["))
   }
 
   // MARK: Replays

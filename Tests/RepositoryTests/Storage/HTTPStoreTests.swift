@@ -138,7 +138,9 @@ struct HTTPStoreTests {
     ] {
       #expect(try await read(good) == Array("cde".utf8))
     }
-    for short in [reply(206, "cd", range), reply(200, "abc"), reply(416)] {
+    let parts = Script(reply(206, "cd", range), reply(206, "e", [.contentRange: "bytes 4-4/8"]))
+    #expect(try await parts.store().get("a", range: 2..<5) == Array("cde".utf8))
+    for short in [reply(206, "cd", [.contentRange: "bytes 2-3/4"]), reply(200, "abc"), reply(416)] {
       #expect(try await storeErrorCode { try await read(short) } == .truncated)
     }
     for wrong in [reply(206, "abc", [.contentRange: "bytes 0-2/8"]), reply(206, "cdef", range), reply(304)] {

@@ -64,7 +64,7 @@ import Testing
     "a release pairs more than a push, and a single file needs a related name",
     arguments: [
       ("app-2.0rc1.jar", "app-2.0.jar", true, true), ("tzdata2025a", "tzdata2025b", true, true),
-      ("app-1.0-SNAPSHOT/bin/app", "app-1.0/bin/app", true, true), ("a-1.0.dev3/x", "a-1.0b1/x", true, true),
+      ("app-1.0-beta/bin/app", "app-1.0/bin/app", true, true), ("a-1.0.dev3/x", "a-1.0b1/x", true, true),
       ("js/index.BvDSY1aH.js", "js/Mraktzjd.js", false, true), ("app.jar", "backup.jar", false, true),
       ("js/one.js", "lib/two.js", false, false), ("one.js", "two.css", false, false),
       ("server", "client", false, false), ("v1.c", "v1.h", false, false),
