@@ -4,6 +4,8 @@ import argparse
 import json
 import statistics
 import sys
+from collections.abc import Callable
+from operator import itemgetter
 from pathlib import Path
 from typing import Any
 
@@ -11,35 +13,43 @@ sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
 import link_shares
 import links_picture
 from manual_pages import MANUAL
-from ship import LINKS, MAIN_LINK, MAIN_ROWS, RESULTS, ROW_ON_ALL_LINKS, ROWS
+from ship import CHART_ROWS, MAIN_LINK, RESULTS, ROWS
 from streamdiff_tools import main, require
-from updates_picture import Update, save
+from updates_picture import Panel, save
+
+SETTING_TITLES = {
+    "one": f"One machine\nat {MAIN_LINK} Mbit/s",
+    "uplink": "One machine, and an\nuplink of 20 Mbit/s",
+    "ten": f"Ten machines that\nshare {MAIN_LINK} Mbit/s",
+}
 
 
-def medians(name: str, link: int, runs: list[Any]) -> Update:
-    seconds, megabytes = [], []
+def medians(runs: list[Any], name: str, setting: str, figure: Callable[[Any], float]) -> list[float]:
+    """One median for each bar of a group."""
+    values = []
     for run in ("laptop", "fresh", "rsync"):
-        wanted = {"row": name, "link": link, "is_tenth": False, "setting": "one", "run": run}
+        wanted = {"row": name, "link": MAIN_LINK, "is_tenth": False, "setting": setting, "run": run}
         repeats = [each for each in runs if wanted.items() <= each.items()]
-        require(repeats, f"the results lack the run {run} of {name} at {link} Mbit/s; run `tools/bench ship --all`")
-        seconds.append(statistics.median(each["seconds"] for each in repeats))
-        megabytes.append(statistics.median(each["push_bytes"] + each["pull_bytes"] for each in repeats) / 1e6)
-    title = ROWS[name].title if link == MAIN_LINK else f"The same update\nat {link:,} Mbit/s"
-    return Update(title, seconds, megabytes)
+        require(repeats, f"the results lack the run {run} of {name}/{setting}; run `tools/bench ship --all`")
+        values.append(statistics.median(map(figure, repeats)))
+    return values
 
 
 def draw_updates(results: dict[str, Any], png: Path) -> None:
+    def panel(title: str, unit: str, setting: str, figure: Callable[[Any], float]) -> Panel:
+        return Panel(title, unit, [medians(results["runs"], name, setting, figure) for name in CHART_ROWS])
+
+    def megabytes(run: Any) -> float:
+        return float(run["push_bytes"] + run["pull_bytes"]) / 1e6
+
     require(results["scale"] == 1, "the results are of a trial with --scale; run `tools/bench ship` without it")
+    panels = [panel(title, "s", setting, itemgetter("seconds")) for setting, title in SETTING_TITLES.items()]
+    panels.append(panel("Bytes of both hops,\nfor one machine", "MB", "one", megabytes))
     caption = (
-        f"Publisher and machine are behind {MAIN_LINK} Mbit/s and 20 ms, "
-        f"and share {results['cores']} {results['processor']} cores with the server."
+        "Time from publish to the last machine's switch, with a round trip of 20 ms. "
+        f"All hosts share {results['cores']} {results['processor']} cores."
     )
-    updates = [
-        medians(name, link, results["runs"])
-        for name in MAIN_ROWS
-        for link in (LINKS if name == ROW_ON_ALL_LINKS else [MAIN_LINK])
-    ]
-    save(updates, caption, png)
+    save([ROWS[name].title for name in CHART_ROWS], panels, caption, png)
 
 
 def draw_links(results: dict[str, Any], png: Path) -> None:

@@ -10,8 +10,8 @@ from a new server, sends the first version over the link, and ends with a compar
   base      as laptop, with --base: a copy of the old version that the client has never scanned
   rollback  `rollback` after the last of those modes
 
-By default it measures `line`, `json`, `libraries` and `jar` at 200 Mbit/s. --all adds the rows that `tools/bench chart`
-draws, `libraries` at the other rates, a tenth of `files` and `weights`, and the trees in the other settings:
+By default it measures `line`, `json`, `libraries` and `jar` at 200 Mbit/s. --all adds the larger rows, `libraries` at
+the other rates, a tenth of `files` and `weights`, and the rows of `tools/bench chart` in the other settings:
 
   one       one machine; the targets are for its medians at 200 Mbit/s
   uplink    the client uploads at 20 Mbit/s
@@ -148,7 +148,7 @@ SCALED_ROWS = ("files", "weights")
 # In Mbit/s.
 MAIN_LINK = 200
 LINKS = (MAIN_LINK, 20, 1000)
-TREE_ROWS = ("django", "json", "libraries")
+CHART_ROWS = ("django", "json-large", "libraries", "jar")
 RESULTS = ROOT / ".build/ship.json"
 
 # The bounds for the weights with a base.
@@ -202,7 +202,7 @@ def plan(options: argparse.Namespace) -> list[Case]:
     ]
     if options.all:
         others = [setting for setting in SETTINGS if setting not in options.settings]
-        cases += [Case(name, MAIN_LINK, setting=setting) for name in TREE_ROWS for setting in others]
+        cases += [Case(name, MAIN_LINK, setting=setting) for name in CHART_ROWS for setting in others]
         cases += [Case(ROW_ON_ALL_LINKS, link) for link in LINKS if link not in options.links]
     if options.scaling:
         scaled = [case for case in cases if ROWS[case.row].is_scalable]
