@@ -71,19 +71,26 @@ extension DeploymentMachine {
     }
     failures.forget(\.exec)
     if failure?.stage == .exec { failure = nil }
-    if let rejection {
-      if site.record.attempts.secondChance == .init(content: rejection.content, isUsed: false) {
-        takeSecondChance()
-      }
+    if rejection != nil {
+      if owesSecondChance { takeSecondChance() }
     } else if isRunning(site.record.attempts.secondChance?.content) {
       site.record.attempts.secondChance = nil
     }
     return .prune(previous: round.previous)
   }
 
+  /// Whether the good tree has failed since a version that is still rejected. While a candidate is tried, that may be the
+  /// channel's version.
+  var owesSecondChance: Bool {
+    guard let chance = site.record.attempts.secondChance, !chance.isUsed else { return false }
+    return chance.content == rejection?.content || site.record.failures.rejection(of: chance.content) != nil
+  }
+
   /// The good tree works again, so the rejected version may have failed for the same outside reason.
   private mutating func takeSecondChance() {
+    let excused = site.record.attempts.secondChance?.content
     site.record.attempts.secondChance?.isUsed = true
+    site.record.failures.rejections.removeAll { $0.content == excused }
     site.record.rejection = nil
     if case .finish(.refused(.switchHeld, _)) = round.next { round.next = .finish(.withdrawn) }
   }
@@ -100,7 +107,7 @@ extension DeploymentMachine {
       tree: current.name, failure: mayGoBack ? reason : nil, time: now)
     failures.replace(\.exec, by: exec, at: current.offer.content)
     if let rejection {
-      if mayGoBack, site.record.attempts.secondChance?.content != rejection.content {
+      if mayGoBack, !owesSecondChance, site.record.attempts.secondChance?.content != rejection.content {
         site.record.attempts.secondChance = .init(content: rejection.content, isUsed: false)
       }
       let hasChance = site.record.attempts.secondChance?.isUsed == false

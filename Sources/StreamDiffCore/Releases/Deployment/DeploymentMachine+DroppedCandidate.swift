@@ -25,6 +25,10 @@ extension DeploymentMachine {
       return
     }
     let target = round.target?.content
+    // The channel has moved to the candidate, which has failed in the same outage as its predecessor.
+    if owesSecondChance, let rejection, rejection.content == target {
+      site.record.attempts.secondChance = .init(content: rejection.content, isUsed: false)
+    }
     site.record.failures.rejections.removeAll { $0.content != target }
     guard !isOnTrial, !mustGoBack, let known = site.record.failures.rejections.popLast() else { return }
     site.record.rejection = known

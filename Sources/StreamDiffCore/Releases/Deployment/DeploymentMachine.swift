@@ -254,7 +254,7 @@ package struct DeploymentMachine: Sendable {
     if let rejection, !round.isCandidate || rejection.content != turns.channel?.named {
       guard rejection.content != content else { return keepRejecting(rejection) }
       site.record.rejection = nil
-      site.record.attempts.secondChance = nil
+      if !owesSecondChance { site.record.attempts.secondChance = nil }
     }
     guard hasTarget, !isHeldByHalt else { return .finish(.noTarget(isComplete: !owesExec)) }
     if let end = concludeRollout() ?? leaveDroppedCandidate() { return end }

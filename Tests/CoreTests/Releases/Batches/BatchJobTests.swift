@@ -252,6 +252,26 @@ import Testing
   }
 
   @Test(
+    "a healed machine takes the channel's version, whenever it heals after a candidate has failed on it",
+    arguments: [0, 1], [0, 2, 10, 30, 60, 120])
+  func healedMachine(maximumFailures: Int, secondsUntilHealed: Int) throws {
+    fleet.hosts[1].service.isSick = true
+    try publish(inBatches: false)
+    try fleet.run(for: 3 * Int(BatchHost.startTimeout.components.seconds))
+    try #require(running == [3, 2, 3])
+    try fleet.release(
+      .works, BatchPolicy(size: .machines(1), bake: .seconds(5), maximumFailures: maximumFailures))
+    try fleet.run { $0.hosts[1].running == 4 }
+    try fleet.run { $0.hosts[1].running == 2 }
+    try fleet.run(for: secondsUntilHealed)
+    fleet.hosts[1].service.isSick = false
+    try fleet.finish()
+    try fleet.run(for: 30)
+    #expect(fleet.group.named.version == (maximumFailures == 0 ? 3 : 4))
+    #expect(running.allSatisfy { $0 == fleet.group.named.version })
+  }
+
+  @Test(
     "a rollback skips a version on which the machines were unhealthy, if an earlier one is retained",
     arguments: [ServiceBehavior.works, .doesNotStart], [false, true])
   func unhealthyVersion(next: ServiceBehavior, retainsEarlier: Bool) throws {
