@@ -75,7 +75,7 @@ extension Connection {
       "to go forward, publish a fix; to switch them to v\(number) anyway, run \(verb("rollback", "\(name):\(channel)", "--to", "v\(number)")), "
         + "which moves all at once unless you add --batch"
     case .retryMachines(let channel):
-      "they switch when they can, and \(verb("rollout", "retry", "--in", "\(name):\(channel)")) tries at once"
+      "a machine switches when it can, and \(verb("rollout", "retry", "--in", "\(name):\(channel)")) tries at once"
     case .approveVersion(let number): "add --if-version v\(number) to promote it anyway"
     case .publishFirstVersion: "\(verb("publish", "SOURCE", name)) creates one, unless it holds plain keys"
     case .deployMachine(let channel): "run \(verb("deploy", "\(name):\(channel)", "DEST")) on one"

@@ -71,7 +71,9 @@ struct ChannelStatusOutput {
     let rows: [[String]] = overview.latestMoves.map { each in
       var change = (each.move.from.map { "v\($0) -> " } ?? "") + "v\(each.move.to)"
       if each.isRollback { change += " rollback" }
-      if each.hasFailures { change += " (failed)" }
+      if each.failures > 0 {
+        change += " (failing on \(each.failures) \(each.failures == 1 ? "machine" : "machines"))"
+      }
       return [
         Self.age(each.move.time), each.channel, change, Self.author(each.move.writer),
         Self.subject(of: each.message),
@@ -182,7 +184,7 @@ extension ChannelOverview.Move {
     return .object([
       ("channel", .string(channel)), ("from", from), ("to", .number(move.to)),
       ("time", .string(readable(timestamp: move.time))), ("rollback", .bool(isRollback)),
-      ("failed", .bool(hasFailures)), ("writer", .string(move.writer)), ("message", .string(message)),
+      ("failed", .bool(failures > 0)), ("writer", .string(move.writer)), ("message", .string(message)),
     ])
   }
 }

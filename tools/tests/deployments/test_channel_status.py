@@ -42,7 +42,7 @@ def test_a_failed_release_is_shown_with_the_command_that_undoes_it(publish, tmp_
     text = command("status", "site").stdout
     assert text.startswith("site: 1 machine (1 failed)\n")
     assert re.search(r"^stable +v2 .* ago +1 on v1 +A bad one\ncanary +v3 .*Next\n\n", text, re.M)
-    assert "check of v2" in text and "v1 -> v2 (failed)" in text
+    assert "check of v2" in text and "v1 -> v2 (failing on 1 machine)" in text
     assert text.replace("\n", "").isprintable()
 
     command(*shlex.split(re.search(r"To go back: +streamdiff (.*)", text)[1]))

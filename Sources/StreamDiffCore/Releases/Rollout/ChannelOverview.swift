@@ -16,8 +16,8 @@ package struct ChannelOverview: Sendable {
   package struct Move: Sendable {
     package let channel: String
     package let move: VersionLog.Move
-    /// Whether a machine of the channel still reports a failure of the version to which the move has led.
-    package let hasFailures: Bool
+    /// The machines of the channel that now report a failure of the version to which the move has led.
+    package let failures: Int
     /// The move's message, or else that of the version that it has released.
     package let message: String
 
@@ -132,7 +132,7 @@ package struct ChannelOverview: Sendable {
       if message.isEmpty, !move.withdraws { message = version(move.to)?.message ?? "" }
       let name = channels[index].name
       latest.append(
-        Move(channel: name, move: move, hasFailures: hasFailures(move.to, on: name), message: message))
+        Move(channel: name, move: move, failures: failures(of: move.to, on: name), message: message))
     }
     return latest
   }
@@ -163,12 +163,12 @@ package struct ChannelOverview: Sendable {
       return rollout.phase == .advancing
     }
     guard let last = channel.moves.first, last.from != nil, !last.withdraws else { return false }
-    return hasFailures(last.to, on: channel.name)
+    return failures(of: last.to, on: channel.name) > 0
   }
 
-  private func hasFailures(_ number: UInt64, on channel: String) -> Bool {
+  private func failures(of number: UInt64, on channel: String) -> Int {
     let root = version(number)?.root
-    return reports.machines.contains { machine in
+    return reports.machines.count { machine in
       guard machine.position.channel == channel, let failure = machine.held.report.failure,
         failure.stage != .held, let content = failure.content, content.version == number
       else { return false }

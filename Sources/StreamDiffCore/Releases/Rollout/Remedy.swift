@@ -40,7 +40,7 @@ package enum Remedy: Hashable, Sendable, CustomStringConvertible {
     case .chooseVersion: "name a retained version"
     case .finishReturn(_, let number): "a rollback to v\(number) switches them at once"
     case .leaveHalt(_, let number): "publish a fix, or roll back to v\(number) to switch them anyway"
-    case .retryMachines: "they switch when they can, and `streamdiff rollout retry` tries at once"
+    case .retryMachines: "a machine switches when it can, and `streamdiff rollout retry` tries at once"
     case .approveVersion(let number): "approve v\(number) to promote it anyway"
     case .publishFirstVersion: "publish the first one"
     case .deployMachine(let channel): "deploy \(channel) on a machine"
