@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from background_command import BackgroundCommand
+from idle_processes import wait_until_idle
 from proxy_faults import Hold
 from streamdiff_tools import run, run_json
 from tcp_proxy import Proxy
@@ -45,6 +46,8 @@ def held_within_large_file(source, server):
         with BackgroundCommand(source.parent, "push", source, *flags, server=proxy) as push:
             hold.wait()
             push.wait_until(lambda: described(server).get("bytes", 0) > MIB, "pieces of the large file")
+            # A scan that is still filling its buffers could read a file that the test has only half rewritten.
+            wait_until_idle(push.process.pid)
             assert bytes_read(push) < LARGE_BYTES
             yield push, hold
 
