@@ -572,7 +572,7 @@ DEPLOYMENT_RULES = [
     ("there is no last resort", "Releases/Deployment/DeploymentMachine+Commands", "case (.fetch, _) where round.goodEdits != nil: return .goBack(.editedTree)", ""),
     ("starts are not counted", "Releases/Deployment/AttemptRecord", "isAllowed ? earlier + 1 :", "isAllowed ? 1 :"),
     ("a clean stop counts as a start", "Releases/Deployment/DeploymentMachine+Commands", "if let command = action.command { site.record.attempts.cancel(command) }", ""),
-    ("a bad hour rejects a version", "Releases/Deployment/DeploymentMachine+Commands", "        takeSecondChance()", ""),
+    ("a bad hour rejects a version", "Releases/Deployment/DeploymentMachine+Commands", "if owesSecondChance { takeSecondChance() }", ""),
     ("second chances never end", "Releases/Deployment/DeploymentMachine+Commands", "site.record.attempts.secondChance?.isUsed = true", ""),
     ("an undone version goes live", "Releases/Deployment/DeploymentMachine", "round.isEarly && round.isOvertaken", "false"),
     ("a newer version waits anew", "Releases/Deployment/DeploymentMachine", "      deadline?.content = nil", "      deadline = nil"),
