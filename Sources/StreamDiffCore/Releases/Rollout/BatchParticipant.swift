@@ -7,6 +7,8 @@ struct BatchParticipant {
   let standing: TurnReport.Standing
   /// On the way back, whether its service was down before its switch. It then neither holds nor halts the others.
   let isAlreadyDown: Bool
+  /// Whether the dropped candidate has failed on it, so that it has gone back without a turn.
+  let hasLeftCandidate: Bool
 
   init?(_ machine: RolloutStatus.Machine, _ presence: Presence, in rollout: BatchRollout) {
     let report = machine.held.report
@@ -25,9 +27,9 @@ struct BatchParticipant {
     } else {
       standing = machine.state == .current ? .done : .preparing
     }
-    // A machine of release 0.7.0 does not tell, but its place shows its health, and its failure a candidate that it has left.
-    let hasLeftCandidate =
+    hasLeftCandidate =
       rollout.isDropped && report.failure?.stage == .exec && report.failure?.content == rollout.content
+    // A machine of release 0.7.0 does not tell, but its place shows its health, and its failure a candidate that it has left.
     let seemsDown = !turn.wasHealthy || hasLeftCandidate
     isAlreadyDown = rollout.phase != .advancing && knowsPhase && (turn.isAlreadyDown ?? seemsDown)
   }

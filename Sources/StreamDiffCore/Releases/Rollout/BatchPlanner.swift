@@ -28,6 +28,8 @@ package struct BatchPlanner: Sendable {
     var down: Set<UInt64> = []
     /// Since when a return waits only for such machines.
     var returnedSince: Duration?
+    /// When the first batch of a return was due.
+    var returnDue: Duration?
     var incompleteSince: Duration?
     var bakeEnd: Duration?
   }
@@ -37,6 +39,8 @@ package struct BatchPlanner: Sendable {
   private static let checkTime: Duration = .seconds(10)
   /// How long the end of a return waits for machines that were already down, so that the job can tell whether they are back.
   private static let recoveryTime: Duration = .seconds(30)
+  /// How long the first batch of an automatic return waits for machines that have left the candidate by themselves.
+  private static let restartTime: Duration = .seconds(10)
 
   private let start: Duration
   private var memory: Memory
@@ -78,6 +82,7 @@ package struct BatchPlanner: Sendable {
     memory.bakeEnd = bakeEnd
     guard unfinished.isEmpty, now >= bakeEnd else { return nil }
     if waitsForChecks(of: fleet, in: rollout, now: now) { return nil }
+    if waitsForRestarts(of: fleet, in: rollout, now: now) { return nil }
     if let cursor = nextBatch(of: rollout, fleet) { return .open(cursor) }
     if rollout.phase == .advancing { return endOfRelease(rollout, fleet, now: now) }
     return rollout.isDropped && waitsForRecovery(of: fleet, now: now) ? nil : .finish
@@ -102,6 +107,17 @@ package struct BatchPlanner: Sendable {
       return machine.held.report.isChanging || machine.isWaiting
     }
     return isRecovering && now - since < Self.recoveryTime
+  }
+
+  /// A machine on which the candidate has failed is usually back within seconds. Until then, a small fleet has none to spare.
+  private mutating func waitsForRestarts(of fleet: [Participant], in rollout: BatchRollout, now: Duration)
+    -> Bool
+  {
+    guard rollout.isDropped, !rollout.isOperatorsWayBack, rollout.cursor.batch == 0 else { return false }
+    let since = memory.returnDue ?? now
+    memory.returnDue = since
+    return now - since < Self.restartTime
+      && fleet.contains { $0.isPresent && $0.hasLeftCandidate && $0.held.report.isChanging }
   }
 
   /// A quick `--check` that fails on any machine then restarts no service.

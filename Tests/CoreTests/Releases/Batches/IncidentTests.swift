@@ -91,6 +91,19 @@ import Testing
     #expect(try secondsToReturn(without: sick) < 20)
   }
 
+  @Test("the return stops no other machine while the failed one restarts its good version within seconds")
+  func slowRestart() throws {
+    let switched = try release(untilBatch: 3)
+    let last = try #require(fleet.hosts.indices.first { !switched.contains($0) })
+    fleet.hosts[last].service.isSick = true
+    fleet.behaviors[2] = .doesNotStart
+    try fleet.run { $0.group.rollout?.isDropped == true }
+    try fleet.run(for: 6)
+    #expect(running.count { $0 == 2 } == 3 && serving == 3)
+    fleet.hosts[last].service.isSick = false
+    #expect(try secondsToReturn(without: last) < 14)
+  }
+
   @Test("a machine that falls sick holds the automatic return for 30 s of failed checks")
   func sickAfterBake() throws {
     let sick = try release(untilBatch: 3)[0]
