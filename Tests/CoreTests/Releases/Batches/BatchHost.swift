@@ -52,7 +52,8 @@ struct BatchHost {
   }
 
   var isUp: Bool { !isDead && !hasEnded }
-  var running: UInt64? { site.current?.offer.content.version }
+  /// The optimizer of Swift 6.3.1 crashes if it inlines this into a loop over hosts.
+  @inline(never) var running: UInt64? { site.current?.offer.content.version }
   /// `nil` from a switch until its command and its first check have succeeded.
   var serviceStart: Duration? { service.start }
   var starts: Int { service.launches }
