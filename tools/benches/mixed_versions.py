@@ -306,7 +306,6 @@ CHECKS = [
         ("verbs with a repository: old readers", mixed_repositories.check_old_readers, (OLD,)),
         ("tokens: old setup", mixed_verbs.check_tokens, (OLD, NEW)),
         ("tokens: new setup", mixed_verbs.check_tokens, (NEW, OLD)),
-        ("tokens: records beside an old member", mixed_tokens.check_old_member, (OLD,)),
         ("tokens: joined and restored setups", mixed_verbs.check_later_setups, (OLD,)),
         ("saved patches in either release", mixed_patches.check_continued_steps, (OLD, NEW)),
         ("backups with gaps: old client", mixed_damage.check_gaps, (OLD,)),
@@ -331,11 +330,12 @@ CHECKS = [
         ("the guard of a patch: --prefix", mixed_verdicts.check_prefix, (OLD,)),
         ("the guard of a patch: --follow", mixed_verdicts.check_follow, (OLD,)),
     ),
-    # These need a release with the verbs, but without rollouts in batches.
+    # These need a release with the verbs, but without token records and rollouts in batches.
     *for_releases(
         V0_6,
         V0_6,
         ("mirror: a channel and an old server or machine", mixed_mirrors.check_channel, (OLD,)),
+        ("tokens: records beside an old member", mixed_tokens.check_old_member, (OLD,)),
         ("batches: old machines", mixed_batches.check_old_machines, (OLD,)),
         ("batches: an old client steps in", mixed_batches.check_old_client, (OLD,)),
         ("batches: an old server refuses", mixed_batches.check_old_server, (OLD,)),
