@@ -23,13 +23,21 @@ def write_lines(path: Path, files: Files) -> Path:
     return path
 
 
+def loss_in(refusal: str) -> str:
+    """Release 0.7.0 counts a loss by size in records and pieces, and later ones in files."""
+    loss = refusal.partition("this would delete")[2].partition(";")[0]
+    require(loss, f"no refusal of the guard: {refusal}")
+    return "by size" if "records and pieces" in loss or "by size" in loss else loss
+
+
 def outcome(binary: Path, server: Server, base: Path, source: object, name: str, flags: list[str]) -> dict[str, Any]:
     place = ["--keyspace", name, *(["--atomic"] if "--atomic" in flags else [])]
     run("push", base, *place, server=server)
     push = ["push", source, "--base", base, "--keyspace", name, "--json", *flags]
     done = run(*push, server=server, binary=binary, codes=(0, REFUSED))
     if done.returncode:
-        return {"refusal": done.stderr.splitlines()[-1]}
+        refusal = done.stderr.splitlines()[-1]
+        return {"refusal": loss_in(refusal), "is_unchanged": "nothing has been changed" in refusal}
     return {field: json.loads(done.stdout).get(field) for field in FIELDS}
 
 
@@ -86,7 +94,7 @@ def followed_outcome(binary: Path, server: Server, update: Update, folder: Path)
 
         wait_until(lambda: push.lines()[1:] or refusals(), 60, f"the second round in {folder}")
         if refusals():
-            return {"refusal": refusals()[0].partition("this would delete")[2].partition(";")[0]}
+            return {"refusal": loss_in(refusals()[0])}
         return {field: push.lines()[1].get(field) for field in FIELDS}
 
 
