@@ -188,6 +188,8 @@ extension DeploymentMachine {
 
   private mutating func stayOnFailedTree() -> Action {
     site.record.rejection = nil
+    // Nothing has stopped the candidate's service, so it needs no restart.
+    if round.isLeavingCandidate, execFailure == nil { site.record.trial?.hasStarted = true }
     return .prune(previous: round.previous)
   }
 }

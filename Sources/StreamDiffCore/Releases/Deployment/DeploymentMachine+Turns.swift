@@ -101,6 +101,12 @@ extension DeploymentMachine {
     outage.noteStart(in: phase)
   }
 
+  /// A service that has recovered on another version than the goal has something to lose by its next switch.
+  mutating func noteRecovery() {
+    guard turns.wasDownAtStart, let standing = turnReport?.standing else { return }
+    if standing == .preparing || standing == .ready { turns.wasDownAtStart = false }
+  }
+
   /// Whether the running command keeps the machine from using its turn for the candidate.
   package var isMissingTurn: Bool {
     guard let candidate = turns.rollout?.candidate, hasTurn else { return false }

@@ -182,6 +182,7 @@ package struct DeploymentMachine: Sendable {
     let planned = starting(next(after: event, now), now)
     trackHealth(hasExecuted: action == .exec, now)
     action = planned.command == nil ? starting(resumingExec(before: planned, now), now) : planned
+    noteRecovery()
     guard case .finish(let outcome) = action else { return }
     if let targetFailure = round.targetFailure { failure = targetFailure }
     if outcome == .withdrawn {

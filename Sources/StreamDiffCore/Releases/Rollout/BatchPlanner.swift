@@ -24,7 +24,7 @@ package struct BatchPlanner: Sendable {
     var failures: [UInt64: Failure] = [:]
     /// The machines for which no batch waits any more.
     var abandoned: Set<UInt64> = []
-    /// The machines that were already down. A restart of their process does not change that.
+    /// The machines that were already down. A restart of their process does not change that, but a recovery does.
     var down: Set<UInt64> = []
     /// Since when a return waits only for such machines.
     var returnedSince: Duration?
@@ -206,6 +206,8 @@ package struct BatchPlanner: Sendable {
 
   private mutating func noteReport(of machine: Participant, in rollout: BatchRollout) {
     if machine.isAlreadyDown, !machine.isWaiting { memory.down.insert(machine.turn.key) }
+    // On the way back, only a machine that serves waits for a turn.
+    if machine.knowsPhase, machine.isWaiting, !machine.isAlreadyDown { memory.down.remove(machine.turn.key) }
     guard machine.standing == .failed else { return }
     // A machine that keeps serving, on the candidate or on its good tree, is no reason to leave the others on the candidate.
     if rollout.isDropped, !machine.held.report.hasFailedStart { return }

@@ -104,6 +104,38 @@ import Testing
     #expect(try secondsToReturn(without: last) < 14)
   }
 
+  @Test("machines that were down, and have recovered on another version, switch one at a time")
+  func recoveredBeforeTurn() throws {
+    func setSick(_ isSick: Bool) { for index in 0...1 { fleet.hosts[index].service.isSick = isSick } }
+    setSick(true)
+    try publish(.doesNotStart)
+    try fleet.run(for: 6)
+    let fix = try fleet.group.push()
+    try fleet.change { try $0.rollBack(to: fix, policy) }
+    try fleet.run { $0.seen.contains("already down") }
+    setSick(false)
+    try fleet.run { $0.hosts[0...1].allSatisfy { $0.running == 1 && $0.serviceStart != nil } }
+    // The first of them to switch now stays down.
+    setSick(true)
+    try fleet.run(for: 25)
+    #expect(running[0...1].count { $0 == fix } == 1)
+  }
+
+  @Test("a machine that cannot leave a dropped candidate does not restart its service")
+  func noWayBack() throws {
+    let stuck = try release(untilBatch: 1)[0]
+    var trees = fleet.hosts[stuck].trees
+    trees.removeGoodTree(of: fleet.hosts[stuck].site)
+    trees.isFull = true
+    fleet.hosts[stuck].trees = trees
+    let starts = fleet.hosts[stuck].starts
+    try fleet.change { try $0.move(to: nil) }
+    try fleet.finish()
+    #expect(running[stuck] == 2 && fleet.hosts[stuck].starts == starts)
+    fleet.hosts[stuck].repair(now: fleet.now)
+    try fleet.run { $0.hosts[stuck].running == 1 }
+  }
+
   @Test("a machine that falls sick holds the automatic return for 30 s of failed checks")
   func sickAfterBake() throws {
     let sick = try release(untilBatch: 3)[0]
