@@ -24,18 +24,39 @@ package struct ClockVerdict: Hashable, Sendable {
 /// The last time of day that each other member has reported.
 ///
 /// A report is carried forward on the monotonic clock, so a jump of this member's own time of day shows at once. A report that
-/// was delayed makes its sender look slow, which can only postpone a deletion.
+/// was delayed makes its sender look slow, and a TTL that counts from it would end early. A step back therefore counts only
+/// when later reports confirm it.
 package struct MemberClocks: Sendable {
+  private struct Report {
+    let time: KeyDeadline
+    let received: Duration
+
+    func estimate(at now: Duration) -> KeyDeadline { time + max(.zero, now - received) }
+  }
+
   /// Members report twice a second.
   private static let lifetime = Duration.seconds(3)
+  /// The variation of delays that needs no confirmation.
+  private static let jitter: Duration = .milliseconds(500)
+  /// Reports that have waited during a pause arrive together, so they cannot confirm each other.
+  private static let confirmation: Duration = .seconds(1)
 
-  private var reports: [NodeID: (time: KeyDeadline, received: Duration)] = [:]
+  private var reports: [NodeID: Report] = [:]
+  private var unconfirmed: [NodeID: Report] = [:]
   private let tolerance: Duration
 
   package init(tolerance: Duration) { self.tolerance = tolerance }
 
   package mutating func heard(_ time: KeyDeadline, from member: NodeID, now: Duration) {
-    reports[member] = (time, now)
+    let report = Report(time: time, received: now)
+    if let last = reports[member], last.estimate(at: now) - time > Self.jitter {
+      guard let first = unconfirmed[member], case let offset = first.estimate(at: now) - time,
+        max(offset, .zero - offset) <= Self.jitter
+      else { return unconfirmed[member] = report }
+      guard now - first.received >= Self.confirmation else { return }
+    }
+    unconfirmed[member] = nil
+    reports[member] = report
   }
 
   /// - Parameter own: the time of day of `node`, which is this member.
@@ -43,7 +64,7 @@ package struct MemberClocks: Sendable {
     -> ClockVerdict
   {
     func estimate(_ member: NodeID) -> KeyDeadline? {
-      member == node ? own : reports[member].map { $0.time + max(.zero, now - $0.received) }
+      member == node ? own : reports[member]?.estimate(at: now)
     }
     func current(_ member: NodeID) -> KeyDeadline? {
       member == node || reports[member].map { now - $0.received < Self.lifetime } == true

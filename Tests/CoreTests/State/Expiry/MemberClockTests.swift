@@ -58,6 +58,30 @@ struct MemberClockTests {
     }
   }
 
+  /// The leader's clock is a day behind, and the third voter is down. Each report is sent and received at a true time.
+  private func origin(after reports: [(sent: Double, received: Double)]) -> KeyDeadline? {
+    var clocks = MemberClocks(tolerance: .seconds(2))
+    for (sent, received) in reports {
+      clocks.heard(Self.noon + .seconds(sent), from: NodeID(2), now: .seconds(received))
+    }
+    let members = Members(voters: [1, 2, 3].map { NodeID($0) })
+    let now = Duration.seconds(reports.last!.received)
+    return clocks.verdict(on: Self.noon + .seconds(-Self.day), of: NodeID(1), among: members, now: now).origin
+  }
+
+  @Test("reports that have waited during a pause shorten no TTL")
+  func delayedReports() {
+    #expect(origin(after: [(0, 0), (0.5, 2.5), (1, 2.5)]) == Self.noon + .milliseconds(2500))
+    #expect(origin(after: [(0, 0), (0.5, 9), (1, 9)]) == nil)
+    #expect(origin(after: [(0, 0), (0.5, 9), (9, 9)]) == Self.noon + .seconds(9))
+  }
+
+  @Test("a clock that was set back counts after a second")
+  func correctedClock() {
+    #expect(origin(after: [(60, 0), (0.5, 0.5), (1, 1)]) == Self.noon + .seconds(61))
+    #expect(origin(after: [(60, 0), (0.5, 0.5), (1, 1), (1.5, 1.5)]) == Self.noon + .milliseconds(1500))
+  }
+
   @Test("old reports confirm nothing")
   func unknown() {
     let verdict = verdict(own: 0, [0, nil], silent: [0])
