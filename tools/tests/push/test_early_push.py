@@ -197,6 +197,40 @@ def test_a_file_that_changes_before_it_is_sent_is_read_again(late, source, serve
     assert_complete(source, server)
 
 
+@pytest.mark.parametrize("flags", [[], ["--atomic"]], ids=["plain", "atomic"])
+def test_a_file_that_was_read_before_its_writer_had_written_is_read_again(held, source, server, flags):
+    with (source / "a/nothing").open("wb") as writer, held(source, *flags) as push:
+        push.command.wait_until(lambda: drafted_bytes(server) > 4_000_000, "the files after the empty one")
+        writer.write(b"the new content")
+        writer.close()
+        assert push.finish() == 0, push.errors
+    assert (push.summary["entries_changed"], push.errors) == (FILES, "")
+    assert push.summary.get("version") == (1 if flags else None)
+    assert_complete(source, server)
+
+
+def test_an_update_sends_the_rest_of_a_file_that_was_half_written(held, source, server):
+    (source / "z-held").rename(source / "z")
+    run("push", source, server=server)
+    (source / "z").rename(source / "z-held")
+    with (source / "large-0").open("wb", buffering=0) as writer:
+        writer.write(random.Random(3).randbytes(LARGE_BYTES))
+        with held(source) as push:
+            push.command.wait_until(lambda: push.has_scanned("large-0"), "the scan of the first half")
+            writer.write(b"the second half")
+            writer.close()
+            assert push.finish() == 0, push.errors
+    assert push.errors == ""
+    assert_complete(source, server)
+
+
+def test_a_push_warns_of_a_file_that_stays_open(source, server):
+    with (source / "a.log").open("ab"):
+        assert "still writing a.log, so" in run("push", source, server=server).stderr
+    assert_complete(source, server)
+    assert run("push", source, server=server).stderr == ""
+
+
 def test_a_cut_connection_is_continued_by_comparison(held, source, server):
     hold = Hold(4_000_000)
     with Proxy(server.address, hold) as proxy, held(source, through=proxy) as push:

@@ -60,6 +60,8 @@ package struct PushMachine: Sendable {
     case foundArchive
     /// The scan has read a file that was being written, and has waited for its writer.
     case foundUnfinishedFile
+    /// A file has changed since the scan read it.
+    case foundChangedFile
     case planned(source: Digest, isDirectory: Bool, Baseline?)
     case judged(passes: Bool)
     /// - Parameter receiverRoot: where the last connection has found the receiver.
@@ -107,6 +109,7 @@ package struct PushMachine: Sendable {
     switch (action, event) {
     case (_, .failed(let fault)): return recover(from: fault)
     case (.scan, .done), (.renew, .done): return .plan(needsNewSession: false)
+    case (.scan, .foundChangedFile): return .renew
     case (.scan, .foundUnfinishedFile), (.renew, .foundUnfinishedFile), (.wait, .done):
       return .scan(asArchive: isArchive)
     case (.scan(asArchive: false), .foundArchive), (.readFormat, .foundArchive):

@@ -21,12 +21,12 @@ struct UnfinishedFile: Error, Sendable {
   ///   - time: in Unix nanoseconds. Files that have not changed since then are left out.
   ///   - trace: what inotify has seen, for a file that cannot be asked.
   init?(
-    in content: DirectoryContent, at location: TreeLocation, changedSince time: UInt64,
+    among entries: some Sequence<DirectoryEntry>, at location: TreeLocation, changedSince time: UInt64,
     trace: ([UInt8]) -> WriterTraces.Trace
   ) {
     guard let tree = try? RootedDirectory(opening: location) else { return nil }
     var verdict = Verdict.open
-    let found: DirectoryEntry? = content.entries.first { entry in
+    let found: DirectoryEntry? = entries.first { entry in
       guard entry.kind == .file, let stamp = entry.stamp, stamp.changed >= time else { return false }
       // In this order, a writer that closes the file meanwhile is seen by one test or the other.
       verdict = Self.verdict(on: entry.path, in: tree, trace)

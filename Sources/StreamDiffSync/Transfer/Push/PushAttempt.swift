@@ -116,6 +116,7 @@ struct PushAttempt {
   /// Reads the files again that have changed since they were scanned.
   /// - Returns: `false` if the session cannot continue with them.
   mutating func renew(_ client: any PushClient) async throws -> Bool {
+    early?.abandon()
     guard let renewed = try await ClientFailure.readingSource(local.renewed) else { return false }
     local = renewed
     log.beginAgain(without: local.unread.map(\.path))

@@ -22,6 +22,7 @@ struct PushDriver {
   private var attempt: PushAttempt?
   private var progress: Progress = Progress()
   private var lastError: (any Error)?
+  private var hasWarnedOfWriter: Bool = false
 
   /// What the push has found since its last `plan`.
   private struct Progress {
@@ -169,11 +170,29 @@ struct PushDriver {
   }
 
   private mutating func checkWriters(of attempt: PushAttempt) async throws -> PushMachine.Event {
+    if options.cache.watched == nil { return await checkRecentWrites(of: attempt) }
     guard !onlyCompares,
       try await transfer.waitsForWriter(of: attempt.local, scannedFrom: scanStart, previous, client)
     else { return .done }
     scanStart = UnfinishedFile.now
     return .foundUnfinishedFile
+  }
+
+  /// Has finished files read once more, and warns of those whose writers go on.
+  private mutating func checkRecentWrites(of attempt: PushAttempt) async -> PushMachine.Event {
+    guard !options.refusesUnfinishedFiles, !options.isDryRun, !hasWarnedOfWriter,
+      case .directory(let source) = attempt.local
+    else { return .done }
+    let writes = await FileThreads.run { [scanStart] in RecentWrites(in: source, scannedFrom: scanStart) }
+    if machine.action != .renew, !writes.rewritten.isEmpty {
+      writes.rewritten.forEach(source.noteChange)
+      return .foundChangedFile
+    }
+    if let warning = writes.warning {
+      observer.warn(warning)
+      hasWarnedOfWriter = true
+    }
+    return .done
   }
 
   private mutating func plan(_ attempt: inout PushAttempt) async throws -> PushMachine.Event {

@@ -107,6 +107,15 @@ private struct SimulatedPush {
     }
   }
 
+  @Test("a file that has changed since the scan is read again before anything is planned")
+  func changedFile() {
+    var machine = PushMachine(PushMachine.Settings())
+    machine.step(.foundChangedFile)
+    #expect(machine.action == .renew)
+    machine.step(.done)
+    #expect(machine.action == .plan(needsNewSession: false))
+  }
+
   @Test("only a release that cannot rely on its session compares first")
   func withoutFaults() throws {
     let (direct, judged) = ("scan plan send finish", "scan plan judge send finish")

@@ -12,6 +12,8 @@ public struct DirectorySource: SyncSource {
   private let cache: ScanCacheFile?
   let options: ScanOptions
   let excluded: ExcludedPaths
+  /// See `DirectoryScan.newestFiles`.
+  private(set) var newestFiles: [[UInt8]]
 
   /// Sockets, pipes and devices, which are left out. Printable.
   public let skipped: [String]
@@ -57,7 +59,7 @@ public struct DirectorySource: SyncSource {
   ) -> DirectorySource {
     DirectorySource(
       location: location, content: scan.content, unread: scan.unread, changes: changes, cache: scan.cache,
-      options: options, excluded: scan.excluded,
+      options: options, excluded: scan.excluded, newestFiles: scan.newestFiles,
       skipped: scan.skipped.map { printable($0) },
       setIDFiles: scan.setIDFiles.map { printable($0) },
       capabilityFiles: scan.capabilityFiles.map { printable($0) },
@@ -144,6 +146,8 @@ public struct DirectorySource: SyncSource {
         (look.unchanged + files.entries).sorted { KeyOrder.precedes($0.path, $1.path) }.markingHardLinks())
     }
     renewed.changes = next
+    let newest = files.newestFiles(limit: RecentWrites.examinedFiles)
+    renewed.newestFiles = newest + newestFiles.filter { !newest.contains($0) }
     return renewed
   }
 
@@ -174,6 +178,9 @@ extension DirectoryContent {
 extension DirectorySource {
   /// See `UnfinishedFile.init`.
   func unfinishedFile(changedSince time: UInt64, trace: ([UInt8]) -> WriterTraces.Trace) -> UnfinishedFile? {
-    UnfinishedFile(in: content, at: location, changedSince: time, trace: trace)
+    UnfinishedFile(among: content.entries, at: location, changedSince: time, trace: trace)
   }
+
+  /// Makes `renewed` read a file again.
+  func noteChange(of path: [UInt8]) { changes.note(path) }
 }
