@@ -102,6 +102,10 @@ struct BatchSimulation {
       largestBatch = 0
       latecomers = latecomers.filter { !isListed($0) }
     }
+    // A batch that is open keeps its size when an operator repeats the command with a smaller one.
+    if let before, before.phaseStart == rollout.phaseStart, rollout.cursor.batch > 0 {
+      largestBatch = max(largestBatch, before.policy.size.count(of: hosts.count))
+    }
     seen.formUnion([rollout.phase.rawValue, rollout.halt?.cause.rawValue ?? ""])
     if rollout.cursor.isSecondPass { seen.insert("second pass") }
   }
@@ -172,8 +176,11 @@ struct BatchSimulation {
       try require(before.site.activated != before.site.current, "a health check reverts a good tree")
     }
     if before.isAboutToLaunch {
+      // A candidate that has failed its checks is restarted if the machine has no way back.
+      let hasFailedTrial = before.machine.isOnTrial && before.service.failingSince != nil
       try require(
-        before.serviceStart == nil || before.site.activated == nil, "a service restarts without a switch")
+        before.serviceStart == nil || before.site.activated == nil || hasFailedTrial,
+        "a service restarts without a switch")
     }
     var server = reached
     if action == .fallBack { server?.fallback = try fallback(for: index) }
