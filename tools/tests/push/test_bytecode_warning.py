@@ -12,7 +12,7 @@ from background_command import BackgroundCommand
 from local_files import write_tree
 from published_repository import PublishedRepository
 from shared_server import own_keyspace
-from streamdiff_tools import run, run_json
+from streamdiff_tools import run
 
 server = own_keyspace
 ADVICE = "compileall --invalidation-mode checked-hash"
@@ -98,6 +98,6 @@ def test_a_follower_warns_once_of_bytecode_that_appears_later(server, app, tmp_p
         push.wait_until(lambda: ADVICE in push.stderr.read_text(), "the warning")
         write_tree(app, {"more.py": b""})
         compile_all(app)
-        root = run_json("push", app, "--dry-run", server=server)["root"]
-        push.wait_until(lambda: push.lines()[-1]["root"] == root, "the round with the new bytecode")
+        files = sum(path.is_file() for path in app.rglob("*"))
+        push.wait_until(lambda: push.lines()[-1]["entries_total"] == files, "the round with the new bytecode")
         assert push.stderr.read_text().count(ADVICE) == 1
