@@ -22,7 +22,7 @@ struct PushDriver {
   private var attempt: PushAttempt?
   private var progress: Progress = Progress()
   private var lastError: (any Error)?
-  private var hasWarnedOfWriter: Bool = false
+  private var writerWarnings: Set<String> = []
 
   /// What the push has found since its last `plan`.
   private struct Progress {
@@ -180,18 +180,14 @@ struct PushDriver {
 
   /// Has finished files read once more, and warns of those whose writers go on.
   private mutating func checkRecentWrites(of attempt: PushAttempt) async -> PushMachine.Event {
-    guard !options.refusesUnfinishedFiles, !options.isDryRun, !hasWarnedOfWriter,
-      case .directory(let source) = attempt.local
+    guard !options.refusesUnfinishedFiles, !options.isDryRun, case .directory(let source) = attempt.local
     else { return .done }
     let writes = await FileThreads.run { [scanStart] in RecentWrites(in: source, scannedFrom: scanStart) }
     if machine.action != .renew, !writes.rewritten.isEmpty {
       writes.rewritten.forEach(source.noteChange)
       return .foundChangedFile
     }
-    if let warning = writes.warning {
-      observer.warn(warning)
-      hasWarnedOfWriter = true
-    }
+    if let warning = writes.warning, writerWarnings.insert(warning).inserted { observer.warn(warning) }
     return .done
   }
 
