@@ -16,6 +16,8 @@ struct MemberSurvey {
   static let reloadTime = Duration.milliseconds(1100)
   /// The further time that a busy member gets.
   private static let reloadTimeout = Duration.seconds(4)
+  /// How long the survey waits for the leader's list of members.
+  private static let leaderTimeout: Duration = .seconds(4)
 
   private let issuer: TokenIssuer
   /// The addresses that new tokens hold.
@@ -39,13 +41,14 @@ struct MemberSurvey {
     for server in asked where members.isEmpty {
       let client = try StreamDiffClient.forSetup([server], files: files)
       do {
-        let status = try await client.opened(awaitingAcceptance: true).closing {
-          try await $0.status(roots: false)
+        let (node, listed) = try await client.opened(awaitingAcceptance: true).closing {
+          try await Self.membership($0)
         }
-        if status.members.isEmpty, asked.count > 1 {
+        if listed.isEmpty, asked.count > 1 {
           throw ClientFailure(.unreachable, "\(server) waits to be added to a group")
         }
-        list(status, answeredAt: server, isLocal: server == setup?.localAddress, addsAddresses: named == nil)
+        list(
+          listed, from: node, at: server, isLocal: server == setup?.localAddress, addsAddresses: named == nil)
         self.addresses = [server] + members.map(\.address).filter { $0 != server && $0.port > 0 }
       } catch {
         failure = failure ?? ClientFailure(error)
@@ -62,14 +65,29 @@ struct MemberSurvey {
     return [setup.localAddress] + others.filter { $0 != setup.localAddress }
   }
 
+  /// Returns the id of the client's server, and its group's members.
+  ///
+  /// A follower learns of a change of members after the command that made it has returned. Its own list therefore counts
+  /// only if no leader answers.
+  private static func membership(_ client: StreamDiffClient) async throws
+    -> (node: UInt64, members: [ServerStatus.Member])
+  {
+    let status = try await client.status(roots: false)
+    let followsLeader = status.leader != 0 && status.leader != status.nodeID
+    guard followsLeader, !status.members.isEmpty else { return (status.nodeID, status.members) }
+    let current = try? await withDeadline(.now + leaderTimeout) { try await client.members() }
+    return (status.nodeID, current ?? status.members)
+  }
+
   private mutating func list(
-    _ status: ServerStatus, answeredAt server: ServerAddress, isLocal: Bool, addsAddresses: Bool
+    _ listed: [ServerStatus.Member], from node: UInt64, at server: ServerAddress, isLocal: Bool,
+    addsAddresses: Bool
   ) {
-    guard status.members.count > 1 else {
-      return members = [(NodeID(status.nodeID), "the server (\(server))", server)]
+    guard listed.contains(where: { $0.nodeID != node }) else {
+      return members = [(NodeID(node), "the server (\(server))", server)]
     }
-    for member in status.members {
-      let isOwn = isLocal && member.nodeID == status.nodeID
+    for member in listed {
+      let isOwn = isLocal && member.nodeID == node
       // No connection to port 0 succeeds, so a member without a valid address counts as one that cannot be asked.
       let address = ServerAddress(member.address) ?? ServerAddress(host: server.host, port: 0)
       let name = "node \(member.nodeID) (\(printable(member.address.utf8)))"

@@ -64,6 +64,18 @@ def test_a_removed_member_loses_all_its_keys_and_its_host_can_return(running, tm
     first.operate("put", "key", "needs both members")
 
 
+def test_invite_on_a_follower_leaves_out_a_member_that_was_just_removed(running, tmp_path):
+    first = InitializedServer(tmp_path)
+    # A follower learns from the next heartbeat that the removal is committed.
+    first.arguments += ("--heartbeat=600ms", "--election=3s")
+    running.enter_context(first)
+    second, third = joined(running, first, "second"), joined(running, first, "third")
+    shutil.copy(first.setup / "ca.key", second.setup)
+    third.kill()
+    first.operate("member", "remove", 3)
+    assert json.loads(invite(second.setup, "site", "--json").stdout)["lacking"] == []
+
+
 @pytest.mark.exhaustive
 def test_another_host_revokes_the_first_and_a_restore_keeps_that(running, tmp_path):
     first = running.enter_context(InitializedServer(tmp_path))
