@@ -122,6 +122,9 @@ struct Member: AsyncParsableCommand {
           }
           try await client.remove(nodes.ids)
           if connection.files != nil { adviseRevocation(members, hasToken: connection.files?.token != nil) }
+          if members.contains(where: { $0.state == "leader" && nodes.nodes.contains($0.nodeID) }) {
+            try await Member.waitForFirstContacts(of: client)
+          }
           try await Member.show(client, json: server.json)
         }
       } catch {
@@ -179,6 +182,18 @@ struct Member: AsyncParsableCommand {
         }
         try await backoff.wait()
       }
+    }
+  }
+
+  /// A new leader lists a member as silent until its first answer, even one that it heard a moment before the election.
+  /// This waits for those answers, and for at most three seconds.
+  static func waitForFirstContacts(of client: StreamDiffClient) async throws {
+    let timeout = Duration.seconds(3)
+    let deadline = ContinuousClock.now + timeout
+    while .now < deadline,
+      try await client.members().contains(where: { $0.state == "silent" && $0.contact < timeout })
+    {
+      try await Task.sleep(for: .milliseconds(50))
     }
   }
 

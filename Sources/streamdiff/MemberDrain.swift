@@ -23,7 +23,7 @@ extension Member {
       do {
         try await connection.withClient { client in
           try await client.drain(server.requiredZone())
-          try await Self.waitForFirstContacts(of: client)
+          try await Member.waitForFirstContacts(of: client)
           let voters = try await client.members().filter { $0.role != "learner" }
           let rest = voters.count { !$0.weight.isDrained && !$0.weight.isUnreachable }
           if 2 * rest <= voters.count {
@@ -35,14 +35,6 @@ extension Member {
         }
       } catch {
         throw Exit.because(of: error, on: connection, json: server.json)
-      }
-    }
-
-    /// A new leader lists a member as silent until its first answer. One that is really down costs a second.
-    private static func waitForFirstContacts(of client: StreamDiffClient) async throws {
-      let deadline = ContinuousClock.now + .seconds(1)
-      while .now < deadline, try await !client.members().allSatisfy(\.hasProgress) {
-        try await Task.sleep(for: .milliseconds(50))
       }
     }
   }

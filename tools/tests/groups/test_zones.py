@@ -70,7 +70,7 @@ def test_a_drained_zone_neither_leads_nor_serves_reads(zoned):
         assert "the zones are a, b, c" in run("member", command, "--zone", "x", server=zoned, codes=(5,)).stderr
     members = run_json("member", "drain", "--zone", "a", server=zoned)["members"]
     assert [(member["zone"], member["drained"]) for member in members] == [("a", True), ("b", False), ("c", False)]
-    assert members[0]["state"] != "leader"
+    assert members[0]["state"] == "follower"
     assert [row["drained"] for row in zoned.status(zoned.leader())["weights"]] == [True, False, False]
     assert "undrain it first" in run("transfer-leader", 1, server=zoned, codes=(5,)).stderr
 
