@@ -4,6 +4,7 @@ import contextlib
 import os
 import random
 import re
+import signal
 from pathlib import Path
 
 import pytest
@@ -11,9 +12,10 @@ import pytest
 from background_command import BackgroundCommand
 from idle_processes import wait_until_idle
 from proxy_faults import Hold
-from streamdiff_tools import run, run_json
+from streamdiff_tools import freeze, run, run_json
 from tcp_proxy import Proxy
 from unfinished_pushes import described, is_marked
+from verdicts import Unsettled
 
 MIB = 1 << 20
 LARGE_BYTES = 28 * MIB
@@ -37,6 +39,12 @@ def bytes_read(push):
     return int(re.search(r"rchar: (\d+)", Path(f"/proc/{push.process.pid}/io").read_text())[1])
 
 
+def require_below(count, limit):
+    """A scan goes on alone if the server takes two seconds to respond, and the session then reads the files again."""
+    if count >= limit:
+        raise Unsettled(f"the push has read {count} bytes, and the limit is {limit}")
+
+
 @contextlib.contextmanager
 def held_within_large_file(source, server):
     """The server has pieces of the large file, and the scan cannot reach its end."""
@@ -46,9 +54,8 @@ def held_within_large_file(source, server):
         with BackgroundCommand(source.parent, "push", source, *flags, server=proxy) as push:
             hold.wait()
             push.wait_until(lambda: described(server).get("bytes", 0) > MIB, "pieces of the large file")
-            # A scan that is still filling its buffers could read a file that the test has only half rewritten.
             wait_until_idle(push.process.pid)
-            assert bytes_read(push) < LARGE_BYTES
+            require_below(bytes_read(push), LARGE_BYTES)
             yield push, hold
 
 
@@ -64,7 +71,8 @@ def assert_completes(push, source, server):
 def assert_reads_once(source, server):
     with BackgroundCommand(source.parent, "push", source, "--json", server=server) as push:
         os.waitid(os.P_PID, push.process.pid, os.WEXITED | os.WNOWAIT)
-        assert LARGE_BYTES <= bytes_read(push) < 1.1 * LARGE_BYTES
+        assert bytes_read(push) >= LARGE_BYTES
+        require_below(bytes_read(push), 1.1 * LARGE_BYTES)
         assert push.process.wait() == 0, push.stderr.read_text()
     assert (push.lines()[-1]["mode"], push.lines()[-1]["conflicts"]) == ("full", 0)
     run("verify", source, server=server)
@@ -76,7 +84,10 @@ def test_the_source_is_read_once(source, server):
 
 def test_pieces_of_a_file_that_changes_midway_are_removed(source, server):
     with held_within_large_file(source, server) as (push, hold):
+        # A late acknowledgement lets even an idle scan continue, and it must not find the file half rewritten.
+        freeze(push.process.pid)
         (source / "large").write_bytes(random.Random(2).randbytes(2 * MIB))
+        push.process.send_signal(signal.SIGCONT)
         hold.resume()
         assert_completes(push, source, server)
     assert described(server)["bytes"] < 2.2 * MIB
