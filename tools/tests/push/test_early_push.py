@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from background_command import BackgroundCommand
+from background_command import BackgroundCommand, held_command
 from broken_disk_shim import shim
 from proxy_faults import Hold
 from streamdiff_tools import run, run_json
@@ -229,6 +229,22 @@ def test_a_push_warns_of_a_file_that_stays_open(source, server):
         assert "still writing a.log, so" in run("push", source, server=server).stderr
     assert_complete(source, server)
     assert run("push", source, server=server).stderr == ""
+
+
+def test_a_warning_does_not_hide_a_writer_that_begins_later(tmp_path, server):
+    source = tmp_path / "update"
+    source.mkdir()
+    with (source / "a.log").open("ab"):
+        run("push", source, server=server)
+        (source / "a.log").write_text("a line")
+        (source / "large").write_bytes(random.Random(4).randbytes(24 << 20))
+        (source / "z").write_bytes(random.Random(5).randbytes(100_000))
+        with held_command(tmp_path, "push", source, server=server, after=100_000) as (push, hold):
+            assert "still writing a.log, so" in push.stderr.read_text()
+            with (source / "z").open("wb"):
+                hold.resume()
+                assert push.process.wait(90) == 0, push.stderr.read_text()
+            assert "still writing z and 1 more, so" in push.stderr.read_text()
 
 
 def test_a_cut_connection_is_continued_by_comparison(held, source, server):
