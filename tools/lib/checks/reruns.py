@@ -30,6 +30,15 @@ class FailedTest:
     name: str  # as an argument of pytest
     is_repeatable: bool
     report: str
+    cause: str  # one line
+
+
+def cause_of(report: pytest.TestReport) -> str:
+    """The failed statement's place and the start of its message."""
+    crash = getattr(report.longrepr, "reprcrash", None)
+    if crash is None:
+        return "a process has crashed" if "a process has crashed" in report.longreprtext else "see its report"
+    return f"{Path(crash.path).name}:{crash.lineno}: {' '.join(crash.message.split())[:300]}"
 
 
 class Recorder:
@@ -61,7 +70,8 @@ class Recorder:
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         if report.failed and self._file:
             text = f"{report.longreprtext}\n{report.capstderr[-4000:]}".strip()
-            failure = FailedTest(f"{self._root}/{report.nodeid}", "repeatable" in dict(report.user_properties), text)
+            is_repeated = "repeatable" in dict(report.user_properties)
+            failure = FailedTest(f"{self._root}/{report.nodeid}", is_repeated, text, cause_of(report))
             with self._file.open("a") as file:
                 print(json.dumps(dataclasses.asdict(failure)), file=file)
 
@@ -106,6 +116,9 @@ def main() -> int:
     options = parser.parse_args()
     failures = [FailedTest(**json.loads(line)) for line in options.file.read_text().splitlines()]
     if reason := refusal(failures, options.strict):
+        # The summary repeats these lines, for a CI service that shows only parts of a long log.
+        for failure in failures[:10]:
+            print(f"CAUSE {failure.name.rpartition('::')[2]}: {failure.cause}")
         print(f"nothing is repeated: {reason}")
         return 1
     names = list(dict.fromkeys(each.name for each in failures))

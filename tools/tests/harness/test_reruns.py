@@ -1,6 +1,7 @@
 """tools/test repeats a few failed tests in the open, and never one that has found wrong data or a crash."""
 
 import os
+import re
 import subprocess
 import sys
 import textwrap
@@ -111,6 +112,8 @@ def test_a_verdict_or_a_crash_fails_the_run_without_a_rerun(tmp_path):
     assert done.returncode == 1
     named = done.stdout.strip().partition("verdict about data, in ")[2].split(", ")
     assert [name.rpartition("::test_")[2] for name in named] == list(verdicts)
+    assert re.search(r"^CAUSE test_absent_key: test_planted.py:\d+: KeyError: 'key'$", done.stdout, re.MULTILINE)
+    assert "CAUSE test_crash: a process has crashed\n" in done.stdout
     assert (tmp_path / "runs").read_text() == "x"
 
 
