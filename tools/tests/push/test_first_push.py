@@ -15,7 +15,6 @@ from proxy_faults import Hold
 from streamdiff_tools import freeze, run, run_json
 from tcp_proxy import Proxy
 from unfinished_pushes import described, is_marked
-from verdicts import Unsettled
 
 MIB = 1 << 20
 LARGE_BYTES = 28 * MIB
@@ -39,12 +38,6 @@ def bytes_read(push):
     return int(re.search(r"rchar: (\d+)", Path(f"/proc/{push.process.pid}/io").read_text())[1])
 
 
-def require_below(count, limit):
-    """A scan goes on alone if the server takes two seconds to respond, and the session then reads the files again."""
-    if count >= limit:
-        raise Unsettled(f"the push has read {count} bytes, and the limit is {limit}")
-
-
 @contextlib.contextmanager
 def held_within_large_file(source, server):
     """The server has pieces of the large file, and the scan cannot reach its end."""
@@ -55,7 +48,7 @@ def held_within_large_file(source, server):
             hold.wait()
             push.wait_until(lambda: described(server).get("bytes", 0) > MIB, "pieces of the large file")
             wait_until_idle(push.process.pid)
-            require_below(bytes_read(push), LARGE_BYTES)
+            assert bytes_read(push) < LARGE_BYTES
             yield push, hold
 
 
@@ -71,8 +64,7 @@ def assert_completes(push, source, server):
 def assert_reads_once(source, server):
     with BackgroundCommand(source.parent, "push", source, "--json", server=server) as push:
         os.waitid(os.P_PID, push.process.pid, os.WEXITED | os.WNOWAIT)
-        assert bytes_read(push) >= LARGE_BYTES
-        require_below(bytes_read(push), 1.1 * LARGE_BYTES)
+        assert LARGE_BYTES <= bytes_read(push) < 1.1 * LARGE_BYTES
         assert push.process.wait() == 0, push.stderr.read_text()
     assert (push.lines()[-1]["mode"], push.lines()[-1]["conflicts"]) == ("full", 0)
     run("verify", source, server=server)
