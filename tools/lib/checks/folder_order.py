@@ -33,7 +33,7 @@ FOLDERS = {
         "Handlers/Rollout", "Handlers", "HTTP", "Server",
     ],
 }
-ARCHITECTURE = "Sources/StreamDiffCore/Core.docc/Architecture.md"
+ARCHITECTURE = "Sources/Documentation/Design/Architecture.md"
 
 TYPE = re.compile(r"(?<!import )\b(?:class|struct|enum|actor|protocol|typealias)\s+([A-Z]\w*)")
 PRIVATE = re.compile(r"\b(?:private|fileprivate)\b[^\n;{}]*$")

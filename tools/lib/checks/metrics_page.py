@@ -16,7 +16,7 @@ This page lists everything that a server can export at `/metrics`, and every [al
 
 The metrics of a feature, such as TLS or a mirror, may be absent until you use it. Counters start at zero with the
 process. Every integer without labels also appears under `counters` in `status --json`.
-[The design of monitoring](../../StreamDiffCore/Core.docc/MonitoringDesign.md#metrics) has the values of the labels."""
+[The design of monitoring](Design/MonitoringDesign.md#metrics) has the values of the labels."""
 
 ALARMS = """\
 ## Alarms

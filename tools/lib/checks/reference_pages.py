@@ -7,7 +7,7 @@ from command_tree import BINARY
 from commands_page import commands_page
 from metrics_page import metrics_page
 
-MANUAL = ROOT / "Sources/streamdiff/CommandLine.docc"
+MANUAL = ROOT / "Sources/Documentation"
 
 
 def is_build_current() -> bool:

@@ -24,7 +24,7 @@ CHECK = 'python3 -m json.tool "$STREAMDIFF_TREE/settings.json" >/dev/null'
 
 def build(settings: str) -> None:
     """The site is this project's manual, with one file of settings that the machines check."""
-    shutil.copytree(Path(__file__).parents[3] / "Sources/streamdiff/CommandLine.docc", "public", dirs_exist_ok=True)
+    shutil.copytree(Path(__file__).parents[3] / "Sources/Documentation", "public", dirs_exist_ok=True)
     Path("public/settings.json").write_text(settings)
 
 

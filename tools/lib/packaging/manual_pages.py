@@ -1,28 +1,29 @@
 """Reads the manual, the design pages and the protocol's files, and lays them out as the packages install them."""
 
+import os
 import re
 from pathlib import Path
 
 from streamdiff_tools import ROOT
 
-# Installed folder -> catalog under Sources.
-CATALOGS = {"manual": "streamdiff/CommandLine.docc", "design": "StreamDiffCore/Core.docc"}
-MANUAL = ROOT / "Sources" / CATALOGS["manual"]
+MANUAL = ROOT / "Sources/Documentation"
+DESIGN = MANUAL / "Design"
 PROTOS = ROOT / "Protos"
 PROTOCOL_FILES = ("streamdiff/**/*.proto", "*.md", "examples/*.py", "test-vectors/*.json")
+DOCUMENTS = Path("/usr/share/doc/streamdiff")
 INSTALLED_PROTOS = Path("../../streamdiff/protos")
+RELATIVE_LINK = re.compile(r"(?<=\]\()(?!\w+:)[^)#\s]+")
+# Releases up to 0.8.0 installed the manual's index under this name.
+FORMER_INDEX = {Path("manual/CommandLine.md"): b"The manual starts at [its index](README.md).\n"}
 
 
 def manual_pages() -> dict[Path, bytes]:
     """The pages and the files that they link to, by their path relative to /usr/share/doc/streamdiff."""
-    files = {}
-    for folder, catalog in CATALOGS.items():
-        for path in sorted((ROOT / "Sources" / catalog).iterdir()):
-            files[Path(folder, path.name)] = _content(path)
+    installed = {path: Path("manual", path.name) for path in sorted(MANUAL.iterdir()) if path.is_file()}
+    installed |= {path: Path("design", path.name) for path in sorted(DESIGN.iterdir())}
     for pattern in PROTOCOL_FILES:
-        for path in sorted(PROTOS.glob(pattern)):
-            files[INSTALLED_PROTOS / path.relative_to(PROTOS)] = _content(path)
-    return files
+        installed |= {path: INSTALLED_PROTOS / path.relative_to(PROTOS) for path in sorted(PROTOS.glob(pattern))}
+    return {installed[path]: _content(path, installed) for path in installed} | FORMER_INDEX
 
 
 def section(page: str, heading: str) -> str:
@@ -30,13 +31,15 @@ def section(page: str, heading: str) -> str:
     return page.split(f"\n## {heading}\n")[1].split("\n## ")[0]
 
 
-def _content(path: Path) -> bytes:
-    return _relink(path.read_text()).encode() if path.suffix == ".md" else path.read_bytes()
+def _content(path: Path, installed: dict[Path, Path]) -> bytes:
+    """The file's content, with each link to an installed file rewritten for the installed layout."""
+    if path.suffix != ".md":
+        return path.read_bytes()
 
+    def relink(link: re.Match[str]) -> str:
+        target = installed.get(Path(os.path.normpath(path.parent / link[0])))
+        if target is None:
+            return link[0]
+        return os.path.relpath(DOCUMENTS / target, DOCUMENTS / installed[path].parent)
 
-def _relink(page: str) -> str:
-    """Pages under Protos link only within that folder, whose layout stays the same."""
-    page = page.replace("](../../../Protos/", f"](../{INSTALLED_PROTOS}/")
-    for folder, catalog in CATALOGS.items():
-        page = page.replace(f"](../../{catalog}/", f"](../{folder}/")
-    return re.sub(r"<doc:(\w+)(#[\w-]+)?>", r"[\1](\1.md\2)", page)
+    return RELATIVE_LINK.sub(relink, path.read_text()).encode()

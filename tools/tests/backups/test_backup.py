@@ -46,7 +46,7 @@ def recorded(tmp_path):
 
 
 def test_the_backup_page(group, tmp_path, monkeypatch):
-    page = (ROOT / "Sources/streamdiff/CommandLine.docc/BackUpAndRestore.md").read_text()
+    page = (ROOT / "Sources/Documentation/BackUpAndRestore.md").read_text()
     page = page.replace("keyspace site", "keyspace users")
     for port in ("7401", "7402", "7403"):
         page = page.replace(f":{port}", f":{free_port()}")

@@ -26,7 +26,7 @@ PAGE = 4096
 
 
 def recipe(heading):
-    page = (ROOT / "Sources/streamdiff/CommandLine.docc/BackUpAndRestore.md").read_text()
+    page = (ROOT / "Sources/Documentation/BackUpAndRestore.md").read_text()
     return re.search(rf"## {heading}\n.*?```sh\n(.*?)```", page, re.S)[1]
 
 

@@ -4,7 +4,7 @@ import re
 
 from streamdiff_tools import ROOT
 
-PERFORMANCE = ROOT / "Sources/streamdiff/CommandLine.docc/Performance.md"
+PERFORMANCE = ROOT / "Sources/Documentation/Performance.md"
 
 
 def unknown(names):
@@ -15,7 +15,7 @@ def unknown(names):
 
 def test_commands_name_a_bench():
     pages = [ROOT / "README.md", ROOT / "tools/README.md", ROOT / ".github/CONTRIBUTING.md"]
-    pages += ROOT.glob("Sources/*/*.docc/*.md")
+    pages += ROOT.glob("Sources/Documentation/**/*.md")
     names = [name for page in pages for name in re.findall(r"tools/bench\s+([a-z]\w*)", page.read_text())]
     assert names and not unknown(names)
 

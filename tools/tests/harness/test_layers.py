@@ -37,7 +37,7 @@ def test_a_file_outside_the_layers_is_refused():
 
 
 def test_the_check_reads_core_its_tests_and_the_architecture_page(tmp_path):
-    for folder in (f"{CORE}/Core.docc", f"{CORE}/Raft", f"{CORE}/State/Commands"):
+    for folder in ("Sources/Documentation/Design", f"{CORE}/Raft", f"{CORE}/State/Commands"):
         shutil.copytree(ROOT / folder, tmp_path / folder)
     (tmp_path / "Tests/CoreTests/Raft").mkdir(parents=True)
     assert folder_order.check(tmp_path) == []

@@ -99,7 +99,7 @@ def test_a_repeated_refresh_keeps_its_answer_through_a_restart(server, modules):
 
 
 def test_the_recipe_of_the_manual_excludes_others_and_gives_rising_tokens(server, tmp_path):
-    page = (ROOT / "Sources/streamdiff/CommandLine.docc/Keys.md").read_text()
+    page = (ROOT / "Sources/Documentation/Keys.md").read_text()
     (recipe,) = re.findall(r"## Hold a lock\n.*?```sh\n(.*?)```", page, re.DOTALL)
     step = '#!/bin/sh\nmkdir inside || echo overlap >> steps\necho "$@" >> steps\nrmdir inside\n'
     for name in ("first-step", "second-step"):

@@ -21,7 +21,7 @@ MEMBER_VARIABLES, ADMIN_VARIABLES = (
     dict(re.findall(r'\{name: (STREAMDIFF_\w+), value: "?([^"}]+)', part))
     for part in MANIFEST.split("kind: Deployment")
 )
-PAGE = (ROOT / "Sources/streamdiff/CommandLine.docc/Group.md").read_text()
+PAGE = (ROOT / "Sources/Documentation/Group.md").read_text()
 
 
 class Cluster:

@@ -18,7 +18,9 @@ from manual_pages import MANUAL, section
 from page_examples import Step, matches, steps_of
 from streamdiff_tools import BINARY, ROOT
 
-PAGES = {path.name: path.read_text() for path in [ROOT / "README.md", *sorted(MANUAL.glob("*.md"))]}
+PAGES = {path.name: path.read_text() for path in sorted(MANUAL.glob("*.md"))}
+# The manual's index has the same file name as the project's README.
+PAGES |= {"index": PAGES["README.md"], "README.md": (ROOT / "README.md").read_text()}
 GUIDES = [name for name, page in PAGES.items() if re.search(r"(?<!-->)\n *```sh\n", page)]
 
 # When the shell ends, the kernel ends every other process in its PID namespace.

@@ -8,4 +8,4 @@ from streamdiff_tools import ROOT
 @pytest.mark.parametrize("example", ["Embedded", "ClientOnly", "Release"])
 def test_manual_shows_the_example(example):
     program = (ROOT / "Tests/Consumer" / example / "main.swift").read_text()
-    assert f"```swift\n{program}```" in (ROOT / "Sources/streamdiff/CommandLine.docc/Library.md").read_text()
+    assert f"```swift\n{program}```" in (ROOT / "Sources/Documentation/Library.md").read_text()

@@ -6,10 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from manual_pages import CATALOGS, MANUAL, manual_pages
+from manual_pages import DESIGN, MANUAL, manual_pages
 from streamdiff_tools import ROOT
 
-DESIGN = ROOT / "Sources" / CATALOGS["design"]
 # Where help texts, errors, comments and packaged files may name a page or quote a heading.
 QUOTING = ["Sources/**/*.swift", "Protos/**/*.proto", "tools/packaging/**/*", "tools/monitoring/*", "tools/package"]
 QUOTING += ["tools/lib/packaging/*.py"]
@@ -67,7 +66,7 @@ def test_every_link_leads_to_an_installed_file_and_a_heading(installed):
 
 
 def test_every_link_in_the_checkout_leads_to_a_file_and_a_heading():
-    patterns = ["*.md", ".github/*.md", "tools/*.md", "Protos/**/*.md", "Sources/*/*.docc/*.md"]
+    patterns = ["*.md", ".github/*.md", "tools/*.md", "Protos/**/*.md", "Sources/Documentation/**/*.md"]
     broken = [
         f"{page.name}: {target}#{anchor}"
         for pattern in patterns
@@ -78,7 +77,7 @@ def test_every_link_in_the_checkout_leads_to_a_file_and_a_heading():
     assert not broken, "\n".join(broken)
 
 
-@pytest.mark.parametrize("index", [MANUAL / "CommandLine.md", DESIGN / "Architecture.md"], ids=lambda path: path.name)
+@pytest.mark.parametrize("index", [MANUAL / "README.md", DESIGN / "README.md"], ids=["manual", "design"])
 def test_the_index_links_every_page(index):
     linked = {target for target, _ in links(index, index.read_bytes())}
     assert sorted(page.name for page in set(index.parent.glob("*.md")) - linked - {index}) == []
