@@ -6,12 +6,14 @@ from pathlib import Path
 
 import pytest
 
+from local_files import write_tree
 from manual_pages import DESIGN, MANUAL, manual_pages
 from streamdiff_tools import ROOT
 
 # Where help texts, errors, comments and packaged files may name a page or quote a heading.
 QUOTING = ["Sources/**/*.swift", "Protos/**/*.proto", "tools/packaging/**/*", "tools/monitoring/*", "tools/package"]
 QUOTING += ["tools/lib/packaging/*.py"]
+LINK = re.compile(r"""(?:\]\(|^\[[^\]^]+\]: +|<(?:a|img) [^>]*\b(?:href|src)=")([^)"\s]+)""", re.MULTILINE)
 PAGE_NAME = re.compile(r"\b([A-Z]\w+\.md)\b(?:#([\w-]+))?")
 # A capitalized phrase in quotes, in one sentence with "the manual" or the name of a page.
 SOURCE = r"(?:\b[Tt]he manual\b|\b[A-Z]\w+\.md\b)"
@@ -48,33 +50,74 @@ def anchors(content):
 
 
 def links(page, content):
-    """The file and the anchor of each relative link."""
-    found = re.findall(r"\]\((?!https?://)([^)#\s]*)#?([^)\s]*)\)", prose(content))
-    return {(Path(os.path.normpath(page.parent / target)) if target else page, anchor) for target, anchor in found}
+    """The file and the anchor of each relative link or image: inline, by reference, or in HTML."""
+    found = [url.partition("#") for url in LINK.findall(prose(content)) if not re.match(r"\w+:", url)]
+    return {(Path(os.path.normpath(page.parent / target)) if target else page, anchor) for target, _, anchor in found}
 
 
-def test_every_link_leads_to_an_installed_file_and_a_heading(installed):
-    found = {(page, *link) for page in installed if page.suffix == ".md" for link in links(page, installed[page])}
-    assert {Path("manual/status-page.png"), Path("design/Repair.md")} <= {target for _, target, _ in found}
-    assert any(anchor for _, _, anchor in found)
-    broken = [
-        f"{page}: {target}#{anchor}"
-        for page, target, anchor in sorted(found)
-        if target not in installed or (anchor and anchor not in anchors(installed[target]))
-    ]
-    assert not broken, "\n".join(broken)
+def pages_under(top):
+    for folder, subfolders, names in os.walk(top):
+        subfolders[:] = [name for name in subfolders if name == ".github" or not name.startswith(".")]
+        yield from (Path(folder, name) for name in names if name.endswith(".md"))
+
+
+def dead_links(top):
+    """The links of all pages under `top` that lead to no file under it, or to no heading of that file."""
+
+    def is_alive(target, anchor):
+        if not target.is_relative_to(top) or not target.exists():
+            return False
+        return not anchor or (target.is_file() and anchor in anchors(target.read_bytes()))
+
+    return sorted(
+        f"{page.relative_to(top)}: {os.path.relpath(target, top)}#{anchor}".removesuffix("#")
+        for page in pages_under(top)
+        for target, anchor in links(page, page.read_bytes())
+        if not is_alive(target, anchor)
+    )
+
+
+def test_every_link_leads_to_an_installed_file_and_a_heading(installed, tmp_path):
+    write_tree(tmp_path, {os.path.normpath("doc/streamdiff" / path): content for path, content in installed.items()})
+    assert dead_links(tmp_path) == []
+
+    (tmp_path / "doc/streamdiff/manual/status-page.png").unlink()
+    (tmp_path / "doc/streamdiff/design/Repair.md").write_text("")
+    assert {
+        "doc/streamdiff/manual/Monitoring.md: doc/streamdiff/manual/status-page.png",
+        "doc/streamdiff/manual/Troubleshooting.md: doc/streamdiff/design/Repair.md#finding-damage",
+    } <= set(dead_links(tmp_path))
 
 
 def test_every_link_in_the_checkout_leads_to_a_file_and_a_heading():
-    patterns = ["*.md", ".github/*.md", "tools/*.md", "Protos/**/*.md", "Sources/Documentation/**/*.md"]
-    broken = [
-        f"{page.name}: {target}#{anchor}"
-        for pattern in patterns
-        for page in ROOT.glob(pattern)
-        for target, anchor in sorted(links(page, page.read_bytes()))
-        if not target.exists() or (anchor and anchor not in anchors(target.read_bytes()))
-    ]
-    assert not broken, "\n".join(broken)
+    assert {ROOT / "README.md", ROOT / ".github/CONTRIBUTING.md", DESIGN / "README.md"} <= set(pages_under(ROOT))
+    assert dead_links(ROOT) == []
+
+
+@pytest.mark.parametrize(
+    ("link", "dead"),
+    [
+        ("[a](Gone.md)", "Gone.md"),
+        ('[a](Gone.md "title")', "Gone.md"),
+        ("![a](gone.png)", "gone.png"),
+        ('<img src="gone.png">', "gone.png"),
+        ("[a]: Gone.md", "Gone.md"),
+        ("[a](#gone)", "Page.md#gone"),
+        ("[a](Design/Other.md#a-comment)", "Design/Other.md#a-comment"),
+        ("[a](..)", ".."),
+    ],
+)
+def test_a_dead_link_is_found(tmp_path, link, dead):
+    alive = "[a](Design) [b](Design/Other.md#the-heading) [c](https://example.com/Gone.md)"
+    other = b"## The `heading`\n```sh\n# A comment\n```\n"
+    write_tree(tmp_path, {"Page.md": f"{alive}\n{link}\n".encode(), "Design/Other.md": other})
+    assert dead_links(tmp_path) == [f"Page.md: {dead}"]
+
+
+def test_the_packages_install_every_page_and_keep_the_former_index(installed):
+    expected = {Path("manual", page.name) for page in MANUAL.glob("*.*")} | {Path("manual/CommandLine.md")}
+    expected |= {Path("design", page.relative_to(DESIGN)) for page in DESIGN.rglob("*.*")}
+    assert {path for path in installed if path.parts[0] in ("manual", "design")} == expected
 
 
 @pytest.mark.parametrize("index", [MANUAL / "README.md", DESIGN / "README.md"], ids=["manual", "design"])
