@@ -1,16 +1,20 @@
-"""Every bench that the documentation names exists."""
+"""Every bench that the documentation names exists, and tools/README.md lists every bench."""
 
 import re
 
 from streamdiff_tools import ROOT
 
 PERFORMANCE = ROOT / "Sources/Documentation/Performance.md"
+BENCHES = {path.stem for path in ROOT.glob("tools/benches/*.py")}
+
+
+def scripts(names):
+    # tools/bench has this one alias.
+    return {"version_history" if name == "versions" else name for name in names}
 
 
 def unknown(names):
-    # tools/bench has this one alias.
-    files = {"version_history" if name == "versions" else name for name in names}
-    return files - {path.stem for path in ROOT.glob("tools/benches/*.py")}
+    return scripts(names) - BENCHES
 
 
 def test_commands_name_a_bench():
@@ -20,10 +24,10 @@ def test_commands_name_a_bench():
     assert names and not unknown(names)
 
 
-def test_the_list_of_tools_names_benches():
+def test_the_list_of_tools_names_exactly_the_benches():
     tables = (ROOT / "tools/README.md").read_text().split("## Benchmarks")[1].split("## Folders")[0]
     names = re.findall(r"^\| `(\w+)", tables, flags=re.MULTILINE)
-    assert names and not unknown(names)
+    assert scripts(names) == BENCHES
 
 
 def test_the_performance_page_names_benches_in_parentheses_and_in_its_last_table():
