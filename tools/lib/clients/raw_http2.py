@@ -238,11 +238,6 @@ class Peer:
         with self:
             return self.until_ended(self.open(path, body))
 
-    def until_closed(self):
-        """All that comes until the server closes."""
-        while self.read():
-            pass
-
     def close(self):
         self.link.close()
 

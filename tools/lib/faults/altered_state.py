@@ -8,7 +8,7 @@ from compiled_c import compile_c
 from streamdiff_tools import ROOT
 
 SOURCE = ROOT / "tools/tests/shims/alter_state.c"
-ENTRIES, DIGESTS, LEAVES = 1, 2, 3
+ENTRIES, DIGESTS = 1, 2
 
 
 def record(area, key=b""):

@@ -358,8 +358,3 @@ class CachingNginx(Nginx):
     def take_origin_requests(self) -> list[WebRequest]:
         """The requests that reached the origin since the last call, each with the origin's status and bytes."""
         return self._take_log("origin")
-
-    def purge(self) -> None:
-        """Empties the cache."""
-        for entry in (self.directory / "cache").iterdir():
-            entry.unlink(missing_ok=True)
