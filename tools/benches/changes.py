@@ -19,7 +19,6 @@ import time
 
 sys.path += map(str, pathlib.Path(__file__).resolve().parents[1].glob("lib/*/"))
 import adaptation
-from adapt import Fixed
 from lab import Lab
 from lab_bench import Options
 from sessions import BIN, TEXT, Records, begun, bins, ended, fill, goodput
@@ -32,6 +31,20 @@ WANTED = 0.85  # of the oracle
 CODECS = ("none", "-5", "1", "3", "6", "9", "12")
 # The processor that a busy machine's other process is pinned to, and stays on; ours may run on any.
 TAKEN = 0
+
+
+class Fixed:
+    def __init__(self, codec, chunk=65536, congestion="bbr"):
+        self.codec, self.chunk, self.congestion = codec, chunk, congestion
+
+    @property
+    def name(self):
+        return f"{self.codec} {self.chunk >> 10}K {self.congestion}"
+
+    @property
+    def flags(self):
+        level = ["--codec", "none"] if self.codec == "none" else ["--codec", "zstd", "--level", self.codec, "--level-max", "19"]
+        return ["--policy", "fixed", "--chunk", str(self.chunk), *level, "--congestion", self.congestion]
 
 
 class Condition:
@@ -137,7 +150,7 @@ class Bench:
 
         try:
             with Lab(*enter(conditions[0]), "--seed", str(number + 1)) as lab:
-                run = adaptation.Run(lab, work, None, data, flags, end, during)
+                run = adaptation.Run(lab, work, data, flags, end, during)
                 lab.sound()
         finally:
             hog.stop()

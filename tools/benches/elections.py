@@ -51,7 +51,7 @@ def same_leader(replicas):
 
 
 def push(work, options):
-    source = adaptation.source("random", options.bytes)
+    source = adaptation.random_data(options.bytes)
     with Group(work, election=None) as group, same_leader(group.replicas):
         started = time.monotonic()
         run("push", source, server=group)
@@ -85,7 +85,7 @@ def refresh(work, options):
 def link(work, options):
     reason = why_not()
     require(reason is None, f"no lab on this machine: {reason}")
-    source = adaptation.source("random", options.link_bytes)
+    source = adaptation.random_data(options.link_bytes)
     with Lab(*LINK) as lab:
         group, hosts = Group(work, election=None), (lab.left, lab.left, lab.right)
         peers = ",".join(f"{replica.number}={host.address}:{replica.port}" for replica, host in zip(group.replicas, hosts))

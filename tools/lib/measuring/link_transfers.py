@@ -32,7 +32,7 @@ class Transfer(NamedTuple):
 
 def random_files(bits_per_second: float, seconds: float) -> Path:
     """A cached directory with more than a link carries in that time."""
-    return adaptation.source("random", 1.05 * bits_per_second / 8 * seconds, step=64 << 20)
+    return adaptation.random_data(1.05 * bits_per_second / 8 * seconds, step=64 << 20)
 
 
 def own_cache(work: Path) -> list[str]:

@@ -39,7 +39,7 @@ def fill(directory, kind, size, first=0):
     if kind == "text":
         files = [text()]
     else:
-        files = sorted(adaptation.source("random", 320 << 20).iterdir(), key=lambda path: int(path.name))
+        files = sorted(adaptation.random_data(320 << 20).iterdir(), key=lambda path: int(path.name))
     total = number = 0
     while total < size:
         path = files[number % len(files)]
