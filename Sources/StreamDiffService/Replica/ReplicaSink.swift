@@ -387,3 +387,8 @@ public final class ReplicaSink: SyncSink {
     }
   }
 }
+
+extension Hello {
+  /// The keyspace whose roles and rules apply to the session: `NAME` for `NAME@deadlines`.
+  var governingKeyspace: KeyspaceName { keyspace.deadlinesOwner ?? keyspace }
+}

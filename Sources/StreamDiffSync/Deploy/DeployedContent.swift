@@ -1,7 +1,7 @@
 import StreamDiffCore
 
 /// The current tree of a deployment, as the deletion guard of the pull that replaces it sees it.
-struct DeployedContent: Sendable {
+struct DeployedContent: ReplacedTree {
   /// The deployment's directory.
   let path: String
   let tree: TreeName
@@ -12,14 +12,12 @@ struct DeployedContent: Sendable {
   var trustsPublisher: Bool = true
   /// Whether the files that no pull wrote can hold such a version back.
   var guardsForeignFiles: Bool = true
-  /// Set if the pull continues an unfinished tree. That pull may have had other flags or another keyspace, so its tree cannot
-  /// stand in for the current one.
   var currentTree: String?
 
   /// Blocks.
   var seal: TreeSeal? { TreeSeal(of: tree, at: path) }
+  var isArchive: Bool? { seal?.isArchive }
 
-  /// Scans the current tree as a pull with these rules would, and changes nothing.
   func readCurrentTree(like rules: PullRules) async throws -> ComparedContent? {
     guard let currentTree else { return nil }
     var rules = rules
@@ -30,10 +28,6 @@ struct DeployedContent: Sendable {
     return sink.before
   }
 
-  /// Passes a version that the guard has refused if it comes from the publisher of the current tree, whose own guard has
-  /// passed it.
-  /// - Returns: `nil` if it does not.
-  /// - Throws: `.tooManyDeletions` if it does, and the files that no pull wrote exceed the guard's limit by themselves.
   func trust(_ plan: ChangePlan, deleting deleted: Set<[UInt8]>) async throws -> Clearance? {
     guard trustsPublisher, let pulled = try await filesFromPublisher() else { return nil }
     let foreign = try await self.plan(deleting: guardsForeignFiles ? deleted : [], except: pulled)
@@ -69,19 +63,5 @@ struct DeployedContent: Sendable {
       let root = seal.offer.content.root, try await client.hasAdopted(root, in: keyspace)
     else { return nil }
     return seal.pathList
-  }
-}
-
-extension PullPlan {
-  /// The guard's verdict, for a pull that may replace a deployed tree.
-  /// - Throws: `SyncLocalError` if the pull would delete too much, or why the source cannot name its publisher.
-  func judge(after earlier: Clearance?, replacing deployed: DeployedContent?) async throws -> Clearance {
-    do { return try await FileThreads.run { () throws in try judge(after: earlier) } } catch {
-      let deleted = Set(changes.lazy.filter(\.isDeletion).map(\.path))
-      guard server?.servedVersion != nil, leavesFiles,
-        let clearance = try await deployed?.trust(change, deleting: deleted)
-      else { throw error }
-      return clearance
-    }
   }
 }

@@ -270,7 +270,9 @@ struct TreeBuilder {
     guard options.deletions == .guarded, !kept.deleted.isEmpty,
       let current = await FileThreads.run({ deployment.base }).map(content)
     else { return true }
-    guard !kept.files.isEmpty, !kept.deleted.contains(where: Deployment.isInNestedState) else { return false }
+    guard !kept.files.isEmpty, !kept.deleted.contains(where: DeploymentLayout.isInNestedState) else {
+      return false
+    }
     guard let plan = try? await current.plan(deleting: kept.deleted) else { return false }
     guard (try? Clearance(judging: plan)) != nil else {
       return (try? await current.trust(plan, deleting: kept.deleted)) != nil

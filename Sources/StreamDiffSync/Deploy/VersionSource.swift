@@ -143,3 +143,14 @@ package struct VersionReader: Sendable {
     }
   }
 }
+
+extension VersionReader {
+  /// Reads a stored state as a pull reads a server's.
+  package init(_ stored: any StoredKeyspace) {
+    let client = StoredClient(stored)
+    self.init(client, of: stored.name)
+    content = MachineReport.Content(version: stored.version ?? 0, root: stored.position.root)
+    cancel = { stored.cancelReads() }
+    close = { client.close() }
+  }
+}

@@ -322,6 +322,15 @@ public enum SyncSession {
   }
 }
 
+extension SyncOutcome {
+  package var position: SyncPosition {
+    switch self {
+    case .equal(let position), .compared(let position, _): position
+    case .sealed(let position, _, _), .differs(let position, _, _): position
+    }
+  }
+}
+
 extension SessionID {
   /// Names a new session.
   public static func random() -> SessionID {

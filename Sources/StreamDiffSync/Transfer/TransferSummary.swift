@@ -40,13 +40,6 @@ extension SyncOutcome {
     if case .equal = self, changed == 0 { return .equal }
     return isFull ? .full : .merkle
   }
-
-  package var position: SyncPosition {
-    switch self {
-    case .equal(let position), .compared(let position, _): position
-    case .sealed(let position, _, _), .differs(let position, _, _): position
-    }
-  }
 }
 
 /// What a push and a pull both ask of a server or a repository.

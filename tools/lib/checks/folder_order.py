@@ -3,7 +3,7 @@ names the layers that it may use.
 
 The compiler does not see folders, so names are read from the text, without comments and strings. A type declared at the
 top level of a file counts as that folder's, unless it is private. A nested type of the same name hides it in its own file,
-and in extensions of the enclosing type. `compiled_layers` finds the references in Core that name no type.
+and in extensions of the enclosing type. `compiled_layers` finds the references that name no type.
 """
 
 import os
@@ -25,7 +25,7 @@ LAYERS = {
 }
 # Target -> its folders in order. A subfolder that is not listed counts as its parent.
 FOLDERS = {
-    "Sources/StreamDiffSync": ["Platform", "Layout", "Sync", "Files", "Client", "Transfer", "Transfer/Stored", "Transfer/Mirror"],
+    "Sources/StreamDiffSync": ["Base", "Session", "Trees", "Client", "Transfer", "Deploy", "Release", "Receiving"],
     "Sources/StreamDiffRepository": ["Storage", "Format", "Catalog", "Reading", "Maintenance", "Writing"],
     "Sources/StreamDiffService": [
         "Replica", "Peers", "Repair", "Snapshots", "Foreign", "Trace", "Mirror", "Migration", "Status", "Handlers/Common",

@@ -1,4 +1,4 @@
-"""tools/check refuses a reference from one of Core's layers to a layer that it may not use."""
+"""tools/check refuses a reference from a folder of Core, Sync or Service to one that it may not use."""
 
 import shutil
 
@@ -53,10 +53,24 @@ def test_the_check_reads_core_its_tests_and_the_architecture_page(tmp_path):
     ]
 
 
+def compiler_faults(root, target, folders, path, code):
+    """Copies some folders of a target, and type-checks the one that gets the new file."""
+    for folder in folders:
+        shutil.copytree(ROOT / target / folder, root / target / folder)
+    (root / target / path).write_text(code)
+    folder = folder_order.folder_of(path, compiled_layers.usable_folders(target))
+    return compiled_layers.folder_faults(root, target, folder, compiled_layers.built_modules())
+
+
 def test_the_compiler_finds_a_member_that_a_higher_layer_adds(tmp_path):
-    for layer in ("Base", "Raft", "State"):
-        shutil.copytree(ROOT / CORE / layer, tmp_path / layer)
-    (tmp_path / "Raft/New.swift").write_text("func places(of entry: LogEntry) { _ = entry.encoded.places }\n")
-    [fault] = compiled_layers.layer_faults(tmp_path, "Raft", compiled_layers.built_modules())
+    code = "func places(of entry: LogEntry) { _ = entry.encoded.places }\n"
+    [fault] = compiler_faults(tmp_path, CORE, ["Base", "Raft", "State"], "Raft/New.swift", code)
     assert fault.startswith("Raft does not compile with only Base, Raft: ")
     assert "Raft/New.swift:1:" in fault and "has no member 'places'" in fault
+
+
+def test_the_compiler_finds_a_member_that_a_later_folder_of_sync_adds(tmp_path):
+    code = "func zero() -> Int64 { Duration.zero.nanoseconds }\n"
+    [fault] = compiler_faults(tmp_path, compiled_layers.SYNC, ["Base", "Session"], "Base/New.swift", code)
+    assert fault.startswith("Base does not compile with only Base: ")
+    assert "Base/New.swift:1:" in fault and "has no member 'nanoseconds'" in fault

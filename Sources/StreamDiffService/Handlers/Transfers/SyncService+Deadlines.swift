@@ -4,9 +4,6 @@ import StreamDiffStorage
 import StreamDiffWire
 
 extension Hello {
-  /// The keyspace whose roles and rules apply to the session: `NAME` for `NAME@deadlines`.
-  var governingKeyspace: KeyspaceName { keyspace.deadlinesOwner ?? keyspace }
-
   /// Only a repair may name any hidden keyspace. Clients may copy `NAME@deadlines`.
   func checkKeyspace() throws(GRPCStatus) {
     let isRepair = mark > .zero && role == .receiver && !awaitsTurn

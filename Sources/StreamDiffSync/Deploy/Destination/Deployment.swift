@@ -23,10 +23,10 @@ import Synchronization
 final class Deployment: Sendable {
   static let shared = "shared/"
   static let sharingSign = "\(state)/shared/"
-  static let state = ".streamdiff-atomic"
-  private static let currentLink = "current"
+  static let state = DeploymentLayout.state
+  private static let currentLink = DeploymentLayout.currentLink
   private static let activatedLink = "\(state)/activated"
-  static let trees = "trees/"
+  static let trees = DeploymentLayout.trees
   private static let next = "\(trees).next"
   private static let removing = ".removing-"
   private static let spares = "\(state)/spare"
@@ -97,24 +97,6 @@ final class Deployment: Sendable {
     var volume = statvfs()
     guard statvfs(PathText.cString(path), &volume) == 0 else { return 0 }
     return UInt64(geteuid() == 0 ? volume.f_bfree : volume.f_bavail) * UInt64(volume.f_frsize)
-  }
-
-  /// The deployment below the top of a directory that loses its current tree if this path is deleted.
-  static func nested(losing path: [UInt8], in content: ComparedContent) -> [UInt8]? {
-    guard path.suffix(currentLink.utf8.count + 1).elementsEqual("/\(currentLink)".utf8) else { return nil }
-    let directory: [UInt8] = path.dropLast(currentLink.utf8.count)
-    return content.record(of: directory + "\(state)/".utf8) == nil ? nil : directory
-  }
-
-  /// Whether a path of a tree lies in the state of another deployment.
-  static func isInNestedState(_ path: [UInt8]) -> Bool {
-    path.split(separator: UInt8(ascii: "/")).contains { $0.elementsEqual(state.utf8) }
-  }
-
-  /// Turns a path within a deployment into one within its tree; `nil` for a path outside the trees.
-  static func pathInTree(of path: [UInt8]) -> [UInt8]? {
-    guard path.starts(with: trees.utf8) else { return nil }
-    return Array(path.dropFirst(trees.utf8.count).drop { $0 != UInt8(ascii: "/") }.dropFirst())
   }
 
   /// The deployment into whose trees or shared data a path leads. The last components of the path need not exist.

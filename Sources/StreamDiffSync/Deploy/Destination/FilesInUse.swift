@@ -21,7 +21,7 @@ struct FilesInUse {
   init(in path: String, _ local: LocalPaths) throws(FileError) {
     guard local.hasKept else { return }
     let tree = try RootedDirectory(opening: TreeLocation(directory: path))
-    let locks: [ino_t: Lock] = Self.locks()
+    let locks: [ino_t: FileLock] = FileLock.all()
     let logs = WriteAheadFiles(in: tree, local)
     tree.forEachFile(skipping: local.isDisposable, where: local.isKept) { path, status in
       guard status.st_mode & S_IFMT == S_IFREG, local.isKept(path), !logs.staysBehind(path) else { return }
@@ -31,7 +31,7 @@ struct FilesInUse {
           activeDatabases.append(database)
         }
       }
-      let lock: Lock? = locks[status.st_ino].flatMap { $0.mayBe(on: status.st_dev) ? $0 : nil }
+      let lock: FileLock? = locks[status.st_ino].flatMap { $0.mayBe(on: status.st_dev) ? $0 : nil }
       guard lock != nil || Self.mayBeDatabase(path, size: status.st_size) else { return }
       if !Self.isDatabase(path, in: tree, locks) {
         if lock != nil { lockedFile = path }
@@ -71,49 +71,6 @@ struct FilesInUse {
     return fcntl(file.descriptor, F_GETLK, &probe) != 0 || probe.l_type != Int16(F_UNLCK)
   }
 
-  /// A process that has locked a file or directory; `nil` if there is none, or it is in another PID namespace. Blocks.
-  static func lockHolder(of path: String) -> pid_t? {
-    var status = stat()
-    guard stat(PathText.cString(path), &status) == 0, let lock = locks()[status.st_ino],
-      lock.mayBe(on: status.st_dev), let process = lock.process, process > 0
-    else { return nil }
-    return process
-  }
-
-  private struct Lock {
-    let major: UInt64
-    let minor: UInt64
-    let process: pid_t?
-
-    /// On btrfs and overlayfs, which have the major number 0, a file reports another device than its locks.
-    func mayBe(on device: dev_t) -> Bool {
-      let own: (major: UInt64, minor: UInt64) = (
-        UInt64(device >> 8 & 0xfff), UInt64(device & 0xff | device >> 12 & 0xfff00)
-      )
-      return own.major == 0 || own == (major, minor)
-    }
-  }
-
-  /// By inode. A line reads `1: POSIX ADVISORY READ 4711 fe:01:1234 0 EOF`.
-  private static func locks() -> [ino_t: Lock] {
-    guard let file = fopen("/proc/locks", "re") else { return [:] }
-    defer { fclose(file) }
-    var (locks, line): ([ino_t: Lock], [CChar]) = ([:], Array(repeating: 0, count: 256))
-    while fgets(&line, Int32(line.count), file) != nil {
-      let words = PathText.string(cString: line).split(separator: " ")
-      guard let position = words.firstIndex(where: { $0.count { $0 == ":" } == 2 }), position > 0 else {
-        continue
-      }
-      let parts = words[position].split(separator: ":")
-      guard parts.count == 3, let major = UInt64(parts[0], radix: 16),
-        let minor = UInt64(parts[1], radix: 16),
-        let inode = ino_t(parts[2]), locks[inode]?.process != getpid()
-      else { continue }
-      locks[inode] = Lock(major: major, minor: minor, process: pid_t(words[position - 1]))
-    }
-    return locks
-  }
-
   /// Saves opening most files. A database of any name consists of whole pages, of at least 512 bytes.
   private static func mayBeDatabase(_ path: [UInt8], size: off_t) -> Bool {
     if size > 0, size.isMultiple(of: 512) { return true }
@@ -128,7 +85,7 @@ struct FilesInUse {
     return isNamedSo || hasJournal || isDatabase(path, in: tree, [:])
   }
 
-  private static func isDatabase(_ path: [UInt8], in tree: RootedDirectory, _ locks: [ino_t: Lock]) -> Bool {
+  private static func isDatabase(_ path: [UInt8], in tree: RootedDirectory, _ locks: [ino_t: FileLock]) -> Bool {
     guard let status = try? tree.status(of: path), status.st_mode & S_IFMT == S_IFREG else { return false }
     // Closing the file would drop the locks that this process has on it. A new database is empty until its first commit.
     if locks[status.st_ino]?.process == getpid() { return true }

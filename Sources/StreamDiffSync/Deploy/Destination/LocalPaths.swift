@@ -79,13 +79,6 @@ struct LocalPaths: Sendable {
   }
 }
 
-extension Exclusions {
-  /// The pattern that matches only this path.
-  static func pattern(matching path: [UInt8]) -> String {
-    "/" + PathText.string(path.flatMap { "*?[]{}\\".utf8.contains($0) ? [UInt8(ascii: "\\"), $0] : [$0] })
-  }
-}
-
 extension RootedDirectory {
   /// Lists a directory without a system call for each entry, if the file system reports types.
   /// - Returns: paths, which end in "/" for directories.

@@ -56,7 +56,7 @@ final class KeyspaceAssumption: Sendable {
       return KeyspaceAssumption(.plain, isArchive: false, of: keyspace, client, isKnown: false)
     }
     // An archive has a scan cache of its own.
-    let known = options.cache.watched?.isArchive ?? client.wasArchive ?? options.deployed?.seal?.isArchive
+    let known = options.cache.watched?.isArchive ?? client.wasArchive ?? options.deployed?.isArchive
     let cached = [false, true].filter { isArchive in
       if let known { return isArchive == known }
       let scan = ScanOptions(exclusions: exclusions, isArchive: isArchive, cache: options.cache)

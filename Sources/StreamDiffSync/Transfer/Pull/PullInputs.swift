@@ -104,10 +104,10 @@ final class InputKeeper: Sendable {
         throw ClientFailure(.refused, "DEST is \(subject), which the pull would destroy: choose another DEST")
       }
       guard kind == .directory, options.deletions != .none || input.isRepository,
-        let path = options.deployment == nil ? entry : Deployment.pathInTree(of: entry), !path.isEmpty,
+        let path = options.deployment == nil ? entry : DeploymentLayout.pathInTree(of: entry), !path.isEmpty,
         try !options.exclusions().contains(path),
         // A shared link leads out of the tree, and a pull keeps it.
-        options.deployment?.shared.contains(where: { (try? LocalPaths.Shared($0))?.path == path }) != true
+        options.deployment?.shares(path) != true
       else { continue }
       let name = DirectoryKey.isDirectory(path) ? Array(path.dropLast()) : path
       func next(after key: [UInt8]) async throws -> [UInt8] {
@@ -145,5 +145,12 @@ final class InputKeeper: Sendable {
       }
     }
     return options
+  }
+}
+
+extension Exclusions {
+  /// The pattern that matches only this path.
+  static func pattern(matching path: [UInt8]) -> String {
+    "/" + PathText.string(path.flatMap { "*?[]{}\\".utf8.contains($0) ? [UInt8(ascii: "\\"), $0] : [$0] })
   }
 }

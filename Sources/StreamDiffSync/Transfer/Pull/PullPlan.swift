@@ -244,7 +244,7 @@ struct PullPlan {
   /// - Throws: `SyncLocalError` if the pull would delete too much.
   func judge(after earlier: Clearance?) throws(SyncLocalError) -> Clearance {
     for change in changes where change.isDeletion {
-      guard let nested = Deployment.nested(losing: change.path, in: before) else { continue }
+      guard let nested = DeploymentLayout.nested(losing: change.path, in: before) else { continue }
       throw SyncLocalError(
         .tooManyDeletions(count: deleted, of: before.countedEntries),
         "\(printable(nested)) holds the trees and data of `pull --atomic`, and this would delete them: "

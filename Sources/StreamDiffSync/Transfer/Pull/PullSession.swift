@@ -25,7 +25,7 @@ final class PullSession: Sendable {
   private let gate: PullGate
   private let progress: PullProgress
   private let rules: PullRules
-  private let deployed: DeployedContent?
+  private let deployed: (any ReplacedTree)?
   private let options: SyncOptions
   private let client: any PullClient
   private let assumption: KeyspaceAssumption
@@ -37,7 +37,7 @@ final class PullSession: Sendable {
   ///   - assumption: what `sink` was opened for.
   init(
     along route: AsyncCondition<PullRoute>, into sink: LocalSink, _ rules: PullRules,
-    replacing deployed: DeployedContent?, options: SyncOptions, assuming assumption: KeyspaceAssumption,
+    replacing deployed: (any ReplacedTree)?, options: SyncOptions, assuming assumption: KeyspaceAssumption,
     from client: any PullClient
   ) {
     self.route = route

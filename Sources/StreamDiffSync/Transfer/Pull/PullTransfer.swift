@@ -40,7 +40,7 @@ public struct PullOptions: Sendable {
   let inputKeeper = InputKeeper()
   var updatedInputs: Set<[UInt8]> = []
   /// Set for the tree that will replace a deployment's current one.
-  var deployed: DeployedContent?
+  var deployed: (any ReplacedTree)?
   /// See `PullRoute.Destination.canFreeSpace`.
   var canFreeSpace: Bool = false
   /// Whether this pull is a round of a follower.

@@ -50,7 +50,7 @@ final class DestinationClaim: Sendable {
   var holder: pid_t? {
     guard let location = state.withLock(\.request)?.location else { return nil }
     let lockFile = location.file.map { "\(location.path)/\(PathText.string($0.lockName))" }
-    return lockFile.flatMap(FilesInUse.lockHolder) ?? FilesInUse.lockHolder(of: location.path)
+    return lockFile.flatMap(FileLock.holder) ?? FileLock.holder(of: location.path)
   }
 
   func release() { state.withLock { $0.lock.take() }?.release() }
