@@ -11,9 +11,11 @@ import subprocess
 import sys
 from collections.abc import Iterator
 
-from streamdiff_tools import BINARY, Failure, require
+from streamdiff_tools import BINARY, ROOT, Failure, require
 
 LINKLAB = BINARY.parent / "linklab"
+if not LINKLAB.exists():  # STREAMDIFF_BIN may name a program outside the builds
+    LINKLAB = ROOT / ".build/release/linklab"
 CANNOT_RUN_HERE = 77
 
 
