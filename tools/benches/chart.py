@@ -1,4 +1,4 @@
-"""tools/bench chart: draws a chart of the README from the results that `ship` or `sync_links` has saved."""
+"""tools/bench chart: draws a chart of the manual from the saved results of `ship`, `sync_links` or `controller`."""
 
 import argparse
 import json
@@ -10,6 +10,8 @@ from pathlib import Path
 from typing import Any
 
 sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
+import controller_picture
+import controller_results
 import link_shares
 import links_picture
 from manual_pages import MANUAL
@@ -70,7 +72,16 @@ def draw_links(results: dict[str, Any], png: Path) -> None:
     links_picture.save(rows, caption, png)
 
 
-CHARTS = {"updates": (RESULTS, draw_updates), "links": (link_shares.RESULTS, draw_links)}
+def draw_controller(results: dict[str, Any], png: Path) -> None:
+    controller_picture.save(controller_results.Results.from_json(results), png)
+
+
+# The saved results, the function that draws them, and the picture in the manual.
+CHARTS = {
+    "updates": (RESULTS, draw_updates, "updates.png"),
+    "links": (link_shares.RESULTS, draw_links, "links.png"),
+    "controller": (controller_results.RESULTS, draw_controller, "controller-times.png"),
+}
 
 
 def bench() -> str:
@@ -79,9 +90,9 @@ def bench() -> str:
     parser.add_argument("results", nargs="?", type=Path, metavar="JSON", help="(the bench's file in .build)")
     parser.add_argument("-o", "--output", type=Path, metavar="PNG", help="(the picture in the manual)")
     options = parser.parse_args()
-    saved, draw = CHARTS[options.chart]
+    saved, draw, picture = CHARTS[options.chart]
     results = options.results or saved
-    output = options.output or MANUAL / f"{options.chart}.png"
+    output = options.output or MANUAL / picture
     require(results.is_file(), f"{results} does not exist; run `tools/bench {saved.stem}`")
     draw(json.loads(results.read_text()), output)
     return str(output)
