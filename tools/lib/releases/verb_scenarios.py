@@ -1,6 +1,9 @@
 """Like `output_scenarios`, for setups, tokens and the verbs."""
 
+import contextlib
 import json
+import random
+from collections.abc import Iterator
 from pathlib import Path
 
 from background_command import BackgroundCommand
@@ -8,18 +11,23 @@ from initialized_server import command
 from invited_member import InvitedMember
 from local_files import write_tree
 from public_interface import Outputs
-from streamdiff_tools import Server, free_port, run
+from streamdiff_tools import Server, free_port, run, run_json
+
+LFS_POINTER = b"version https://git-lfs.github.com/spec/v1\noid sha256:%s\nsize 200000\n" % (b"4d" * 32)
 
 
 def collect(outputs: Outputs, work: Path) -> None:
     work.mkdir()
     _tokens(outputs, work)
     verbs = Outputs()
-    with Server(work / "data") as server:
+    with Server(work / "data") as server, _failing_check(verbs, server, work):
         _verbs(verbs, server, work)
+        _review(verbs, server, work)
     _repository(verbs, work)
-    # The server warns only in its first 30 s, which a slow machine may exceed.
-    outputs.json.update(line for line in verbs.json if ".warnings[]" not in line)
+    _rekey(outputs, work)
+    # The server warns only in its first 30 s, which a slow machine may exceed. An upload's limit depends on timing too.
+    unsteady = (".warnings[]", ".controller.limit: ")
+    outputs.json.update(line for line in verbs.json if not any(text in line for text in unsteady))
 
 
 def _tokens(outputs: Outputs, work: Path) -> None:
@@ -71,6 +79,32 @@ def _verbs(outputs: Outputs, server: Server, work: Path) -> None:
         outputs.run("publish", site, "site:canary", "--batch=1", server=server)
 
 
+def _review(outputs: Outputs, server: Server, work: Path) -> None:
+    """An upload that zstd shrinks, and then a build that the review refuses."""
+    build = write_tree(work / "build", {"model": random.Random(1).randbytes(100_000).hex().encode(), "page": b"page"})
+    outputs.run("publish", build, "model", "--codec=zstd", "--level-min=3", "--delta=never", server=server)
+    write_tree(build, {"model": LFS_POINTER})
+    for verb in ("publish --dry-run", "publish"):
+        outputs.run(verb, build, "model", server=server, code=5)
+
+
+@contextlib.contextmanager
+def _failing_check(outputs: Outputs, server: Server, work: Path) -> Iterator[None]:
+    """A machine reports its health check once that has failed for 5 s. Other scenarios can run meanwhile."""
+
+    def is_reported() -> bool:
+        machines = run_json("rollout", "status", "--keyspace=sick", server=server)["machines"]
+        return any(each["failing_check"] for each in machines)
+
+    run("publish", write_tree(work / "sick-site", {"page": b"page"}), "sick", server=server)
+    flags = ("--name=sick", "--health=echo unwell >&2; false", "--exec-timeout=1h")
+    with BackgroundCommand(work, "deploy", "sick", work / "sick", *flags, server=server) as machine:
+        yield
+        machine.wait_until(is_reported, "the failing check", pause=0.2)
+        outputs.run("status", "sick", server=server)
+        outputs.run("rollout status", "--keyspace=sick", server=server)
+
+
 def _repository(outputs: Outputs, work: Path) -> None:
     run("repo", "keygen", work / "sign.key")
     repo = ("--repo", work / "bucket", "--sign-key", work / "sign.key")
@@ -80,3 +114,11 @@ def _repository(outputs: Outputs, work: Path) -> None:
     outputs.run("deploy", "site", work / "reader", "--once", *repo[:2], "--trust", work / "sign.key.pub")
     outputs.run("rollback", "site", *repo)
     outputs.run("status", "site", *repo)
+
+
+def _rekey(outputs: Outputs, work: Path) -> None:
+    """Continues `_repository`. It warns, because the channel `canary` loses its only version."""
+    run("repo", "keygen", work / "spare.key")
+    keys = ("--trust", work / "sign.key.pub", "--sign-key", work / "spare.key")
+    for verb in ("repo rekey --dry-run", "repo rekey"):
+        outputs.run(verb, work / "bucket/site", *keys, "--forget=v2")

@@ -44,6 +44,7 @@ def _versions(outputs: Outputs, server: Server, site: Path, work: Path) -> None:
     outputs.run("version discard", server=server)
     with Server(work / "target") as target:
         outputs.run("mirror", "--atomic", "--from", server.address, "--to", target.address)
+        outputs.run("mirror", "--atomic", "--at=stable", "--from", server.address, "--to", target.address)
 
 
 def _channels(outputs: Outputs, server: Server, site: Path, work: Path) -> None:
