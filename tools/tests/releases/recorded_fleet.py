@@ -42,7 +42,8 @@ def record_machine(work):
         machine.kill()
         assert server.stop() == 0
         assert data_format(server) >= 10
-    assert len(list(work.glob("data/state*/*.pack"))) >= 3, "each version must still have its pack"
+    packs = b"".join(path.read_bytes() for path in work.glob("data/state*/*.pack"))
+    assert all(files(number)["large"][100:132] in packs for number in (1, 2, 3)), "each version must still be in a pack"
 
 
 def record_reports(work):
