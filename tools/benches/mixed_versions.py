@@ -319,16 +319,21 @@ CHECKS = [
         ("batches in both releases: a new leader continues", mixed_rollouts.check_change_of_leader, (OLD, NEW)),
         ("batches in both releases: an old leader continues", mixed_rollouts.check_change_of_leader, (NEW, OLD)),
         ("batches in both releases: a return halts", mixed_rollouts.check_halted_return, (OLD, NEW)),
-        ("batches in both releases: a saved rejection", mixed_rollouts.check_failure_record, (OLD, NEW)),
         ("the link to the former tree in either release", mixed_deployments.check_previous_link, (OLD, NEW)),
         ("--repo in both releases: old repository", mixed_rollouts.check_repository, (OLD, NEW)),
         ("--repo in both releases: new repository", mixed_rollouts.check_repository, (NEW, OLD)),
         ("--repo: a hotfix beside an old prune", mixed_hotfixes.check_old_prune, (OLD,)),
-        ("tokens: members' keys beside an old leader", mixed_tokens.check_member_keys, (OLD,)),
         ("tokens: an emptied first host and a forced survivor", mixed_verbs.check_lost_hosts, (OLD,)),
         ("the guard of a patch: the same verdicts", mixed_verdicts.check_patched_pushes, (OLD,)),
         ("the guard of a patch: --prefix", mixed_verdicts.check_prefix, (OLD,)),
         ("the guard of a patch: --follow", mixed_verdicts.check_follow, (OLD,)),
+    ),
+    # These need a release with batches and token records that ignores the file `failures` and members' keys.
+    *for_releases(
+        V0_7,
+        V0_7,
+        ("batches in both releases: a saved rejection", mixed_rollouts.check_failure_record, (OLD, NEW)),
+        ("tokens: members' keys beside an old leader", mixed_tokens.check_member_keys, (OLD,)),
     ),
     # These need a release with the verbs, but without token records and rollouts in batches.
     *for_releases(

@@ -7,6 +7,7 @@ from typing import Any
 from deployed_machine import DeployingMachine, Machine, release
 from file_trees import read_tree
 from streamdiff_tools import Server, require, run
+from versions import V0_8, release_of
 
 SIZE = 300_000
 
@@ -52,7 +53,8 @@ def check_files_set_aside(work: Path, old: Path, new: Path) -> None:
 
 
 def check_previous_link(work: Path, old: Path, new: Path) -> None:
-    """The former release continues a DEST that has the link. This build removes the link once it is stale."""
+    """Each release continues a DEST that has the link. This build removes one that 0.7.0 has left stale."""
+    keeps_link = release_of(old) >= V0_8
     with Server(work / "data") as server, DeployingMachine(work, server, follows=False) as machine:
         machine.flags += ["--keep=3"]
         link = machine.dest / ".streamdiff-previous"
@@ -65,11 +67,11 @@ def check_previous_link(work: Path, old: Path, new: Path) -> None:
         for number, binary in enumerate((old, new, old, new), start=1):
             machine.publish(number)
             deploy(binary, number)
-            require(
-                binary == old or read_tree(link) == release(number - 1), f"v{number} has no link to its former tree"
-            )
+            if number > 1 and (binary == new or keeps_link):
+                require(read_tree(link) == release(number - 1), f"v{number} has no link to its former tree")
         machine.move(2)
         deploy(old, 2)
-        require(read_tree(link) == release(3), "the link has not become stale")
-        deploy(new, 2)
+        if not keeps_link:
+            require(read_tree(link) == release(3), "the link has not become stale")
+            deploy(new, 2)
         require(not link.is_symlink(), "the link still names a withdrawn version")

@@ -24,6 +24,11 @@ def pack(archive: Path, work: Path, *names: str) -> None:
     subprocess.run(["tar", *TAR_FLAGS, "-cJf", archive, "-C", work, *names], check=True)
 
 
+def without_reports(work: Path, directory: str) -> list[str]:
+    """The names for `pack` of a data directory's entries, except its saved reports, which expire."""
+    return [f"{directory}/{path.name}" for path in sorted((work / directory).iterdir()) if "report" not in path.name]
+
+
 def unpack(archive: Path, work: Path) -> None:
     subprocess.run(["tar", "--no-same-owner", "-xpf", archive, "-C", work], check=True)
 

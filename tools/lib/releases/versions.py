@@ -34,6 +34,7 @@ V0_4 = Release(0, 4, 0)  # adds packs, tags that move, reports of pulls and `pus
 V0_5 = Release(0, 5, 0)  # adds data format 10, unattended followers, relays and partial patches
 V0_6 = Release(0, 6, 0)  # adds the verbs, tokens, deflate frames, saved steps and shared reports
 V0_7 = Release(0, 7, 0)  # adds batches, the verbs with --repo, token records and groups that grow from `init`
+V0_8 = Release(0, 8, 0)  # adds returns that halt, `repo rekey`, records of members' keys and `.streamdiff-previous`
 # The commit of each release, oldest first.
 RELEASES = {
     V0_1: "dbcb328",
@@ -43,6 +44,7 @@ RELEASES = {
     V0_5: "c9c617ca",
     V0_6: "c9b7befb",
     V0_7: "640bea64",
+    V0_8: "ad33c798",
 }
 
 

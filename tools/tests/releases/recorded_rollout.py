@@ -4,7 +4,7 @@ import contextlib
 
 from deployed_machine import DeployingMachine, release
 from file_trees import read_tree
-from recordings import pack
+from recordings import pack, without_reports
 from single_batch import await_report, phases, start_rollout
 from streamdiff_tools import Server, run, run_json, wait_until
 
@@ -43,8 +43,7 @@ def record(folder, work):
         for process in (*machines, server):
             process.kill()
         assert sorted(each.ran("exec") for each in machines) == [[1], [1, 2]]
-    names = [f"data/{path.name}" for path in sorted((work / "data").iterdir()) if "report" not in path.name]
-    pack(folder / ARCHIVE, work, *names, "web-1/dest", "web-2/dest")
+    pack(folder / ARCHIVE, work, *without_reports(work, "data"), "web-1/dest", "web-2/dest")
 
 
 def by_turn(machines):

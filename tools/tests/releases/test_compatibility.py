@@ -18,11 +18,15 @@ import former_release
 import output_scenarios
 import public_interface
 import recorded_channel
+import recorded_failures
 import recorded_fleet
 import recorded_growth
+import recorded_halt
 import recorded_host
+import recorded_mirror
 import recorded_patches
 import recorded_publisher
+import recorded_rekey
 import recorded_reports
 import recorded_rollout
 import snapshots
@@ -39,7 +43,7 @@ from replica_group import Group
 from retries import eventually
 from stores import Etcd
 from streamdiff_tools import Server, run, run_json, scratch, status
-from versions import RELEASES, V0_4, V0_6, repair
+from versions import RELEASES, V0_4, V0_6, V0_7, repair
 
 
 @functools.cache
@@ -77,8 +81,8 @@ INTERFACES = {
 }
 # Each has an ARCHIVE, a function `record`, and PARTS that test the unpacked archive.
 RECORDINGS = [
-    *(recorded_channel, recorded_fleet, recorded_growth, recorded_patches),
-    *(recorded_publisher, recorded_reports, recorded_rollout),
+    *(recorded_channel, recorded_failures, recorded_fleet, recorded_growth, recorded_halt, recorded_mirror),
+    *(recorded_patches, recorded_publisher, recorded_rekey, recorded_reports, recorded_rollout),
 ]
 NEWEST = RELEASES[max(RELEASES)]
 # Without `--all`, a part runs for the newest release, or for the one named here. `None` marks a part whose formats
@@ -87,9 +91,15 @@ MAIN_RELEASE = {
     recorded_channel.shared_paths: RELEASES[V0_4],  # the only DEST without a record or seals
     recorded_channel.packs_and_moved_tag: None,  # format-8, format-9
     recorded_channel.repository_tags: None,  # repository-tags
+    recorded_failures.saved_rejection: None,  # deployment-failures-1
     recorded_fleet.history_in_packs: None,  # format-10
     recorded_fleet.saved_reports: None,  # reports-1
+    recorded_growth.grown_group: RELEASES[V0_7],  # the only group whose first host has no member.conf or key records
+    recorded_halt.rollback_ends_the_halt: None,  # the same archive, in fix_ends_the_halt
+    recorded_halt.saved_halt: None,  # the bytes in DeploymentTests
     recorded_host.setup_and_tokens: RELEASES[V0_6],  # the only setup without token records
+    recorded_mirror.mirror_attaches_again: None,  # the same archive, in failover_and_failback
+    recorded_rekey.replaced_key: None,  # rekeyed-1
     recorded_rollout.rollout_finishes: None,  # format-11
 }
 MIGRATED = {b"app/%d" % number: b"value %d" % number for number in range(100)}
