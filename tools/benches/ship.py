@@ -57,24 +57,18 @@ from update_data import (
 
 
 class CPUTarget(NamedTuple):
-    """A bound on some CPU seconds of one mode, as a ratio to those of the former release."""
+    """Some CPU seconds of one mode, which may be `MAX_SLOWDOWN` times those of the former release."""
 
     title: str
     mode: str
     seconds: Callable[[Shipment], float]
-    most: float = MAX_SLOWDOWN
 
 
-def laptop_targets(publisher: float | None, everyone: float) -> tuple[CPUTarget, ...]:
-    total = CPUTarget("all three processes", "laptop", lambda run: run.total_cpu, everyone)
-    if publisher is None:
-        return (total,)
-    return (CPUTarget("the publisher", "laptop", lambda run: run.usage["client"].cpu, publisher), total)
-
-
-JSON_TARGETS = (*laptop_targets(0.8, 0.8), CPUTarget("the server's patch", "fresh", lambda run: run.encoding_cpu))
+LAPTOP_TOTAL = CPUTarget("all three processes", "laptop", lambda run: run.total_cpu)
+LAPTOP_TARGETS = (CPUTarget("the publisher", "laptop", lambda run: run.usage["client"].cpu), LAPTOP_TOTAL)
+JSON_TARGETS = (*LAPTOP_TARGETS, CPUTarget("the server's patch", "fresh", lambda run: run.encoding_cpu))
 LIBRARY_TARGETS = (
-    *laptop_targets(0.85, 0.8),
+    *LAPTOP_TARGETS,
     CPUTarget("the server's patch", "fresh", lambda run: run.encoding_cpu),
     CPUTarget("both sides of the push", "fresh", lambda run: run.usage["client"].cpu + run.receiving_cpu),
 )
@@ -104,7 +98,7 @@ ROWS = {
         fixed(source_tree),
         {"laptop": 0.75, "fresh": 0.8},
         laptop_bytes=0.3,
-        cpu_targets=laptop_targets(None, 0.85),
+        cpu_targets=(LAPTOP_TOTAL,),
     ),
     "json": Row(
         "JSON tree\nbotocore 1.44.0 to 1.44.5",
@@ -135,7 +129,7 @@ ROWS = {
         {"laptop": 0.45, "fresh": 0.9},
         laptop_bytes=0.01,
         is_scalable=True,
-        cpu_targets=laptop_targets(0.8, 0.7),
+        cpu_targets=LAPTOP_TARGETS,
     ),
     "model": Row("DistilBERT in bf16, 134 MB\nto its real SST-2 fine-tune", fixed(rounded_fine_tune)),
     "step": Row("DistilBERT in bf16, 134 MB\na generated sparse step", fixed(sparse_step)),
@@ -296,13 +290,13 @@ def cpu_ratios(results: Results) -> dict[str, tuple[float, float]]:
     """Each ratio to the former release's CPU time, with its bound."""
     figures = {}
     for case, runs in results.items():
-        for title, mode, seconds, most in ROWS[case.row].cpu_targets:
+        for title, mode, seconds in ROWS[case.row].cpu_targets:
             if case != Case(case.row, MAIN_LINK) or former(mode) not in runs:
                 continue
             now, before = (statistics.median(map(seconds, runs[run])) for run in (mode, former(mode)))
             require(now > 0 and before > 0, f"{case.row}: no CPU time was measured for {title}")
             name = f"{case.row}, {mode}: {title}, {now:.2f} CPU s over {before:.2f} of {FORMER_RELEASE}"
-            figures[name] = (now / before, most)
+            figures[name] = (now / before, MAX_SLOWDOWN)
     return figures
 
 

@@ -7,11 +7,11 @@ from typing import TypeVar
 
 from streamdiff_tools import BINARY
 from tables import header, row
-from versions import RELEASES, V0_7, binary_of
+from versions import RELEASES, V0_8, binary_of
 
 Run = TypeVar("Run")
 
-FORMER_RELEASE = V0_7
+FORMER_RELEASE = V0_8
 # A row may take so many times as long as with the former release.
 MAX_SLOWDOWN = 1.1
 
