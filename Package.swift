@@ -237,12 +237,15 @@ let package = Package(
     .target(
       name: "ReleasedAPI_0_7", dependencies: ["StreamDiffSync"], path: "Tests/Fixtures/640bea64/API",
       packageAccess: false),
+    .target(
+      name: "ReleasedAPI_0_8", dependencies: ["StreamDiffSync"], path: "Tests/Fixtures/ad33c798/API",
+      packageAccess: false),
     .target(name: "CTestWidth", path: "Tests/CTestWidth"),
     .testTarget(
       name: "ServiceTests",
       dependencies: [
         "CTestWidth", "ReleasedAPI", "ReleasedAPI_0_3", "ReleasedAPI_0_4", "ReleasedAPI_0_5",
-        "ReleasedAPI_0_7",
+        "ReleasedAPI_0_7", "ReleasedAPI_0_8",
         "Simulator", "StreamDiffService", "StreamDiffTransport", "StreamDiffReplica", "StreamDiffWire",
         "StreamDiffStorage", "StreamDiffCore", "StreamDiffSync",
         .product(name: "NIOCore", package: "swift-nio"),
