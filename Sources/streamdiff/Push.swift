@@ -236,7 +236,6 @@ struct Push: KeyspaceCommand {
     options.exportedKeyspace = flags.fromKeyspace.flatMap { KeyspaceName($0) }
     options.wait = flags.wait.duration
     options.settings = try tunables.settings()
-    options.settleTime = flags.settle?.duration ?? .zero
     versions.apply(to: &options)
     if repository.repo != nil { options.isAtomic = true }
     options.warnsOfGit = repository.repo != nil
@@ -256,14 +255,22 @@ struct Push: KeyspaceCommand {
       try followed.map { TransferLocation.external($0) }
       ?? store.location(source, server, for: .push(allowsStale: flags.allowStale))
     return try await withDestination(on: connection) { client in
-      func round(_ options: PushOptions, _ observer: any TransferObserver) async throws -> PushResult {
-        try await client.push(location, to: flags.keyspace.name, options: options, observer: observer)
+      func round(_ options: PushOptions, _ purpose: PushPurpose, _ observer: any TransferObserver)
+        async throws
+        -> PushResult
+      {
+        try await client.push(
+          location, to: flags.keyspace.name, options: options, for: purpose, observer: observer)
       }
-      if let followed { try await followed.follow({ try await round(options, observer) }, onChange: report) }
+      if let followed {
+        try await followed.follow({ try await round(options, .single, observer) }, onChange: report)
+      }
       if flags.follow {
-        try await PushFollower(options: options, observer: observer).run(round, onChange: report)
+        let follower = PushFollower(
+          options: options, settleTime: flags.settle?.duration ?? .zero, observer: observer)
+        try await follower.run(round, onChange: report)
       }
-      return try await round(options, observer)
+      return try await round(options, .single, observer)
     }
   }
 

@@ -85,9 +85,9 @@ final class ModelGroup: BackupSource {
     }
     let view = Self.view(of: keyspaces, at: index)
     return try await body(view) { [servesWrongContent] sink, options, _ in
-      var options = options
-      options.deletions = .allowed
-      options.order = .byKey
+      var options = SenderOptions(options.common)
+      options.rules.deletions = .allowed
+      options.rules.order = .byKey
       let content =
         servesWrongContent ? ModelKeyspace(["other": "1"]) : contents[options.keyspace.description]!
       _ = try await SyncSession.copy(content, to: sink, options: options, pool: Self.pool)

@@ -93,7 +93,9 @@ package struct RepositoryContent: SyncSource, DeltaBase {
     }
   }
 
-  package func sorter(_ options: SyncOptions) -> any OperationSorter { sorter(of: kind, options) }
+  package func sorter(_ rules: PlanRules, for kind: KeyspaceKind) -> any OperationSorter {
+    sorter(of: kind, rules)
+  }
 
   package func expectations(of keys: [[UInt8]]) -> [Expectation] { keys.map { _ in .any } }
 

@@ -32,7 +32,7 @@ struct BackupReader {
     _ content: SnapshotManifest.Keyspace, at version: VersionNumber?, into sink: any SyncSink,
     _ pull: BackupSource.Pull
   ) async throws {
-    var session = SyncOptions(keyspace: content.name, kind: content.kind, session: .random())
+    var session = ReceiverOptions(keyspace: content.name, kind: content.kind)
     session.meter = meter
     try await pull(sink, session, version == newest ? nil : version)
   }

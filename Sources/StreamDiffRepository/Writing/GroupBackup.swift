@@ -42,7 +42,7 @@ package struct BackupResult: Sendable {
 /// Where a backup reads a group's state.
 package protocol BackupSource: Sendable {
   /// Makes a sink equal to a keyspace of the view, or to one of its tagged versions.
-  typealias Pull = @Sendable (any SyncSink, SyncOptions, VersionNumber?) async throws -> Void
+  typealias Pull = @Sendable (any SyncSink, ReceiverOptions, VersionNumber?) async throws -> Void
 
   /// Runs `body` with a view that has every write acknowledged before the call.
   func withView<Value>(_ body: (LeasedView, Pull) async throws -> Value) async throws -> Value

@@ -101,9 +101,8 @@ struct KeyspaceUpdate: Sendable {
   func copy(_ source: RepositoryContent, overLayers kept: Int, uploader: ObjectUploader, pool: ReadPool)
     async throws -> RepositoryContent
   {
-    var session = SyncOptions(keyspace: name, kind: kind, session: .random())
-    session.deletions = .allowed
-    session.order = .byKey
+    var session = SenderOptions(keyspace: name, kind: kind)
+    session.rules = .unguarded
     // The hint only joins requests. A read that fails reports the same error.
     session.onPlan = { _, operations in
       try? source.expect(operations.filter { $0.change != .delete }.map(\.key))

@@ -68,7 +68,7 @@ final class LayerSink: SyncSink {
 }
 
 /// Hides the values of stored content, so that a session asks for no deltas: their bases would have to be downloaded.
-private struct RecordsOnly: SyncContent {
+struct RecordsOnly: SyncContent {
   let content: RepositoryContent
 
   var index: LogIndex { .zero }

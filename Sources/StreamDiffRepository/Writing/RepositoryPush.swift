@@ -84,9 +84,10 @@ package final class RepositoryPush: PushClient {
   }
 
   /// A writer waits for a large upload within `push`.
-  package func awaitTurn(_ options: SyncOptions) -> Bool { true }
+  package func awaitTurn(_ options: SenderOptions) -> Bool { true }
 
-  package func refusal(ofDryRun options: SyncOptions, _ run: DryRun) async throws -> ClientFailure? {
+  package func refusal(ofDryRun options: SenderOptions, _ run: DryRun) async throws -> ClientFailure? {
+    if options.publish?.isIncomplete == true { throw PublishRequest.incompleteSource }
     let latest = try await latest()
     let previous = latest.manifest?[options.keyspace]
     do {
@@ -97,17 +98,18 @@ package final class RepositoryPush: PushClient {
     return Self.refusal(of: options, after: previous)
   }
 
-  package func push(_ source: some SyncSource, options: SyncOptions) async throws(ClientFailure) -> SyncReport
+  package func push(_ source: some SyncSource, options: SenderOptions) async throws(ClientFailure)
+    -> SyncReport
   {
     do {
       if options.publish?.isIncomplete == true { throw PublishRequest.incompleteSource }
-      if let pin { return try await compare(source, with: pin, options) }
-      if !options.isCompareOnly { try await release?.createIfVacant() }
+      precondition(pin == nil, "a push builds only on the latest version")
+      try await release?.createIfVacant()
       return try await writer.retryingLostSwaps {
         // Each attempt starts from a published version, so its deletions are counted anew.
         var session = options
         session.session = .random()
-        session.deletionGuard = DeletionGuard()
+        session.rules.deletionGuard = DeletionGuard()
         session.publish = nil
         session.base = nil
         options.meter.stage.begin(.comparing)
@@ -119,6 +121,25 @@ package final class RepositoryPush: PushClient {
     } catch {
       throw ClientFailure(error)
     }
+  }
+
+  package func run(_ comparison: ComparisonSession) async throws -> SyncOutcome {
+    guard pin == nil else { return try await compareOnce(comparison) }
+    // A prune may delete the version that is being read.
+    return try await writer.retryingLostSwaps { try await compareOnce(comparison) }
+  }
+
+  private func compareOnce(_ comparison: ComparisonSession) async throws -> SyncOutcome {
+    let (source, options) = (comparison.source, comparison.options)
+    let kind = options.kind ?? .plain
+    let latest = try await latest()
+    let previous = latest.manifest?[options.keyspace]
+    if let previous { try await checkKind(of: source, kind, against: previous) }
+    let intact = try await intact(previous, of: latest, source, options)
+    let update = KeyspaceUpdate(
+      of: options.keyspace, kind, after: intact, in: latest.catalog, cache: writer.cache)
+    let content = try await update.content(layers: update.layerCount)
+    return try await comparison.run(against: RecordsOnly(content: content), pool: pool)
   }
 
   private func latest(isFresh: Bool = false) async throws -> VersionWriter.Latest {
@@ -135,14 +156,14 @@ package final class RepositoryPush: PushClient {
   }
 
   private func push(
-    _ source: some SyncSource, _ options: SyncOptions, in session: SyncOptions,
+    _ source: some SyncSource, _ options: SenderOptions, in session: SenderOptions,
     after latest: VersionWriter.Latest
   ) async throws -> SyncReport {
     let previous = latest.manifest?[options.keyspace]
     let kind = options.kind ?? .plain
     if let previous { try await checkKind(of: source, kind, against: previous) }
-    if !options.isCompareOnly, let refusal = Self.refusal(of: options, after: previous) { throw refusal }
-    if !options.isCompareOnly, Self.isExact(source, options) {
+    if let refusal = Self.refusal(of: options, after: previous) { throw refusal }
+    if Self.isExact(source, options) {
       // Fails before the upload if the tag is taken.
       _ = try Self.tags(for: options, after: latest, addsVersion: previous?.position.root != source.tree.root)
     }
@@ -156,7 +177,7 @@ package final class RepositoryPush: PushClient {
         try await SyncSession.copy(source, to: $0, options: session, pool: pool)
       }
       let finishes = intact?.hasUnfinishedPush == true && !source.pushState.isUnfinished
-      guard !options.isCompareOnly, content.position != intact?.position || finishes else {
+      guard content.position != intact?.position || finishes else {
         return (report, RepositoryManifest.Keyspace?.none)
       }
       try Self.check(report.outcome, content, against: source, options)
@@ -174,7 +195,7 @@ package final class RepositoryPush: PushClient {
       let number = try await publish(entry, after: latest, extending: parent?.number, options)
       options.resumeState.note(PublishedVersion(number: number, isNew: true))
       release?.pushedVersion = number
-    } else if !options.isCompareOnly, let manifest = latest.manifest {
+    } else if let manifest = latest.manifest {
       try await writer.replaceTags(
         Self.tags(for: options, after: latest, addsVersion: false), in: latest.catalog)
       options.resumeState.note(PublishedVersion(number: manifest.version, isNew: false))
@@ -186,7 +207,7 @@ package final class RepositoryPush: PushClient {
   /// - Returns: the number of the new version.
   private func publish(
     _ entry: RepositoryManifest.Keyspace, after latest: VersionWriter.Latest, extending parent: UInt64?,
-    _ options: SyncOptions
+    _ options: SenderOptions
   ) async throws -> UInt64 {
     let message = options.publish?.message ?? ""
     if let release {
@@ -202,7 +223,7 @@ package final class RepositoryPush: PushClient {
   }
 
   /// The repository's tags after a push.
-  private static func tags(for options: SyncOptions, after latest: VersionWriter.Latest, addsVersion: Bool)
+  private static func tags(for options: SenderOptions, after latest: VersionWriter.Latest, addsVersion: Bool)
     throws(RepositoryError) -> [RepositoryHead.Tag]
   {
     let head: RepositoryHead = latest.catalog.head
@@ -212,7 +233,7 @@ package final class RepositoryPush: PushClient {
   }
 
   private func update(
-    from previous: RepositoryManifest.Keyspace?, to source: some SyncSource, _ options: SyncOptions,
+    from previous: RepositoryManifest.Keyspace?, to source: some SyncSource, _ options: SenderOptions,
     in catalog: Catalog
   ) -> KeyspaceUpdate {
     var update = KeyspaceUpdate(
@@ -233,12 +254,12 @@ package final class RepositoryPush: PushClient {
   /// The keyspace to build on; `nil` if the storage has lost some of it, and the push may replace it without a comparison.
   private func intact(
     _ previous: RepositoryManifest.Keyspace?, of latest: VersionWriter.Latest, _ source: some SyncSource,
-    _ options: SyncOptions
+    _ options: SenderOptions
   ) async throws -> RepositoryManifest.Keyspace? {
     guard let previous, let lost = try await writer.lostObjects(in: [previous], of: latest),
       lost.keyspaces.contains(previous.name)
     else { return previous }
-    if options.deletions == .allowed, Self.isExact(source, options) { return nil }
+    if options.rules.deletions == .allowed, Self.isExact(source, options) { return nil }
     let remedy =
       release == nil
       ? "push a directory or a file with --delete-anyway and without --exclude"
@@ -250,11 +271,11 @@ package final class RepositoryPush: PushClient {
   }
 
   /// Whether the push leaves no entries in place that the source lacks.
-  private static func isExact(_ source: some SyncSource, _ options: SyncOptions) -> Bool {
-    options.deletions != .none && options.exclusions.isEmpty && source.coversAllKeys
+  private static func isExact(_ source: some SyncSource, _ options: SenderOptions) -> Bool {
+    options.rules.deletions != .none && options.rules.exclusions.isEmpty && source.coversAllKeys
   }
 
-  private static func refusal(of options: SyncOptions, after previous: RepositoryManifest.Keyspace?)
+  private static func refusal(of options: SenderOptions, after previous: RepositoryManifest.Keyspace?)
     -> ClientFailure?
   {
     options.publish?.condition.refusal(head: previous?.position.root).map {
@@ -283,7 +304,7 @@ package final class RepositoryPush: PushClient {
   /// Compares the root of what was written with the source's, unless the push leaves other entries in place.
   private static func check(
     _ outcome: SyncOutcome, _ content: RepositoryContent, against source: some SyncSource,
-    _ options: SyncOptions
+    _ options: SenderOptions
   ) throws(ClientFailure) {
     if case .sealed = outcome, !isExact(source, options) { return }
     guard content.position.root != source.tree.root else { return }
@@ -331,21 +352,12 @@ extension RepositoryPush: RetainedVersions {
     return RepositoryPush(reader, pool: pool, release: release, pin: pin)
   }
 
-  private func compare(_ source: some SyncSource, with pin: VersionWriter.Latest, _ options: SyncOptions)
-    async throws -> SyncReport
-  {
-    precondition(options.isCompareOnly, "a push builds only on the latest version")
-    var session = options
-    session.publish = nil
-    return try await push(source, options, in: session, after: pin)
-  }
-
   /// The donor of a release, if a channel still names it, and building on it costs much less than building on the latest.
   private func closerVersion(
-    than latest: RepositoryManifest.Keyspace?, to source: some SyncSource, _ options: SyncOptions,
+    than latest: RepositoryManifest.Keyspace?, to source: some SyncSource, _ options: SenderOptions,
     in catalog: Catalog
   ) async throws -> (number: UInt64, keyspace: RepositoryManifest.Keyspace)? {
-    guard let donor = options.donor, let latest, !options.isCompareOnly, Self.isExact(source, options),
+    guard let donor = options.donor, let latest, Self.isExact(source, options),
       latest.position.root != source.tree.root, donor != catalog.head.versions.last?.number,
       catalog.head.tags.contains(where: { $0.version == donor })
     else { return nil }
@@ -383,7 +395,7 @@ extension RepositoryPush: RetainedVersions {
   /// - Parameter patched: the content from which the entry has its patch already.
   private func addingPatch(
     from version: UInt64, unlessAt patched: KeyspacePosition?, to entry: RepositoryManifest.Keyspace,
-    for content: RepositoryContent, of source: some SyncSource, _ options: SyncOptions, in catalog: Catalog,
+    for content: RepositoryContent, of source: some SyncSource, _ options: SenderOptions, in catalog: Catalog,
     _ uploader: ObjectUploader
   ) async throws -> RepositoryManifest.Keyspace {
     do {

@@ -11,7 +11,7 @@ struct MirrorPatches<Transport: SyncTransport>: Sendable {
 
   let keeper: RootPatchKeeper
   let transport: Transport
-  let options: SyncOptions
+  let options: SenderOptions
   /// Whether the target sends its hello before it has the source's. Behind a client of release 0.2.0, it does not in
   /// the first round.
   let targetGreetsFirst: Bool

@@ -20,7 +20,7 @@ struct MirrorSource: Sendable {
   let currentView: @Sendable () async throws -> StateView
 
   /// Runs rounds until the call fails or is cancelled.
-  func run(_ options: SyncOptions) async throws {
+  func run(_ options: SenderOptions) async throws {
     let identity = try await replica.mirrorIdentity(on: pool)
     let channel = start.channel.map {
       MirroredChannel(tag: $0, keyspace: start.keyspace, pool: pool, currentView: currentView)
@@ -162,7 +162,7 @@ struct MirrorSource: Sendable {
     options.kind = origin.kind
     options.carriesDeadlines = true
     options.overwrites = true
-    options.deletions = round == .gap && !start.deletesAnyway ? .guarded : .allowed
+    options.rules.deletions = round == .gap && !start.deletesAnyway ? .guarded : .allowed
     // The order that keeps files complete depends on what the target has, which an interrupted round leaves unknown.
     if case .keys(let keys) = round, base != nil || origin.kind == .plain {
       options.knownChanges = try await netEffect(on: keys, from: base, to: view)
@@ -170,12 +170,12 @@ struct MirrorSource: Sendable {
     origin.compares = options.knownChanges == nil
     let entries = try ReplicaContent(view, keyspace: start.keyspace)
     var content = MirroredContent(entries)
-    if start.counts || options.deletions == .guarded {
+    if start.counts || options.rules.deletions == .guarded {
       content.countedEntries = try await counter.count(
         entries, changes: options.knownChanges, by: replica.fileCounter, on: pool)
     }
     if start.counts { origin.count = counter.report(content.countedEntries) }
-    if options.deletions == .guarded { origin.guardedCount = content.countedEntries }
+    if options.rules.deletions == .guarded { origin.guardedCount = content.countedEntries }
     let old = try base.map { try ReplicaContent($0, keyspace: start.keyspace) }
     let changes = old.map { MirrorChanges(from: $0, to: entries, known: options.knownChanges) }
     if start.counts, old?.deadlines != nil {
@@ -197,13 +197,13 @@ struct MirrorSource: Sendable {
   /// Continues a round whose values have arrived.
   /// - Parameter changes: `nil` in the first round of a call.
   private func sendDeadlines(
-    of content: ReplicaContent, _ changes: MirrorChanges?, in origin: MirrorOrigin, _ options: SyncOptions
+    of content: ReplicaContent, _ changes: MirrorChanges?, in origin: MirrorOrigin, _ options: SenderOptions
   ) async throws {
     var options = options
     options.keyspace = start.keyspace.deadlines
     options.kind = .plain
     options.overwrites = true
-    options.deletions = .allowed
+    options.rules.deletions = .allowed
     options.knownChanges = try await pool.run { try changes?.deadlineOperations() }
     // This session deletes no key, so it needs no guard before it falls back to a comparison.
     var origin = origin

@@ -53,7 +53,7 @@ final class MirrorTarget: Sendable {
   }
 
   /// Receives rounds until the call fails or is cancelled.
-  func run(_ options: SyncOptions, pool: ReadPool) async throws {
+  func run(_ options: ReceiverOptions, pool: ReadPool) async throws {
     var options = options
     options.kind = attachment.kind
     options.carriesDeadlines = true
@@ -81,7 +81,7 @@ final class MirrorTarget: Sendable {
   }
 
   /// Copies versions until the source names one that the target retains, and moves the channel there.
-  private func receiveRound(of channel: VersionTag, _ options: SyncOptions, pool: ReadPool) async throws
+  private func receiveRound(of channel: VersionTag, _ options: ReceiverOptions, pool: ReadPool) async throws
     -> MirrorMessage.Progress
   {
     guard let publisher else { preconditionFailure("the mirror of channel \(channel) is not atomic") }
@@ -107,7 +107,8 @@ final class MirrorTarget: Sendable {
     }
   }
 
-  private func receiveRound(_ options: SyncOptions, pool: ReadPool) async throws -> MirrorMessage.Progress {
+  private func receiveRound(_ options: ReceiverOptions, pool: ReadPool) async throws -> MirrorMessage.Progress
+  {
     let reused = options.meter.reusedBytes.value
     let receiver = MirrorPatchReceiver(
       over: self, options: options, pool: pool,
@@ -146,7 +147,7 @@ final class MirrorTarget: Sendable {
 
   /// Continues a round whose values are equal to the source's.
   /// - Returns: the number of deadlines that have changed.
-  private func receiveDeadlines(for current: Round, _ options: SyncOptions, pool: ReadPool) async throws
+  private func receiveDeadlines(for current: Round, _ options: ReceiverOptions, pool: ReadPool) async throws
     -> Int
   {
     var request = MirrorMessage.Progress(index: try attachment.record().position.index)

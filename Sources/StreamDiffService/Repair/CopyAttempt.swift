@@ -78,7 +78,7 @@ package struct CopyAttempt: Sendable {
       for onlyLeader in [false, true] where !isWhole {
         for keyspace in store.keyspaces {
           let sink = StateSink(store, keyspace, meter: meter, pool: pool, checkSpace: checkSpace)
-          var options = SyncOptions(keyspace: keyspace.name, kind: keyspace.kind, session: .random())
+          var options = ReceiverOptions(keyspace: keyspace.name, kind: keyspace.kind)
           (options.mark, options.meter) = (target.root.entry.index, meter)
           try await sources.fill(sink, options, onlyLeader: onlyLeader)
         }
@@ -186,7 +186,7 @@ private actor Sources {
 
   /// Makes a keyspace of a copy equal to that of the first member that can send it.
   /// - Throws: why the leader could not.
-  func fill(_ sink: StateSink, _ options: SyncOptions, onlyLeader: Bool) async throws {
+  func fill(_ sink: StateSink, _ options: ReceiverOptions, onlyLeader: Bool) async throws {
     func pull(from connection: Connection) async throws {
       _ = try await SyncClient(connection.client, pool: pool).pull(into: sink, options: options)
     }

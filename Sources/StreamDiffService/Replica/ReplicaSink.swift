@@ -162,7 +162,7 @@ public final class ReplicaSink: SyncSink {
   }
 
   /// Lets the runs of a client's push wait for further ones, as `BatchFill` decides. Plain keys never wait.
-  func fillBatches(of options: inout SyncOptions) {
+  func fillBatches(of options: inout ReceiverOptions) {
     guard placesPieces else { return }
     state.withLock { $0.fillsBatches = true }
     options.willAwaitSink = { [self] in await flush() }

@@ -55,7 +55,7 @@ extension StreamDiffClient {
 
   fileprivate func pullDeadlines(of keyspace: KeyspaceName) async throws(ClientFailure) -> DeadlineTable {
     let sink = DeadlineTableSink()
-    let options = SyncOptions(keyspace: keyspace.deadlines, kind: .plain, session: .random())
+    let options = ReceiverOptions(keyspace: keyspace.deadlines, kind: .plain)
     if case .differs = try await pull(into: sink, options: options).outcome {
       throw ClientFailure(.verification, "the fetched deadlines differ from those of \(keyspace)")
     }

@@ -218,25 +218,31 @@ public final class StreamDiffClient: Sendable {
 
   // MARK: Sessions
 
-  /// Makes the server's keyspace equal to `source`, or only compares (`SyncOptions.isCompareOnly`). A session that breaks
-  /// goes on over another connection: what was acknowledged stays applied, and only the rest is sent.
-  public func push(
-    _ source: some SyncSource, options: SyncOptions
-  ) async throws(ClientFailure) -> SyncReport {
-    try await session(options, isRead: options.isCompareOnly) { client in
-      try await client.push(source, options: options)
-    }
+  /// Makes the server's keyspace equal to `source`. A session that breaks goes on over another connection: what was
+  /// acknowledged stays applied, and only the rest is sent.
+  package func push(_ source: some SyncSource, options: SenderOptions) async throws(ClientFailure)
+    -> SyncReport
+  {
+    try await session(options.common) { client in try await client.push(source, options: options) }
+  }
+
+  package func run(_ comparison: ComparisonSession) async throws(ClientFailure) -> SyncOutcome {
+    try await session(comparison.options.common, isRead: true) { client in try await client.run(comparison) }
   }
 
   /// Asks for the turn of a push that found another writer (`ClientFailure.Reason.busy`).
   /// - Returns: whether it may begin now. Takes a second at most.
-  public func awaitTurn(_ options: SyncOptions) async throws(ClientFailure) -> Bool {
-    try await session(options) { client in try await client.awaitTurn(options) }
+  package func awaitTurn(_ options: SenderOptions) async throws(ClientFailure) -> Bool {
+    try await session(options.common) { client in try await client.awaitTurn(options) }
   }
 
   /// Makes `sink` equal to the server's keyspace. A session that breaks goes on over another connection.
-  public func pull(into sink: some SyncSink, options: SyncOptions) async throws(ClientFailure) -> SyncReport {
-    try await session(options, isRead: true) { client in try await client.pull(into: sink, options: options) }
+  package func pull(into sink: some SyncSink, options: ReceiverOptions) async throws(ClientFailure)
+    -> SyncReport
+  {
+    try await session(options.common, isRead: true) { client in
+      try await client.pull(into: sink, options: options)
+    }
   }
 
   /// Connects for a read. If several members could serve it, also chooses one, as `kind(of:)` does.
@@ -361,3 +367,5 @@ public final class StreamDiffClient: Sendable {
 
   static func path(_ method: String) -> String { "/streamdiff.v1.\(method)" }
 }
+
+extension StreamDiffClient: ComparedReceiver {}

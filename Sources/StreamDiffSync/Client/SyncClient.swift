@@ -1,9 +1,9 @@
-import StreamDiffCore
+package import StreamDiffCore
 public import StreamDiffTransport
 import StreamDiffWire
 
 /// Runs sessions with a server: opens the call, drives it, and checks how it ended.
-public struct SyncClient: Sendable {
+public struct SyncClient: ComparedReceiver {
   /// Attempts without progress on one connection, where bytes were damaged on the way or a session is no longer known.
   /// Only what is missing travels again.
   public static let attempts = 3
@@ -17,28 +17,42 @@ public struct SyncClient: Sendable {
   /// - Parameter pool: reads the source, off the event loops.
   public init(_ client: RPCClient, pool: ReadPool) { (self.client, self.pool) = (client, pool) }
 
-  /// Makes the server's keyspace equal to `source`, or compares.
+  /// Makes the server's keyspace equal to `source`.
   /// - Throws: `RPCError`, `SyncProtocolError`, `SyncLocalError`, or what the source throws.
-  public func push(_ source: some SyncSource, options: SyncOptions) async throws -> SyncReport {
-    let claim = try await pool.run { try ArchiveClaim(sending: source, options) }
+  package func push(_ source: some SyncSource, options: SenderOptions) async throws -> SyncReport {
+    let claim = try await pool.run { try ArchiveClaim(sending: source, as: options.kind) }
     var options = options
     options.greetsFirst = true
-    return try await retrying(options, claim) { [options] transport in
+    return try await retrying(options.common, claim) { [options] transport in
       try await SyncSession.runSender(source: source, over: transport, options: options, pool: pool)
     }
   }
 
+  package func run(_ comparison: ComparisonSession) async throws -> SyncOutcome {
+    let options = comparison.options
+    var claim = ArchiveClaim.either
+    if options.rules.order == .contentFirst {
+      // It previews a push, so the server must refuse what it would refuse to that.
+      claim = try await pool.run { try ArchiveClaim(sending: comparison.source, as: options.kind) }
+    }
+    var greeting = comparison
+    greeting.options.greetsFirst = true
+    return try await retrying(options.common, claim) { [greeting] transport in
+      SyncReport(outcome: try await greeting.run(over: transport, pool: pool))
+    }.outcome
+  }
+
   /// Makes `sink` equal to the server's keyspace.
   /// - Throws: `RPCError`, `SyncProtocolError`, `SyncLocalError`, or what the sink throws.
-  public func pull(into sink: some SyncSink, options: SyncOptions) async throws -> SyncReport {
-    try await retrying(options, .either) { transport in
+  package func pull(into sink: some SyncSink, options: ReceiverOptions) async throws -> SyncReport {
+    try await retrying(options.common, .either) { transport in
       try await SyncSession.runReceiver(sink: sink, over: transport, options: options, pool: pool)
     }
   }
 
   /// Asks for the turn of a session that found another writer.
   /// - Returns: whether it may write the keyspace now. Takes a second at most.
-  public func awaitTurn(_ options: SyncOptions) async throws -> Bool {
+  package func awaitTurn(_ options: SenderOptions) async throws -> Bool {
     var hello = Hello(role: .sender, keyspace: options.keyspace)
     (hello.session, hello.awaitsTurn) = (options.session, true)
     // The server then checks the role for the move too.

@@ -11,7 +11,7 @@ package struct ViewReader: Sendable {
 
   /// Makes `sink` equal to a keyspace of the view. One pull runs at a time.
   /// - Parameter version: one of those in `LeasedView.histories`; `nil` for the newest.
-  package func pull(into sink: some SyncSink, options: SyncOptions, at version: VersionNumber? = nil)
+  package func pull(into sink: some SyncSink, options: ReceiverOptions, at version: VersionNumber? = nil)
     async throws(ClientFailure) -> SyncReport
   {
     let named: [HeaderField] = version.map { [HeaderField(SnapshotMetadata.version, "\($0)")] } ?? []

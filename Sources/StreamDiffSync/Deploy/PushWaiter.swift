@@ -63,10 +63,7 @@ final class PushWaiter: Sendable {
     wait.withLock { $0.postpones(state, now: start.duration(to: .now)) }
   }
 
-  /// Compares nothing with the keyspace, which takes one round trip and only the right to pull.
   private func state() async throws -> PushState {
-    let probe = SyncOptions.comparison(with: keyspace, kind: nil, ignoresExtraEntries: true)
-    _ = try await client.compare(.nothing, options: probe)
-    return probe.meter.peer?.pushState ?? .unknown
+    try await client.greeting(for: keyspace, kind: nil)?.pushState ?? .unknown
   }
 }

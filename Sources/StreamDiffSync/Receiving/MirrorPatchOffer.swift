@@ -3,17 +3,17 @@ package import StreamDiffCore
 /// The source's side of a mirror's round that travels as patches. `MirrorPatchReceiver` is the other side.
 package enum MirrorPatchOffer {
   /// Whether a round may use patches at all.
-  package static func isAllowed(by options: SyncOptions) -> Bool {
-    options.sharedAdaptation?.deltaEffort != .off
+  package static func isAllowed(by options: SenderOptions) -> Bool {
+    options.controller.shared?.deltaEffort != .off
   }
 
   /// Sends patches from the target's root to `source`, and waits until the target has ended the round.
   /// - Returns: `false` if the target cannot use them. It has then changed nothing, and awaits an ordinary session.
   package static func send(
     _ patches: [RootPatch], leadingTo source: some SyncContent, over transport: some SyncTransport,
-    options: SyncOptions
+    options: SenderOptions
   ) async throws -> Bool {
-    let adaptation = options.sharedAdaptation ?? SenderAdaptation(options)
+    let adaptation = options.controller.shared ?? SenderAdaptation(options)
     var configuration = SyncSender.Configuration(
       keyspace: options.keyspace, kind: options.kind, session: options.session, tree: source.tree)
     configuration.index = source.index

@@ -16,7 +16,7 @@ package final class MirrorPatchReceiver<Remote: SyncTransport>: Sendable {
   }
 
   private let remote: Remote
-  private let options: SyncOptions
+  private let options: ReceiverOptions
   private let pool: ReadPool
   private let guardedCount: @Sendable () -> Int?
   private let freeBytes: @Sendable () -> Int
@@ -33,7 +33,8 @@ package final class MirrorPatchReceiver<Remote: SyncTransport>: Sendable {
   ///   - freeBytes: the disk space that writes may still take. May block.
   ///   - report: called if the source sends patches, with the reason if they cannot be used.
   package init(
-    over remote: Remote, options: SyncOptions, pool: ReadPool, guardedCount: @escaping @Sendable () -> Int?,
+    over remote: Remote, options: ReceiverOptions, pool: ReadPool,
+    guardedCount: @escaping @Sendable () -> Int?,
     freeBytes: @escaping @Sendable () -> Int = { .max },
     report: @escaping @Sendable (_ failure: (any Error)?) -> Void
   ) {
@@ -77,11 +78,11 @@ package final class MirrorPatchReceiver<Remote: SyncTransport>: Sendable {
     guard let (source, greeting) = await decoded.take() else { return }
     var settings = AdaptationSettings()
     settings.codec = .none
-    var local = SyncOptions(keyspace: options.keyspace, kind: options.kind, session: .random())
+    var local = SenderOptions(keyspace: options.keyspace, kind: options.kind)
     local.tuning = SessionTuning(settings)
     local.overwrites = true
     local.spool = options.spool
-    local.deletions = guardedCount() == nil ? .allowed : .guarded
+    local.rules.deletions = guardedCount() == nil ? .allowed : .guarded
     let transport = LocalSenderTransport(input: toSender, output: toReceiver, unread: greeting)
     _ = try await SyncSession.runSender(source: source, over: transport, options: local, pool: pool)
   }

@@ -30,7 +30,7 @@ package struct MirroredContent<Content: SyncSource>: SyncSource {
     try content.readValues(of: keys, visit)
   }
 
-  package func sorter(_ options: SyncOptions) -> any OperationSorter {
-    options.kind == .directory ? DirectorySorter(content, options) : content.sorter(options)
+  package func sorter(_ rules: PlanRules, for kind: KeyspaceKind) -> any OperationSorter {
+    kind == .directory ? DirectorySorter(content, rules) : content.sorter(rules, for: kind)
   }
 }

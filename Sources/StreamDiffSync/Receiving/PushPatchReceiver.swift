@@ -51,7 +51,7 @@ final class PushPatchReceiver: Sendable {
 
   private let sender: Hello
   private let remote: any SyncTransport
-  private let options: SyncOptions
+  private let options: ReceiverOptions
   private let pool: ReadPool
   private let hooks: PushPatchHooks
   private let state = Mutex(State())
@@ -62,7 +62,7 @@ final class PushPatchReceiver: Sendable {
   private let toReceiver = BoundedChannel<SyncMessage>(capacity: 2)
 
   init(
-    from sender: Hello, over remote: any SyncTransport, options: SyncOptions, pool: ReadPool,
+    from sender: Hello, over remote: any SyncTransport, options: ReceiverOptions, pool: ReadPool,
     hooks: PushPatchHooks
   ) {
     self.sender = sender
@@ -231,12 +231,12 @@ final class PushPatchReceiver: Sendable {
     guard let content = await decoded.take(), let offer = sender.patchOffer,
       let (hello, hint) = state.withLock({ state in state.hello.map { ($0, state.hint) } })
     else { return }
-    var local = SyncOptions(keyspace: options.keyspace, kind: options.kind, session: .random())
+    var local = SenderOptions(keyspace: options.keyspace, kind: options.kind)
     local.adaptToInProcessTransport()
     local.spool = hooks.spool
     // The client has checked the deletion guard.
-    local.deletions = offer.keepsExtra ? .none : .allowed
-    local.sparesOthers = offer.sparesOthers
+    local.rules.deletions = offer.keepsExtra ? .none : .allowed
+    local.rules.sparesOthers = offer.sparesOthers
     local.overwrites = offer.overwrites
     local.pullRequest = PullRequest(wantsOutline: false, takesPatches: false, isSingleRound: true)
     var greeting = hello
@@ -357,7 +357,7 @@ extension PushPatchReceiver: SyncTransport {
 extension SyncSession {
   /// Receives a push whose hello has been read. If it offers a patch, `patches` learns what becomes of that.
   package static func receivePush(
-    _ hello: Hello, into sink: some SyncSink, over transport: some SyncTransport, options: SyncOptions,
+    _ hello: Hello, into sink: some SyncSink, over transport: some SyncTransport, options: ReceiverOptions,
     pool: ReadPool, patches: PushPatchHooks
   ) async throws {
     if hello.patchOffer != nil, options.tuning.settings.delta != .never {

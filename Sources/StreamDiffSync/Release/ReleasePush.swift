@@ -3,28 +3,26 @@ import StreamDiffTransport
 
 /// The push of a release. It scans the source at once, but sends only after it has its baseline.
 final class ReleasePush: Sendable {
-  private let baseline: AsyncCondition<Baseline?>
+  private let release: PendingRelease
   private let task: Task<PushResult, any Error>
 
   init(
     _ source: ReleaseSource, for channel: VersionTag, of channels: any ChannelStore, options: ReleaseOptions,
     review: SourceReview, observer: any TransferObserver
   ) {
-    let baseline = AsyncCondition<Baseline?>(nil)
-    self.baseline = baseline
+    let release = PendingRelease(on: channel, reviewedBy: review)
+    self.release = release
     task = Task {
       var pushing = try source.pushOptions(options, notify: observer.warn)
-      pushing.review = review
-      pushing.channel = channel
       pushing.cache.secrets = channels.secretSearch()
-      pushing.baseline = { try await baseline.waitUnlessCancelled { $0 } }
       return try await channels.pushClient.push(
-        .path(source.path), to: channels.keyspace, options: pushing, observer: observer)
+        .path(source.path), to: channels.keyspace, options: pushing, for: .release(release),
+        observer: observer)
     }
   }
 
   func finish(against version: Baseline) async throws -> PushResult {
-    baseline.update { $0 = version }
+    release.provide(version)
     return try await withTaskCancellationHandler {
       try await task.value
     } onCancel: {

@@ -27,7 +27,7 @@ struct ServerChannels: ChannelStore {
     var request = PublishRequest()
     request.tag = channel
     request.movesTag = true
-    var options = SyncOptions(keyspace: keyspace, kind: nil, session: .random())
+    var options = SenderOptions(keyspace: keyspace, kind: nil)
     options.publish = request
     _ = try await client.awaitTurn(options)
   }

@@ -17,7 +17,7 @@ package final class AdaptiveSender: Sendable {
   private let flight = Mutex(InFlightWindow(credit: .max))
 
   package init(tuning: SessionTuning) {
-    var options = SyncOptions(keyspace: .default, kind: nil, session: .random())
+    var options = SenderOptions(keyspace: .default, kind: nil)
     options.tuning = tuning
     self.tuning = tuning
     meter = options.meter

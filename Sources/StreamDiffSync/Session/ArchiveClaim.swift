@@ -18,12 +18,8 @@ package enum ArchiveClaim: String, Sendable {
   package init?(_ metadata: Metadata) { self.init(rawValue: metadata[Self.name] ?? "") }
 
   /// May block.
-  init(sending source: some SyncSource, _ options: SyncOptions) throws {
-    if options.isCompareOnly, options.order == .byKey {
-      self = .either
-    } else {
-      self = try options.kind != .plain && source.hasTopRecord() ? .yes : .no
-    }
+  init(sending source: any SyncSource, as kind: KeyspaceKind?) throws {
+    self = try kind != .plain && source.hasTopRecord() ? .yes : .no
   }
 
   func added(to metadata: Metadata) -> Metadata {

@@ -89,7 +89,7 @@ package struct InProcessTransport: SyncTransport {
   }
 }
 
-extension SyncOptions {
+extension SenderOptions {
   /// Makes a sender use plain chunks of one size, with each file's pieces in file order.
   package mutating func adaptToInProcessTransport() {
     var settings = AdaptationSettings()
@@ -97,25 +97,34 @@ extension SyncOptions {
     settings.chunk = InProcessTransport.chunkBytes
     settings.codec = .none
     settings.delta = .never
-    tuning = SessionTuning(settings)
+    common.tuning = SessionTuning(settings)
     keepsFileOrder = true
   }
 }
 
 extension SyncSession {
   /// Makes `sink` equal to `source`, within this process.
-  /// - Parameter options: the sender's.
   package static func copy(
-    _ source: some SyncSource, to sink: some SyncSink, options: SyncOptions, pool: ReadPool
+    _ source: some SyncSource, to sink: some SyncSink, options: SenderOptions, pool: ReadPool
   ) async throws -> SyncReport {
     var sending = options
     sending.adaptToInProcessTransport()
-    let receiving = SyncOptions(keyspace: options.keyspace, kind: options.kind, session: options.session)
+    return try await receiving(into: sink, from: options, pool: pool) { transport in
+      try await runSender(source: source, over: transport, options: sending, pool: pool)
+    }
+  }
+
+  /// Runs a receiver beside `send`, within this process.
+  static func receiving<Value: Sendable>(
+    into sink: some SyncSink, from sender: SenderOptions, pool: ReadPool,
+    _ send: (InProcessTransport) async throws -> Value
+  ) async throws -> Value {
+    let options = ReceiverOptions(keyspace: sender.keyspace, kind: sender.kind, session: sender.session)
     return try await InProcessTransport.call { transport in
       let opening = try await transport.receive()
-      _ = try await runReceiver(sink: sink, over: transport, options: receiving, pool: pool, opening: opening)
+      _ = try await runReceiver(sink: sink, over: transport, options: options, pool: pool, opening: opening)
     } _: { transport in
-      try await runSender(source: source, over: transport, options: sending, pool: pool)
+      try await send(transport)
     }
   }
 }

@@ -2,7 +2,7 @@ public import StreamDiffCore
 
 /// Decides for each operation of a round whether it is sent, and when: now, or at the end of the round. What the caller
 /// wants left alone is skipped. Made for one round.
-public protocol OperationSorter {
+public protocol OperationSorter: Sendable {
   /// What this round deletes.
   var deletions: DeletionGuard.Round { get }
 
@@ -44,13 +44,10 @@ public struct SortedOperations {
 
 /// Sorts entries that do not depend on each other: deletions last.
 struct EntrySorter: OperationSorter {
-  private let options: SyncOptions
+  private let rules: PlanRules
   private(set) var deletions = DeletionGuard.Round(isDirectory: false)
 
-  init(_ options: SyncOptions) {
-    precondition(options.kind != .directory, "the source of a directory has to bring a sorter of its own")
-    self.options = options
-  }
+  init(_ rules: PlanRules) { self.rules = rules }
 
   mutating func sort(_ operations: [PlannedOperation]) -> SortedOperations {
     var sorted = SortedOperations()
@@ -61,10 +58,10 @@ struct EntrySorter: OperationSorter {
         continue
       }
       deletions.extra += 1
-      if options.leavesAlone(operation.key) {
+      if rules.leavesAlone(operation.key) {
         sorted.skipped += 1
       } else {
-        if options.deletions == .guarded { deletions.delete(operation.key, isFile: true) }
+        if rules.deletions == .guarded { deletions.delete(operation.key, isFile: true) }
         sorted.later.append((operation, .removals))
       }
     }
@@ -78,9 +75,7 @@ struct EntrySorter: OperationSorter {
 struct KeyOrderSorter: OperationSorter {
   let deletions: DeletionGuard.Round
 
-  init(_ options: SyncOptions) {
-    deletions = DeletionGuard.Round(isDirectory: options.kind == .directory)
-  }
+  init(of kind: KeyspaceKind) { deletions = DeletionGuard.Round(isDirectory: kind == .directory) }
 
   func sort(_ operations: [PlannedOperation]) -> SortedOperations {
     var sorted = SortedOperations()
@@ -89,11 +84,4 @@ struct KeyOrderSorter: OperationSorter {
   }
 
   func finish() -> SortedOperations { SortedOperations() }
-}
-
-extension SyncOptions {
-  /// Whether the receiver keeps what it has at `path`, although the source lacks it.
-  func leavesAlone(_ path: some Collection<UInt8>) -> Bool {
-    deletions == .none || sparesOthers || exclusions.contains(path)
-  }
 }

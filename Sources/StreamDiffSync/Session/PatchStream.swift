@@ -24,13 +24,13 @@ package enum PatchStream {
   ///   - isCrowded: whether so many receivers get patches now that each may have only one small message in memory.
   package static func send(
     _ patches: [RootPatch], from start: Int, to peer: Hello, over transport: ServerSyncTransport,
-    options: SyncOptions, isCrowded: @escaping @Sendable () -> Bool
+    options: SenderOptions, isCrowded: @escaping @Sendable () -> Bool
   ) async throws {
     let adaptation = SenderAdaptation(options)
     defer { adaptation.flow.leave() }
     // One message leaves the controller nothing to measure, but its reports keep a session alive that waits for its turn.
     let isOneMessage = patches.reduce(0) { $0 + $1.byteCount } <= messageBytes
-    let mayWait = options.governor.rate != nil || options.tuning.settings.rateMax != nil
+    let mayWait = options.controller.governor.rate != nil || options.tuning.settings.rateMax != nil
     if peer.pullRequest?.isSingleRound == true, isOneMessage, !mayWait {
       return try await sendParts(of: patches, from: start, over: transport, adaptation, options.meter)
     }
@@ -65,7 +65,7 @@ package enum PatchStream {
 
   /// Answers a receiver's hello as a session that sends `source` would.
   package static func greet(
-    _ peer: Hello, from source: some SyncContent, over transport: some SyncTransport, options: SyncOptions
+    _ peer: Hello, from source: some SyncContent, over transport: some SyncTransport, options: SenderOptions
   ) async throws {
     try peer.check(is: .receiver, of: options.keyspace, kind: options.kind)
     var configuration = SyncSender.Configuration(

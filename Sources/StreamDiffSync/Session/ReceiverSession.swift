@@ -47,7 +47,7 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
   private let transport: Transport
   private let meter: SyncMeter
   private let resumeState: ResumeState
-  private let options: SyncOptions
+  private let options: ReceiverOptions
   private let pool: ReadPool
   private let deadlines: ReceiverDeadlines
   /// The last operation that was decided over earlier connections.
@@ -57,7 +57,7 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
 
   /// - Parameter sender: its hello, where that has been read already.
   init(
-    sink: Sink, opening: SinkOpening, sender: Hello?, transport: Transport, options: SyncOptions,
+    sink: Sink, opening: SinkOpening, sender: Hello?, transport: Transport, options: ReceiverOptions,
     pool: ReadPool
   ) {
     self.sink = sink

@@ -32,7 +32,7 @@ struct SendPlanner: Sendable {
   }
 
   let source: any SyncSource
-  let options: SyncOptions
+  let options: SenderOptions
   let pool: ReadPool
   let batches: BoundedChannel<SendBatch>
   let adaptation: SenderAdaptation
@@ -57,17 +57,13 @@ struct SendPlanner: Sendable {
       case .plan(let planned, let number):
         round.number = number
         let operations = try await deadlines.select(planned, round: number, on: pool)
-        var sorted = try deadlines.sort(operations, with: &round.sorter)
+        if number == 1 { round.review.countUncreated(among: planned, selected: operations) }
+        var sorted = try round.review.sort(operations, entries: entries(), around: deadlines)
         sorted.skipped += planned.count - operations.count
-        if number == 1 {
-          round.review.notCreated +=
-            planned.count(where: \.isCreation) - operations.count(where: \.isCreation)
-        }
-        try round.review.check(operations, round.sorter.deletions, entries: entries())
         report(sorted, round: number)
         round.pipeline.observe(operations)
         await outline(operations, &round)
-        let waits = options.isCompareOnly || mustWait(entries())
+        let waits = mustWait(entries())
         let dequeues =
           !waits && round.outline == nil && !round.pipeline.buffers && sorted.now.allSatisfy(\.isNew)
         decided(
@@ -89,27 +85,20 @@ struct SendPlanner: Sendable {
         await batches.put(.seal)
       }
     }
-    // A session that only compares ends without a seal.
-    if options.isCompareOnly {
-      var round = open ?? makeRound(entries())
-      try await finish(&round, entries(), decided)
-    }
     batches.finish()
     try Task.checkCancellation()
   }
 
   private func makeRound(_ entries: Int) -> Round {
     // A delta group has no field for deadlines.
-    let allowsGroups = options.resumeState.allowsDeltas && !options.isCompareOnly && deadlines.carried == nil
+    let allowsGroups = options.resumeState.allowsDeltas && deadlines.carried == nil
     return Round(
-      sorter: options.order == .contentFirst ? source.sorter(options) : KeyOrderSorter(options),
       review: RoundReview(of: source, options, entries: entries),
       pipeline: BatchPipeline(self, allowsGroups: allowsGroups))
   }
 
   private struct Round {
     var number = 1
-    var sorter: any OperationSorter
     var review: RoundReview
     var pipeline: BatchPipeline
     /// The next message of the outline. All operations wait until it is complete.
@@ -134,14 +123,14 @@ struct SendPlanner: Sendable {
 
   /// Until it is known that not too much would be deleted, nothing is changed at all.
   private func mustWait(_ entries: Int) -> Bool {
-    options.deletions == .guarded && options.order == .contentFirst
-      && !options.deletionGuard.allowsChanges(entries: entries)
+    let rules = options.rules
+    return rules.deletions == .guarded && rules.order == .contentFirst
+      && !rules.deletionGuard.allowsChanges(entries: entries)
   }
 
   private func take(_ sorted: SortedOperations, waits: Bool, dequeues: Bool, _ round: inout Round)
     async throws
   {
-    guard !options.isCompareOnly else { return }
     if waits || round.pipeline.looksAhead || round.review.finder != nil || round.outline != nil {
       for (operation, _) in sorted.now { try round.held.append(operation) }
       do {
@@ -165,11 +154,12 @@ struct SendPlanner: Sendable {
   private func finish(_ round: inout Round, _ entries: Int, _ decided: @Sendable (Progress) -> Void)
     async throws
   {
-    let rest = round.sorter.finish()
+    let rest = round.review.finishSorting()
     report(rest, round: round.number)
     decided(Progress(dequeued: 0, skipped: rest.skipped, selected: rest.selected))
     try await take(rest, waits: mustWait(entries), dequeues: false, &round)
-    round.renames = try await round.review.judge(round.sorter.deletions, entries: entries, on: pool)
+    round.renames = try await round.review.findRenames(on: pool)
+    try await round.review.judge(with: &round.renames, entries: entries, on: pool)
   }
 
   /// Sends the operations that waited for the end of the comparison. The records of renamed files come after the others,
@@ -249,15 +239,12 @@ struct SendPlanner: Sendable {
 
   private func report(_ sorted: SortedOperations, round: Int) {
     let operations = sorted.operations
-    options.meter.plannedOperations.add(operations.count)
-    options.meter.plannedBytes.add(operations.reduce(0) { $0 + $1.bytes })
+    options.meter.count(planned: operations)
     if !operations.isEmpty { options.onPlan?(round, operations) }
   }
 }
 
 extension PlannedOperation {
-  fileprivate var isCreation: Bool { change != .delete && expectation == .absent }
-
   /// Size of key and value.
   var bytes: Int {
     if case .put(let valueBytes) = change { key.count + valueBytes } else { key.count }

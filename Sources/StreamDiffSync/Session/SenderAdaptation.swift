@@ -60,14 +60,14 @@ final class SenderAdaptation: Sendable {
   private let start = ContinuousClock.now
   private let state: Mutex<State>
 
-  init(_ options: SyncOptions) {
+  init(_ options: SenderOptions) {
     (tuning, resumeState, meter) = (options.tuning, options.resumeState, options.meter)
-    (trace, refusals) = (options.trace, options.refusals)
+    (trace, refusals) = (options.controller.trace, options.controller.refusals)
     var settings = tuning.settings
     if settings.codec == .snappy { settings.codec = .zstd }
-    flow = options.governor.join(rateMax: settings.rateMax)
+    flow = options.controller.governor.join(rateMax: settings.rateMax)
     state = Mutex(State(controller: TransferController(settings)))
-    assume(options.knownLink)
+    assume(options.controller.knownLink)
     trace?(.settings(settings, .zero))
     meter.update(report: AdaptationReport(of: state.withLock { $0.controller }))
   }

@@ -27,7 +27,9 @@ final class SenderSession: Sendable {
 
   private let source: any SyncSource
   private let transport: SenderOutbox
-  private let options: SyncOptions
+  private let options: SenderOptions
+  /// Set if the session only compares.
+  private let comparison: ComparisonSession?
   private let pool: ReadPool
   private let batches = BoundedChannel<SendBatch>(capacity: SessionLimits.waitingBatches)
   private let adaptation: SenderAdaptation
@@ -42,15 +44,19 @@ final class SenderSession: Sendable {
   private let work: AsyncStream<SendWork>
   private let workInput: AsyncStream<SendWork>.Continuation
 
-  init(source: any SyncSource, transport: any SyncTransport, options: SyncOptions, pool: ReadPool) {
+  init(
+    source: any SyncSource, transport: any SyncTransport, options: SenderOptions, pool: ReadPool,
+    answering comparison: ComparisonSession? = nil
+  ) {
+    self.comparison = comparison
     let outbox = SenderOutbox(transport)
     (self.source, self.transport, self.options, self.pool) = (source, outbox, options, pool)
     var configuration = SyncSender.Configuration(
       keyspace: options.keyspace, kind: options.kind, session: options.session, tree: source.tree)
     configuration.index = source.index
     configuration.pushState = source.pushState
-    configuration.isCompareOnly = options.isCompareOnly
-    configuration.ignoresExtraEntries = options.isCompareOnly && options.ignoresExtraEntries
+    configuration.isCompareOnly = comparison != nil
+    configuration.ignoresExtraEntries = comparison?.detail == .ownPaths
     configuration.exclude = options.exclusionsThere.texts
     configuration.paths = options.exclusionsThere.selection?.paths ?? []
     configuration.resumes = options.resumeState.hasBegun
@@ -59,11 +65,11 @@ final class SenderSession: Sendable {
     configuration.knownChanges = options.knownChanges
     configuration.greetsFirst = options.greetsFirst
     configuration.isFed = options.feed != nil
-    if !options.isCompareOnly || options.checksDamage { configuration.publish = options.publish }
+    configuration.publish = options.publish
     patch = PushPatchSender(source: source, options: options, pool: pool)
     configuration.patchOffer = patch?.offer
-    adaptation = options.sharedAdaptation ?? SenderAdaptation(options)
-    deadlines = SenderDeadlines(source: source, options: options)
+    adaptation = options.controller.shared ?? SenderAdaptation(options)
+    deadlines = SenderDeadlines(source: source, options: options, sends: comparison == nil)
     state = AsyncCondition(State(machine: SyncSender(configuration)))
     (reads, readInput) = AsyncStream.makeStream()
     (work, workInput) = AsyncStream.makeStream()
@@ -152,7 +158,7 @@ final class SenderSession: Sendable {
     }
     try deadlines.receive(message)
     options.resumeState.noteVersion(in: message)
-    if case .hello(let hello) = message { options.deletionGuard.connect(to: hello) }
+    if case .hello(let hello) = message { options.rules.deletionGuard.connect(to: hello) }
     try step { state in
       if let outcome = Self.outcomeDespiteSkipped(message, state) { return [.finish(outcome)] }
       state.machine.keyFormat = keyFormat
@@ -164,7 +170,7 @@ final class SenderSession: Sendable {
         state.flight.credit = Int(clamping: hello.credit)
         state.peerEntries = Int(clamping: hello.entries)
         options.onCompare?(hello.index)
-        if !options.isCompareOnly, actions.allSatisfy({ !$0.isFinish }) {
+        if comparison == nil, actions.allSatisfy({ !$0.isFinish }) {
           options.resumeState.begin()
           options.resumeState.acknowledged(through: hello.lastOrdinal)
           options.resumeState.connectionBegan()
@@ -197,13 +203,13 @@ final class SenderSession: Sendable {
 
   /// How much of the receiver's keys and digests the comparison needs.
   private var keyFormat: Expand.KeyFormat {
-    guard options.resumeState.allowsDeltas, deadlines.carried == nil,
-      options.onPlan == nil || options.plansPathsOnly
+    guard options.resumeState.allowsDeltas, deadlines.carried == nil, options.deadlinesOwner == nil,
+      comparison?.detail != .digests
     else { return .full }
     let effort = adaptation.deltaEffort
     guard options.kind == .directory, effort > .off else { return effort > .renames ? .packed : .full }
     // The deletion guard of a pull only asks which files the other side lacks.
-    return options.plansPathsOnly && options.isCompareOnly && options.ignoresExtraEntries ? .records : .short
+    return comparison?.detail == .ownPaths ? .records : .short
   }
 
   /// Ends a session whose last round found nothing but what is to be left alone, although roots differ: it has compared
@@ -252,6 +258,7 @@ final class SenderSession: Sendable {
   }
 
   private func plan() async throws {
+    if let comparison { return try await review(for: comparison) }
     if let patch { try await sendPatch(patch) }
     let planner = SendPlanner(
       source: source, options: options, pool: pool, batches: batches, adaptation: adaptation,
@@ -265,6 +272,13 @@ final class SenderSession: Sendable {
         return state.machine.operationsTaken(progress.dequeued)
       }
     }
+  }
+
+  private func review(for comparison: ComparisonSession) async throws {
+    try await comparison.review(work, deadlines, on: pool, entries: { state.withLock { $0.peerEntries } }) {
+      count in step { $0.machine.operationsTaken(count) }
+    }
+    batches.finish()
   }
 
   private func take(from feed: OperationFeed) async throws {
@@ -287,7 +301,7 @@ final class SenderSession: Sendable {
   // MARK: Chunks out
 
   private func adapt() async throws {
-    guard options.sharedAdaptation == nil else { return }
+    guard options.controller.shared == nil else { return }
     try await adaptation.run(transport.link) { report in
       // A decision may have raised the limit for which the sending task waits.
       state.update { _ in }
@@ -429,7 +443,7 @@ final class SenderSession: Sendable {
     readInput.finish()
     workInput.finish()
     batches.finish()
-    if options.sharedAdaptation == nil { adaptation.flow.leave() }
+    if options.controller.shared == nil { adaptation.flow.leave() }
     state.update { $0.isOver = true }
   }
 }

@@ -3,11 +3,11 @@ package import StreamDiffTransport
 
 /// Sending sessions that follow each other on one stream and share one controller, since each is too short to measure the link.
 package struct SessionSeries: Sendable {
-  private let template: SyncOptions
+  private let template: SenderOptions
   private let adaptation: SenderAdaptation
 
   /// - Parameter requested: the receiver's settings, which apply from the first byte.
-  package init(_ options: SyncOptions, requested: [Setting]) {
+  package init(_ options: SenderOptions, requested: [Setting]) {
     template = options
     adaptation = SenderAdaptation(options)
     var hint = AdaptationHint()
@@ -27,11 +27,11 @@ package struct SessionSeries: Sendable {
   }
 
   /// The options of the next session.
-  package func next() -> SyncOptions {
+  package func next() -> SenderOptions {
     var options = template
     options.session = .random()
-    options.deletionGuard = DeletionGuard()
-    options.sharedAdaptation = adaptation
+    options.rules.deletionGuard = DeletionGuard()
+    options.controller.shared = adaptation
     return options
   }
 }

@@ -64,8 +64,8 @@ public protocol SyncSource: SyncContent {
   /// pieces of a file in order. A source implements this if it has a cheaper way to read so little.
   func readLists(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws
 
-  /// Makes what orders the operations of one round where `SyncOptions.order` is `.contentFirst`.
-  func sorter(_ options: SyncOptions) -> any OperationSorter
+  /// Makes what orders the operations of one round where `PlanRules.order` is `.contentFirst`.
+  func sorter(_ rules: PlanRules, for kind: KeyspaceKind) -> any OperationSorter
 }
 
 extension SyncSource {
@@ -76,7 +76,10 @@ extension SyncSource {
   }
 
   /// Entries that do not depend on each other; a source of a directory has an order of its own.
-  public func sorter(_ options: SyncOptions) -> any OperationSorter { EntrySorter(options) }
+  public func sorter(_ rules: PlanRules, for kind: KeyspaceKind) -> any OperationSorter {
+    precondition(kind != .directory, "the source of a directory has to bring a sorter of its own")
+    return EntrySorter(rules)
+  }
 }
 
 /// Content that a receiver changes. Blocking work belongs on threads of its own.

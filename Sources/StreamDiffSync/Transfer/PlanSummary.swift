@@ -1,9 +1,9 @@
-import StreamDiffCore
+package import StreamDiffCore
 import Synchronization
 
 /// Counts the planned operations of a session as a user does: files and links, or lines. The pieces of a file
 /// count with its record; directories do not count. Can be used from any thread.
-package final class PlanSummary: Sendable {
+package final class PlanSummary: Differences {
   /// Number of names that are kept for listing.
   package static let listed = 1000
 
@@ -37,7 +37,7 @@ package final class PlanSummary: Sendable {
     self.listsChanges = listsChanges
   }
 
-  func add(_ operations: [PlannedOperation]) {
+  package func add(_ operations: [PlannedOperation]) {
     state.withLock { state in
       countBytes(of: operations, in: &state)
       for operation in operations {
@@ -145,16 +145,9 @@ package final class PlanSummary: Sendable {
     state.withLock { state in
       state.changed.subtract(state.deleted)
       state.deleted = []
-      state.changes = state.changes.filter { !$0.value }
-      for name in names {
-        state.changed.remove(Self.hash(name))
-        state.changes[name] = nil
-      }
+      for name in names { state.changed.remove(Self.hash(name)) }
     }
   }
-
-  /// Forgets everything, before another comparison.
-  func clear() { state.withLock { $0 = State() } }
 
   /// The path of a file's record, or the key of a line; `nil` for pieces of a file.
   func name(of key: [UInt8]) -> [UInt8]? {

@@ -1,5 +1,4 @@
 public import StreamDiffCore
-import Synchronization
 
 /// The result of comparing a directory or a file of NDJSON with a keyspace.
 public struct VerifyResult: Sendable {
@@ -61,17 +60,16 @@ struct Verification {
       opened, keyspace: keyspace, as: format, excluding: try await localExclusions(opened, kind, client),
       isComplete: true, observer: observer)
     local.warnOfOmissions(observer)
-    let found = Differences(local, defersFiles: format == .archive && !exclusions.isEmpty, onFound: onFound)
-    var options = SyncOptions.comparison(with: keyspace, kind: local.kind, ignoresExtraEntries: false)
-    options.exclusionsThere = exclusions
-    // A comparison that breaks off begins again.
-    options.onCompare = { _ in found.begin() }
-    options.onPlan = { _, operations in found.add(operations) }
-    let report = try await local.push(to: client, options: options)
-    let isUnfinished = options.meter.peer?.pushState.isUnfinished == true
-    let deadlines = options.meter.peer?.deadlines?.count ?? 0
-    try await judgeDeferredFiles(in: found, local, client)
-    let root = report.outcome.position.content.root
+    let empty = FoundDifferences(
+      local, defersFiles: format == .archive && !exclusions.isEmpty, onFound: onFound)
+    var question = Comparison(keyspace: keyspace, kind: local.kind, detail: .digests)
+    question.exclusionsThere = exclusions
+    let result = try await local.compare(with: client, question, into: empty)
+    let isUnfinished = result.receiver?.pushState.isUnfinished == true
+    let deadlines = result.receiver?.deadlines?.count ?? 0
+    var found = result.differences
+    try await judgeDeferredFiles(in: &found, local, client)
+    let root = result.position.content.root
     if isUnfinished { observer.warn(PushState.warning(about: keyspace)) }
     observer.warn(ofStrays: found.strays.count)
     let notCarried = local.carriesDeadlines ? 0 : deadlines
@@ -88,7 +86,9 @@ struct Verification {
   }
 
   /// The record of a hard link names the first path of its inode. If that path is left out, no local record can name it.
-  private func judgeDeferredFiles(in found: Differences, _ local: LocalSource, _ client: StreamDiffClient)
+  private func judgeDeferredFiles(
+    in found: inout FoundDifferences, _ local: LocalSource, _ client: StreamDiffClient
+  )
     async throws
   {
     guard case .directory(let source) = local else { return }
@@ -119,31 +119,28 @@ struct Verification {
 }
 
 /// Collects the differences, and reports them as they are found.
-private final class Differences: Sendable {
+private struct FoundDifferences: Differences {
   typealias Difference = VerifyResult.Difference
 
   /// Limits the memory for `strays`: the others count as differences.
   private static let maximumStrays = 1 << 20
 
-  private struct State {
-    var listed: [Difference] = []
-    var count = 0
-    /// The path of the last difference: the pieces of a file follow its record and must not be listed again.
-    var last: [UInt8] = []
-    /// Files that differ only in setuid and setgid, which are not transferred.
-    var rights: [[UInt8]: UInt16] = [:]
-    /// Pieces in the keyspace that no file lists.
-    var strays: [DigestRecord] = []
-    var hasUncoveredKeys = false
-    /// Files whose records differ, and which are not reported yet.
-    var deferred: [[UInt8]] = []
-  }
+  private(set) var count = 0
+  /// Files that differ only in setuid and setgid, which are not transferred.
+  private(set) var rights: [[UInt8]: UInt16] = [:]
+  /// Pieces in the keyspace that no file lists.
+  private(set) var strays: [DigestRecord] = []
+  private(set) var hasUncoveredKeys = false
+  /// Files whose records differ, and which are not reported yet.
+  private(set) var deferred: [[UInt8]] = []
+  private var first: [Difference] = []
+  /// The path of the last difference: the pieces of a file follow its record and must not be listed again.
+  private var last: [UInt8] = []
 
   private let local: LocalSource
   private var kind: KeyspaceKind { local.kind }
   private let defersFiles: Bool
   private let onFound: @Sendable ([Difference]) -> Void
-  private let state = Mutex(State())
 
   /// - Parameter defersFiles: holds back the files that differ only in their records, until `reportDeferred`.
   init(_ local: LocalSource, defersFiles: Bool, onFound: @escaping @Sendable ([Difference]) -> Void) {
@@ -152,70 +149,56 @@ private final class Differences: Sendable {
     self.onFound = onFound
   }
 
-  var count: Int { state.withLock { $0.count } }
   /// Differences of deadlines are found after all others.
   var listed: [Difference] {
-    let found = state.withLock { $0.listed }
-    return local.carriesDeadlines ? found.sorted { KeyOrder.precedes($0.key, $1.key) } : found
-  }
-  var rights: [[UInt8]: UInt16] { state.withLock { $0.rights } }
-  var strays: [DigestRecord] { state.withLock { $0.strays } }
-  var hasUncoveredKeys: Bool { state.withLock { $0.hasUncoveredKeys } }
-
-  var deferred: [[UInt8]] { state.withLock { $0.deferred } }
-
-  func reportDeferred(except equal: Set<[UInt8]>) {
-    state.withLock { state in
-      let found = state.deferred.filter { !equal.contains($0) }.map { Difference(key: $0, kind: .differs) }
-      if !equal.isEmpty { state.hasUncoveredKeys = true }
-      state.count += found.count
-      let all = (state.listed + found).sorted { KeyOrder.precedes($0.key, $1.key) }
-      if !found.isEmpty { state.listed = Array(all.prefix(VerifyResult.maximumListed)) }
-      onFound(found)
-    }
+    local.carriesDeadlines ? first.sorted { KeyOrder.precedes($0.key, $1.key) } : first
   }
 
-  /// Forgets everything, before another comparison.
-  func begin() { state.withLock { $0 = State() } }
+  mutating func reportDeferred(except equal: Set<[UInt8]>) {
+    let found = deferred.filter { !equal.contains($0) }.map { Difference(key: $0, kind: .differs) }
+    if !equal.isEmpty { hasUncoveredKeys = true }
+    count += found.count
+    let all = (first + found).sorted { KeyOrder.precedes($0.key, $1.key) }
+    if !found.isEmpty { first = Array(all.prefix(VerifyResult.maximumListed)) }
+    onFound(found)
+  }
 
-  func add(_ operations: [PlannedOperation]) {
-    state.withLock { state in
-      var found: [Difference] = []
-      for operation in operations {
-        guard local.covers(operation.key) else {
-          state.hasUncoveredKeys = true
-          continue
-        }
-        let name =
-          kind == .plain ? operation.key : DirectoryKey.listed(DirectoryListing.path(of: operation.key))
-        guard name != state.last || kind == .plain else { continue }
-        if let rights = local.rights(operation) {
-          state.rights[name] = rights
-          continue
-        }
-        let isWhole = kind == .plain || DirectoryKey.isRecord(operation.key)
-        if defersFiles, DirectoryKey.isFileRecord(operation.key), Self.how(operation) == .differs {
-          state.deferred.append(name)
-          continue
-        }
-        // A piece differs too.
-        let wasDeferred = state.deferred.last == name
-        if wasDeferred { state.deferred.removeLast() }
-        // The record is the same, and lists only what both sides have.
-        if !isWhole, !wasDeferred, operation.change == .delete,
-          case .digest(let digest) = operation.expectation,
-          state.strays.count < Self.maximumStrays
-        {
-          state.strays.append(DigestRecord(key: operation.key, digest: digest, valueBytes: 0))
-          continue
-        }
-        state.last = name
-        state.count += 1
-        found.append(Difference(key: name, kind: isWhole ? Self.how(operation) : .differs))
+  mutating func add(_ operations: [PlannedOperation]) {
+    var found: [Difference] = []
+    for operation in operations {
+      guard local.covers(operation.key) else {
+        hasUncoveredKeys = true
+        continue
       }
-      state.listed += found.prefix(VerifyResult.maximumListed - state.listed.count)
-      onFound(found)
+      let name =
+        kind == .plain ? operation.key : DirectoryKey.listed(DirectoryListing.path(of: operation.key))
+      guard name != last || kind == .plain else { continue }
+      if let bits = local.rights(operation) {
+        rights[name] = bits
+        continue
+      }
+      let isWhole = kind == .plain || DirectoryKey.isRecord(operation.key)
+      if defersFiles, DirectoryKey.isFileRecord(operation.key), Self.how(operation) == .differs {
+        deferred.append(name)
+        continue
+      }
+      // A piece differs too.
+      let wasDeferred = deferred.last == name
+      if wasDeferred { deferred.removeLast() }
+      // The record is the same, and lists only what both sides have.
+      if !isWhole, !wasDeferred, operation.change == .delete,
+        case .digest(let digest) = operation.expectation,
+        strays.count < Self.maximumStrays
+      {
+        strays.append(DigestRecord(key: operation.key, digest: digest, valueBytes: 0))
+        continue
+      }
+      last = name
+      count += 1
+      found.append(Difference(key: name, kind: isWhole ? Self.how(operation) : .differs))
     }
+    first += found.prefix(VerifyResult.maximumListed - first.count)
+    onFound(found)
   }
 
   private static func how(_ operation: PlannedOperation) -> Difference.Kind {

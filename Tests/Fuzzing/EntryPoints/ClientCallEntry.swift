@@ -72,12 +72,16 @@ enum ClientSamples {
       var pages = 0
       try await client.scan(prefix: [], in: .default) { _ in pages += 1 }
       return String(repeating: "+", count: pages)
-    case .push, .compare:
-      var options = SyncOptions(keyspace: .default, kind: .plain, session: Samples.session)
-      options.isCompareOnly = call == .compare
+    case .push:
+      let options = SenderOptions(keyspace: .default, kind: .plain, session: Samples.session)
       return "\(try await client.push(SyncSamples.wanted, options: options).outcome)"
+    case .compare:
+      let question = Comparison(keyspace: .default, kind: .plain, session: Samples.session)
+      do { return "\(try await client.compare(SyncSamples.wanted, question).outcome)" } catch {
+        throw ClientFailure(error)
+      }
     case .pull:
-      let options = SyncOptions(keyspace: .default, kind: .plain, session: Samples.session)
+      let options = ReceiverOptions(keyspace: .default, kind: .plain, session: Samples.session)
       return "\(try await client.pull(into: MapSink(SyncSamples.held), options: options).outcome)"
     }
   }

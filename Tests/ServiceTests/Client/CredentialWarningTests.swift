@@ -104,11 +104,12 @@ import Testing
   func follower() async throws {
     try await withClient { client in
       let log = WarningLog()
-      let follower = PushFollower(options: options, observer: log)
+      let follower = PushFollower(options: options, settleTime: .zero, observer: log)
       let rounds = AsyncCondition(0)
       let task = Task { [source] in
-        try await follower.run { options, observer in
-          try await client.push(.path(source), to: .default, options: options, observer: observer)
+        try await follower.run { options, purpose, observer in
+          try await client.push(
+            .path(source), to: .default, options: options, for: purpose, observer: observer)
         } onChange: { _ in
           rounds.update { $0 += 1 }
         }

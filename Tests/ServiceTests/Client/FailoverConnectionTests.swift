@@ -13,7 +13,7 @@ import Testing
       let follower = try await FakeReplica.start { _ in .notLeader(leader: leader) }
       var maker = EntryMaker(seed: 7)
       let source = MapContent(maker.entries(200, valueBytes: 100...100))
-      let options = { SyncOptions(keyspace: .default, kind: .plain, session: .random()) }
+      let options = { SenderOptions(keyspace: .default, kind: .plain) }
       let servers = [Self.nobody, follower.address]
       func expectResponse<R>(_ operation: (StreamDiffClient) async throws -> R) async throws -> R {
         let asked = follower.requests.value
@@ -32,7 +32,9 @@ import Testing
       #expect(entry.value == [2])
       _ = try await expectResponse { try await $0.delete([1], in: .default) }
       let sink = MapSink()
-      _ = try await expectResponse { try await $0.pull(into: sink, options: options()) }
+      _ = try await expectResponse {
+        try await $0.pull(into: sink, options: ReceiverOptions(options().common))
+      }
       #expect(sink.entries == source.entries)
       await follower.stop()
     }
@@ -115,7 +117,7 @@ import Testing
       let source = MapContent(maker.entries(300, valueBytes: 1000...1000))
       var settings = AdaptationSettings()
       settings.rateMax = ByteRate(bytesPerSecond: 20 << 10)
-      var options = SyncOptions(keyspace: .default, kind: .plain, session: .random())
+      var options = SenderOptions(keyspace: .default, kind: .plain)
       options.tuning = SessionTuning(settings)
       let session = options.session
       let push = Task { [options] in try await client.push(source, options: options) }

@@ -20,8 +20,8 @@ import Testing
     for case (let key, .put(let value)) in operations.map({ ($0.key, $0.change) }) { entries[key] = value }
     let source = MapContent(entries)
     let (client, server) = MemoryTransport.pair()
-    var sending = SyncOptions(keyspace: .default, kind: .directory, session: .random())
-    (sending.deletions, sending.order) = (.allowed, .byKey)
+    var sending = SenderOptions(keyspace: .default, kind: .directory)
+    (sending.rules.deletions, sending.rules.order) = (.allowed, .byKey)
     let options = sending
     let sender = Task {
       defer { server.close() }
@@ -32,7 +32,7 @@ import Testing
       defer { client.close() }
       let report = try await SyncSession.runReceiver(
         sink: sink, over: client,
-        options: SyncOptions(keyspace: .default, kind: .directory, session: .random()), pool: Self.pool)
+        options: ReceiverOptions(keyspace: .default, kind: .directory), pool: Self.pool)
       switch report.outcome {
       case .equal, .sealed: break
       default: Issue.record("both sides do not agree on the rest: \(report.outcome)")

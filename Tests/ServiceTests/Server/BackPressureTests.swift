@@ -29,7 +29,7 @@ import Testing
       let counters = try #require(server.replica).counters
       let source = MeteredSource(
         valueBytes: valueBytes, count: 1000, applied: { counters.appliedOperations.value })
-      var options = SyncOptions(keyspace: .default, kind: .plain, session: .random())
+      var options = SenderOptions(keyspace: .default, kind: .plain)
       // A policy that uses the whole window.
       var settings = AdaptationSettings()
       settings.policy = .fixed

@@ -58,9 +58,9 @@ private struct SendingEnd: SyncTransport {
         throw GRPCStatus(.invalidArgument, "no hello")
       }
       let source = try ReplicaContent(view, keyspace: hello.keyspace)
-      var options = SyncOptions(
+      var options = SenderOptions(
         keyspace: hello.keyspace, kind: source.keyspace?.kind, session: .random())
-      (options.deletions, options.order) = (.allowed, .byKey)
+      (options.rules.deletions, options.rules.order) = (.allowed, .byKey)
       _ = try await SyncSession.runSender(
         source: source, over: SendingEnd(stream: stream), options: options, pool: pool, opening: .hello(hello)
       )

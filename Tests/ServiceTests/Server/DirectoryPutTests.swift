@@ -48,9 +48,9 @@ import Testing
       #expect(logged.value == [1])
 
       func push(_ entries: [[UInt8]: [UInt8]]) async throws {
-        var options = SyncOptions(keyspace: .default, kind: .directory, session: .random())
-        options.order = .byKey
-        options.deletions = .allowed
+        var options = SenderOptions(keyspace: .default, kind: .directory)
+        options.rules.order = .byKey
+        options.rules.deletions = .allowed
         _ = try await SyncClient(client, pool: Self.pool).push(MapContent(entries), options: options)
       }
       let failure = await expectFailure((any Error).self) {

@@ -134,11 +134,9 @@ import Testing
       let pool = ReadPool(threads: 1, queued: 8)
       let sync = SyncClient(client, pool: pool)
       let content = MapContent([[1]: [1]])
-      var options = SyncOptions(keyspace: .default, kind: .plain, session: .random())
-      options.isCompareOnly = true
-      _ = try await sync.push(content, options: options)
+      var options = SenderOptions(keyspace: .default, kind: .plain)
+      _ = try await sync.compare(content, Comparison(options.common))
       #expect(try await client.status()["sessions_remembered"] == Self.epochSessions)
-      options.isCompareOnly = false
       _ = try await sync.push(content, options: options)
       options.session = .random()
       _ = try await sync.push(content, options: options)

@@ -12,8 +12,9 @@ import Testing
   private static let pool = ReadPool(threads: 2, queued: 64)
   private static let path = "/streamdiff.v1.StreamDiff/Sync"
 
-  private static func options(_ keyspace: String = "", _ kind: KeyspaceKind? = .plain) throws -> SyncOptions {
-    SyncOptions(keyspace: try #require(KeyspaceName(keyspace)), kind: kind, session: .random())
+  private static func options(_ keyspace: String = "", _ kind: KeyspaceKind? = .plain) throws -> SenderOptions
+  {
+    SenderOptions(keyspace: try #require(KeyspaceName(keyspace)), kind: kind)
   }
 
   @Test("pushed, changed, pushed again and pulled: one root everywhere, and only changes travel")
@@ -45,10 +46,10 @@ import Testing
       #expect(client.bytesSent - sent + client.bytesReceived - received < 4096)
 
       let sink = MapSink()
-      _ = try await sync.pull(into: sink, options: Self.options())
+      _ = try await sync.pull(into: sink, options: ReceiverOptions(Self.options().common))
       #expect(sink.entries == entries)
       let stale = MapSink(maker.entries(300, valueBytes: 1...9))
-      _ = try await sync.pull(into: stale, options: Self.options("", nil))
+      _ = try await sync.pull(into: stale, options: ReceiverOptions(Self.options("", nil).common))
       #expect(stale.entries == entries)
       let status = try await client.status()
       #expect(status["requests_ok_push"] == 3 && status["requests_ok_pull"] == 2 && status.sessions.isEmpty)
@@ -68,11 +69,11 @@ import Testing
         var options = try Self.options()
         options.exclusionsThere = exclusions
         let sink = MapSink()
-        _ = try await sync.pull(into: sink, options: options)
+        _ = try await sync.pull(into: sink, options: ReceiverOptions(options.common))
         #expect(sink.entries == wanted)
         options.session = .random()
-        options.isCompareOnly = true
-        guard case .equal = try await sync.push(MapContent(wanted), options: options).outcome else {
+        guard case .equal = try await sync.compare(MapContent(wanted), Comparison(options.common)).outcome
+        else {
           Issue.record("a comparison without \(pattern) differs")
           continue
         }
@@ -204,10 +205,10 @@ import Testing
       let files = try await client.status().keyspaces.first { $0.name == "files" }
       #expect(files?.entries == 0)
       var options = try Self.options("files", .directory)
-      options.order = .byKey
+      options.rules.order = .byKey
       _ = try await sync.push(MapContent([Array("d/\0".utf8): PeerOperation.directory]), options: options)
       await expectFailure((any Error).self) {
-        try await sync.pull(into: MapSink(), options: Self.options("files"))
+        try await sync.pull(into: MapSink(), options: ReceiverOptions(Self.options("files").common))
       }
     }
   }

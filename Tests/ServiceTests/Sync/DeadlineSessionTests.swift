@@ -31,14 +31,10 @@ import Testing
   /// The keys that a comparison reports, with repetitions.
   private static func differences(of source: Entries, and keyspace: ExpiringKeyspace) async throws -> [String]
   {
-    let found = Reported()
-    try await keyspace.receive(source) { options in
-      (options.isCompareOnly, options.deletions, options.order) = (true, .allowed, .byKey)
-      options.onPlan = { _, operations in
-        found.keys.withLock { $0 += operations.map { String(decoding: $0.key, as: UTF8.self) } }
-      }
-    }
-    return found.keys.withLock { $0.sorted() }
+    var question = Comparison(keyspace: .default, kind: .plain, detail: .digests)
+    question.carriesDeadlines = true
+    let found = try await keyspace.compare(ExpiringContent(source), question, into: ListedDifferences())
+    return found.differences.operations.map { String(decoding: $0.key, as: UTF8.self) }.sorted()
   }
 
   private final class Reported: Sendable { let keys = Mutex<[String]>([]) }
@@ -51,7 +47,7 @@ import Testing
       state.expire()
       state.now += 7
     }
-    #expect(Self.succeeded(try await keyspace.receive(source) { $0.deletions = .allowed }))
+    #expect(Self.succeeded(try await keyspace.receive(source) { $0.rules.deletions = .allowed }))
     let now = keyspace.state.withLock { $0.now }
     #expect(Self.live(keyspace.entries, at: now) == Self.live(source, at: now))
     #expect(Self.live(source, at: now).count < Self.live(source, at: 1000).count)
@@ -96,7 +92,9 @@ import Testing
   func noDelete() async throws {
     let keyspace = ExpiringKeyspace(["own": .init("v", until: 2000), "refreshed": .init("v")], now: 1000)
     let before = keyspace.entries
-    let report = try await keyspace.receive(["refreshed": .init("v", until: 900)]) { $0.deletions = .none }
+    let report = try await keyspace.receive(["refreshed": .init("v", until: 900)]) {
+      $0.rules.deletions = .none
+    }
     #expect(Self.succeeded(report))
     #expect(keyspace.entries == before)
   }
@@ -161,7 +159,7 @@ import Testing
     let error = await #expect(throws: SyncLocalError.self) { try await keyspace.receive(source) }
     #expect(error?.code == .tooManyDeletions(count: 6, of: 10))
     #expect(keyspace.entries == live)
-    try await keyspace.receive(source) { $0.deletions = .allowed }
+    try await keyspace.receive(source) { $0.rules.deletions = .allowed }
     #expect(keyspace.entries == Self.live(source, at: 1000))
   }
 

@@ -13,14 +13,14 @@ import Testing
   @discardableResult
   private func sync(
     _ source: some SyncSource, to sink: some SyncSink, _ kind: KeyspaceKind,
-    _ change: (inout SyncOptions) -> Void = { _ in }
+    _ change: (inout SenderOptions) -> Void = { _ in }
   ) async throws -> SyncMeter {
     let (client, server) = MemoryTransport.pair()
     var settings = AdaptationSettings()
     settings.delta = .always
-    var options = SyncOptions(keyspace: .default, kind: kind, session: .random())
+    var options = SenderOptions(keyspace: .default, kind: kind)
     options.tuning = SessionTuning(settings)
-    options.deletions = .allowed
+    options.rules.deletions = .allowed
     // The salt is random, and no client is here to retry after a collision.
     options.blockHashBytes = 8
     change(&options)
@@ -28,7 +28,7 @@ import Testing
       defer { client.close() }
       return try await SyncSession.runSender(source: source, over: client, options: options, pool: Self.pool)
     }
-    let receiving = SyncOptions(keyspace: .default, kind: kind, session: .random())
+    let receiving = ReceiverOptions(keyspace: .default, kind: kind)
     do {
       defer { server.close() }
       _ = try await SyncSession.runReceiver(sink: sink, over: server, options: receiving, pool: Self.pool)
@@ -56,7 +56,7 @@ import Testing
     var rules = PullRules()
     rules.isGuarded = false
     let destination = try await DirectorySink.open(scratch.sub("old"), rules: rules)
-    let pull = try await sync(keyspace.snapshot, to: destination, .directory) { $0.order = .byKey }
+    let pull = try await sync(keyspace.snapshot, to: destination, .directory) { $0.rules.order = .byKey }
     await destination.close()
     #expect(try TreeFixture.read(scratch.sub("old")) == new)
     for meter in [push, pull] {

@@ -42,7 +42,7 @@ struct ExpiringContent: SyncSource, Equatable {
 }
 
 /// A server's keyspace with a clock that the test moves. It serves sessions on its values and on its deadlines.
-final class ExpiringKeyspace: Sendable {
+final class ExpiringKeyspace: ComparedReceiver {
   struct State {
     var entries: [String: ExpiringContent.Entry]
     var now: UInt64
@@ -78,22 +78,30 @@ final class ExpiringKeyspace: Sendable {
   /// Runs a transfer that carries deadlines, unless `change` turns that off.
   @discardableResult
   func receive(
-    _ source: [String: ExpiringContent.Entry], _ change: (inout SyncOptions) -> Void = { _ in }
+    _ source: [String: ExpiringContent.Entry], _ change: (inout SenderOptions) -> Void = { _ in }
   ) async throws -> SyncReport {
-    var options = SyncOptions(keyspace: .default, kind: .plain, session: .random())
+    var options = SenderOptions(keyspace: .default, kind: .plain)
     options.carriesDeadlines = true
     change(&options)
-    return try await DeadlineTransfer(ExpiringContent(source), options: options, pool: Self.pool).run {
-      try await session($0, $1)
+    return try await DeadlineTransfer(ExpiringContent(source), to: self).send(options) { source, options in
+      try await call {
+        try await SyncSession.runSender(source: source, over: $0, options: options, pool: Self.pool)
+      }
     }
   }
 
-  private func session(_ source: some SyncSource, _ options: SyncOptions) async throws -> SyncReport {
+  func run(_ comparison: ComparisonSession) async throws -> SyncOutcome {
+    try await call { try await comparison.run(over: $0, pool: Self.pool) }
+  }
+
+  private func call<Value: Sendable>(_ client: (InProcessTransport) async throws -> Value) async throws
+    -> Value
+  {
     try await InProcessTransport.call { [self] transport in
       guard case .hello(let hello)? = try await transport.receive() else { return }
       try await serve(hello, over: transport)
     } _: { transport in
-      try await SyncSession.runSender(source: source, over: transport, options: options, pool: Self.pool)
+      try await client(transport)
     }
   }
 
@@ -102,7 +110,7 @@ final class ExpiringKeyspace: Sendable {
       state.sessions.append(hello.keyspace)
       onEvent(.session(hello.keyspace), &state)
     }
-    var options = SyncOptions(keyspace: hello.keyspace, kind: .plain, session: .random())
+    var options = ReceiverOptions(keyspace: hello.keyspace, kind: .plain)
     options.carriesDeadlines = agrees && hello.carriesDeadlines
     options.expiresKeys = expiresKeys
     let isFirstReading = Mutex(true)

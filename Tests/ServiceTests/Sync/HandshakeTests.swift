@@ -12,15 +12,15 @@ import Testing
   private static let source = MapContent([[1]: [10], [3]: [30]])
 
   private let sink = MapSink(old)
-  private let options = SyncOptions(keyspace: .default, kind: .plain, session: .random())
+  private let options = ReceiverOptions(keyspace: .default, kind: .plain)
 
   private func pull(_ handshake: Handshake, sendsOutline: Bool = false) async throws -> SyncReport {
     var options = options
     options.handshake = handshake
     return try await InProcessTransport.call { transport in
-      var sending = SyncOptions(keyspace: .default, kind: .plain, session: .random())
-      sending.deletions = .allowed
-      sending.order = .byKey
+      var sending = SenderOptions(keyspace: .default, kind: .plain)
+      sending.rules.deletions = .allowed
+      sending.rules.order = .byKey
       sending.pullRequest = PullRequest(wantsOutline: sendsOutline, takesPatches: false, isSingleRound: false)
       _ = try await SyncSession.runSender(
         source: Self.source, over: transport, options: sending, pool: Self.pool)

@@ -49,9 +49,9 @@ import Testing
     var maker = EntryMaker(seed: 4)
     let source = MapContent(maker.entries(200, valueBytes: 1000...1000))
     let lines = Mutex<[TraceLine]>([])
-    var options = SyncOptions(keyspace: .default, kind: .plain, session: .random())
+    var options = SenderOptions(keyspace: .default, kind: .plain)
     options.tuning = SessionTuning(Self.settings(isHeld: true))
-    options.trace = { line in lines.withLock { $0.append(line) } }
+    options.controller.trace = { line in lines.withLock { $0.append(line) } }
     let sender = Task { [options] in
       defer { client.close() }
       return try await SyncSession.runSender(
@@ -59,7 +59,7 @@ import Testing
     }
     let receiver = Task {
       defer { server.close() }
-      let options = SyncOptions(keyspace: .default, kind: .plain, session: .random())
+      let options = ReceiverOptions(keyspace: .default, kind: .plain)
       return try await SyncSession.runReceiver(
         sink: MapSink(), over: server, options: options, pool: Self.pool)
     }

@@ -33,12 +33,12 @@ import Testing
     _ operations: [PlannedOperation], exclude: [String] = [], source: [String] = [],
     deletions: SyncOptions.Deletions = .guarded, pages: Int = 1000
   ) throws -> (now: [String], later: [String], skipped: Int) {
-    var options = SyncOptions(keyspace: .default, kind: .directory, session: .random())
-    options.deletions = deletions
-    options.exclusions = try Exclusions(exclude)
+    var rules = PlanRules()
+    rules.deletions = deletions
+    rules.exclusions = try Exclusions(exclude)
     let content = MapContent(
       Dictionary(uniqueKeysWithValues: source.map { (Array($0.utf8) + [UInt8(0)], [UInt8(1)]) }))
-    var sorter = DirectorySorter(content, options)
+    var sorter = DirectorySorter(content, rules)
     var (now, skipped) = ([PlannedOperation](), 0)
     var later = SortedOperations.Stage.allCases.map { _ in [PlannedOperation]() }
     var start = 0

@@ -177,9 +177,9 @@ struct OverlappingPushes: ~Copyable {
 
   /// What a sender brings in a round, in its order.
   private mutating func plan(_ push: Push) throws -> [PlannedOperation] {
-    var options = SyncOptions(keyspace: Self.name, kind: .directory, session: push.id)
-    options.deletions = .allowed
-    var sorter = DirectorySorter(push.source, options)
+    var rules = PlanRules()
+    rules.deletions = .allowed
+    var sorter = DirectorySorter(push.source, rules)
     var now: [PlannedOperation] = []
     var later: [SortedOperations.Stage: [PlannedOperation]] = [:]
     func take(_ sorted: SortedOperations) {

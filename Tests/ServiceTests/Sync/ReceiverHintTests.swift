@@ -79,18 +79,18 @@ import Testing
     let (client, server) = MemoryTransport.pair()
     var maker = EntryMaker(seed: 3)
     let source = MapContent(maker.entries(entries, valueBytes: 1000...1000))
-    var options = SyncOptions(keyspace: .default, kind: .plain, session: .random())
-    options.deletions = .allowed
+    var options = SenderOptions(keyspace: .default, kind: .plain)
+    options.rules.deletions = .allowed
     let sender = Task { [options] in
       defer { server.close() }
       return try await SyncSession.runSender(source: source, over: server, options: options, pool: pool)
     }
-    // Each side has a resume state of its own.
-    options.session = .random()
-    options.tuning = tuning
+    var receiving = ReceiverOptions(keyspace: .default, kind: .plain)
+    receiving.tuning = tuning
     let sent = Tapped.Sent()
     _ = try await SyncSession.runReceiver(
-      sink: sink, over: Tapped(real: client, sent: sent, hintsFail: hintsFail), options: options, pool: pool)
+      sink: sink, over: Tapped(real: client, sent: sent, hintsFail: hintsFail), options: receiving, pool: pool
+    )
     client.close()
     _ = try await sender.value
     return sent.messages.withLock { $0 }

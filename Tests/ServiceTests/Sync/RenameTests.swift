@@ -30,9 +30,9 @@ import Testing
     let (client, server) = MemoryTransport.pair()
     var settings = AdaptationSettings()
     settings.delta = delta
-    var options = SyncOptions(keyspace: .default, kind: .directory, session: .random())
+    var options = SenderOptions(keyspace: .default, kind: .directory)
     options.tuning = SessionTuning(settings)
-    options.deletions = .allowed
+    options.rules.deletions = .allowed
     options.blockHashBytes = 8
     let sender = Task { [options] in
       defer { client.close() }
@@ -40,7 +40,7 @@ import Testing
     }
     do {
       defer { server.close() }
-      let receiving = SyncOptions(keyspace: .default, kind: .directory, session: .random())
+      let receiving = ReceiverOptions(keyspace: .default, kind: .directory)
       _ = try await SyncSession.runReceiver(sink: keyspace, over: server, options: receiving, pool: Self.pool)
     } catch {
       _ = await sender.result

@@ -37,9 +37,9 @@ import Testing
       var maker = EntryMaker(seed: 6)
       let source = MapContent(maker.entries(200, valueBytes: 1000...1000))
       let pings = Pings()
-      var options = SyncOptions(keyspace: .default, kind: .plain, session: .random())
+      var options = SenderOptions(keyspace: .default, kind: .plain)
       options.tuning = SessionTuning(Self.settings(isHeld: true))
-      options.trace = pings.trace
+      options.controller.trace = pings.trace
       let push = Task { [options] in
         try await SyncClient(client, pool: Self.pool).push(source, options: options)
       }
@@ -63,8 +63,8 @@ import Testing
     try await withServer { server, direct in
       var maker = EntryMaker(seed: 6)
       let source = MapContent(maker.entries(200, valueBytes: 1000...1000))
-      var options = SyncOptions(keyspace: .default, kind: .plain, session: .random())
-      _ = try await SyncClient(direct, pool: Self.pool).push(source, options: options)
+      var options = ReceiverOptions(keyspace: .default, kind: .plain)
+      _ = try await SyncClient(direct, pool: Self.pool).push(source, options: SenderOptions(options.common))
 
       let proxy = try await DelayingProxy.start(to: server.port, delay: TimeAmount(Self.delay))
       let client = try await RPCClient.connect(host: "127.0.0.1", port: proxy.port)

@@ -55,8 +55,8 @@ import Testing
     return settings
   }
 
-  private static func options() -> SyncOptions {
-    SyncOptions(keyspace: .default, kind: .plain, session: .random())
+  private static func options() -> SenderOptions {
+    SenderOptions(keyspace: .default, kind: .plain)
   }
 
   private static func source(bytes: Int) -> MapContent {
@@ -75,11 +75,12 @@ import Testing
     receiving.tuning = SessionTuning(settings(nil), requested: requested)
     let receiver = Task { [receiving] in
       defer { server.close() }
-      return try await SyncSession.runReceiver(sink: sink, over: server, options: receiving, pool: pool)
+      return try await SyncSession.runReceiver(
+        sink: sink, over: server, options: ReceiverOptions(receiving.common), pool: pool)
     }
     var sending = options()
     sending.tuning = SessionTuning(settings(rateMax))
-    sending.governor = governor
+    sending.controller.governor = governor
     let transport = Timed(real: client, time: time)
     _ = try await SyncSession.runSender(source: source, over: transport, options: sending, pool: pool)
     client.close()
@@ -124,7 +125,7 @@ import Testing
     _ governor: SendGovernor, _ tuning: SessionTuning, _ transport: Timed, _ server: MemoryTransport
   ) -> (sender: Task<SyncReport, any Error>, receiver: Task<SyncReport, any Error>) {
     var sending = options()
-    (sending.tuning, sending.governor) = (tuning, governor)
+    (sending.tuning, sending.controller.governor) = (tuning, governor)
     let sender = Task { [sending] in
       defer { transport.real.close() }
       return try await SyncSession.runSender(
@@ -132,7 +133,8 @@ import Testing
     }
     let receiver = Task {
       defer { server.close() }
-      return try await SyncSession.runReceiver(sink: MapSink(), over: server, options: options(), pool: pool)
+      return try await SyncSession.runReceiver(
+        sink: MapSink(), over: server, options: ReceiverOptions(options().common), pool: pool)
     }
     return (sender, receiver)
   }

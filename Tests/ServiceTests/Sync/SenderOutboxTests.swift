@@ -93,7 +93,7 @@ import Testing
     var opening = Hello(role: .receiver, keyspace: .default)
     opening.root = source.tree.root
     let hello = SyncMessage.hello(opening)
-    let template = SyncOptions(keyspace: .default, kind: .plain, session: .random())
+    let template = SenderOptions(keyspace: .default, kind: .plain)
     let options = SessionSeries(template, requested: [Setting(name: "delta", value: "never")]).next()
     async let session = SyncSession.runSender(
       source: source, over: recorder, options: options, pool: ReadPool(threads: 1, queued: 4),

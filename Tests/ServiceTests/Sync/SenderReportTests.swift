@@ -49,7 +49,7 @@ import Testing
     let gate = Gate(client)
     var maker = EntryMaker(seed: 4)
     let source = MapContent(maker.entries(200, valueBytes: 1000...1000))
-    var options = SyncOptions(keyspace: .default, kind: .plain, session: .random())
+    var options = SenderOptions(keyspace: .default, kind: .plain)
     options.tuning = SessionTuning(Self.settings(chunk: 65536))
     let sender = Task { [options] in
       defer { client.close() }
@@ -57,7 +57,7 @@ import Testing
     }
     let receiver = Task {
       defer { server.close() }
-      let options = SyncOptions(keyspace: .default, kind: .plain, session: .random())
+      let options = ReceiverOptions(keyspace: .default, kind: .plain)
       return try await SyncSession.runReceiver(
         sink: MapSink(), over: server, options: options, pool: Self.pool)
     }
@@ -109,13 +109,13 @@ import Testing
     let source = MapContent(maker.entries(1, valueBytes: 10...10))
     let sender = Task {
       defer { server.close() }
-      var options = SyncOptions(keyspace: .default, kind: .plain, session: .random())
-      options.deletions = .allowed
+      var options = SenderOptions(keyspace: .default, kind: .plain)
+      options.rules.deletions = .allowed
       options.tuning = SessionTuning(given: [.policy])
       return try await SyncSession.runSender(
         source: source, over: LateHints(server), options: options, pool: Self.pool)
     }
-    var options = SyncOptions(keyspace: .default, kind: .plain, session: .random())
+    var options = ReceiverOptions(keyspace: .default, kind: .plain)
     options.tuning = SessionTuning(requested: [Setting(name: "policy", value: "fixed")])
     _ = try await SyncSession.runReceiver(sink: MapSink(), over: client, options: options, pool: Self.pool)
     client.close()

@@ -7,20 +7,21 @@ import Testing
 @Suite struct SyncSessionTests {
   private static let pool = ReadPool(threads: 2, queued: 64)
 
-  private static func options() -> SyncOptions {
-    SyncOptions(keyspace: .default, kind: .plain, session: .random())
+  private static func options() -> SenderOptions {
+    SenderOptions(keyspace: .default, kind: .plain)
   }
 
   /// A session whose sender is the client. Both ends close when they are over, well or not.
   private static func push(
-    _ source: MapContent, to sink: some SyncSink, _ change: (inout SyncOptions) -> Void = { _ in }
+    _ source: MapContent, to sink: some SyncSink, _ change: (inout SenderOptions) -> Void = { _ in }
   ) async throws -> SyncReport {
     let (client, server) = MemoryTransport.pair()
     var options = options()
     change(&options)
     let receiver = Task {
       defer { server.close() }
-      return try await SyncSession.runReceiver(sink: sink, over: server, options: Self.options(), pool: pool)
+      return try await SyncSession.runReceiver(
+        sink: sink, over: server, options: ReceiverOptions(Self.options().common), pool: pool)
     }
     do {
       defer { client.close() }
@@ -36,14 +37,14 @@ import Testing
   private static func pull(_ source: MapContent, into sink: MapSink) async throws -> SyncReport {
     let (client, server) = MemoryTransport.pair()
     var sending = options()
-    sending.deletions = .allowed
+    sending.rules.deletions = .allowed
     let options = sending
     let sender = Task {
       defer { server.close() }
       return try await SyncSession.runSender(source: source, over: server, options: options, pool: pool)
     }
     let report = try await SyncSession.runReceiver(
-      sink: sink, over: client, options: Self.options(), pool: pool)
+      sink: sink, over: client, options: ReceiverOptions(Self.options().common), pool: pool)
     client.close()
     _ = try await sender.value
     return report
@@ -61,7 +62,7 @@ import Testing
     let source = MapContent(new)
 
     let sink = MapSink(old)
-    let report = try await Self.push(source, to: sink) { $0.deletions = .allowed }
+    let report = try await Self.push(source, to: sink) { $0.rules.deletions = .allowed }
     #expect(sink.entries == new)
     switch report.outcome {
     case .equal(let position), .sealed(let position, _, _): #expect(position.content.root == source.tree.root)
@@ -81,21 +82,12 @@ import Testing
     let there = maker.entries([1, 65, 500, 9000][Int(seed % 4)], valueBytes: 0...30)
     var here = seed % 3 == 0 ? there : EntryMaker.part(of: there, there.count / 5)
     maker.change(&here, [0, 1, 40][Int(seed / 4 % 3)])
-    let found = Mutex<[[UInt8]: StreamDiffCore.Expectation]>([:])
-    _ = try await Self.push(MapContent(here), to: MapSink(there)) { options in
-      (options.isCompareOnly, options.ignoresExtraEntries, options.deletions) = (true, true, .allowed)
-      options.order = .byKey
-      options.onPlan = { _, operations in
-        found.withLock {
-          for each in operations where each.change != .delete { $0[each.key] = each.expectation }
-        }
-      }
-    }
+    let question = Comparison(keyspace: .default, kind: .plain, detail: .ownPaths)
+    let result = try await LocalReceiver(there).compare(MapContent(here), question, into: ListedDifferences())
+    let found = result.differences.operations.filter { $0.change != .delete }
     let differing = here.filter { there[$0.key] != $0.value }
-    #expect(Set(found.withLock { $0.keys }) == Set(differing.keys))
-    for (key, expectation) in found.withLock({ $0 }) {
-      #expect((expectation == .absent) == (there[key] == nil))
-    }
+    #expect(Set(found.map(\.key)) == Set(differing.keys))
+    for operation in found { #expect((operation.expectation == .absent) == (there[operation.key] == nil)) }
   }
 
   @Test("equal contents end at once: no operation, no chunk")
@@ -147,7 +139,7 @@ import Testing
       return
     }
     #expect(sink.entries == old)
-    _ = try await Self.push(MapContent(few), to: sink) { $0.deletions = .allowed }
+    _ = try await Self.push(MapContent(few), to: sink) { $0.rules.deletions = .allowed }
     #expect(sink.entries == few)
     let most = EntryMaker.part(of: few, 21)
     _ = try await Self.push(MapContent(most), to: sink)
@@ -164,7 +156,7 @@ import Testing
     var new = EntryMaker.part(of: old, 200)
     new[Array("added".utf8)] = [1]
     let sink = MapSink(old)
-    let report = try await Self.push(MapContent(new), to: sink) { $0.deletions = .none }
+    let report = try await Self.push(MapContent(new), to: sink) { $0.rules.deletions = .none }
     let both = old.merging(new) { $1 }
     #expect(sink.entries == both)
     guard case .sealed(let position, _, _) = report.outcome else {
@@ -173,31 +165,6 @@ import Testing
     }
     #expect(position.content.root == MapContent(sink.entries).tree.root)
     #expect(report.operations == 1)
-  }
-
-  @Test("a comparison reports every difference once and writes nothing")
-  func compareOnly() async throws {
-    var maker = EntryMaker(seed: 10)
-    let old = maker.entries(2000, valueBytes: 1...40)
-    var new = old
-    maker.change(&new, 30)
-    let planned = Mutex<[PlannedOperation]>([])
-    let sink = MapSink(old)
-    let report = try await Self.push(MapContent(new), to: sink) { options in
-      options.isCompareOnly = true
-      options.onPlan = { round, operations in
-        #expect(round == 1)
-        planned.withLock { $0 += operations }
-      }
-    }
-    let differing = Set(old.keys).union(new.keys).filter { old[$0] != new[$0] }
-    let keys = planned.withLock { $0.map(\.key) }
-    #expect(Set(keys) == differing && keys.count == differing.count)
-    guard case .compared(_, let differences) = report.outcome else {
-      Issue.record("\(report.outcome)")
-      return
-    }
-    #expect(differences == differing.count && sink.operations == 0)
   }
 
   @Test("a source whose values are gone, and a sink that fails, end the session with their reason")
@@ -224,7 +191,7 @@ import Testing
     let receiver = Task {
       defer { server.close() }
       return try await SyncSession.runReceiver(
-        sink: MapSink(), over: server, options: Self.options(), pool: Self.pool)
+        sink: MapSink(), over: server, options: ReceiverOptions(Self.options().common), pool: Self.pool)
     }
     let error = await expectFailure(SyncLocalError.self) {
       defer { client.close() }

@@ -57,7 +57,7 @@ final class AtomicPush: Sendable {
       condition: request.condition, tag: request.movesTag ? nil : request.tag)
   }
 
-  func run(_ options: SyncOptions, patches: PushPatchHooks) async throws {
+  func run(_ options: ReceiverOptions, patches: PushPatchHooks) async throws {
     var options = options
     options.handshake.completeHello = { $0.draft = self.state.withLock { $0.start } }
     options.published = {

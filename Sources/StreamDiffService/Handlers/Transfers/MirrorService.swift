@@ -50,7 +50,10 @@ struct MirrorService: Sendable {
       let source = MirrorSource(replica: replica, pool: pool, start: start, stream: stream) {
         try await reads.admitView(read)
       }
-      try await source.run(options)
+      var sending = SenderOptions(options)
+      sending.controller.governor = governor
+      sending.controller.refusals = tuning.refusals
+      try await source.run(sending)
     }
   }
 
@@ -61,7 +64,7 @@ struct MirrorService: Sendable {
         throw GRPCStatus(.invalidArgument, "ReceiveChannel needs a channel, and the other methods take none")
       }
       let handshake = MirrorHandshake(host: host, start: start, stream: stream, isAtomic: isAtomic)
-      try await handshake.run().run(options, pool: pool)
+      try await handshake.run().run(ReceiverOptions(options), pool: pool)
     }
   }
 
@@ -94,8 +97,6 @@ struct MirrorService: Sendable {
         try await registry.wait(for: ticket, on: call)
         options.tuning = tuning.begin(number, peer: call.peer, isSending: isSending)
         defer { tuning.end(number) }
-        options.governor = governor
-        options.refusals = tuning.refusals
         options.meter.onReport { [advice = tuning.advice, peer = call.peer] in
           advice.note($0, peer: peer, isSending: isSending)
         }

@@ -35,7 +35,7 @@ extension SyncService {
     _ meter: SyncMeter, _ tuning: SessionTuning
   ) async throws {
     try await checkArchive(content, of: kind, hello, transport)
-    var options = SyncOptions(keyspace: hello.keyspace, kind: kind ?? hello.kind, session: .random())
+    var options = ReceiverOptions(keyspace: hello.keyspace, kind: kind ?? hello.kind)
     (options.meter, options.tuning) = (meter, tuning)
     options.agreeOnDeadlines(with: hello, expiringOn: replica)
     _ = try await SyncSession.runReceiver(

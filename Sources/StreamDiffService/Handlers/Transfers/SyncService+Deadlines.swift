@@ -18,11 +18,11 @@ extension Hello {
   }
 }
 
-extension SyncOptions {
+extension ReceiverOptions {
   /// Makes these the options of a server that receives a push or a comparison.
   /// - Parameter replica: `nil` for a snapshot, whose keys never expire.
   mutating func agreeOnDeadlines(with hello: Hello, expiringOn replica: Replica?) {
-    carriesDeadlines = hello.carriesDeadlines
+    common.carriesDeadlines = hello.carriesDeadlines
     expiresKeys = replica?.store.controls.letsKeysExpire(in: hello.governingKeyspace) ?? false
     if let replica { clock = { replica.expiryTime } }
   }

@@ -12,7 +12,7 @@ extension SyncService {
   func answerPullRequest(
     in hello: Hello, from source: ReplicaContent, part: some SyncContent, isCurrent: Bool, light: LightRead?,
     _ transport: inout ServerSyncTransport,
-    _ options: inout SyncOptions
+    _ options: inout SenderOptions
   ) async throws -> [RootPatch] {
     guard let request = hello.pullRequest, hello.mark == .zero else { return [] }
     replica.patches.notePull(of: hello.keyspace, by: transport.peer, with: options.tuning.settings)
@@ -43,7 +43,7 @@ extension SyncService {
       response.fallback = fallback
     }
     if let start = response.start, !patches.isEmpty {
-      try light?.admit(patches, from: start, isRateShared: options.governor.rate != nil)
+      try light?.admit(patches, from: start, isRateShared: options.controller.governor.rate != nil)
     } else {
       try light?.admitPull(of: part.tree, isKnownLarge: isKnownLarge)
     }

@@ -38,7 +38,7 @@ extension SyncService {
   /// Sends the server's hello, and then empty reports until the pull has its slot.
   func greetAndWait(
     _ pull: QueuedPull, _ hello: Hello, _ source: ReplicaContent, _ transport: inout ServerSyncTransport,
-    _ options: SyncOptions
+    _ options: SenderOptions
   ) async throws {
     try await PatchStream.greet(hello, from: source, over: transport, options: options)
     transport.hasGreeted = true

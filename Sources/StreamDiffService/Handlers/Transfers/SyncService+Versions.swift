@@ -33,7 +33,7 @@ extension SyncService {
     _ hello: Hello, _ transport: ServerSyncTransport, _ meter: SyncMeter, _ tuning: SessionTuning
   ) async throws {
     let kind = hello.kind ?? replica.store.keyspace(named: hello.keyspace)?.kind ?? .plain
-    var options = SyncOptions(keyspace: hello.keyspace, kind: kind, session: hello.session ?? .random())
+    var options = ReceiverOptions(keyspace: hello.keyspace, kind: kind, session: hello.session ?? .random())
     options.meter = meter
     options.tuning = tuning
     options.spool = replica.patches.spool

@@ -159,7 +159,7 @@ struct SyncService: Sendable {
       return try await compare(hello, content, of: kind, expiringOn: replica, transport, meter, tuning)
     }
     let kind = replica.store.keyspace(named: hello.keyspace)?.kind ?? hello.kind ?? .plain
-    var options = SyncOptions(keyspace: hello.keyspace, kind: kind, session: hello.session ?? .random())
+    var options = ReceiverOptions(keyspace: hello.keyspace, kind: kind, session: hello.session ?? .random())
     (options.meter, options.tuning) = (meter, tuning)
     options.agreeOnDeadlines(with: hello, expiringOn: replica)
     options.spool = replica.patches.spool
@@ -283,16 +283,15 @@ struct SyncService: Sendable {
       ? try ReplicaContent(stored: view, keyspace: hello.keyspace)
       : try ReplicaContent(view, keyspace: hello.keyspace)
     try await checkArchive(source, of: source.keyspace?.kind, hello, transport)
-    var options = SyncOptions(keyspace: hello.keyspace, kind: source.keyspace?.kind, session: .random())
-    options.deletions = .allowed  // the client has its own limit
-    options.order = .byKey
+    var options = SenderOptions(keyspace: hello.keyspace, kind: source.keyspace?.kind)
+    options.rules = .unguarded  // the client has its own limit
     options.spool = replica.patches.spool
     options.keepsFileOrder = snapshot != nil || replica.store.usesPacks
     options.carriesDeadlines = hello.carriesDeadlines
     (options.meter, options.tuning) = (meter, tuning)
-    options.knownLink = replica.patches.link(to: transport.peer)
-    options.governor = hello.mark == .zero ? clientGovernor : governor
-    options.refusals = self.tuning.refusals
+    options.controller.knownLink = replica.patches.link(to: transport.peer)
+    options.controller.governor = hello.mark == .zero ? clientGovernor : governor
+    options.controller.refusals = self.tuning.refusals
     var transport = transport
     var sent: ReplicaContent = source
     sent.hashesPacked = hello.pullRequest == nil
@@ -304,7 +303,7 @@ struct SyncService: Sendable {
     // Each trace takes a descriptor and a buffer.
     let trace = patches.isEmpty || !registry.isCrowded ? traces?.begin(peer: transport.peer) : nil
     defer { extendLifetime(trace) }
-    options.trace = trace?.trace
+    options.controller.trace = trace?.trace
     if let queued { try await greetAndWait(queued, hello, source, &transport, options) }
     if !patches.isEmpty {
       try await PatchStream.greet(hello, from: part, over: transport, options: options)

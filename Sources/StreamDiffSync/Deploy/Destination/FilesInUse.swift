@@ -85,7 +85,9 @@ struct FilesInUse {
     return isNamedSo || hasJournal || isDatabase(path, in: tree, [:])
   }
 
-  private static func isDatabase(_ path: [UInt8], in tree: RootedDirectory, _ locks: [ino_t: FileLock]) -> Bool {
+  private static func isDatabase(_ path: [UInt8], in tree: RootedDirectory, _ locks: [ino_t: FileLock])
+    -> Bool
+  {
     guard let status = try? tree.status(of: path), status.st_mode & S_IFMT == S_IFREG else { return false }
     // Closing the file would drop the locks that this process has on it. A new database is empty until its first commit.
     if locks[status.st_ino]?.process == getpid() { return true }

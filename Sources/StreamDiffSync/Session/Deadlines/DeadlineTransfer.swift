@@ -10,38 +10,19 @@ import Synchronization
 /// differ after the values. The very last one restores keys that the receiver has expired at their old deadlines meanwhile.
 package struct DeadlineTransfer {
   /// Runs one sender's session, over as many connections as it takes.
-  package typealias Session = (any SyncSource, SyncOptions) async throws -> SyncReport
+  package typealias Session = (any SyncSource, SenderOptions) async throws -> SyncReport
 
   private let source: any SyncSource
-  private let options: SyncOptions
-  private let pool: ReadPool?
+  private let receiver: any ComparedReceiver
 
-  /// - Parameter pool: reads the source between sessions; `nil` for `FileThreads`.
-  package init(_ source: any SyncSource, options: SyncOptions, pool: ReadPool? = nil) {
-    (self.source, self.options, self.pool) = (source, options, pool)
+  package init(_ source: any SyncSource, to receiver: any ComparedReceiver) {
+    (self.source, self.receiver) = (source, receiver)
   }
 
   /// - Returns: the result for the values. If only due keys differ, it is a success although the roots differ.
-  package func run(_ session: Session) async throws -> SyncReport {
-    guard options.carriesDeadlines, options.kind != .directory else {
-      return try await session(source, options)
-    }
-    let source = try await unexpiredSource(session)
-    return try await options.isCompareOnly ? compare(source, session) : send(source, session)
-  }
-
-  private func unexpiredSource(_ session: Session) async throws -> any SyncSource {
-    guard source.deadlineSummary != nil else { return source }
-    var probe = SyncOptions.comparison(with: options.keyspace, kind: options.kind, ignoresExtraEntries: true)
-    probe.carriesDeadlines = true
-    _ = try await session(OnlyDeadlines(deadlines: source.deadlines), probe)
-    guard let now = probe.meter.peer?.clock else { return source }
-    let filter: @Sendable () throws -> any SyncSource = { [source] in try UnexpiredSource.of(source, at: now)
-    }
-    return if let pool { try await pool.run(filter) } else { try await FileThreads.run(filter) }
-  }
-
-  private func send(_ source: any SyncSource, _ session: Session) async throws -> SyncReport {
+  package func send(_ options: SenderOptions, in session: Session) async throws -> SyncReport {
+    guard Self.applies(to: options.common) else { return try await session(source, options) }
+    let source = try await unexpiredSource(for: options.common)
     var report = try await session(source, options)
     var attempts = 0
     while options.meter.peerDeadlines != source.deadlineSummary {
@@ -51,7 +32,8 @@ package struct DeadlineTransfer {
         break
       }
       attempts += 1
-      let deadlines = try await session(source.deadlines ?? DeadlineTable(), deadlineOptions(of: source))
+      let deadlines = try await session(
+        source.deadlines ?? DeadlineTable(), Self.step(after: options, of: source))
       var again = options
       again.session = .random()
       again.knownChanges = nil
@@ -61,43 +43,74 @@ package struct DeadlineTransfer {
     return report
   }
 
-  private func compare(_ source: any SyncSource, _ session: Session) async throws -> SyncReport {
-    let reported = KeySet()
-    var values = options
-    values.onPlan = { [onPlan = options.onPlan] round, operations in
-      _ = reported.insertNew(operations)
-      onPlan?(round, operations)
+  /// A key whose value and deadline both differ is reported once.
+  func compare(_ question: Comparison, into collector: ComparisonSession.Collector) async throws
+    -> SyncOutcome
+  {
+    guard Self.applies(to: question.common) else {
+      return try await receiver.run(ComparisonSession(of: source, question, into: collector))
     }
-    var report = try await session(source, values)
-    guard options.meter.peerDeadlines != source.deadlineSummary else { return report }
-    var deadlines = deadlineOptions(of: source)
-    deadlines.onPlan = { [onPlan = deadlines.onPlan] in onPlan?($0, reported.insertNew($1)) }
-    _ = try await session(source.deadlines ?? DeadlineTable(), deadlines)
-    if reported.count > 0 { report.outcome = .compared(report.outcome.position, differences: reported.count) }
-    return report
+    let source = try await unexpiredSource(for: question.common)
+    let reported = KeySet()
+    var values = collector
+    values.add = { operations in
+      _ = reported.insertNew(operations)
+      collector.add(operations)
+    }
+    let outcome = try await receiver.run(ComparisonSession(of: source, question, into: values))
+    guard question.meter.peerDeadlines != source.deadlineSummary else { return outcome }
+    var step = Comparison(Self.deadlineSession(beside: question.common))
+    step.rules.order = .contentFirst
+    step.deadlinesOwner = source
+    step.writer = question.writer
+    let deadlines = ComparisonSession.Collector(add: { collector.add(Self.changes(reported.insertNew($0))) })
+    _ = try await receiver.run(
+      ComparisonSession(of: source.deadlines ?? DeadlineTable(), step, into: deadlines))
+    return reported.count > 0 ? .compared(outcome.position, differences: reported.count) : outcome
+  }
+
+  private static func applies(to options: SyncOptions) -> Bool {
+    options.carriesDeadlines && options.kind != .directory
+  }
+
+  private func unexpiredSource(for options: SyncOptions) async throws -> any SyncSource {
+    guard source.deadlineSummary != nil else { return source }
+    var probe = Comparison(keyspace: options.keyspace, kind: options.kind, detail: .ownPaths)
+    probe.carriesDeadlines = true
+    _ = try await receiver.run(ComparisonSession(of: OnlyDeadlines(deadlines: source.deadlines), probe))
+    guard let now = probe.meter.peer?.clock else { return source }
+    return try await FileThreads.run { [source] () throws in try UnexpiredSource.of(source, at: now) }
+  }
+
+  private static func deadlineSession(beside values: SyncOptions) -> SyncOptions {
+    var step = SyncOptions(keyspace: values.keyspace.deadlines, kind: .plain, session: .random())
+    step.tuning = values.tuning
+    step.exclusionsThere = values.exclusionsThere
+    return step
   }
 
   /// The options of a session on `NAME@deadlines`. The caller sees each of its operations as a change of the key, except
   /// where the key has expired during the transfer.
-  private func deadlineOptions(of source: any SyncSource) -> SyncOptions {
-    var step = SyncOptions(keyspace: options.keyspace.deadlines, kind: .plain, session: .random())
+  private static func step(after options: SenderOptions, of source: any SyncSource) -> SenderOptions {
+    var step = SenderOptions(deadlineSession(beside: options.common))
     step.deadlinesOwner = source
-    step.deletions = .allowed
-    step.isCompareOnly = options.isCompareOnly
+    step.rules.deletions = .allowed
     step.overwrites = options.overwrites
     step.writer = options.writer
-    step.tuning = options.tuning
-    step.governor = options.governor
-    step.exclusionsThere = options.exclusionsThere
+    step.controller.governor = options.controller.governor
     let due = KeySet()
     step.onDue = { _ = due.insertNew($0) }
-    let changes: @Sendable ([PlannedOperation]) -> [PlannedOperation] = { operations in
-      operations.filter { !due.contains($0.key) }
-        .map { PlannedOperation(key: $0.key, change: .put(valueBytes: 0), expectation: .any) }
+    let live: @Sendable ([PlannedOperation]) -> [PlannedOperation] = { operations in
+      changes(operations.filter { !due.contains($0.key) })
     }
-    if let onPlan = options.onPlan { step.onPlan = { onPlan($0, changes($1)) } }
-    if let onSend = options.onSend { step.onSend = { onSend(changes($0)) } }
+    if let onPlan = options.onPlan { step.onPlan = { onPlan($0, live($1)) } }
+    if let onSend = options.onSend { step.onSend = { onSend(live($0)) } }
     return step
+  }
+
+  /// Describes operations on deadlines as changes of their keys.
+  private static func changes(_ operations: [PlannedOperation]) -> [PlannedOperation] {
+    operations.map { PlannedOperation(key: $0.key, change: .put(valueBytes: 0), expectation: .any) }
   }
 }
 

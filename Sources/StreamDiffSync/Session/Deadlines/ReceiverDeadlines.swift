@@ -14,7 +14,7 @@ struct ReceiverDeadlines: Sendable {
   /// `nil` unless frontiers mark due keys.
   private let frontierClock: (@Sendable () -> KeyDeadline)?
 
-  init(_ options: SyncOptions) {
+  init(_ options: ReceiverOptions) {
     takesDeadlines = options.carriesDeadlines
     isIndex = options.keyspace.deadlinesOwner != nil
     clock = options.expiresKeys ? options.clock : nil

@@ -20,11 +20,13 @@ final class SenderDeadlines: Sendable {
   /// The deadlines that the puts carry.
   let carried: (any SyncSource)?
   private let source: any SyncSource
-  private let options: SyncOptions
+  private let options: SenderOptions
+  /// `false` in a comparison.
+  private let sends: Bool
   private let state = Mutex(State())
 
-  init(source: any SyncSource, options: SyncOptions) {
-    (self.source, self.options) = (source, options)
+  init(source: any SyncSource, options: SenderOptions, sends: Bool) {
+    (self.source, self.options, self.sends) = (source, options, sends)
     carried = options.carriesDeadlines && source.deadlineSummary != nil ? source.deadlines : nil
   }
 
@@ -88,7 +90,9 @@ final class SenderDeadlines: Sendable {
     -> SortedOperations
   {
     let due: Set<[UInt8]> = state.withLock { state in
-      guard state.clock == nil, !state.expiring.isEmpty, options.deletions == .guarded else { return [] }
+      guard state.clock == nil, !state.expiring.isEmpty, options.rules.deletions == .guarded else {
+        return []
+      }
       return Set(
         operations.filter { state.expiring.remove($0.key) != nil && $0.change == .delete }.map(\.key))
     }
@@ -108,7 +112,7 @@ final class SenderDeadlines: Sendable {
         let isExpiring = state.expiring.remove(operation.key) != nil
         guard operation.change != .delete else { return !isExpiring }
         guard operation.expectation != .absent else { return !state.expired.contains(operation.key) }
-        if !options.carriesDeadlines, !options.isCompareOnly {
+        if !options.carriesDeadlines, sends {
           state.replaced.insert(operation.key.hashValue)
         }
         return true
@@ -125,7 +129,7 @@ final class SenderDeadlines: Sendable {
     guard let clock else { return selected }
     let due = try Self.dueKeys(of: selected.filter { $0.change != .delete }, in: source, at: clock)
     // The first round sends due deadlines too: the receiver may have the key with a later one, or with none.
-    guard round == 1, !options.isCompareOnly else { return selected.filter { !due.contains($0.key) } }
+    guard round == 1, sends else { return selected.filter { !due.contains($0.key) } }
     options.onDue?(selected.filter { due.contains($0.key) })
     return selected
   }

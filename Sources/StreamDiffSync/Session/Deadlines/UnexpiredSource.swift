@@ -48,5 +48,7 @@ struct UnexpiredSource: SyncSource {
     try base.readValues(of: keys, visit)
   }
 
-  func sorter(_ options: SyncOptions) -> any OperationSorter { base.sorter(options) }
+  func sorter(_ rules: PlanRules, for kind: KeyspaceKind) -> any OperationSorter {
+    base.sorter(rules, for: kind)
+  }
 }

@@ -26,7 +26,7 @@ struct BatchPipeline {
   private var waiting: Deque<(operations: [PlannedOperation], batch: DeltaBatch, request: Int?)> = []
   private var refining: Deque<(batch: Ready, request: Int?)> = []
 
-  private var options: SyncOptions { context.options }
+  private var options: SenderOptions { context.options }
 
   init(_ context: SendPlanner, allowsGroups: Bool) {
     self.context = context
@@ -38,7 +38,7 @@ struct BatchPipeline {
       && context.peer()?.patchAbilities.contains(.heldPieces) == true
     guard usesBase || holdsPieces else { return }
     var files =
-      switch options.order {
+      switch options.rules.order {
       case .contentFirst: ChangedFiles(memory: SessionLimits.pushedChangesBytes)
       case .byKey:
         ChangedFiles(memory: SessionLimits.pulledChangesBytes, buffered: SessionLimits.unsyncedFiles)
@@ -154,7 +154,7 @@ struct BatchPipeline {
 
   /// Only for a push. A server sends to many receivers at once, and cannot spend the time and memory on each.
   private var refinement: DeltaRefinement {
-    guard options.order == .contentFirst, context.peer()?.takesFineDeltas == true else {
+    guard options.rules.order == .contentFirst, context.peer()?.takesFineDeltas == true else {
       return DeltaRefinement()
     }
     return context.adaptation.deltaRefinement(changedBytes: Int(clamping: options.meter.plannedBytes.value))

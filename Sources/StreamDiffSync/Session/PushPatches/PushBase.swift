@@ -1,11 +1,6 @@
 package import StreamDiffCore
 import Synchronization
 
-/// The receiver of a push, for the comparison that runs the deletion guard beside a session.
-package protocol ComparedReceiver: Sendable {
-  func compare(with source: some SyncSource, options: SyncOptions) async throws -> SyncReport
-}
-
 /// A local copy of what the receiver of a push probably has, and the `PushRoute` of the patch against it. All connections of
 /// the push share it.
 package final class PushBase: Sendable {

@@ -40,6 +40,20 @@ final class PushPatchSender: Sendable {
     var scope: VersionPatchScope?
   }
 
+  /// Takes the differences of that comparison.
+  private struct Plan: Differences {
+    var scope: VersionPatchScope?
+    /// The files that come from a release's baseline instead.
+    let restored: Set<[UInt8]>?
+    let sender: PushPatchSender
+
+    mutating func add(_ operations: [PlannedOperation]) {
+      scope?.add(
+        operations.filter { [restored] in restored?.contains(Array(DirectoryKey.path(of: $0.key))) != true })
+      if sender.kind == .plain { sender.notePlan(operations) }
+    }
+  }
+
   private typealias Frame = RootPatchEncoder.Part
 
   /// Frames that are encoded and not yet sent: enough for encoding and sending to overlap.
@@ -56,21 +70,21 @@ final class PushPatchSender: Sendable {
   private let old: any SyncSource
   private let source: any SyncSource
   private let kind: KeyspaceKind
-  private let options: SyncOptions
+  private let options: SenderOptions
   private let pool: ReadPool
   private let progress = Mutex(Progress())
   private let list: Mutex<ChangeList?> = Mutex(nil)
   private let answers: AsyncCondition<[UInt8]?> = AsyncCondition(nil)
 
   /// - Returns: `nil` if the session has no patch to offer.
-  init?(source: any SyncSource, options: SyncOptions, pool: ReadPool) {
-    guard !options.isCompareOnly, let kind = options.kind, let base = options.base else { return nil }
+  init?(source: any SyncSource, options: SenderOptions, pool: ReadPool) {
+    guard let kind = options.kind, let base = options.base else { return nil }
     base.step(.scanned(source.tree.position, hasDeadlines: source.deadlineSummary != nil))
     guard base.action == .call(offersPatch: true) else { return nil }
     let old = base.content ?? source
     var offer = PatchOffer(base: base.restoredFiles?.root ?? old.tree.root)
-    offer.keepsExtra = options.deletions == .none
-    offer.sparesOthers = options.sparesOthers
+    offer.keepsExtra = options.rules.deletions == .none
+    offer.sparesOthers = options.rules.sparesOthers
     offer.overwrites = options.overwrites
     offer.mayBePartial = kind == .directory
     offer.mayUseVersion = true
@@ -219,7 +233,7 @@ final class PushPatchSender: Sendable {
     var choice = try await pool.run { [self] in
       try? verdict?.scope?.choose(
         among: changes(), abilities: receiver.patchAbilities, renames: verdict?.renames ?? [],
-        excluding: options.exclusions)
+        excluding: options.rules.exclusions)
     }
     if let files = base.restoredFiles { choice?.leave(files.paths) }
     let fromBaseline = base.restoredFiles?.entries(for: receiver) ?? []
@@ -250,7 +264,7 @@ final class PushPatchSender: Sendable {
       return nil
     }
     // A kept base may have paths that this push excludes. The receiver does not know the patterns, and would delete them.
-    let included = footprint.removing { options.exclusions.contains($0) }
+    let included = footprint.removing { options.rules.exclusions.contains($0) }
     let held = try await held(among: included.entries + included.unchanged, over: transport)
     let (omitted, resembles) = try await pool.run { [self] in
       var resembles = false
@@ -283,60 +297,40 @@ final class PushPatchSender: Sendable {
 
   /// Runs the deletion guard for the entire push, by a comparison with the receiver.
   private func judge(against receiver: Hello) async throws -> Verdict {
-    var check = comparison()
+    var check = Comparison(previewing: options)
+    // The source of a patch has no deadlines, and the session itself changes those of the receiver.
+    check.carriesDeadlines = false
+    check.controller.trace = nil
+    check.controller.refusals = nil
     var settings = options.tuning.settings
     // Short keys, on every link.
     settings.delta = .always
     check.tuning = SessionTuning(settings)
-    if receiver.draft == .resumed {
-      // The draft has passed the guard, and this call must not turn it on again.
-      check.deletionGuard = DeletionGuard()
-      check.deletionTally = nil
-      if check.deletions == .guarded { check.deletions = .allowed }
-    }
-    let verdict = Mutex(Verdict(scope: receiver.retainsBase ? VersionPatchScope(kind: kind) : nil))
-    let restored = base.restoredFiles?.paths
-    check.onPlan = { [self] round, operations in
-      let patchable = operations.filter { restored?.contains(Array(DirectoryKey.path(of: $0.key))) != true }
-      verdict.withLock { $0.scope?.add(patchable) }
-      if kind == .plain { notePlan(operations, round: round) }
-    }
-    check.onRenames = { renames in verdict.withLock { $0.renames = renames.links } }
-    let position = try await withThrowingTaskGroup(of: KeyspacePosition?.self) {
-      [check, base, source] group in
+    // The draft has passed the guard, and this call must not turn it on again.
+    if receiver.draft == .resumed { check.rules.liftGuard() }
+    let empty = Plan(
+      scope: receiver.retainsBase ? VersionPatchScope(kind: kind) : nil, restored: base.restoredFiles?.paths,
+      sender: self)
+    return try await withThrowingTaskGroup(of: Verdict.self) { [check, base, source] group in
       defer { group.cancelAll() }
       group.addTask {
-        try await base.receiver.compare(with: source, options: check).outcome.position.content
+        let found = try await base.receiver.compare(source, check, into: empty)
+        if let refusal = found.refusal { throw refusal }
+        return Verdict(
+          position: found.position.content, renames: found.renames.links, scope: found.differences.scope)
       }
       group.addTask {
         repeat { try await Task.sleep(for: Self.slotWait) } while check.meter.peer != nil
-        return nil
+        return Verdict(scope: empty.scope)
       }
-      return try await group.next() ?? nil
+      return try await group.next() ?? Verdict()
     }
-    verdict.withLock { $0.position = position }
-    return verdict.withLock { $0 }
-  }
-
-  /// The options of a session that finds what this one would change, and runs its deletion guard.
-  private func comparison() -> SyncOptions {
-    var local = options
-    local.session = .random()
-    local.isCompareOnly = true
-    local.base = nil
-    local.meter = SyncMeter()
-    local.handshake = Handshake()
-    local.onCompare = nil
-    local.onSend = nil
-    local.trace = nil
-    local.refusals = nil
-    return local
   }
 
   /// Reports the operations that a whole patch will cause.
-  private func notePlan(_ operations: [PlannedOperation], round: Int) {
+  private func notePlan(_ operations: [PlannedOperation]) {
     guard !operations.isEmpty else { return }
-    options.onPlan?(round, operations)
+    options.onPlan?(1, operations)
     let deleted = operations.count { $0.change == .delete }
     let created = operations.count { $0.change != .delete && $0.expectation == .absent }
     progress.withLock { $0.growth += created - deleted }
@@ -356,19 +350,15 @@ final class PushPatchSender: Sendable {
   /// Reports the plan of a whole patch, and runs the deletion guard on it.
   private func reviewChanges() async throws {
     let entries = old.tree.count
-    options.deletionGuard.endWaiver()
-    var found = try await pool.run { [self] in
-      var sorter = source.sorter(options)
+    options.rules.deletionGuard.endWaiver()
+    var review = try await pool.run { [self] in
       var review = RoundReview(of: source, options, entries: entries)
-      try changes().forEachBatch { operations in
-        let sorted = try sorter.sort(operations)
-        try review.check(operations, sorter.deletions, entries: entries)
-        notePlan(sorted.operations, round: 1)
-      }
-      notePlan(sorter.finish().operations, round: 1)
-      return (review: review, deletions: sorter.deletions)
+      try changes().forEachBatch { notePlan(try review.sort($0, entries: entries).operations) }
+      notePlan(review.finishSorting().operations)
+      return review
     }
-    _ = try await found.review.judge(found.deletions, entries: entries, on: pool)
+    var renames = try await review.findRenames(on: pool)
+    try await review.judge(with: &renames, entries: entries, on: pool)
   }
 
   /// - Parameter room: signalled for each frame that may wait, and when `frames` has ended.

@@ -26,9 +26,8 @@ final class DeadlinePoll: Sendable {
   /// - Returns: whether the deadlines differ from those of the last call. The watch and the rounds report outages.
   @discardableResult
   func refresh() async -> Bool {
-    let probe = SyncOptions.comparison(with: keyspace, kind: .plain, ignoresExtraEntries: true)
-    guard (try? await client.compare(.nothing, options: probe)) != nil else { return false }
-    let current = probe.meter.peerDeadlines
+    guard let hello = try? await client.greeting(for: keyspace, kind: .plain) else { return false }
+    let current = hello.deadlines
     return known.withLock { exchange(&$0, with: current) } != current
   }
 }

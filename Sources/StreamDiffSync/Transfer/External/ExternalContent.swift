@@ -49,8 +49,8 @@ struct ExternalContent: SyncSource {
     try entries.readValues(of: keys, visit)
   }
 
-  func sorter(_ options: SyncOptions) -> any OperationSorter {
-    CoveredKeySorter(content: self, covered: EntrySorter(options))
+  func sorter(_ rules: PlanRules, for kind: KeyspaceKind) -> any OperationSorter {
+    CoveredKeySorter(content: self, covered: EntrySorter(rules))
   }
 }
 

@@ -71,7 +71,7 @@ struct ExternalPull {
     _ handshake: Handshake, _ meter: SyncMeter
   ) async throws -> SortedEntries {
     let sink = CollectingSink(collector: EntryCollector(startingWith: entries))
-    var session = SyncOptions(keyspace: keyspace, kind: .plain, session: .random())
+    var session = ReceiverOptions(keyspace: keyspace, kind: .plain)
     session.handshake = handshake
     session.meter = meter
     session.tuning = SessionTuning(requested: options.requestedSettings)

@@ -200,14 +200,25 @@ indirect enum LocalSource {
     }
   }
 
-  func push(to client: any PushClient, options: SyncOptions) async throws(ClientFailure) -> SyncReport {
+  func push(to client: any PushClient, options: SenderOptions) async throws(ClientFailure) -> SyncReport {
     var options = options
     options.carriesDeadlines = carriesDeadlines && client.storesDeadlines
     do {
-      return try await DeadlineTransfer(content, options: options).run {
+      return try await DeadlineTransfer(content, to: client).send(options) {
         try await client.push($0, options: $1)
       }
     } catch {
+      throw ClientFailure(error)
+    }
+  }
+
+  func compare<Found: Differences>(
+    with client: any PushClient, _ question: Comparison,
+    into empty: @autoclosure @escaping @Sendable () -> Found = NoDifferences()
+  ) async throws(ClientFailure) -> ComparisonResult<Found> {
+    var question = question
+    question.carriesDeadlines = carriesDeadlines && client.storesDeadlines
+    do { return try await client.compare(content, question, into: empty()) } catch {
       throw ClientFailure(error)
     }
   }

@@ -1,7 +1,7 @@
 import StreamDiffCore
 
 /// What a pull reads a keyspace through: `StreamDiffClient` calls a server, and `StoredClient` needs none.
-protocol PullClient: TransferClient {
+protocol PullClient: TransferClient, ComparedReceiver {
   /// Connects, unless it is connected.
   func open() async throws
   /// Connects, and chooses the member that serves the reads of a keyspace.
@@ -40,10 +40,8 @@ protocol PullClient: TransferClient {
     _ body: (any PullClient, Handshake, DeadlineTable) async throws -> Value
   ) async throws -> Value
 
-  /// Runs a session that only compares (`SyncOptions.isCompareOnly`).
-  func compare(_ content: ComparedContent, options: SyncOptions) async throws -> SyncReport
   /// Makes `sink` equal to the keyspace.
-  func pull(into sink: some SyncSink, options: SyncOptions) async throws -> SyncReport
+  func pull(into sink: some SyncSink, options: ReceiverOptions) async throws -> SyncReport
 }
 
 extension PullClient {
@@ -74,10 +72,10 @@ extension PullClient {
     -> Digest
   {
     if exclusions.isEmpty, let knownRoot { return knownRoot }
-    var session = SyncOptions.comparison(with: keyspace, kind: .directory, ignoresExtraEntries: true)
-    session.handshake = handshake
-    session.exclusionsThere = exclusions
-    return try await compare(.nothing, options: session).outcome.position.content.root
+    var question = Comparison(keyspace: keyspace, kind: .directory, detail: .ownPaths)
+    question.handshake = handshake
+    question.exclusionsThere = exclusions
+    return try await compare(ComparedContent.nothing, question).position.content.root
   }
 }
 
@@ -99,8 +97,12 @@ extension StreamDiffClient: PullClient {
   var wasArchive: Bool? { connection.version?.followed?.wasArchive.withLock { $0 } }
   var patchedRoots: [Digest] { [] }
   var decodesAhead: Bool { true }
+}
 
-  func compare(_ content: ComparedContent, options: SyncOptions) async throws -> SyncReport {
-    try await push(content, options: options)
+extension ComparedReceiver {
+  /// Compares nothing with a keyspace, which takes one round trip and only the right to pull.
+  func greeting(for keyspace: KeyspaceName, kind: KeyspaceKind?) async throws -> Hello? {
+    let question = Comparison(keyspace: keyspace, kind: kind, detail: .ownPaths)
+    return try await compare(ComparedContent.nothing, question).receiver
   }
 }

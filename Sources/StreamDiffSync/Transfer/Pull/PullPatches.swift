@@ -23,12 +23,12 @@ final class PullPatches: Sendable {
   }
 
   private let sink: LocalSink
-  private let options: SyncOptions
+  private let options: ReceiverOptions
   private let decodesAhead: Bool
   private let download: Mutex<PatchDownload?> = Mutex(nil)
   private let bytes: Count = Count()
 
-  init(into sink: LocalSink, options: SyncOptions, decodesAhead: Bool) {
+  init(into sink: LocalSink, options: ReceiverOptions, decodesAhead: Bool) {
     self.sink = sink
     self.options = options
     self.decodesAhead = decodesAhead

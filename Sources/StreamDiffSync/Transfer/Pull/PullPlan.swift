@@ -1,9 +1,8 @@
 import StreamDiffCore
-import Synchronization
 
 /// What a pull would change in DEST, found by the comparison that `verify` makes, or from the server's outline. Nothing is
 /// written.
-struct PullPlan {
+struct PullPlan: Differences {
   typealias Change = PullResult.Change
 
   /// How much a comparison finds out.
@@ -14,6 +13,14 @@ struct PullPlan {
     case renames
     /// Also the entries that DEST lacks, and the digests, which tell the changes that a pull does not make.
     case digests
+
+    var compared: Comparison.Detail {
+      switch self {
+      case .local: .ownPaths
+      case .renames: .paths
+      case .digests: .digests
+      }
+    }
   }
 
   /// In key order.
@@ -64,27 +71,21 @@ struct PullPlan {
     _ detail: Detail, _ client: any PullClient, _ handshake: Handshake
   ) async throws -> PullPlan {
     let empty = PullPlan(before, kind, exclusions, detail)
-    let plan = Mutex(empty)
-    var options = SyncOptions.comparison(with: keyspace, kind: kind, ignoresExtraEntries: detail == .local)
-    options.handshake = handshake
-    options.exclusionsThere = exclusions
-    // A comparison that breaks off begins again.
-    options.onCompare = { _ in plan.withLock { $0 = empty } }
-    options.onPlan = { _, operations in plan.withLock { $0.add(operations) } }
-    options.plansPathsOnly = detail != .digests
-    let report = try await client.compare(before, options: options)
-    return try plan.withLock { plan in
-      if let path = plan.unexpected {
-        throw ClientFailure(
-          .refused,
-          "the server is older and does not support --exclude of a pull: it compares \(printable(path))")
-      }
-      plan.position = report.outcome.position
-      plan.server = options.meter.peer
-      if case .equal = report.outcome { plan.isEqual = true }
-      try plan.findRenames()
-      return plan
+    var question = Comparison(keyspace: keyspace, kind: kind, detail: detail.compared)
+    question.handshake = handshake
+    question.exclusionsThere = exclusions
+    let found = try await client.compare(before, question, into: empty)
+    var plan = found.differences
+    if let path = plan.unexpected {
+      throw ClientFailure(
+        .refused,
+        "the server is older and does not support --exclude of a pull: it compares \(printable(path))")
     }
+    plan.position = found.position
+    plan.server = found.receiver
+    if case .equal = found.outcome { plan.isEqual = true }
+    try plan.findRenames()
+    return plan
   }
 
   private init(_ before: ComparedContent, _ kind: KeyspaceKind, _ exclusions: Exclusions, _ detail: Detail) {
@@ -161,7 +162,7 @@ struct PullPlan {
   }
 
   /// - Parameter operations: these would make the keyspace equal to DEST; a pull does the reverse.
-  private mutating func add(_ operations: [PlannedOperation]) {
+  mutating func add(_ operations: [PlannedOperation]) {
     finder?.add(operations)
     for operation in operations {
       let isExtra = operation.change != .delete && operation.expectation == .absent

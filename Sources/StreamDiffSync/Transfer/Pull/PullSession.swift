@@ -26,7 +26,7 @@ final class PullSession: Sendable {
   private let progress: PullProgress
   private let rules: PullRules
   private let deployed: (any ReplacedTree)?
-  private let options: SyncOptions
+  private let options: ReceiverOptions
   private let client: any PullClient
   private let assumption: KeyspaceAssumption
   private let patches: PullPatches
@@ -37,7 +37,8 @@ final class PullSession: Sendable {
   ///   - assumption: what `sink` was opened for.
   init(
     along route: AsyncCondition<PullRoute>, into sink: LocalSink, _ rules: PullRules,
-    replacing deployed: (any ReplacedTree)?, options: SyncOptions, assuming assumption: KeyspaceAssumption,
+    replacing deployed: (any ReplacedTree)?, options: ReceiverOptions,
+    assuming assumption: KeyspaceAssumption,
     from client: any PullClient
   ) {
     self.route = route

@@ -320,7 +320,7 @@ struct PullTransfer {
     along route: AsyncCondition<PullRoute>
   ) async throws -> PullResult {
     let meter = SyncMeter()
-    var sync = SyncOptions(keyspace: keyspace, kind: sink.kind, session: .random())
+    var sync = ReceiverOptions(keyspace: keyspace, kind: sink.kind)
     sync.meter = meter
     AdviceNotice.follow(meter, isSending: false, to: observer)
     sync.handshake = options.handshake

@@ -32,23 +32,26 @@ final class EarlyPush: Sendable {
   private static let minimumBytes: UInt64 = 8 << 20
 
   let log = PlanSummary(.directory)
-  let options: SyncOptions
+  let options: SenderOptions
   private let client: any PushClient
   private let accepts: @Sendable (KeyspaceName) async throws -> Bool
-  private let baseline: (@Sendable () async throws -> Baseline)?
+  private let release: PendingRelease?
   private let state = AsyncCondition(State())
 
   /// - Returns: `nil` for a push that must know its whole source before it writes.
-  init?(_ push: PushOptions, format: SourceFormat, session: SyncOptions, client: any PushClient) {
+  init?(
+    _ push: PushOptions, for purpose: PushPurpose, format: SourceFormat, session: SenderOptions,
+    client: any PushClient
+  ) {
     // An archive's records depend on hard links anywhere in the tree.
     // Without deletions, the files of a release that is switched out during the scan would stay.
     guard let accepts = client.acceptsEarlyPush, format == .automatic, !push.isDryRun,
       push.isAtomic || push.ifRoot == .any && push.tag == nil && push.message == nil,
-      push.deletions != .none, push.cache.watched == nil, push.afterScan == nil, push.base == nil
+      push.deletions != .none, purpose.follow == nil, push.afterScan == nil, push.base == nil
     else { return nil }
     self.client = client
     self.accepts = accepts
-    baseline = push.baseline
+    release = purpose.release
     var options = session.reporting(to: log, SyncMeter(), onChange: push.onChange)
     if push.isAtomic { options.publish = push.publishRequest(for: nil, deletions: push.deletions) }
     self.options = options
@@ -128,7 +131,7 @@ final class EarlyPush: Sendable {
     }
     guard let source else { return nil }
     defer { source.files.blocks.close() }
-    guard try await baseline?().hasVersion != true else { return nil }
+    guard try await release?.baseline().hasVersion != true else { return nil }
     do { try await client.open() } catch {
       // A server that was down during a long scan may be back at its end.
       state.update { $0.connection = $0.verdict == nil ? .success(()) : .failure(error) }

@@ -24,6 +24,9 @@ struct PushBases: Sendable {
   let exclusions: Exclusions
   let observer: any TransferObserver
   let client: any PushClient
+  /// The channel of a release, and its version; `nil` for any other push.
+  let channel: VersionTag?
+  let baseline: Baseline?
 
   // MARK: Before the push
 
@@ -109,7 +112,7 @@ struct PushBases: Sendable {
   /// Reads the base of a single file under its own name, as `app-1.0.jar` for `app-1.1.jar`.
   /// - Returns: `nil` unless that is the version on a release's channel.
   private func predecessor(at path: String, of fileName: [UInt8]?) async throws -> (any SyncSource)? {
-    guard let version = try await options.baseline?().version, let fileName,
+    guard let version = baseline?.version, let fileName,
       fileName != PathText.split(path).name
     else {
       return nil
@@ -135,13 +138,13 @@ struct PushBases: Sendable {
 
   private func automaticBase(for local: LocalSource, _ choice: Choice) async throws -> (any SyncSource)? {
     guard options.settings.delta != .never, case .directory(let source) = local, let store = choice.store,
-      let baseline = try await options.baseline?()
+      let baseline
     else { return nil }
     let meter = ScanMeter()
     return try await observer.show(.scan(meter, as: .readingBase)) {
       await FileThreads.run {
         store.automaticBase(
-          for: source.content, on: options.channel, replacing: baseline, meter: meter)
+          for: source.content, on: channel, replacing: baseline, meter: meter)
       }
     }
   }
@@ -162,9 +165,7 @@ struct PushBases: Sendable {
   }
 
   private func isKeyspaceRoot(_ root: Digest) async throws -> Bool {
-    let probe = SyncOptions.comparison(with: keyspace, kind: .directory, ignoresExtraEntries: true)
-    return try await client.push(ComparedContent.nothing, options: probe).outcome.position.content.root
-      == root
+    try await client.greeting(for: keyspace, kind: .directory)?.root == root
   }
 
   /// - Parameter isCurrent: tells whether a base with this root is worth using. It is called only if that would pay.
@@ -174,10 +175,10 @@ struct PushBases: Sendable {
     confirming isCurrent: (Digest) async throws -> Bool
   ) async throws -> any SyncSource {
     let check = ScanMeter()
-    let best = PushPlan.base(after: try await options.baseline?())
+    let best = PushPlan.base(after: baseline)
     let (kept, record) = try await observer.show(.scan(check, as: .readingBase)) {
       await FileThreads.run {
-        let copy = store.copy(.asked, holding: best) ?? store.copy(.asked, for: options.channel)
+        let copy = store.copy(.asked, holding: best) ?? store.copy(.asked, for: channel)
         return (copy.content(asBaseOf: source.content, meter: check), store.lastSource)
       }
     }
@@ -221,8 +222,7 @@ struct PushBases: Sendable {
       return
     }
     let isOutdated = !options.keepsBase && result.summary.entriesChanged > 0
-    let (channel, sentBytes) = (options.channel, result.summary.bytesSent)
-    let baseline = try await options.baseline?()
+    let sentBytes = result.summary.bytesSent
     await FileThreads.run {
       store.save(lastSource: choice.path.flatMap { SourceRecord(of: source, at: $0) })
       if isOutdated { store.copy(.asked, for: channel).remove() }
@@ -260,7 +260,7 @@ struct PushBases: Sendable {
   /// An automatic copy does not double one from `--keep-base`. It stays out of SOURCE, even if the cache is excluded there.
   private func allowsAutomaticCopy(of source: DirectorySource, in store: BaseStore) -> Bool {
     let tree = source.location.file == nil ? source.location.path : nil
-    return !PathText.exists(store.copy(.asked, for: options.channel).path)
+    return !PathText.exists(store.copy(.asked, for: channel).path)
       && options.cacheDirectory(outside: tree, excluding: .none) != nil
   }
 }

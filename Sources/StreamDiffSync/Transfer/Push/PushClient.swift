@@ -24,8 +24,8 @@ package protocol PushClient: TransferClient, ComparedReceiver {
   func open() async throws(ClientFailure)
   /// Like `open`, and also fails if the destination refuses this client. It may take a round trip more.
   func checkAccess() async throws(ClientFailure)
-  /// Makes the keyspace equal to `source`, or only compares.
-  func push(_ source: some SyncSource, options: SyncOptions) async throws(ClientFailure) -> SyncReport
+  /// Makes the keyspace equal to `source`.
+  func push(_ source: some SyncSource, options: SenderOptions) async throws(ClientFailure) -> SyncReport
   /// Supplies the values whose damage has made the server refuse a push.
   func healKnownDamage(in keyspace: KeyspaceName, from source: any SyncSource) async throws(ClientFailure)
     -> HealResult
@@ -39,9 +39,9 @@ package protocol PushClient: TransferClient, ComparedReceiver {
   func retainedSizes(of paths: [[UInt8]], in keyspace: KeyspaceName, after request: PublishRequest)
     async throws -> [[UInt8]: UInt64]?
   /// Whether a push that found another writer may begin now.
-  func awaitTurn(_ options: SyncOptions) async throws -> Bool
+  func awaitTurn(_ options: SenderOptions) async throws -> Bool
   /// Why a real push could not publish, given what its dry run has found.
-  func refusal(ofDryRun options: SyncOptions, _ run: DryRun) async throws -> ClientFailure?
+  func refusal(ofDryRun options: SenderOptions, _ run: DryRun) async throws -> ClientFailure?
 }
 
 /// What the dry run of a push has compared.
@@ -103,7 +103,7 @@ extension StreamDiffClient: PushClient {
     }
   }
 
-  package func refusal(ofDryRun options: SyncOptions, _ run: DryRun) async throws -> ClientFailure? {
+  package func refusal(ofDryRun options: SenderOptions, _ run: DryRun) async throws -> ClientFailure? {
     try await options.publish?.refusal(
       ofDryRunAgainst: run.content, hasVersion: run.hasVersion, sourceRoot: run.sourceRoot,
       in: versions(of: options.keyspace))
@@ -124,16 +124,14 @@ extension PushClient {
     throw ClientFailure(.refused, "\(destination) is not a server, so it has no channels")
   }
 
-  package func compare(with source: some SyncSource, options: SyncOptions) async throws -> SyncReport {
-    try await push(source, options: options)
-  }
-
   package func push(
     _ source: TransferLocation, to keyspace: KeyspaceName, options: PushOptions,
-    observer: any TransferObserver
+    for purpose: PushPurpose = .single, observer: any TransferObserver
   ) async throws(ClientFailure) -> PushResult {
-    let transfer = PushTransfer(source: source, keyspace: keyspace, options: options, observer: observer)
-    do { return try await observer.timing { try await PushDriver.run(transfer, on: self) } } catch {
+    let transfer = PushTransfer(source, to: keyspace, options, for: purpose, observer: observer)
+    do {
+      return try await observer.timing { try await PushDriver.run(transfer, for: purpose, on: self) }
+    } catch {
       throw ClientFailure(error)
     }
   }

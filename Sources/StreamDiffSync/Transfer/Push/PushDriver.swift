@@ -7,7 +7,7 @@ struct PushDriver {
   private let client: any PushClient
   private let start: TransferStart
   private let exclusions: Exclusions
-  private let bases: PushBases
+  private let purpose: PushPurpose
   /// The last round of a continuous push.
   private let previous: PushedRound?
   private var machine: PushMachine
@@ -17,8 +17,11 @@ struct PushDriver {
   /// Runs the session that may begin during a scan.
   private var earlySession: Task<Void, Never>?
   private var choice: PushBases.Choice = PushBases.Choice()
-  /// `nil` unless the push is that of a release.
+  /// Known after the first scan; `nil` unless the push is that of a release.
+  private var baseline: Baseline?
   private var release: ReleaseVersions?
+  /// Whether a round of a continuous push only checks that the keyspace is still equal to its source.
+  private var isRepeated: Bool = false
   private var attempt: PushAttempt?
   private var progress: Progress = Progress()
   private var lastError: (any Error)?
@@ -35,18 +38,25 @@ struct PushDriver {
 
     /// The version that a release has been compared with before it was sent.
     var donor: (root: Digest, difference: Restoration.Difference)? {
-      for case (.version(let version), let verdict) in verdicts { return (version.root, verdict.difference) }
+      for case (.version(let version), let verdict) in verdicts { return (version.root, verdict.files) }
       return nil
     }
   }
 
   private var options: PushOptions { transfer.options }
   private var observer: any TransferObserver { transfer.observer }
-  /// Whether a round of a continuous push only checks that the keyspace is still equal to its source.
-  private var onlyCompares: Bool { attempt?.options.isCompareOnly == true && !options.isDryRun }
+  private var sends: Bool { !options.isDryRun && !isRepeated }
+  private var bases: PushBases {
+    PushBases(
+      keyspace: transfer.keyspace, options: options, exclusions: exclusions, observer: observer,
+      client: client,
+      channel: purpose.release?.channel, baseline: baseline)
+  }
 
-  static func run(_ transfer: PushTransfer, on client: any PushClient) async throws -> PushResult {
-    var driver = try PushDriver(transfer, client)
+  static func run(_ transfer: PushTransfer, for purpose: PushPurpose, on client: any PushClient) async throws
+    -> PushResult
+  {
+    var driver = try PushDriver(transfer, purpose, client)
     // An unreachable server is reported before another database is read.
     if case .external = transfer.source { try await client.checkAccess() }
     do {
@@ -59,18 +69,16 @@ struct PushDriver {
     }
   }
 
-  private init(_ transfer: PushTransfer, _ client: any PushClient) throws {
+  private init(_ transfer: PushTransfer, _ purpose: PushPurpose, _ client: any PushClient) throws {
     let options = transfer.options
     self.transfer = transfer
     self.client = client
     start = TransferStart(client)
     exclusions = try options.exclusions(for: transfer.source)
-    bases = PushBases(
-      keyspace: transfer.keyspace, options: options, exclusions: exclusions, observer: transfer.observer,
-      client: client)
-    previous = options.cache.watched?.pushed
+    self.purpose = purpose
+    previous = purpose.follow?.pushed
     queue = WriterQueue(patience: options.wait, client: client, observer: transfer.observer)
-    format = options.cache.watched?.isArchive == true ? .archive : options.format
+    format = purpose.follow?.tree.isArchive == true ? .archive : options.format
     var settings = PushMachine.Settings()
     settings.isDryRun = options.isDryRun
     settings.condition = options.ifRoot
@@ -140,18 +148,26 @@ struct PushDriver {
     attempt = nil
     if asArchive { format = .archive }
     let early = EarlyPush(
-      options, format: format, session: transfer.session(.directory, exclusions), client: client)
+      options, for: purpose, format: format, session: transfer.session(.directory, exclusions), client: client
+    )
     earlySession = early.map { early in Task { await early.run() } }
+    let local = try await transfer.scan(as: format, exclusions, beside: early, client)
+    let hasBegun = early?.scanEnded(with: local) == true
+    baseline = try await purpose.release?.baseline()
+    try await options.afterScan?()
+    isRepeated = purpose.follow?.pushed?.isCurrent(local) == true
+    if !isRepeated { purpose.follow?.pushed = nil }
+    let continued = hasBegun && baseline?.hasVersion != true ? early : nil
     guard
-      var scanned = try await transfer.prepare(as: format, exclusions, beside: early, after: previous, client)
+      var scanned = try await transfer.prepare(local, as: format, exclusions, continuing: continued, client)
     else { return .foundArchive }
-    let (bases, local, format) = (bases, scanned.local, format)
-    let needsBase = !scanned.options.isCompareOnly
+    if isRepeated { scanned.options.rules.deletionTally = nil }
+    let (bases, format, needsBase) = (bases, format, sends)
     async let chosen = needsBase ? bases.choose(for: local, as: format, beside: early) : nil
     do {
       try await transfer.requireFinished(&scanned, scannedFrom: scanStart, mayOverlap: !scanned.mayHaveDraft)
     } catch {
-      let refusal = await options.review?.refusal(ofOpen: local)
+      let refusal = await purpose.release?.review.refusal(ofOpen: local)
       throw refusal ?? error
     }
     if let chosen = try await chosen {
@@ -170,8 +186,8 @@ struct PushDriver {
   }
 
   private mutating func checkWriters(of attempt: PushAttempt) async throws -> PushMachine.Event {
-    if options.cache.watched == nil { return await checkRecentWrites(of: attempt) }
-    guard !onlyCompares,
+    if purpose.follow == nil { return await checkRecentWrites(of: attempt) }
+    guard !isRepeated,
       try await transfer.waitsForWriter(of: attempt.local, scannedFrom: scanStart, previous, client)
     else { return .done }
     scanStart = UnfinishedFile.now
@@ -194,9 +210,8 @@ struct PushDriver {
   private mutating func plan(_ attempt: inout PushAttempt) async throws -> PushMachine.Event {
     progress = Progress()
     if !attempt.hasBegun {
-      try await transfer.limitDeletions(of: &attempt, onlyCompares: onlyCompares, client)
+      try await transfer.limitDeletions(of: &attempt, onlyCompares: isRepeated, client)
     }
-    let baseline = try await options.baseline?()
     if baseline != nil {
       release = ReleaseVersions(
         versions: try client.channelVersions(of: transfer.keyspace), options: options, observer: observer,
@@ -204,7 +219,8 @@ struct PushDriver {
       guard options.isDryRun || attempt.local.unread.isEmpty else {
         throw ClientFailure(unpublished: attempt.local.unread)
       }
-      progress.reviewRefusal = try await options.review?.run(attempt, after: baseline?.reviewed, in: versions)
+      progress.reviewRefusal = try await purpose.release?.review.run(
+        attempt, after: baseline?.reviewed, in: versions)
       if let refusal = progress.reviewRefusal, !options.isDryRun { throw refusal }
     }
     let isDirectory = if case .directory = attempt.local { true } else { false }
@@ -220,6 +236,7 @@ struct PushDriver {
     case .approved(let donor): try await versions.approve(&attempt, donor: donor, after: progress.verdicts)
     case .substitute(let version): return try await versions.confirm(version, for: attempt, machine.damage)
     }
+    guard sends else { return try await attempt.preview.run(client).result }
     return try await attempt.run(client, checking: machine.damage)
   }
 
@@ -261,11 +278,11 @@ struct PushDriver {
       result.version?.missedChannels = []
       try await attempt.options.beforeSeal?()
     }
-    transfer.complete(&result, from: attempt.local, onlyCompares: onlyCompares, after: previous, client)
+    transfer.complete(&result, from: attempt.local, onlyCompares: isRepeated, after: previous, client)
     if format != .archive { transfer.warnings.bytecode.warn(observer) }
     await transfer.warnOfHistory(after: result.version, client)
     start.finish(&result.summary)
-    guard !attempt.options.isCompareOnly else { return result }
+    guard sends else { return result }
     PatchExplanation(
       choice: choice, attempt: attempt, options: options, sendsPatches: client.sendsPatches,
       channel: progress.donor

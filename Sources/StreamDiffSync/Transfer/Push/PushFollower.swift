@@ -14,36 +14,38 @@ package struct PushFollower: Sendable {
 
   private static let scanned = ClientFailure(.failed, "SOURCE has not settled yet")
 
-  private let options: PushOptions
-  private let observer: RoundObserver
-  private let tree: WatchedTree
+  /// Runs one push.
+  package typealias Round = (PushOptions, PushPurpose, any TransferObserver) async throws -> PushResult
 
-  package init(options: PushOptions, observer: any TransferObserver) {
+  private let options: PushOptions
+  private let settleTime: Duration
+  private let observer: RoundObserver
+  private let state: FollowState
+  private var tree: WatchedTree { state.tree }
+
+  /// - Parameter settleTime: a round waits until the source has been quiet for so long.
+  package init(options: PushOptions, settleTime: Duration, observer: any TransferObserver) {
     self.options = options
+    self.settleTime = settleTime
     self.observer = RoundObserver(observer)
-    tree = WatchedTree(.source) { observer.warn($0) }
+    state = FollowState(watching: WatchedTree(.source) { observer.warn($0) })
   }
 
   /// Runs until the task is cancelled. Once the source has been read, it waits for a source that is gone.
   /// - Parameter onChange: takes the result of the first round, and of each one that has changed something or left out other entries.
-  package func run(
-    _ round: (PushOptions, any TransferObserver) async throws -> PushResult, onChange: (PushResult) -> Void
-  ) async throws {
-    var options = options
-    options.cache.watched = tree
-    options.sourceWarnings = SourceWarnings()
+  package func run(_ round: Round, onChange: (PushResult) -> Void) async throws {
     let loop = FollowLoop(.push, warn: observer.base.warn)
     var last: PushResult?
     var wasRefused = false
     try await loop.run {
       try await tree.waitForChanges(atMost: .zero)
-      if options.settleTime > .zero { try await settle(options, round) }
+      if settleTime > .zero { try await settle(round) }
       // A build that has emptied the source may still be filling it.
       if wasRefused, try await ClientFailure.readingSource(tree.hasChanged) { throw Self.stillChanging }
-      let result = try await round(options, observer)
+      let result = try await round(options, .round(state), observer)
       wasRefused = false
       observer.endRound()
-      if tree.pushed?.isRepeated == true { return .complete }
+      if state.pushed?.isRepeated == true { return .complete }
       if last.map(result.isNews) ?? true { onChange(result) }
       last = result
       return result.isComplete ? .complete : .incomplete
@@ -57,18 +59,18 @@ package struct PushFollower: Sendable {
     }
   }
 
-  private func settle(
-    _ options: PushOptions, _ round: (PushOptions, any TransferObserver) async throws -> PushResult
-  ) async throws {
+  private func settle(_ round: Round) async throws {
     if tree.isArchive == nil {
       // The first scan starts the watch.
       var scanOnly = options
       scanOnly.afterScan = { throw Self.scanned }
-      do { _ = try await round(scanOnly, observer) } catch  where error as? ClientFailure == Self.scanned {}
+      do { _ = try await round(scanOnly, .round(state), observer) } catch
+        where error as? ClientFailure == Self.scanned
+      {}
     }
-    let warningTime = ContinuousClock.now + options.settleTime + .seconds(60)
+    let warningTime = ContinuousClock.now + settleTime + .seconds(60)
     try await ClientFailure.readingSource {
-      try await tree.waitUntilQuiet(for: options.settleTime) {
+      try await tree.waitUntilQuiet(for: settleTime) {
         guard .now > warningTime else { return }
         observer.warn("SOURCE does not settle, so nothing is pushed: --exclude the files that keep changing")
       }

@@ -28,15 +28,8 @@ public struct PushOptions: Sendable {
   package var refusesDamage: Bool = false
   /// Applies `exclude` only to the source, so that the keyspace loses the matching paths that an earlier push has sent.
   package var deletesExcluded = false
-  /// Marks the push of a release, which has no `tag`. The deletion guard, the counts and the base then come from the channel.
-  /// The scan runs while this function waits for the release to read its channel.
-  package var baseline: (@Sendable () async throws -> Baseline)?
   /// Whether to warn if the source includes `.git`, because anybody may be able to read the destination.
   package var warnsOfGit: Bool = false
-  /// Reviews the source of that release before anything is stored.
-  var review: SourceReview?
-  /// The channel of that release.
-  var channel: VersionTag?
   public var cache = ScanCache.standard
   /// Makes the keyspace versioned, so that readers see none or all of this push and of every later one.
   public var isAtomic = false
@@ -63,12 +56,8 @@ public struct PushOptions: Sendable {
   package var deletionTally: DeletionTally?
   /// Called between each scan and its transfer. An error ends the push.
   package var afterScan: (@Sendable () async throws -> Void)?
-  /// A round of a continuous push waits until the source has been quiet for so long.
-  package var settleTime = Duration.zero
   /// Shared by the rounds of a continuous push.
   let history = AsyncCondition(HistoryWarnings())
-  /// Shared by the rounds of a continuous push.
-  var sourceWarnings: SourceWarnings?
 
   public init(deletions: SyncOptions.Deletions = .guarded, exclude: [String] = [], isDryRun: Bool = false) {
     self.deletions = deletions
@@ -81,8 +70,7 @@ public struct PushOptions: Sendable {
     let exclusions: Exclusions
     do { exclusions = try Exclusions(exclude) } catch { throw ClientFailure(.refused, "--exclude: \(error)") }
     if format == .file, !exclude.isEmpty {
-      let source = baseline == nil ? "with --file" : "for a single file"
-      throw ClientFailure(.refused, "--exclude has no meaning \(source)")
+      throw ClientFailure(.refused, "--exclude has no meaning with --file")
     }
     if (try? source?.isDirectory()) == true { try exclusions.checkForDirectory() }
     return exclusions

@@ -17,20 +17,30 @@ struct PushTransfer {
   let keyspace: KeyspaceName
   let options: PushOptions
   let observer: any TransferObserver
-  /// Serves a push that is not a round of a continuous one.
-  let ownWarnings = SourceWarnings()
+  let warnings: SourceWarnings
+  private let follow: FollowState?
+  private let isRelease: Bool
   /// The time of all scans so far.
   let scanTime: AsyncCondition<Duration> = AsyncCondition(.zero)
 
-  var warnings: SourceWarnings { options.sourceWarnings ?? ownWarnings }
+  init(
+    _ source: TransferLocation, to keyspace: KeyspaceName, _ options: PushOptions, for purpose: PushPurpose,
+    observer: any TransferObserver
+  ) {
+    self.source = source
+    self.keyspace = keyspace
+    self.options = options
+    self.observer = observer
+    follow = purpose.follow
+    isRelease = purpose.release != nil
+    warnings = follow?.warnings ?? SourceWarnings()
+  }
 
-  /// Scans the source and connects.
-  /// - Returns: `nil` if the keyspace is an archive, and the scan has left out attributes that it keeps.
-  func prepare(
-    as format: SourceFormat, _ exclusions: Exclusions, beside candidate: EarlyPush?,
-    after previous: PushedRound?,
-    _ client: any PushClient
-  ) async throws -> PushAttempt? {
+  func scan(
+    as format: SourceFormat, _ exclusions: Exclusions, beside early: EarlyPush?, _ client: any PushClient
+  )
+    async throws -> LocalSource
+  {
     let credentials = CredentialCheck(
       inputs: options.secrets + client.secrets, reported: warnings.credentials, observer: observer,
       refuses: options.refusesSecrets)
@@ -38,21 +48,22 @@ struct PushTransfer {
     let local = try await ClientFailure.readingSource {
       try await scan(
         as: format, excluding: exclusions, copying: options.copiedLinks(for: client), checking: credentials,
-        beside: candidate)
+        beside: early)
     }
     scanTime.withLock { $0 += start.duration(to: .now) }
-    var early = candidate?.scanEnded(with: local) == true ? candidate : nil
-    if try await options.baseline?().hasVersion == true { early = nil }
-    try await options.afterScan?()
+    return local
+  }
+
+  /// Connects after a scan.
+  /// - Returns: `nil` if the keyspace is an archive, and the scan has left out attributes that it keeps.
+  func prepare(
+    _ local: LocalSource, as format: SourceFormat, _ exclusions: Exclusions, continuing early: EarlyPush?,
+    _ client: any PushClient
+  ) async throws -> PushAttempt? {
     var session = session(local.kind, exclusions)
-    if previous?.isCurrent(local) == true, options.cache.watched?.pushed != nil {
-      (session.isCompareOnly, session.deletionTally) = (true, nil)
-    } else {
-      options.cache.watched?.pushed = nil
-    }
     if case .export(let export) = local, export.isPartial {
       observer.warn("\(source.name) is a partial export, so nothing is deleted")
-      session.deletions = .none
+      session.rules.deletions = .none
     }
     try await early?.waitForConnection()
     try await client.open()
@@ -89,7 +100,7 @@ struct PushTransfer {
   func waitsForWriter(
     of local: LocalSource, scannedFrom start: UInt64, _ previous: PushedRound?, _ client: any PushClient
   ) async throws -> Bool {
-    guard let tree = options.cache.watched, case .directory(let directory) = local,
+    guard let tree = follow?.tree, case .directory(let directory) = local,
       options.isAtomic || previous == nil || previous?.version != nil,
       let file = await tree.unfinishedFile(in: directory, scannedFrom: start)
     else { return false }
@@ -116,17 +127,17 @@ struct PushTransfer {
   func limitDeletions(of attempt: inout PushAttempt, onlyCompares: Bool, _ client: any PushClient)
     async throws
   {
-    if let watched = options.cache.watched, watched.isReplaced, attempt.options.deletions == .guarded,
+    if let watched = follow?.tree, watched.isReplaced, attempt.options.rules.deletions == .guarded,
       options.format != .file
     {
       if !onlyCompares, attempt.local.unread.isEmpty {
-        try await reviewReplacement(attempt.local, in: watched, attempt.options.exclusions, client)
+        try await reviewReplacement(attempt.local, in: watched, attempt.options.rules.exclusions, client)
       }
-      if watched.isReplaced { attempt.options.deletions = .none }
+      if watched.isReplaced { attempt.options.rules.deletions = .none }
     }
-    let request = options.publishRequest(for: attempt.local, deletions: attempt.options.deletions)
+    let request = options.publishRequest(for: attempt.local, deletions: attempt.options.rules.deletions)
     attempt.options.publish = request
-    attempt.options.retainedSizes = { [keyspace] in
+    attempt.options.rules.retainedSizes = { [keyspace] in
       try await client.retainedSizes(of: $0, in: keyspace, after: request)
     }
   }
@@ -144,17 +155,17 @@ struct PushTransfer {
     }
     result.unsupported = local.unsupported
     result.scanSeconds = scanTime.withLock { $0.seconds }
-    guard let watched = options.cache.watched else { return }
-    if result.summary.root == local.tree.root { watched.history.isReplaced = false }
+    guard let follow else { return }
+    if result.summary.root == local.tree.root { follow.tree.history.isReplaced = false }
     let warning =
       onlyCompares
       ? PushedRound.warning(ofComparison: result, of: source.name, in: keyspace)
       : previous?.warning(ofNext: result)
     if let warning { observer.warn(warning) }
     if onlyCompares {
-      watched.pushed?.isRepeated = true
+      follow.pushed?.isRepeated = true
     } else if result.isComplete {
-      watched.pushed = PushedRound(
+      follow.pushed = PushedRound(
         sourceRoot: local.tree.root, version: client.hasVersionsPerKeyspace ? result.version?.number : nil)
     }
   }
@@ -165,10 +176,10 @@ struct PushTransfer {
     _ local: LocalSource, in watched: WatchedTree, _ exclusions: Exclusions, _ client: any PushClient
   ) async throws {
     var session = session(local.kind, exclusions)
-    (session.isCompareOnly, session.deletions, session.deletionTally) = (true, .allowed, nil)
+    session.rules.liftGuard()
     session.publish = options.publishRequest(for: local, deletions: .guarded)
-    var comparison = PushAttempt(local, options: session, observer: observer)
-    let plan = try await comparison.run(client)
+    let found = try await PushPreview(local: local, options: session, observer: observer).run(client)
+    let plan = found.result
     guard plan.deleted > 0 else {
       if plan.unread.isEmpty { watched.history.isReplaced = false }
       return
@@ -176,7 +187,7 @@ struct PushTransfer {
     let example = plan.changes.first(where: \.isDeletion).map { ", such as \(printable($0.path))" } ?? ""
     let cause =
       "\(source.name) is another directory now and lacks \(plan.deleted) of the keyspace's files\(example)"
-    guard options.isAtomic || comparison.hasFoundVersion else {
+    guard options.isAtomic || found.hasVersion else {
       // Unlike the round's observer, the tree repeats a warning.
       return watched.warn("\(cause); they stay in the keyspace: start the push again to delete them")
     }
@@ -189,6 +200,8 @@ struct PushTransfer {
     as format: SourceFormat, excluding exclusions: Exclusions, copying links: CopiedLinks?,
     checking credentials: CredentialCheck, beside early: EarlyPush?
   ) async throws -> LocalSource {
+    var cache = options.cache
+    cache.watched = follow?.tree
     for _ in 0..<Self.maximumScans {
       let opened = try await OpenedSource.open(source, as: format, copying: links)
       if options.exportedKeyspace != nil {
@@ -196,7 +209,7 @@ struct PushTransfer {
           throw ClientFailure(.refused, "--from-keyspace needs an export file, which \(source.name) is not")
         }
       }
-      if options.cache.watched != nil {
+      if follow != nil {
         guard case .tree = opened else {
           throw ClientFailure(
             .refused, "--follow needs a directory, or --file: \(source.name) is not a directory")
@@ -206,7 +219,7 @@ struct PushTransfer {
       do {
         let local = try await LocalSource.scan(
           opened, keyspace: options.exportedKeyspace ?? keyspace, as: format, excluding: exclusions,
-          cache: options.cache, isComplete: false, observer: observer, credentials: credentials,
+          cache: cache, isComplete: false, observer: observer, credentials: credentials,
           bytecode: warnings.bytecode, willRead: { early?.scanBegins($0) })
         if !opened.isSuperseded { return local }
       } catch is FileError where opened.isSuperseded {}
@@ -218,19 +231,18 @@ struct PushTransfer {
         + "push the directory of one release by its own path")
   }
 
-  func session(_ kind: KeyspaceKind, _ exclusions: Exclusions) -> SyncOptions {
-    var session = SyncOptions(keyspace: keyspace, kind: kind, session: .random())
+  func session(_ kind: KeyspaceKind, _ exclusions: Exclusions) -> SenderOptions {
+    var session = SenderOptions(keyspace: keyspace, kind: kind)
     session.keepsFileOrder = true
-    session.isCompareOnly = options.isDryRun
-    session.deletions = options.deletions
-    session.deletionTally = options.deletionTally
-    if options.baseline != nil { session.succession = options.format == .file ? .releaseOfOneFile : .release }
+    session.rules.deletions = options.deletions
+    session.rules.deletionTally = options.deletionTally
+    if isRelease { session.rules.succession = options.format == .file ? .releaseOfOneFile : .release }
     session.overwrites = options.overwrites
     session.writer = WriterQueue.name
-    if !options.deletesExcluded { session.exclusions = exclusions }
+    if !options.deletesExcluded { session.rules.exclusions = exclusions }
     session.tuning = SessionTuning.ofClient(options.settings)
-    session.trace = options.trace
-    session.refusals = CongestionRefusals { [observer] control, reason in
+    session.controller.trace = options.trace
+    session.controller.refusals = CongestionRefusals { [observer] control, reason in
       observer.warn("--congestion \(control) is refused by the system, which keeps its own: \(reason)")
     }
     return session

@@ -1,13 +1,9 @@
 import StreamDiffCore
-import Synchronization
 
 /// Compares the source of a release with retained versions, and sets up its session for a `PushPlan.Delivery`.
 struct ReleaseVersions {
   /// What a dry run against one version has found.
-  struct Verdict {
-    let result: PushResult
-    let difference: Restoration.Difference
-  }
+  typealias Verdict = PushPreview.Findings
 
   let versions: any RetainedVersions
   let options: PushOptions
@@ -18,40 +14,25 @@ struct ReleaseVersions {
   func compare(_ attempt: PushAttempt, with reference: PushPlan.Reference, isGuarded: Bool = true)
     async throws -> Verdict
   {
-    let difference = Mutex(Restoration.Difference())
-    var session = comparison(for: attempt)
-    if session.deletions != .none { session.deletions = isGuarded ? options.deletions : .allowed }
-    if session.kind == .directory {
-      // A comparison that breaks off begins again.
-      session.onCompare = { _ in difference.withLock { $0 = Restoration.Difference() } }
-      session.onPlan = { _, operations in difference.withLock { $0.add(operations) } }
-      session.onRenames = { renames in
-        let links = renames.links + renames.editedLinks
-        let oldNames = Dictionary(links.map { ($0.local, $0.remote) }) { first, _ in first }
-        difference.withLock { $0.oldNames = oldNames }
-      }
+    var preview = attempt.preview
+    preview.listsFiles = true
+    if preview.options.rules.deletions != .none {
+      preview.options.rules.deletions = isGuarded ? options.deletions : .allowed
     }
-    var dryRun = PushAttempt(attempt.local, options: session, observer: observer)
-    let result: PushResult
-    if case .version(let version) = reference {
-      dryRun.options.publish?.condition = .any
-      dryRun.options.retainedSizes = { [versions] in try await versions.fileSizes(of: $0, in: version) }
-      result = try await versions.comparing(with: version) { try await dryRun.run($0) }
-    } else {
-      result = try await dryRun.run(client)
-    }
-    return Verdict(result: result, difference: difference.withLock { $0 })
+    guard case .version(let version) = reference else { return try await preview.run(client) }
+    preview.options.publish?.condition = .any
+    preview.options.rules.retainedSizes = { [versions] in try await versions.fileSizes(of: $0, in: version) }
+    return try await versions.comparing(with: version) { try await preview.run($0) }
   }
 
   /// Confirms that a version has the source's content, and no known damage.
   func confirm(_ version: VersionLog.Version, for attempt: PushAttempt, _ damage: InheritedDamage)
     async throws -> PushResult
   {
-    var session = comparison(for: attempt)
-    session.checksDamage = true
-    session.publish = PublishRequest()
-    var check = PushAttempt(attempt.local, options: session, observer: observer)
-    var result = try await versions.comparing(with: version) { try await check.run($0, checking: damage) }
+    var check = attempt.preview
+    check.options.publish = PublishRequest()
+    check.damageCheck = damage.addChecks(to: PublishRequest())
+    var result = try await versions.comparing(with: version) { try await check.run($0).result }
     if let refusal = result.refusal { throw refusal }
     result.version = PublishedVersion(number: version.number, isNew: false)
     return result
@@ -60,7 +41,7 @@ struct ReleaseVersions {
   /// Makes the session run the guard against the channel's version, and fail if that is not the newest one.
   func place(_ attempt: inout PushAttempt, onTopOf version: VersionLog.Version) {
     attempt.options.publish?.condition = .root(version.root)
-    attempt.options.retainedSizes = { [versions] in try await versions.fileSizes(of: $0, in: version) }
+    attempt.options.rules.retainedSizes = { [versions] in try await versions.fileSizes(of: $0, in: version) }
   }
 
   /// Turns the session's guard off, and makes it restore files from the donor.
@@ -72,9 +53,10 @@ struct ReleaseVersions {
   {
     guard !attempt.hasBegun else { return }
     attempt.options.donor = donor.number
-    if attempt.options.deletions == .guarded { attempt.options.deletions = .allowed }
+    if attempt.options.rules.deletions == .guarded { attempt.options.rules.deletions = .allowed }
     // The request names the new choice, so that no guarded push resumes this draft.
-    attempt.options.publish = options.publishRequest(for: attempt.local, deletions: attempt.options.deletions)
+    attempt.options.publish = options.publishRequest(
+      for: attempt.local, deletions: attempt.options.rules.deletions)
     guard let files = try await restoredFiles(from: donor, for: attempt, verdicts) else { return }
     let base =
       attempt.options.base ?? PushBase(.failure(.noKnownBase), isFiltered: false, of: client) { _ in }
@@ -82,19 +64,11 @@ struct ReleaseVersions {
     attempt.options.base = base
   }
 
-  private func comparison(for attempt: PushAttempt) -> SyncOptions {
-    var session = attempt.options
-    session.isCompareOnly = true
-    session.base = nil
-    session.deletionGuard = DeletionGuard()
-    return session
-  }
-
   /// - Returns: `nil` if the newest version serves as well.
   private func restoredFiles(
     from version: VersionLog.Version, for attempt: PushAttempt, _ verdicts: [PushPlan.Reference: Verdict]
   ) async throws -> RestoredFiles? {
-    guard let difference = verdicts[.version(version)]?.difference else {
+    guard let difference = verdicts[.version(version)]?.files else {
       preconditionFailure("the donor v\(version.number) has not been compared")
     }
     guard let versions = versions.onServer, case .directory(let source) = attempt.local,
@@ -108,7 +82,7 @@ struct ReleaseVersions {
       if let known = verdicts[.newest] { known } else {
         try await compare(attempt, with: .newest, isGuarded: false)
       }
-    guard let restoration = Restoration(from: difference, over: newest.difference) else { return nil }
+    guard let restoration = Restoration(from: difference, over: newest.files) else { return nil }
     let outdated = restoration.edited.union(restoration.oldNames.values).union(restoration.directories)
     let records = try await versions.records(of: Array(outdated), in: version)
     return await FileThreads.run {

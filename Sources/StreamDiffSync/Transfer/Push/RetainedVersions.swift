@@ -35,29 +35,21 @@ extension PushClient {
   package func comparison(
     with content: some SyncSource, named name: String, of keyspace: KeyspaceName, kind: KeyspaceKind
   ) async throws -> VersionComparison {
-    let plan = PlanSummary(kind)
-    var options = SyncOptions(keyspace: keyspace, kind: kind, session: .random())
-    options.isCompareOnly = true
-    options.deletions = .guarded
-    options.succession = .release
-    options.deletionGuard = DeletionGuard(source: name)
-    options.retainedSizes = { try await retainedSizes(of: $0, in: keyspace, after: PublishRequest()) }
-    var refusal: ClientFailure?
-    do {
-      let source = GuardedVersion(content: content, kind: kind)
-      _ = try await push(source, options: options.reporting(to: plan, SyncMeter(), onChange: nil))
-    } catch {
-      guard error.reason == .tooManyDeletions else { throw error }
-      refusal = error
-    }
-    return VersionComparison(changed: plan.changed, deleted: plan.deleted, refusal: refusal)
+    var question = Comparison(keyspace: keyspace, kind: kind)
+    question.rules = PlanRules()
+    question.rules.succession = .release
+    question.rules.deletionGuard = DeletionGuard(source: name)
+    question.rules.retainedSizes = { try await retainedSizes(of: $0, in: keyspace, after: PublishRequest()) }
+    let found = try await compare(GuardedVersion(content: content), question, into: PlanSummary(kind))
+    return VersionComparison(
+      changed: found.differences.changed, deleted: found.differences.deleted,
+      refusal: found.refusal.map(ClientFailure.init))
   }
 }
 
 /// A stored version whose links out of the tree count as deletions, as those of a directory on disk do.
 private struct GuardedVersion<Content: SyncSource>: SyncSource {
   let content: Content
-  let kind: KeyspaceKind
 
   var index: LogIndex { content.index }
   var tree: MerkleTree { content.tree }
@@ -73,9 +65,9 @@ private struct GuardedVersion<Content: SyncSource>: SyncSource {
     try content.readValues(of: keys, visit)
   }
 
-  func sorter(_ options: SyncOptions) -> any OperationSorter {
-    guard kind == .directory else { return EntrySorter(options) }
-    return DirectorySorter(content, options, isOutsideLink: isOutsideLink)
+  func sorter(_ rules: PlanRules, for kind: KeyspaceKind) -> any OperationSorter {
+    guard kind == .directory else { return EntrySorter(rules) }
+    return DirectorySorter(content, rules, isOutsideLink: isOutsideLink)
   }
 
   /// An unreadable record counts as such a link, which only makes the guard stricter.

@@ -85,10 +85,6 @@ private struct VersionChange {
   /// The changes that a user counts.
   var counted: [VersionDiff.Change] { changes.filter { kind == .plain || !DirectoryKey.isDirectory($0.key) } }
 
-  private var options: SyncOptions {
-    SyncOptions(keyspace: versions.keyspace, kind: kind, session: .random())
-  }
-
   mutating func add(_ page: VersionDiff) throws {
     guard page.from.root == from.root, page.to.root == to.root else {
       throw ClientFailure(.refused, "\(versions.keyspace) was dropped and created again", reason: .conflict)
@@ -101,7 +97,7 @@ private struct VersionChange {
   func judge() async throws {
     let deletionGuard = DeletionGuard(source: to.name)
     guard kind == .plain else { return try await judgeFiles(by: deletionGuard) }
-    var sorter = EntrySorter(options)
+    var sorter = EntrySorter(PlanRules())
     _ = sorter.sort(changes.map { PlannedOperation($0.kind, at: $0.key) })
     try deletionGuard.pass(sorter.deletions, entries: from.entries, source: (to.entries, to.entries))
   }
@@ -111,7 +107,7 @@ private struct VersionChange {
     let new = ChangedRecords(records: try await versions.records(of: paths(unless: .deleted), in: to))
     guard changes.contains(where: { $0.kind == .deleted || new.isOutsideLink($0.key) }) else { return }
     let old = try await versions.records(of: paths(unless: .added), in: from)
-    var sorter = DirectorySorter(new, options, isOutsideLink: new.isOutsideLink)
+    var sorter = DirectorySorter(new, PlanRules(), isOutsideLink: new.isOutsideLink)
     var finder = RenameFinder(deletingSide: .remote)
     for change in changes {
       let operations = try await operations(of: change, from: old[change.key], to: new.records[change.key])

@@ -10,7 +10,7 @@ struct WriterQueue {
 
   /// Returns when the push can be tried again. The caller has to read its source again first.
   /// - Throws: `busy` after `patience`.
-  mutating func wait(after busy: ClientFailure, for options: SyncOptions) async throws {
+  mutating func wait(after busy: ClientFailure, for options: SenderOptions) async throws {
     if end == nil, patience > .zero {
       observer.warn("\(busy.detail): waiting for up to \(TimeSpan(patience))")
     }

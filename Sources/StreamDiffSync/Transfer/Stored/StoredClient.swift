@@ -82,13 +82,11 @@ struct StoredClient: PullClient {
     try await body(self, handshake, try await stored.deadlines())
   }
 
-  func compare(_ content: ComparedContent, options: SyncOptions) async throws -> SyncReport {
-    try await InProcessTransport.call(serving: serve) {
-      try await SyncSession.runSender(source: content, over: $0, options: options, pool: pool)
-    }
+  func run(_ comparison: ComparisonSession) async throws -> SyncOutcome {
+    try await InProcessTransport.call(serving: serve) { try await comparison.run(over: $0, pool: pool) }
   }
 
-  func pull(into sink: some SyncSink, options: SyncOptions) async throws -> SyncReport {
+  func pull(into sink: some SyncSink, options: ReceiverOptions) async throws -> SyncReport {
     try await InProcessTransport.call(serving: serve) {
       try await SyncSession.runReceiver(sink: sink, over: $0, options: options, pool: pool)
     }

@@ -35,15 +35,15 @@ struct StoredSession {
     let content = try await stored.content()
     let planned = PlannedReads(content, kind: stored.kind, pushState: stored.pushState)
     let source = try await part(of: planned, selectedBy: hello)
-    var options = SyncOptions(keyspace: stored.name, kind: stored.kind, session: .random())
-    options.spool = stored.spool
-    options.handshake.completeHello = { [response] in complete(&$0, for: hello, with: response) }
+    var common = SyncOptions(keyspace: stored.name, kind: stored.kind, session: .random())
+    common.spool = stored.spool
+    common.handshake.completeHello = { [response] in complete(&$0, for: hello, with: response) }
     guard hello.role == .receiver else {
-      return try await compare(with: source, options, opening: hello)
+      return try await compare(with: source, ReceiverOptions(common), opening: hello)
     }
+    var options = SenderOptions(common)
     options.adaptToInProcessTransport()
-    options.deletions = .allowed  // the client has its own limit
-    options.order = .byKey
+    options.rules = .unguarded  // the client has its own limit
     options.pullRequest = hello.pullRequest
     options.onPlan = { planned.add($1) }
     _ = try await SyncSession.runSender(
@@ -108,7 +108,9 @@ struct StoredSession {
       content, without: try Exclusions(requestedIn: hello), isDirectory: stored.kind == .directory, on: pool)
   }
 
-  private func compare(with content: some SyncContent, _ options: SyncOptions, opening: Hello) async throws {
+  private func compare(with content: some SyncContent, _ options: ReceiverOptions, opening: Hello)
+    async throws
+  {
     _ = try await SyncSession.runReceiver(
       sink: ComparedSink(compared: content), over: transport, options: options, pool: pool,
       opening: .hello(opening))

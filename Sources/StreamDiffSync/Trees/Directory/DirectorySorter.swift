@@ -1,11 +1,11 @@
 public import StreamDiffCore
 
 extension DirectorySource {
-  public func sorter(_ options: SyncOptions) -> any OperationSorter {
-    guard let file = location.file, !options.replacesPredecessor else {
-      return DirectorySorter(self, options) { content.entry($0)?.outwardTarget != nil }
+  public func sorter(_ rules: PlanRules, for kind: KeyspaceKind) -> any OperationSorter {
+    guard let file = location.file, !rules.replacesPredecessor else {
+      return DirectorySorter(self, rules) { content.entry($0)?.outwardTarget != nil }
     }
-    return SingleFileSorter(self, named: file.name, options)
+    return SingleFileSorter(self, named: file.name, rules)
   }
 
 }
@@ -19,10 +19,10 @@ extension DirectorySource {
 ///   moment there is nothing of that name, and never both.
 public struct DirectorySorter<Source: SyncSource>: OperationSorter {
   private let source: Source
-  private let options: SyncOptions
+  private let rules: PlanRules
   /// Whether the source has a link at a path that leaves the tree. Only the push of a directory asks: a copy of a keyspace
   /// takes the links that a push was allowed to store.
-  private let isOutsideLink: ([UInt8]) -> Bool
+  private let isOutsideLink: @Sendable ([UInt8]) -> Bool
   public private(set) var deletions = DeletionGuard.Round(isDirectory: true)
 
   /// A record whose content is still coming.
@@ -38,13 +38,13 @@ public struct DirectorySorter<Source: SyncSource>: OperationSorter {
   private var freeDirectory: [UInt8] = []
   private var names = TakenNames()
 
-  public init(_ source: Source, _ options: SyncOptions) {
-    self.init(source, options) { _ in false }
+  public init(_ source: Source, _ rules: PlanRules) {
+    self.init(source, rules) { _ in false }
   }
 
-  init(_ source: Source, _ options: SyncOptions, isOutsideLink: @escaping ([UInt8]) -> Bool) {
-    (self.source, self.options, self.isOutsideLink) = (source, options, isOutsideLink)
-    deletions.plan.isTargetOneFile = options.replacesPredecessor
+  init(_ source: Source, _ rules: PlanRules, isOutsideLink: @escaping @Sendable ([UInt8]) -> Bool) {
+    (self.source, self.rules, self.isOutsideLink) = (source, rules, isOutsideLink)
+    deletions.plan.isTargetOneFile = rules.replacesPredecessor
   }
 
   public mutating func sort(_ operations: [PlannedOperation]) throws -> SortedOperations {
@@ -68,7 +68,7 @@ public struct DirectorySorter<Source: SyncSource>: OperationSorter {
     _ operation: PlannedOperation, isFile: Bool, _ stage: SortedOperations.Stage,
     into sorted: inout SortedOperations
   ) {
-    if options.deletions == .guarded { deletions.delete(operation.key, isFile: isFile) }
+    if rules.deletions == .guarded { deletions.delete(operation.key, isFile: isFile) }
     sorted.later.append((operation, stage))
   }
 
@@ -85,7 +85,7 @@ public struct DirectorySorter<Source: SyncSource>: OperationSorter {
       }
       record = operation
       isRecordOutsideLink =
-        options.deletions == .guarded && operation.expectation != .absent && isOutsideLink(Array(path))
+        rules.deletions == .guarded && operation.expectation != .absent && isOutsideLink(Array(path))
       return
     }
     leaveDirectories(before: path, into: &sorted)
@@ -97,7 +97,7 @@ public struct DirectorySorter<Source: SyncSource>: OperationSorter {
       } else {
         delete(operation, isFile: false, .contents, into: &sorted)
       }
-    } else if options.exclusions.contains(path) {
+    } else if rules.exclusions.contains(path) {
       sorted.skipped += 1
     } else if record != nil, isRecordOutsideLink {
       deletions.hollow(Array(path))
@@ -113,9 +113,9 @@ public struct DirectorySorter<Source: SyncSource>: OperationSorter {
     let isFile = !DirectoryKey.isDirectory(path)
     if isFile { deletions.extra += 1 }
     deleted = path
-    isDeletionSkipped = options.leavesAlone(path)
+    isDeletionSkipped = rules.leavesAlone(path)
     if isDeletionSkipped, isFile, try source.hasRecord(of: path + [UInt8(ascii: "/")]) {
-      guard !options.exclusions.contains(path) else {
+      guard !rules.exclusions.contains(path) else {
         throw SyncLocalError(
           .inTheWay,
           "\(printable(path)) is excluded and stays in the keyspace, but the source has a directory of that name: "
@@ -132,7 +132,7 @@ public struct DirectorySorter<Source: SyncSource>: OperationSorter {
         sorted.skipped += 1 + directories.count
         return directories = []
       }
-      guard options.deletions != .none, !options.exclusions.contains(path) else {
+      guard rules.deletions != .none, !rules.exclusions.contains(path) else {
         throw SyncLocalError(
           .inTheWay,
           "\(printable(path)) is to stay in the keyspace, but the source has a file \(printable(file)): "

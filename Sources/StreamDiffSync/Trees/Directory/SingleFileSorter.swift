@@ -4,19 +4,19 @@ import StreamDiffCore
 /// refuses to delete any of them, however few.
 struct SingleFileSorter: OperationSorter {
   private let name: [UInt8]
-  private let options: SyncOptions
+  private let rules: PlanRules
   private var sorter: DirectorySorter<DirectorySource>
 
-  init(_ source: DirectorySource, named name: [UInt8], _ options: SyncOptions) {
+  init(_ source: DirectorySource, named name: [UInt8], _ rules: PlanRules) {
     self.name = name
-    self.options = options
-    sorter = DirectorySorter(source, options)
+    self.rules = rules
+    sorter = DirectorySorter(source, rules)
   }
 
   var deletions: DeletionGuard.Round { sorter.deletions }
 
   mutating func sort(_ operations: [PlannedOperation]) throws -> SortedOperations {
-    for operation in operations where operation.change == .delete && options.deletions == .guarded {
+    for operation in operations where operation.change == .delete && rules.deletions == .guarded {
       let path = DirectoryKey.path(of: operation.key)
       guard DirectoryKey.isRecord(operation.key), !path.elementsEqual(name) else { continue }
       throw SyncLocalError(

@@ -63,7 +63,7 @@ final class ExportSource: SyncSource {
     self.exclusions = exclusions
   }
 
-  func sorter(_ options: SyncOptions) -> any OperationSorter { sorter(of: kind, options) }
+  func sorter(_ rules: PlanRules, for kind: KeyspaceKind) -> any OperationSorter { sorter(of: kind, rules) }
 
   func readRecords(from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord])
     throws
@@ -126,7 +126,7 @@ final class ExportSource: SyncSource {
 
 extension SyncSource {
   /// The sorter of a source that may hold either kind of keyspace.
-  package func sorter(of kind: KeyspaceKind, _ options: SyncOptions) -> any OperationSorter {
-    if kind == .directory { DirectorySorter(self, options) } else { EntrySorter(options) }
+  package func sorter(of kind: KeyspaceKind, _ rules: PlanRules) -> any OperationSorter {
+    if kind == .directory { DirectorySorter(self, rules) } else { EntrySorter(rules) }
   }
 }

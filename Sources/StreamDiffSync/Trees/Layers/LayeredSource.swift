@@ -116,8 +116,8 @@ package struct LayeredSource: SyncSource, DeltaBase {
 
   package func expectations(of keys: [[UInt8]]) -> [Expectation] { keys.map { _ in .any } }
 
-  package func sorter(_ options: SyncOptions) -> any OperationSorter {
-    sorter(of: options.kind ?? .plain, options)
+  package func sorter(_ rules: PlanRules, for kind: KeyspaceKind) -> any OperationSorter {
+    sorter(of: kind, rules)
   }
 
   /// Visits values in order. Neighbours in the base, or in a file of the layer, share one read.

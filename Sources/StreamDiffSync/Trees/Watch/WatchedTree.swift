@@ -5,7 +5,7 @@ import Synchronization
 
 /// Keeps the scan of a directory between the rounds of a continuous transfer, and reads again only what inotify reports.
 ///
-/// A transfer finds it in `ScanCache.watched`. Only one scan may run at a time.
+/// A scan finds it in `ScanCache.watched`. Only one scan may run at a time.
 package final class WatchedTree: Sendable {
   package enum Role: Sendable {
     case source
@@ -25,7 +25,6 @@ package final class WatchedTree: Sendable {
     var kept: Kept?
     var history = RootHistory()
     var linkedMounts = LinkedMounts()
-    var pushed: PushedRound?
     var distrusted: Set<[UInt8]> = []
     /// What pulls have written since the last scan.
     var written = WrittenFiles()
@@ -68,11 +67,6 @@ package final class WatchedTree: Sendable {
   var history: RootHistory {
     get { state.withLock { $0.history } }
     set { state.withLock { $0.history = newValue } }
-  }
-
-  var pushed: PushedRound? {
-    get { state.withLock { $0.pushed } }
-    set { state.withLock { $0.pushed = newValue } }
   }
 
   /// Whether another directory has taken the place of a source. A push must not delete what it lacks.

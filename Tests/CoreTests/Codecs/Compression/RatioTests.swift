@@ -1,7 +1,7 @@
 import StreamDiffCore
 import Testing
 
-/// The laws of small chunks and of changes, on text that is the same everywhere; `tools/bench codec` has real data.
+/// The laws of small chunks and of changes, on text that is the same everywhere.
 @Suite struct RatioTests {
   /// Records of a service's description, as JSON: names come again, numbers do not.
   static let text: [UInt8] = {

@@ -89,8 +89,7 @@ final class SourceReview: Sendable {
     var oldNames: [[UInt8]: [UInt8]] = [:]
     let missing = facts.suspects.filter { records[$0] == nil }
     if !missing.isEmpty || ReleaseReview.mayHaveShrunk(to: source.tree.bytes, from: version) {
-      let difference = try await versions.compare(attempt, with: .version(version), isGuarded: false)
-        .difference
+      let difference = try await versions.compare(attempt, with: .version(version), isGuarded: false).files
       for path in missing { oldNames[path] = difference.oldNames[path] }
       let reduced = difference.mostReduced(limit: reducedFiles)
       let found = try await Self.records(of: reduced + Array(oldNames.values), in: version, versions)

@@ -82,7 +82,9 @@ struct GrowingSource: SyncSource {
     try FileValues(entry: files.entry).readLists(keys, visit)
   }
 
-  func sorter(_ options: SyncOptions) -> any OperationSorter { DirectorySorter(self, options) }
+  func sorter(_ rules: PlanRules, for kind: KeyspaceKind) -> any OperationSorter {
+    DirectorySorter(self, rules)
+  }
 }
 
 extension GrowingSource.Cursor {

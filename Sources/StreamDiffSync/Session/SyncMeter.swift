@@ -1,0 +1,105 @@
+public import StreamDiffCore
+import Synchronization
+
+/// Counters of a session, read from anywhere while it runs.
+public final class SyncMeter: Sendable {
+  public let plannedOperations = Count()
+  /// Bytes of keys and values.
+  public let plannedBytes = Count()
+  /// Operations sent or received, and their bytes before and after compression.
+  public let operations = Count()
+  public let plainBytes = Count()
+  public let payloadBytes = Count()
+  /// Bytes of new values that did not travel, because the receiver took them from old versions or renamed files.
+  public let reusedBytes = Count()
+  public let appliedOperations = Count()
+  public let conflicts = Count()
+  /// Times that the sender's report showed another chunk size, and another codec or level.
+  package let chunkChanges = Count()
+  package let encodingChanges = Count()
+  package let stage = StageMeter()
+  /// Messages received.
+  let messages = Count()
+  /// The part of `reusedBytes` that `plainBytes` includes too.
+  private let patchedBytes: Count = Count()
+  private let currentRound = Atomic<Int>(1)
+  private let flight = Atomic<Int>(0)
+  private let currentReport = Mutex<AdaptationReport?>(nil)
+  private let start = ContinuousClock.now
+  private let summary: Mutex<ControllerSummary> = Mutex(ControllerSummary())
+  private let negotiated: Mutex<AdaptationSettings?> = Mutex(nil)
+  private let reportListener = SharedClosure<@Sendable (AdaptationReport) -> Void>()
+  private let latest = Mutex<(hello: Hello?, deadlines: DeadlineSummary?)>((nil, nil))
+
+  public init() {}
+
+  /// Bytes of operations so far, whether they travelled or were reused.
+  package var rebuiltBytes: UInt64 { plainBytes.value + reusedBytes.value }
+
+  /// A number that changes while the session makes progress.
+  var progress: UInt64 {
+    [plannedOperations, operations, payloadBytes, appliedOperations, messages].reduce(0) { $0 &+ $1.value }
+  }
+
+  public var round: Int { currentRound.load(ordering: .relaxed) }
+  func begin(round: Int) { currentRound.store(round, ordering: .relaxed) }
+
+  /// Plain bytes sent and not acknowledged.
+  public var bytesInFlight: Int { flight.load(ordering: .relaxed) }
+  func update(bytesInFlight: Int) { flight.store(bytesInFlight, ordering: .relaxed) }
+
+  /// The peer's hello in the latest call. It describes the content that the session reads or replaces.
+  package var peer: Hello? { latest.withLock { $0.hello } }
+  func update(peer: Hello?) {
+    latest.withLock { $0 = (peer, peer?.deadlines) }
+    if peer != nil { summary.withLock { $0.begin(now: .now - start) } }
+  }
+
+  /// From the peer's latest hello or seal; `nil` if it has no deadlines.
+  var peerDeadlines: DeadlineSummary? { latest.withLock { $0.deadlines } }
+  func update(peerDeadlines: DeadlineSummary?) { latest.withLock { $0.deadlines = peerDeadlines } }
+
+  /// How the sender sends; `nil` before it has said so.
+  public var report: AdaptationReport? { currentReport.withLock { $0 } }
+  func update(report: AdaptationReport) {
+    summary.withLock { $0.add(report, now: .now - start) }
+    reportListener.current?(report)
+    guard let last = currentReport.withLock({ exchange(&$0, with: report) }) else { return }
+    if last.chunk != report.chunk { chunkChanges.add(1) }
+    if last.encoding != report.encoding { encodingChanges.add(1) }
+  }
+
+  /// Replaces the listener that gets each report, on any thread.
+  package func onReport(_ listener: @escaping @Sendable (AdaptationReport) -> Void) {
+    reportListener.set(listener)
+  }
+
+  func count(planned operations: [PlannedOperation]) {
+    plannedOperations.add(operations.count)
+    plannedBytes.add(operations.reduce(0) { $0 + $1.bytes })
+  }
+
+  /// Counts a chunk that travels.
+  func count(travelling chunk: Chunk) {
+    payloadBytes.add(chunk.payload.count)
+    summary.withLock { $0.add(chunk: chunk.header.codec, bytes: chunk.payload.count, now: .now - start) }
+  }
+
+  /// Counts as reused what a pull has written from its patches beyond their size.
+  func countDecodedPatches() {
+    let bytes = max(0, Int(plainBytes.value) - Int(payloadBytes.value))
+    reusedBytes.add(bytes)
+    patchedBytes.add(bytes)
+  }
+
+  /// A sender's settings after its receiver's requests; `nil` before the receiver's hello.
+  var negotiatedSettings: AdaptationSettings? {
+    get { negotiated.withLock { $0 } }
+    set { negotiated.withLock { $0 = newValue } }
+  }
+
+  var controllerFigures: ControllerFigures {
+    summary.withLock { $0 }.figures(
+      contentBytes: rebuiltBytes - patchedBytes.value, payloadBytes: payloadBytes.value, now: .now - start)
+  }
+}
