@@ -115,8 +115,8 @@ struct LayerTests {
     #expect(pages.count > 10 && (1...2).contains(decoded))
   }
 
-  @Test("a merge that changes the content is refused")
-  func merge() async throws {
+  @Test("the lowest layers can be read without the later ones")
+  func lowestLayers() async throws {
     var history = try await LayeredHistory()
     try await history.commit((0..<100).map { (Self.key($0), [0]) })
     try await history.commit([(Self.key(1), [1]), (Self.key(2), nil)])
@@ -124,12 +124,6 @@ struct LayerTests {
     let lower = try await history.catalog.content(
       of: history.keyspace, lowestLayers: 1, reusing: history.content)
     #expect(lower.tree.count == 100)
-    let right = try await history.layer([(Self.key(1), [2]), (Self.key(2), nil)])
-    #expect(try await history.content.replacingLayers(from: 1, with: right).layers.count == 2)
-    let wrong = try await history.layer([(Self.key(1), [2])])
-    #expect(
-      try await repositoryFailure { try await history.content.replacingLayers(from: 1, with: wrong) }
-        == .damaged)
   }
 
   @Test("every flipped byte, cut and missing object is damage", arguments: [Protection.none, .both])

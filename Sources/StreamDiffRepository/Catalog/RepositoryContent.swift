@@ -42,17 +42,6 @@ package struct RepositoryContent: SyncSource, DeltaBase {
     try await changed(to: readers + [layer.reader], kind: kind)
   }
 
-  /// Replaces the layers from `first` on by their merge, and checks that the content stays the same.
-  /// - Parameter layer: `nil` if those layers cancel each other.
-  package func replacingLayers(from first: Int, with layer: WrittenLayer?) async throws -> RepositoryContent {
-    let content = try await changed(to: readers.prefix(first) + (layer.map { [$0.reader] } ?? []), kind: kind)
-    guard content.position == position else {
-      throw RepositoryError(
-        .damaged, "merging layers would change the root from \(tree.root) to \(content.tree.root)")
-    }
-    return content
-  }
-
   package func changed(to readers: [LayerReader], kind: KeyspaceKind) async throws -> RepositoryContent {
     let next = MergedIndex(readers: readers)
     return RepositoryContent(

@@ -114,13 +114,12 @@ extension Replica {
   }
 
   /// Removes the draft, and waits until the stored entries are the head's again.
-  /// - Parameter interrupts: whether to end a push or a revert that is running. A revert that cannot continue, such as
-  ///   one that has filled the disk, is always ended.
+  /// It ends no running push or revert, except a revert that cannot continue, such as one that has filled the disk.
   /// - Returns: false if there was no draft.
-  func discardDraft(of name: KeyspaceName, interrupts: Bool) async throws -> Bool {
+  func discardDraft(of name: KeyspaceName) async throws -> Bool {
     try await waitUntilCurrent()
     let state = try await waitForVersions(of: name) { _ in true }?.state
-    var interrupts = interrupts
+    var interrupts = false
     if case .revert = state?.job?.goal, readOnly ?? versionProgress.withLock({ $0.failures[name] }) != nil {
       interrupts = true
     }

@@ -51,7 +51,7 @@ extension GRPCStatus {
     case let error as SyncLocalError:
       switch error.code {
       case .sourceChanged, .tooManyDeletions, .inTheWay: (.aborted, error.detail)
-      case .sourceFailed, .sinkFailed: (.internal, error.detail)
+      case .sourceFailed: (.internal, error.detail)
       case .endedEarly: (.cancelled, error.detail)
       }
     case let error as OperationError: (.invalidArgument, error.detail)

@@ -17,7 +17,6 @@ struct RecordBuffer: ~Copyable {
 
   deinit { base.deallocate() }
 
-  var isEmpty: Bool { items == 0 }
   var bodyBytes: Int { used - RecordItem.recordHeadBytes }
   /// Sectors that the record fills.
   var sectors: Int { Self.sectors(forBody: bodyBytes) }

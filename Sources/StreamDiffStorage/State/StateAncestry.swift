@@ -3,11 +3,6 @@ package import StreamDiffCore
 extension StateView {
   /// The epoch of an entry up to this view's index; `nil` if none is recorded.
   package func epoch(at index: LogIndex) -> EpochID? { epochs.epoch(at: index) }
-
-  /// Whether an index that some replica reported with `epoch` is in the past of this view.
-  package func ancestry(of index: LogIndex, in epoch: EpochID?) -> Ancestry {
-    epochs.ancestry(of: index, in: epoch, applied: EntryID(self.index, term: term))
-  }
 }
 
 extension StateStore {

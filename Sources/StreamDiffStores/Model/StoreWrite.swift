@@ -23,12 +23,10 @@ package struct StoreWrite: Hashable, Sendable {
   package let expectedDeadline: ExpectedDeadline
   package let change: Change
 
-  package init(
-    key: [UInt8], expectation: Expectation = .any, expectedDeadline: ExpectedDeadline = .any, change: Change
-  ) {
+  package init(key: [UInt8], expectation: Expectation = .any, change: Change) {
     self.key = key
     self.expectation = expectation
-    self.expectedDeadline = expectedDeadline
+    expectedDeadline = .any
     self.change = change
   }
 
@@ -59,10 +57,6 @@ package struct StoreWrite: Hashable, Sendable {
 }
 
 extension ExternalStore {
-  package func write(_ operation: Operation, receipt: StoreReceipt?) async throws -> StoreOutcome {
-    try await write(StoreWrite(operation), receipt: receipt)
-  }
-
   package func write(_ operations: [Operation]) async throws -> [StoreOutcome] {
     try await write(operations.map { StoreWrite($0) })
   }

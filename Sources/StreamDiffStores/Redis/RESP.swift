@@ -59,10 +59,10 @@ struct RedisCommand: Sendable {
 /// hiredis's incremental parser. It cannot be used after an error.
 package struct RedisParser: ~Copyable {
   private let reader: UnsafeMutablePointer<redisReader> = redisReaderCreate()
-  private let maximumReplyBytes: Int
+  private let maximumReplyBytes: Int = 64 << 20
   private var incompleteBytes = 0
 
-  package init(maximumReplyBytes: Int = 64 << 20) { self.maximumReplyBytes = maximumReplyBytes }
+  package init() {}
 
   deinit { redisReaderFree(reader) }
 

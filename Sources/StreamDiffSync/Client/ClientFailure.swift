@@ -229,7 +229,7 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
         .refused, "\(error.detail); --delete-anyway allows it", reason: .tooManyDeletions)
       if error.spansRounds { cause = .massDeletion }
     case .sourceChanged: self.init(.failed, error.detail, reason: .sourceChanged)
-    case .sourceFailed, .sinkFailed, .inTheWay: self.init(.failed, error.detail)
+    case .sourceFailed, .inTheWay: self.init(.failed, error.detail)
     }
   }
 

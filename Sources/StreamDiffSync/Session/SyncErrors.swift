@@ -9,8 +9,6 @@ public struct SyncLocalError: Error, Hashable, Sendable, CustomStringConvertible
     case sourceChanged
     /// The source cannot be read.
     case sourceFailed
-    /// What arrived cannot be written.
-    case sinkFailed
     /// More deletions than the caller allows without being asked.
     case tooManyDeletions(count: Int, of: Int)
     /// What is to stay at the receiver and what the source has cannot both be there.

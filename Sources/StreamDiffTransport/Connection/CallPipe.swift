@@ -264,11 +264,11 @@ final class CallPipe: Sendable {
     writer?.continuation.resume()
   }
 
-  /// - Parameter isUrgent: whether to wake the loop for it.
-  func setInitialMetadata(_ metadata: Metadata, isUrgent: Bool = true) {
+  /// Does not wake the loop.
+  func setInitialMetadata(_ metadata: Metadata) {
     addWork { state in
       state.work.initialMetadata = metadata
-      return isUrgent
+      return false
     }
   }
 

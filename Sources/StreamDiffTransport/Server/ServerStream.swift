@@ -125,15 +125,10 @@ public final class ServerStream: Sendable {
   /// The handler's task is cancelled as well, so that what reaches its end first may be a `CancellationError`.
   public var ending: RPCError? { pipe.ending }
 
-  /// Sends the response's head now. Without it the head leaves with the first message.
-  public func sendInitialMetadata(_ metadata: Metadata) {
-    pipe.setInitialMetadata(metadata)
-  }
-
   /// Sets the response's head, which leaves with the first message.
   package func setInitialMetadata(_ metadata: Metadata) {
     opening.withLock { $0?.head = metadata }
-    pipe.setInitialMetadata(metadata, isUrgent: false)
+    pipe.setInitialMetadata(metadata)
   }
 
   /// Discards the empty messages that arrive from now on, so that they do not pile up while the handler does not read.

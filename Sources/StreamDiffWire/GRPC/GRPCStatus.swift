@@ -57,9 +57,8 @@ extension GRPCStatus {
     let code: GRPCStatusCode =
       switch error.code {
       case .malformed: .invalidArgument
-      case .flowControl, .framing: .internal
+      case .framing: .internal
       case .tooLarge, .outOfMemory: .resourceExhausted
-      case .checksumMismatch: .dataLoss
       case .unsupported: .unimplemented
       case .unavailable: .unavailable
       }

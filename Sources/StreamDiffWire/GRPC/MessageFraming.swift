@@ -160,12 +160,6 @@ public struct MessagePrefix: Hashable, Sendable {
 
   /// - Throws: `.framing` for a compressed message, since only calls without an encoding are accepted; `.tooLarge`
   ///   for one over `limit` bytes.
-  public init(reading bytes: Span<UInt8>, limit: Int) throws(WireError) {
-    precondition(bytes.count >= Self.size, "a message prefix of \(bytes.count) bytes")
-    let length = (1..<Self.size).reduce(UInt32(0)) { $0 << 8 | UInt32(bytes[$1]) }
-    try self.init(flag: bytes[0], length: length, limit: limit)
-  }
-
   init(flag: UInt8, length: UInt32, limit: Int) throws(WireError) {
     guard flag <= 1 else { throw WireError(.framing, "compressed flag \(flag)") }
     guard flag == 0 else { throw WireError(.framing, "a compressed message without a grpc-encoding") }

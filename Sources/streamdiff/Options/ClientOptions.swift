@@ -50,7 +50,6 @@ struct ServerOptions: ParsableArguments {
     settings.profiles = Set(given.filter(\.value).keys)
     settings.hasAddress = server != nil || getenv("STREAMDIFF_SERVER") != nil
     settings.hasTLSFlags = security.overridesToken
-    settings.hasTLSVariables = TLSOptions.hasFileVariables
     return settings
   }
 

@@ -26,10 +26,6 @@ struct TLSOptions: ParsableArguments {
   /// Whether the flags ask for other files or another mode than a token has.
   var overridesToken: Bool { (tlsCert ?? tlsKey ?? tlsCa) != nil || (tls ?? "required") != "required" }
 
-  static var hasFileVariables: Bool {
-    (variable("STREAMDIFF_TLS_CA") ?? variable("STREAMDIFF_TLS_CERT")) != nil
-  }
-
   /// - Returns: `nil` for cleartext.
   func files(remote: Remote? = nil) throws(ValidationError) -> TLSFiles? {
     if let token = remote?.token, !overridesToken { return token.files }

@@ -31,7 +31,8 @@ import Testing
     },
     "/test.Test/Broken": .stream { _ in throw Broken() },
     "/test.Test/Headers": .stream { call in
-      call.sendInitialMetadata(call.metadata)
+      call.setInitialMetadata(call.metadata)
+      try await call.send(text("one"))
       _ = try await call.next()
       call.setTrailers(call.metadata)
     },
@@ -162,7 +163,7 @@ import Testing
       var metadata = Metadata()
       try metadata.add("answer", "42")
       let call = try await client.open("/test.Test/Headers", metadata: metadata)
-      try await eventually("initial metadata") { !call.initialMetadata.isEmpty }
+      expect(try await call.next(), is: text("one"))
       #expect(call.initialMetadata["answer"] == "42")
       #expect(call.trailers.isEmpty)
       call.halfClose()

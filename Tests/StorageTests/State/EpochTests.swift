@@ -51,7 +51,6 @@ import Testing
   func ancestry(leaders: [Int?], index: UInt64, epoch: Int?, expected: Ancestry) throws {
     let store = try store(ledBy: leaders)
     #expect(store.ancestry(of: LogIndex(index), in: epoch.map(Self.id)) == expected)
-    #expect(try store.view().ancestry(of: LogIndex(index), in: epoch.map(Self.id)) == expected)
   }
 
   @Test("epochs outlive their sessions and a restart, and create no keyspace")

@@ -67,9 +67,6 @@ import Testing
     var deframer = MessageDeframer(limit: 100)
     deframer.append(ByteBuffer(bytes: bytes))
     #expect { try deframer.next() } throws: { ($0 as? WireError)?.code == code }
-    #expect { try MessagePrefix(reading: bytes.span, limit: 100) } throws: {
-      ($0 as? WireError)?.code == code
-    }
   }
 
   @Test(

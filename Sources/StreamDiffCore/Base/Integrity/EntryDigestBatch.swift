@@ -1,36 +1,17 @@
 /// Computes the ``EntryDigest`` of many entries at once: first the digests of all values, then those of all entries.
 @safe package struct EntryDigestBatch {
-  private static let maximumCount = 1024
-
   /// What is hashed for each entry, one after another. The last 32 bytes of a frame are its value's digest.
   private var frames = [UInt8]()
   private var frameRanges = [Range<Int>]()
   /// The values that remain to be hashed, each with the offset in `frames` where its digest belongs.
   private var borrowed: [(value: UnsafeRawBufferPointer, slot: Int)] = unsafe []
-  private var copied = [(range: Range<Int>, slot: Int)]()
-  private var copies = [UInt8]()
-  private var valueBytes = 0
 
   package init() {}
-
-  package var count: Int { frameRanges.count }
-
-  /// Whether more entries would gain nothing. A caller who calls `finish` then keeps the batch's memory bounded.
-  package var isFull: Bool { count >= Self.maximumCount || valueBytes + frames.count >= SHA256.batchBytes }
 
   /// - Parameter value: must stay valid and unchanged until `finish` returns.
   package mutating func add(key: RawSpan, value: UnsafeRawBufferPointer) {
     let slot = appendFrame(key: key, valueBytes: value.count)
     unsafe borrowed.append((value, slot))
-    valueBytes += value.count
-  }
-
-  /// Adds an entry whose value does not live until `finish`.
-  package mutating func add(key: RawSpan, copying value: RawSpan) {
-    let slot = appendFrame(key: key, valueBytes: value.byteCount)
-    copied.append((copies.count..<copies.count + value.byteCount, slot))
-    unsafe value.withUnsafeBytes { unsafe copies.append(contentsOf: $0) }
-    valueBytes += value.byteCount
   }
 
   /// - Parameter valueDigest: SHA-256 of the value alone.
@@ -45,17 +26,10 @@
     {
       store(digest, at: entry)
     }
-    for (digest, entry) in unsafe zip(SHA256.digests(of: copies.span.bytes, in: copied.map(\.range)), copied)
-    {
-      store(digest, at: entry.slot)
-    }
     let digests = unsafe SHA256.digests(of: frames.span.bytes, in: frameRanges)
     frames.removeAll(keepingCapacity: true)
     frameRanges.removeAll(keepingCapacity: true)
     unsafe borrowed.removeAll(keepingCapacity: true)
-    copied.removeAll(keepingCapacity: true)
-    copies.removeAll(keepingCapacity: true)
-    valueBytes = 0
     return digests
   }
 

@@ -168,14 +168,6 @@ extension EncodedOperations: Sequence {
   }
 
   public func makeIterator() -> Iterator { Iterator(bytes: bytes) }
-
-  /// Calls `body` with each operation. Unlike the sequence's own `forEach`, it has the error type of `body`.
-  @inline(__always)
-  public func forEach<Failure: Error>(
-    _ body: (OperationLayout) throws(Failure) -> Void
-  ) throws(Failure) {
-    for operation in self { try body(operation) }
-  }
 }
 
 extension Operation {

@@ -21,8 +21,6 @@ package struct ConnectionSettings: Hashable, Sendable {
   package var hasAddress = false
   /// Whether flags name TLS files, or turn TLS off.
   package var hasTLSFlags = false
-  /// Whether variables name TLS files.
-  package var hasTLSVariables = false
 
   package init() {}
 

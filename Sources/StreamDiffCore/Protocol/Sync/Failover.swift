@@ -36,8 +36,6 @@ public struct Failover<Server: Hashable & Sendable>: Sendable {
   package static var maximumPushback: Duration { .seconds(4) }
   /// No round follows after this time without a byte from any server.
   public static var silencePatience: Duration { .seconds(30) }
-  /// Random factor of every wait, so that many clients do not come at the same moment.
-  public static var jitter: ClosedRange<Double> { Backoff.jitter }
   /// Limit of named leaders that are followed in one round.
   public static var followedLeaders: Int { 3 }
 

@@ -230,7 +230,7 @@ struct VersionService: Sendable {
       return (nil, true)
     }
     guard history.state.hasUnpublishedChanges || history.state.isUnpublished else { return (nil, false) }
-    return (nil, try await attempt.run { try await replica.discardDraft(of: name, interrupts: false) })
+    return (nil, try await attempt.run { try await replica.discardDraft(of: name) })
   }
 
   @Sendable private func keep(_ request: VersionRequest, _ history: VersionHistory) async throws -> Outcome {

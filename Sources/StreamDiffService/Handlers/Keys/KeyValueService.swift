@@ -23,13 +23,6 @@ public final class KeyValueService: Sendable {
   let forwardedDeadlines = ForwardedDeadlines()
   private let snapshots: SnapshotKeeper?
 
-  public convenience init(replica: Replica, pool: ReadPool, counters: ServiceCounters, governor: SendGovernor)
-  {
-    self.init(
-      replica: replica, pool: pool, counters: counters, governor: governor, forwarding: nil,
-      followerReads: nil, migrations: nil, snapshots: nil)
-  }
-
   init(
     replica: Replica, pool: ReadPool, counters: ServiceCounters, governor: SendGovernor,
     forwarding: LeaderForwarding?, followerReads: FollowerReadGate?, migrations: MigrationRouter?,

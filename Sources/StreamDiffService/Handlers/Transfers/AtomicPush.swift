@@ -124,7 +124,7 @@ final class AtomicPush: Sendable {
     }
     // A first push that failed must not decide the kind of a keyspace that readers have never seen.
     if head.keyspace == nil, let unseen = view.stored.keyspace(named: keyspace), unseen.kind != opening.kind {
-      _ = try await replica.discardDraft(of: keyspace, interrupts: false)
+      _ = try await replica.discardDraft(of: keyspace)
     }
     return try await beginDraft(after: head, isShared: isFirst && request.takesAnyDraft)
   }

@@ -95,12 +95,10 @@ struct RenameFinder: Sendable {
   private var freeBytes: Int
   private let deletingSide: Side
 
-  /// - Parameters:
-  ///   - deletingSide: the side that is made equal to the other.
-  ///   - memory: the limit in bytes.
-  init(deletingSide: Side, memory: Int = SessionLimits.renameBytes) {
+  /// - Parameter deletingSide: the side that is made equal to the other.
+  init(deletingSide: Side) {
     self.deletingSide = deletingSide
-    freeBytes = memory
+    freeBytes = SessionLimits.renameBytes
   }
 
   var isComplete: Bool { freeBytes >= 0 }

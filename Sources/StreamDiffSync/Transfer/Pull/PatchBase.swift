@@ -12,7 +12,6 @@ struct PatchBase: Sendable {
   private let kind: KeyspaceKind
   private let exclusions: Exclusions
   private var hiddenFiles: Set<[UInt8]> = []
-  private(set) var isReduced: Bool = false
 
   /// The entire destination.
   init(_ sink: LocalSink, without exclusions: Exclusions) {
@@ -41,7 +40,6 @@ struct PatchBase: Sendable {
     }
     content = try scanned.adding(&writer)
     (kind, self.exclusions) = (.directory, exclusions)
-    isReduced = true
     hiddenFiles = Set(added.lazy.filter { $0.kind == .file }.map(\.path))
   }
 

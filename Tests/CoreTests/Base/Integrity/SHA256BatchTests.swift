@@ -112,10 +112,10 @@ import Testing
           let value = UnsafeRawBufferPointer(
             rebasing: bytes.suffix(.random(in: 0...bytes.count, using: &random)))
           expected.append(EntryDigest.of(key: key.bytes, value: value.bytes, using: &hash))
-          switch Int.random(in: 0..<3, using: &random) {
-          case 0: batch.add(key: key.bytes, value: value)
-          case 1: batch.add(key: key.bytes, copying: value.bytes)
-          default: batch.add(key: key.bytes, valueDigest: SHA256.digest(value.bytes), valueBytes: value.count)
+          if Bool.random(using: &random) {
+            batch.add(key: key.bytes, value: value)
+          } else {
+            batch.add(key: key.bytes, valueDigest: SHA256.digest(value.bytes), valueBytes: value.count)
           }
         }
         #expect(batch.finish() == expected)
