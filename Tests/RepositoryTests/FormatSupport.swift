@@ -38,7 +38,7 @@ struct LayeredHistory {
     try await withUploads(to: store) { uploader in
       let writer = catalog.layerWriter(uploader: uploader)
       for (key, value) in changes {
-        if let value { try writer.put(key, value: value) } else { try writer.delete(key) }
+        if let value { try writer.put(key, value: value.span.bytes) } else { try writer.delete(key) }
         try await writer.drain()
       }
       return try await writer.finish()

@@ -188,7 +188,7 @@ struct LayerTests {
       try await history.catalog.writePatch(patch, from: root, to: root, uploader: $0)
     }
     #expect(try await history.catalog.patchPart(written.parts[0]) == patch)
-    #expect(history.catalog.plainBytes(of: written) == patch.count)
+    #expect(written.parts.map(history.catalog.plainBytes).reduce(0, +) == patch.count)
     let stored = Data(history.store.objects.values.joined())
     for secret in [key, value, patch, root.bytes, Array("default".utf8), SHA256.digest(value).bytes] {
       #expect((stored.range(of: Data(secret)) == nil) == history.catalog.isEncrypted)

@@ -164,11 +164,6 @@ public struct RaftCore: Sendable {
   /// - Returns: the ID of the first entry, which has taken effect once an entry with this ID is committed. If an entry with
   ///   another term is committed at its index, the proposal was not taken. `nil` when this replica is not the leader, or
   ///   `holdsWrites`.
-  public mutating func propose(_ payloads: [[UInt8]]) -> EntryID? {
-    propose(encoded: payloads.map { EncodedCommand($0) })
-  }
-
-  /// Like `propose(_:)`, for payloads that may have two parts.
   package mutating func propose(encoded payloads: [EncodedCommand]) -> EntryID? {
     guard leadership != nil, !holdsWrites else { return nil }
     let first = EntryID(tail.last.index + 1, term: term)

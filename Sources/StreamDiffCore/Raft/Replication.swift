@@ -183,12 +183,8 @@ extension RaftCore {
   /// - Parameters:
   ///   - last: the last of the entries to send.
   ///   - bytes: their payload bytes.
+  ///   - now: with the time, the leader can raise the bytes in flight on a long, fast link.
   /// - Returns: whether to send them. If not, the request is out of date: the entries may belong to another leader.
-  public mutating func sent(_ append: PendingAppend, through last: EntryID, bytes: Int) -> Bool {
-    sent(append, through: last, bytes: bytes, now: nil)
-  }
-
-  /// Like `sent(_:through:bytes:)`. With the time, the leader can raise the bytes in flight on a long, fast link.
   package mutating func sent(_ append: PendingAppend, through last: EntryID, bytes: Int, now: Duration?)
     -> Bool
   {

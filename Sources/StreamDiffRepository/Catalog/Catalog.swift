@@ -67,12 +67,8 @@ package struct Catalog: Sendable {
     try codec.part(part, as: .patch, stored: try await object(part))
   }
 
-  /// The size of a patch once its parts are decrypted.
-  package func plainBytes(of patch: RepositoryManifest.Patch) -> Int {
-    patch.parts.reduce(0) { $0 + plainBytes(of: $1) }
-  }
-
-  func plainBytes(of part: ObjectReference) -> Int {
+  /// The size of a part once it is decrypted.
+  package func plainBytes(of part: ObjectReference) -> Int {
     max(0, part.bytes - (isEncrypted ? ObjectCipher.saltBytes + ObjectCipher.tagBytes : 0))
   }
 

@@ -65,8 +65,6 @@ package final class LayerWriter: Sendable {
     }
   }
 
-  package func put(_ key: [UInt8], value: [UInt8]) throws { try put(key, value: value.span.bytes) }
-
   package func delete(_ key: [UInt8]) throws {
     try Self.check(key, valueBytes: 0)
     try state.withLock { state in

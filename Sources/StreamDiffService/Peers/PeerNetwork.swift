@@ -1,5 +1,4 @@
-public import NIOCore
-public import NIOPosix
+import NIOCore
 public import StreamDiffCore
 public import StreamDiffReplica
 public import StreamDiffTransport
@@ -53,15 +52,7 @@ public final class PeerNetwork: PeerLinks {
   /// - Parameters:
   ///   - node: this replica.
   ///   - start: the instant from which a `HeartbeatRepeater` counts time.
-  public convenience init(
-    node: NodeID, handlers: PeerHandlers, start: ContinuousClock.Instant,
-    group: any EventLoopGroup = MultiThreadedEventLoopGroup.singleton
-  ) {
-    self.init(
-      node: node, handlers: handlers, start: start, dialer: Dialer(allowsCleartext: true, loops: group))
-  }
-
-  init(node: NodeID, handlers: PeerHandlers, start: ContinuousClock.Instant, dialer: Dialer) {
+  package init(node: NodeID, handlers: PeerHandlers, start: ContinuousClock.Instant, dialer: Dialer) {
     self.node = node
     self.handlers = handlers
     self.start = start

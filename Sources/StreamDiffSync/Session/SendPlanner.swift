@@ -326,11 +326,7 @@ public struct HeldOperations: Sendable {
   }
 
   /// Moves the operations out of memory when they take much of it.
-  public mutating func spillIfFull(on pool: ReadPool) async throws {
-    try await spillIfFull(on: pool, in: .temporary)
-  }
-
-  mutating func spillIfFull(on pool: ReadPool, in space: SpoolSpace) async throws {
+  package mutating func spillIfFull(on pool: ReadPool, in space: SpoolSpace) async throws {
     guard buffer.count >= Self.memoryBytes else { return }
     let bytes = buffer
     let (file, start) = (spill?.file, spill?.bytes ?? 0)

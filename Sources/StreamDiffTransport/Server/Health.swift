@@ -31,10 +31,8 @@ public final class HealthService: Sendable {
     }
   }
 
-  public var router: RPCRouter { self.router(refresh: {}) }
-
   /// - Parameter refresh: brings the statuses up to date before each check. Must not block.
-  package func router(refresh: @escaping @Sendable () -> Void) -> RPCRouter {
+  package func router(refresh: @escaping @Sendable () -> Void = {}) -> RPCRouter {
     RPCRouter([
       "/grpc.health.v1.Health/Check": .unary { call in
         refresh()

@@ -55,7 +55,7 @@ struct ReplicationTests {
     let ready = leader.take()
     let request = try #require(ready.appends.first)
     leader.receive(.heartbeat(Heartbeat(term: Term(2), commit: .zero, round: 1)), from: 3)
-    #expect(leader.core?.sent(request, through: EntryID(2, 1), bytes: 1) == false)
+    #expect(leader.core?.sent(request, through: EntryID(2, 1), bytes: 1, now: nil) == false)
   }
 
   @Test("lost entries are asked for after an election timeout, and sent again from where the member says")

@@ -27,8 +27,10 @@ extension EntryPoints {
       let length = [UInt8(layout.count & 0x7f) | 0x80, UInt8(layout.count >> 7)]
       let sample = PatchSample.shared
       let limit = sample.payload.count
+      var baseRoom = EntryPatch.maximumBaseBytes
       guard
-        let bytes = try? EntryPatch.decode(length + layout + sample.frames, from: sample.base, limit: limit)
+        let bytes = try? EntryPatch.decode(
+          length + layout + sample.frames, from: sample.base, limit: limit, baseRoom: &baseRoom)
       else {
         return
       }

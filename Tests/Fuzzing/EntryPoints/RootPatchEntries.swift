@@ -196,3 +196,13 @@ private struct PatchBase: DeltaBase {
 
   func expectations(of keys: [[UInt8]]) -> [Expectation] { keys.map { _ in .any } }
 }
+
+extension RootPatchFrameWriter {
+  fileprivate mutating func frame(plan: [UInt8], data: [UInt8], prefix: [UInt8], level: Int32)
+    throws(CodecError)
+    -> [UInt8]
+  {
+    let packed = data.isEmpty ? [] : try Self.pack(data, prefix: prefix, level: level, abilities: []).bytes
+    return try frame(plan: plan, data: data, packedData: packed, level: level)
+  }
+}

@@ -45,7 +45,7 @@ struct MaintainedRepository {
     entries[key] = value
     let layer = try await withUploads(to: client) { uploader in
       let writer = catalog.layerWriter(uploader: uploader)
-      try writer.put(key, value: value)
+      try writer.put(key, value: value.span.bytes)
       return try await writer.finish()
     }
     content = try await content.adding(try #require(layer))

@@ -58,7 +58,8 @@ final class PeerFixture: Sendable {
       ownPromise: { Promise(term: Term(node), through: .zero) },
       promised: { promise, _ in events.change { $0.promises.append(promise) } },
       delivered: { _ in events.change { $0.delivered += 1 } })
-    let network = PeerNetwork(node: hello.node, handlers: handlers, start: Self.start)
+    let network = PeerNetwork(
+      node: hello.node, handlers: handlers, start: Self.start, dialer: Dialer(allowsCleartext: true))
     let server = try await RPCServer.bind(host: "127.0.0.1", port: 0, router: network.router, limits: limits)
     return PeerFixture(hello, network, server, events, isFull)
   }

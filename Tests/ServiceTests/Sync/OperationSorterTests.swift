@@ -161,7 +161,7 @@ import Testing
       var held = HeldOperations()
       for number in 0..<count {
         try held.append(operation(number))
-        try await held.spillIfFull(on: pool)
+        try await held.spillIfFull(on: pool, in: .temporary)
       }
       #expect(held.count == count)
       var next = 0

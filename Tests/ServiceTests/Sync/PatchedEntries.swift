@@ -115,3 +115,13 @@ struct PatchedEntries: SyncSource, DeltaBase {
     return patched
   }
 }
+
+extension RootPatchEncoder {
+  /// Encodes the patch whatever its size.
+  @discardableResult
+  func encode(write: @escaping (_ bytes: [UInt8], _ contentBytes: Int) throws -> Void) throws
+    -> PatchAbilities
+  {
+    try stream(onlyIfItPays: false) { try write($0.bytes, $0.contentBytes) }
+  }
+}

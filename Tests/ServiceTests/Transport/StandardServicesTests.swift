@@ -27,8 +27,8 @@ import Testing
 
   static func withServices(_ body: (HealthService, RPCClient, RPCServer) async throws -> Void) async throws {
     let health = HealthService(services: ["streamdiff.v1.KeyValue"])
-    var router = health.router
-    router.merge(ReflectionService(methods: ["/streamdiff.v1.KeyValue/Get"] + health.router.paths).router)
+    var router = health.router()
+    router.merge(ReflectionService(methods: ["/streamdiff.v1.KeyValue/Get"] + health.router().paths).router)
     let server = try await RPCServer.bind(host: "127.0.0.1", port: 0, router: router)
     let client = try await RPCClient.connect(host: server.host, port: server.port)
     try await body(health, client, server)

@@ -53,13 +53,6 @@ public struct ChunkWriter: ~Copyable {
   }
 
   public mutating func append(
-    deleting key: Span<UInt8>, expecting expectation: Expectation
-  ) throws(OperationError) {
-    try OperationEncoding.append(deleting: key, expecting: expectation, to: &buffer)
-    appended()
-  }
-
-  public mutating func append(
     put key: [UInt8], expecting expectation: Expectation, value: [UInt8]
   ) throws(OperationError) {
     try append(put: key.span, expecting: expectation, value: value.span)
@@ -68,7 +61,8 @@ public struct ChunkWriter: ~Copyable {
   public mutating func append(deleting key: [UInt8], expecting expectation: Expectation)
     throws(OperationError)
   {
-    try append(deleting: key.span, expecting: expectation)
+    try OperationEncoding.append(deleting: key.span, expecting: expectation, to: &buffer)
+    appended()
   }
 
   /// Whether the buffered bytes should leave in a short chunk before `operations` are appended. Otherwise the writer would

@@ -17,7 +17,7 @@ package enum EntryPatch {
   }
 
   /// Bytes of both prefixes, which bound the memory and the reads for one patch.
-  static let maximumBaseBytes = 8 << 20
+  package static let maximumBaseBytes = 8 << 20
   /// References, and also new pieces, of one patch: eight for each operation of a full command.
   static let maximumReferences = 8 * ChunkReader.runOperations
   /// Bytes of the references' keys, which keeps the layout within one message.
@@ -100,16 +100,12 @@ package enum EntryPatch {
   }
 
   /// Rebuilds the bytes of the operations. The patch may be damaged or hostile.
-  /// - Parameter limit: the maximum size of the result.
-  package static func decode(_ patch: [UInt8], from base: some EntryPatchBase, limit: Int) throws -> [UInt8] {
-    var baseRoom = maximumBaseBytes
-    return try decode(patch, from: base, limit: limit, baseRoom: &baseRoom)
-  }
-
-  /// - Parameter baseRoom: the bytes of base that several patches may still read together.
-  static func decode(_ patch: [UInt8], from base: some EntryPatchBase, limit: Int, baseRoom: inout Int) throws
-    -> [UInt8]
-  {
+  /// - Parameters:
+  ///   - limit: the maximum size of the result.
+  ///   - baseRoom: the bytes of base that several patches may still read together.
+  package static func decode(
+    _ patch: [UInt8], from base: some EntryPatchBase, limit: Int, baseRoom: inout Int
+  ) throws -> [UInt8] {
     var reader = PackedReader(patch)
     let layoutBytes = try reader.take(try reader.number("length of the layout"))
     let frame = try reader.take(try reader.number("length of a frame"))

@@ -25,9 +25,7 @@ public struct GroupFormation: Hashable, Sendable {
   /// The newest member list heard of that lacks this replica's directory.
   package private(set) var existingGroup: GroupMembers?
 
-  public init(_ own: PeerHello) { self.init(own, waitsIfGroupExists: false) }
-
-  package init(_ own: PeerHello, waitsIfGroupExists: Bool) {
+  package init(_ own: PeerHello, waitsIfGroupExists: Bool = false) {
     precondition(own.group == nil, "node \(own.node.rawValue) has a group")
     self.own = own
     self.waitsIfGroupExists = waitsIfGroupExists || own.peers.isEmpty

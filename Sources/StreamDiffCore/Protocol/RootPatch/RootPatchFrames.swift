@@ -9,13 +9,6 @@ package struct RootPatchFrameWriter: Sendable {
 
   package init(after header: RootPatchHeader) { digest = SHA256.digest(header.encoded) }
 
-  package mutating func frame(plan: [UInt8], data: [UInt8], prefix: [UInt8], level: Int32) throws(CodecError)
-    -> [UInt8]
-  {
-    let packed = data.isEmpty ? [] : try Self.pack(data, prefix: prefix, level: level, abilities: []).bytes
-    return try frame(plan: plan, data: data, packedData: packed, level: level)
-  }
-
   /// Compresses the data of a frame that has some.
   package static func pack(_ data: [UInt8], prefix: [UInt8], level: Int32, abilities: PatchAbilities)
     throws(CodecError) -> DenseCodec.Frame

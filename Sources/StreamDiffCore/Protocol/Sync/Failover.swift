@@ -24,8 +24,6 @@ public struct Failover<Server: Hashable & Sendable>: Sendable {
     case giveUp
   }
 
-  /// Waits after rounds in which nobody responded: together about eight seconds, time for a server to restart.
-  public static var waits: [Duration] { Backoff.reconnect.steps }
   /// Time between two rounds while servers respond and none leads. An election takes about a second.
   public static var pollInterval: Duration { .milliseconds(100) }
   /// How long servers that respond may be without a leader.

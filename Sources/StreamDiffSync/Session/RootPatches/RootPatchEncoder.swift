@@ -2,14 +2,11 @@ package import StreamDiffCore
 
 /// Encodes the patch between two contents of a keyspace, one frame at a time. Calls block.
 package struct RootPatchEncoder {
-  /// Takes the next bytes of the patch, and the size of the new values in them. An error ends the encoding.
-  package typealias Write = (_ bytes: [UInt8], _ contentBytes: Int) throws -> Void
-
   /// The header or one frame of a patch.
-  struct Part: Sendable {
-    let bytes: [UInt8]
+  package struct Part: Sendable {
+    package let bytes: [UInt8]
     /// The size of the new values in it.
-    let contentBytes: Int
+    package let contentBytes: Int
     let isLast: Bool
   }
 
@@ -146,19 +143,13 @@ package struct RootPatchEncoder {
     return samples.scaled(toContent: builder.sampling?.content ?? 0)
   }
 
-  /// Encodes the patch whatever its size.
+  /// Encodes a patch that travels meanwhile.
   /// - Parameter level: zstd's level; by default `RootPatchPolicy` chooses it.
   /// - Returns: what a decoder of the patch needs.
-  @discardableResult
-  package func encode(level: Int32? = nil, write: @escaping Write) throws -> PatchAbilities {
-    try stream(level: level, onlyIfItPays: false) { try write($0.bytes, $0.contentBytes) }
-  }
-
-  /// Encodes a patch that travels meanwhile.
   /// - Throws: `Fallback.littleResemblance` with `onlyIfItPays`, if an estimate shows that the base saves little.
   @discardableResult
-  func stream(level: Int32? = nil, onlyIfItPays: Bool, write: @escaping (Part) throws -> Void) throws
-    -> PatchAbilities
+  package func stream(level: Int32? = nil, onlyIfItPays: Bool, write: @escaping (Part) throws -> Void)
+    throws -> PatchAbilities
   {
     try write(Part(bytes: header.encoded, contentBytes: 0, isLast: false))
     var fruitless: Int? = onlyIfItPays ? 0 : nil

@@ -66,14 +66,9 @@ public final class NDJSONSink: SyncSink {
   /// stays.
   ///
   /// - Throws: `FileError`, also for a link without a target.
-  public static func open(
-    _ path: String, rules: PullRules = PullRules(), meter: ScanMeter = ScanMeter()
-  ) async throws -> NDJSONSink {
-    try await open(path, rules: rules, meter: meter, bounds: SortBounds())
-  }
-
   package static func open(
-    _ path: String, rules: PullRules = PullRules(), meter: ScanMeter = ScanMeter(), bounds: SortBounds
+    _ path: String, rules: PullRules = PullRules(), meter: ScanMeter = ScanMeter(),
+    bounds: SortBounds = SortBounds()
   ) async throws -> NDJSONSink {
     let isStream = path == StandardStream.name
     let path = try await FileThreads.run { () throws(FileError) in isStream ? path : try target(of: path) }

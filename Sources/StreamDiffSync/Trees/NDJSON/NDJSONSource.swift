@@ -6,15 +6,9 @@ public struct NDJSONSource: SyncSource {
   private let entries: SortedEntries
 
   /// - Throws: a `FileError` that names the line and column of the first error.
-  public static func scan(
-    _ path: String, excluding exclusions: Exclusions = .none, meter: ScanMeter = ScanMeter()
-  ) async throws -> NDJSONSource {
-    try await scan(path, excluding: exclusions, meter: meter, bounds: SortBounds())
-  }
-
   package static func scan(
     _ path: String, excluding exclusions: Exclusions = .none, meter: ScanMeter = ScanMeter(),
-    bounds: SortBounds
+    bounds: SortBounds = SortBounds()
   ) async throws -> NDJSONSource {
     NDJSONSource(try await EntryFile(path: path, exclusions: exclusions, meter: meter, bounds: bounds).read())
   }

@@ -359,3 +359,12 @@ private struct Round {
     #expect(try EntryPatch.decode(fitted, from: large, limit: Limits.commandBytes) == operations.bytes)
   }
 }
+
+extension EntryPatch {
+  fileprivate static func decode(_ patch: [UInt8], from base: some EntryPatchBase, limit: Int) throws
+    -> [UInt8]
+  {
+    var baseRoom = maximumBaseBytes
+    return try decode(patch, from: base, limit: limit, baseRoom: &baseRoom)
+  }
+}

@@ -48,13 +48,13 @@ import Testing
   func restart() {
     var run = Run("A")
     while run.server != nil { run.fail(.unreachable) }
-    #expect(run.attempts.count == Failover<Character>.waits.count + 1)
+    #expect(run.attempts.count == Backoff.reconnect.steps.count + 1)
     #expect(.seconds(6)...(.seconds(10)) ~= run.now)
     run = Run("A")
     for progress in 1...500 as ClosedRange<UInt64> { run.fail(.broken, progress: progress) }
     #expect(run.server == "A" && run.now < .seconds(500) * 0.02 * 1.2)
     while run.server != nil { run.fail(.broken, progress: 3) }  // less than before is no progress
-    #expect(run.attempts.count == 500 + Failover<Character>.waits.count)
+    #expect(run.attempts.count == 500 + Backoff.reconnect.steps.count)
   }
 
   @Test("after progress no server counts as tried")

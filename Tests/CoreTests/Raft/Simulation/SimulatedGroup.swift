@@ -410,3 +410,9 @@ struct SimulatedGroup {
     for position in replicas.indices where replicas[position].core == nil { try start(position) }
   }
 }
+
+extension RaftCore {
+  mutating func propose(_ payloads: [[UInt8]]) -> EntryID? {
+    propose(encoded: payloads.map { EncodedCommand($0) })
+  }
+}

@@ -25,18 +25,11 @@ public struct DirectorySource: SyncSource {
   public let partialFiles: Int
 
   /// Reads everything in the directory that is not excluded.
-  ///
-  /// - Throws: a `FileError` where the directory itself cannot be read.
-  public static func scan(
-    _ path: String, excluding exclusions: Exclusions = .none, meter: ScanMeter = ScanMeter()
-  ) async throws -> DirectorySource {
-    try await scan(path, excluding: exclusions, isArchive: false, watched: nil, meter: meter)
-  }
-
   /// - Parameter watched: the tree that has the last scan of this directory.
+  /// - Throws: a `FileError` where the directory itself cannot be read.
   package static func scan(
-    _ path: String, excluding exclusions: Exclusions, isArchive: Bool, watched: WatchedTree?,
-    meter: ScanMeter = ScanMeter()
+    _ path: String, excluding exclusions: Exclusions = .none, isArchive: Bool = false,
+    watched: WatchedTree? = nil, meter: ScanMeter = ScanMeter()
   ) async throws -> DirectorySource {
     var options = ScanOptions(exclusions: exclusions, isArchive: isArchive, isSource: true)
     options.cache.watched = watched
