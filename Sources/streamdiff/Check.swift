@@ -131,13 +131,8 @@ struct Check: AsyncParsableCommand {
     var text = finding.path ?? ""
     if let offset = finding.offset { text += " at offset \(offset)" }
     if let keyspace = finding.keyspace { text += " keyspace \(keyspace)" }
-    if let key = finding.key { text += " key \"\(printable(key))\" (\(hex(key)))" }
+    if let key = finding.key { text += " key \"\(printable(key))\" (\(hexadecimal(key)))" }
     return "\(text): \(finding.detail)"
-  }
-
-  private static func hex(_ bytes: [UInt8]) -> String {
-    let digits = Array("0123456789abcdef".utf8)
-    return String(decoding: bytes.flatMap { [digits[Int($0 >> 4)], digits[Int($0 & 15)]] }, as: UTF8.self)
   }
 
   private static func json(_ report: CheckReport) -> JSON {
@@ -176,7 +171,7 @@ struct Check: AsyncParsableCommand {
       ("offset", finding.offset.map { .number($0) } ?? .null),
       ("keyspace", finding.keyspace.map { .string($0) } ?? .null),
       ("key", finding.key.map { .string(printable($0)) } ?? .null),
-      ("key_hex", finding.key.map { .string(hex($0)) } ?? .null), ("detail", .string(finding.detail)),
+      ("key_hex", finding.key.map { .string(hexadecimal($0)) } ?? .null), ("detail", .string(finding.detail)),
     ])
   }
 

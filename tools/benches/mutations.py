@@ -339,7 +339,8 @@ let package = Package(name: "mutant", targets: [
 ])
 """
     copied = [f"{CORE}/Raft", f"{CORE}/Base/Integrity/Digest.swift"]
-    copied += [f"{CORE}/Base/Units/{name}.swift" for name in ("BinaryFields", "Bytes", "Identifiers", "Limits", "SplitMix64", "Time")]
+    units = ("ASCII", "BinaryFields", "Bytes", "Identifiers", "Limits", "SplitMix64", "Time")
+    copied += [f"{CORE}/Base/Units/{name}.swift" for name in units]
     copied += ["Tests/CoreTests/Raft/Simulation", "Tests/CoreTests/SeededBytes.swift", "Tests/CoreTests/TestSize.swift"]
     build_options = ["--build-tests"]
     generated = {"Package.swift": package, f"{CORE}/EntryTrace.swift": "package struct EntryTrace: Hashable, Sendable {}\n"}

@@ -1,3 +1,5 @@
+import StreamDiffCore
+
 /// Percent-encoding (RFC 3986 §2.1), in the strict form that AWS signatures require.
 enum PercentEncoding {
   /// Encodes everything except the unreserved characters and those in `kept`.
@@ -9,7 +11,7 @@ enum PercentEncoding {
     let digits = Array("0123456789ABCDEF".utf8)
     var encoded: [UInt8] = []
     for byte in bytes {
-      if byte.isASCIIAlphanumeric || "-._~".utf8.contains(byte) || kept.utf8.contains(byte) {
+      if byte.isAlphanumeric || "-._~".utf8.contains(byte) || kept.utf8.contains(byte) {
         encoded.append(byte)
       } else {
         encoded += [UInt8(ascii: "%"), digits[Int(byte >> 4)], digits[Int(byte & 15)]]
@@ -22,22 +24,15 @@ enum PercentEncoding {
   static func decode(_ text: some Sequence<UInt8>) -> [UInt8]? {
     var decoded: [UInt8] = []
     var rest = text.makeIterator()
-    func digit() -> Int? { rest.next().flatMap { Character(Unicode.Scalar($0)).hexDigitValue } }
+    func digit() -> UInt8? { rest.next()?.hexDigitValue }
     while let byte = rest.next() {
       if byte == UInt8(ascii: "%") {
         guard let high = digit(), let low = digit() else { return nil }
-        decoded.append(UInt8(high << 4 | low))
+        decoded.append(high << 4 | low)
       } else {
         decoded.append(byte)
       }
     }
     return decoded
-  }
-}
-
-extension UInt8 {
-  var isASCIIAlphanumeric: Bool {
-    (UInt8(ascii: "0")...UInt8(ascii: "9")).contains(self)
-      || (UInt8(ascii: "a")...UInt8(ascii: "z")).contains(self | 0x20)
   }
 }

@@ -17,7 +17,7 @@ package struct RepositoryAddress: Hashable, Sendable, CustomStringConvertible {
   package init(_ text: String) throws(ClientFailure) {
     guard !text.isEmpty else { throw Self.invalid("is empty") }
     let bytes = Array(text.utf8)
-    let scheme = bytes.prefix { $0.isASCIIAlphanumeric || $0 == UInt8(ascii: "+") }
+    let scheme = bytes.prefix { $0.isAlphanumeric || $0 == UInt8(ascii: "+") }
     let name = String(decoding: scheme, as: UTF8.self).lowercased()
     guard bytes[scheme.endIndex...].starts(with: "://".utf8) else {
       if ["s3", "http", "https"].contains(name), bytes[scheme.endIndex...].starts(with: ":".utf8) {
@@ -89,7 +89,7 @@ package struct RepositoryAddress: Hashable, Sendable, CustomStringConvertible {
     }
     let host = authority.reversed().drop { $0 != UInt8(ascii: ":") }
     let hasPort = !host.isEmpty && authority.last != UInt8(ascii: "]")
-    guard !authority.isEmpty, authority.allSatisfy({ $0.isASCIIAlphanumeric || "-._:[]".utf8.contains($0) }),
+    guard !authority.isEmpty, authority.allSatisfy({ $0.isAlphanumeric || "-._:[]".utf8.contains($0) }),
       !hasPort
         || host.count > 1 && UInt16(String(decoding: authority.dropFirst(host.count), as: UTF8.self)) != nil
     else { throw invalid("has no valid host and port") }
@@ -106,8 +106,8 @@ package struct RepositoryAddress: Hashable, Sendable, CustomStringConvertible {
         "an S3 address is s3://BUCKET/PREFIX; put the server in AWS_ENDPOINT_URL, and credentials in "
           + "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
     }
-    guard authority.first?.isASCIIAlphanumeric == true, authority.count <= 255,
-      authority.allSatisfy({ $0.isASCIIAlphanumeric || "-._".utf8.contains($0) })
+    guard authority.first?.isAlphanumeric == true, authority.count <= 255,
+      authority.allSatisfy({ $0.isAlphanumeric || "-._".utf8.contains($0) })
     else { throw invalid("has no valid bucket name") }
     let prefix = trimmed(path.dropFirst())
     guard prefix.isEmpty || ObjectName.isValid(prefix) && printable(PathText.bytes(prefix)) == prefix else {

@@ -66,11 +66,7 @@ package struct StorageEnvironment: Sendable {
 
 extension ArraySlice<UInt8> {
   /// The bytes without ASCII white space at either end.
-  var trimmingSpace: Self {
-    var rest = drop(while: \.isASCIISpace)
-    while rest.last?.isASCIISpace == true { rest.removeLast() }
-    return rest
-  }
+  var trimmingSpace: Self { trimming(while: \.isASCIISpace) }
 }
 
 extension UInt8 {

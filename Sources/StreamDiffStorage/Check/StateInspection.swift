@@ -208,8 +208,6 @@ public enum StateInspection {
   }
 
   private static func hex(_ bytes: [UInt8]) -> String {
-    let digits = Array("0123456789abcdef".utf8)
-    let hex = bytes.prefix(64).flatMap { [digits[Int($0 >> 4)], digits[Int($0 & 15)]] }
-    return "\(String(decoding: hex, as: UTF8.self))\(bytes.count > 64 ? "…" : "") (hex)"
+    "\(hexadecimal(Array(bytes.prefix(64))))\(bytes.count > 64 ? "…" : "") (hex)"
   }
 }

@@ -28,12 +28,8 @@ public struct Digest: Hashable, Comparable, Sendable, CustomStringConvertible {
   public init?(hex: some StringProtocol) {
     var nibbles = [UInt8]()
     for character in hex.utf8 {
-      switch character {
-      case UInt8(ascii: "0")...UInt8(ascii: "9"): nibbles.append(character - UInt8(ascii: "0"))
-      case UInt8(ascii: "a")...UInt8(ascii: "f"): nibbles.append(character - UInt8(ascii: "a") + 10)
-      case UInt8(ascii: "A")...UInt8(ascii: "F"): nibbles.append(character - UInt8(ascii: "A") + 10)
-      default: return nil
-      }
+      guard let nibble = character.hexDigitValue else { return nil }
+      nibbles.append(nibble)
       guard nibbles.count <= 2 * Self.byteCount else { return nil }
     }
     guard nibbles.count == 2 * Self.byteCount else { return nil }
@@ -66,9 +62,5 @@ public struct Digest: Hashable, Comparable, Sendable, CustomStringConvertible {
   /// Digests are uniformly distributed: one word suffices for a hash table.
   public func hash(into hasher: inout Hasher) { hasher.combine(first) }
 
-  public var description: String {
-    let digits = Array("0123456789abcdef".utf8)
-    return String(
-      decoding: bytes.flatMap { [digits[Int($0 >> 4)], digits[Int($0 & 15)]] }, as: UTF8.self)
-  }
+  public var description: String { hexadecimal(bytes) }
 }

@@ -183,9 +183,5 @@ extension StringProtocol {
 
   var isHeaderValue: Bool { utf8.allSatisfy { (0x20...0x7e).contains($0) } }
 
-  var withoutOuterSpace: String {
-    var text = drop(while: \.isWhitespace)
-    while text.last?.isWhitespace == true { text = text.dropLast() }
-    return String(text)
-  }
+  var withoutOuterSpace: String { String(trimming(while: \.isWhitespace)) }
 }

@@ -43,9 +43,7 @@ package enum ConfigurationText {
 
   /// Removes the spaces at both ends.
   package static func trimmed(_ text: some StringProtocol) -> String {
-    var scalars = String(text).unicodeScalars.drop(while: isSpace)
-    while let last = scalars.last, isSpace(last) { scalars = scalars.dropLast() }
-    return String(String.UnicodeScalarView(scalars))
+    String(String.UnicodeScalarView(String(text).unicodeScalars.trimming(while: isSpace)))
   }
 
   /// Replaces each kind of space with an ASCII space.

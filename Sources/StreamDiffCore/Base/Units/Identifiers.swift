@@ -66,9 +66,7 @@ extension RandomID {
   }
 
   /// Hexadecimal.
-  public var description: String {
-    bytes.map { ($0 < 16 ? "0" : "") + String($0, radix: 16) }.joined()
-  }
+  public var description: String { hexadecimal(bytes) }
 }
 
 /// Identifies a sender's session across reconnects. The sender draws it.
@@ -132,13 +130,8 @@ public struct KeyspaceName: Hashable, Comparable, Sendable, CustomStringConverti
       return
     }
     guard text.utf8.count <= Self.maximumBytes else { return nil }
-    for byte in text.utf8 {
-      switch byte {
-      case UInt8(ascii: "a")...UInt8(ascii: "z"), UInt8(ascii: "A")...UInt8(ascii: "Z"),
-        UInt8(ascii: "0")...UInt8(ascii: "9"), UInt8(ascii: "."), UInt8(ascii: "_"), UInt8(ascii: "-"):
-        continue
-      default: return nil
-      }
+    for byte in text.utf8 where !byte.isAlphanumeric {
+      guard "._-".utf8.contains(byte) else { return nil }
     }
     description = text
   }

@@ -27,7 +27,4 @@ private func firstScalar(of bytes: ArraySlice<UInt8>) -> (Unicode.Scalar, length
   return (Unicode.UTF8.decode(encoded), encoded.count)
 }
 
-private func escaped(_ byte: UInt8) -> String {
-  let digits = Array("0123456789abcdef")
-  return "\\x\(digits[Int(byte >> 4)])\(digits[Int(byte & 15)])"
-}
+private func escaped(_ byte: UInt8) -> String { "\\x\(hexadecimal([byte]))" }

@@ -128,10 +128,7 @@ package struct AccessToken: Hashable, Sendable {
   }
 
   private static func isDigit(_ byte: UInt8) -> Bool {
-    switch Unicode.Scalar(byte) {
-    case "A"..."Z", "a"..."z", "0"..."9", "+", "/": true
-    default: false
-    }
+    byte.isAlphanumeric || byte == UInt8(ascii: "+") || byte == UInt8(ascii: "/")
   }
 }
 

@@ -40,7 +40,7 @@ package struct RolesFile: Hashable, Sendable {
 
   package init(_ bytes: [UInt8]) throws(Problem) {
     for (number, line) in zip(1..., try ConfigurationText.lines(of: bytes)) {
-      let content = trimmed(Array(ConfigurationText.withPlainSpaces(line).utf8)[...])
+      let content = Array(ConfigurationText.withPlainSpaces(line).utf8)[...].trimming(while: isBlank)
       guard content.allSatisfy({ $0 >= 0x20 }) else {
         throw Problem(line: number, detail: "this is not text; save the file as UTF-8")
       }
@@ -146,17 +146,17 @@ package struct RolesFile: Hashable, Sendable {
   private static func patterns(_ text: ArraySlice<UInt8>, line: Int) throws(Problem) -> [NamePattern] {
     let quote = UInt8(ascii: "\"")
     var patterns: [NamePattern] = []
-    var rest = trimmed(text)
+    var rest = text.trimming(while: isBlank)
     while true {
       let name: ArraySlice<UInt8>
       let isQuoted = rest.first == quote
       if isQuoted {
         name = rest.dropFirst().prefix { $0 != quote }
         guard name.count + 2 <= rest.count else { throw Problem(line: line, detail: "a quote is not closed") }
-        rest = trimmed(rest.dropFirst(name.count + 2))
+        rest = rest.dropFirst(name.count + 2).trimming(while: isBlank)
       } else {
         name = rest.prefix { !isBlank($0) && !",#\"'".utf8.contains($0) }
-        rest = trimmed(rest.dropFirst(name.count))
+        rest = rest.dropFirst(name.count).trimming(while: isBlank)
       }
       guard isQuoted || rest.first != UInt8(ascii: "'") else {
         throw Problem(line: line, detail: "put double quotes around a name, not single quotes")
@@ -167,15 +167,9 @@ package struct RolesFile: Hashable, Sendable {
         throw Problem(
           line: line, detail: "separate names with commas, and put double quotes around a name with spaces")
       }
-      rest = trimmed(rest.dropFirst())
+      rest = rest.dropFirst().trimming(while: isBlank)
     }
   }
 }
 
 private func isBlank(_ byte: UInt8) -> Bool { byte == UInt8(ascii: " ") }
-
-private func trimmed(_ text: ArraySlice<UInt8>) -> ArraySlice<UInt8> {
-  var text = text.drop(while: isBlank)
-  while let last = text.last, isBlank(last) { text = text.dropLast() }
-  return text
-}

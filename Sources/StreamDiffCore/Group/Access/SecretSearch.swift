@@ -127,7 +127,7 @@ package final class SecretSearch: Sendable {
       } else if byte == pattern.bytes[offset] {
         offset += step
         gap = 0
-      } else if pattern.isText, !isAlphanumeric(byte) {
+      } else if pattern.isText, !byte.isAlphanumeric {
         gap += 1
       } else {
         return false
@@ -140,13 +140,6 @@ package final class SecretSearch: Sendable {
   private static func byte(at position: Int, of bytes: RawSpan) -> UInt8? {
     guard bytes.byteOffsets.contains(position) else { return nil }
     return unsafe bytes.unsafeLoad(fromByteOffset: position, as: UInt8.self)
-  }
-
-  private static func isAlphanumeric(_ byte: UInt8) -> Bool {
-    switch Unicode.Scalar(byte) {
-    case "A"..."Z", "a"..."z", "0"..."9": true
-    default: false
-    }
   }
 
   // MARK: Spellings

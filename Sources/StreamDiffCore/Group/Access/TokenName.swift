@@ -78,12 +78,7 @@ package struct TokenName: Hashable, Sendable, CustomStringConvertible {
 
   package static func isLabel(_ text: String) -> Bool {
     (1...labelBytes).contains(text.utf8.count)
-      && text.utf8.allSatisfy { byte in
-        switch Unicode.Scalar(byte) {
-        case "A"..."Z", "a"..."z", "0"..."9", ".", "_", "-", "@": true
-        default: false
-        }
-      }
+      && text.utf8.allSatisfy { $0.isAlphanumeric || "._-@".utf8.contains($0) }
   }
 
   /// Whether the name stands for all invitations of a node.

@@ -28,7 +28,7 @@ enum PathKinship: Hashable, Sendable {
   private static func pathExtension(of name: ArraySlice<UInt8>) -> ArraySlice<UInt8>? {
     guard let dot = name.dropFirst().lastIndex(of: UInt8(ascii: ".")) else { return nil }
     let suffix = name[dot...]
-    return suffix.dropFirst().first.map(isLetter) == true ? suffix : nil
+    return suffix.dropFirst().first?.isLetter == true ? suffix : nil
   }
 
   private static func withoutVersions(_ path: [UInt8]) -> [UInt8] {
@@ -45,7 +45,7 @@ enum PathKinship: Hashable, Sendable {
   /// Measures the qualifier that follows a number in a stem, with its own number.
   private static func qualifierLength(at text: ArraySlice<UInt8>) -> Int? {
     let afterSeparator = dropSeparator(text)
-    let word = afterSeparator.prefix(while: isLetter)
+    let word = afterSeparator.prefix(while: \.isLetter)
     // After a separator, one letter may be an extension.
     let isLetterOfVersion = word.count == 1 && afterSeparator.count == text.count
     guard isLetterOfVersion || qualifiers.contains(String(decoding: word, as: UTF8.self).lowercased()) else {
@@ -59,9 +59,5 @@ enum PathKinship: Hashable, Sendable {
 
   private static func dropSeparator(_ text: ArraySlice<UInt8>) -> ArraySlice<UInt8> {
     text.first.map(separators.contains) == true ? text.dropFirst() : text
-  }
-
-  private static func isLetter(_ byte: UInt8) -> Bool {
-    (UInt8(ascii: "a")...UInt8(ascii: "z")).contains(byte | 0x20)
   }
 }

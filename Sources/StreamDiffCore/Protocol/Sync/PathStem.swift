@@ -55,7 +55,7 @@ package enum PathStem: Int, CaseIterable, Comparable, Sendable {
   private func isHash(_ word: ArraySlice<UInt8>, followsHash: Bool) -> Bool {
     if self == .allHashes, word.count >= Self.longHashLength, Self.looksRandom(word) { return true }
     let shortest = followsHash ? 4 : word.contains(where: \.isDigit) ? 5 : 6
-    return self >= .hexHashes && word.count >= shortest && word.allSatisfy(\.isHexDigit)
+    return self >= .hexHashes && word.count >= shortest && word.allSatisfy { $0.hexDigitValue != nil }
   }
 
   /// Finds a hash in base64url, which may itself contain `-` and `_`.
@@ -90,10 +90,5 @@ package enum PathStem: Int, CaseIterable, Comparable, Sendable {
 }
 
 extension UInt8 {
-  fileprivate var isDigit: Bool { self >= UInt8(ascii: "0") && self <= UInt8(ascii: "9") }
-  fileprivate var isUppercase: Bool { self >= UInt8(ascii: "A") && self <= UInt8(ascii: "Z") }
-  fileprivate var isLowercase: Bool { self >= UInt8(ascii: "a") && self <= UInt8(ascii: "z") }
-  fileprivate var isAlphanumeric: Bool { isDigit || isUppercase || isLowercase }
-  fileprivate var isHexDigit: Bool { isDigit || isAlphanumeric && self | 0x20 <= UInt8(ascii: "f") }
   fileprivate var isJoiner: Bool { self == UInt8(ascii: "-") || self == UInt8(ascii: "_") }
 }

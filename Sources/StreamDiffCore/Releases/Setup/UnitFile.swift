@@ -167,9 +167,5 @@ extension UInt8 {
 }
 
 extension ArraySlice<UInt8> {
-  fileprivate var trimmed: Self {
-    var rest = drop(while: \.isSpaceOrTab)
-    while rest.last?.isSpaceOrTab == true { rest.removeLast() }
-    return rest
-  }
+  fileprivate var trimmed: Self { trimming(while: \.isSpaceOrTab) }
 }

@@ -35,8 +35,8 @@ public struct VersionTag: Hashable, Comparable, Sendable, CustomStringConvertibl
   /// - Returns: `nil` if the text breaks `rule`.
   public init?(_ text: String) {
     let bytes = text.utf8
-    guard let first = bytes.first, bytes.count <= Self.maximumBytes, first.isLetter || first.isDigit,
-      bytes.allSatisfy({ $0.isLetter || $0.isDigit || "._-+/".utf8.contains($0) })
+    guard let first = bytes.first, bytes.count <= Self.maximumBytes, first.isAlphanumeric,
+      bytes.allSatisfy({ $0.isAlphanumeric || "._-+/".utf8.contains($0) })
     else { return nil }
     let digits = bytes.dropFirst("vV".utf8.contains(first) ? 1 : 0)
     guard digits.isEmpty || !digits.allSatisfy(\.isDigit) else { return nil }
@@ -81,9 +81,4 @@ public enum VersionSelector: Hashable, Sendable, CustomStringConvertible {
     case .tag(let tag): tag.description
     }
   }
-}
-
-extension UInt8 {
-  fileprivate var isDigit: Bool { UInt8(ascii: "0")...UInt8(ascii: "9") ~= self }
-  fileprivate var isLetter: Bool { UInt8(ascii: "a")...UInt8(ascii: "z") ~= self | 0x20 }
 }

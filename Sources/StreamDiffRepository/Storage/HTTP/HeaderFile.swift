@@ -23,7 +23,7 @@ package struct HeaderFile: Equatable, Sendable, CustomStringConvertible {
     for (number, line) in zip(1..., text.split(separator: 0x0a, omittingEmptySubsequences: false)) {
       let line = line.trimmingSpace
       if line.isEmpty || line.first == UInt8(ascii: "#") { continue }
-      let name = line.prefix { $0.isASCIIAlphanumeric || "-_.".utf8.contains($0) }
+      let name = line.prefix { $0.isAlphanumeric || "-_.".utf8.contains($0) }
       let value = line.dropFirst(name.count + 1).trimmingSpace
       guard !name.isEmpty, line.dropFirst(name.count).first == UInt8(ascii: ":"), !value.isEmpty,
         value.allSatisfy({ (0x20...0x7e).contains($0) })

@@ -164,7 +164,7 @@ package struct AWSSettings: Equatable {
   /// A region becomes part of a host name and of the signature's scope.
   static func isRegion(_ text: String) -> Bool {
     (1...64).contains(text.utf8.count)
-      && text.utf8.allSatisfy { $0.isASCIIAlphanumeric || "-_".utf8.contains($0) }
+      && text.utf8.allSatisfy { $0.isAlphanumeric || "-_".utf8.contains($0) }
   }
 
   private static func credentials(in source: String, _ value: (String) -> String?) throws -> AWSCredentials? {

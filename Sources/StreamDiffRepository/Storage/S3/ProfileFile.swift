@@ -1,3 +1,5 @@
+import StreamDiffCore
+
 /// An AWS `credentials` or `config` file. Lines that are not understood are ignored, since other programs share the file.
 ///
 ///     [profile backup]
@@ -59,7 +61,7 @@ package struct ProfileFile: Equatable {
 
   /// - Returns: `nil` if the line is a setting or a section, which this parser accepts at any indentation.
   private static func continuing(_ key: String, _ value: String?, with line: ArraySlice<UInt8>) -> String? {
-    let word = line.prefix { $0.isASCIIAlphanumeric || $0 == UInt8(ascii: "_") }
+    let word = line.prefix { $0.isAlphanumeric || $0 == UInt8(ascii: "_") }
     let rest = line.dropFirst(word.count).trimmingSpace
     // Base64 may end with "=".
     let isSetting =

@@ -1,3 +1,5 @@
+import StreamDiffCore
+
 /// Reads the part of XML that S3 responses use: elements, text and character references. It skips attributes, and rejects
 /// document types, so that no entity can expand.
 enum XMLScanner {
@@ -21,7 +23,7 @@ enum XMLScanner {
       if tag.first == UInt8(ascii: "?"), open.isEmpty { continue }
       let isEnd = tag.first == UInt8(ascii: "/")
       let nameBytes = tag.dropFirst(isEnd ? 1 : 0).prefix { !$0.isASCIISpace && $0 != UInt8(ascii: "/") }
-      guard nameBytes.first?.isASCIIAlphanumeric == true, nameBytes.count <= longestName else { return false }
+      guard nameBytes.first?.isAlphanumeric == true, nameBytes.count <= longestName else { return false }
       let name = String(decoding: nameBytes, as: UTF8.self)
       if !isEnd {
         guard open.count < deepestLevel, !open.isEmpty || name == root else { return false }

@@ -142,21 +142,12 @@ struct JSONScanner {
     var number: UInt32 = 0
     for _ in 0..<4 {
       offset += 1
-      guard offset < line.count, let digit = Self.hexDigit(line[offset]) else {
+      guard offset < line.count, let digit = line[offset].hexDigitValue else {
         throw problem("expected four hex digits after \\u")
       }
-      number = number << 4 | digit
+      number = number << 4 | UInt32(digit)
     }
     return number
-  }
-
-  private static func hexDigit(_ byte: UInt8) -> UInt32? {
-    switch byte {
-    case UInt8(ascii: "0")...UInt8(ascii: "9"): UInt32(byte - UInt8(ascii: "0"))
-    case UInt8(ascii: "a")...UInt8(ascii: "f"): UInt32(byte - UInt8(ascii: "a") + 10)
-    case UInt8(ascii: "A")...UInt8(ascii: "F"): UInt32(byte - UInt8(ascii: "A") + 10)
-    default: nil
-    }
   }
 
   // MARK: Values of any type

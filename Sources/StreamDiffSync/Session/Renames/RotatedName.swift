@@ -1,3 +1,5 @@
+import StreamDiffCore
+
 /// The names that logrotate and logging libraries give to a file when they rotate it.
 ///
 /// A small file that grew before its rotation, or a compressed one, shares no piece with its old version. Only its name shows
@@ -14,7 +16,7 @@ enum RotatedName {
     var origins: [[UInt8]] = []
     for cut in path.indices.dropFirst(start + 1) where separators.contains(path[cut]) {
       let rest = path[(cut + 1)...]
-      let isNumbered = rest.first.map { (UInt8(ascii: "0")...UInt8(ascii: "9")).contains($0) } == true
+      let isNumbered = rest.first?.isDigit == true
       guard isNumbered || rest.elementsEqual("old".utf8) else { continue }
       origins.append(Array(path[..<cut]))
       if let suffix, suffix > cut { origins.append(Array(path[..<cut] + path[suffix...])) }
