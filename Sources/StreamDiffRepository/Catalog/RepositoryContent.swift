@@ -27,10 +27,7 @@ package struct RepositoryContent: SyncSource, DeltaBase {
     values = ValueReader(merged.readers)
   }
 
-  package var index: LogIndex { .zero }
-  package var position: KeyspacePosition {
-    KeyspacePosition(root: tree.root, entries: tree.count, bytes: tree.bytes)
-  }
+  package var position: KeyspacePosition { tree.position }
   /// The base first.
   package var layers: [RepositoryManifest.Layer] { merged.readers.map(\.layer) }
   package var readers: [LayerReader] { merged.readers }

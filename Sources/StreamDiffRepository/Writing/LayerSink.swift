@@ -71,7 +71,6 @@ final class LayerSink: SyncSink {
 struct RecordsOnly: SyncContent {
   let content: RepositoryContent
 
-  var index: LogIndex { .zero }
   var tree: MerkleTree { content.tree }
 
   func readRecords(from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord])

@@ -14,8 +14,6 @@ struct RocksDBContent: SyncSource, DigestReader {
   /// Entries that a keyspace cannot hold, with the reason.
   var skipped: [[UInt8]: String] = [:]
 
-  var index: LogIndex { .zero }
-
   mutating func forEachRecord(
     from lower: [UInt8], to upper: [UInt8]?, _ body: (Span<UInt8>, Digest, Int) -> Void
   ) throws(StorageError) {

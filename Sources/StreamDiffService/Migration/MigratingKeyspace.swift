@@ -112,9 +112,7 @@ struct MigratingKeyspace: Sendable {
 
   /// The applied state, with the keyspace's tree up to date.
   func content() async throws -> ReplicaContent {
-    let view: StateView = try await withCheckedThrowingContinuation { continuation in
-      replica.refreshedView(of: name) { continuation.resume(with: $0) }
-    }
+    let view: StateView = try await replica.appliedView(refreshing: name)
     return try ReplicaContent(view, keyspace: name)
   }
 

@@ -20,9 +20,7 @@ struct CopyService: Sendable {
 
   @Sendable private func copy(_ stream: ServerStream) async throws {
     do {
-      guard let bytes = try await stream.next() else {
-        throw GRPCStatus(.invalidArgument, "the stream ended without a request")
-      }
+      let bytes = try await stream.request()
       let request = try CopyRequest(decoding: bytes)
       let isNew = request.mark == .zero
       let (marked, isJudged) = isNew ? try await target() : (try replica.marked(request.mark), true)
@@ -70,9 +68,7 @@ struct CopyService: Sendable {
   }
 
   private func keepAppliedState() async throws -> MarkedViews.Marked {
-    let view = try await withCheckedThrowingContinuation { continuation in
-      replica.refreshedView(of: nil) { continuation.resume(with: $0) }
-    }
+    let view = try await replica.appliedView(refreshing: nil)
     let marked = MarkedViews.Marked(root: try await pool.run { try view.groupRoot() }, view: view)
     replica.add(marked)
     return marked

@@ -1,9 +1,6 @@
-import CLinux
-import Glibc
 import NIOCore
 import StreamDiffCore
 import StreamDiffStorage
-import SwiftOverlayShims  // a debug build may take it for the origin of timespec and stat
 
 /// An optional file in the data directory whose content has ages, which keep growing while the server is down.
 ///
@@ -14,12 +11,6 @@ struct DatedFile: Sendable {
   let path: String
   let files: any FileSystem
 
-  static var unixMilliseconds: UInt64 {
-    var time = timespec()
-    clock_gettime(CLOCK_REALTIME, &time)
-    return UInt64(clamping: time.tv_sec * 1000 + time.tv_nsec / 1_000_000)
-  }
-
   /// Blocks.
   /// - Returns: `nil` if there is no file.
   func read(limit: Int) throws -> (content: ByteBuffer, age: Duration)? {
@@ -28,13 +19,13 @@ struct DatedFile: Sendable {
     guard let saved: UInt64 = buffer.readInteger(endianness: .little) else {
       throw StorageError(.damaged, path: path, "the checksum does not match")
     }
-    let clock = Self.unixMilliseconds
+    let clock = UnixTime.milliseconds
     return (buffer, .milliseconds(clock - min(saved, clock)))
   }
 
   /// Blocks.
   func write(_ content: ByteBuffer) throws {
-    let dated = [UInt8](littleEndian: Self.unixMilliseconds) + content.readableBytesView
+    let dated = [UInt8](littleEndian: UnixTime.milliseconds) + content.readableBytesView
     try files.replaceFile(path, with: ChecksumPlace.first.adding(to: dated))
   }
 }

@@ -48,9 +48,7 @@ final class DraftWriter: Sendable {
   /// The state with every applied run. It needs neither a log entry nor another member: if the session has lost its
   /// draft meanwhile, `publish` fails.
   func view() async throws -> StateView {
-    try await withCheckedThrowingContinuation { continuation in
-      replica.refreshedView(of: keyspace) { continuation.resume(with: $0) }
-    }
+    try await replica.appliedView(refreshing: keyspace)
   }
 
   /// The stored entries, for a round that compares and changes them.

@@ -134,9 +134,7 @@ final class PushMarker: Sendable {
 
   /// The root after this session's batches. It needs no other member, and leaves the tree refreshed for the seal.
   private func currentRoot() async throws -> Digest {
-    let view = try await withCheckedThrowingContinuation { continuation in
-      replica.refreshedView(of: keyspace) { continuation.resume(with: $0) }
-    }
+    let view = try await replica.appliedView(refreshing: keyspace)
     return try ReplicaContent(view, keyspace: keyspace).tree.root
   }
 }

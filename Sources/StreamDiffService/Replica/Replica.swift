@@ -359,7 +359,12 @@ public final class Replica: Sendable {
 
   public func refreshedView(of keyspace: KeyspaceName?) async throws -> StateView {
     try await waitUntilCurrent()
-    return try await withCheckedThrowingContinuation { continuation in
+    return try await appliedView(refreshing: keyspace)
+  }
+
+  /// Like `refreshedView(of:)`, but does not wait until the replica is current.
+  func appliedView(refreshing keyspace: KeyspaceName?) async throws -> StateView {
+    try await withCheckedThrowingContinuation { continuation in
       refreshedView(of: keyspace) { continuation.resume(with: $0) }
     }
   }

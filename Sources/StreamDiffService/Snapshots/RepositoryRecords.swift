@@ -48,7 +48,7 @@ final class RepositoryRecords: SharedBackups {
   }
 
   func report(_ backup: RepositoryBackup) async throws(GRPCStatus) {
-    guard change({ $0.report(backup, now: now, clock: DatedFile.unixMilliseconds) }) else {
+    guard change({ $0.report(backup, now: now, clock: UnixTime.milliseconds) }) else {
       throw GRPCStatus(
         .resourceExhausted,
         "the status lists \(RepositoryLedger.maximumRepositories) repositories, which is the limit: "
@@ -58,7 +58,7 @@ final class RepositoryRecords: SharedBackups {
   }
 
   func forget(_ repository: String) async throws(GRPCStatus) {
-    guard change({ $0.forget(repository, clock: DatedFile.unixMilliseconds) }) else {
+    guard change({ $0.forget(repository, clock: UnixTime.milliseconds) }) else {
       throw GRPCStatus(
         .notFound, "no backup to \(repository) is known: name a repository as `streamdiff status` shows it")
     }

@@ -12,10 +12,7 @@ package struct ChangedContent: SyncContent {
 
   package init(_ base: any SyncContent) { (self.base, tree) = (base, base.tree) }
 
-  package var index: LogIndex { .zero }
-  package var position: KeyspacePosition {
-    KeyspacePosition(root: tree.root, entries: tree.count, bytes: tree.bytes)
-  }
+  package var position: KeyspacePosition { tree.position }
 
   /// - Parameter added: in any order. The first change of a key counts.
   package func applying(_ added: [DigestChange]) throws -> ChangedContent {

@@ -22,6 +22,7 @@ public protocol SyncContent: Sendable {
 }
 
 extension SyncContent {
+  public var index: LogIndex { .zero }
   public var pushState: PushState { .unknown }
   public var deadlines: (any SyncSource)? { nil }
 

@@ -125,6 +125,14 @@ public final class ServerStream: Sendable {
   /// The handler's task is cancelled as well, so that what reaches its end first may be a `CancellationError`.
   public var ending: RPCError? { pipe.ending }
 
+  /// The next message, which the client must send.
+  package func request() async throws -> ByteBuffer {
+    guard let bytes = try await next() else {
+      throw GRPCStatus(.invalidArgument, "the stream ended without a request")
+    }
+    return bytes
+  }
+
   /// Sets the response's head, which leaves with the first message.
   package func setInitialMetadata(_ metadata: Metadata) {
     opening.withLock { $0?.head = metadata }
@@ -158,6 +166,12 @@ public final class ServerStream: Sendable {
 
   /// Returns when the server drains. A handler that only waits for its client ends then.
   public func untilDraining() async throws(CancellationError) { try await server.open.untilDraining() }
+
+  /// Throws `shuttingDown` when the server drains.
+  package func failWhenDraining() async throws -> Never {
+    try await untilDraining()
+    throw Self.shuttingDown
+  }
 
   /// Runs `body`, which does nothing but respond to its client: when the server drains, `next` still returns the
   /// messages that have arrived, and then throws UNAVAILABLE.

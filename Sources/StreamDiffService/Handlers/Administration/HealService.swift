@@ -19,7 +19,7 @@ struct HealService: Sendable {
 
   @Sendable private func heal(_ stream: ServerStream) async throws {
     do {
-      let request = try await Self.request(on: stream)
+      let request = try HealRequest(decoding: await stream.request())
       let name = try KeyValueService.keyspace(request.keyspace)
       // The push that asks for this has reached the leader, perhaps through a relay. Any member compares a version.
       if request.isKnownOnly, VersionRead(stream.metadata) == nil { try await replica.waitForLeader() }
@@ -73,7 +73,7 @@ struct HealService: Sendable {
         var response = progress
         response.damaged = asked.map { HealResponse.Entry(key: $0.entry.key, digest: $0.entry.digest) }
         try await stream.send(response.encode())
-        let answer = try await Self.request(on: stream)
+        let answer = try HealRequest(decoding: await stream.request())
         let (healed, remaining) = try await pool.run { try store(answer.values, for: asked) }
         progress.healed += healed
         progress.remaining += remaining.count
@@ -144,12 +144,5 @@ struct HealService: Sendable {
     }
     found.removeFirst(taken.count)
     return Array(taken)
-  }
-
-  private static func request(on stream: ServerStream) async throws -> HealRequest {
-    guard let bytes = try await stream.next() else {
-      throw GRPCStatus(.invalidArgument, "the stream ended without a request")
-    }
-    return try HealRequest(decoding: bytes)
   }
 }

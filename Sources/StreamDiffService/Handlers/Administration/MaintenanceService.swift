@@ -100,9 +100,7 @@ struct MaintenanceService: Sendable {
 
   @Sendable private func compact(_ stream: ServerStream) async throws {
     do {
-      guard let bytes = try await stream.next() else {
-        throw GRPCStatus(.invalidArgument, "the stream ended without a request")
-      }
+      let bytes = try await stream.request()
       _ = try CompactRequest(decoding: bytes)
       let before = stateBytes + Int(StateFiles(of: replica.store)?.bufferedBytes ?? 0)
       let result = AsyncCondition<Result<Void, ReplicaError>?>(nil)
@@ -116,10 +114,7 @@ struct MaintenanceService: Sendable {
             try await stream.send(report(before: before).encode())
           }
         }
-        group.addTask {
-          try await stream.untilDraining()
-          throw ServerStream.shuttingDown
-        }
+        group.addTask { try await stream.failWhenDraining() }
         try await group.next()
       }
       var last = report(before: before)

@@ -20,17 +20,12 @@ struct ScrubService: Sendable {
 
   @Sendable private func scrub(_ stream: ServerStream) async throws {
     do {
-      guard let bytes = try await stream.next() else {
-        throw GRPCStatus(.invalidArgument, "the stream ended without a request")
-      }
+      let bytes = try await stream.request()
       _ = try ScrubRequest(decoding: bytes)
       try await withThrowingTaskGroup(of: Void.self) { group in
         defer { group.cancelAll() }
         group.addTask { try await run(stream) }
-        group.addTask {
-          try await stream.untilDraining()
-          throw ServerStream.shuttingDown
-        }
+        group.addTask { try await stream.failWhenDraining() }
         try await group.next()
       }
     } catch {

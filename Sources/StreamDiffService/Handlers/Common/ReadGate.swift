@@ -122,9 +122,7 @@ final class ReadGate: Sendable {
 
   /// The applied state with up-to-date trees, for a read that has been admitted.
   func refreshedView(for read: ReadCall) async throws -> StateView {
-    let view: StateView = try await withCheckedThrowingContinuation { continuation in
-      replica.refreshedView(of: read.keyspace) { continuation.resume(with: $0) }
-    }
+    let view: StateView = try await replica.appliedView(refreshing: read.keyspace)
     if let reason = replica.health.readRefusal { throw reason }
     return view
   }

@@ -118,9 +118,7 @@ struct FileService: Sendable {
       .deadlineExceeded, "no message could leave for \(SessionLimits.scanPage): continue with another call")
     do {
       try await timeout.run(limit: SessionLimits.scanPage, timeout: status, on: stream) {
-        guard let bytes = try await stream.next() else {
-          throw GRPCStatus(.invalidArgument, "the stream ended without a request")
-        }
+        let bytes = try await stream.request()
         let request = try Request(decoding: bytes)
         let call = try FileCall(request, stream.metadata, from: stream.peer, keyValue)
         let source: ReadPolicy.Source

@@ -45,9 +45,7 @@ struct ExportService: Sendable {
     let status = GRPCStatus(.deadlineExceeded, "the export made no progress for \(SessionLimits.idle)")
     do {
       try await timeout.run(limit: SessionLimits.idle, timeout: status, on: stream) {
-        guard let bytes = try await stream.next() else {
-          throw GRPCStatus(.invalidArgument, "the stream ended without a request")
-        }
+        let bytes = try await stream.request()
         let request = try ExportRequest(decoding: bytes)
         if let read = try await keeper.read(stream.metadata, by: stream.peer, on: replica) {
           return try await read.run(progress: timeout) {

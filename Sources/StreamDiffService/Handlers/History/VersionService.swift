@@ -94,7 +94,7 @@ struct VersionService: Sendable {
     let status = GRPCStatus(.deadlineExceeded, "no page could leave for \(SessionLimits.scanPage)")
     do {
       try await timeout.run(limit: SessionLimits.scanPage, timeout: status, on: stream) {
-        let request = try DiffRequest(decoding: await Self.request(of: stream))
+        let request = try DiffRequest(decoding: await stream.request())
         guard request.after.count <= Limits.keyBytes else {
           throw GRPCStatus(.invalidArgument, "after is a key of at most \(Limits.keyBytes) bytes")
         }
@@ -272,7 +272,7 @@ struct VersionService: Sendable {
   }
 
   private func run(_ change: @escaping Change, for stream: ServerStream, warnsOfDamage: Bool) async throws {
-    var request = try VersionRequest(decoding: await Self.request(of: stream))
+    var request = try VersionRequest(decoding: await stream.request())
     if request.writer.isEmpty { request.writer = stream.peer }
     request.writer = WriterText.client(claiming: request.writer, verifiedAs: stream.caller.identity)
     let name = try KeyValueService.keyspace(request.keyspace)
@@ -290,10 +290,7 @@ struct VersionService: Sendable {
           try await stream.send(VersionChangeResponse(currentLog(of: name)).encode())
         }
       }
-      group.addTask {
-        try await stream.untilDraining()
-        throw ServerStream.shuttingDown
-      }
+      group.addTask { try await stream.failWhenDraining() }
       guard let outcome = try await group.next() else { throw CancellationError() }
       return outcome
     }
@@ -327,13 +324,6 @@ struct VersionService: Sendable {
       }
     }
     return history.log(writer: writer)
-  }
-
-  private static func request(of stream: ServerStream) async throws -> ByteBuffer {
-    guard let bytes = try await stream.next() else {
-      throw GRPCStatus(.invalidArgument, "the stream ended without a request")
-    }
-    return bytes
   }
 
   static func note(of request: VersionRequest) throws(GRPCStatus) -> VersionNote {

@@ -25,10 +25,7 @@ struct WatchService: Sendable {
       try await withThrowingTaskGroup(of: Void.self) { group in
         defer { group.cancelAll() }
         group.addTask(executorPreference: background) { try await serve(stream) }
-        group.addTask {
-          try await stream.untilDraining()
-          throw ServerStream.shuttingDown
-        }
+        group.addTask { try await stream.failWhenDraining() }
         try await group.next()
       }
     } catch {

@@ -90,10 +90,7 @@ struct RolloutService: Sendable {
     try await withThrowingTaskGroup(of: Void.self) { [store = survey.store] group in
       defer { group.cancelAll() }
       group.addTask { try await store.waitForRetry(after: request.report, of: machine) }
-      group.addTask {
-        try await stream.untilDraining()
-        throw ServerStream.shuttingDown
-      }
+      group.addTask { try await stream.failWhenDraining() }
       try await group.next()
     }
   }
@@ -121,9 +118,7 @@ struct RolloutService: Sendable {
     -> RPCHandler
   {
     .stream { stream in
-      guard let request = try await stream.next() else {
-        throw GRPCStatus(.invalidArgument, "the stream ended without a request")
-      }
+      let request = try await stream.request()
       do { try await body(request, stream) } catch { throw RPCError(mapping: error) }
     }
   }

@@ -34,9 +34,7 @@ struct PeerPatchService: Sendable {
 
   @Sendable private func serve(_ stream: ServerStream) async throws {
     do {
-      guard let bytes = try await stream.next() else {
-        throw GRPCStatus(.invalidArgument, "the stream ended without a request")
-      }
+      let bytes = try await stream.request()
       let patch = try await find(PatchRequest(decoding: bytes)) { prospect, steps in
         // A member that no longer leads may be fetching this patch itself.
         guard replica.redirect == nil else { throw Fallback.unknownBase }

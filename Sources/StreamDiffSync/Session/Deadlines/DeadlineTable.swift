@@ -19,7 +19,6 @@ package struct DeadlineTable: SyncSource {
     tree = builder.finish()
   }
 
-  package var index: LogIndex { .zero }
   package var count: Int { sorted.count }
   package subscript(key: [UInt8]) -> KeyDeadline? { byKey[key] }
 

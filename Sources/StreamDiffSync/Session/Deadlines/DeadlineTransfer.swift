@@ -132,7 +132,6 @@ extension SyncReport {
 /// An empty source whose hello announces deadlines.
 private struct OnlyDeadlines: SyncSource {
   let deadlines: (any SyncSource)?
-  var index: LogIndex { .zero }
   var tree: MerkleTree { MerkleTree() }
 
   func readRecords(from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord]) {}

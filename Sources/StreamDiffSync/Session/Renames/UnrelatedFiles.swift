@@ -104,6 +104,16 @@ struct UnrelatedFiles: Sendable {
   }
 }
 
+extension SyncContent {
+  /// Blocks.
+  package func hasRecord(of path: [UInt8]) throws -> Bool {
+    let key = DirectoryKey.record(path)
+    var records: [DigestRecord] = []
+    try readRecords(from: key, to: key + [0], limit: 1, into: &records)
+    return !records.isEmpty
+  }
+}
+
 extension SyncSource {
   /// A `RenameFinder.Read`. A record that cannot be decoded counts as a directory, which has no content.
   func readDirectoryRecords(_ paths: [[UInt8]], _ visit: (DirectoryRecord) -> Void) throws {
@@ -111,14 +121,6 @@ extension SyncSource {
       let record = try? DirectoryRecord(decoding: value.withUnsafeBytes { Array($0) }, path: paths[index])
       visit(record ?? DirectoryRecord(mode: 0, content: .directory))
     }
-  }
-
-  /// Blocks.
-  package func hasRecord(of path: [UInt8]) throws -> Bool {
-    let key = DirectoryKey.record(path)
-    var records: [DigestRecord] = []
-    try readRecords(from: key, to: key + [0], limit: 1, into: &records)
-    return !records.isEmpty
   }
 
   /// Blocks.

@@ -33,7 +33,6 @@ struct ExternalContent: SyncSource {
     source.covers(key) && !skipped.contains(key) && !exclusions.contains(key)
   }
 
-  var index: LogIndex { .zero }
   var tree: MerkleTree { adopted?.tree ?? entries.tree }
   var deadlines: (any SyncSource)? { deadlineTable.count == 0 ? nil : deadlineTable }
 

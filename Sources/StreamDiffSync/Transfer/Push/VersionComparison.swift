@@ -175,7 +175,6 @@ private struct VersionChange {
 /// The records of a version's changed files. The guard reads nothing else of a source that excludes no path.
 private struct ChangedRecords: SyncSource {
   let records: [[UInt8]: DirectoryRecord]
-  let index: LogIndex = .zero
   let tree: MerkleTree = MerkleTree()
 
   func isOutsideLink(_ path: [UInt8]) -> Bool {

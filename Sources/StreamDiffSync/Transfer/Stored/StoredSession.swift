@@ -181,7 +181,6 @@ private final class PlannedReads: SyncSource {
     self.pushState = pushState
   }
 
-  var index: LogIndex { .zero }
   var tree: MerkleTree { content.tree }
 
   func add(_ operations: [PlannedOperation]) {

@@ -347,7 +347,6 @@ private struct KeptContent: SyncSource {
     largeFiles = Dictionary(uniqueKeysWithValues: large.map { ($0.path, Self.stored($0)) })
   }
 
-  var index: LogIndex { .zero }
   var tree: MerkleTree { content.tree }
   var countedEntries: Int { content.files }
 

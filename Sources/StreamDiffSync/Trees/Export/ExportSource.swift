@@ -18,7 +18,6 @@ final class ExportSource: SyncSource {
   private let exclusions: Exclusions
   private let cache = Mutex<[(number: Int, entries: ExportReader.Entries)]>([])
 
-  var index: LogIndex { .zero }
   var isPartial: Bool { reader.manifest.kind == .partialExport }
 
   /// Verifies the keyspace, so that a damaged file changes nothing on the server. Blocks.

@@ -7,11 +7,8 @@ extension LayeredSource {
   func withoutConflicts() throws -> LayeredSource {
     var omitted: Set<[UInt8]> = []
     func exists(_ path: [UInt8]) throws -> Bool {
-      let key = DirectoryKey.record(path)
-      var records: [DigestRecord] = []
       let content: any SyncContent = omitted.contains(path) ? base : self
-      try content.readRecords(from: key, to: key + [0], limit: 1, into: &records)
-      return !records.isEmpty
+      return try content.hasRecord(of: path)
     }
     var added: [[UInt8]] = []
     try forEachDifference { operations in

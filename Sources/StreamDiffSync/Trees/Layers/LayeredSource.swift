@@ -39,7 +39,6 @@ package struct LayeredSource: SyncSource, DeltaBase {
   let base: Base
   private(set) var layer = ChangeLayer()
   package private(set) var tree: MerkleTree
-  package var index: LogIndex { .zero }
 
   /// Makes content without layers, which equals `base`.
   package init(_ base: Base) {

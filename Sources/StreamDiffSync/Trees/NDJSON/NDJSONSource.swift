@@ -15,7 +15,6 @@ public struct NDJSONSource: SyncSource {
 
   init(_ content: EntryFile.Content) { entries = content.entries }
 
-  public var index: LogIndex { .zero }
   public var tree: MerkleTree { entries.tree }
 
   public func readRecords(

@@ -13,7 +13,6 @@ struct SortedEntries: SyncContent, DeltaBase {
   let tree: MerkleTree
   /// Where the file is; `nil` for `TMPDIR`.
   let directory: String?
-  var index: LogIndex { .zero }
 
   /// Merges runs, and drops deleted and excluded keys.
   init(merging runs: [Run], excluding exclusions: Exclusions = .none, in directory: String? = nil)

@@ -45,7 +45,6 @@ struct DirectoryContent: SyncContent {
   private var totals = Totals()
   private var keptIndex: PathIndex?
   private(set) var tree = MerkleTree()
-  var index: LogIndex { .zero }
   /// Whether `tree` covers more than `entries`.
   var hasExtras: Bool { !extras.isEmpty }
 

@@ -59,7 +59,6 @@ public struct DirectorySource: SyncSource {
       partialFiles: scan.partialFiles.count)
   }
 
-  public var index: LogIndex { .zero }
   public var tree: MerkleTree { content.tree }
   /// The number of files and links.
   public var files: Int { content.files }
