@@ -108,11 +108,12 @@ struct streamdiff_tcp_info {
 };
 
 // TCP_INFO of a socket: tcp(7). 0, or -1 where it is no TCP socket or the kernel tells less than this (before 4.19).
+// gVisor answers with the full length and zeros, which no segment size can be.
 static inline int streamdiff_tcp_info(int fd, struct streamdiff_tcp_info *info) {
   socklen_t length = sizeof *info;
   memset(info, 0, sizeof *info);
   if (getsockopt(fd, 6 /* IPPROTO_TCP */, 11 /* TCP_INFO */, info, &length) != 0) return -1;
-  return length >= sizeof *info ? 0 : -1;
+  return length >= sizeof *info && info->snd_mss > 0 ? 0 : -1;
 }
 
 // Linux's `tcp_bbr_info`.
