@@ -17,7 +17,8 @@ final class EarlyPush: Sendable {
   }
 
   private struct State {
-    var hasScan = false
+    /// `nil` until a scan has begun that is worth a session.
+    var blocks: ScanBlocks?
     /// Until `run` takes it.
     var source: GrowingSource?
     var connection: Result<Void, ClientFailure>?
@@ -70,9 +71,12 @@ final class EarlyPush: Sendable {
     state.update { state in
       guard state.verdict == nil else { return }
       source.files.blocks.request()
-      (state.hasScan, state.source) = (true, source)
+      (state.blocks, state.source) = (source.files.blocks, source)
     }
   }
+
+  /// See `ScanBlocks.waited`.
+  var scanWait: Duration { state.withLock { $0.blocks }?.waited ?? .zero }
 
   /// Ends the session without a seal, because the scan's result is not going to be pushed.
   func abandon() { state.update { $0.verdict = .abandoned } }
@@ -81,7 +85,7 @@ final class EarlyPush: Sendable {
   func scanEnded(with local: LocalSource) -> Bool {
     state.update { state in
       state.verdict = state.verdict ?? (local.unread.isEmpty ? .complete : .abandoned)
-      return state.hasScan
+      return state.blocks != nil
     }
   }
 

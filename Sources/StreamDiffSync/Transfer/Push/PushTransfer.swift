@@ -20,7 +20,7 @@ struct PushTransfer {
   let warnings: SourceWarnings
   private let follow: FollowState?
   private let isRelease: Bool
-  /// The time of all scans so far.
+  /// The time of all scans so far, without their waits for the link.
   let scanTime: AsyncCondition<Duration> = AsyncCondition(.zero)
 
   init(
@@ -50,7 +50,7 @@ struct PushTransfer {
         as: format, excluding: exclusions, copying: options.copiedLinks(for: client), checking: credentials,
         beside: early)
     }
-    scanTime.withLock { $0 += start.duration(to: .now) }
+    scanTime.withLock { $0 += start.duration(to: .now) - (early?.scanWait ?? .zero) }
     return local
   }
 

@@ -47,10 +47,19 @@ final class ScanBlocks: Sendable {
     var hasEnded: Bool = false
     /// In the order in which the session reads them.
     var held: Deque<(buffer: PieceBuffer, values: ArraySlice<Value>)> = []
+    /// The blocks that the scan is reading, and since when it has had none because it waits for the session.
+    var reading: Int = 0
+    var idleSince: ContinuousClock.Instant?
+    var waited: Duration = .zero
+
+    mutating func endWait() { if let since = idleSince.take() { waited += .now - since } }
 
     mutating func release(_ buffer: PieceBuffer) { if phase == .open { free.append(buffer) } }
 
-    mutating func close() { (phase, free) = (.closed, []) }
+    mutating func close() {
+      (phase, free) = (.closed, [])
+      endWait()
+    }
   }
 
   private let state: AsyncCondition<State> = AsyncCondition(State())
@@ -62,9 +71,13 @@ final class ScanBlocks: Sendable {
 
   var isRequested: Bool { state.withLock { $0.phase == .requested || $0.phase == .open } }
 
+  /// The time in which the scan has read nothing, because it had to wait for the session.
+  var waited: Duration { state.withLock { $0.waited } }
+
   /// Waits for a session that has made a `request` to ask for its first block.
   /// - Returns: `false` if none does in time. The blocks are then closed.
   func waitForSession() async -> Bool {
+    state.withLock { $0.idleSince = .now }
     await withTaskGroup(of: Void.self) { [state] group in
       group.addTask { _ = try? await state.waitUnlessCancelled { $0.phase == .requested ? nil : true } }
       group.addTask { try? await Task.sleep(for: SessionLimits.scanWait) }
@@ -88,6 +101,8 @@ final class ScanBlocks: Sendable {
       }
       guard let buffer: PieceBuffer = state.free.popLast() else { return nil }
       state.reserved += 1
+      state.reading += 1
+      state.endWait()
       return (state.reserved - 1, buffer)
     }
   }
@@ -95,6 +110,8 @@ final class ScanBlocks: Sendable {
   /// - Parameter block: `nil` if it could not be read.
   func put(_ block: Block?, number: Int) {
     state.update { state in
+      state.reading -= 1
+      if state.reading == 0, state.phase == .open { state.idleSince = .now }
       if !state.hasEnded { state.ready[number] = .some(block) }
       if block?.isLast ?? true { state.close() }
     }
