@@ -8,7 +8,7 @@ public struct SettingsNegotiation: Hashable, Sendable {
 extension AdaptationSettings {
   /// Combines a sender's settings with those that its receiver requests.
   ///
-  /// Limits of both sides apply: of two ranges their overlap, or the sender's where there is none; of two caps the
+  /// Limits of both sides apply: of two ranges their overlap, or the sender's nearest value where there is none; of two caps the
   /// smaller. Any other requested setting applies unless this side's operator has set it. `chunk` and `level` are
   /// brought within the ranges.
   /// - Parameters:
@@ -59,11 +59,11 @@ extension SettingsNegotiation {
     if lower <= upper {
       (settings[keyPath: minimum], settings[keyPath: maximum]) = (lower, upper)
     } else {
-      (settings[keyPath: minimum], settings[keyPath: maximum]) = (
-        own[keyPath: minimum], own[keyPath: maximum]
-      )
+      let nearest = min(lower, own[keyPath: maximum])
+      (settings[keyPath: minimum], settings[keyPath: maximum]) = (nearest, nearest)
       rejected.append(
-        "\(names): this sender's are \(text(own[keyPath: minimum])) to \(text(own[keyPath: maximum]))")
+        "\(names): this sender's are \(text(own[keyPath: minimum])) to \(text(own[keyPath: maximum])), so it uses \(text(nearest))"
+      )
     }
   }
 

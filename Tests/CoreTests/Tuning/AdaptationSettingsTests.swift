@@ -26,8 +26,12 @@ import Testing
       (
         [("level-min", "3"), ("level-max", "9")],
         [("level-min", "-7"), ("level-max", "1"), ("chunk-max", "1KiB")],
-        ["level-min": "3", "level-max": "9", "chunk-max": "1KiB"],
-        ["level-min, level-max: this sender's are 3 to 9"]
+        ["level-min": "3", "level-max": "3", "chunk-max": "1KiB"],
+        ["level-min, level-max: this sender's are 3 to 9, so it uses 3"]
+      ),
+      (
+        [("level-max", "9")], [("level-min", "15")], ["level-min": "9", "level-max": "9"],
+        ["level-min, level-max: this sender's are -7 to 9, so it uses 9"]
       ),
       (
         [], [("codec", "none"), ("speed", "high"), ("level", "0")], ["codec": "none"],
