@@ -76,7 +76,8 @@ struct PullRunner: Sendable {
     _ result: PullResult, of keyspace: KeyspaceName, requests: Int? = nil, time: UInt64? = nil
   ) {
     let deploys = isAtomic && !options.isDryRun
-    if result.patches > 0, let note = TunableOptions.note(onPatchWith: options.requestedSettings),
+    if result.patches > 0,
+      let note = TunableOptions.note(onPatchWith: options.requestedSettings, isStored: true),
       needsPatchNote.withLock({ exchange(&$0, with: false) })
     {
       Output.complain(note)

@@ -263,7 +263,7 @@ struct Serve: AsyncParsableCommand {
     }
     guard flags.dataDir != "" else { throw ValidationError("--data-dir is empty") }
     _ = try Self.prefillsLog()
-    _ = try tunables.settings()
+    _ = try tunables.settings(from: AdaptationSettings())
     do { try AdaptationSettings.check(requested: serverRate) } catch {
       throw ValidationError("--\(error.detail)")
     }

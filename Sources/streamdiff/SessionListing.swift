@@ -21,18 +21,22 @@ enum SessionListing {
     ]
     // A peer sends the report: its text must not contain terminal escapes.
     guard let report = session.report else { return who + heads.dropFirst(3).map { _ in "-" } }
-    let encoding = report.encoding
-    let limit = readable(binary: report.bytesInFlight)
+    let limit = "of \(readable(binary: report.bytesInFlight))"
+    let inFlight = session.isSending ? "\(readable(binary: session.inFlight)) \(limit)" : limit
+    let patch = report.level == nil ? "patch" : "patch, \(report.encoding)"
     return who + [
       time(report.rtt), time(report.minRTT), "\(fixed(report.loss * 100, digits: 2)) %",
-      "\(readable(bytes: report.wireRate))/s", "\(readable(bytes: report.plainRate))/s",
-      "\(ByteSize(UInt64(report.chunk)))",
-      "\(encoding)",
-      session.isSending ? "\(readable(binary: session.inFlight)) of \(limit)" : "of \(limit)",
+      rate(report.wireRate), rate(report.plainRate),
+      report.isPatch ? "-" : "\(ByteSize(UInt64(report.chunk)))",
+      report.isPatch ? patch : "\(report.encoding)",
+      report.isPatch ? "-" : inFlight,
       report.congestion.isEmpty ? "-" : printable(report.congestion.utf8),
       printable(ReasonExplanation.text(of: report.reason).utf8),
     ]
   }
+
+  /// A sender measures nothing while a relay holds its bytes.
+  private static func rate(_ bytes: UInt64) -> String { bytes > 0 ? "\(readable(bytes: bytes))/s" : "-" }
 
   /// Zero means unknown.
   private static func time(_ time: Duration) -> String {

@@ -71,6 +71,13 @@ public struct AdaptationSettings: Hashable, Sendable {
 
   public init() {}
 
+  /// The defaults of a client. It has one transfer, so it can spend more time and memory on a slow link than a server.
+  package static var ofClient: AdaptationSettings {
+    var settings = AdaptationSettings()
+    settings.levelMax = 17
+    return settings
+  }
+
   /// Whether they ask for small patches on any link.
   package var wantsFewestBytes: Bool {
     delta == .always || rateMax.map { Double($0.bytesPerSecond) < KnownLink.slowRate } == true

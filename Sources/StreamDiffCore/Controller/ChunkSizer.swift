@@ -10,7 +10,7 @@ struct ChunkSizer: Sendable {
   /// Seconds that one chunk of up to `usual` bytes may take on the wire, and a larger one.
   private static let (wireTime, wireTimeOfLarge) = (0.05, 0.01)
 
-  private var bytes: Int?
+  private(set) var bytes: Int?
 
   /// - Parameters:
   ///   - rate: bytes per second that the network takes when it is full; `nil` while unknown.

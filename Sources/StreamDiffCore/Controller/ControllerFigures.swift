@@ -1,14 +1,17 @@
 /// How the data of one transfer was sent, and what limited it.
 package struct ControllerFigures: Hashable, Sendable {
   package enum Encoding: Hashable, Sendable {
-    case plain, snappy, patches
+    case plain, snappy
+    /// The levels are unknown for a stored patch.
+    case patches(levels: ClosedRange<Int32>?)
     case zstd(levels: ClosedRange<Int32>)
 
     package var text: String {
       switch self {
       case .plain: "not compressed"
       case .snappy: "snappy"
-      case .patches: "in patches"
+      case .patches(nil): "in patches"
+      case .patches(let levels?): "in a patch, \(Self.zstd(levels: levels).text)"
       case .zstd(let levels) where levels.count == 1: "zstd \(levels.lowerBound)"
       case .zstd(let levels): "zstd \(levels.lowerBound) to \(levels.upperBound)"
       }

@@ -8,6 +8,7 @@ package struct ControllerSummary: Sendable {
   private static let longestSenderLimit: Duration = ReportSchedule.interval * 2
 
   private var levels: ClosedRange<Int32>?
+  private var patchLevels: ClosedRange<Int32>?
   private var reportedLevel: Int32?
   private var chunkBytes: [Codec: Double] = [:]
   /// From the peer's hello to the latest report.
@@ -43,7 +44,11 @@ package struct ControllerSummary: Sendable {
     let length = max(.zero, now - (session?.upperBound ?? now)).seconds
     session = Self.extend(session, to: now)
     advice.formUnion(report.advice)
-    if report.encoding.codec == .zstd { reportedLevel = report.encoding.level }
+    if report.encoding.codec == .zstd, report.isPatch {
+      patchLevels = Self.extend(patchLevels, to: report.encoding.level)
+    } else if report.encoding.codec == .zstd {
+      reportedLevel = report.encoding.level
+    }
     if report.minRTT > .zero {
       if exchange(&isRoundTripStale, with: false) { roundTrip = nil }
       roundTrip = min(report.minRTT, roundTrip ?? report.minRTT)
@@ -93,6 +98,6 @@ package struct ControllerSummary: Sendable {
   private var encoding: ControllerFigures.Encoding {
     if let levels, wasUsed(.zstd) { return .zstd(levels: levels) }
     if wasUsed(.snappy) { return .snappy }
-    return chunkBytes.isEmpty ? .patches : .plain
+    return chunkBytes.isEmpty ? .patches(levels: patchLevels) : .plain
   }
 }

@@ -45,7 +45,7 @@ struct DeltaRule: Sendable {
     return rate >= KnownLink.slowRate || earlier != nil ? rate : nil
   }
 
-  private func leastRate(_ settings: AdaptationSettings) -> Double {
+  func leastRate(_ settings: AdaptationSettings) -> Double {
     min(leastRate ?? 0, Self.cap(settings))
   }
 

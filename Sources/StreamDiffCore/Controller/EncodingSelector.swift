@@ -38,15 +38,12 @@ struct EncodingSelector: Sendable {
   static let dwell = Duration.milliseconds(300)
   /// Minimum time of a trial that fills the network: it has shown what it can.
   static let busyDwell = Duration.milliseconds(100)
-  /// The level to begin with where the network takes more than `nearShare` of what level 1 encodes: it shrinks almost as much.
-  static let nearLevelAtStart: Int32 = -3
-  static let nearShare = 0.5
   /// Highest level before the processor's speed is known.
-  static let maximumLevelAtStart: Int32 = 6
+  static let maximumLevelAtStart: Int32 = 9
 
   private(set) var profile = CodecProfile()
   private(set) var current: ChunkEncoding
-  private(set) var reason = "start"
+  private(set) var reason = Reason("start")
   private(set) var network = NetworkRate()
   /// Count of changes that halves in `changeMemory`.
   private var recentChanges = 0.0
@@ -66,9 +63,6 @@ struct EncodingSelector: Sendable {
 
   /// Whether anything was encoded in this session.
   private var hasBegun: Bool
-  /// Whether anything that was encoded has confirmed a choice: on a link that was full, or for a peer on this machine.
-  private var hasChosen = false
-  private var isLinkFull = false
   private var wasLinkFull = false
   /// All bytes of the session before and after their encoding.
   private var sent: (plain: Double, payload: Double) = (0, 0)
@@ -85,25 +79,23 @@ struct EncodingSelector: Sendable {
     last = now
     measure(observation, over: length)
     network.update(link, now: now)
-    isLinkFull = link.busyRate != nil
-    wasLinkFull = wasLinkFull || isLinkFull
+    if link.busyRate != nil { wasLinkFull = true }
+    if reason.text(at: now, rate: link.busyRate) == nil {
+      reason = Reason("\(current) stays: nothing else is predicted to be faster")
+    }
 
     if observation.plainBytes > 0 { hasBegun = true }
-    // On a busy machine the first PING may return after the first chunk, or take too long.
-    if !hasBegun || !hasChosen && !link.isBusy, link.isLocal, bounds.codec == .auto {
-      let why = "the peer is on this machine, or as near"
-      hasChosen = hasBegun
-      if hasBegun, current != .plain { return change(to: .plain, now, why) }
-      (current, reason) = (.plain, "none to begin with: \(why)")
-      return
-    }
-    if !hasBegun, let guess = NetworkRate.guess(link) { return begin(guess, bounds) }
+    if !hasBegun, let guess = NetworkRate.guess(link) { return begin(guess, bounds, now) }
     let allowed = bounds.clamped(current)
     if allowed != current { return change(to: allowed, now, "the limits leave no other") }
     let floor = floor(bounds)
     if let floor, !current.compresses(atLeastAs: floor) {
       trials = EncodingTrials()
       return change(to: floor, now, "at 100 Mbit/s and below, fewer bytes come first")
+    }
+    if floor == nil, bounds.codec == .auto, isPathFree(link), trials.allow(.plain, now) {
+      if current != .plain { change(to: .plain, now, "the receiver is on this machine, and keeps up") }
+      return
     }
     let dwell = trials.isOpen && link.busyRate != nil ? Self.busyDwell : Self.dwell
     guard now - changed >= max(dwell, (link.minRTT ?? .zero) * 2), let rate = network.assumed else { return }
@@ -115,7 +107,7 @@ struct EncodingSelector: Sendable {
         before.encoding.compresses(atLeastAs: floor)
       {
         let why = "\(ReasonText.rate(goodput.value)) were less than \(ReasonText.rate(before.goodput))"
-        return change(to: before.encoding, now, why)
+        return change(to: before.encoding, now, why, hasFigures: true)
       }
     }
     if isIncompressible, floor == nil, bounds.codec == .auto, trials.allow(.plain, now) {
@@ -130,18 +122,20 @@ struct EncodingSelector: Sendable {
     let better =
       link.isBusy || waiting.value <= Self.waitingShare
       ? better(than: present, candidates, rate, elsewhere) : nil
-    // Less work alone is no reason to multiply the bytes, unless they stay on this machine.
-    let areBytesFree = link.isLocal && !wasLinkFull
+    // Less work alone is no reason to multiply the bytes.
     let cheaper =
-      link.isBusy
-      ? nil
-      : cheaper(candidates.filter { areBytesFree || demandedGain(from: current, to: $0) == 1 }, elsewhere)
+      link.isBusy ? nil : cheaper(candidates.filter { demandedGain(from: current, to: $0) == 1 }, elsewhere)
     if let better = better ?? cheaper {
       trials.begin(
         from: current, goodput: goodput.value, demandedGain: demandedGain(from: better, to: current))
-      return change(to: better, now, why(better, rate, elsewhere))
+      return change(to: better, now, why(better, rate, elsewhere), hasFigures: true, rate: link.busyRate)
     }
     network.assumeMore(over: length, link)
+  }
+
+  /// Whether acknowledgements have shown that bytes cost nothing. A near socket alone does not, because a slow link may follow.
+  private func isPathFree(_ link: LinkEstimate) -> Bool {
+    link.isLocal && !wasLinkFull && !link.isFullBeyondSocket && link.deliveredRate >= DeltaRule.savingRate
   }
 
   /// The weakest encoding that a slow link gets. It also holds while a transfer that has shrunk passes data that does not:
@@ -168,6 +162,8 @@ struct EncodingSelector: Sendable {
     recentChanges *= Self.changeMemory / (Self.changeMemory + length.seconds)
     waiting.add(observation.sourceWait + observation.receiverWait, over: length)
     working.add(observation.encodeTime, over: length)
+    // An idle session, such as a follower's between two pushes, does no other work either.
+    guard observation.chunks > 0 || observation.bytesInFlight > 0 else { return }
     let spent = observation.encodeTime + observation.sendWait + observation.creditWait
     others.add(max(.zero, length - spent), over: length)
     encoded.add(Double(observation.plainBytes), over: length)
@@ -175,14 +171,14 @@ struct EncodingSelector: Sendable {
 
   /// Chooses the first encoding from the distance alone: it says how slowly TCP begins. Nothing was sent yet, so
   /// nothing is lost by changing.
-  private mutating func begin(_ rate: Double, _ bounds: AdaptationBounds) {
-    let isNear = rate > Self.nearShare * speed(ChunkEncoding(codec: .zstd, level: 1))
-    let lowest = max(bounds.levels.lowerBound, isNear ? Self.nearLevelAtStart : 1)
+  private mutating func begin(_ rate: Double, _ bounds: AdaptationBounds, _ now: Duration) {
+    let lowest = max(bounds.levels.lowerBound, 1)
     let levels = lowest...max(lowest, Self.maximumLevelAtStart)
     let candidates = Self.candidates(bounds).filter { $0.codec == .zstd && levels.contains($0.level) }
     guard let first = best(of: candidates, rate, .infinity).fastest, first != current else { return }
     current = first
-    reason = "\(first) to begin with: \(ReasonText.rate(rate)) expected in slow start"
+    let text = "\(first) to begin with: \(ReasonText.rate(rate)) expected in slow start"
+    reason = Reason(text, measuredAt: now, rate: rate)
   }
 
   /// - Returns: the encoding that is predicted clearly better, if there is one.
@@ -282,10 +278,12 @@ struct EncodingSelector: Sendable {
 
   // MARK: Change
 
-  private mutating func change(to encoding: ChunkEncoding, _ now: Duration, _ why: String) {
-    reason = "\(encoding) for \(current): \(why)"
+  /// - Parameter rate: the path's, if the change relies on it.
+  private mutating func change(
+    to encoding: ChunkEncoding, _ now: Duration, _ why: String, hasFigures: Bool = false, rate: Double? = nil
+  ) {
+    reason = Reason("\(encoding) for \(current): \(why)", measuredAt: hasFigures ? now : nil, rate: rate)
     (current, changed) = (encoding, now)
-    hasChosen = hasChosen || isLinkFull
     recentChanges += 1
     (goodput, waiting, working) = (DecayingAverage(), DecayingAverage(), DecayingAverage())
   }

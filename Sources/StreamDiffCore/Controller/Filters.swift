@@ -56,6 +56,4 @@ public struct WindowedFilter<Value: Comparable & Sendable>: Sendable {
   public mutating func expire(now: Duration) {
     while samples.count > 1, let first = samples.first, now - first.time > window { samples.removeFirst() }
   }
-
-  public mutating func reset() { samples.removeAll() }
 }

@@ -1,6 +1,6 @@
 private import DequeModule
 
-/// Estimates round-trip time, queueing, loss and rate of the link from a session's observations.
+/// Estimates round-trip time, queueing, loss and rate of the whole path from a session's observations.
 public struct LinkEstimate: Sendable {
   /// Window of the minimum round-trip time. After a route gets longer, the difference counts as queueing for as long.
   static let distanceWindow = Duration.seconds(10)
@@ -10,24 +10,28 @@ public struct LinkEstimate: Sendable {
   /// Maximum window of loss, however long a peer makes the round trip.
   static let longestWindow = Duration.seconds(30)
 
+  /// A socket with a shorter round trip than this may well end at a proxy or a relay.
+  private static let nearRTT: Duration = .microseconds(500)
+  /// Bytes per second from which a backlog at the far end is the receiver's. Hardly any path behind a relay is this fast.
+  private static let fastestRelayedRate: Double = 125e6
+
   private struct Interval {
     var end: Duration
     var length: Duration
     var acknowledged: Double
     var sent: Double
     var retransmitted: Double
-    /// Whether the connection had something to send throughout.
+    /// Whether the path had something to carry throughout.
     var isBusy: Bool
   }
 
   private var window: Duration
   private var intervals: Deque<Interval> = []
-  private var last: (time: Duration, sample: LinkSample)?
+  private var lastSample: LinkSample?
   private var lastTime: Duration?
   /// Payload over plain bytes in the latest interval with chunks.
   private var share = 1.0
-  /// Plain bytes that can still be acknowledged: a peer that acknowledges more is not believed.
-  private var unacknowledged = 0.0
+  private var farEnd: FarEnd = FarEnd()
   /// The kernel's round-trip time; where it reports none, that of PINGs or acknowledgements.
   private var near: Duration?
   /// Minimum of `near`.
@@ -45,6 +49,8 @@ public struct LinkEstimate: Sendable {
   private var hasPings = false
 
   public private(set) var congestion: CongestionControl?
+  /// The bytes that have arrived in the latest interval.
+  private(set) var arrivedBytes: Double = 0
 
   public init(window: Duration) { self.window = window }
 
@@ -59,7 +65,15 @@ public struct LinkEstimate: Sendable {
     distance.value.map { near in beyond > near ? max(near + beyond, pingRTT.value ?? .zero) : near + beyond }
   }
 
-  /// Whether the peer is on this machine, or as near: the kernel's shortest round trip took at most 0.1 ms, and a PING,
+  /// Whether the kernel's counters say little about the path, because the socket is near or because there are none.
+  var reliesOnReceiver: Bool { lastSample.map { $0.minRTT > .zero && $0.minRTT < Self.nearRTT } ?? true }
+
+  /// Whether bytes wait beyond the first hop, and not because the receiver is busy.
+  var isFullBeyondSocket: Bool {
+    farEnd.hasBacklog && !farEnd.isReceiverBusy && deliveredRate < Self.fastestRelayedRate
+  }
+
+  /// Whether the socket's other end, which may be a relay, is on this machine or as near: the kernel's shortest round trip took at most 0.1 ms, and a PING,
   /// which also passes a proxy, at most 2 ms. (On a busy machine the smoothed round trip is ten times as long.)
   var isLocal: Bool {
     guard isSocketLocal, let ping = shortestPing else { return false }
@@ -73,7 +87,7 @@ public struct LinkEstimate: Sendable {
 
   /// Whether the other end of the TCP connection, which may be a proxy, is on this machine.
   private var isSocketLocal: Bool {
-    guard let near = last?.sample.minRTT else { return false }
+    guard let near = lastSample?.minRTT else { return false }
     return near > .zero && near <= .microseconds(100)
   }
 
@@ -84,7 +98,7 @@ public struct LinkEstimate: Sendable {
   }
 
   /// Whether the kernel sees a long queue. Unlike `queueing`, this includes one that has stood for over 10 s.
-  var hasLongQueue: Bool { last?.sample.queueing ?? .zero > QueueLimit.tolerated }
+  var hasLongQueue: Bool { lastSample?.queueing ?? .zero > QueueLimit.tolerated }
 
   /// Whether queueing exceeds the error of measurements.
   public var isQueueing: Bool { queueing > (minRTT ?? .zero) * 2 / 5 + .milliseconds(3) }
@@ -137,17 +151,25 @@ public struct LinkEstimate: Sendable {
   /// Minimum time for `busyRate`: two round trips, since bytes acknowledged within one were sent in the one before.
   private var minimumBusy: Duration { max(.milliseconds(100), (minRTT ?? .zero) * 2) }
 
-  /// - Parameter isBusy: whether the sender had something to send throughout.
-  public mutating func receive(_ observation: Observation, isBusy: Bool, window: Duration) {
+  /// - Parameter hint: the receiver's latest.
+  public mutating func receive(
+    _ observation: Observation, hint: AdaptationHint = AdaptationHint(), window: Duration
+  ) {
     let now = observation.time
+    let length = now - (lastTime ?? now)
     self.window = max(window, min(Self.longestWindow, (minRTT ?? .zero) * 4))
+    let acknowledged = farEnd.update(observation, over: length, hint: hint)
+    var interval = Interval(
+      end: now, length: length, acknowledged: acknowledged, sent: Double(observation.payloadBytes),
+      retransmitted: 0, isBusy: length > .zero && isFull(in: observation, over: length))
     if let link = observation.link {
       congestion = link.congestion
       if link.rtt > .zero { note(rtt: link.rtt, now: now) }
-      if let (time, before) = last, now > time {
-        intervals.append(Self.interval(before, link, time, now, isBusy))
-      }
-      last = (now, link)
+      Self.count(from: lastSample ?? link, to: link, into: &interval)
+      lastSample = link
+      // Nobody acknowledges the bytes of a patch.
+      let awaitsReceiver = observation.bytesInFlight > 0 || acknowledged > 0
+      if reliesOnReceiver, awaitsReceiver { interval.acknowledged = acknowledged }
       if observation.pingRTT != nil { pings += 1 }
       if link.rtt > .zero, let ping = pingTime(observation) {
         if observation.pingQueue == 0 { shortestPing = min(ping, shortestPing ?? ping) }
@@ -163,15 +185,25 @@ public struct LinkEstimate: Sendable {
       } else if !hasPings, let delay = observation.acknowledgementDelay {
         note(rtt: delay, now: now)
       }
-      intervals.append(
-        Interval(
-          end: now, length: now - (lastTime ?? now),
-          acknowledged: payload(acknowledgedIn: observation),
-          sent: Double(observation.payloadBytes), retransmitted: 0, isBusy: isBusy))
     }
+    if length > .zero { intervals.append(interval) }
+    arrivedBytes = interval.acknowledged
     if let now = Self.share(observation) { share = now }
     lastTime = now
     while let first = intervals.first, now - first.end > self.window { intervals.removeFirst() }
+  }
+
+  /// Whether the path has held the sender back, on any hop.
+  private func isFull(in observation: Observation, over length: Duration) -> Bool {
+    let hasUnsent = observation.link?.bytesNotSent ?? 0 > 0
+    if hasUnsent, lastSample?.bytesNotSent ?? 0 > 0 { return true }
+    // A proxy that has everything holds the sender back by flow control. On this machine, what was sent has arrived.
+    let hasArrived = observation.link?.hasAllArrived == true || isLocal && !hasUnsent
+    var wait = hasArrived ? observation.rateWait : observation.sendWait
+    if isFullBeyondSocket {
+      wait = observation.sendWait + (reliesOnReceiver ? observation.creditWait : .zero)
+    }
+    return wait * 5 > length
   }
 
   /// Time of a PING without that of the bytes queued before it; `nil` where their rate is unknown.
@@ -193,25 +225,14 @@ public struct LinkEstimate: Sendable {
     observation.plainBytes > 0 ? Double(observation.payloadBytes) / Double(observation.plainBytes) : nil
   }
 
-  /// Converts acknowledged plain bytes to payload. After a change of encoding they may have had either ratio: the
-  /// smaller result is certain.
-  private mutating func payload(acknowledgedIn observation: Observation) -> Double {
-    unacknowledged += Double(observation.plainBytes)
-    let bytes = min(unacknowledged, Double(max(0, observation.acknowledgedBytes)))
-    unacknowledged -= bytes
-    return bytes * min(share, Self.share(observation) ?? share)
-  }
-
-  /// Difference of two samples. Totals that fall come from another connection, and count as zero.
-  private static func interval(
-    _ before: LinkSample, _ after: LinkSample, _ start: Duration, _ end: Duration, _ isBusy: Bool
-  ) -> Interval {
+  /// Takes the difference of two samples. Totals that fall come from another connection, and count as zero.
+  private static func count(from before: LinkSample, to after: LinkSample, into interval: inout Interval) {
     func rise(_ field: KeyPath<LinkSample, UInt64>) -> Double {
       after[keyPath: field] > before[keyPath: field]
         ? Double(after[keyPath: field] - before[keyPath: field]) : 0
     }
-    return Interval(
-      end: end, length: end - start, acknowledged: rise(\.bytesAcknowledged), sent: rise(\.bytesSent),
-      retransmitted: rise(\.bytesRetransmitted), isBusy: isBusy)
+    interval.acknowledged = rise(\.bytesAcknowledged)
+    interval.sent = rise(\.bytesSent)
+    interval.retransmitted = rise(\.bytesRetransmitted)
   }
 }

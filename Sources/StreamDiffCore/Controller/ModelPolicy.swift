@@ -10,6 +10,7 @@ struct ModelPolicy: AdaptationPolicy {
   private var flight: InFlightTarget
   private var probes = ProbeSchedule()
   private var isAnswered = false
+  private var chunkReason: Reason?
 
   /// - Parameter start: when it takes over, since the session began.
   init(since start: Duration) {
@@ -27,18 +28,33 @@ struct ModelPolicy: AdaptationPolicy {
     let ratio = encoding.profile.estimate(encoding.current).ratio
     if observation.acknowledgedBytes > 0 { isAnswered = true }
     let moving = isAnswered ? encoding.network.certain : 0
+    let before = chunk.bytes
     let bytes = chunk.update(full: link.busyRate, moving: moving, ratio: ratio, bounds)
-    let inFlight = flight.update(observation, link, chunk: bytes)
+    let now = observation.time
+    if let before, before != bytes { chunkReason = Self.reason(from: before, to: bytes, link, bounds, now) }
+    if chunkReason?.text(at: now, rate: link.busyRate) == nil { chunkReason = nil }
+    let reasons = [encoding.reason, chunkReason].compactMap { $0?.text(at: now) }
     var decision = Decision(
-      settings: ChunkSettings(bytes: bytes, encoding: encoding.current), bytesInFlight: inFlight,
-      reason: encoding.reason)
+      settings: ChunkSettings(bytes: bytes, encoding: encoding.current),
+      bytesInFlight: flight.update(observation, link, chunk: bytes), reason: reasons.joined(separator: "; "))
     decision.probe = probes.update(observation, encoding, bounds, isBusy: link.isBusy)
     return decision
+  }
+
+  private static func reason(
+    from old: Int, to new: Int, _ link: LinkEstimate, _ bounds: AdaptationBounds, _ now: Duration
+  ) -> Reason {
+    let change = "chunks of \(ByteSize(UInt64(new))) for \(ByteSize(UInt64(old)))"
+    guard bounds.chunk.contains(old), link.deliveredRate > 0 else {
+      return Reason("\(change): the limits have changed", measuredAt: now)
+    }
+    let rate = link.busyRate ?? link.deliveredRate
+    return Reason("\(change): the path carries \(ReasonText.rate(rate))", measuredAt: now, rate: rate)
   }
 }
 
 /// Chooses how many plain bytes may be unacknowledged: twice the bandwidth-delay product, so that growth is possible,
-/// and two chunks.
+/// and a chunk each for the encoder, the socket, the decoder and the disk.
 ///
 /// The target rises while the session waits for this limit alone, as when a receiver that flushes takes a moment
 /// longer; it does not while the network's queue grows with it. A congestion control that keeps the queue short
@@ -65,6 +81,7 @@ struct InFlightTarget: Sendable {
   private var last = Duration.zero
   private var sent = 0.0
   private var since = Duration.zero
+  private var acknowledged: Double = 0
 
   /// - Parameter start: when it takes over, since the session began.
   init(since start: Duration) { (last, since) = (start, start) }
@@ -73,7 +90,9 @@ struct InFlightTarget: Sendable {
     let now = observation.time
     let length = now - last
     last = now
-    sent += Double(observation.plainBytes)
+    // The buffers of a relay take megabytes at once, which would all be encoded before the path is known.
+    sent += Double(link.reliesOnReceiver ? max(0, observation.acknowledgedBytes) : observation.plainBytes)
+    acknowledged += Double(max(0, observation.acknowledgedBytes))
     if let delay = observation.acknowledgementDelay { self.delay.add(delay, now: now) }
     // Chunks leave in groups: measure the rate over one round trip at least.
     if now - since >= max(.milliseconds(100), min(Self.window, delay.value ?? .zero)) {
@@ -82,7 +101,9 @@ struct InFlightTarget: Sendable {
     }
     // With a queue in the network, or a route that got longer, the kernel still has unsent bytes: that is no reason to
     // raise the limit.
-    let isBacklogged = (observation.link?.bytesNotSent ?? 0) > 0 || observation.sendWait * 5 > length
+    let isBacklogged =
+      (observation.link?.bytesNotSent ?? 0) > 0 || observation.sendWait * 5 > length
+      || link.reliesOnReceiver && link.isFullBeyondSocket
     if length > .zero, !isBacklogged, !link.isQueueing, observation.creditWait * 5 > length {
       boost = min(Self.maximumBoost, boost * Self.raise)
     } else {
@@ -90,12 +111,13 @@ struct InFlightTarget: Sendable {
     }
     let hasBBR = link.congestion == .bbr
     guard let delay = delay.value, let rate = rate.value else {
+      if link.reliesOnReceiver { return Self.minimum + Int(min(1e12, 2 * acknowledged)) }
       return max(Self.minimum, (hasBBR ? Self.initialChunksWithBBR : Self.initialChunks) * chunk)
     }
     // No acknowledgement is faster than the network, whatever the peer claims.
     let covered =
       2 * boost * max(delay, link.minRTT ?? .zero).seconds + (hasBBR ? Self.slackWithBBR : 0)
       + (link.loss ?? 0 > 0 ? Self.repairRoundTrips * (link.minRTT ?? .zero).seconds : 0)
-    return max(Self.minimum, Int(min(1e12, rate * covered)) + 2 * chunk)
+    return max(Self.minimum, Int(min(1e12, rate * covered)) + 4 * chunk)
   }
 }

@@ -13,8 +13,8 @@ struct NetworkRate: Sendable {
   /// Factor from which a rate counts as another one.
   static let difference = 1.25
 
-  /// Bytes in flight that TCP's slow start reaches in five round trips, from ten segments.
-  static let slowStart = 450_000.0
+  /// Bytes that TCP's slow start carries in each of its first six round trips, on average.
+  static let slowStart = 150_000.0
 
   /// A fall below this share of the recent maximum must last before it counts: bbr sends almost nothing for 200 ms
   /// every ten seconds to measure the distance (ProbeRTT), and a lost segment holds up what is behind it.

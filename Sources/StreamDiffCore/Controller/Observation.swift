@@ -30,6 +30,11 @@ public struct Observation: Hashable, Sendable {
   /// Time without anything to send.
   public var sourceWait = Duration.zero
 
+  /// Whether the session sends a patch, which has no chunks. `chunks` then counts its messages.
+  package var isPatch: Bool = false
+  /// The frames of a patch that this side has encoded in this interval.
+  package var patchFrames: [CodecProbeResult] = []
+
   // MARK: The receiver
 
   /// Plain bytes acknowledged in this interval.

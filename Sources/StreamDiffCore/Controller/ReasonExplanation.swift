@@ -1,6 +1,6 @@
 /// Restates a controller's reason in plain sentences.
 ///
-/// The terse wording has to stay: recorded traces are replayed against it, and senders of every release report it.
+/// Senders of every release report the terse wording, so it has phrases that only former releases use.
 package enum ReasonExplanation {
   /// Each `*` of a pattern matches some text, which `$1`, `$2` and so on insert. The first pattern that matches counts.
   private static let phrases: [(pattern: String, sentence: String)] = [
@@ -18,6 +18,31 @@ package enum ReasonExplanation {
       "* for *: the peer is on this machine, or as near",
       "Changed from $2 to $1, because the peer is on this machine or very close"
     ),
+    (
+      "* for *: the receiver is on this machine, and keeps up",
+      "Changed from $2 to $1, because the receiver is on this machine and takes the bytes as they come"
+    ),
+    (
+      "* stays: nothing else is predicted to be faster",
+      "Keeping $1, because nothing else is predicted to be faster"
+    ),
+    (
+      "chunks of * for *: the path carries *", "Changed the chunks from $2 to $1, because the path carries $3"
+    ),
+    (
+      "chunks of * for *: the limits have changed",
+      "Changed the chunks from $2 to $1 to suit the configured limits"
+    ),
+    (
+      "the sender's latest report is out of date",
+      "The sender's latest report is out of date, so these rates are the receiver's"
+    ),
+    ("patch", "Sending a patch, which has no chunks"),
+    (
+      "all sent, and not yet received",
+      "The server has sent everything, and the end is still on the way"
+    ),
+    ("patch: the link leaves time for *", "Sending a patch, for which the link leaves time to use up to $1"),
     ("* for *: the limits leave no other", "Changed from $2 to $1 to stay within the configured limits"),
     ("* for *: the data does not shrink", "Changed from $2 to $1, because the data does not compress"),
     (

@@ -3,6 +3,8 @@
 public struct ReceiverPace: Sendable {
   /// Minimum time between two reports; half of what was measured before one is forgotten after it.
   public static let interval = Duration.milliseconds(500)
+  /// The time before the first report, which doubles up to `interval`. A sender that waits must learn soon for whom.
+  private static let firstInterval: Duration = .milliseconds(50)
   /// Minimum time of a stage: less says more about the clock, and about who else uses the processor.
   static let minimumTime = Duration.milliseconds(5)
   /// Share by which a rate must differ to be reported anew.
@@ -31,6 +33,7 @@ public struct ReceiverPace: Sendable {
   private var decoding = Work()
   private var applying = Work()
   private var last: Duration?
+  private var pause: Duration = Self.firstInterval
 
   public init() {}
 
@@ -43,8 +46,9 @@ public struct ReceiverPace: Sendable {
       self.last = now
       return false
     }
-    guard now - last >= Self.interval else { return false }
+    guard now - last >= pause else { return false }
     self.last = now
+    pause = min(Self.interval, pause * 2)
     let (decode, apply) = (self.decoding.takeRate(), self.applying.takeRate())
     guard Self.differs(decode, self.decode) || Self.differs(apply, self.apply) else { return false }
     (self.decode, self.apply) = (decode, apply)
@@ -143,4 +147,33 @@ extension AdaptationReport {
     reason = ([decision.reason] + notes + rejected).joined(separator: "; ")
     rejectedSettings = rejected.joined(separator: "; ")
   }
+
+  /// - Parameter used: the encoding of the latest chunk or frame; `nil` before the first, and for a stored patch.
+  package init(
+    of controller: TransferController, used: ChunkEncoding?, isPatch: Bool, notes: [String],
+    rejected: [String]
+  ) {
+    self.init(of: controller, notes: notes, rejected: rejected)
+    encoding = used ?? (isPatch ? .plain : encoding)
+    guard isPatch else { return }
+    (chunk, bytesInFlight) = (0, 0)
+    if !reason.hasPrefix("patch") { reason = (["patch"] + notes + rejected).joined(separator: "; ") }
+  }
+
+  /// Replaces the rates by those that the receiver has measured. Reports travel behind the data, so on a slow link they
+  /// arrive late, and a reason that suits another rate no longer holds.
+  package func corrected(wireRate: UInt64, plainRate: UInt64) -> AdaptationReport {
+    var report = self
+    (report.wireRate, report.plainRate) = (wireRate, plainRate)
+    if wireRate > 0, max(wireRate, self.wireRate) / 3 > min(wireRate, self.wireRate) {
+      report.reason = "the sender's latest report is out of date"
+    }
+    return report
+  }
+
+  /// Whether the sender sends a patch. The empty report of a server whose queue is full has no policy.
+  package var isPatch: Bool { chunk == 0 && !policy.isEmpty }
+  /// `nil` for a stored patch, whose level the sender does not know.
+  package var level: Int32? { isPatch && encoding.codec == .none ? nil : encoding.level }
+  package var codecName: String { isPatch ? "patch" : "\(encoding.codec)" }
 }

@@ -49,12 +49,17 @@ public struct SpeedLimit: Sendable {
   }
 
   /// - Parameter length: the interval's.
-  mutating func update(_ observation: Observation, over length: Duration, awaitsSeal: Bool) {
+  mutating func update(
+    _ observation: Observation, _ path: LinkEstimate, over length: Duration, awaitsSeal: Bool
+  ) {
+    let isRelayed = path.reliesOnReceiver && path.isFullBeyondSocket
     sealWait = awaitsSeal ? sealWait + length : .zero
     if let link = observation.link, sealWait > link.minRTT + Self.usualSealTime {
       // The queues of the network, a relay or the receiver may hold the whole transfer.
       let written = link.bytesSent &- link.bytesRetransmitted &+ link.bytesNotSent
-      part = written > link.bytesAcknowledged &+ Self.controlBytes ? .network : .receiver
+      let isTravelling =
+        written > link.bytesAcknowledged &+ Self.controlBytes || isRelayed && part == .network
+      part = isTravelling ? .network : .receiver
       return
     }
     var observation = observation
@@ -70,10 +75,10 @@ public struct SpeedLimit: Sendable {
     let waits = observation.sourceWait + blocked
     add(observation.sourceWait, to: .source, length)
     add(max(.zero, length - waits), to: .processor, length)
-    let hasArrived = observation.link?.hasAllArrived == true
+    let hasArrived = observation.link?.hasAllArrived == true && !isRelayed
     add(observation.rateWait, to: .rate, length)
     // A connection that takes nothing, although its socket has sent everything, lacks flow-control credit.
-    let isSocketEmpty = observation.link?.bytesNotSent == 0 && !hasArrived
+    let isSocketEmpty = observation.link?.bytesNotSent == 0 && !hasArrived && !isRelayed
     let windowWait = isSocketEmpty ? max(.zero, observation.sendWait - observation.rateWait) : .zero
     add(windowWait, to: .window, length)
     add(hasArrived ? .zero : max(.zero, blocked - observation.rateWait - windowWait), to: .network, length)

@@ -18,10 +18,10 @@ public struct TransferController: Sendable {
   /// Whether the sender has handed over its last chunk. It affects `limit`, and no `Decision`.
   package var awaitsSeal: Bool = false
   private var deltas = DeltaRule()
+  private var patchLevels = PatchLevelRule()
   private var memberPatches = MemberPatchRule()
   private var hint = AdaptationHint()
   private var lastTime = Duration.zero
-  private var lastNotSent = false
 
   /// - Parameter settings: must pass `check`.
   public init(_ settings: AdaptationSettings = AdaptationSettings()) {
@@ -77,17 +77,8 @@ public struct TransferController: Sendable {
     observation.time = max(observation.time, lastTime)
     let length = observation.time - lastTime
     lastTime = observation.time
-    // The sender is busy if the kernel had unsent bytes before and has some now, or if it was blocked on the
-    // connection and bytes are on their way. (Where all have arrived, it waits for the receiver, not for the network.
-    // `isAppLimited` describes only the latest rate sample, often of a burst.)
-    let isNotSent = (observation.link?.bytesNotSent ?? 0) > 0
-    // On this machine, what was sent has arrived: only the acknowledgement is delayed.
-    let wait = link.isLocal && !isNotSent ? observation.rateWait : observation.sendWait
-    let isBlocked = wait * 5 > length && observation.link?.hasAllArrived != true
-    let isBusy = isNotSent && lastNotSent || isBlocked
-    lastNotSent = isNotSent
-    link.receive(observation, isBusy: isBusy && length > .zero, window: settings.window)
-    limit.update(observation, over: length, awaitsSeal: awaitsSeal)
+    link.receive(observation, hint: hint, window: settings.window)
+    limit.update(observation, link, over: length, awaitsSeal: awaitsSeal)
     deltas.update(observation, link)
     memberPatches.update(observation, link)
     decision = decide(after: observation)
@@ -98,8 +89,12 @@ public struct TransferController: Sendable {
     var bounds = bounds
     bounds.savesBytes = deltas.savesBytes(settings)
     var decision = clamped(policy.decide(after: observation, link: link, bounds: bounds))
-    decision.congestion = congestion.update(link)
-    if let reason = congestion.reason { decision.reason += "; \(reason)" }
+    if observation.isPatch {
+      decision.patchLevel = patchLevels.update(observation, link, settings)
+      decision.reason = decision.patchLevel.map { "patch: the link leaves time for zstd \($0)" } ?? "patch"
+    }
+    decision.congestion = congestion.update(link, now: observation.time)
+    if let reason = congestion.reason?.text(at: observation.time) { decision.reason += "; \(reason)" }
     return decision
   }
 
@@ -120,6 +115,21 @@ public struct TransferController: Sendable {
 
   package func deltaRefinement(changedBytes: Int) -> DeltaRefinement {
     deltas.refinement(settings, encoding: decision.settings.encoding, changedBytes: changedBytes)
+  }
+
+  /// The level for the next frame of a patch.
+  /// - Parameter floor: what `RootPatchPolicy` gives it. The machines get the same patch, so a fast link does not lower it.
+  package func patchLevel(atLeast floor: Int32) -> Int32 {
+    if settings.policy == .fixed, settings.codec.hasLevels { return settings.level }
+    return min(settings.levelMax, max(settings.levelMin, floor, decision.patchLevel ?? floor))
+  }
+
+  /// - Parameter bytes: those of the frames since the last observation.
+  package func patchPace(afterEncoding bytes: Int) -> PatchPace {
+    guard settings.policy == .model, patchLevel(atLeast: settings.levelMin) < settings.levelMax else {
+      return .free
+    }
+    return patchLevels.pace(afterEncoding: bytes, leastRate: deltas.leastRate(settings))
   }
 
   /// What a patch that is sent over this link is worth.
@@ -158,6 +168,8 @@ public struct Decision: Hashable, Sendable {
   public var congestion: CongestionControl?
   /// Levels to try on one sample of recent plain bytes; mostly empty.
   public var probe: [Int32] = []
+  /// The highest level for the frames of a patch that does not make the link wait; `nil` unless the link is the limit.
+  package var patchLevel: Int32?
   /// One line that explains the last change.
   public var reason: String
 
@@ -210,14 +222,14 @@ extension AdaptationSettings {
 /// random loss then do not slow the connection, and its queue stays short.
 struct CongestionRule: Sendable {
   private let settings: AdaptationSettings
-  private(set) var reason: String?
+  private(set) var reason: Reason?
   private var hasSeenBBR: Bool = false
 
   init(_ settings: AdaptationSettings) { self.settings = settings }
 
   /// - Returns: the control to change to; `nil` to keep the present one. If a change had no effect, it returns the same
   ///   again: the caller reports the failure once.
-  mutating func update(_ link: LinkEstimate) -> CongestionControl? {
+  mutating func update(_ link: LinkEstimate, now: Duration) -> CongestionControl? {
     guard let present = link.congestion else { return nil }
     switch settings.congestion {
     case .bbr: return present == .bbr ? nil : .bbr
@@ -233,13 +245,13 @@ struct CongestionRule: Sendable {
     }
     let isQueueing = link.queueing > max(.milliseconds(5), minRTT)
     if isQueueing {
-      reason = "bbr: \(ReasonText.milliseconds(link.queueing)) of queueing"
+      reason = Reason("bbr: \(ReasonText.milliseconds(link.queueing)) of queueing", measuredAt: now)
       return .bbr
     }
     guard let loss = link.loss, loss >= 0.001, link.queueing * 4 < minRTT + .milliseconds(4) else {
       return nil
     }
-    reason = "bbr: loss of \(ReasonText.percent(loss)) without queueing"
+    reason = Reason("bbr: loss of \(ReasonText.percent(loss)) without queueing", measuredAt: now)
     return .bbr
   }
 }

@@ -87,8 +87,9 @@ extension AdaptationSettings {
   }
 
   /// The `given` tunables that say how chunks are made, and so nothing about a patch.
-  package static func ignoredByPatches(among given: [Tunable]) -> [Tunable] {
-    let forPatches: Set<Tunable> = [.rateMax, .congestion, .delta, .window]
+  package static func ignoredByPatches(among given: [Tunable], isStored: Bool) -> [Tunable] {
+    var forPatches: Set<Tunable> = [.rateMax, .congestion, .delta, .window]
+    if !isStored { forPatches.formUnion([.policy, .level, .levelMin, .levelMax]) }
     return given.filter { !forPatches.contains($0) }
   }
 

@@ -83,6 +83,7 @@ extension StatusPage {
       // `bytes_sent` includes what still waits in the server's queues.
       const speed = session.sending && delivered_bytes != null ? rate(`${key}/delivered`, delivered_bytes, STALL_SECONDS)
         : rate(key, total, isReplication ? RATE_SECONDS : STALL_SECONDS);
+      const isPatch = session.codec === "patch";
       const facts = [
         name !== session.peer && session.peer, `${bytes(total)} ${session.sending ? "sent" : "received"}`,
         session.loss && `${count(session.loss * 100)} % loss`, session.congestion,
@@ -92,8 +93,9 @@ extension StatusPage {
         element("div.charts",
           chart(key, "Throughput", total ? speed : 0, each => each ? `${bytes(each)}/s` : isReplication ? "idle" : "waiting", "measuring"),
           chart(key, "Round trip", session.rtt_ms || null, each => duration(each / 1000)),
-          chart(key, "Chunk size", session.chunk, each => bytes(each, 1024, ["B", "KiB", "MiB"])),
-          chart(key, "Compression", session.level, level => session.codec === "zstd" ? `zstd ${level}` : session.codec),
+          chart(key, "Chunk size", session.chunk, each => bytes(each, 1024, ["B", "KiB", "MiB"]), isPatch ? "none" : "unknown"),
+          chart(key, "Compression", session.level, level => isPatch ? `patch, zstd ${level}` : session.codec === "zstd" ? `zstd ${level}` : session.codec,
+            isPatch ? "patch" : "unknown"),
           session.explanation ? element("p.muted", `Controller: ${session.explanation}`) : []));
     }
 

@@ -24,7 +24,7 @@ public struct TraceCheck: Sendable {
         check.receive(line, number, isComplete: isComplete)
         return check.fault == nil
       }
-      guard check.replay.decisions > 0 || check.fault != nil else {
+      guard check.replay.decisions + check.replay.reports > 0 || check.fault != nil else {
         throw ClientFailure(.failed, "\(path): there is no decision in it")
       }
       return check
@@ -99,6 +99,8 @@ public struct TraceReplay: Sendable {
   /// Sessions that were traced, one after the other.
   public private(set) var sessions = 0
   public private(set) var decisions = 0
+  /// The lines of a receiver's trace, which has no inputs to replay.
+  package private(set) var reports: Int = 0
   private var controller: TransferController?
 
   public init() {}
@@ -110,12 +112,21 @@ public struct TraceReplay: Sendable {
       controller = TransferController(settings)
       return
     }
+    if case .report(_, _, let time) = line {
+      reports += 1
+      if time == .zero { sessions += 1 }
+      return
+    }
     guard var controller else { throw Difference(description: "no settings stand before it") }
     switch line {
     case .settings(let settings, _): controller.change(to: settings)
     case .hint(let hint, _): controller.receive(hint)
-    case .decision(let observation, let written):
+    case .report: break
+    case .decision(let observation, var written):
       let decision = controller.receive(observation)
+      if observation.isPatch {
+        (written.settings, written.bytesInFlight) = (decision.settings, decision.bytesInFlight)
+      }
       guard decision == written else {
         throw Difference(description: Self.differences(written, decision).joined(separator: ", "))
       }
@@ -129,6 +140,7 @@ public struct TraceReplay: Sendable {
       ("chunk", { "\($0.settings.bytes)" }), ("codec", { "\($0.settings.encoding.codec)" }),
       ("level", { "\($0.settings.encoding.level)" }), ("in_flight", { "\($0.bytesInFlight)" }),
       ("set_congestion", { $0.congestion?.rawValue ?? "nothing" }), ("probe", { "\($0.probe)" }),
+      ("patch_level", { $0.patchLevel.map { "\($0)" } ?? "nothing" }),
       ("reason", { "\"\(printable($0.reason.utf8))\"" }),
     ]
     return fields.filter { $1(written) != $1(made) }.map {

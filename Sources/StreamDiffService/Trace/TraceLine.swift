@@ -5,7 +5,8 @@ import StreamDiffCore
 ///
 ///     settings  the tunables by their names, as text; at time 0 a session begins
 ///     hint      the receiver's hint
-///     decision  an observation, and what the controller decided after it
+///     decision  an observation, and what the controller decided after it; for a patch, nothing about chunks
+///     report    in a receiver's trace, how the sender says that it sends; at time 0 a session begins
 extension TraceLine {
   public var text: String {
     var object = ObjectText()
@@ -21,7 +22,12 @@ extension TraceLine {
     case .decision(let observation, let decision):
       object.add("kind", "decision")
       object.add(observation)
-      object.add(decision)
+      object.add(decision, isPatch: observation.isPatch)
+    case .report(let report, let bytes, let time):
+      object.add("kind", "report")
+      object.add("time_ns", time)
+      object.add("received_bytes", bytes)
+      if let report { object.add(report) }
     }
     return object.text
   }
@@ -55,7 +61,13 @@ extension TraceLine {
       }
       self = .settings(settings, try Self.time(&object, "time_ns"))
     case "hint": self = .hint(try Self.hint(&object), try Self.time(&object, "time_ns"))
-    case "decision": self = .decision(try Self.observation(&object), try Self.decision(&object))
+    case "decision":
+      let observation = try Self.observation(&object)
+      self = .decision(observation, try Self.decision(&object, isPatch: observation.isPatch))
+    case "report":
+      let report = object.has("policy") ? try Self.report(&object) : nil
+      self = .report(
+        report, payloadBytes: try Self.total(&object, "received_bytes"), try Self.time(&object, "time_ns"))
     case let kind: throw JSONProblem(column: 1, reason: "the kind \(printable(kind.utf8)) is unknown")
     }
     try object.finish()
@@ -98,7 +110,8 @@ extension TraceLine {
       observation.pingRTT = try time(&object, "ping_ns")
       observation.pingQueue = try count(&object, "ping_queue_bytes")
     }
-    observation.encoding = try encoding(&object, "used_codec", "used_level")
+    let used = try usedEncoding(&object)
+    (observation.isPatch, observation.encoding) = (used.isPatch, used.isPatch ? .plain : used.encoding)
     observation.chunks = try count(&object, "chunks")
     observation.plainBytes = try count(&object, "plain_bytes")
     observation.payloadBytes = try count(&object, "payload_bytes")
@@ -112,8 +125,16 @@ extension TraceLine {
       observation.acknowledgementDelay = try time(&object, "acknowledgement_ns")
     }
     observation.bytesInFlight = try count(&object, "bytes_in_flight")
-    guard object.has("probes") else { return observation }
-    observation.probes = try object.list("probes") { value in
+    observation.probes = try results(&object, "probes")
+    observation.patchFrames = try results(&object, "patch_frames")
+    return observation
+  }
+
+  private static func results(_ object: inout ObjectReader, _ name: String) throws(JSONProblem)
+    -> [CodecProbeResult]
+  {
+    guard object.has(name) else { return [] }
+    return try object.list(name) { value in
       guard case .list(let numbers) = value, numbers.count == 4,
         let level: Int32 = ObjectReader.number(numbers[0]),
         let plainBytes = ObjectReader.number(numbers[1], in: 0...countLimit),
@@ -123,7 +144,25 @@ extension TraceLine {
       return CodecProbeResult(
         level: level, plainBytes: plainBytes, payloadBytes: payloadBytes, time: .nanoseconds(time))
     }
-    return observation
+  }
+
+  private static func report(_ object: inout ObjectReader) throws(JSONProblem) -> AdaptationReport {
+    var report = AdaptationReport()
+    let used = try usedEncoding(&object)
+    report.encoding = used.encoding
+    if !used.isPatch {
+      report.chunk = try object.number("chunk")
+      report.bytesInFlight = try total(&object, "in_flight")
+    }
+    report.rtt = try time(&object, "rtt_ns")
+    report.minRTT = try time(&object, "min_rtt_ns")
+    report.loss = Double(try object.number("loss_ppm", in: 0...1_000_000)) / 1e6
+    report.wireRate = try total(&object, "wire_rate")
+    report.plainRate = try total(&object, "plain_rate")
+    report.policy = try object.text("policy")
+    report.congestion = try object.text("congestion")
+    report.reason = try object.text("reason")
+    return report
   }
 
   private static func link(_ object: inout ObjectReader) throws(JSONProblem) -> LinkSample {
@@ -141,12 +180,18 @@ extension TraceLine {
     return link
   }
 
-  private static func decision(_ object: inout ObjectReader) throws(JSONProblem) -> Decision {
+  private static func decision(_ object: inout ObjectReader, isPatch: Bool) throws(JSONProblem) -> Decision {
     var decision = Decision(
-      settings: ChunkSettings(
+      settings: ChunkSettings(bytes: TransferController.firstChunkBytes, encoding: .plain), bytesInFlight: 0,
+      reason: try object.text("reason"))
+    if !isPatch {
+      decision.settings = ChunkSettings(
         bytes: try object.number("chunk", in: 1...Limits.chunkBytes),
-        encoding: try encoding(&object, "codec", "level")),
-      bytesInFlight: try count(&object, "in_flight"), reason: try object.text("reason"))
+        encoding: ChunkEncoding(
+          codec: try object.text("codec") { codecs[$0] }, level: try object.number("level")))
+      decision.bytesInFlight = try count(&object, "in_flight")
+    }
+    if object.has("patch_level") { decision.patchLevel = try object.number("patch_level") as Int32 }
     if object.has("set_congestion") {
       decision.congestion = try object.text("set_congestion") { CongestionControl(rawValue: $0) }
     }
@@ -154,11 +199,15 @@ extension TraceLine {
     return decision
   }
 
-  private static func encoding(
-    _ object: inout ObjectReader, _ codec: String, _ level: String
-  ) throws(JSONProblem) -> ChunkEncoding {
-    let codecs: [String: Codec] = ["none": .none, "zstd": .zstd, "snappy": .snappy]
-    return ChunkEncoding(codec: try object.text(codec) { codecs[$0] }, level: try object.number(level))
+  private static let codecs: [String: Codec] = ["none": .none, "zstd": .zstd, "snappy": .snappy]
+
+  private static func usedEncoding(_ object: inout ObjectReader) throws(JSONProblem) -> (
+    encoding: ChunkEncoding, isPatch: Bool
+  ) {
+    let name = try object.text("used_codec") { codecs[$0] != nil || $0 == "patch" ? $0 : nil }
+    let isPatch = name == "patch"
+    if isPatch, !object.has("used_level") { return (.plain, true) }
+    return (ChunkEncoding(codec: codecs[name] ?? .zstd, level: try object.number("used_level")), isPatch)
   }
 }
 
@@ -198,8 +247,9 @@ private struct ObjectText {
       add("ping_ns", ping)
       add("ping_queue_bytes", observation.pingQueue)
     }
-    add("used_codec", "\(observation.encoding.codec)")
-    add("used_level", observation.encoding.level)
+    add("used_codec", observation.isPatch ? "patch" : "\(observation.encoding.codec)")
+    let level = observation.isPatch ? observation.patchFrames.last?.level : observation.encoding.level
+    if let level { add("used_level", level) }
     add("chunks", observation.chunks)
     add("plain_bytes", observation.plainBytes)
     add("payload_bytes", observation.payloadBytes)
@@ -211,12 +261,32 @@ private struct ObjectText {
     add("acknowledged_bytes", observation.acknowledgedBytes)
     if let delay = observation.acknowledgementDelay { add("acknowledgement_ns", delay) }
     add("bytes_in_flight", observation.bytesInFlight)
-    guard !observation.probes.isEmpty else { return }
-    // Level, plain bytes, payload bytes, nanoseconds of each.
-    let probes = observation.probes.map {
-      "[\($0.level),\($0.plainBytes),\($0.payloadBytes),\($0.time.nanoseconds)]"
+    add("probes", observation.probes)
+    add("patch_frames", observation.patchFrames)
+  }
+
+  /// Writes level, plain bytes, payload bytes and nanoseconds of each result, if there are any.
+  private mutating func add(_ name: String, _ results: [CodecProbeResult]) {
+    guard !results.isEmpty else { return }
+    let lists = results.map { "[\($0.level),\($0.plainBytes),\($0.payloadBytes),\($0.time.nanoseconds)]" }
+    members.append("\"\(name)\":[\(lists.joined(separator: ","))]")
+  }
+
+  mutating func add(_ report: AdaptationReport) {
+    add("used_codec", report.codecName)
+    if let level = report.level { add("used_level", level) }
+    if !report.isPatch {
+      add("chunk", report.chunk)
+      add("in_flight", report.bytesInFlight)
     }
-    members.append("\"probes\":[\(probes.joined(separator: ","))]")
+    add("rtt_ns", report.rtt)
+    add("min_rtt_ns", report.minRTT)
+    add("loss_ppm", Int((report.loss * 1e6).rounded()))
+    add("wire_rate", report.wireRate)
+    add("plain_rate", report.plainRate)
+    add("policy", report.policy)
+    add("congestion", report.congestion)
+    add("reason", report.reason)
   }
 
   private mutating func add(_ link: LinkSample) {
@@ -232,11 +302,14 @@ private struct ObjectText {
     add("congestion", link.congestion.rawValue)
   }
 
-  mutating func add(_ decision: Decision) {
-    add("chunk", decision.settings.bytes)
-    add("codec", "\(decision.settings.encoding.codec)")
-    add("level", decision.settings.encoding.level)
-    add("in_flight", decision.bytesInFlight)
+  mutating func add(_ decision: Decision, isPatch: Bool) {
+    if !isPatch {
+      add("chunk", decision.settings.bytes)
+      add("codec", "\(decision.settings.encoding.codec)")
+      add("level", decision.settings.encoding.level)
+      add("in_flight", decision.bytesInFlight)
+    }
+    if let level = decision.patchLevel { add("patch_level", level) }
     if let congestion = decision.congestion { add("set_congestion", congestion.rawValue) }
     if !decision.probe.isEmpty {
       members.append("\"probe\":[\(decision.probe.map(String.init).joined(separator: ","))]")

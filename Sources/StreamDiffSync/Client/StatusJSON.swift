@@ -60,13 +60,16 @@ extension ServerStatus.Session {
     let reported: [(String, JSON)] = [
       ("rtt_ms", .decimal(report.rtt.seconds * 1000)), ("min_rtt_ms", .decimal(report.minRTT.seconds * 1000)),
       ("loss", .decimal(report.loss)), ("wire_rate", .number(report.wireRate)),
-      ("plain_rate", .number(report.plainRate)), ("chunk", .number(Int(report.chunk))),
-      ("codec", .string("\(report.encoding.codec)")), ("level", .number(Int(report.encoding.level))),
-      ("in_flight_max", .number(report.bytesInFlight)), ("policy", .string(report.policy)),
+      ("plain_rate", .number(report.plainRate)), ("codec", .string(report.codecName)),
+      ("policy", .string(report.policy)),
       ("congestion", .string(report.congestion)), ("reason", .string(report.reason)),
       ("explanation", .string(ReasonExplanation.text(of: report.reason))),
     ]
-    return .object(own + reported)
+    let level: [(String, JSON)] = report.level.map { [("level", .number(Int($0)))] } ?? []
+    let chunks: [(String, JSON)] = [
+      ("chunk", .number(Int(report.chunk))), ("in_flight_max", .number(report.bytesInFlight)),
+    ]
+    return .object(own + reported + level + (report.isPatch ? [] : chunks))
   }
 }
 

@@ -25,6 +25,7 @@ package enum MirrorPatchOffer {
     return try await withThrowingTaskGroup(of: Bool?.self) { group in
       defer { group.cancelAll() }
       group.addTask {
+        adaptation.beginPatch()
         try await PatchStream.sendParts(of: patches, over: transport, adaptation, options.meter)
         return nil
       }

@@ -82,7 +82,7 @@ public struct ReleaseSource: Sendable {
   package var isDryRun: Bool = false
   /// See `PushOptions.secrets`.
   package var secrets: [PullInput] = []
-  package var settings: AdaptationSettings = AdaptationSettings()
+  package var settings: AdaptationSettings = .ofClient
   package var trace: AdaptationTrace?
 
   public init(_ path: String, exclude: [String] = []) {

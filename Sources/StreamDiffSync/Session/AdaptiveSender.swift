@@ -32,9 +32,10 @@ package final class AdaptiveSender: Sendable {
     try await adaptation.run(link) { _ in }
   }
 
-  /// Runs `body`, and counts its time as time with nothing to send.
+  /// Runs `body`, which waits for the next message. With a full window in flight, that is a wait for the receiver.
   package func idle<Value>(_ body: () async throws -> Value) async rethrows -> Value {
-    try await adaptation.wait(for: .source, body)
+    let isWindowFull = meter.bytesInFlight >= Limits.appendBytesInFlight.lowerBound
+    return try await adaptation.wait(for: isWindowFull ? .credit : .source, body)
   }
 
   // MARK: Sending
@@ -63,8 +64,7 @@ package final class AdaptiveSender: Sendable {
   package func sentPlain(_ bytes: Int) {
     meter.plainBytes.add(bytes)
     meter.payloadBytes.add(bytes)
-    // A message that bypassed the chosen codec says nothing about that codec.
-    guard adaptation.decision.settings.encoding.codec == .none else { return }
+    guard adaptation.decision.settings.encoding.codec == .none else { return adaptation.bypassedCodec() }
     adaptation.encoded(plainBytes: bytes, payloadBytes: bytes, as: .plain, in: .zero)
   }
 

@@ -11,7 +11,7 @@ package enum PatchStream {
   private static let crowdedBytes = (32 << 10) - SessionLimits.chunkEnvelope
   /// How long a sender waits for the settings that a receiver requests right behind its hello.
   private static let settingsWait = Duration.seconds(1)
-  /// Patches that are sent sooner go without reports, which would add much to their few bytes.
+  /// Small patches that are sent sooner go without reports, which would add much to their few bytes.
   private static let reportDelay: Duration = .milliseconds(250)
   /// How often a side shows that it is still encoding or decoding. Its peer takes a minute of silence for a failure.
   package static let signInterval = Duration.seconds(3)
@@ -28,8 +28,10 @@ package enum PatchStream {
   ) async throws {
     let adaptation = SenderAdaptation(options)
     defer { adaptation.flow.leave() }
+    adaptation.beginPatch()
     // One message leaves the controller nothing to measure, but its reports keep a session alive that waits for its turn.
-    let isOneMessage = patches.reduce(0) { $0 + $1.byteCount } <= messageBytes
+    let bytes = patches.reduce(0) { $0 + $1.byteCount }
+    let isOneMessage = bytes <= messageBytes
     let mayWait = options.controller.governor.rate != nil || options.tuning.settings.rateMax != nil
     if peer.pullRequest?.isSingleRound == true, isOneMessage, !mayWait {
       return try await sendParts(of: patches, from: start, over: transport, adaptation, options.meter)
@@ -45,7 +47,7 @@ package enum PatchStream {
         bufferingPolicy: .bufferingNewest(1))
       group.addTask {
         try await adaptation.run(transport.link, isCrowded: isCrowded) { report in
-          if let report, adaptation.now >= reportDelay { reportInput.yield(report) }
+          if let report, adaptation.now >= reportDelay || bytes > readBytes { reportInput.yield(report) }
         }
       }
       group.addTask { for await report in reports { try await transport.send(.report(report)) } }

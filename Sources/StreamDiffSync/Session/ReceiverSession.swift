@@ -179,7 +179,8 @@ final class ReceiverSession<Sink: SyncSink, Transport: SyncTransport>: Sendable 
     let actions = try state.withLock { try $0.machine.receive(message) }
     switch message {
     case .hello:
-      resumeState.sending(chunk: meter.report.map { Int($0.chunk) } ?? TransferController.firstChunkBytes)
+      let chunk = Int(meter.report?.chunk ?? 0)
+      resumeState.sending(chunk: chunk > 0 ? chunk : TransferController.firstChunkBytes)
     case .chunk(let chunk): try await receive(chunk, decoder)
     case .signatureRequest(let request):
       let deltas = try deltas()

@@ -20,6 +20,8 @@ final class SenderAdaptation: Sendable {
     var controller: TransferController
     /// The interval that is not over.
     var tally = Observation()
+    /// The encoding of the latest chunk or frame, which may be weaker than the controller's choice when memory is short.
+    var used: ChunkEncoding?
     /// The congestion control that the kernel refused, and why. It is not tried again until another one was requested.
     var refusal: (control: CongestionControl, reason: String)?
     var reports = ReportSchedule()
@@ -27,6 +29,8 @@ final class SenderAdaptation: Sendable {
     /// Settings that the receiver requested and does not get.
     var rejected: [String] = []
     var probe: [Int32]?
+    /// What a rate limit has done in the latest interval.
+    var throttle: String?
     /// Until the receiver has said so, not even a report may name Snappy.
     var peerTakesSnappy = false
     var peerDeclinesCompression = false
@@ -85,11 +89,20 @@ final class SenderAdaptation: Sendable {
   var deltaEffort: DeltaEffort { state.withLock { $0.controller.deltaEffort } }
   var leastDeltaShare: Double { state.withLock { $0.controller.leastDeltaShare } }
   var patchEffort: PatchEffort { state.withLock { $0.controller.patchEffort } }
-  var highestLevel: Int32 { state.withLock { $0.controller.settings.levelMax } }
   var wantsMemberPatches: Bool { state.withLock { $0.controller.wantsMemberPatches } }
 
   func deltaRefinement(changedBytes: Int) -> DeltaRefinement {
     state.withLock { $0.controller.deltaRefinement(changedBytes: changedBytes) }
+  }
+
+  func patchLevel(atLeast floor: Int32) -> Int32 {
+    state.withLock { $0.controller.patchLevel(atLeast: floor) }
+  }
+
+  var patchPace: PatchPace {
+    state.withLock { state in
+      state.controller.patchPace(afterEncoding: state.tally.patchFrames.reduce(0) { $0 + $1.payloadBytes })
+    }
   }
 
   func encoded(_ chunk: Chunk, as encoding: ChunkEncoding, in time: Duration) {
@@ -104,7 +117,28 @@ final class SenderAdaptation: Sendable {
       state.tally.plainBytes += plainBytes
       state.tally.payloadBytes += payloadBytes
       state.tally.encodeTime += time
+      note(used: encoding, isPatch: false, &state)
     }
+  }
+
+  /// Notes a small message that was sent plain whatever the controller has chosen. Reports name that until a chunk follows.
+  func bypassedCodec() { state.withLock { if $0.used == nil { note(used: .plain, isPatch: false, &$0) } } }
+
+  /// Tells the controller and the reports that a patch follows, and no chunks.
+  func beginPatch() { state.withLock { note(used: nil, isPatch: true, &$0) } }
+
+  func encoded(patchFrame frame: CodecProbeResult) {
+    state.withLock { state in
+      state.tally.patchFrames.append(frame)
+      note(used: ChunkEncoding(codec: .zstd, level: frame.level), isPatch: true, &state)
+    }
+  }
+
+  /// Updates the report at once, because a short session may end before the next sample.
+  private func note(used encoding: ChunkEncoding?, isPatch: Bool, _ state: inout State) {
+    guard encoding != state.used || isPatch != state.tally.isPatch else { return }
+    (state.used, state.tally.isPatch) = (encoding, isPatch)
+    meter.update(report: report(of: state))
   }
 
   /// Sends a part of a patch within the rate limits. The controller learns how long that takes, but nothing about its codec.
@@ -258,7 +292,7 @@ final class SenderAdaptation: Sendable {
         observation.pingQueue = roundTrip.queued
       }
       observation.bytesInFlight = meter.bytesInFlight
-      state.tally.encoding = observation.encoding
+      (state.tally.encoding, state.tally.isPatch) = (observation.encoding, observation.isPatch)
       state.controller.awaitsSeal = state.waiting?.reason == .seal
       let decision = state.controller.receive(observation)
       if !decision.probe.isEmpty { state.probe = decision.probe }
@@ -269,18 +303,24 @@ final class SenderAdaptation: Sendable {
 
   /// - Returns: the report to send now, if one is due.
   private func report(_ observation: Observation, _ state: inout State) -> AdaptationReport? {
-    let throttle = flow.takeThrottleNote()
+    state.throttle = flow.takeThrottleNote()
+    let report = report(of: state)
+    meter.update(report: report)
+    return state.reports.shouldSend(report, after: observation) ? report : nil
+  }
+
+  private func report(of state: State) -> AdaptationReport {
     let limit = resumeState.chunkLimit.map {
       "connections ended before chunks over \(ByteSize(UInt64($0))) got through"
     }
+    let notes = [
+      state.throttle ?? state.controller.limit.text(given: state.advice), state.refusal?.reason, limit,
+    ]
     var report = AdaptationReport(
-      of: state.controller,
-      notes: [throttle ?? state.controller.limit.text(given: state.advice), state.refusal?.reason, limit]
-        .compactMap(\.self),
+      of: state.controller, used: state.used, isPatch: state.tally.isPatch, notes: notes.compactMap(\.self),
       rejected: state.rejected)
     report.advice = state.advice
-    meter.update(report: report)
-    return state.reports.shouldSend(report, after: observation) ? report : nil
+    return report
   }
 
   private func use(_ congestion: CongestionControl, on link: ConnectionLink) async {
@@ -306,6 +346,8 @@ public enum TraceLine: Hashable, Sendable {
   case hint(AdaptationHint, Duration)
   /// An observation, and what the controller decided after it.
   case decision(Observation, Decision)
+  /// What a receiver knows: the sender's latest report, if it has sent one, and the bytes that have arrived.
+  case report(AdaptationReport?, payloadBytes: UInt64, Duration)
 }
 
 /// Reports which congestion control the system refuses, and why: once each, however many sessions request it.

@@ -3,6 +3,14 @@ import Synchronization
 
 /// Counters of a session, read from anywhere while it runs.
 public final class SyncMeter: Sendable {
+  private struct Arrivals {
+    var time: Duration = .zero
+    var payload: UInt64 = 0
+    var plain: UInt64 = 0
+  }
+
+  private static let leastRateTime: Duration = .seconds(2)
+
   public let plannedOperations = Count()
   /// Bytes of keys and values.
   public let plannedBytes = Count()
@@ -25,6 +33,7 @@ public final class SyncMeter: Sendable {
   private let currentRound = Atomic<Int>(1)
   private let flight = Atomic<Int>(0)
   private let currentReport = Mutex<AdaptationReport?>(nil)
+  private let marks: Mutex<(older: Arrivals, newer: Arrivals)> = Mutex((Arrivals(), Arrivals()))
   private let start = ContinuousClock.now
   private let summary: Mutex<ControllerSummary> = Mutex(ControllerSummary())
   private let negotiated: Mutex<AdaptationSettings?> = Mutex(nil)
@@ -61,12 +70,28 @@ public final class SyncMeter: Sendable {
 
   /// How the sender sends; `nil` before it has said so.
   public var report: AdaptationReport? { currentReport.withLock { $0 } }
-  func update(report: AdaptationReport) {
+  package func update(report: AdaptationReport) {
     summary.withLock { $0.add(report, now: .now - start) }
     reportListener.current?(report)
-    guard let last = currentReport.withLock({ exchange(&$0, with: report) }) else { return }
+    guard let last = currentReport.withLock({ exchange(&$0, with: report) }), !last.isPatch, !report.isPatch
+    else { return }
     if last.chunk != report.chunk { chunkChanges.add(1) }
     if last.encoding != report.encoding { encodingChanges.add(1) }
+  }
+
+  /// For a receiver: `report`, with the rates at which bytes have arrived since an earlier call, or since the start.
+  package func measuredReport() -> AdaptationReport? {
+    let now = Arrivals(time: .now - start, payload: payloadBytes.value, plain: plainBytes.value)
+    let since = marks.withLock { marks in
+      if now.time - marks.newer.time >= Self.leastRateTime { marks = (marks.newer, now) }
+      return marks.older
+    }
+    guard now.time - since.time >= Self.leastRateTime else { return report }
+    func rate(_ bytes: KeyPath<Arrivals, UInt64>) -> UInt64 {
+      UInt64(
+        max(0, Double(now[keyPath: bytes]) - Double(since[keyPath: bytes])) / (now.time - since.time).seconds)
+    }
+    return report?.corrected(wireRate: rate(\.payload), plainRate: max(rate(\.plain), rate(\.payload)))
   }
 
   /// Replaces the listener that gets each report, on any thread.

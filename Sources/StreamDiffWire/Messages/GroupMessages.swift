@@ -295,12 +295,14 @@ extension StatusResponse.SessionStatus {
     bytesReceived = message.bytes_received
     inFlight = message.in_flight
     number = message.number
-    guard message.chunk > 0 else { return }
+    let codec = try ProtoCoding.string(message.codec, "codec")
+    guard message.chunk > 0 || codec == "patch" else { return }
     var report = AdaptationReport()
     report.chunk = message.chunk
     let withoutLevels: [String: ChunkEncoding] = ["none": .plain, "snappy": .snappy]
-    let codec = try ProtoCoding.string(message.codec, "codec")
-    report.encoding = withoutLevels[codec] ?? ChunkEncoding(codec: .zstd, level: message.level)
+    let isStoredPatch = codec == "patch" && message.level == 0
+    report.encoding =
+      isStoredPatch ? .plain : withoutLevels[codec] ?? ChunkEncoding(codec: .zstd, level: message.level)
     report.bytesInFlight = message.in_flight_max
     report.rtt = .microseconds(Int64(clamping: message.rtt_us))
     report.minRTT = .microseconds(Int64(clamping: message.min_rtt_us))
@@ -322,7 +324,7 @@ extension StatusResponse.SessionStatus {
     message.number = number
     guard let report else { return }
     message.chunk = report.chunk
-    message.codec = arena.string("\(report.encoding.codec)")
+    message.codec = arena.string(report.codecName)
     message.level = report.encoding.level
     message.in_flight_max = report.bytesInFlight
     message.rtt_us = report.rtt.microseconds

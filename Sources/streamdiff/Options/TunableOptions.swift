@@ -44,7 +44,11 @@ struct TunableOptions: ParsableArguments {
 
   @Option(
     name: .long, parsing: .unconditional,
-    help: Self.help(.levelMax, "level", "Highest zstd level"))
+    help: ArgumentHelp(
+      """
+      Highest zstd level. It takes \(Tunable.levelMax.values). (default: \(AdaptationSettings().levelMax), or \
+      \(AdaptationSettings.ofClient.levelMax) for what a client sends)
+      """, valueName: "level"))
   var levelMax: String?
 
   @Option(
@@ -146,8 +150,8 @@ struct TunableOptions: ParsableArguments {
 
   /// The defaults, changed by the given settings.
   /// - Throws: the first invalid value or contradiction.
-  func settings() throws(ValidationError) -> AdaptationSettings {
-    var settings = AdaptationSettings()
+  func settings(from defaults: AdaptationSettings = .ofClient) throws(ValidationError) -> AdaptationSettings {
+    var settings = defaults
     do throws(TunableError) {
       try settings.apply(values.map { ($0.tunable.rawValue, $0.text) })
     } catch {
@@ -176,17 +180,14 @@ struct TunableOptions: ParsableArguments {
         )
       }
     }
-    guard result.summary.controller.encoding == .patches else { return }
-    // The sender of a push encodes its patch, within the highest level.
-    if let note = Self.note(onPatchWith: given.filter { $0.name != Tunable.levelMax.rawValue }) {
-      Output.complain(note)
-    }
+    guard case .patches = result.summary.controller.encoding else { return }
+    if let note = Self.note(onPatchWith: given, isStored: false) { Output.complain(note) }
   }
 
   /// Names the settings that a transfer in patches does not use; `nil` if there are none.
-  static func note(onPatchWith settings: [Setting]) -> String? {
+  static func note(onPatchWith settings: [Setting], isStored: Bool) -> String? {
     let ignored = AdaptationSettings.ignoredByPatches(
-      among: settings.compactMap { Tunable(rawValue: $0.name) })
+      among: settings.compactMap { Tunable(rawValue: $0.name) }, isStored: isStored)
     guard !ignored.isEmpty else { return nil }
     let flags = ignored.map { "--\($0.rawValue)" }.joined(separator: ", ")
     return

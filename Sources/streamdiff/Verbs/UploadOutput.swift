@@ -51,7 +51,7 @@ struct UploadOutput {
     switch figures.encoding {
     case .plain: break
     case .snappy: name = "snappy"
-    case .patches: name = "patch"
+    case .patches(let used): (name, levels) = ("patch", used)
     case .zstd(let used): (name, levels) = ("zstd", used)
     }
     let controller: [(String, JSON)] = [

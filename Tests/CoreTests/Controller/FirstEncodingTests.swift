@@ -1,8 +1,7 @@
 import StreamDiffCore
 import Testing
 
-/// A session with a peer on the same machine sends uncompressed, whatever else the machine does. With a peer nearby it begins
-/// with a level that is faster than the network at its start.
+/// A session compresses until acknowledgements show that its receiver is on the same machine, and keeps up.
 struct FirstEncodingTests {
   struct Case: Sendable, CustomTestStringConvertible {
     let name: String
@@ -11,63 +10,63 @@ struct FirstEncodingTests {
     var minimum = 20
     var smoothed = 40
     var ping = 200
-    /// Chunks that are sent before the first PING returns.
-    var early = 0
-    let expected: ChunkEncoding
+    /// The interval in which the first PING returns.
+    var pingInterval = 1
+    /// The part of each interval's 4 MiB that the receiver acknowledges.
+    var acknowledged = 4 << 20
+    let isPlain: Bool
 
     var testDescription: String { name }
   }
 
-  private static func zstd(_ level: Int32) -> ChunkEncoding { ChunkEncoding(codec: .zstd, level: level) }
-
   static let cases = [
-    Case(name: "idle machine", expected: .plain),
-    Case(name: "busy machine", smoothed: 3000, ping: 1900, expected: .plain),
-    Case(name: "late PING", smoothed: 3000, early: 10, expected: .plain),
-    Case(name: "PING after the first changes", smoothed: 3000, early: 60, expected: .plain),
-    Case(name: "proxy on this machine", ping: 5000, expected: zstd(1)),
-    Case(name: "same rack", minimum: 250, smoothed: 300, ping: 400, expected: zstd(-3)),
-    Case(name: "same town", minimum: 4000, smoothed: 4000, ping: 4000, expected: zstd(1)),
-    Case(name: "codec set by the operator", codec: .zstd, expected: zstd(-3)),
+    Case(name: "idle machine", isPlain: true),
+    Case(name: "busy machine", smoothed: 3000, ping: 1900, isPlain: true),
+    Case(name: "late PING", smoothed: 3000, pingInterval: 10, isPlain: true),
+    Case(name: "proxy that passes PINGs on", ping: 5000, isPlain: false),
+    Case(name: "proxy that answers PINGs, before a slow link", acknowledged: 50_000, isPlain: false),
+    Case(name: "proxy that answers PINGs, before a silent receiver", acknowledged: 0, isPlain: false),
+    Case(name: "same rack", minimum: 250, smoothed: 300, ping: 400, isPlain: false),
+    Case(name: "codec set by the operator", codec: .zstd, isPlain: false),
   ]
 
-  @Test("the distance alone tells how a session begins", arguments: cases)
+  @Test("a near socket alone is no reason to send plain bytes", arguments: cases)
   func firstEncoding(_ each: Case) {
     var settings = AdaptationSettings()
     settings.codec = each.codec
     var controller = TransferController(settings)
-    var first = controller.decision.settings.encoding
-    for interval in 1...(each.early + 2) {
+    var link = LinkSample()
+    (link.minRTT, link.rtt) = (.microseconds(each.minimum), .microseconds(each.smoothed))
+    for interval in 1...12 {
       var observation = Observation()
       observation.time = .milliseconds(interval * 10)
-      var link = LinkSample()
-      (link.minRTT, link.rtt) = (.microseconds(each.minimum), .microseconds(each.smoothed))
-      if interval <= each.early {
-        (observation.chunks, observation.encoding) = (1, controller.decision.settings.encoding)
-        (observation.plainBytes, observation.payloadBytes) = (65536, 20000)
-        // Encoding is slow, and a lower level is known to be faster.
+      if interval == each.pingInterval { observation.pingRTT = .microseconds(each.ping) }
+      if interval > 1 {
+        (observation.chunks, observation.encoding) = (16, controller.decision.settings.encoding)
+        observation.plainBytes = 4 << 20
+        observation.payloadBytes = observation.encoding == .plain ? 4 << 20 : 1 << 20
         observation.encodeTime = .milliseconds(9)
-        observation.probes = [(-7, 1), (observation.encoding.level, 9)].map {
-          CodecProbeResult(level: $0, plainBytes: 65536, payloadBytes: 20000, time: .milliseconds($1))
-        }
-        link.bytesSent = UInt64(interval) * 20000
+        observation.acknowledgedBytes = each.acknowledged
+        observation.bytesInFlight = (interval - 1) * (observation.plainBytes - each.acknowledged)
+        link.bytesSent += UInt64(observation.payloadBytes)
         link.bytesAcknowledged = link.bytesSent
-      } else {
-        observation.pingRTT = .microseconds(each.ping)
       }
       observation.link = link
-      let before = controller.decision.settings.encoding
-      _ = controller.receive(observation)
-      if interval == 1 { first = controller.decision.settings.encoding }
-      if interval == each.early + 1, each.early > 30 { #expect(before != first, "nothing has changed yet") }
+      let encoding = controller.receive(observation).settings.encoding
+      if interval == 1 { #expect(encoding.codec == .zstd) }
     }
-    #expect(controller.decision.settings.encoding == each.expected)
+    #expect((controller.decision.settings.encoding == .plain) == each.isPlain)
   }
 
-  /// The receiver takes 4 MB/s: its window is open in one interval of five, and closed in the others.
-  @Test("a receiver that is slow is no reason to compress")
-  func slowReceiver() {
+  /// The far end takes 4 MB/s, and only the receiver's hint tells why.
+  @Test(
+    "a slow path behind a near socket counts as the network, and a slow receiver does not",
+    arguments: [true, false])
+  func slowFarEnd(isReceiver: Bool) {
     var controller = TransferController()
+    var hint = AdaptationHint()
+    hint.applyBytesPerSecond = isReceiver ? 4_200_000 : 400_000_000
+    controller.receive(hint)
     var link = LinkSample()
     (link.minRTT, link.rtt) = (.microseconds(20), .microseconds(40))
     for interval in 1...200 {
@@ -77,23 +76,26 @@ struct FirstEncodingTests {
       observation.encoding = encoding
       if interval == 1 {
         (observation.pingRTT, observation.sourceWait) = (.microseconds(200), .milliseconds(50))
-      } else if interval % 5 == 2 {
-        (observation.chunks, observation.plainBytes, observation.acknowledgedBytes) = (8, 1 << 20, 1 << 20)
-        observation.payloadBytes = encoding == .plain ? 1 << 20 : 400_000
-        observation.encodeTime = .milliseconds(encoding == .plain ? 1 : 10)
-        observation.sendWait = .milliseconds(10)
-        observation.probes = [-7, -1, 1, 3].map {
-          CodecProbeResult(level: $0, plainBytes: 1 << 18, payloadBytes: 100_000, time: .milliseconds(2))
-        }
+      } else {
+        let estimate = CodecProfile().estimate(encoding)
+        (observation.chunks, observation.plainBytes, observation.acknowledgedBytes) = (2, 200_000, 200_000)
+        observation.payloadBytes = Int(200_000 / estimate.ratio)
+        observation.encodeTime = .seconds(200_000 / estimate.speed)
+        observation.sendWait = .milliseconds(50) - observation.encodeTime
+        observation.acknowledgementDelay = .milliseconds(interval == 2 ? 5 : 250)
+        observation.bytesInFlight = 1 << 20
         link.bytesSent += UInt64(observation.payloadBytes)
         link.bytesAcknowledged = link.bytesSent
-      } else {
-        observation.sendWait = .milliseconds(50)
       }
       observation.link = link
       _ = controller.receive(observation)
-      #expect(controller.decision.settings.encoding == .plain, "after \(interval) intervals")
+      if isReceiver {
+        #expect(controller.decision.settings.encoding.level <= 1, "after \(interval) intervals")
+      }
     }
+    #expect(controller.limit.part == (isReceiver ? .receiver : .network))
+    #expect(
+      isReceiver || controller.link.busyRate != nil && controller.decision.settings.encoding.codec == .zstd)
   }
 
   /// The sender waits for room half of the time, and its last bytes are never acknowledged yet.
@@ -122,7 +124,7 @@ struct FirstEncodingTests {
         link.bytesAcknowledged = link.bytesSent - 60_000
       }
       observation.link = link
-      if controller.receive(observation).settings.encoding != .plain { hasCompressed = true }
+      if controller.receive(observation).settings.encoding != .plain, interval > 2 { hasCompressed = true }
     }
     #expect(hasCompressed == (bytesNotSent > 0))
   }

@@ -177,6 +177,57 @@ struct SweepTests {
     }
   }
 
+  @Test(
+    "a near relay before a slow link costs little, whether or not the kernel has counters",
+    arguments: VirtualTransfer.Relay.allCases, [true, false])
+  func behindRelay(_ relay: VirtualTransfer.Relay, hasKernel: Bool) {
+    for seed in Self.seeds(100) {
+      var random = SplitMix64(seed: seed)
+      var now = Self.conditions(&random)
+      (now.rate, now.rtt) = (Self.spread(250e3, 12.5e6, &random), Self.spread(0.002, 0.1, &random))
+      (now.source, now.receiver) = (400e6, 300e6)
+      var transfer = VirtualTransfer(seed: seed)
+      (transfer.relay, transfer.hasKernel) = (relay, hasKernel)
+      let ratio = transfer.run(now, seconds: 24, settle: 4)
+      #expect(ratio >= 0.9, "seed \(seed): \(now) \(transfer.controller.decision.reason)")
+      #expect(transfer.controller.limit.part != .receiver, "seed \(seed): \(now)")
+    }
+  }
+
+  @Test("a reason cites the link as it is, and each change of the chunk size has one") func reasons() {
+    var now = Conditions()
+    var transfer = VirtualTransfer(seed: 1)
+    now.rate = 50e6
+    _ = transfer.run(now, seconds: 3, settle: 0)
+    #expect(transfer.decisions.contains { $0.reason.contains("MB/s") })
+    now.rate = 250e3
+    _ = transfer.run(now, seconds: 3, settle: 0)
+    #expect(
+      !transfer.controller.decision.reason.contains(/network \d+\.\d MB/),
+      "\(transfer.controller.decision.reason)")
+    let changes = zip(transfer.decisions, transfer.decisions.dropFirst()).filter {
+      $0.settings.bytes != $1.settings.bytes
+    }
+    #expect(!changes.isEmpty)
+    for (_, after) in changes {
+      #expect(after.reason.contains("chunks of \(ByteSize(UInt64(after.settings.bytes))) "))
+    }
+    _ = transfer.run(now, seconds: 30, settle: 0)
+    #expect(transfer.decisions.suffix(200).contains { !$0.reason.contains("B/s") })
+  }
+
+  @Test("at 2 Mbit/s a client goes beyond the highest level of a server") func clientLevels() {
+    var now = Conditions()
+    now.rate = 250e3
+    var (client, server) = (
+      VirtualTransfer(.ofClient, seed: 1, spread: 0), VirtualTransfer(seed: 1, spread: 0)
+    )
+    _ = (client.run(now, seconds: 10, settle: 0), server.run(now, seconds: 10, settle: 0))
+    #expect(13...17 ~= client.controller.decision.settings.encoding.level)
+    #expect(server.decisions.allSatisfy { $0.settings.encoding.level <= 12 })
+    #expect(client.delivered > server.delivered)
+  }
+
   @Test("hints and acknowledgements that lie cost at most half of the goodput")
   func lies() {
     for seed in Self.seeds(60) {

@@ -30,6 +30,14 @@ struct VirtualTransfer {
     var wander = 0.0
   }
 
+  /// A relay on the sender's machine, which takes bytes at once and queues them before the link.
+  enum Relay: CaseIterable {
+    /// PINGs pass it, and the limit of bytes in flight holds the sender back.
+    case tcp
+    /// It answers PINGs itself, and its flow control holds the sender back.
+    case http2
+  }
+
   static let step = 0.05
   /// bbr's ProbeRTT: its interval and length in seconds, and the share of the rate that it still sends.
   private static let (pauseInterval, pause, pauseShare) = (10.0, 0.2, 0.05)
@@ -42,6 +50,8 @@ struct VirtualTransfer {
   var noise = 0.1
   /// Whether observations have kernel samples.
   var hasKernel = true
+  /// What stands between the sender's socket and the link.
+  var relay: Relay?
   /// Falsifies observations.
   var lie: (@Sendable (inout Observation) -> Void)?
 
@@ -151,6 +161,7 @@ struct VirtualTransfer {
       link.congestion = .bbr
       observation.link = link
     }
+    if let relay { hide(&observation, behind: relay, isFull: isNetwork, goodput: goodput, now) }
     observation.probes = exchange(&probes, with: [])
     lie?(&observation)
     let next = controller.receive(observation)
@@ -158,6 +169,28 @@ struct VirtualTransfer {
     decisions.append(next)
     for level in next.probe { probes.append(probe(level, now)) }
     return plain
+  }
+
+  /// Replaces what the sender would see of the link by what it sees of the relay.
+  private mutating func hide(
+    _ observation: inout Observation, behind relay: Relay, isFull: Bool, goodput: Double, _ now: Conditions
+  ) {
+    if hasKernel {
+      var link = LinkSample()
+      (link.minRTT, link.rtt, link.congestion) = (.microseconds(20), .microseconds(40), .cubic)
+      (link.bytesSent, link.bytesAcknowledged) = (UInt64(sent), UInt64(sent))
+      observation.link = link
+    }
+    guard time > Self.step * 1.5 else {
+      observation.pingRTT = relay == .http2 ? .microseconds(200) : .seconds(now.rtt)
+      var hint = AdaptationHint()
+      hint.applyBytesPerSecond = UInt64(now.receiver)
+      return controller.receive(hint)
+    }
+    guard isFull else { return }
+    observation.acknowledgementDelay = .seconds(
+      max(now.rtt + 0.002, Double(observation.bytesInFlight) / goodput))
+    if relay == .tcp { observation.creditWait = exchange(&observation.sendWait, with: .zero) }
   }
 
   private mutating func probe(_ level: Int32, _ now: Conditions) -> CodecProbeResult {

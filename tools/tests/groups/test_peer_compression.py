@@ -28,7 +28,13 @@ def raft_sessions(replica):
 
 
 def wait_for_codec(group, codec):
-    wait_until(lambda: [each["codec"] for each in raft_sessions(group.leader())] == [codec] * 2, 30, codec, pause=0.1)
+    """The status names what the latest chunk has got, so each look needs a large write."""
+
+    def is_used():
+        run("put", "probe", "text " * 20_000, server=group.leader())
+        return [each["codec"] for each in raft_sessions(group.leader())] == [codec] * 2
+
+    wait_until(is_used, 30, codec, pause=0.1)
 
 
 @pytest.mark.quick

@@ -3,7 +3,8 @@ import CZstd
 /// Compresses bytes as one zstd frame that refers to a prefix which both sides have, as `zstd --patch-from` does.
 ///
 /// A frame has no checksum: another prefix of sufficient length decodes to other bytes without an error, so the caller
-/// must verify the result. Calls block, and take a context that `CodecPool` does not count: about 14 MiB at level 9.
+/// must verify the result. Calls block, and take a context that `CodecPool` does not count: about 14 MiB at level 9, and
+/// 26 MiB from level 13 on.
 package enum PrefixCodec {
   /// The limit on prefix and content together, which is the largest window that zstd decodes by default.
   package static let maximumBytes = 1 << 27
@@ -31,6 +32,10 @@ package enum PrefixCodec {
       parameters += [
         (ZSTD_c_ldmMinMatch, 32), (ZSTD_c_ldmHashRateLog, 4), (ZSTD_c_ldmHashLog, Int32(windowLog - 4)),
       ]
+    }
+    if level > lazyLevels.upperBound {
+      // The levels' own tables take up to 80 MiB for each thread.
+      parameters += [(ZSTD_c_hashLog, 21), (ZSTD_c_chainLog, 22)]
     }
     if mostlyMatches, lazyLevels.contains(level), windowLog > 20 {
       // Hash chains are slower to search than rows, but take half the time to build: their table fits the processor's cache.

@@ -40,11 +40,11 @@ package struct ConnectionController: Sendable {
     var observation = Observation()
     observation.time = now
     observation.link = sample.link
-    link.receive(observation, isBusy: sample.link.bytesNotSent > 0, window: settings.window)
+    link.receive(observation, window: settings.window)
     queue.update(sample, now: now)
     shortQueue.yields = pressure == .transferring
     shortQueue.update(sample, isEnforced: pressure != .low, now: now)
-    let forLink = isBBRRefused && now < nextRetry ? nil : congestion.update(link)
+    let forLink = isBBRRefused && now < nextRetry ? nil : congestion.update(link, now: now)
     if forLink != nil { nextRetry = now + Self.retryInterval }
     return Decision(
       congestion: competition.update(sample, isCompeting: queue.isCompeting && !shortQueue.yields, now: now)

@@ -1,4 +1,5 @@
 import Dispatch
+import Glibc
 import StreamDiffCore
 import Synchronization
 
@@ -166,6 +167,7 @@ final class PushPatchSender: Sendable {
     _ scope: Part?, to receiver: Hello, over transport: any SyncTransport,
     _ adaptation: SenderAdaptation
   ) async throws -> Bool {
+    adaptation.beginPatch()
     let (frames, input) = AsyncStream<Frame>.makeStream()
     let room = DispatchSemaphore(value: 0)
     for _ in 0..<Self.waitingFrames { room.signal() }
@@ -373,7 +375,9 @@ final class PushPatchSender: Sendable {
         changes, kind: kind, abilities: receiver.patchAbilities, omitting: part?.omitted ?? []
       )
       if receiver.patchEffort == .quick { encoder.effort = { adaptation.patchEffort } }
-      encoder.highestLevel = adaptation.highestLevel
+      encoder.chooseLevel = { adaptation.patchLevel(atLeast: $0) }
+      encoder.usesSpareCores = { adaptation.patchPace == .free }
+      encoder.didPack = { adaptation.encoded(patchFrame: $0) }
       var wholeBytes: [[UInt8]: Int] = [:]
       encoder.didSendWhole = { wholeBytes[$0, default: 0] += $1 }
       defer { base.wholeBytes = wholeBytes }
@@ -384,6 +388,9 @@ final class PushPatchSender: Sendable {
       try encoder.stream(onlyIfItPays: base.isUnproven) { frame in
         room.wait()
         if case .terminated = frames.yield(frame) { throw CancellationError() }
+        // The session may end meanwhile, and no decision follows then.
+        let deadline = ContinuousClock.now + .seconds(1)
+        while !frame.isLast, adaptation.patchPace == .paused, .now < deadline { usleep(2000) }
       }
     }
   }

@@ -29,6 +29,13 @@ struct FramePacker {
     fileprivate var isSearched: Bool = false
 
     func pack(_ data: [UInt8], _ deflate: inout DeflateData?, level: Int32) throws -> Packed {
+      let start = ContinuousClock.now
+      var packed = try compress(data, &deflate, level: level)
+      (packed.level, packed.time) = (level, .now - start)
+      return packed
+    }
+
+    private func compress(_ data: [UInt8], _ deflate: inout DeflateData?, level: Int32) throws -> Packed {
       func plain(_ level: Int32) throws -> DenseCodec.Frame {
         try RootPatchFrameWriter.pack(data, prefix: prefix, level: level, abilities: abilities)
       }
@@ -66,10 +73,15 @@ struct FramePacker {
     fileprivate var hasLongRuns: Bool = false
     fileprivate var isSearched: Bool = false
     let misses: DeflateData.Misses
+    fileprivate(set) var level: Int32 = 0
+    /// The time of this attempt, and of those that it has beaten.
+    fileprivate(set) var time: Duration = .zero
 
     fileprivate func orSmaller(_ other: Packed?) -> Packed {
-      guard let other, other.bytes.count < bytes.count else { return self }
-      return other
+      guard let other else { return self }
+      var smaller = other.bytes.count < bytes.count ? other : self
+      smaller.time = time + other.time
+      return smaller
     }
   }
 

@@ -47,6 +47,8 @@ struct RootPatchBuilder {
   var checksCuts: Bool = true
   /// Learns of the large parts of files for which the base has saved nothing, before their frame is written.
   var didSendWhole: (_ path: [UInt8], _ bytes: Int) -> Void = { _, _ in }
+  /// Learns what each frame with data has cost, before it is written.
+  var didPack: (CodecProbeResult) -> Void = { _ in }
   /// Rises with each frame.
   private(set) var frameNumber = 0
   private(set) var needs: PatchAbilities = []
@@ -286,7 +288,13 @@ struct RootPatchBuilder {
     plan.references = packed?.references.planned ?? []
     needs.formUnion([plan.needs, packed?.needs ?? []])
     try writeFinished(isDraining: true)
-    let level = packer.level()
+    let level = packed?.level ?? packer.level()
+    if let packed {
+      didPack(
+        CodecProbeResult(
+          level: level, plainBytes: pending.input.data.count, payloadBytes: packed.bytes.count,
+          time: packed.time))
+    }
     hashing.add(isShared: !pending.isLast && isShared(pending.input.data)) { [writer, plan] in
       var writer = writer
       let bytes = try writer.frame(

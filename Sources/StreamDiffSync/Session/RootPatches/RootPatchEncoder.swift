@@ -16,9 +16,12 @@ package struct RootPatchEncoder {
   /// The files whose changes the first pass sums up, in about 5 MiB. Those of further files are read again.
   private static let summedFiles: Int = 16 << 10
 
-  /// Decides the level of each frame, up to `highestLevel`, unless a call names one.
+  /// Decides the usual level of each frame, unless a call names one.
   package var effort: @Sendable () -> PatchEffort = { .thorough }
-  package var highestLevel: Int32 = .max
+  /// Returns the level that a frame gets instead of its usual one. Any thread may call it.
+  var chooseLevel: @Sendable (_ usual: Int32) -> Int32 = { $0 }
+  /// See `RootPatchBuilder.didPack`. An estimate does not call it.
+  var didPack: (CodecProbeResult) -> Void = { _ in }
   /// Asked for each frame. The bytes of the patch do not depend on the answers.
   package var usesSpareCores: () -> Bool = { true }
   /// See `RootPatchBuilder.didSendWhole`. An estimate does not call it.
@@ -169,13 +172,13 @@ package struct RootPatchEncoder {
   ) -> RootPatchBuilder {
     var builder = RootPatchBuilder(
       header, base: old, target: new,
-      level: { [highestLevel, header, effort] in
-        level ?? min(highestLevel, RootPatchPolicy.level(forPutBytes: header.putBytes, effort: effort()))
+      level: { [chooseLevel, header, effort] in
+        level ?? chooseLevel(RootPatchPolicy.level(forPutBytes: header.putBytes, effort: effort()))
       },
       abilities: abilities, search: search, sampling: sampling, write: write)
     builder.usesSpareCores = usesSpareCores
     builder.repeats = repeats
-    if sampling == nil { builder.didSendWhole = didSendWhole }
+    if sampling == nil { (builder.didSendWhole, builder.didPack) = (didSendWhole, didPack) }
     builder.checksCuts = !changes.hasOwnLayout
     return builder
   }

@@ -50,7 +50,7 @@ public struct PushOptions: Sendable {
   package var baseKeeping: BaseKeeping = .unasked
   /// Called from any thread for each file, link or line when its change is sent. The push waits for it.
   package var onChange: (@Sendable (PullResult.Change) -> Void)?
-  package var settings = AdaptationSettings()
+  package var settings = AdaptationSettings.ofClient
   package var trace: AdaptationTrace?
   /// Shared by the rounds of a continuous push. It counts only guarded deletions.
   package var deletionTally: DeletionTally?

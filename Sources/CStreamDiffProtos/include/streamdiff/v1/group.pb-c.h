@@ -696,7 +696,8 @@ struct  Streamdiff__V1__SessionStatus
   uint64_t bytes_received;
   /*
    * How the sender sends: the same as in AdaptationReport. A receiver has it from its peer's reports; all are 0
-   * and empty where the peer makes none.
+   * and empty where the peer makes none. For a patch, `codec` is "patch", `chunk` is 0, and `level` is 0 unless the
+   * sender encodes it.
    */
   uint32_t chunk;
   char *codec;

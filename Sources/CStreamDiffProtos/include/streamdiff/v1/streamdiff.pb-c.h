@@ -666,9 +666,12 @@ struct  Streamdiff__V1__AdaptationReport
 {
   ProtobufCMessage base;
   /*
-   * plain bytes
+   * plain bytes; 0 for a patch
    */
   uint32_t chunk;
+  /*
+   * of the latest chunk, or of the latest frame of a patch that the sender encodes
+   */
   Streamdiff__V1__Codec codec;
   int32_t level;
   /*
