@@ -64,6 +64,11 @@ public final class ConnectionLink: Sendable {
     await onConnection { $0.machine?.keyspace == keyspace ? $0.machine?.name : nil }
   }
 
+  /// See `HTTP2Connection.whenDelivered`. It calls `done` on the event loop.
+  package func whenDelivered(_ done: @escaping @Sendable () -> Void) {
+    queue.post { [connection] in connection().whenDelivered(done) }
+  }
+
   /// Bytes of messages that the socket has not taken.
   func unsentBytes() async -> Int { await onConnection { $0.isOpen ? $0.session.retainedBytes : 0 } }
 

@@ -43,6 +43,8 @@ class HTTP2Connection: ChannelInboundHandler {
   var steering = ConnectionSteering()
   /// The machine that sent the latest rollout report on this connection.
   var machine: (name: String, keyspace: KeyspaceName)?
+  /// The caller of `whenDelivered`, and the PING that has followed the last queued byte.
+  private var delivery: (done: @Sendable () -> Void, ping: UInt64?)?
   private var hasOpened = false
   /// Within a batch of reads or a timer, which ends with a flush: what is sent now need not schedule one.
   private(set) var isInBatch = false
@@ -142,6 +144,14 @@ class HTTP2Connection: ChannelInboundHandler {
     if roundTrips.isDue { scheduleFlush() }
   }
 
+  /// Calls `done` when the peer has read all that is queued now, when the connection ends, or at the next call of this.
+  func whenDelivered(_ done: @escaping @Sendable () -> Void) {
+    delivery.take()?.done()
+    guard isOpen else { return done() }
+    delivery = (done, nil)
+    scheduleFlush()
+  }
+
   /// Submits the PING before all output that is not on its way into the socket yet.
   private func pingIfDue(_ channel: any Channel) {
     guard roundTrips.isDue, channel.isWritable else { return }
@@ -189,6 +199,10 @@ class HTTP2Connection: ChannelInboundHandler {
     guard phase == .open, !isFlushing else { return }
     var failure = transmit()
     while failure == nil, phase == .open, outputDrained() { failure = transmit() }
+    if failure == nil, phase == .open, let delivery, delivery.ping == nil, session.retainedBytes == 0 {
+      self.delivery = (delivery.done, ping())
+      failure = transmit()
+    }
     guard phase == .open else { return }
     if let failure {
       closeGently(failure)
@@ -226,6 +240,7 @@ class HTTP2Connection: ChannelInboundHandler {
       if case .pingAcknowledged(let payload) = event, roundTrips.acknowledged(payload, now: .now()) {
         continue
       }
+      if case .pingAcknowledged(let payload) = event, payload == delivery?.ping { delivery.take()?.done() }
       if case .data(_, let payload) = event { measureDistance(afterReceiving: payload.readableBytes) }
       handle(event)
     }
@@ -326,6 +341,7 @@ class HTTP2Connection: ChannelInboundHandler {
     let wasOpen = phase == .open
     phase = .closed
     timer?.cancel()
+    delivery.take()?.done()
     if wasOpen { connectionEnded(closeReason ?? "the peer closed the connection") }
     if hasOpened { closed() }
     context = nil

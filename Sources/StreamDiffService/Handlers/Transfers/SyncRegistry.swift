@@ -54,11 +54,18 @@ public final class SyncRegistry: Sendable {
     var queue: TransferQueue
     var sessions: [UInt64: Session] = [:]
     var waiting: [UInt64: (session: Session, kind: Kind, hasStarted: AsyncCondition<Bool>)] = [:]
+    /// Sessions whose last bytes have not arrived yet. They hold no slot, and a connection has at most one.
+    var undelivered: [UInt64: Session] = [:]
     var waitingOthers = 0
     /// The sessions of each connection that run or wait.
     var counts: [String: Int] = [:]
     var pinned = PinnedPatches()
     var next: UInt64 = 0
+
+    /// In the order in which they were opened.
+    var listed: [(key: UInt64, value: Session)] {
+      sessions.merging(undelivered) { running, _ in running }.sorted { $0.key < $1.key }
+    }
 
     mutating func enqueue(_ session: Session, _ number: UInt64, as kind: Kind) -> Ticket {
       if queue.add(number, kind) {
@@ -103,6 +110,8 @@ public final class SyncRegistry: Sendable {
   private static let maximumWaitingOthers = 16
   /// How long a link with a backlog may acknowledge nothing. A proxy reopens its window in large steps.
   private static let stallGrace = Duration.seconds(15)
+  /// A download of at most this size is not worth a PING that confirms its arrival.
+  private static let instantBytes: UInt64 = 64 << 10
   /// How often a waiting session looks for an idle one to end.
   private static let checkInterval = Duration.milliseconds(500)
 
@@ -277,7 +286,7 @@ public final class SyncRegistry: Sendable {
 
   /// The connections of the running sessions, in the order in which the sessions were opened.
   var connections: [Connection] {
-    state.withLock { $0.sessions }.sorted { $0.key < $1.key }.compactMap { number, session in
+    state.withLock { $0.listed }.compactMap { number, session in
       guard let link = session.link else { return nil }
       return Connection(
         session: number, peer: session.peer, keyspace: session.keyspace, link: link, writer: session.writer)
@@ -302,12 +311,23 @@ public final class SyncRegistry: Sendable {
     }
   }
 
+  /// Keeps a session listed after `remove`, until its client has read everything. A relay may buffer megabytes.
+  func listUntilDelivered(_ number: UInt64) {
+    guard let session = state.withLock({ $0.sessions[number] }), let link = session.link,
+      var report = session.meter.report, report.isPatch || session.meter.bytesInFlight > 0,
+      session.meter.payloadBytes.value > Self.instantBytes
+    else { return }
+    (report.wireRate, report.plainRate, report.reason) = (0, 0, "all sent, and not yet received")
+    session.meter.update(report: report)
+    state.withLock { $0.undelivered[number] = session }
+    link.whenDelivered { [self] in state.withLock { $0.undelivered[number] = nil } }
+  }
+
   func remove(_ number: UInt64) { signal(state.withLock { $0.remove(number) }) }
 
   /// The running sessions, in the order in which they were opened.
   var statuses: [StatusResponse.SessionStatus] {
-    let sessions = state.withLock { $0.sessions }
-    return sessions.sorted { $0.key < $1.key }.map { number, session in
+    state.withLock { $0.listed }.map { number, session in
       var status = StatusResponse.SessionStatus()
       status.peer = session.peer
       status.keyspace = session.keyspace.description
@@ -315,7 +335,7 @@ public final class SyncRegistry: Sendable {
       let bytes = session.meter.payloadBytes.value
       if session.isSending { status.bytesSent = bytes } else { status.bytesReceived = bytes }
       status.number = number
-      status.report = session.meter.report
+      status.report = session.isSending ? session.meter.report : session.meter.measuredReport()
       status.inFlight = UInt64(session.meter.bytesInFlight)
       return status
     }

@@ -98,7 +98,9 @@ struct SyncService: Sendable {
         }
       }
       // The slot also bounds what pulls leave in the send queues.
-      if opening.role == .receiver { try await stream.waitWhileSendSpaceIsScarce() }
+      guard opening.role == .receiver else { return }
+      try await stream.waitWhileSendSpaceIsScarce()
+      registry.listUntilDelivered(number)
     } catch {
       if let currentRead { throw RPCError(mapping: reads.failure(error, of: currentRead)) }
       throw RPCError(mapping: error is StorageError ? replica.noting(error) : error)
