@@ -27,7 +27,7 @@ struct Check: AsyncParsableCommand {
   @Option(help: ArgumentHelp("The directory that `serve` was given.", valueName: "dir"))
   var dataDir: String?
 
-  @Option(help: ArgumentHelp("What `push --trace` or `serve --trace` wrote.", valueName: "file"))
+  @Option(help: ArgumentHelp("What --trace of another command wrote.", valueName: "file"))
   var trace: String?
 
   @Flag(name: .long, help: "Print one JSON object.")
@@ -68,6 +68,11 @@ struct Check: AsyncParsableCommand {
       throw Exit.verification
     }
     guard !json else { return }
+    guard decisions > 0 else {
+      return Output.print(
+        "a receiver's trace, all readable; only the server's `serve --trace` has decisions to replay"
+      )
+    }
     Output.print(
       "\(decisions) decisions of \(sessions == 1 ? "1 session" : "\(sessions) sessions"), all equal to those written"
     )

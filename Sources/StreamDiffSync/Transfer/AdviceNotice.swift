@@ -5,8 +5,13 @@ import Synchronization
 enum AdviceNotice {
   private static let given: Mutex<Set<LinkAdvice>> = Mutex([])
 
-  static func follow(_ meter: SyncMeter, isSending: Bool, to observer: any TransferObserver) {
+  /// - Parameter also: gets each report, since a meter has only one listener.
+  static func follow(
+    _ meter: SyncMeter, isSending: Bool, to observer: any TransferObserver,
+    also: @escaping @Sendable (AdaptationReport) -> Void = { _ in }
+  ) {
     meter.onReport { report in
+      also(report)
       for advice in report.advice where given.withLock({ $0.insert(advice).inserted }) {
         observer.warn(
           isSending

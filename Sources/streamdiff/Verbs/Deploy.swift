@@ -67,6 +67,11 @@ struct Deploy: AsyncParsableCommand {
   @Flag(help: "Allow deletion of more than half of the files.") var deleteAnyway = false
   @Flag(help: "With --once, deploy the version even if its source was restored or replaced.") var acceptLoss =
     false
+  @Option(
+    help: ArgumentHelp(
+      "Write what the server reports about each download, as NDJSON, up to 64 MiB.", valueName: "file"),
+    completion: .file())
+  var trace: String?
   @OptionGroup(title: "Repository") var repository: ChannelReaderOptions
   @OptionGroup(title: "Connection") var server: ServerOptions
   @OptionGroup(title: "Adaptation") var tunables: TunableOptions
@@ -78,6 +83,13 @@ struct Deploy: AsyncParsableCommand {
     if once, service { throw ValidationError("--once and --service contradict each other") }
     if remove, once || reset || !forwarded.isEmpty {
       throw ValidationError("--remove removes the whole service: give it only NAME and DEST")
+    }
+    if trace != nil, service || remove {
+      throw ValidationError(
+        "--trace is for a deploy in the foreground; `serve --trace DIR` traces the downloads of a service")
+    }
+    if let trace, PathIdentity.isWithin(trace, dest) {
+      throw ValidationError("--trace \(trace) is inside DEST, \(dest): choose another path")
     }
     if reset, !service { throw ValidationError("--reset needs --service") }
     if acceptLoss, !once { throw ValidationError("--accept-loss needs --once") }
@@ -160,9 +172,18 @@ struct Deploy: AsyncParsableCommand {
     if remove || service { return try await changeService() }
     let connection = try await Connection.forVerb(server, or: repository.settings)
     try connection.repository?.checkForReading(target.keyspace, on: target.channel)
-    if connection.repository != nil { try tunables.checkForRepository() }
+    if connection.repository != nil { try tunables.checkForRepository(hasTrace: trace != nil) }
     tunables.warnWithoutEffect()
+    try await TraceFile.writing(to: trace, atMost: TraceDirectory.limits.traceBytes) {
+      try await deploy(excluding: patterns, on: connection, trace: $0)
+    }
+  }
+
+  private func deploy(excluding patterns: [String], on connection: Connection, trace: AdaptationTrace?)
+    async throws
+  {
     var options = options(excluding: patterns)
+    options.trace = trace
     options.inputs += connection.repository?.inputs ?? []
     var runner = PullRunner(
       connection: connection, keyspace: target.keyspace, tag: target.channel,

@@ -95,18 +95,9 @@ struct Publish: ReleaseCommand {
     if base != nil, tunables.given.contains(Setting(name: Tunable.delta.rawValue, value: "never")) {
       Output.complain("--base has no effect with --delta never")
     }
-    let file = try openTrace()
-    files.trace = file?.trace
-    var failure: (any Error)?
-    do { try await release(.publish(via: via), of: files, options, tunables: tunables) } catch {
-      failure = error
+    try await TraceFile.writing(to: trace) { trace in
+      files.trace = trace
+      try await release(.publish(via: via), of: files, options, tunables: tunables)
     }
-    await file?.close()
-    if let failure { throw failure }
-  }
-
-  private func openTrace() throws -> TraceFile? {
-    guard let trace else { return nil }
-    do { return try TraceFile(trace) { Output.complain($0) } } catch { throw Exit.because(of: error) }
   }
 }

@@ -27,6 +27,8 @@ public struct PullOptions: Sendable {
   /// Called from any thread for each file, link or line that the pull has written or deleted. The pull waits for it.
   package var onChange: (@Sendable (PullResult.Change) -> Void)?
   package var requestedSettings: [Setting] = []
+  /// Gets the server's reports, and twice a second the bytes that have arrived.
+  package var trace: AdaptationTrace?
   /// Shared by the rounds of a continuous pull. It counts only guarded deletions.
   var deletionTally: DeletionTally?
   /// Shared by the rounds of a continuous pull.
@@ -322,7 +324,20 @@ struct PullTransfer {
     let meter = SyncMeter()
     var sync = ReceiverOptions(keyspace: keyspace, kind: sink.kind)
     sync.meter = meter
-    AdviceNotice.follow(meter, isSending: false, to: observer)
+    let start = ContinuousClock.now
+    let traceReport: @Sendable (AdaptationReport?) -> Void = { [trace = options.trace, weak meter] in
+      trace?(.report($0, payloadBytes: meter?.payloadBytes.value ?? 0, .now - start))
+    }
+    options.trace?(.report(nil, payloadBytes: 0, .zero))
+    // Reports wait behind the data on a slow link.
+    let ticker = options.trace.map { _ in
+      Task { while (try? await Task.sleep(for: .milliseconds(500))) != nil { traceReport(nil) } }
+    }
+    defer {
+      ticker?.cancel()
+      traceReport(meter.report)
+    }
+    AdviceNotice.follow(meter, isSending: false, to: observer, also: traceReport)
     sync.handshake = options.handshake
     sync.tuning = SessionTuning(requested: options.requestedSettings)
     sync.spool = sink.spool
