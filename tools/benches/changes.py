@@ -272,7 +272,7 @@ class Bench:
         record, parts = self.parts(change, number)
 
         def adorn(figure):
-            for axis in figure.axes[:5]:
+            for axis in figure.axes[:4]:
                 for step in record["steps"]:
                     axis.axvline(step, color="tab:red", linewidth=1.2)
             for start, end, setting, oracle in parts:

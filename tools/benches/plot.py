@@ -1,4 +1,4 @@
-"""A PNG from a trace (`push --trace FILE`, `serve --trace DIR`): round-trip times and loss, rates, chunk and level, bytes
+"""A PNG from a trace (`--trace` of a client or a server): round-trip times and loss, rates, chunk and level, bytes
 in flight, and why each change was made.
 
 usage: tools/bench plot FILE [-o PNG]     (PNG: FILE with .png at its end)
@@ -22,7 +22,7 @@ def main():
         decisions, changed = save(options.file, output)
     except (BadTrace, OSError) as error:
         sys.exit(f"plot: {error}")
-    print(f"{output}: {decisions} decisions, {changed} changes")
+    print(f"{output}: {decisions} samples, {changed} changes")
 
 
 if __name__ == "__main__":
