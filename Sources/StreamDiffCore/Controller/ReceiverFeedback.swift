@@ -161,11 +161,12 @@ extension AdaptationReport {
   }
 
   /// Replaces the rates by those that the receiver has measured. Reports travel behind the data, so on a slow link they
-  /// arrive late, and a reason that suits another rate no longer holds.
-  package func corrected(wireRate: UInt64, plainRate: UInt64) -> AdaptationReport {
+  /// arrive late.
+  /// - Parameter age: the time since this one has arrived.
+  package func corrected(wireRate: UInt64, plainRate: UInt64, age: Duration) -> AdaptationReport {
     var report = self
     (report.wireRate, report.plainRate) = (wireRate, plainRate)
-    if wireRate > 0, max(wireRate, self.wireRate) / 3 > min(wireRate, self.wireRate) {
+    if wireRate > 0, age > ReportSchedule.interval * 3 {
       report.reason = "the sender's latest report is out of date"
     }
     return report

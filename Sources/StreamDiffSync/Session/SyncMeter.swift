@@ -34,6 +34,7 @@ public final class SyncMeter: Sendable {
   private let flight = Atomic<Int>(0)
   private let currentReport = Mutex<AdaptationReport?>(nil)
   private let marks: Mutex<(older: Arrivals, newer: Arrivals)> = Mutex((Arrivals(), Arrivals()))
+  private let lastReport: Mutex<ContinuousClock.Instant> = Mutex(.now)
   private let start = ContinuousClock.now
   private let summary: Mutex<ControllerSummary> = Mutex(ControllerSummary())
   private let negotiated: Mutex<AdaptationSettings?> = Mutex(nil)
@@ -72,6 +73,7 @@ public final class SyncMeter: Sendable {
   public var report: AdaptationReport? { currentReport.withLock { $0 } }
   package func update(report: AdaptationReport) {
     summary.withLock { $0.add(report, now: .now - start) }
+    lastReport.withLock { $0 = .now }
     reportListener.current?(report)
     guard let last = currentReport.withLock({ exchange(&$0, with: report) }), !last.isPatch, !report.isPatch
     else { return }
@@ -91,7 +93,9 @@ public final class SyncMeter: Sendable {
       UInt64(
         max(0, Double(now[keyPath: bytes]) - Double(since[keyPath: bytes])) / (now.time - since.time).seconds)
     }
-    return report?.corrected(wireRate: rate(\.payload), plainRate: max(rate(\.plain), rate(\.payload)))
+    return report?.corrected(
+      wireRate: rate(\.payload), plainRate: max(rate(\.plain), rate(\.payload)),
+      age: .now - lastReport.withLock { $0 })
   }
 
   /// Replaces the listener that gets each report, on any thread.

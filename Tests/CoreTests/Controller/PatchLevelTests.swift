@@ -92,12 +92,12 @@ struct PatchLevelTests {
     }
   }
 
-  @Test("a receiver's own rates replace those of a report, and the reason if they differ much")
+  @Test("a receiver's own rates replace those of a report, and the reason if it is old")
   func correction() {
     var report = AdaptationReport(of: TransferController())
     report.wireRate = 6000
-    #expect(report.corrected(wireRate: 7000, plainRate: 30000).reason == report.reason)
-    let late = report.corrected(wireRate: 100_000, plainRate: 400_000)
+    #expect(report.corrected(wireRate: 7000, plainRate: 30000, age: .seconds(2)).reason == report.reason)
+    let late = report.corrected(wireRate: 100_000, plainRate: 400_000, age: .seconds(4))
     #expect(late.reason.contains("out of date") && late.wireRate == 100_000 && late.plainRate == 400_000)
   }
 
