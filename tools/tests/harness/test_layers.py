@@ -70,7 +70,7 @@ def test_the_compiler_finds_a_member_that_a_higher_layer_adds(tmp_path):
 
 
 def test_the_compiler_finds_a_member_that_a_later_folder_of_sync_adds(tmp_path):
-    code = "func zero() -> Int64 { Duration.zero.nanoseconds }\n"
+    code = "func isListed() -> Bool { Set<[UInt8]>().hasPath(of: []) }\n"
     [fault] = compiler_faults(tmp_path, compiled_layers.SYNC, ["Base", "Session"], "Base/New.swift", code)
     assert fault.startswith("Base does not compile with only Base: ")
-    assert "Base/New.swift:1:" in fault and "has no member 'nanoseconds'" in fault
+    assert "Base/New.swift:1:" in fault and "has no member 'hasPath'" in fault

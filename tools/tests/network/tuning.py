@@ -80,7 +80,7 @@ def wrong_flags(work):
     require(not (work / "none").exists(), "a server with wrong flags made its directory")
     for command in ("push", "pull", "serve"):
         helped = " ".join(run(command, "--help-hidden").stdout.split())
-        require("It takes -7 to 19, and not 0. (default: 12)" in helped, f"{command} --help-hidden tells no range")
+        require("It takes -7 to 19, and not 0. (default: 12, or 17" in helped, f"{command} --help-hidden tells no range")
     return len(WRONG) + len(CONTRADICTIONS)
 
 
