@@ -22,7 +22,7 @@ def prose(seed, size):
 
 
 def lines(trace, kind="decision"):
-    return [line for line in map(json.loads, trace.read_text().splitlines()) if line["kind"] == kind]
+    return [line for line in map(json.loads, trace.read_text().split("\n")[:-1]) if line["kind"] == kind]
 
 
 def narrow(server, rate):
@@ -131,8 +131,16 @@ def test_a_small_patch_gets_higher_levels_under_a_low_rate(tmp_path, server):
     source = write_tree(tmp_path / "source", {"base": prose(8, 1_000_000)})
     run("publish", source, "app", "--keep-base", server=server)
     write_tree(source, {"new": prose(9, 6_000_000)})
-    figures = run_json("publish", source, "app", "--keep-base", "--rate-max=200kB", server=server)["controller"]
-    assert figures["encoding"] == "patch" and figures["level_min"] == 9 < figures["level_max"]
+    trace = tmp_path / "trace"
+
+    def levels():
+        return [frame[0] for line in lines(trace) for frame in line.get("patch_frames", [])] if trace.exists() else []
+
+    # The first frame needs a minute at this rate, which leaves time for a higher level on any processor.
+    flags = ["--keep-base", "--rate-max=8kB", "--trace", trace]
+    with BackgroundCommand(tmp_path, "publish", source, "app", *flags, server=server):
+        wait_until(lambda: len(levels()) >= 2, 60, "two frames")
+        assert levels()[0] == 9 < levels()[1]
 
 
 def test_a_server_lowers_a_minimum_that_a_deploy_requests(tmp_path):
