@@ -52,6 +52,12 @@ public struct ReplicaContent: SyncSource {
     deadlines = expiring?.tree.count == 0 ? nil : expiring
   }
 
+  /// Content without entries.
+  init(emptying other: ReplicaContent) {
+    (view, state, index, pushState) = (other.view, other.state, other.index, other.pushState)
+    (keyspace, tree, deadlines) = (nil, MerkleTree(), nil)
+  }
+
   /// The content for a reader of whole files whose result is verified by a root or a SHA-256, as that of a patch or a delta is.
   var readInFileOrder: ReplicaContent {
     var content = self

@@ -91,9 +91,7 @@ struct TreeBuilder {
     let isContinued = await FileThreads.run { deployment.hasNext }
     let result: PullResult
     let staying = preserved + kept.map(\.description)
-    var first = self
-    first.options.canFreeSpace = await trees.canFreeSpace(in: deployment, preserving: staying)
-    do { result = try await first.buildNext(in: deployment) } catch
+    do { result = try await buildNext(in: deployment) } catch
       where ClientFailure(error).cause == .diskFull
     {
       guard await trees.freeSpace(in: deployment, preserving: staying) else { throw error }

@@ -8,14 +8,6 @@ extension TreeSwitcher {
     await removeTrees(keeping: max(1, keptTrees - 1), previous: nil, preserved: preserved, in: deployment)
   }
 
-  /// Whether `freeSpace` would remove a tree.
-  func canFreeSpace(in deployment: Deployment, preserving preserved: [String]) async -> Bool {
-    let count = max(1, keptTrees - 1)
-    return await FileThreads.run {
-      (try? deployment.oldTrees(keeping: count, previous: nil, preserved: preserved))?.isEmpty == false
-    }
-  }
-
   func prune(in deployment: Deployment, previous: TreeName?, preserving preserved: [String]) async throws {
     try await observer.show(.unmeasured(.removingTrees)) {
       await removeTrees(keeping: keptTrees, previous: previous, preserved: preserved, in: deployment)

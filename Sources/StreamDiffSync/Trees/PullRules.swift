@@ -16,8 +16,6 @@ public struct PullRules: Sendable {
   var attempts: PullAttempts?
   /// Set if the pull waits for the destination's lock.
   var claim: DestinationClaim?
-  /// See `PullRoute.Destination.canFreeSpace`.
-  var canFreeSpace: Bool = false
   var cache = ScanCache(directory: nil)
   /// Whether the keyspace is an archive, and whether to restore owners, set-id bits, privileged attributes and devices.
   var isArchive = false

@@ -16,6 +16,7 @@ extension PullRequest {
     lastRoot = try ProtoCoding.digest(message.last_root, "last_root")
     isIntact = message.intact != 0
     follows = message.follows != 0
+    firstCopyRoom = message.first_copy_room
     if let position = message.received?.pointee { received = try PatchPosition(position) }
     fallback = Fallback(label: try ProtoCoding.string(message.fallback, "fallback"))
   }
@@ -35,6 +36,7 @@ extension PullRequest {
       message.last_root = arena.bytes(lastRoot?.bytes ?? [])
       message.intact = isIntact ? 1 : 0
       message.follows = follows ? 1 : 0
+      message.first_copy_room = firstCopyRoom
       message.received = received?.encoded(in: &arena)
       if let fallback { message.fallback = arena.string(fallback.label) }
     }

@@ -237,6 +237,7 @@ enum MessageSamples {
     (hello.bytes, hello.index, hello.salt, hello.lastOrdinal) = (6, LogIndex(7), .max, Ordinal(9))
     (hello.credit, hello.isCompareOnly) = (10, true)
     hello.pullRequest = PullRequest(wantsOutline: true, takesPatches: true, isSingleRound: false)
+    hello.pullRequest?.firstCopyRoom = 1 << 40
     hello.pullRequest?.lastRoot = digest
     hello.pullRequest?.fallback = .noSpace
     hello.pullResponse = PullResponse(isArchive: false, patchSizes: [300])

@@ -3236,7 +3236,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__key_digest__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__key_digest__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__pull_request__field_descriptors[15] =
+static const ProtobufCFieldDescriptor streamdiff__v1__pull_request__field_descriptors[16] =
 {
   {
     "wants_outline",
@@ -3418,10 +3418,23 @@ static const ProtobufCFieldDescriptor streamdiff__v1__pull_request__field_descri
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "first_copy_room",
+    16,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PullRequest, first_copy_room),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__pull_request__field_indices_by_name[] = {
   6,   /* field[6] = answers_questions */
   10,   /* field[10] = fallback */
+  15,   /* field[15] = first_copy_room */
   14,   /* field[14] = follows */
   8,   /* field[8] = intact */
   7,   /* field[7] = last_root */
@@ -3439,7 +3452,7 @@ static const unsigned streamdiff__v1__pull_request__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__pull_request__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 15 }
+  { 0, 16 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__pull_request__descriptor =
 {
@@ -3449,7 +3462,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__pull_request__descriptor =
   "Streamdiff__V1__PullRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__PullRequest),
-  15,
+  16,
   streamdiff__v1__pull_request__field_descriptors,
   streamdiff__v1__pull_request__field_indices_by_name,
   1,  streamdiff__v1__pull_request__number_ranges,

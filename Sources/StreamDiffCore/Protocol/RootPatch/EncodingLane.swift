@@ -21,6 +21,8 @@ package struct EncodingLane: Hashable, Sendable {
   package static let maximumWaiting: Int = 16
   /// Encodings that run at once. Each has a thread, and holds a frame and the lists of one file.
   private static let maximumRunning: (whole: Int, partial: Int) = (8, 4)
+  /// First copies run beside those.
+  private static let maximumFirstCopies: Int = 2
   /// How many of `maximumRunning` the encodings of at least each length leave to shorter ones.
   private static let reserves: [(length: Length, count: Int)] = [(.unknown, 0), (.medium, 1), (.long, 2)]
 
@@ -28,23 +30,27 @@ package struct EncodingLane: Hashable, Sendable {
   package let isPartial: Bool
   /// A step of `PatchHistory`, which must not delay a rollout.
   private let isStep: Bool
+  private let isFirstCopy: Bool
   private let length: Length
 
   /// - Parameter putBytes: the size of the new values, if it is known.
-  package init(keyspace: UInt32, isPartial: Bool, isStep: Bool = false, putBytes: Int? = nil) {
+  package init(keyspace: UInt32, isPartial: Bool, isStep: Bool = false, isFirstCopy: Bool = false, putBytes: Int? = nil) {
     self.keyspace = keyspace
     self.isPartial = isPartial
     self.isStep = isStep
+    self.isFirstCopy = isFirstCopy
     length = putBytes.map(Length.init) ?? .unknown
   }
 
   /// Whether the encodings of both lanes count towards the same `maximumWaiting`.
   package func sharesQueue(with other: EncodingLane) -> Bool {
-    isPartial == other.isPartial && isStep == other.isStep
+    isPartial == other.isPartial && isStep == other.isStep && isFirstCopy == other.isFirstCopy
   }
 
   /// - Parameter isAwaited: whether a receiver waits for the encoding. If not, it runs only while no other does.
   package func mayStart(isAwaited: Bool, beside running: [EncodingLane]) -> Bool {
+    if isFirstCopy { return isAwaited ? running.count(where: \.isFirstCopy) < Self.maximumFirstCopies : running.isEmpty }
+    let running = running.filter { !$0.isFirstCopy }
     guard isAwaited else { return running.isEmpty }
     guard !running.contains(self) else { return false }
     let limit = isPartial ? Self.maximumRunning.partial : Self.maximumRunning.whole

@@ -10,7 +10,7 @@ package struct QueuedEncoding: Sendable {
     case channel
     /// The followers of the newest version are about to ask.
     case newestVersion
-    /// The job has the last views of its contents, so the server could not encode this patch later.
+    /// The patch is for later receivers. The job may have the last views of its contents.
     case history
   }
 

@@ -1,5 +1,6 @@
 /// The patches that a server keeps, within a limit on their memory. It evicts the least recently used. A patch in
-/// a file takes little memory, and counts as absent once its file is removed.
+/// a file takes little memory, and counts as absent once its file is removed. First copies are always in files, and have a
+/// limit of their own, so that they evict no other patch.
 ///
 /// A patch belongs to the id of one keyspace, and a chain never leaves that keyspace. A client names its own root, and
 /// roles check only the keyspace, so equal roots must not lead a client to another keyspace's content.
@@ -21,6 +22,8 @@ package struct RootPatchCache: Sendable {
       guard !paths.isEmpty else { return }
       omitted = SHA256.digest(paths.sorted { KeyOrder.precedes($0, $1) }.flatMap { $0 + [0] })
     }
+
+    package var isFirstCopy: Bool { from == KeyspacePosition.empty.root }
 
     package func with(_ abilities: PatchAbilities) -> Key {
       var key = self
@@ -50,6 +53,7 @@ package struct RootPatchCache: Sendable {
   private static let entryBytes = 512
   /// Bounds the time of a search and of an eviction.
   private static let maximumEntries = 1024
+  private static let maximumFirstCopies: Int = 64
 
   package let capacity: Int
   package private(set) var bytes = 0
@@ -72,16 +76,19 @@ package struct RootPatchCache: Sendable {
     clock += 1
     let entry = Entry(patch: patch, lastUse: clock)
     entries[key] = entry
-    bytes += entry.bytes
-    while bytes > capacity || entries.count > Self.maximumEntries,
-      let oldest = entries.min(by: { $0.value.lastUse < $1.value.lastUse })
-    {
-      remove(oldest.key)
+    if !key.isFirstCopy { bytes += entry.bytes }
+    var own = entries.filter { $0.key.isFirstCopy == key.isFirstCopy }.mapValues(\.lastUse)
+    let limit = key.isFirstCopy ? Self.maximumFirstCopies : Self.maximumEntries
+    while bytes > capacity || own.count > limit, let oldest = own.min(by: { $0.value < $1.value })?.key {
+      own[oldest] = nil
+      remove(oldest)
     }
   }
 
-  package mutating func removeKeyspaces(except kept: Set<UInt32>) {
-    for key in entries.keys.filter({ !kept.contains($0.keyspace) }) {
+  package mutating func removeKeyspaces(except kept: Set<UInt32>) { withdraw { !kept.contains($0.keyspace) } }
+
+  package mutating func withdraw(where isWithdrawn: (Key) -> Bool) {
+    for key in entries.keys.filter(isWithdrawn) {
       // A receiver that is still reading the file must not keep it on the disk.
       entries[key]?.patch?.file?.remove()
       remove(key)
@@ -117,5 +124,8 @@ package struct RootPatchCache: Sendable {
     return paths
   }
 
-  private mutating func remove(_ key: Key) { bytes -= entries.removeValue(forKey: key)?.bytes ?? 0 }
+  private mutating func remove(_ key: Key) {
+    guard let entry = entries.removeValue(forKey: key), !key.isFirstCopy else { return }
+    bytes -= entry.bytes
+  }
 }

@@ -13,18 +13,20 @@ package struct RootPatchPolicy: Hashable, Sendable {
 
   /// The size of the largest patch.
   package var patchBytes: Int
+  /// A `FirstCopy` has no base. It pays if the content shrinks.
+  package var isFirstCopy: Bool = false
 
   package init(patchBytes: Int) { self.patchBytes = patchBytes }
 
-  /// Whether to start encoding. A first copy has no base, and mere growth gains little from one.
+  /// Whether to start encoding. Mere growth gains little from a base.
   package func isWorthEncoding(from old: KeyspacePosition, to new: KeyspacePosition) -> Bool {
-    patchBytes > 0 && old.root != new.root && old.entries > 0 && new.entries > 0
-      && new.bytes - old.bytes <= max(Self.trialBytes, 4 * old.bytes)
+    guard patchBytes > 0, old.root != new.root, new.entries > 0 else { return false }
+    return isFirstCopy || old.entries > 0 && new.bytes - old.bytes <= max(Self.trialBytes, 4 * old.bytes)
   }
 
   /// The size beyond which a patch with this header saves too little, or does not fit.
   package func largestPatch(_ header: RootPatchHeader) -> Int {
-    min(patchBytes, max(Self.smallBytes, header.putBytes / 4 * 3))
+    min(patchBytes, max(isFirstCopy ? 0 : Self.smallBytes, header.putBytes / 4 * 3))
   }
 
   /// Whether to estimate the whole patch from samples before the encoding continues.
@@ -36,7 +38,7 @@ package struct RootPatchPolicy: Hashable, Sendable {
   /// Whether to continue, given an estimate of the whole patch. Samples compress less well than whole frames do.
   package func isWorthContinuing(_ header: RootPatchHeader, estimate: RootPatchProgress) -> Bool {
     estimate.output / 9 * 8 <= largestPatch(header)
-      && (estimate.output <= Self.trialBytes || !estimate.savesLittle)
+      && (isFirstCopy || estimate.output <= Self.trialBytes || !estimate.savesLittle)
   }
 
   /// Whether to send these patches in a row. A long chain may rewrite the same content many times.

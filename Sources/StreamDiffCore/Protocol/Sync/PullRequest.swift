@@ -19,6 +19,8 @@ package struct PullRequest: Hashable, Sendable {
   package var received: PatchPosition?
   /// No person waits for this pull, so a late patch is better than a comparison.
   package var follows: Bool = false
+  /// The free disk space of an empty receiver that takes a `FirstCopy` as a patch; otherwise 0.
+  package var firstCopyRoom: UInt64 = 0
   /// Why the receiver takes no patches in this call.
   package var fallback: Fallback?
 

@@ -49,6 +49,12 @@ package struct PullRoute: Sendable {
     }
   }
 
+  /// Whether the only patch that the pull can use is a `FirstCopy`. Going without that is no fallback.
+  package var takesFirstCopy: Bool { destination.isNextTree && !destination.hasContent && !destination.hasPartialFiles }
+
+  /// Whether a full disk ends the pull instead of its patches.
+  private var waitsForSpace: Bool { destination.isNextTree && destination.hasContent }
+
   /// Takes the result of `action`. For `.judge`, call `pass`.
   package mutating func step(_ event: Event) {
     action =
@@ -82,7 +88,7 @@ package struct PullRoute: Sendable {
 
   private mutating func scanned(_ found: Destination) -> Action {
     destination = found
-    wantsPatches = found.hasContent && takesPatches && patchFailure == nil
+    wantsPatches = (found.hasContent || takesFirstCopy) && takesPatches && patchFailure == nil
     if found.hasContent, !takesPatches { fallback = .off }
     // A comparison would count the pieces of partial files as present, and its outline would then hide renames.
     probes = (found.hasForeignFiles ? [.reduced] : []) + (found.hasPartialFiles ? [.entire] : [])
@@ -123,7 +129,7 @@ package struct PullRoute: Sendable {
       fallback = rest
       return .receive
     case .comparison(let reason, let hasOutline):
-      if call.takesPatches { fallback = reason ?? .olderPeer }
+      if call.takesPatches, !takesFirstCopy { fallback = reason ?? .olderPeer }
       if call.isOnlyForPatches { return skipProbe() }
       if mayWrite || greeting.isAtDestination { return .fetch }
       guard destination.needsPlan else { return beginWriting(after: .outline) }
@@ -212,7 +218,7 @@ package struct PullRoute: Sendable {
       // The source may have patches for the entire destination.
       if probes.first == .reduced { return skipProbe() }
       wantsPatches = false
-    case .lasting(.patchTookSpace) where destination.canFreeSpace: return .finish(.outOfSpace)
+    case .lasting(.patchTookSpace) where waitsForSpace: return .finish(.outOfSpace)
     case .lasting(let reason):
       fallback = reason
       wantsPatches = false
@@ -222,7 +228,7 @@ package struct PullRoute: Sendable {
 
   /// Begins again if that frees space. The clearance stays, because the destination may have a part of the change by now.
   private mutating func outOfSpace(_ detail: String, _ hadPartialFiles: Bool) -> Action {
-    if action == .write, patchFailure == nil, decoded?.sharesDisk == true, !destination.canFreeSpace {
+    if action == .write, patchFailure == nil, decoded?.sharesDisk == true, !waitsForSpace {
       fallback = .patchTookSpace("\(detail), while the disk held the decoded patches")
     } else if hadPartialFiles, !hasFreedSpace {
       hasFreedSpace = true

@@ -88,8 +88,9 @@ extension PullRoute {
     package var hasPartialFiles: Bool = false
     /// Whether it is a deployment's unfinished next tree, so that the guard counts against the current one.
     package var isScratchTree: Bool = false
-    /// Whether the caller makes space and pulls again if the disk is full. That is cheaper than giving up the patches.
-    package var canFreeSpace: Bool = false
+    /// Whether it is a deployment's next tree. If the disk is full, the deployment frees space or waits for it, because a
+    /// comparison would fetch more and could not reuse the space of the old files either.
+    package var isNextTree: Bool = false
 
     package init() {}
   }

@@ -71,6 +71,9 @@ struct PeerPatchService: Sendable {
       try replica.store.view().pinned(to: request.to, of: name).map { try ReplicaContent($0, keyspace: name) }
     }
     guard let content else { throw Fallback.unknownBase }
+    if request.from == KeyspacePosition.empty.root, request.omitted.isEmpty {
+      return try await keeper.firstCopy(of: content, in: keyspace, request.abilities, isAwaited: request.isAwaited, judge)
+    }
     return try await keeper.chain(
       from: request.from, to: content, request.abilities, omitting: request.omitted,
       isAwaited: request.isAwaited, on: pool, judge)[0]

@@ -33,22 +33,23 @@ extension SyncService {
         defer { isKnownLarge = patches.isEmpty && search.hasEncoderGivenUp(from: root) }
         let found = try await search.run(from: root, isFiltered: part.tree.root != source.tree.root)
         patches = found.patches
-        response.patchSizes = patches.map { UInt64($0.byteCount) }
         (response.isPartial, response.fallback) = (found.isPartial, found.leavesRest ? .otherFiles : nil)
-        response.start = PatchPosition(
-          in: RootPatch.identity(of: patches), of: patches.reduce(0) { $0 + $1.byteCount },
-          after: request.received)
+      } else if let light, isCurrent, part.tree.root == source.tree.root {
+        patches = try await firstCopy(of: source, for: hello, request, light, transport, options.tuning)
       }
     } catch let fallback as Fallback {
       response.fallback = fallback
     }
-    if let start = response.start, !patches.isEmpty {
+    if !patches.isEmpty {
+      let start = PatchPosition(
+        in: RootPatch.identity(of: patches), of: patches.reduce(0) { $0 + $1.byteCount }, after: request.received)
+      (response.patchSizes, response.start) = (patches.map { UInt64($0.byteCount) }, start)
       try light?.admit(patches, from: start, isRateShared: options.controller.governor.rate != nil)
     } else {
       try light?.admitPull(of: part.tree, isKnownLarge: isKnownLarge)
     }
     // A pull that has had to wait searches twice, and counts once.
-    if hasSearched { replica.patches.counts.count(patches) }
+    if hasSearched || !patches.isEmpty { replica.patches.counts.count(patches) }
     transport.pullResponse = response
     options.pullRequest = request
     return patches
@@ -79,13 +80,36 @@ extension SyncService {
     guard request.takesPatches, root != part, root != KeyspacePosition.empty.root else { return nil }
     guard tuning.settings.delta != .never else { throw Fallback.off }
     guard !hello.carriesDeadlines || source.deadlines == nil else { throw Fallback.deadlines }
+    return PatchSearch(
+      keeper: keeper, content: source, keyspace: keyspace, request: request, exclusions: exclusions,
+      transport: transport, pool: pool, isCurrent: isCurrent, light: light,
+      waiter: waiter(for: request, to: source, light, transport, tuning))
+  }
+
+  /// - Returns: the shared patch for a new machine, or none.
+  private func firstCopy(
+    of source: ReplicaContent, for hello: Hello, _ request: PullRequest, _ light: LightRead,
+    _ transport: ServerSyncTransport, _ tuning: SessionTuning
+  ) async throws -> [RootPatch] {
+    guard request.firstCopyRoom > 0, hello.root == KeyspacePosition.empty.root, tuning.settings.delta != .never,
+      !hello.carriesDeadlines || source.deadlines == nil
+    else { return [] }
+    var waiter = waiter(for: request, to: source, light, transport, tuning)
+    let patch = try await replica.patches.firstCopy(of: source, for: request, pull: light.number) {
+      try await waiter.judge($0, steps: $1)
+    }
+    return patch.map { [$0] } ?? []
+  }
+
+  private func waiter(
+    for request: PullRequest, to source: ReplicaContent, _ light: LightRead?, _ transport: ServerSyncTransport,
+    _ tuning: SessionTuning
+  ) -> PatchWaiter {
     var waiter = PatchWaiter(tuning.settings, follows: request.follows, targetBytes: source.tree.bytes)
     if request.takesSignsOfLife { waiter.sign = { try await transport.send(.rootPatch([])) } }
     if request.takesPartialPatches { waiter.measure = { try await transport.measureReceiver(tuning) } }
     if let light { waiter.takeSlot = { light.take(.longPull) } }
-    return PatchSearch(
-      keeper: keeper, content: source, keyspace: keyspace, request: request, exclusions: exclusions,
-      transport: transport, pool: pool, isCurrent: isCurrent, light: light, waiter: waiter)
+    return waiter
   }
 
   /// Counts a comparison that has sent much in place of a patch.

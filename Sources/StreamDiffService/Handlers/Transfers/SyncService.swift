@@ -57,6 +57,7 @@ struct SyncService: Sendable {
         timeout: timeout)
       let number = ticket.number
       defer { registry.remove(number) }
+      defer { if opening.pullRequest?.firstCopyRoom ?? 0 > 0 { replica.patches.endPull(number) } }
       let queued = try await waitForSlot(ticket, for: opening, on: stream, readsSnapshot: snapshot != nil)
       let light =
         kind.isLight ? LightRead(registry: registry, number: number, hello: opening, call: stream) : nil

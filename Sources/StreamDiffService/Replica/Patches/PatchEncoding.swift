@@ -26,6 +26,7 @@ struct PatchEncoding {
   let keeper: RootPatchKeeper
 
   private var state: AsyncCondition<PatchJobs> { keeper.state }
+  private var isFirstCopy: Bool { job.origin == .firstCopy }
   private var isAwaited: Bool { state.withLock { $0[running: job.id]?.isAwaited == true } }
 
   func run() throws {
@@ -124,14 +125,15 @@ struct PatchEncoding {
     do {
       try check()
       state.withLock { $0[running: job.id]?.prospect.wait = RootPatchWait() }
-      let policy = RootPatchPolicy(patchBytes: keeper.makeSpool().capacity)
+      var policy = RootPatchPolicy(patchBytes: makeSpool().capacity)
+      policy.isFirstCopy = isFirstCopy
       if policy.isWorthEncoding(from: old.tree.position, to: new.tree.position) || !job.omitted.isEmpty {
         let changes = try ChangeList(
           from: InterruptibleContent(content: old.readInFileOrder, check: step),
           to: InterruptibleContent(content: new.readInFileOrder, check: step)
         ).recorded(memoryBytes: Self.listBytes, space: keeper.spool)
         var encoder = try RootPatchEncoder(
-          changes, kind: job.keyspace.kind, abilities: key.abilities, omitting: job.omitted)
+          changes, kind: job.keyspace.kind, abilities: key.abilities, omitting: job.omitted, searches: !isFirstCopy)
         guard keeper.admit(job, putBytes: encoder.header.putBytes) else { throw Deferred() }
         if isAwaited, job.origin != .mirror {
           let effort = keeper.effort(for: job.keyspace.name)
@@ -151,16 +153,21 @@ struct PatchEncoding {
       guard keeper.store.keyspace(named: job.keyspace.name) == job.keyspace, !state.cache.knows(key) else {
         return
       }
+      // The version may have been withdrawn since the last read.
+      if isFirstCopy, state[running: job.id]?.isCancelled != false { return }
       state.cache.insert(patch, for: key)
     }
   }
 
   // MARK: Encoding
 
+  private func makeSpool() -> PatchSpool { keeper.makeSpool(isFirstCopy: isFirstCopy) }
+
   private func encode(with encoder: RootPatchEncoder, _ policy: RootPatchPolicy) throws -> RootPatch? {
     var last = (time: ContinuousClock.now, cpu: Self.threadTime)
     var total = (time: Duration.zero, cpu: Duration.zero)
-    return try encoder.patch(policy: policy, into: keeper.makeSpool()) { progress in
+    let level = isFirstCopy ? FirstCopy.level : nil
+    return try encoder.patch(policy: policy, into: makeSpool(), level: level) { progress in
       let (time, cpu) = (ContinuousClock.now - last.time, Self.threadTime - last.cpu)
       total = (total.time + time, total.cpu + cpu)
       record(progress, of: encoder.header.putBytes, share: total.cpu / max(total.time, .microseconds(1)))
@@ -176,11 +183,19 @@ struct PatchEncoding {
     }
   }
 
-  /// Pauses while no receiver waits for the patch. A thread cannot return from a low priority without privileges, so the job
+  /// Whether this is a first copy, and machines are waiting for the patch of an update.
+  private var delaysUpdate: Bool {
+    guard isFirstCopy else { return false }
+    return state.withLock { state in
+      state[running: job.id]?.isCancelled == false && state.running.contains { $0.isAwaited && $0.origin != .firstCopy }
+    }
+  }
+
+  /// Pauses while `delaysUpdate` holds, and while no receiver waits for the patch. A thread cannot return from a low priority without privileges, so the job
   /// instead pauses in proportion to the time for which it had to wait for a processor.
   private func giveWay(for pause: Duration) {
     let (began, bell) = (ContinuousClock.now, Doorbell())
-    while .now + Self.pollPeriod <= began + pause, !isAwaited { bell.wait(for: Self.pollPeriod) }
+    while delaysUpdate || .now + Self.pollPeriod <= began + pause && !isAwaited { bell.wait(for: Self.pollPeriod) }
     state.withLock { $0[running: job.id]?.prospect.start += .now - began }
   }
 
@@ -205,7 +220,7 @@ struct PatchEncoding {
     (request.abilities, request.omitted) = (key.abilities, job.omitted)
     while true {
       request.isAwaited = isAwaited
-      let fetch = PatchFetch(request, from: leader, into: keeper.makeSpool(), like: encoder)
+      let fetch = PatchFetch(request, from: leader, into: makeSpool(), like: encoder)
       defer { fetch.cancel() }
       // The leader has to learn when a receiver begins to wait.
       while isAwaited == request.isAwaited {

@@ -16,6 +16,8 @@ struct PatchJob: Sendable {
     case publication
     /// A tag's move that followers watch.
     case move
+    /// New machines have asked for a version.
+    case firstCopy
     /// The step of `PatchHistory` to the version that this entry has published.
     case step(LogIndex)
   }
@@ -42,7 +44,7 @@ struct PatchJob: Sendable {
   let contents: Contents
 
   var lane: EncodingLane {
-    EncodingLane(keyspace: keyspace.id, isPartial: !omitted.isEmpty, isStep: isStep, putBytes: putBytes)
+    EncodingLane(keyspace: keyspace.id, isPartial: !omitted.isEmpty, isStep: isStep, isFirstCopy: origin == .firstCopy, putBytes: putBytes)
   }
   var isStep: Bool { if case .step = origin { true } else { false } }
   /// Equal for jobs that encode the same change, for whichever receivers.
@@ -53,7 +55,7 @@ struct PatchJob: Sendable {
     case .request, .mirror: .request
     case .move: .channel
     case .publication: .newestVersion
-    case .push, .step: .history
+    case .push, .step, .firstCopy: .history
     }
   }
 
@@ -79,6 +81,7 @@ struct PatchJobs: Sendable {
 
   var cache: RootPatchCache
   var footprints: FootprintCache = FootprintCache()
+  var firstCopies: FirstCopyDemand = FirstCopyDemand()
   var waiting: [PatchJob] = []
   var running: [PatchJob] = []
   var isStopped: Bool = false
@@ -111,7 +114,7 @@ struct PatchJobs: Sendable {
     guard !own.isEmpty else { return [] }
     let reached = cache.paths(startingLike: key, atMost: length - 1)
     return own.filter { job in
-      guard let other = job.key else { return true }
+      guard let other = job.key else { return !key.isFirstCopy }
       return other.omitted == key.omitted && reached[other.from] != nil && (length > 1 || other.to == key.to)
         && other.abilities.isSuperset(of: key.abilities)
     }

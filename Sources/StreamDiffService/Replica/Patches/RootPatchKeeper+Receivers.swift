@@ -122,8 +122,12 @@ extension RootPatchKeeper {
     add(
       PatchJob(keyspace: keyspace, origin: tag == nil ? .publication : .move) { [store] in
         let view = try store.view()
-        let roots =
-          try move.map { [$0.from, $0.to] } ?? (view.versions(of: name) ?? []).suffix(2).map(\.position.root)
+        let retained = try (view.versions(of: name) ?? []).map(\.root)
+        let roots = move.map { [$0.from, $0.to] } ?? retained.suffix(2)
+        // Machines return to earlier content from a tree that they have kept. One that lacks it asks.
+        guard let from = roots.first.flatMap(retained.lastIndex), let to = roots.last.flatMap(retained.firstIndex),
+          from < to
+        else { return nil }
         let contents = try roots.compactMap { try view.pinned(to: $0, of: name) }.map {
           try ReplicaContent($0, keyspace: name)
         }
@@ -131,7 +135,7 @@ extension RootPatchKeeper {
       })
   }
 
-  private func wait(for key: RootPatchCache.Key, atMost length: Int, isAwaited: Bool = true, _ judge: Judge)
+  func wait(for key: RootPatchCache.Key, atMost length: Int, isAwaited: Bool = true, _ judge: Judge)
     async throws -> [RootPatch]
   {
     state.withLock { _ = $0.seenAbilities.insert(key.abilities) }

@@ -8,10 +8,11 @@ extension RootPatchKeeper {
   func noteVersions(
     of keyspace: KeyspaceRecord, _ changes: [PatchHistory.Change], before: StateView?, after: StateView?
   ) {
-    guard steps.isEnabled else { return }
     guard let before, let after, let former = try? before.retainedVersions(of: keyspace),
       let present = try? after.retainedVersions(of: keyspace)
     else { return clearSteps(of: keyspace) }
+    withdrawFirstCopies(of: keyspace, except: present.records.map(\.root))
+    guard steps.isEnabled else { return }
     for (old, new) in steps.apply(changes, in: keyspace.id, from: former, to: present) {
       let key = RootPatchCache.Key(keyspace: keyspace.id, from: old.root, to: new.root)
       // A restart would lose the step of a forgotten version. Any other encoding lets a rollout begin first.

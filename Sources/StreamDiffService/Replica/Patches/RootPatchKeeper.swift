@@ -9,7 +9,7 @@ import Synchronization
 /// keeps neither files nor views. One thread starts the jobs, and each running job has a thread of its own.
 ///
 /// A push to an unversioned keyspace is encoded soon after its seal, so that its views can be released. Versions are encoded
-/// when followers watch or a receiver asks, and for `SavedSteps`. A repair opens a new replica, and so starts with an empty cache.
+/// when followers watch or a receiver asks, for `SavedSteps`, and as a `FirstCopy`. A repair opens a new replica, and so starts with an empty cache.
 final class RootPatchKeeper: Sendable {
   /// The time from a seal to its encoding, unless a receiver asks sooner. It lets the push finish first.
   static let delay = Duration.seconds(1)
@@ -77,7 +77,8 @@ final class RootPatchKeeper: Sendable {
   var freeBytes: Int { Int(clamping: replica.diskHeadroom().available) }
 
   /// A place for the bytes of a patch, within this replica's budgets. Blocks.
-  func makeSpool() -> PatchSpool {
+  func makeSpool(isFirstCopy: Bool = false) -> PatchSpool {
+    if isFirstCopy { return PatchSpool(expendableIn: files) }
     // Without disk space, a patch may be as large as memory allows.
     guard files.budget > memoryBytes else { return PatchSpool(memoryBytes: memoryBytes, files: nil) }
     return PatchSpool(memoryBytes: min(memoryBytes, PatchSpool.memoryBytes), files: files)
@@ -187,14 +188,15 @@ final class RootPatchKeeper: Sendable {
     if mayDropJob { bell.ring() }
   }
 
-  /// Removes the saved steps of a keyspace on this member.
+  /// Removes the saved steps and the first copies of a keyspace on this member.
   func clearSteps(of keyspace: KeyspaceRecord) {
+    withdrawFirstCopies(of: keyspace, except: [])
     steps.remove { $0.keyspace == keyspace.id }
     bell.ring()
   }
 
-  /// Hurries the jobs of a keyspace, apart from its steps.
-  func hurry(keyspace: UInt32) { hurry { $0.keyspace.id == keyspace && !$0.isStep } }
+  /// Hurries the jobs of a keyspace, apart from its steps and first copies.
+  func hurry(keyspace: UInt32) { hurry { $0.keyspace.id == keyspace && !$0.isStep && $0.origin != .firstCopy } }
 
   /// Lets jobs start now, and run at full speed.
   func hurry(where isHurried: (PatchJob) -> Bool) {

@@ -5,7 +5,8 @@ import Synchronization
 /// The files of large patches, within a disk budget. Only saved ones have names, and outlast the process.
 ///
 /// Together they take at most `limit`, and no more than the space that they leave free. The file that was used least
-/// recently goes first, even if a receiver is still reading it. Calls block.
+/// recently goes first, even if a receiver is still reading it. Expendable files take only the space that the others leave,
+/// and go before them. Calls block.
 package final class PatchFiles: Sendable {
   /// A patch does not fit the budget, or its file was removed to free disk space.
   package struct NoSpace: Error, CustomStringConvertible {
@@ -18,6 +19,10 @@ package final class PatchFiles: Sendable {
     var name: String?
     var bytes = 0
     var lastUse: UInt64 = 0
+    var isExpendable: Bool = false
+
+    /// The lowest is removed first.
+    var rank: (Int, UInt64) { (isExpendable ? 0 : 1, lastUse) }
 
     func removeName() { if let name { unlink(PathText.cString(name)) } }
 
@@ -66,6 +71,12 @@ package final class PatchFiles: Sendable {
   /// The bytes that all files may take now.
   package var budget: Int { min(limit, bytes / 2 + freeBytes() / 2) }
 
+  /// The size that one file may reach now.
+  fileprivate func budget(forExpendable isExpendable: Bool) -> Int {
+    guard isExpendable else { return budget }
+    return budget - state.withLock { $0.entries.values.reduce(0) { $0 + ($1.isExpendable ? 0 : $1.bytes) } }
+  }
+
   /// Removes files until the rest fits the budget.
   package func trim() { shrink(to: budget) }
 
@@ -80,10 +91,10 @@ package final class PatchFiles: Sendable {
     // Files are closed outside the lock, since that takes time.
     let removed = state.withLock { state in
       var removed: [Entry?] = []
-      while state.bytes > bytes, let oldest = state.entries.min(by: { $0.value.lastUse < $1.value.lastUse }) {
+      while state.bytes > bytes, let oldest = state.entries.min(by: { $0.value.rank < $1.value.rank }) {
         removed.append(state.entries.removeValue(forKey: oldest.key))
       }
-      let open = state.entries.filter { $0.value.spill != nil }.sorted { $0.value.lastUse < $1.value.lastUse }
+      let open = state.entries.filter { $0.value.spill != nil }.sorted { $0.value.rank < $1.value.rank }
       for (id, entry) in open.dropLast(Self.maximumFiles) {
         if entry.name == nil {
           removed.append(state.entries.removeValue(forKey: id))
@@ -96,7 +107,9 @@ package final class PatchFiles: Sendable {
     for entry in removed { entry?.removeName() }
   }
 
-  fileprivate func makeFile() throws -> File { add(Entry(spill: try SpillFile(in: directory))) }
+  fileprivate func makeFile(isExpendable: Bool) throws -> File {
+    add(Entry(spill: try SpillFile(in: directory), isExpendable: isExpendable))
+  }
 
   private func add(_ entry: Entry) -> File {
     state.withLock { state in
@@ -171,14 +184,14 @@ package final class PatchFiles: Sendable {
     }
 
     func append(_ bytes: [UInt8]) throws {
-      let budget = owner.budget
+      let budget = owner.budget(forExpendable: owner.state.withLock { $0.entries[id]?.isExpendable == true })
       let entry: Entry? = owner.state.withLock { state in
         guard let entry = state.use(id), entry.bytes + bytes.count <= budget else { return nil }
         state.entries[id]?.bytes += bytes.count
         return entry
       }
       guard let entry, let spill = entry.spill else { throw NoSpace() }
-      owner.shrink(to: budget)
+      owner.trim()
       try bytes.withUnsafeBytes {
         try spill.file.write($0, at: UInt64(entry.bytes), path: spill.path)
       }
@@ -205,6 +218,7 @@ package struct PatchSpool: Sendable {
   private var checksum: CRC32C = .empty
   private let memoryBytes: Int
   private let files: PatchFiles?
+  private var isExpendable: Bool = false
   private var parts: [[UInt8]] = []
   private var file: PatchFiles.File?
 
@@ -213,8 +227,14 @@ package struct PatchSpool: Sendable {
     (self.memoryBytes, self.files) = (memoryBytes, files)
   }
 
+  /// A spool for a patch that takes no space from the others, neither in memory nor on disk.
+  package init(expendableIn files: PatchFiles) {
+    self.init(memoryBytes: 0, files: files)
+    isExpendable = true
+  }
+
   /// The size of the largest patch that fits now.
-  package var capacity: Int { max(memoryBytes, files?.budget ?? 0) }
+  package var capacity: Int { max(memoryBytes, files?.budget(forExpendable: isExpendable) ?? 0) }
 
   /// - Throws: `PatchFiles.NoSpace` or `FileError`. The spool is then unusable.
   package mutating func append(_ bytes: [UInt8]) throws {
@@ -222,7 +242,7 @@ package struct PatchSpool: Sendable {
     checksum = checksum.extended(over: bytes)
     parts.append(bytes)
     guard byteCount > memoryBytes else { return }
-    guard let file = try file ?? files?.makeFile() else { throw PatchFiles.NoSpace() }
+    guard let file = try file ?? files?.makeFile(isExpendable: isExpendable) else { throw PatchFiles.NoSpace() }
     self.file = file
     for part in exchange(&parts, with: []) { try file.append(part) }
   }

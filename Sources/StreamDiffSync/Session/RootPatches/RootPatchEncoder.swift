@@ -109,7 +109,8 @@ package struct RootPatchEncoder {
     report: @escaping (RootPatchProgress) throws -> Void = { _ in }
   ) throws -> RootPatch? {
     struct Abandoned: Error {}
-    let policy = RootPatchPolicy(patchBytes: min(policy.patchBytes, spool.capacity))
+    var policy = policy
+    policy.patchBytes = min(policy.patchBytes, spool.capacity)
     var (spool, progress) = (spool, RootPatchProgress(output: RootPatchHeader.byteCount))
     var fruitless: Int? = 0
     var builder = makeBuilder(level: level) { bytes, frame, _ in

@@ -76,7 +76,7 @@ final class PullSession: Sendable {
     destination.needsPlan = needsPlan
     destination.hasForeignFiles = reduced != nil
     destination.hasPartialFiles = sink.hasPartialFiles
-    destination.canFreeSpace = rules.canFreeSpace
+    destination.isNextTree = rules.cache.next != nil
     destination.isScratchTree = rules.isGuarded && deployed?.currentTree != nil
     step(.scanned(destination))
     while true {
@@ -119,7 +119,7 @@ final class PullSession: Sendable {
     let hasComparedMuch = options.meter.payloadBytes.value >= patches.receivedBytes + Fallback.notableBytes
     return Outcome(
       isEqual: end == .equal, patches: route.patches, patchFailure: route.patchFailure?.description,
-      patchFallback: hasComparedMuch ? route.fallback?.description : nil)
+      patchFallback: hasComparedMuch && !route.takesFirstCopy ? route.fallback?.description : nil)
   }
 
   // MARK: Calls
@@ -168,11 +168,17 @@ final class PullSession: Sendable {
     var request = PullRequest(
       wantsOutline: call.wantsOutline, takesPatches: call.takesPatches, isSingleRound: call.isSingleRound)
     guard call.takesPatches else {
-      request.fallback = route.fallback
+      request.fallback = route.takesFirstCopy ? nil : route.fallback
       return request
     }
     request.received = patches.position(over: base)
     request.follows = options.follows
+    if route.takesFirstCopy {
+      // An earlier release then answers as it does to any empty receiver.
+      request.takesPatches = false
+      request.firstCopyRoom = sink.spool.freeBytes + (request.received?.offset ?? 0)
+      return request
+    }
     request.takesPartialPatches = sink.kind == .directory
     request.answersQuestions = sink.kind == .directory && call.base == .entire
     return request

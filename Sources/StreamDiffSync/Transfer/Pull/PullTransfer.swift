@@ -43,8 +43,6 @@ public struct PullOptions: Sendable {
   var updatedInputs: Set<[UInt8]> = []
   /// Set for the tree that will replace a deployment's current one.
   var deployed: (any ReplacedTree)?
-  /// See `PullRoute.Destination.canFreeSpace`.
-  var canFreeSpace: Bool = false
   /// Whether this pull is a round of a follower.
   var follows: Bool = false
 
@@ -258,7 +256,6 @@ struct PullTransfer {
     rules.isDryRun = options.isDryRun
     rules.cache = options.cache
     rules.claim = options.claim
-    rules.canFreeSpace = options.canFreeSpace
     rules.dropsCutLine = true
     let undoesEdits = options.follows || options.deployment != nil || options.cache.isOfDeployment
     if !undoesEdits { rules.attempts = PullAttempts() }

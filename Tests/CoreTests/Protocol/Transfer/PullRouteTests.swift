@@ -98,25 +98,25 @@ import Testing
 
   @Test("a full disk ends the patches only if a comparison may fit where they do not")
   func fullDisk() throws {
-    func route(canFreeSpace: Bool) -> PullRoute {
+    func route(isNextTree: Bool) -> PullRoute {
       var destination = Self.destination()
-      (destination.canFreeSpace, destination.needsPlan) = (canFreeSpace, false)
+      (destination.isNextTree, destination.needsPlan) = (isNextTree, false)
       var route = PullRoute(takesPatches: true, isSingleRound: true)
       route.step(.scanned(destination))
       let target = ChangePlan.Target(numberedRoot(1))
       route.step(.greeted(PullRoute.Greeting(target, .patches(isContinued: false, rest: nil))))
       return route
     }
-    for canFreeSpace in [false, true] {
-      var receiving = route(canFreeSpace: canFreeSpace)
+    for isNextTree in [false, true] {
+      var receiving = route(isNextTree: isNextTree)
       receiving.step(.unusable(.lasting(.patchTookSpace("full"))))
-      #expect((receiving.action == .finish(.outOfSpace)) == canFreeSpace)
+      #expect((receiving.action == .finish(.outOfSpace)) == isNextTree)
       for sharesDisk in [false, true] {
-        var writing = route(canFreeSpace: canFreeSpace)
+        var writing = route(isNextTree: isNextTree)
         writing.step(.decoded(patches: 1, isWhole: true, sharesDisk: sharesDisk))
         try #require(writing.action == .write)
         writing.step(.outOfSpace("full", hadPartialFiles: false))
-        #expect(writing.action == (sharesDisk && !canFreeSpace ? .scan : .finish(.outOfSpace)))
+        #expect(writing.action == (sharesDisk && !isNextTree ? .scan : .finish(.outOfSpace)))
       }
     }
   }

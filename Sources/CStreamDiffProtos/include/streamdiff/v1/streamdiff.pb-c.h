@@ -992,10 +992,14 @@ struct  Streamdiff__V1__PullRequest
    * no person waits for this pull, so it prefers a late patch to a comparison
    */
   protobuf_c_boolean follows;
+  /*
+   * the free disk space of an empty receiver that takes one patch from the empty root, even
+   */
+  uint64_t first_copy_room;
 };
 #define STREAMDIFF__V1__PULL_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__pull_request__descriptor) \
-    , 0, 0, 0, 0, 0, 0, 0, {0,NULL}, 0, NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0 }
+    , 0, 0, 0, 0, 0, 0, 0, {0,NULL}, 0, NULL, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0 }
 
 
 /*
