@@ -118,8 +118,8 @@ package struct Catalog: Sendable {
       .refused, "\(repository.store.address) is signed by \(signer): give its private key with --sign-key")
   }
 
-  package func layerWriter(uploader: ObjectUploader) -> LayerWriter {
-    LayerWriter(for: self, uploader: uploader)
+  package func layerWriter(uploader: ObjectUploader, isRelease: Bool = false) -> LayerWriter {
+    LayerWriter(for: self, uploader: uploader, isRelease: isRelease)
   }
 
   /// - Parameter bytes: an encoded `RootPatch`.

@@ -28,16 +28,18 @@ package final class LayerWriter: Sendable {
 
   /// Packs that are compressed while the caller fills the next one.
   private static let packsAhead = 2
-  /// The packs of a layer that are compressed thoroughly.
+  /// The packs of a layer that get the usual effort, unless it is a release.
   private static let thoroughPacks = 9
 
   private let catalog: Catalog
   private let codec: ObjectCodec
   private let generation: UInt64
   private let uploader: ObjectUploader
+  private let isRelease: Bool
   private let state = Mutex(State())
 
-  init(for catalog: Catalog, uploader: ObjectUploader) {
+  init(for catalog: Catalog, uploader: ObjectUploader, isRelease: Bool) {
+    self.isRelease = isRelease
     (self.catalog, codec, generation, self.uploader) = (
       catalog, catalog.codec, catalog.head.generation, uploader
     )
@@ -92,14 +94,14 @@ package final class LayerWriter: Sendable {
     let blocks = state.pack.take()
     guard !blocks.isEmpty else { return }
     let isBulk = state.uploaded.count + state.packing.count >= Self.thoroughPacks
-    let level = isBulk ? ObjectCodec.bulkLevel : ObjectCodec.level
+    let effort: ObjectCodec.Effort = isRelease ? .release : isBulk ? .bulk : .usual
     let content = exchange(&state.content, with: PackContent()).digest
     state.packing.append(
       CodecThreads.start { [catalog, codec, generation] in
         if let pack = await catalog.upload?.storedPack(holding: content, for: catalog) {
           return (pack, content, nil)
         }
-        let (pack, stored) = try codec.pack(blocks, as: .values, generation: generation, level: level)
+        let (pack, stored) = try codec.pack(blocks, as: .values, generation: generation, effort: effort)
         return (pack, content, stored)
       })
   }

@@ -54,10 +54,22 @@ extension Pack {
 
 /// Compresses, encrypts and hashes the objects that a manifest refers to, and reverses that. Calls take CPU time.
 package struct ObjectCodec: Sendable {
-  /// Higher than the level of exports, because a layer is written once and may be fetched by many clients.
-  static let level: Int32 = 3
-  /// For the rest of a large layer, whose time matters more than its size.
-  static let bulkLevel: Int32 = 1
+  /// How much time a writer spends on small blocks.
+  package enum Effort: Sendable {
+    /// For the rest of a large backup, whose time matters more than its size.
+    case bulk
+    case usual
+    /// For a release, which is written once and fetched by every machine.
+    case release
+
+    fileprivate func compress(_ block: [UInt8]) throws(CodecError) -> [UInt8] {
+      let frame = try BlockCodec.compress(block, level: self == .usual ? 3 : 1)
+      // Level 9 takes seven times as long, and gains nothing on weights or on compressed files.
+      guard self == .release, frame.count < block.count / 4 * 3 else { return frame }
+      let thorough = try BlockCodec.compress(block, level: 9)
+      return thorough.count < frame.count ? thorough : frame
+    }
+  }
 
   let repository: RepositoryID
   let encryption: EncryptionKey?
@@ -72,7 +84,7 @@ package struct ObjectCodec: Sendable {
 
   private func freshSalt() -> [UInt8] { encryption == nil ? [] : randomBytes(ObjectCipher.saltBytes) }
 
-  package func pack(_ plain: [[UInt8]], as kind: ObjectKind, generation: UInt64, level: Int32 = level)
+  package func pack(_ plain: [[UInt8]], as kind: ObjectKind, generation: UInt64, effort: Effort = .usual)
     throws(CodecError)
     -> (pack: Pack, stored: [UInt8])
   {
@@ -81,7 +93,7 @@ package struct ObjectCodec: Sendable {
     var (stored, blocks) = (salt, [Pack.Block]())
     stored.reserveCapacity(plain.reduce(salt.count) { $0 + $1.count + 80 })
     for (number, block) in plain.enumerated() {
-      let frame = try BlockCodec.compress(block, level: level)
+      let frame = try effort.compress(block)
       let bytes = cipher?.seal(frame[...], block: number, isLast: number == plain.count - 1) ?? frame
       let range = stored.count..<stored.count + bytes.count
       blocks.append(Pack.Block(range: range, plainBytes: block.count, digest: SHA256.digest(bytes)))

@@ -8,6 +8,8 @@ struct KeyspaceUpdate: Sendable {
   /// Patches and merges read the previous and the new content from these where they can, instead of from the storage.
   var localCopies: [LocalCopy] = []
   var stage: StageMeter = StageMeter()
+  /// See `ObjectCodec.Effort.release`.
+  var isRelease: Bool = false
   private let previous: RepositoryManifest.Keyspace?
   private let catalog: Catalog
   private let cache: ContentCache
@@ -40,7 +42,7 @@ struct KeyspaceUpdate: Sendable {
   func write<Report>(
     over base: RepositoryContent, uploader: ObjectUploader, _ session: (LayerSink) async throws -> Report
   ) async throws -> (content: RepositoryContent, report: Report) {
-    let sink = LayerSink(over: base, in: catalog, uploader: uploader)
+    let sink = LayerSink(over: base, in: catalog, uploader: uploader, isRelease: isRelease)
     let report: Report
     do { report = try await session(sink) } catch { throw sink.failure ?? error }
     let content = sink.sealed

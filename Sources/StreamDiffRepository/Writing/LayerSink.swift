@@ -14,9 +14,11 @@ final class LayerSink: SyncSink {
 
   private let catalog: Catalog
   private let uploader: ObjectUploader
+  private let isRelease: Bool
   private let state: Mutex<State>
 
-  init(over base: RepositoryContent, in catalog: Catalog, uploader: ObjectUploader) {
+  init(over base: RepositoryContent, in catalog: Catalog, uploader: ObjectUploader, isRelease: Bool) {
+    self.isRelease = isRelease
     self.catalog = catalog
     self.uploader = uploader
     state = Mutex(State(sealed: base))
@@ -36,7 +38,7 @@ final class LayerSink: SyncSink {
   {
     try await writing {
       let writer = state.withLock { state in
-        let writer = state.writer ?? catalog.layerWriter(uploader: uploader)
+        let writer = state.writer ?? catalog.layerWriter(uploader: uploader, isRelease: isRelease)
         state.writer = writer
         return writer
       }

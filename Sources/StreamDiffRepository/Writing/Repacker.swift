@@ -63,8 +63,10 @@ package struct Repacker: Sendable {
     _ source: RepositoryContent, of name: KeyspaceName, after previous: RepositoryManifest.Keyspace?,
     in catalog: Catalog, _ pool: ReadPool
   ) async throws -> [RepositoryManifest.Layer] {
-    let update = KeyspaceUpdate(of: name, source.kind, after: previous, in: catalog, cache: writer.cache)
-    let content: RepositoryContent = try await withUploads(to: catalog.repository.store) { uploader in
+    var update = KeyspaceUpdate(of: name, source.kind, after: previous, in: catalog, cache: writer.cache)
+    update.isRelease = !catalog.head.tags.isEmpty
+    let content: RepositoryContent = try await withUploads(to: catalog.repository.store) {
+      [update] uploader in
       try await update.copy(
         source, overLayers: update.keptLayers(liveBytes: source.position.bytes), uploader: uploader,
         pool: pool)

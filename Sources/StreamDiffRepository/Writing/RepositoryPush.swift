@@ -239,6 +239,7 @@ package final class RepositoryPush: PushClient {
     var update = KeyspaceUpdate(
       of: options.keyspace, options.kind ?? .plain, after: previous, in: catalog, cache: writer.cache)
     update.stage = options.meter.stage
+    update.isRelease = release != nil
     guard let base = options.base, previous?.position.root != source.tree.root else { return update }
     update.localCopies = [LocalCopy(source)]
     let live = release.flatMap { catalog.head.tag(named: $0.target.channel) }
