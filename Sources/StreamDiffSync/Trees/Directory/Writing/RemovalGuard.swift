@@ -29,10 +29,10 @@ struct RemovalGuard {
     // A file stays until its content has its new name, so a name that is still to come counts as written.
     var written = Dictionary(
       uniqueKeysWithValues: changed.compactMap { path in reported[path].map { (path, $0) } })
+    var seen: Set<Int> = []
     for entry in removed {
-      for name in entry.contentKey.flatMap({ staged.newNames[$0] }) ?? [] where reported[name] == nil {
-        written[name] = entry
-      }
+      guard let key = entry.contentKey, seen.insert(key).inserted else { continue }
+      for name in staged.newNames[key] ?? [] where reported[name] == nil { written[name] = entry }
     }
     renamedFiles += Self.countRenamed(removed, as: written)
     if let before, !removed.allSatisfy({ clearance?.covers($0.path[...]) == true }) {
