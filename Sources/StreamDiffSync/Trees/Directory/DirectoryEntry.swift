@@ -1,22 +1,83 @@
 import StreamDiffCore
 
 /// A path of a directory tree with its record, and for a file the offsets of its pieces. Holds no file bytes.
+///
+/// A pull keeps each changed entry in several tables. Their copies share one allocation until one of them is changed.
 struct DirectoryEntry: Sendable {
+  /// Only an entry that has the sole reference changes it.
+  private final class Storage: @unchecked Sendable {
+    @exclusivity(unchecked) var fields: Fields
+
+    init(_ fields: Fields) { self.fields = fields }
+  }
+
+  private struct Fields {
+    let path: [UInt8]
+    var content: Content
+    var attributes: FileAttributes?
+    var stamp: FileStamp?
+    var isCacheable: Bool = false
+    var mode: UInt16
+    var accessListBits: UInt16?
+    var showsMappedWrites: Bool = false
+  }
+
+  private var storage: Storage
+
+  init(
+    path: [UInt8], mode: UInt16, content: Content, attributes: FileAttributes? = nil, stamp: FileStamp? = nil
+  ) {
+    storage = Storage(Fields(path: path, content: content, attributes: attributes, stamp: stamp, mode: mode))
+  }
+
   /// A directory's path ends in "/".
-  let path: [UInt8]
-  var mode: UInt16
-  var content: Content
+  var path: [UInt8] { storage.fields.path }
+
+  var mode: UInt16 {
+    get { storage.fields.mode }
+    set { ownStorage().fields.mode = newValue }
+  }
+
+  var content: Content {
+    get { storage.fields.content }
+    set { ownStorage().fields.content = newValue }
+  }
+
   /// Only in an archive.
-  var attributes: FileAttributes?
+  var attributes: FileAttributes? {
+    get { storage.fields.attributes }
+    set { ownStorage().fields.attributes = newValue }
+  }
+
   /// The version that a scan found; `nil` for an entry that a pull wrote.
-  var stamp: FileStamp?
+  var stamp: FileStamp? {
+    get { storage.fields.stamp }
+    set { ownStorage().fields.stamp = newValue }
+  }
+
   /// Whether a later scan that finds the same stamp may assume the same content.
-  var isCacheable = false
+  var isCacheable: Bool {
+    get { storage.fields.isCacheable }
+    set { if newValue != isCacheable { ownStorage().fields.isCacheable = newValue } }
+  }
+
   /// Whether the stamp of a cacheable file also shows writes through a memory mapping.
-  var showsMappedWrites = false
+  var showsMappedWrites: Bool {
+    get { storage.fields.showsMappedWrites }
+    set { ownStorage().fields.showsMappedWrites = newValue }
+  }
+
   /// Set if the entry has an ACL, which only an archive keeps: the bits of its mode on disk that `mode` omits, because
   /// they would grant more without the ACL.
-  var accessListBits: UInt16?
+  var accessListBits: UInt16? {
+    get { storage.fields.accessListBits }
+    set { ownStorage().fields.accessListBits = newValue }
+  }
+
+  private mutating func ownStorage() -> Storage {
+    if !isKnownUniquelyReferenced(&storage) { storage = Storage(storage.fields) }
+    return storage
+  }
 
   enum Content: Sendable {
     case file(FileContent)
