@@ -13,7 +13,7 @@ from background_command import BackgroundCommand
 from file_trees import read_tree
 from local_files import write_tree
 from loop_disk import CannotMountError, LoopDisk
-from mishaps import Link
+from mishaps import Link, weights
 from model_releases import CHANGED_BYTES, MODEL_BYTES, WrongLastFrame, push, release
 from proxy_faults import Hold
 from streamdiff_tools import BINARY, Server, run, run_json
@@ -161,3 +161,49 @@ def test_a_power_cut_in_the_middle_of_a_patch(served, tmp_path):
         assert (place / "dest/trees/.next").exists()
         assert_live(place / "dest", 0)
         assert_costs_a_patch(place / "dest", 1, served)
+
+
+@pytest.mark.parametrize("source", ["server", "repository"])
+def test_a_lack_of_space_never_leads_to_a_larger_download(tmp_path, server, nginx, small_disk, source):
+    disk = small_disk(16)
+    run("repo", "keygen", tmp_path / "key")
+    repository = ["--repo", nginx.root / "repo", "--sign-key", tmp_path / "key"]
+    run("repo", "init", *repository[1:])
+    with Proxy(server.address if source == "server" else nginx.port) as proxy:
+        web = [f"--repo=http://{proxy.address}/repo", f"--trust={tmp_path}/key.pub"]
+
+        def deploy(*codes):
+            place = ["--server", proxy.address] if source == "server" else web
+            return run("pull", disk / "dest", "--atomic", "--keep=1", *place, codes=codes)
+
+        def publish(step):
+            files = write_tree(tmp_path / "source", {"model": weights(1, 6_000_000, step, spacing=2000)})
+            run("push", files, *(["--atomic", "--server", server.address] if source == "server" else repository))
+
+        publish(0)
+        deploy(0)
+        publish(1)
+        for free in (0, 4096, 12_288, 40_960, 1_000_000, 5_000_000):
+            with (disk / "other").open("wb") as other:
+                os.posix_fallocate(other.fileno(), 0, shutil.disk_usage(disk).free - free)
+            before = proxy.carried
+            assert "space" in deploy(1).stderr and proxy.carried - before < 100_000, free
+        (disk / "other").unlink()
+        before = proxy.carried
+        deploy(0)
+        assert proxy.carried - before < 100_000
+    assert read_tree(disk / "dest/current") == read_tree(tmp_path / "source")
+
+
+@pytest.mark.parametrize("flags", [["--atomic"], []])
+def test_files_that_move_into_directories_of_their_names_cost_only_a_patch(tmp_path, server, flags):
+    """The patch is written in batches, so a directory has the old name before the rest of the file is read."""
+    content = random.Random(1).randbytes(5_000_000)
+    old = {"app": content, "tool": content[::-1], "twin": content[::-1]}
+    new = {"app/app": content, "tool/tool": content[::-1] + b"edit", "twin/twin": content[::-1] + b"other"}
+    for name, files in (("old", old), ("new", new)):
+        run("push", write_tree(tmp_path / name, files), "--atomic", "--delete-anyway", server=server)
+        result = run_json("pull", tmp_path / "dest", *flags, "--delete-anyway", server=server)
+    assert (result["patches"], result.get("patch_failure")) == (1, None) and result["bytes_received"] < 100_000
+    is_equal = read_tree(tmp_path / ("dest/current" if flags else "dest")) == new
+    assert is_equal

@@ -11,12 +11,15 @@ struct FileValues {
   let entry: ([UInt8]) -> DirectoryEntry?
   /// Holds pieces that need not be read again.
   var blocks: ScanBlocks?
+  /// Finds the content of a file whose name a directory has taken.
+  var spareName: ([UInt8]) -> [UInt8]? = { _ in nil }
 
   /// Reads values from the files below `tree`.
   /// - Parameter onChange: called with the path of a file that differs from its entry, before the error is thrown.
   func read(_ keys: [[UInt8]], in tree: RootedDirectory, onChange: ([UInt8]) -> Void, _ visit: Visit) throws {
     var reader = PieceReader(tree, usesChecksums: true, capacity: Self.runBytes)
     var last: DirectoryEntry?
+    var spare: [UInt8]?
     var index = 0
     while index < keys.count {
       let key = try Self.decode(keys[index])
@@ -26,7 +29,7 @@ struct FileValues {
         index += 1
         continue
       }
-      if last?.path != key.path { last = entry(key.path) }
+      if last?.path != key.path { (last, spare) = (entry(key.path), nil) }
       guard let entry = last else { throw Self.foreign(key) }
       guard case .piece(let digest) = key.tail else {
         let list = try Self.list(key, of: entry)
@@ -36,11 +39,15 @@ struct FileValues {
       }
       guard let file = entry.file, let first = file.index(of: digest) else { throw Self.foreign(key) }
       do {
-        try reader.read(run: Self.run(in: file, from: first, of: keys[index...]), of: entry.path) {
+        try reader.read(run: Self.run(in: file, from: first, of: keys[index...]), of: spare ?? entry.path) {
           try visit(index, $0.bytes)
           index += 1
         }
       } catch let error as FileError where error.concernsOneSource {
+        if spare == nil, let name = spareName(entry.path) {
+          spare = name
+          continue
+        }
         onChange(entry.path)
         throw SyncLocalError(.sourceChanged, error.description)
       }

@@ -6,6 +6,7 @@ struct DirectoryBase: SyncContent, DeltaBase {
   let root: OpenFile
   let location: TreeLocation
   let suspects: SuspectFiles
+  let spareNames: SpareNames
 
   var index: LogIndex { content.index }
   var tree: MerkleTree { content.tree }
@@ -19,7 +20,9 @@ struct DirectoryBase: SyncContent, DeltaBase {
 
   /// Checks pieces by their checksums only: what is built from them is verified by its SHA-256.
   func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {
-    try content.values.read(
+    var values = content.values
+    values.spareName = spareNames.name
+    try values.read(
       keys, in: RootedDirectory(root: root, at: location), onChange: suspects.note, visit)
   }
 

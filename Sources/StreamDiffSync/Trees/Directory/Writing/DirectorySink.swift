@@ -33,6 +33,7 @@ public final class DirectorySink: SyncSink {
   private let next: NextTreeScan?
   private let attempts: PullAttempts?
   private let suspects = SuspectFiles()
+  private let spareNames: SpareNames
   /// Entries that this user may not read: they are written anew, or stay.
   private let unread: [UnreadEntry]
   private static let lostAndFound = Array("\(Volume.lostAndFound)/".utf8)
@@ -65,6 +66,7 @@ public final class DirectorySink: SyncSink {
     let tree = RootedDirectory(root: lock.root, at: location)
     let writer = DirectoryWriter(tree, scan, rules, partialFiles, suspects, seed: seed)
     assembled = writer.staged.originals.assembled
+    spareNames = writer.staged.originals.spareNames
     self.writer = Mutex(writer)
   }
 
@@ -288,7 +290,8 @@ public final class DirectorySink: SyncSink {
   var scannedBase: DirectoryBase { base(scanned) }
 
   private func base(_ content: DirectoryContent) -> DirectoryBase {
-    DirectoryBase(content: content, root: lock.root, location: location, suspects: suspects)
+    DirectoryBase(
+      content: content, root: lock.root, location: location, suspects: suspects, spareNames: spareNames)
   }
 
   public func summary() async throws -> PullSummary {

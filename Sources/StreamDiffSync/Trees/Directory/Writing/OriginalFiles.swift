@@ -16,6 +16,7 @@ final class OriginalFiles {
   }
 
   let suspects: SuspectFiles
+  let spareNames: SpareNames = SpareNames()
   /// Counts the copies of these files, and the pieces that new files get beside them.
   let assembled = AssemblyMeter()
   /// The files that the pull is expected to remove or replace; `nil` if they are unknown.
@@ -40,8 +41,6 @@ final class OriginalFiles {
   }()
   /// By content key, the expected leavers that have not been found changed.
   private var donors: [Int: [DirectoryEntry]] = [:]
-  /// By their old paths, the spare names of files that were set aside.
-  private var spareNames: [[UInt8]: [UInt8]] = [:]
   /// By content key, the files whose inodes this round can still hand over.
   private var unclaimed: [Int: ArraySlice<DirectoryEntry>] = [:]
   /// Inodes with several names of which one stays or is new; computed on demand in each round.
@@ -75,8 +74,6 @@ final class OriginalFiles {
   func keepsContent(_ key: Int, isLeaving: ([UInt8]) -> Bool) -> Bool {
     files(with: key).contains { spareNames[$0.path] == nil && !isLeaving($0.path) && status(of: $0) != nil }
   }
-
-  func note(_ path: [UInt8], isSetAsideAs spare: [UInt8]) { spareNames[path] = spare }
 
   func location(of file: DirectoryEntry) -> [UInt8] { spareNames[file.path] ?? file.path }
 
@@ -175,6 +172,24 @@ final class OriginalFiles {
       }
       return nil
     }
+  }
+}
+
+/// The names under which the files that were set aside can be read, by their old paths. A patch that is being written may still
+/// read them, from another thread.
+final class SpareNames: Sendable {
+  /// Files with equal content share one spare name, which is the inode of the first.
+  private let names: Mutex<[[UInt8]: (spare: [UInt8], isOwn: Bool)]> = Mutex([:])
+
+  /// The spare name of this very file.
+  subscript(_ path: [UInt8]) -> [UInt8]? { names.withLock { $0[path] }.flatMap { $0.isOwn ? $0.spare : nil } }
+
+  func name(withContentOf path: [UInt8]) -> [UInt8]? { names.withLock { $0[path]?.spare } }
+
+  func note(_ path: [UInt8], isSetAsideAs spare: [UInt8]) { names.withLock { $0[path] = (spare, true) } }
+
+  func note(_ path: [UInt8], hasContentOf spare: [UInt8]) {
+    names.withLock { if $0[path] == nil { $0[path] = (spare, false) } }
   }
 }
 

@@ -274,7 +274,8 @@ final class StagedChanges {
   }
 
   private func addSpareName(to old: DirectoryEntry) throws(FileError) {
-    guard let key = old.contentKey, spares[key] == nil else { return }
+    guard let key = old.contentKey else { return }
+    if let spare = spares[key] { return originals.spareNames.note(old.path, hasContentOf: spare.path) }
     var directory = DirectoryKey.directory(of: old.path)
     while removals[directory] != nil { directory = DirectoryKey.directory(of: directory) }
     if directory != DirectoryKey.directory(of: old.path) {
@@ -285,7 +286,7 @@ final class StagedChanges {
     let spare = directory + SpareName.random()
     try disk.addName(spare, to: old.path)
     spares[key] = DirectoryEntry(spare, old.record, content: old.content)
-    originals.note(old.path, isSetAsideAs: spare)
+    originals.spareNames.note(old.path, isSetAsideAs: spare)
   }
 
   /// Moves spare names out of the directories that a later connection has found deleted.
