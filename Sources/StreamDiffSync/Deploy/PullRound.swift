@@ -23,6 +23,10 @@ struct PullRound: Sendable {
   private(set) var seal: TreeSeal?
   /// The kept tree that stands in for the next one on a full disk.
   private var reused: (tree: TreeName, allowsEdits: Bool)?
+  /// The kept tree that stands in for the next one in a usual rollback.
+  private var proven: ProvenTree?
+  /// Set once a tree has changed before its switch.
+  private var needsNewTree: Bool = false
   /// What the next tree got before `--check`.
   private var excludedFiles: ExcludedFiles?
   private var hasResumedSwitch: Bool = false
@@ -187,9 +191,10 @@ struct PullRound: Sendable {
     case (.reuseEditedTree, _): return await reuseKeptTree(trees, allowsEdits: true, in: deployment)
     case (.freeSpace, _): return try await freeSpace(trees, in: deployment)
     case (.check, let seal?):
-      if reused == nil { excludedFiles = try await trees.linkExcludedFiles(since: nil, in: deployment) }
+      let kept = proven?.proof.name ?? reused?.tree
+      if kept == nil { excludedFiles = try await trees.linkExcludedFiles(since: nil, in: deployment) }
       // A tree that fails stays as the next one, so that a later pull need not fetch it again.
-      let place = reused.map { deployment.path(of: $0.tree) } ?? deployment.nextPath
+      let place = kept.map(deployment.path) ?? deployment.nextPath
       return try await watchingTag(stops: false) { try await $0.check(seal, at: place) } ?? .done
     case (.delay(let time), let seal?):
       driver.observer.warn(
@@ -233,11 +238,7 @@ struct PullRound: Sendable {
       return back.event
     case (.prune(let previous), _):
       if !hasSwitched { await FileThreads.run { deployment.removeStalePreviousLink() } }
-      deployment.deferRenewal()
-      try await trees.prune(
-        in: deployment, previous: previous.flatMap { TreeName($0.utf8) },
-        preserving: machine.site.record.preserved)
-      await surveyAfterPruning(trees)
+      try await prune(trees, previous: previous.flatMap { TreeName($0.utf8) }, in: deployment)
     case (.prepare, _): return await prepareSpare(trees, in: deployment)
     default: preconditionFailure("the round is not ready for \(action)")
     }
@@ -246,11 +247,12 @@ struct PullRound: Sendable {
 
   private mutating func build(_ trees: TreeSwitcher, in deployment: Deployment) async throws -> Event {
     guard let root, let reader else { preconditionFailure("a round builds before it has resolved") }
-    reused = nil
-    excludedFiles = nil
+    (reused, proven, excludedFiles) = (nil, nil, nil)
     let preserved = machine.site.record.preserved
     let built = try await watchingTag(stops: true) { round in
-      try await round.building(trees) { try await $0.build(root, in: deployment, preserving: preserved) }
+      try await round.building(trees) {
+        try await $0.build(root, in: deployment, preserving: preserved, needsNewTree: round.needsNewTree)
+      }
     }
     guard let built else { return .done }
     guard let offer = machine.target else { preconditionFailure("a tree was built without a session") }
@@ -259,13 +261,15 @@ struct PullRound: Sendable {
       try await FileThreads.run { try deployment.discardNext() }
       return skipping
     }
+    if built.proven != nil, offer.content.version > 0 { pulled?.version = offer.content.version }
     var publisher: String?
-    if let version = built.result.version {
+    if let version = pulled?.version {
       publisher = try? await reader.client.publisher(of: reader.keyspace, version: version)
     }
     let verified = TreeSeal(
       offer, root: built.result.deployedRoot, isArchive: built.result.isArchive, publisher: publisher)
-    seal = built.isNew ? try await trees.completeNext(verified, in: deployment) : verified
+    proven = built.proven
+    seal = built.isNew && proven == nil ? try await trees.completeNext(verified, in: deployment) : verified
     if !built.isNew {
       try await trees.keepCurrent(verified, except: built.generated, in: deployment)
     }
@@ -309,12 +313,15 @@ struct PullRound: Sendable {
     async throws -> Event
   {
     let event = try await trees.handingOverDatabases(in: deployment) {
+      if let proven { return try await trees.switchTo(proven, as: next, in: deployment) }
       guard let (tree, allowsEdits) = reused else {
         return try await trees.switchToNext(next, excludedFiles: excludedFiles, in: deployment)
       }
       return try await trees.switchToKept(tree, as: next, allowsEdits: allowsEdits, in: deployment)
     }
+    proven = nil
     if case .treeEdited(let edits) = event {
+      needsNewTree = true
       driver.observer.warn("\(next.offer.content.name) has changed since its verification (\(edits))")
     } else {
       noteSwitch()
@@ -337,8 +344,7 @@ struct PullRound: Sendable {
       start.take()?.finish(&result.summary)
       pulled = result
     }
-    let scans = options.paths.isEmpty && !options.cache.readsEverything
-    return await trees.prepareSpare(in: deployment, scans: scans) ? .done : .treeUnusable
+    return await linkSpare(trees, in: deployment)
   }
 
   private var currentTree: DeployedTree? {

@@ -39,11 +39,15 @@ struct Rollback {
     let version = good.offer.content.name
     do {
       if way == .fetch { return try await fetch(good.offer, named: name) }
+      let finding = way == .link ? await trees.prove(name, in: deployment) : .doubtful
+      if case .proven(let proof) = finding, let outcome = try await switchTo(proof) { return outcome }
       guard let (inspection, seal) = await trees.inspect(name, in: deployment), !inspection.files.isEmpty
       else {
         return (.treeUnusable, nil)
       }
-      if let edits = inspection.edits, way != .editedTree {
+      // The inspection misses an edit that has kept size and time.
+      let hidden: TreeEdits? = if case .edited(let edits) = finding { edits } else { nil }
+      if let edits = inspection.edits ?? hidden, way != .editedTree {
         warn("the good tree of \(version) has changed, so the pull repairs it (\(edits.advice))")
         return (.treeEdited(edits), nil)
       }
@@ -139,6 +143,16 @@ struct Rollback {
     offer.content.root = content.root
     let seal = TreeSeal(offer, root: pulled.deployedRoot, isArchive: pulled.isArchive, publisher: publisher)
     return try await trees.completeNext(seal, in: deployment)
+  }
+
+  /// - Returns: `nil` if the pull has to link a new tree after all.
+  private func switchTo(_ proof: TreeProof) async throws -> Outcome? {
+    try await trees.checkFilesInUse(warns: false)
+    guard let tree = await trees.furnish(proof, in: deployment) else { return nil }
+    let event = try await trees.switchTo(tree, as: proof.seal, in: deployment)
+    guard case .switched = event else { return nil }
+    warn("going back to \(proof.seal.offer.content.name), \(merit)")
+    return (event, proof.seal)
   }
 
   private func switchToNext(_ seal: TreeSeal) async throws -> Outcome {

@@ -9,6 +9,8 @@ struct TreeBuilder {
     var isNew: Bool = true
     /// The files of such a tree that Python or a reader of a SQLite database has added or rewritten.
     var generated: Set<[UInt8]> = []
+    /// The kept tree that stands in for the next one.
+    var proven: ProvenTree?
   }
 
   enum Reuse {
@@ -69,8 +71,11 @@ struct TreeBuilder {
     }
   }
 
-  /// - Parameter preserved: the trees that stay even if the disk is full.
-  func build(_ root: Digest, in deployment: Deployment, preserving preserved: [String]) async throws -> Build
+  /// - Parameters:
+  ///   - preserved: the trees that stay even if the disk is full.
+  ///   - needsNewTree: rules out a switch to a kept tree itself.
+  func build(_ root: Digest, in deployment: Deployment, preserving preserved: [String], needsNewTree: Bool)
+    async throws -> Build
   {
     let current = await FileThreads.run { deployment.current }
     try await FileThreads.run {
@@ -84,6 +89,9 @@ struct TreeBuilder {
     try await trees.checkFilesInUse(warns: false, unlinkingFromNextOf: deployment)
     let kept = try await FileThreads.run { try deployment.deployedTrees() }.filter {
       $0 != current && $0.matches(root)
+    }
+    if !needsNewTree, let name = kept.first, let build = try await take(name, of: root, in: deployment) {
+      return build
     }
     if let name = kept.first, let result = try await build(fromKeptTree: name, in: deployment) {
       return Build(result: result)
@@ -157,15 +165,8 @@ struct TreeBuilder {
         outcome = .edited(edits)
         continue
       }
-      guard try await passesGuard(kept, in: deployment) else { return .unusable }
-      let summary = TransferSummary(
-        mode: .merkle, entriesTotal: kept.files.count, entriesChanged: 0, conflicts: 0, bytesLogical: 0,
-        root: root,
-        countsFiles: true)
-      var result = PullResult(summary: summary, deleted: 0)
-      result.pushState = .finished
-      result.isArchive = seal.isArchive
-      return .tree(name, adding(kept, to: result), seal)
+      guard try await passesGuard(kept.difference, in: deployment) else { return .unusable }
+      return .tree(name, result(ofSwitchTo: seal, kept.difference), seal)
     }
     return outcome
   }
@@ -229,10 +230,35 @@ struct TreeBuilder {
 
   // MARK: Kept trees
 
+  /// - Returns: `nil` unless the tree itself can become the current one.
+  private func take(_ name: TreeName, of root: Digest, in deployment: Deployment) async throws -> Build? {
+    let finding = try await observer.show(.unmeasured(.preparingTree)) {
+      await trees.prove(name, in: deployment)
+    }
+    guard case .proven(let proof) = finding, proof.seal.root == root,
+      try await passesGuard(proof.difference, in: deployment),
+      let proven = await trees.furnish(proof, in: deployment)
+    else { return nil }
+    let bytes = proof.entries.reduce(0) { $0 + ($1.file?.size ?? 0) }
+    return Build(result: result(ofSwitchTo: proof.seal, proof.difference, bytes: bytes), proven: proven)
+  }
+
+  private func result(ofSwitchTo seal: TreeSeal, _ kept: TreeDifference, bytes: UInt64 = 0) -> PullResult {
+    let summary = TransferSummary(
+      mode: .merkle, entriesTotal: kept.files, entriesChanged: 0, conflicts: 0, bytesLogical: bytes,
+      root: seal.root,
+      countsFiles: true)
+    var result = PullResult(summary: summary, deleted: 0)
+    result.pushState = .finished
+    result.isArchive = seal.isArchive
+    return adding(kept, to: result)
+  }
+
   /// A tree's name is only a hint: the pull verifies the linked copy, and fetches what differs after all.
   /// - Returns: `nil` if the next tree has to come from the current one.
   private func build(fromKeptTree name: TreeName, in deployment: Deployment) async throws -> PullResult? {
-    guard let kept = await trees.keptTree(name, in: deployment), try await passesGuard(kept, in: deployment)
+    guard let kept = await trees.keptTree(name, in: deployment),
+      try await passesGuard(kept.difference, in: deployment)
     else {
       return nil
     }
@@ -243,39 +269,40 @@ struct TreeBuilder {
       // An excluded file that cannot be linked can still move to the kept tree itself.
       throw failure.caused(by: .other)
     }
-    do { return adding(kept, to: try await pullNext(in: deployment)) } catch
+    do { return adding(kept.difference, to: try await pullNext(in: deployment)) } catch
       where ClientFailure(error).reason == .tooManyDeletions
     { return nil }
   }
 
   /// Counts the files in which a kept tree differs from the current one as changes.
-  private func adding(_ kept: KeptTree, to pulled: PullResult) -> PullResult {
+  private func adding(_ kept: TreeDifference, to pulled: PullResult) -> PullResult {
     var result = pulled
     let changes = kept.changed.union(kept.deleted)
     result.summary.mode = .merkle
     result.summary.entriesChanged += changes.count
     result.deleted += kept.deleted.count
+    guard let onChange = options.onChange else { return result }
     for path in changes.sorted(by: { KeyOrder.precedes($0, $1) }) {
-      options.onChange?(.init(path: path, isDeletion: kept.deleted.contains(path)))
+      onChange(.init(path: path, isDeletion: kept.deleted.contains(path)))
     }
     return result
   }
 
   /// Counts against the current tree, without a comparison over the network. In doubt, the ordinary pull decides.
-  private func passesGuard(_ kept: KeptTree, in deployment: Deployment) async throws -> Bool {
+  private func passesGuard(_ kept: TreeDifference, in deployment: Deployment) async throws -> Bool {
     // The machine has run this content before, and keeps what the live version has added.
-    if trees.goesBack, trees.setsAside, !kept.files.isEmpty { return true }
+    if trees.goesBack, trees.setsAside, kept.files > 0 { return true }
     guard options.deletions == .guarded, !kept.deleted.isEmpty,
       let current = await FileThreads.run({ deployment.base }).map(content)
     else { return true }
-    guard !kept.files.isEmpty, !kept.deleted.contains(where: DeploymentLayout.isInNestedState) else {
+    guard kept.files > 0, !kept.deleted.contains(where: DeploymentLayout.isInNestedState) else {
       return false
     }
     guard let plan = try? await current.plan(deleting: kept.deleted) else { return false }
     guard (try? Clearance(judging: plan)) != nil else {
       return (try? await current.trust(plan, deleting: kept.deleted)) != nil
     }
-    try options.deletionTally?.count(from: kept.currentFiles, to: kept.files.count, noun: "files")
+    try options.deletionTally?.count(from: kept.currentFiles, to: kept.files, noun: "files")
     return true
   }
 
@@ -328,6 +355,7 @@ struct TreeBuilder {
   private func pullNext(in deployment: Deployment, replacing deployed: DeployedContent? = nil) async throws
     -> PullResult
   {
+    await FileThreads.run { deployment.expectReplacedFiles() }
     do {
       return try await pull(
         to: deployment.nextPath, isDryRun: false, replacing: deployed, deployment.nextScan)

@@ -2,10 +2,13 @@ import StreamDiffCore
 
 /// Removes old trees, and sets aside or names the files in them that no version has.
 extension TreeSwitcher {
-  /// Removes the old trees that the next switch would remove.
+  /// Removes the old trees that the next switch would remove, and those whose removal was interrupted.
   /// - Returns: whether there were any.
   func freeSpace(in deployment: Deployment, preserving preserved: [String]) async -> Bool {
-    await removeTrees(keeping: max(1, keptTrees - 1), previous: nil, preserved: preserved, in: deployment)
+    let unfinished = await FileThreads.run { deployment.unfinishedRemovals }
+    let count = max(1, keptTrees - 1)
+    if await removeTrees(keeping: count, previous: nil, preserved: preserved, in: deployment) { return true }
+    return await FileThreads.run { deployment.unfinishedRemovals } < unfinished
   }
 
   func prune(in deployment: Deployment, previous: TreeName?, preserving preserved: [String]) async throws {
@@ -13,7 +16,7 @@ extension TreeSwitcher {
       await removeTrees(keeping: keptTrees, previous: previous, preserved: preserved, in: deployment)
       if !isGuarded { await attempt { try SetAside(root: deployment.root).clear() } }
       try Task.checkCancellation()
-      if setsAside { await trimLeftovers(in: deployment, needing: .zero) }
+      if setsAside, !deployment.isInterrupted { await trimLeftovers(in: deployment, needing: .zero) }
     }
     if let previous, preserved.contains(previous.description),
       await FileThreads.run({ deployment.current }) != previous
@@ -71,7 +74,8 @@ extension TreeSwitcher {
       }
     }
     // A `deploy` that was killed may have left some, too.
-    for tree in await FileThreads.run({ UnversionedFiles(root: deployment.root).unsortedTrees }) {
+    for tree in await FileThreads.run({ UnversionedFiles(root: deployment.root).unsortedTrees })
+    where !deployment.isInterrupted {
       await setAsideLeftovers(of: tree, in: deployment)
     }
     await attempt { try deployment.finishPruning() }

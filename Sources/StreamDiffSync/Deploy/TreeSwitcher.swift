@@ -14,7 +14,8 @@ struct TreeSwitcher: Sendable {
   let isGuarded: Bool
   /// See `DeploymentOptions.setsAside`.
   let setsAside: Bool
-  private let hasCheck: Bool
+  let hasCheck: Bool
+  let readsEverything: Bool
   /// Takes the paths of leftovers that the pull has deleted.
   var onDeletion: @Sendable ([[UInt8]]) -> Void = { _ in }
   let observer: any TransferObserver
@@ -44,6 +45,7 @@ struct TreeSwitcher: Sendable {
     }
     setsAside = deploying.setsAside
     hasCheck = deploying.check != nil
+    readsEverything = options.cache.readsEverything
     (self.path, keptTrees, isGuarded, self.observer) = (
       path, deploying.keptTrees, options.deletions == .guarded, observer
     )
@@ -127,17 +129,21 @@ struct TreeSwitcher: Sendable {
   }
 
   /// Makes the excluded files of the next tree those of the current one.
-  /// - Parameter earlier: the result of the last call. What `--check` has written since then stays.
+  /// - Parameters:
+  ///   - earlier: the result of the last call. What `--check` has written since then stays.
+  ///   - kept: stands in for the next tree.
   @discardableResult
-  func linkExcludedFiles(since earlier: ExcludedFiles?, in deployment: Deployment) async throws
+  func linkExcludedFiles(since earlier: ExcludedFiles?, into kept: TreeName? = nil, in deployment: Deployment)
+    async throws
     -> ExcludedFiles?
   {
     guard local.hasKept else { return nil }
     return try await FileThreads.run {
       guard let base = deployment.base else { return nil }
       let files = ExcludedFiles(in: deployment.path(of: base), local)
-      let held = earlier ?? ExcludedFiles(in: deployment.nextPath, local, listsLogs: true)
-      if let warning = try files.carry(to: deployment.nextPath, since: held, local, requiresAll: isGuarded) {
+      let target = kept.map(deployment.path) ?? deployment.nextPath
+      let held = earlier ?? ExcludedFiles(in: target, local, listsLogs: true)
+      if let warning = try files.carry(to: target, since: held, local, requiresAll: isGuarded) {
         observer.warn(warning)
       }
       return files
@@ -251,7 +257,7 @@ struct TreeSwitcher: Sendable {
       else { return (false, nil, false) }
       return (false, deployment.linkSpare(of: current, local), seal.isArchive)
     }
-    guard var spare = linked else { return isReady }
+    guard var spare = linked, !deployment.isInterrupted else { return isReady }
     // Only a read shows the attributes of an archive's directories and links.
     if scans, !isArchive, let exclusions = try? Exclusions(patterns: local.patterns, paths: []) {
       var options = ScanOptions(exclusions: exclusions, cache: Deployment.cache(in: path))
@@ -259,7 +265,7 @@ struct TreeSwitcher: Sendable {
       spare.scan = await NextTreeScan.Prepared(of: spare.path, options)
     }
     await FileThreads.run { deployment.saveCache() }
-    guard await FileThreads.run({ deployment.syncSpare() }) else { return false }
+    guard !deployment.isInterrupted, await FileThreads.run({ deployment.syncSpare() }) else { return false }
     deployment.spare.withLock { [spare] in $0 = spare }
     return true
   }

@@ -6,7 +6,8 @@ from typing import Any
 
 from deployed_machine import DeployingMachine, Machine, release
 from file_trees import read_tree
-from streamdiff_tools import Server, require, run
+from local_files import write_tree
+from streamdiff_tools import Server, require, run, status
 from versions import V0_8, release_of
 
 SIZE = 300_000
@@ -75,3 +76,41 @@ def check_previous_link(work: Path, old: Path, new: Path) -> None:
             require(read_tree(link) == release(3), "the link has not become stale")
             deploy(new, 2)
         require(not link.is_symlink(), "the link still names a withdrawn version")
+
+
+def check_kept_trees(work: Path, old: Path, new: Path) -> None:
+    """Each release rolls back from the other's tree, and continues after the other's rollback with a patch."""
+    with Server(work / "data") as server, DeployingMachine(work, server, follows=False) as machine:
+        machine.flags += ["--keep=3"]
+
+        def deploy(binary: Path, number: int) -> None:
+            done = run(*machine.arguments(), server=server, binary=binary)
+            require(not done.stderr, f"v{number} came with a warning: {done.stderr}")
+            require(read_tree(machine.current) == files(number), f"the tree is not v{number}")
+            received = json.loads(done.stdout)["bytes_received"]
+            require(len(machine.ran("exec")) == 1 or received < SIZE // 10, f"v{number} was downloaded whole")
+
+        def files(number: int) -> dict[str, bytes]:
+            return release(1, SIZE) | {"number": b"%d" % number}
+
+        for good, (first, second) in ((1, (old, new)), (3, (new, old)), (5, (old, new))):
+            for number in (good, good + 1):
+                machine.publish(files(number))
+                deploy(first, number)
+            machine.move(good)
+            deploy(second, good)
+        require(machine.ran("exec") == [1, 2, 1, 3, 4, 3, 5, 6, 5], f"the commands were {machine.ran('exec')}")
+
+
+def check_first_copies(work: Path, server_binary: Path, client_binary: Path) -> None:
+    """New machines of one release get their files from the other's server in one session each."""
+    files = {f"page{number}": b"".join(b"%d %d\n" % (number, line) for line in range(50_000)) for number in range(5)}
+    with Server(work / "data", binary=server_binary) as server:
+        run("publish", write_tree(work / "source", files), "app", server=server, binary=server_binary)
+        for number in range(4):
+            dest = work / f"dest-{number}"
+            done = run("deploy", "app", dest, "--once", "--json", server=server, binary=client_binary)
+            require(read_tree(dest / "current") == files, f"machine {number} has other files")
+            require("patch_fallback" not in done.stdout and not done.stderr, f"{done.stdout}{done.stderr}")
+        counters = status(server)["counters"]
+        require((counters["sessions_pull"], counters["patches_encoded"]) == (4, 0), f"the counters are {counters}")

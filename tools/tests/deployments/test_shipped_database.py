@@ -62,8 +62,7 @@ def test_readers_block_no_release_restart_or_rollback(machine, flags, others):
     machine.restart()
     assert not machine.result(3)["switched"]
     machine.move(2)
-    machine.result(2)
-    assert not SIDE_FILES & set(os.listdir(machine.current))
+    assert "/000002-v2-" in machine.result(2)["tree"]
     assert connect(machine, "ro")[1] == 2
     assert_nothing_to_report(machine)
 

@@ -173,7 +173,7 @@ def test_local_paths_are_linked_only_for_a_switch(machine):
     assert read_tree(machine.current) == release(2) | own
 
 
-def test_a_rollback_turns_the_spare_tree_into_the_kept_one(machine):
+def test_a_rollback_in_doubt_turns_the_spare_tree_into_the_kept_one(machine):
     first = release(1) | {"old/deep/file": b"old", "turns": b"a file"}
     second = release(2) | {"new/deep/file": b"new", "turns/into": b"a directory"}
     machine.deploy(first)
@@ -181,6 +181,7 @@ def test_a_rollback_turns_the_spare_tree_into_the_kept_one(machine):
     deploy_from_spare(machine, second)
     withdrawn = machine.current.resolve()
     inode = spares(machine)[0].stat().st_ino
+    (kept / "added").touch()
     machine.move(1)
     assert machine.result(1)["entries_changed"] == 5
     assert machine.current.stat().st_ino == inode and machine.current.resolve() != kept

@@ -198,7 +198,7 @@ def test_a_power_cut_at_each_step_leaves_a_whole_tree(machine, disk, files):
     cuts = PowerCuts(machine, disk, files)
     cuts.publish(2)
     cuts.follow(2, commits=False)
-    # A rollback copies files, which no download syncs.
+    # The check has added a file to the kept tree, which no download syncs.
     machine.move(1)
     cuts.follow(1, commits=True)
     cuts.publish(3)

@@ -322,6 +322,8 @@ def test_what_python_writes_voids_nothing_and_reaches_no_other_tree(machine):
     assert len(bytecode(machine.current)) == 12 and not shipped.items() & bytecode(machine.current).items()
     machine.sync()
     assert not machine.result(1)["switched"]
+    # The way back then links a new tree.
+    (machine.current / "added").touch()
 
     gate = start_failing(machine, second)
     assert read_tree(machine.current) == second

@@ -119,7 +119,7 @@ extension DeploymentMachine {
 
   /// How a machine returns to the content of its activated tree.
   package enum WayBack: Hashable, Sendable {
-    /// Link a new tree from the activated one.
+    /// Switch to the activated tree if nothing is in doubt, or else link a new tree from it.
     case link
     /// Switch to the activated tree itself, which needs no disk space.
     case keptTree

@@ -361,6 +361,8 @@ package struct DeploymentMachine: Sendable {
     let good = isOnTrial ? site.activated : site.current
     if action == .switchTree {
       round.previous = site.current?.name
+      // A kept tree may become a candidate again.
+      turns.abandonedTree = nil
       warnings.noteSwitch()
       warnings.editedTree = round.keptEdits?.warning
       checked = settings.hasCheck ? content : nil

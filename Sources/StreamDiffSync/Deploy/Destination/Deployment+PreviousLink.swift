@@ -34,7 +34,9 @@ extension Deployment {
 
   /// Removes a link that the latest switch has not set, because a pull was killed or release 0.7.0 has made that switch.
   func removeStalePreviousLink() {
-    guard let previous, previous.serial &+ 1 != current?.serial else { return }
+    guard let previous, previous.serial != current.flatMap({ order.predecessor(of: $0.serial) }) else {
+      return
+    }
     removePreviousLink()
   }
 

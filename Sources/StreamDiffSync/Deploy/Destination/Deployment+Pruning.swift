@@ -49,7 +49,7 @@ extension Deployment {
   /// - Returns: their place in DEST; `nil` if there are none.
   func sort(_ tree: TreeName, keeping leftovers: Leftovers) throws(FileError) -> String? {
     removeFiles(in: UnversionedFiles.sortingPlace(of: tree), sparing: leftovers.makeTest())
-    return try UnversionedFiles(root: root).adopt(tree)
+    return isInterrupted ? nil : try UnversionedFiles(root: root).adopt(tree)
   }
 
   /// The directories in which a file of this retired tree may have another name.
@@ -66,6 +66,7 @@ extension Deployment {
     let present = try deployedTrees() + UnversionedFiles(root: root).unsortedTrees
     // Its seal names the version of an activated tree that is gone.
     TreeSeal.keep(of: present + [activated].compactMap { $0 }, at: path)
+    FormerFiles(at: path).keep(of: present)
     try removeRetired()
   }
 

@@ -7,6 +7,8 @@ extension Deployment {
   struct Stamps {
     fileprivate var renewal: StampRenewal?
     fileprivate var isDeferred: Bool = false
+    /// The tree whose files the latest pull has replaced in the next one.
+    fileprivate var replacedTree: TreeName?
   }
 
   /// Lets all removals and links until `saveCache` share one renewal. Nothing may read the cache meanwhile.
@@ -14,8 +16,22 @@ extension Deployment {
 
   /// Writes what is only in memory to the scan cache.
   func saveCache() {
+    saveReplacedFiles()
     if var renewal = takeRenewal(), let tree = openBase() { renewal.finish(in: tree) }
     nextScan.save()
+  }
+
+  /// Call it before a pull into the next tree.
+  func expectReplacedFiles() {
+    saveReplacedFiles()
+    let tree = base
+    stamps.withLock { $0.replacedTree = tree }
+  }
+
+  private func saveReplacedFiles() {
+    let (files, changes) = nextScan.takeReplaced()
+    guard let tree = stamps.withLock({ $0.replacedTree.take() }) else { return }
+    FormerFiles(at: path).add(files, after: changes, to: tree)
   }
 
   /// Ends a deferred renewal with the walk of the spare tree.
@@ -49,15 +65,18 @@ extension Deployment {
       return isSpared(path, status)
     } didUnlink: {
       if let status, status.st_nlink > 1 { noteNameChange(after: status) }
+    } until: {
+      isInterrupted
     }
   }
 
   private func noteNameChange(after status: stat) {
-    stamps.withLock { $0.renewal?.noteNameChange(after: status) }
+    stamps.withLock { $0.renewal?.changes.note(after: status) }
   }
 
   private func beginRenewal() {
     guard stamps.withLock({ $0.renewal == nil }) else { return }
+    saveReplacedFiles()
     guard let base else { return nextScan.save() }
     guard let (content, cache) = nextScan.take() ?? loadCache(of: base) else { return }
     let renewal = StampRenewal(content, for: cache)
@@ -68,12 +87,24 @@ extension Deployment {
     if !stamps.withLock({ $0.isDeferred }) { saveCache() }
   }
 
-  private func takeRenewal() -> StampRenewal? { stamps.withLock { exchange(&$0, with: Stamps()) }.renewal }
+  /// Also renews the `FormerFiles`.
+  private func takeRenewal() -> StampRenewal? {
+    let renewal = stamps.withLock { stamps in
+      stamps.isDeferred = false
+      return stamps.renewal.take()
+    }
+    guard let renewal else { return nil }
+    FormerFiles(at: path).renew(after: renewal.changes, in: (try? deployedTrees()) ?? [])
+    return renewal
+  }
+
+  /// All trees share one.
+  func scanCache(of tree: TreeName) -> ScanCacheFile? {
+    ScanCacheFile(of: path(of: tree), ScanOptions(cache: Self.cache(in: path)))
+  }
 
   private func loadCache(of tree: TreeName) -> (content: DirectoryContent, cache: ScanCacheFile)? {
-    guard let cache = ScanCacheFile(of: path(of: tree), ScanOptions(cache: Self.cache(in: path))),
-      let known = cache.load()
-    else { return nil }
+    guard let cache = scanCache(of: tree), let known = cache.load() else { return nil }
     return (known.content(distrusting: []), cache)
   }
 

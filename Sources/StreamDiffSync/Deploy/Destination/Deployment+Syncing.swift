@@ -16,6 +16,16 @@ extension Deployment {
       entries, deployed: seal.entries(in: live).entries, added: added, synced: nextScan.takeSyncedFiles())
   }
 
+  /// What a kept tree needs before it becomes the current one again.
+  func syncScope(of proof: TreeProof, isChecked: Bool, _ local: LocalPaths) -> SyncScope {
+    guard isChecked else { return SyncScope(proof.unsynced) }
+    guard let current, let live = try? RootedDirectory(opening: TreeLocation(directory: path(of: current))),
+      let kept = try? RootedDirectory(opening: TreeLocation(directory: path(of: proof.name)))
+    else { return .fileSystem }
+    let added = kept.unlinkedFiles(beside: [live]) { PythonCache.contains($0) || local.isShared($0) }
+    return SyncScope(proof.unsynced.union(added.filter { !proof.difference.changed.contains($0) }))
+  }
+
   /// Syncs a tree and its seal.
   func sync(_ scope: SyncScope, of tree: TreeName) throws(FileError) {
     guard case .files(let files) = scope else { return try sync() }

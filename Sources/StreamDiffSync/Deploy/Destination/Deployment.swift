@@ -6,7 +6,7 @@ import Synchronization
 ///
 ///     current                  relative link to the tree in use
 ///     .streamdiff-previous     relative link to the tree before it; see `setPrevious`
-///     trees/NAME/              complete trees, which never change; see `TreeName`
+///     trees/NAME/              complete trees, whose content never changes; see `TreeName`
 ///     trees/.next/             the tree that a pull is writing
 ///     trees/.linking/          a tree that is being linked, and becomes .next when that is done
 ///     trees/.removing-N/       a tree that is being removed, or that holds something which cannot be removed
@@ -14,8 +14,9 @@ import Synchronization
 ///     shared/                  the application's data, to which each tree links; see `SharedLinks`
 ///     set-aside/NAME/          the excluded files that only a removed tree had
 ///     .streamdiff-atomic/      the scan cache, `AppliedPaths`, the `TreeOrigin`, shared/: the paths that `SharedLinks`
-///                              remembers, seals/: each `TreeSeal`, the `RecordFile`, `carrying` and reserve/: see
-///                              `InPlaceSwitch`, and `activated`: a link to the last tree whose command succeeded
+///                              remembers, seals/: each `TreeSeal`, former/: the `FormerFiles`, the `RecordFile`,
+///                              `carrying` and reserve/: see `InPlaceSwitch`, `order`: a link that holds the `TreeOrder`,
+///                              and `activated`: a link to the last tree whose command succeeded
 ///     .streamdiff-atomic/spare/NAME/   a follower's `SpareTree`
 ///
 /// Each step ends with a rename, so a process that is killed leaves no incomplete tree under a name that others use. An
@@ -26,6 +27,7 @@ final class Deployment: Sendable {
   static let state = DeploymentLayout.state
   private static let currentLink = DeploymentLayout.currentLink
   private static let activatedLink = "\(state)/activated"
+  private static let orderLink: String = "\(state)/order"
   static let trees = DeploymentLayout.trees
   private static let next = "\(trees).next"
   private static let removing = ".removing-"
@@ -36,6 +38,8 @@ final class Deployment: Sendable {
   /// A follower sets it when it takes the lock, and keeps it between its rounds.
   let spare: Mutex<SpareTree?> = Mutex(nil)
   let stamps: Mutex<Stamps> = Mutex(Stamps())
+  /// Set during work that can wait for a later round. Removals and the linking of a spare tree stop once it holds.
+  let interruption: Mutex<(@Sendable () -> Bool)?> = Mutex(nil)
   private let lock: DestinationLock
 
   /// Creates the directory if necessary.
@@ -112,6 +116,8 @@ final class Deployment: Sendable {
   }
 
   func release() { lock.release() }
+
+  var isInterrupted: Bool { interruption.withLock { $0?() } ?? false }
 
   /// `nil` before the first switch, and if someone has removed the tree.
   var current: TreeName? { target(of: Self.currentLink).flatMap { has(Self.place(of: $0)) ? $0 : nil } }
@@ -193,7 +199,8 @@ final class Deployment: Sendable {
 
   /// Makes the next tree durable, then the current one.
   func switchToNext(_ seal: TreeSeal, syncing scope: SyncScope) throws(FileError) -> TreeName {
-    let tree = TreeName(after: try deployedTrees().first, version: seal.version, root: seal.root)
+    let serial = order.nextSerial(among: try deployedTrees().map(\.serial))
+    let tree = TreeName(serial: serial, version: seal.version, root: seal.root)
     seal.save(for: tree, at: path)
     InPlaceSwitch.fillReserve(of: self)
     try rename(Self.next, to: Self.place(of: tree))
@@ -215,10 +222,12 @@ final class Deployment: Sendable {
     let linked = try? keepingCache { (didLink) throws(FileError) -> SpareTree in
       do throws(FileError) {
         try removeTree(all)
+        try checkInterruption()
         for name in [Self.spares, place] { try makeDirectory(name, mode: 0o700) }
         return try SpareTree(
           linking: path(of: current), named: current, into: "\(path)/\(place)", local,
-          bytecode: PythonCache(of: current, at: path, local), didLink: didLink)
+          bytecode: PythonCache(of: current, at: path, local), didLink: didLink,
+          beforeEntry: checkInterruption)
       } catch {
         try removeTree(all)
         throw error
@@ -226,6 +235,10 @@ final class Deployment: Sendable {
     }
     if linked == nil { removeSpare() }
     return linked
+  }
+
+  private func checkInterruption() throws(FileError) {
+    if isInterrupted { throw FileError(.changed, path: path, "the channel has moved") }
   }
 
   /// Syncs the spare tree, so that the switch has little left to write.
@@ -251,11 +264,30 @@ final class Deployment: Sendable {
 
   func noteActivation(of tree: TreeName) throws(FileError) { try point(Self.activatedLink, to: tree) }
 
-  /// Newest first.
+  var order: TreeOrder { Self.order(in: root) }
+
+  /// Call it before a switch to a kept tree. After a failure, pruning goes by the earlier order.
+  func noteReuse(of tree: TreeName) {
+    guard let serials = try? deployedTrees().map(\.serial) else { return }
+    let temporary = "\(Self.state)/link"
+    unlinkat(lock.root.descriptor, temporary, 0)
+    guard symlinkat(order.reusing(tree.serial, among: serials).text, lock.root.descriptor, temporary) == 0
+    else { return }
+    try? rename(temporary, to: Self.orderLink)
+  }
+
+  private static func order(in root: RootedDirectory) -> TreeOrder {
+    TreeOrder(text: PathText.string((try? FileReader(root).target(of: Array(orderLink.utf8))) ?? []))
+  }
+
+  /// The one that was built or live most recently is first.
   func deployedTrees() throws(FileError) -> [TreeName] { try Self.deployedTrees(in: root) }
 
   static func deployedTrees(in root: RootedDirectory) throws(FileError) -> [TreeName] {
-    try root.names(in: Array(Self.trees.utf8)).compactMap { TreeName($0) }.sorted { $0.serial > $1.serial }
+    let order = order(in: root)
+    return try root.names(in: Array(Self.trees.utf8)).compactMap { TreeName($0) }.sorted {
+      order.precedes($0.serial, $1.serial)
+    }
   }
 
   // MARK: Names
@@ -308,6 +340,13 @@ final class Deployment: Sendable {
 
   func retire(_ name: String) throws(FileError) {
     try rename(name, to: "\(Self.trees)\(Self.removing)\(UInt64.random(in: 0 ... .max))")
+  }
+
+  /// The number of trees whose removal has begun.
+  var unfinishedRemovals: Int {
+    let names = (try? root.names(in: Array(Self.trees.utf8))) ?? []
+    return names.count { $0.starts(with: Self.removing.utf8) }
+      + UnversionedFiles(root: root).unsortedTrees.count
   }
 
   /// A tree with a mount, or with another user's directory, does not keep the others from being removed.

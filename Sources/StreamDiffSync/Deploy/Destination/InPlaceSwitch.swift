@@ -25,12 +25,18 @@ struct InPlaceSwitch {
     try? deployment.root.makeDirectories(directories.map { Array("\($0)/".utf8) }, mode: 0o755)
   }
 
+  /// Gives a tree the shared links and the excluded files that a new one would have, and sets aside those that it had.
+  /// - Returns: the excluded files.
+  func furnish(_ tree: TreeName) throws(FileError) -> ExcludedFiles? {
+    try linkShared(into: tree)
+    return try deployment.base.flatMap { old throws(FileError) in try linkExcludedFiles(of: old, into: tree) }
+  }
+
   func run(to tree: TreeName, _ seal: TreeSeal?) throws(FileError) {
     try? deployment.discardNext()
-    let target = try RootedDirectory(opening: TreeLocation(directory: deployment.path(of: tree)))
-    for entry in local.shared { makeDirectories(entry.parents, in: target) }
-    try SharedLinks(deployment: deployment, shared: local.shared).link(deployment.path(of: tree), warn: warn)
-    guard let old = deployment.base, old != tree, !linkExcludedFiles(of: old, into: tree) else {
+    try linkShared(into: tree)
+    deployment.noteReuse(of: tree)
+    guard let old = deployment.base, old != tree, (try? linkExcludedFiles(of: old, into: tree)) == nil else {
       return try deployment.makeCurrent(tree, seal, syncing: .fileSystem)
     }
     try? deployment.makeLink(Self.journal, holding: "\(old.serial) \(tree.serial)")
@@ -50,8 +56,13 @@ struct InPlaceSwitch {
     exchangeExcludedFiles(of: old, with: tree, doneAfter: FileStamp(status).changed)
   }
 
-  /// - Returns: `false` if some are still missing.
-  private func linkExcludedFiles(of old: TreeName, into tree: TreeName) -> Bool {
+  private func linkShared(into tree: TreeName) throws(FileError) {
+    let target = try RootedDirectory(opening: TreeLocation(directory: deployment.path(of: tree)))
+    for entry in local.shared { makeDirectories(entry.parents, in: target) }
+    try SharedLinks(deployment: deployment, shared: local.shared).link(deployment.path(of: tree), warn: warn)
+  }
+
+  private func linkExcludedFiles(of old: TreeName, into tree: TreeName) throws(FileError) -> ExcludedFiles {
     let target = deployment.path(of: tree)
     let setAside = SetAside(root: deployment.root)
     let files = ExcludedFiles(in: deployment.path(of: old), local)
@@ -60,14 +71,11 @@ struct InPlaceSwitch {
         "cannot read the excluded \(PathText.display(files.tree))/\(printable(directory)), so its files stay there"
       )
     }
-    do {
-      try files.carry(
-        to: target, since: ExcludedFiles(in: target, local), local, requiresAll: true
-      ) { (path, directory) throws(FileError) in try setAside.save(path, of: directory, named: tree) }
-      return true
-    } catch {
-      return false
-    }
+    let warning = try files.carry(
+      to: target, since: ExcludedFiles(in: target, local), local, requiresAll: true
+    ) { (path, directory) throws(FileError) in try setAside.save(path, of: directory, named: tree) }
+    if let warning { warn(warning) }
+    return files
   }
 
   /// - Parameter start: a rename sets the change time, so an entry of the live tree with a later one has been exchanged.

@@ -1,16 +1,45 @@
 import Glibc
 import StreamDiffCore
 
-/// A tree on disk from which the next one can be linked, and how it differs from the current one.
-struct KeptTree: Sendable {
-  let path: String
-  /// The keyspace's files and links. Those that a program has added are left out.
-  let files: Set<[UInt8]>
-  /// Those of `files` that are not the current tree's inodes.
+/// How the files and links of a kept tree differ from those of the current one.
+struct TreeDifference: Sendable {
+  let files: Int
+  /// Those that are not the current tree's inodes.
   let changed: Set<[UInt8]>
   /// What only the current tree has, except bytecode, which Python adds by itself.
   let deleted: Set<[UInt8]>
   let currentFiles: Int
+
+  /// Lists the current tree, without a system call for each file. Blocks.
+  init(of own: [(path: [UInt8], inode: UInt64)], beside current: String, _ local: LocalPaths) {
+    var live = [[UInt8]: UInt64](minimumCapacity: own.count)
+    if let tree = try? RootedDirectory(opening: TreeLocation(directory: current)) {
+      let logs = WriteAheadFiles(in: tree, local)
+      var waiting: [[UInt8]] = [[]]
+      while let directory = waiting.popLast() {
+        for (path, inode) in (try? tree.entries(in: directory)) ?? [] where !local.contains(path) {
+          if DirectoryKey.isDirectory(path) {
+            waiting.append(path)
+          } else if !logs.holdsNoData(path) {
+            live[path] = inode
+          }
+        }
+      }
+    }
+    let listed = live.count
+    files = own.count
+    changed = Set(own.filter { live.removeValue(forKey: $0.path) != $0.inode }.map(\.path))
+    deleted = Set(live.keys.filter { !PythonCache.contains($0) })
+    currentFiles = listed - live.count + deleted.count
+  }
+}
+
+/// A tree on disk from which the next one can be linked.
+struct KeptTree: Sendable {
+  let path: String
+  /// The keyspace's files and links. Those that a program has added are left out, as are the SQLite files that hold no data.
+  let files: Set<[UInt8]>
+  let difference: TreeDifference
 
   /// Blocks.
   /// - Returns: `nil` if the tree is gone.
@@ -18,26 +47,13 @@ struct KeptTree: Sendable {
     guard let tree = try? RootedDirectory(opening: TreeLocation(directory: inspection.path)) else {
       return nil
     }
-    let own = tree.inodes(without: local)
-    let live =
-      (try? RootedDirectory(opening: TreeLocation(directory: current)))?.inodes(without: local) ?? [:]
-    path = inspection.path
-    let files = inspection.files.filter { own[$0] != nil }
-    self.files = files
-    changed = files.filter { own[$0] != live[$0] }
-    deleted = Set(live.keys.filter { !files.contains($0) && !PythonCache.contains($0) })
-    currentFiles = live.keys.count { files.contains($0) || !PythonCache.contains($0) }
-  }
-}
-
-extension RootedDirectory {
-  /// Also leaves out the SQLite files that hold no data.
-  fileprivate func inodes(without local: LocalPaths) -> [[UInt8]: FileStamp.Identity] {
-    let logs = WriteAheadFiles(in: self, local)
-    var inodes: [[UInt8]: FileStamp.Identity] = [:]
-    forEachFile(skipping: local.contains) { path, status in
-      if !logs.holdsNoData(path) { inodes[path] = FileStamp(status).identity }
+    let (shipped, logs) = (inspection.files, WriteAheadFiles(in: tree, local))
+    var own: [(path: [UInt8], inode: UInt64)] = []
+    tree.forEachFile(skipping: local.contains, where: shipped.contains) { path, status in
+      if shipped.contains(path), !logs.holdsNoData(path) { own.append((path, UInt64(status.st_ino))) }
     }
-    return inodes
+    path = inspection.path
+    files = Set(own.map(\.path))
+    difference = TreeDifference(of: own, beside: current, local)
   }
 }

@@ -64,6 +64,7 @@ struct LocalPaths: Sendable {
   }
 
   var hasKept: Bool { !excluded.isEmpty }
+  var hasDisposable: Bool { !disposable.isEmpty }
 
   func contains(_ path: [UInt8]) -> Bool { all.contains(path) }
 

@@ -75,6 +75,13 @@ struct SealedEntry: Sendable {
   /// This entry for a file that is known to have its content.
   func restamped(_ status: stat) -> SealedEntry { SealedEntry(path, status, digest: digest) }
 
+  /// This entry for a scanned one; `nil` if that has other content or another mode.
+  func confirmed(by entry: DirectoryEntry) -> SealedEntry? {
+    let hasMode = entry.kind == .link || mode == entry.mode | (entry.accessListBits ?? 0)
+    guard hasMode, digest == Self.digest(of: entry) else { return nil }
+    return entry.stamp.map { SealedEntry(path, mode: mode, $0, digest: digest) } ?? self
+  }
+
   static func digest(of entry: DirectoryEntry) -> UInt64 {
     switch entry.content {
     case .directory: return 0

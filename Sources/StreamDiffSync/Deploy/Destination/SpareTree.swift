@@ -28,17 +28,22 @@ struct SpareTree: Sendable {
   /// Parents first.
   private let directories: [Directory]
 
-  /// - Parameter path: an empty directory on the file system of `current`.
+  /// - Parameters:
+  ///   - path: an empty directory on the file system of `current`.
+  ///   - beforeEntry: its error ends the linking.
   init(
     linking current: String, named tree: TreeName, into path: String, _ local: LocalPaths,
-    bytecode: PythonCache, didLink: TreeLinker.LinkObserver?
+    bytecode: PythonCache, didLink: TreeLinker.LinkObserver?,
+    beforeEntry: @escaping () throws(FileError) -> Void
   )
     throws(FileError)
   {
     (self.path, self.tree, patterns) = (path, tree, local.patterns)
     let original = try RootedDirectory(opening: TreeLocation(directory: current))
     var stamps: [[UInt8]: FileStamp] = [:]
-    let linker = try TreeLinker(sparing: current, into: path, local, bytecode: bytecode, didLink: didLink) {
+    let linker = try TreeLinker(
+      sparing: current, into: path, local, bytecode: bytecode, didLink: didLink, beforeEntry: beforeEntry
+    ) {
       entry in
       if !entry.isEmpty, local.contains(entry) {
         if !local.isDisposable(entry) { stamps[DirectoryKey.directory(of: entry)] = nil }

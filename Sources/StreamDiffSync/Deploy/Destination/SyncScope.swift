@@ -22,7 +22,10 @@ enum SyncScope: Equatable, Sendable {
       while let old = rest.first, KeyOrder.precedes(old.path, entry.path) { rest.removeFirst() }
       if rest.first?.isSameFile(as: entry) != true { files.insert(entry.path) }
     }
-    files.subtract(synced)
+    self.init(files.subtracting(synced))
+  }
+
+  init(_ files: Set<[UInt8]>) {
     // A directory stands for files that could not be listed.
     if files.count > Self.mostFiles || files.contains(where: { DirectoryKey.isDirectory($0) }) {
       self = .fileSystem

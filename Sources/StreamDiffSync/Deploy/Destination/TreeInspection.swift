@@ -72,11 +72,12 @@ struct TreeInspection: Sendable {
   /// Whether an entry has a mode that a comparison with the keyspace would not notice.
   var hasHiddenModes: Bool { !setIDFiles.isEmpty || edited.contains([]) }
 
-  /// The keyspace's files and links that a new tree can be linked from, if a pull repairs the edited ones.
+  /// The keyspace's files and links that a new tree can be linked from, if a pull repairs the edited ones. It would not remove a
+  /// set-id bit, so such a file is left out.
   var files: Set<[UInt8]> {
     let unread = touched.map(\.entry).filter { !$0.isBytecode }
     let paths = (intact + unread).map(\.path) + edited
-    return Set(paths.filter { !$0.isEmpty && !DirectoryKey.isDirectory($0) })
+    return Set(paths.filter { !$0.isEmpty && !DirectoryKey.isDirectory($0) }).subtracting(setIDFiles)
   }
 
   /// The seal of a tree that has none, once its content has been found to fit its name.

@@ -28,6 +28,7 @@ struct TreeLinker {
   private(set) var linked = 0
   private var lastFailure: FileError?
   private var didLink: LinkObserver?
+  private var beforeEntry: () throws(FileError) -> Void = {}
 
   /// - Parameters:
   ///   - target: an empty directory on the file system of `current`.
@@ -43,7 +44,7 @@ struct TreeLinker {
     self.didLink = didLink
     created = [([], source)]
     if let (kept, copies) = base {
-      try link(copying: copies ? kept.changed : []) {
+      try link(copying: copies ? kept.difference.changed : []) {
         DirectoryKey.isDirectory($0) ? !local.contains($0) : kept.files.contains($0)
       }
       try linkKeptEntries(of: current)
@@ -62,12 +63,13 @@ struct TreeLinker {
   /// - Parameter visit: takes each entry that it finds, and a directory before it lists that.
   init(
     sparing current: String, into target: String, _ local: LocalPaths, bytecode: PythonCache,
-    didLink: LinkObserver?, visit: ([UInt8]) -> Void
+    didLink: LinkObserver?, beforeEntry: @escaping () throws(FileError) -> Void, visit: ([UInt8]) -> Void
   )
     throws(FileError)
   {
     try self.init(from: current, to: target, local, requiresKept: false)
     self.didLink = didLink
+    self.beforeEntry = beforeEntry
     created = [([], source)]
     visit([])
     try link { path in
@@ -92,7 +94,7 @@ struct TreeLinker {
         }
         continue
       }
-      try update(directory, copying: copies ? kept.changed : [], comparesOnlyMode: copies) {
+      try update(directory, copying: copies ? kept.difference.changed : [], comparesOnlyMode: copies) {
         DirectoryKey.isDirectory($0) ? !local.contains($0) : kept.files.contains($0)
       }
     }
@@ -204,6 +206,7 @@ struct TreeLinker {
   private mutating func fill(_ paths: [[UInt8]], _ copied: Set<[UInt8]>) throws(FileError) -> [[UInt8]] {
     var subdirectories: [[UInt8]] = []
     for path in paths {
+      try beforeEntry()
       if copied.contains(path), copy(path) { continue }
       let isDirectory = DirectoryKey.isDirectory(path)
       var exists = false

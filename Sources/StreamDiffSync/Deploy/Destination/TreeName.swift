@@ -3,7 +3,7 @@ import StreamDiffCore
 /// The name of a deployed tree, such as `000007-v12-3fa4b2c1d0e9`: a serial number, the version if the keyspace has
 /// versions, and the start of the root.
 ///
-/// The serial number gives the order of deployment. It also keeps a path from naming two different trees over time, which
+/// The serial number gives the order in which the trees were built; see `TreeOrder`. It also keeps a path from naming two different trees over time, which
 /// would mislead programs that cache files by path.
 struct TreeName: Hashable, Sendable, CustomStringConvertible {
   private static let serialDigits = 6
@@ -12,8 +12,8 @@ struct TreeName: Hashable, Sendable, CustomStringConvertible {
   let serial: UInt32
   let description: String
 
-  init(after last: TreeName?, version: UInt64?, root: Digest) {
-    serial = (last?.serial ?? 0) &+ 1
+  init(serial: UInt32, version: UInt64?, root: Digest) {
+    self.serial = serial
     let padding = String(repeating: "0", count: max(0, Self.serialDigits - "\(serial)".count))
     description =
       "\(padding)\(serial)-\(version.map { "v\($0)-" } ?? "")\(root.description.prefix(Self.rootDigits))"
@@ -35,6 +35,9 @@ struct TreeName: Hashable, Sendable, CustomStringConvertible {
   var version: UInt64? {
     description.split(separator: "-").first { $0.hasPrefix("v") }.flatMap { UInt64($0.dropFirst()) }
   }
+
+  /// Names the files that describe the tree.
+  var digest: Digest { SHA256.digest(Array(description.utf8)) }
 
   func matches(_ root: Digest) -> Bool { description.hasSuffix(root.description.prefix(Self.rootDigits)) }
 }

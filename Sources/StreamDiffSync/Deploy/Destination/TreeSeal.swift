@@ -49,6 +49,14 @@ struct TreeSeal: Sendable {
   /// The paths of its entries; `nil` for the first format, which has only their hashes.
   var paths: [[UInt8]]? { hasFirstFormat ? nil : decoded.map(\.path) }
 
+  /// Its entries in key order; `nil` unless each file has a digest.
+  var sortedEntries: [SealedEntry]? {
+    guard !hasFirstFormat else { return nil }
+    let entries = decoded
+    guard entries.allSatisfy({ $0.isDirectory || $0.digest != 0 }) else { return nil }
+    return entries.sorted { KeyOrder.precedes($0.path, $1.path) }
+  }
+
   /// This seal with other entries.
   func listing(_ entries: [SealedEntry]) -> TreeSeal {
     var seal = TreeSeal(offer, root: root, isArchive: isArchive, publisher: publisher)
@@ -97,7 +105,7 @@ struct TreeSeal: Sendable {
   /// Blocks, and takes no lock.
   /// - Returns: `nil` for a tree of release 0.4.0 or earlier, and for a damaged seal.
   init?(of tree: TreeName, at path: String) {
-    guard let bytes = Self.directory(at: path).peek(Self.name(of: tree), limit: 1 << 30),
+    guard let bytes = Self.directory(at: path).peek(tree.digest, limit: 1 << 30),
       var reader = LittleEndianReader(
         file: bytes, magic: bytes.starts(with: Self.magic) ? Self.magic : Self.firstMagic)
     else { return nil }
@@ -114,7 +122,7 @@ struct TreeSeal: Sendable {
   }
 
   /// Blocks. A failure costs only time, because a tree without a seal is read instead.
-  func save(for tree: TreeName, at path: String) {
+  func save(for tree: TreeName, at path: String, isDurable: Bool = false) {
     let flags: [UInt8] = [offer.isPartial ? 1 : 0, isArchive ? 1 : 0]
     precondition(!hasFirstFormat, "a seal of the first format is only read")
     var bytes = Array(
@@ -122,25 +130,17 @@ struct TreeSeal: Sendable {
     bytes.append(littleEndian: UInt32(fileCount))
     bytes += files
     try? Self.directory(at: path).write(
-      ChecksumPlace.last.adding(to: bytes), as: Self.name(of: tree), isDurable: false)
+      ChecksumPlace.last.adding(to: bytes), as: tree.digest, isDurable: isDurable)
   }
 
   /// Removes the seals of all other trees. Blocks.
-  static func keep(of trees: [TreeName], at path: String) {
-    guard let seals = try? RootedDirectory(opening: TreeLocation(directory: place(at: path))) else { return }
-    let kept = Set(trees.map { Array("\(name(of: $0))".utf8) })
-    for file in (try? seals.names(in: [])) ?? [] where !kept.contains(file) {
-      _ = withCString(file) { unlinkat(seals.root.descriptor, $0, 0) }
-    }
-  }
+  static func keep(of trees: [TreeName], at path: String) { directory(at: path).keep(trees.map(\.digest)) }
 
   static func file(of tree: TreeName, at path: String) -> String {
-    directory(at: path).path(of: name(of: tree))
+    directory(at: path).path(of: tree.digest)
   }
 
-  private static func place(at path: String) -> String { "\(Deployment.statePath(in: path))/seals" }
   private static func directory(at path: String) -> PrivateDirectory {
-    PrivateDirectory(place(at: path), suffix: "")
+    PrivateDirectory("\(Deployment.statePath(in: path))/seals", suffix: "")
   }
-  private static func name(of tree: TreeName) -> Digest { SHA256.digest(Array(tree.description.utf8)) }
 }

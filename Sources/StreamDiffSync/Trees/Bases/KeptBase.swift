@@ -181,7 +181,7 @@ package struct KeptBase: Sendable {
     try checkSpace(for: newBytes, files: wanted.count, in: directory)
     try save(summarize(false), in: directory)
     try create(Array(Self.indexName.utf8), in: directory) {
-      try CachedScan.write(source.content, to: SpillFile($0, path: path))
+      try CachedScan.write(source.content.entries, source.content.tree, to: SpillFile($0, path: path))
     }
     meter.expect(newBytes)
     let tree = try RootedDirectory(opening: source.location)

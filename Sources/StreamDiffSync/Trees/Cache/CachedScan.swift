@@ -28,6 +28,8 @@ package struct CachedScan: Sendable {
   var isForSource = false
 
   package var count: Int { entries.count }
+  /// The files that a scan takes for known while they have the same stamps.
+  var knownFiles: [DirectoryEntry] { entries.filter { $0.stamp != nil } }
 
   /// Takes the entries of a scan in memory. The result has no tree, and serves only `knownEntries` and `written`.
   init(_ scanned: some Collection<DirectoryEntry>, distrusting paths: Set<[UInt8]>) {
@@ -75,6 +77,13 @@ package struct CachedScan: Sendable {
     }
     return found.map { found in
       guard found.kind == .file, let index = files[found.stamp] else { return nil }
+      let known = entries[index]
+      // Sharing the entry saves an allocation.
+      if known.path == found.path, known.mode == found.mode, known.isCacheable, known.accessListBits == nil,
+        known.attributes == nil, found.attributes == nil
+      {
+        return known
+      }
       var entry = DirectoryEntry(found, content: entries[index].content)
       entry.attributes?.extended = entries[index].attributes?.extended ?? []
       entry.omit(accessListBits: entries[index].accessListBits)
@@ -218,7 +227,9 @@ package struct CachedScan: Sendable {
 
   // MARK: Encoding
 
-  static func write(_ content: DirectoryContent, to file: SpillFile) throws(FileError) {
+  static func write(_ entries: some Collection<DirectoryEntry>, _ tree: MerkleTree, to file: SpillFile)
+    throws(FileError)
+  {
     var writer = SpillWriter(file)
     var checksum = CRC32C.empty
     func append(_ body: (inout [UInt8]) -> Void) throws(FileError) {
@@ -228,9 +239,9 @@ package struct CachedScan: Sendable {
         checksum = checksum.extended(over: bytes.span.extracting(droppingFirst: start).bytes)
       }
     }
-    let magic = content.entries.contains(where: \.awaitsConfirmation) ? magicWithWrittenFiles : magic
-    try append { $0 += magic + [UInt8](littleEndian: UInt64(content.entries.count)) }
-    for entry in content.entries {
+    let magic = entries.contains(where: \.awaitsConfirmation) ? magicWithWrittenFiles : magic
+    try append { $0 += magic + [UInt8](littleEndian: UInt64(entries.count)) }
+    for entry in entries {
       try append { appendHead(of: entry, to: &$0) }
       for piece in entry.file?.pieces ?? [] {
         try append {
@@ -239,7 +250,7 @@ package struct CachedScan: Sendable {
         }
       }
     }
-    try content.tree.forEachLeaf { leaf throws(FileError) in
+    try tree.forEachLeaf { leaf throws(FileError) in
       try append {
         $0.append(leaf.lower, prefix: .u16)
         $0.append(leaf.encode(), prefix: .u16)

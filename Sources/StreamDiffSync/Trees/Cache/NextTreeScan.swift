@@ -33,6 +33,7 @@ final class NextTreeScan: Sendable {
 
   private let state: Mutex<State> = Mutex(State())
   private let synced: Mutex<Set<[UInt8]>> = Mutex([])
+  private let replaced: Mutex<(files: [DirectoryEntry], changes: NameChanges)> = Mutex(([], NameChanges()))
 
   // MARK: Before the pull
 
@@ -98,6 +99,16 @@ final class NextTreeScan: Sendable {
   func noteSynced(_ files: Set<[UInt8]>) { synced.withLock { $0 = files } }
 
   func takeSyncedFiles() -> Set<[UInt8]> { synced.withLock { exchange(&$0, with: []) } }
+
+  /// See `NameChanges.note`. The current tree has the same file.
+  func noteNameChange(after status: stat) { replaced.withLock { $0.changes.note(after: status) } }
+
+  /// Notes the scanned files that the pull has replaced or removed.
+  func noteReplaced(_ files: [DirectoryEntry]) { replaced.withLock { $0.files += files } }
+
+  func takeReplaced() -> (files: [DirectoryEntry], changes: NameChanges) {
+    replaced.withLock { exchange(&$0, with: ([], NameChanges())) }
+  }
 
   /// Writes the scan cache, and forgets the scans. Call it before anything else reads the cache or changes a tree. Blocks.
   func save() {

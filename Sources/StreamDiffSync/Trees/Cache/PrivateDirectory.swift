@@ -97,6 +97,15 @@ package struct PrivateDirectory: Sendable {
     return mkdir(PathText.cString(directory), 0o700) == 0 || errno == EEXIST
   }
 
+  /// Removes all other files.
+  func keep(_ names: [Digest]) {
+    guard let tree = try? RootedDirectory(opening: TreeLocation(directory: directory)) else { return }
+    let kept = Set(names.map { Array("\($0)\(suffix)".utf8) })
+    for file in (try? tree.names(in: [])) ?? [] where !kept.contains(file) {
+      _ = withCString(file) { unlinkat(tree.root.descriptor, $0, 0) }
+    }
+  }
+
   /// Removes the least recently used files beyond the limits, and those that have not been used for 30 days.
   package func prune(keepingFiles maximumFiles: Int, bytes maximumBytes: Int) {
     guard let tree = try? RootedDirectory(opening: TreeLocation(directory: directory)),

@@ -103,7 +103,7 @@ struct ScanCacheFile: Sendable {
     }
     files.prune(keepingFiles: Self.maximumFiles, bytes: Self.maximumBytes)
     try? files.replace(name, isDurable: false) {
-      try CachedScan.write(content, to: SpillFile($0, path: path))
+      try CachedScan.write(content.entries, content.tree, to: SpillFile($0, path: path))
     }
   }
 

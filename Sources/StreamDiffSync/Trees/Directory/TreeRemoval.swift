@@ -8,14 +8,16 @@ extension RootedDirectory {
   ///   - top: ends in "/", unless it is a single file.
   ///   - isSpared: whether a file stays, by its path below `top`.
   ///   - didUnlink: follows the removal of the file that `isSpared` has just seen.
+  ///   - isOver: stops the removal without an error.
   /// - Throws: the first failure, after it has removed everything else.
   func removeTree(
-    _ top: [UInt8], sparing isSpared: ([UInt8]) -> Bool = { _ in false }, didUnlink: () -> Void = {}
+    _ top: [UInt8], sparing isSpared: ([UInt8]) -> Bool = { _ in false }, didUnlink: () -> Void = {},
+    until isOver: () -> Bool = { false }
   ) throws(FileError) {
     defer { forget() }
     var waiting = [(path: top, isEmptied: false)]
     var failure: FileError?
-    while let (path, isEmptied) = waiting.popLast() {
+    while !isOver(), let (path, isEmptied) = waiting.popLast() {
       do throws(FileError) {
         let (parent, name) = try parent(of: path)
         let isDirectory = DirectoryKey.isDirectory(path)

@@ -33,6 +33,12 @@ struct SimulatedTrees {
     kept.filter { !$0.value.isEdited && $0.value.offer.content.root == content.root }.keys.max()
   }
 
+  /// A kept tree that needs no new one. Those of even versions stand for trees with added files.
+  private func provenTree(of content: MachineReport.Content, in site: Site) -> String? {
+    guard site.current != nil, !content.version.isMultiple(of: 2) else { return nil }
+    return keptTrees(of: content, in: site).last { !$0.value.isEdited }?.key
+  }
+
   mutating func prune(keeping names: [String?]) { kept = kept.filter { names.contains($0.key) } }
 
   mutating func removeGoodTree(of site: Site) {
@@ -49,7 +55,7 @@ struct SimulatedTrees {
   mutating func build(_ content: MachineReport.Content, in site: inout Site) -> Event {
     let isRunning = content.hasSameRoot(as: site.current?.offer.content)
     if isFull, !isRunning { return .failed(.diskFull, "full", freeBytes: 0) }
-    next = isRunning ? nil : (.init(offer: .init(content)), nil, false)
+    next = isRunning ? nil : (.init(offer: .init(content)), provenTree(of: content, in: site), false)
     if isRunning { site.current?.offer.content = content }
     if site.current?.name == site.activated?.name { site.activated = site.current }
     return .built(isNew: !isRunning)
@@ -87,7 +93,7 @@ struct SimulatedTrees {
       guard let tree = kept[good.name] else { return .treeUnusable }
       if tree.isEdited, way != .editedTree { return .treeEdited(Self.edits) }
       if way == .link, isFull { return .failed(.diskFull, "full", freeBytes: 0) }
-      if way != .link { name = good.name }
+      if way != .link || provenTree(of: good.offer.content, in: site) != nil { name = good.name }
     }
     if name != good.name { kept[name] = .init(offer: good.offer) }
     site.current = .init(name, good.offer)

@@ -231,6 +231,8 @@ public final class DirectorySink: SyncSink {
         // A file that has only got another mode has not been synced.
         next.noteSynced(
           changed.filter { self.scanned.entry($0)?.contentKey != content.entry($0)?.contentKey })
+        next.noteReplaced(
+          changed.compactMap(self.scanned.entry).filter { $0.kind == .file && $0.stamp != nil })
         self.passOn(content)
       } else if self.cache != nil || self.watched != nil {
         try self.withWriter { self.rememberFiles(of: $0) }

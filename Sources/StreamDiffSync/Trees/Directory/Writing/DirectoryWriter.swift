@@ -69,6 +69,7 @@ final class DirectoryWriter {
       tree, mayBeUnsynced: scan.content.entries.isEmpty || !scan.partialFiles.isEmpty,
       syncsOnlyData: rules.cache.isOfDeployment)
     disk.edits = rules.attempts.map { EditGuard(tree, scan, after: $0) }
+    disk.didChangeNames = rules.cache.next?.noteNameChange
     excluded = scan.excluded
     unread = Set(scan.unread.map(\.path))
     busy = Set(scan.unread.filter { $0.error.code == .changed }.map(\.path))

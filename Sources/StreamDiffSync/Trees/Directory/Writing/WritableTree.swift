@@ -25,6 +25,8 @@ final class WritableTree {
   var opened: Set<[UInt8]> = []
   /// `nil` for a pull that undoes local edits.
   var edits: EditGuard?
+  /// Is called right after an old file has gained or lost a name, with the status that it had right before.
+  var didChangeNames: ((stat) -> Void)?
   private var written: UnsyncedChanges
   /// `nil` in a deployment, whose next tree is not visible.
   private let mark: UnsyncedMark?
@@ -118,13 +120,28 @@ final class WritableTree {
     }
     try edits?.check(path, holds: old)
     let status = withCString(temporary) { temporary in
-      withCString(name) { renameat(parent.descriptor, temporary, parent.descriptor, $0) }
+      changingNames(of: name, in: parent) { renameat(parent.descriptor, temporary, parent.descriptor, $0) }
     }
     if status == 0 { return nil }
     if errno == EISDIR || errno == ENOTEMPTY || errno == EEXIST { return .directory }
     // Some file systems return ENOENT for a name with ":".
     let isName = [EINVAL, ENOENT, EILSEQ, ENAMETOOLONG].contains(errno)
     throw .system(isName ? "the file system does not take this name" : "rename", path: tree.display(path))
+  }
+
+  /// Makes a system call that links, unlinks or replaces `name`.
+  private func changingNames(
+    of name: ArraySlice<UInt8>, in parent: OpenFile, _ call: (UnsafePointer<CChar>) -> Int32
+  ) -> Int32 {
+    withCString(name) { name in
+      var before = stat()
+      guard let didChangeNames, fstatat(parent.descriptor, name, &before, AT_SYMLINK_NOFOLLOW) == 0 else {
+        return call(name)
+      }
+      let result = call(name)
+      if result == 0, before.st_mode & S_IFMT == S_IFREG { didChangeNames(before) }
+      return result
+    }
   }
 
   /// Finds a file whose name is the same to the file system. Some do not distinguish case, or how a letter is composed.
@@ -167,7 +184,7 @@ final class WritableTree {
       }
       if try tree.status(of: path).st_mode & S_IFMT == S_IFDIR { return }
       try edits?.check(Array(path.dropLast()), holds: old)
-      guard withCString(name, { unlinkat(parent.descriptor, $0, 0) }) == 0, make() else {
+      guard changingNames(of: name, in: parent, { unlinkat(parent.descriptor, $0, 0) }) == 0, make() else {
         throw .system("replace by a directory", path: tree.display(path))
       }
     }
@@ -195,7 +212,7 @@ final class WritableTree {
   func addName(_ spare: [UInt8], to path: [UInt8]) throws(FileError) {
     let (directory, name) = try parent(of: path)
     _ = try make(beside: spare, named: Array(DirectoryKey.name(of: spare))) { parent, new in
-      withCString(name) { old in
+      changingNames(of: name, in: directory) { old in
         linkat(directory.descriptor, old, parent, new, 0) == 0
           ? 0 : renameat(directory.descriptor, old, parent, new)
       }
@@ -216,7 +233,9 @@ final class WritableTree {
         return
       }
       let flags = DirectoryKey.isDirectory(path) ? AT_REMOVEDIR : 0
-      guard withCString(name, { unlinkat(parent.descriptor, $0, flags) }) != 0 else { return }
+      guard changingNames(of: name, in: parent, { unlinkat(parent.descriptor, $0, flags) }) != 0 else {
+        return
+      }
       switch errno {
       case ENOENT, ENOTDIR, EISDIR: return  // gone, or replaced by the sender's entry
       case ENOTEMPTY, EEXIST:
