@@ -17,6 +17,10 @@ the other rates, a tenth of `files` and `weights`, and the rows of `tools/bench 
   uplink    the client uploads at 20 Mbit/s
   ten       ten machines share the link
 
+--jobs selects the tables. `updates` is the one above. `new-machines` has first copies for one and ten machines, beside
+`rsync -az --zc=zstd` and nginx with a `.tar.zst`, both without TLS. `switches` has a machine's CPU time until a rollback
+has switched, and is left out by default.
+
 A process's cell is CPU seconds (MB read / written by system calls), until the process is idle again. The server's
 seconds are also split: `encodes` is all that it uses while an encoder runs, and `receives` is the rest. The MB of each
 hop are the program's own count; those on the link include packet headers.
@@ -37,6 +41,7 @@ from delta import over_target
 from hardware import processor
 from lab import Lab
 from large_updates import edited_file, image, weights
+from machine_jobs import measure_first_copies, measure_rollbacks
 from process_usage import Usage
 from real_artifacts import earlier_fat_jar, fat_jar
 from real_models import rounded_fine_tune, sparse_step
@@ -134,6 +139,7 @@ ROWS = {
     "model": Row("DistilBERT in bf16, 134 MB\nto its real SST-2 fine-tune", fixed(rounded_fine_tune)),
     "step": Row("DistilBERT in bf16, 134 MB\na generated sparse step", fixed(sparse_step)),
 }
+JOBS = ("updates", "new-machines", "switches")
 DEFAULT_ROWS = ("line", "json", "libraries", "jar")
 SECOND_PAIRS = {"json": "json-large", "libraries": "pandas", "jar": "jar-earlier"}
 MAIN_ROWS = [name for name in ROWS if name not in ("pandas", "jar-earlier", "step")]
@@ -332,6 +338,7 @@ def parse_options() -> argparse.Namespace:
     rows = parser.add_mutually_exclusive_group()
     rows.add_argument("--rows", nargs="+", choices=list(ROWS), default=DEFAULT_ROWS)
     rows.add_argument("--all", action="store_true", help="also the large rows and the other links")
+    parser.add_argument("--jobs", nargs="+", choices=JOBS, default=JOBS[:2], help="(updates new-machines)")
     parser.add_argument("--second-pairs", action="store_true", help="add another JSON tree, set of libraries and jar")
     parser.add_argument("--cpu-ratios", action="store_true", help="only the runs that the targets for CPU time need")
     add_former_flag(parser)
@@ -356,13 +363,13 @@ def parse_options() -> argparse.Namespace:
         if options.no_former:
             parser.error("--cpu-ratios needs the former release; remove --no-former")
         options.no_rsync = options.no_rollback = True
+        options.jobs = ["updates"]
         if not any(case.link == MAIN_LINK for case in plan(options)):
             parser.error(f"--cpu-ratios needs a tree, weights or a jar at {MAIN_LINK} Mbit/s")
     return options
 
 
-def bench() -> str:
-    options = parse_options()
+def measure_updates(options: argparse.Namespace) -> Results:
     options.output.parent.mkdir(parents=True, exist_ok=True)
     header(
         "update", "Mbit/s", "run", "s", "exit, s", "over rsync", "target", "push, MB", "pull, MB", "link, MB", *ROLES,
@@ -379,16 +386,27 @@ def bench() -> str:
                 for run, shipment in runs.items():
                     results[case][run].append(shipment)
         save(results, options)
+    return results
+
+
+def bench() -> str:
+    options = parse_options()
+    results = measure_updates(options) if "updates" in options.jobs else {}
     slowdowns = slowdowns_of(results)
-    slowdowns.show()
     figures = bounds(results, options.scale) | cpu_ratios(results)
+    programs = dict(zip(("this build", str(FORMER_RELEASE)), builds(options), strict=False))
+    if "new-machines" in options.jobs:
+        figures |= measure_first_copies(programs, options.repeats, slowdowns)
+    if "switches" in options.jobs:
+        figures |= measure_rollbacks(programs, options.repeats)
+    slowdowns.show()
     if figures:
         header("figure", "median", "at most")
     for name, (value, most) in figures.items():
         row(name, f"{value:,.{0 if value >= 100 else 2}f}", f"{most:,}")
     missed = over_target("-", figures) + [f"- {each}" for each in slowdowns.missed]
     require(not missed or options.scale < 1, "\n".join(["targets missed:", *missed]))
-    return f"results in {options.output}"
+    return f"results in {options.output}" if results else "all targets are met"
 
 
 if __name__ == "__main__":

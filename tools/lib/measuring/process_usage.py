@@ -39,6 +39,11 @@ def usage(pid: int) -> Usage:
     return Usage(processor_seconds(pid), *(int(fields[name]) for name in ("rchar", "wchar", "syscw")))
 
 
+def precise_cpu(pid: int) -> float:
+    """The CPU seconds of a running process from its own clock, which is finer than the ticks in /proc."""
+    return time.clock_gettime(~pid << 3 | 2)
+
+
 def settle(pids: Sequence[int]) -> None:
     """Waits until the disk has all writes, and the processes are idle."""
 

@@ -20,7 +20,7 @@ from background_command import BackgroundCommand
 from follower_bytes import link_bytes
 from lab import Lab
 from local_files import wait_until_cacheable
-from process_usage import Usage, cpu_during_thread, profiled, settle, usage
+from process_usage import Usage, cpu_during_thread, precise_cpu, profiled, settle, usage
 from rsync import Rsync
 from streamdiff_tools import require, require_data, scratch
 from transfer_cost import rsync_transfer
@@ -184,6 +184,29 @@ class Pipeline(contextlib.ExitStack):
         for dest in self.dests:
             require_equal(self.old, dest / "current")
         return shipment
+
+    def cpu_until_rollback(self, at_once: bool) -> float:
+        """Publishes the new version and rolls it back, as soon as `publish` has returned or when all are idle.
+
+        Returns the CPU seconds of the first machine from the start of `rollback` until its switch.
+        """
+        update_in_place(self.source, self.new)
+        self.run(self.prefix("client"), *self.pushing)
+        pid, link = self.followers[0].process.pid, self.dests[0] / "current"
+        if not at_once:
+            settle([pid, self.server.process.pid])
+        before, withdrawn = precise_cpu(pid), link.readlink()
+        with (
+            renames_into(self.dests[0]) as renames,
+            self.launch(["rollback", KEYSPACE], self.prefix("client")) as client,
+        ):
+            while link.readlink() == withdrawn:
+                require(select.select([renames], [], [], TIMEOUT_SECONDS)[0], "the machine does not switch")
+                os.read(renames, 1 << 16)
+            used = precise_cpu(pid) - before
+            require(client.process.wait(TIMEOUT_SECONDS) == 0, f"the client failed: {client.stderr.read_text()}")
+        require_equal(self.old, link)
+        return used
 
     def ship(self, arguments: Sequence[object], profile: Profile | None) -> Shipment:
         """Runs a client that moves the channel. The usage of the other processes counts until they are idle."""
