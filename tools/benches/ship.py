@@ -18,8 +18,8 @@ the other rates, a tenth of `files` and `weights`, and the rows of `tools/bench 
   ten       ten machines share the link
 
 --jobs selects the tables. `updates` is the one above. `new-machines` has first copies for one and ten machines, beside
-`rsync -az --zc=zstd` and nginx with a `.tar.zst`, both without TLS. `switches` has a machine's CPU time until a rollback
-has switched, and is left out by default.
+`rsync -az --zc=zstd` and nginx with a `.tar.zst`, both without TLS. `switches` has a machine's CPU time until a
+rollback has switched, and is left out by default.
 
 A process's cell is CPU seconds (MB read / written by system calls), until the process is idle again. The server's
 seconds are also split: `encodes` is all that it uses while an encoder runs, and `receives` is the rest. The MB of each

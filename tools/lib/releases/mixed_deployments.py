@@ -113,4 +113,4 @@ def check_first_copies(work: Path, server_binary: Path, client_binary: Path) -> 
             require(read_tree(dest / "current") == files, f"machine {number} has other files")
             require("patch_fallback" not in done.stdout and not done.stderr, f"{done.stdout}{done.stderr}")
         counters = status(server)["counters"]
-        require((counters["sessions_pull"], counters["patches_encoded"]) == (4, 0), f"the counters are {counters}")
+        require((counters["requests_ok_pull"], counters["patches_encoded"]) == (4, 0), f"the counters are {counters}")

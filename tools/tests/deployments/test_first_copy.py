@@ -161,7 +161,7 @@ def test_withdrawing_a_secret_removes_its_first_copy(tmp_path, server):
 
 
 def test_first_copies_give_up_their_disk_space_for_an_update(tmp_path):
-    with Server(tmp_path / "data", "--patch-disk=6MiB", "--patch-cache=1MiB") as server:
+    with Server(tmp_path / "data", "--patch-disk=5MiB", "--patch-cache=1MiB") as server:
         publish(tmp_path, server, text(3), "big")
         run(*pull(tmp_path / "big", "big"), server=server)
         publish(tmp_path, server)
@@ -170,7 +170,7 @@ def test_first_copies_give_up_their_disk_space_for_an_update(tmp_path):
         publish(tmp_path, server, text(3) | {f"new{name}": each for name, each in text(4, 36).items()}, "big")
         assert run_json(*pull(tmp_path / "big", "big"), "--delta=always", server=server)["patches"] == 1
         (update,) = patch_files(server)
-        assert update + first_copy > 6 << 20
+        assert update + first_copy > 5 << 20
         skipped = counter(server, "patches_skipped")
         assert deploy(tmp_path / "dest", server)["patches"] == 0
         wait_until(lambda: counter(server, "patches_skipped") > skipped, 90, "the end of the encoding")

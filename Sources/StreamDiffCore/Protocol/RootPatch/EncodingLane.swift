@@ -34,7 +34,9 @@ package struct EncodingLane: Hashable, Sendable {
   private let length: Length
 
   /// - Parameter putBytes: the size of the new values, if it is known.
-  package init(keyspace: UInt32, isPartial: Bool, isStep: Bool = false, isFirstCopy: Bool = false, putBytes: Int? = nil) {
+  package init(
+    keyspace: UInt32, isPartial: Bool, isStep: Bool = false, isFirstCopy: Bool = false, putBytes: Int? = nil
+  ) {
     self.keyspace = keyspace
     self.isPartial = isPartial
     self.isStep = isStep
@@ -49,7 +51,9 @@ package struct EncodingLane: Hashable, Sendable {
 
   /// - Parameter isAwaited: whether a receiver waits for the encoding. If not, it runs only while no other does.
   package func mayStart(isAwaited: Bool, beside running: [EncodingLane]) -> Bool {
-    if isFirstCopy { return isAwaited ? running.count(where: \.isFirstCopy) < Self.maximumFirstCopies : running.isEmpty }
+    if isFirstCopy {
+      return isAwaited ? running.count(where: \.isFirstCopy) < Self.maximumFirstCopies : running.isEmpty
+    }
     let running = running.filter { !$0.isFirstCopy }
     guard isAwaited else { return running.isEmpty }
     guard !running.contains(self) else { return false }

@@ -41,7 +41,9 @@ package struct FirstCopyDemand: Sendable {
 
   /// A pull may ask again after it has waited for a slot. It counts as running until `end`.
   /// - Parameter isResuming: the machine has the beginning of a patch, which is of use only if it gets the rest.
-  package mutating func ask(for root: Digest, in keyspace: UInt32, by pull: UInt64, isResuming: Bool) -> Answer {
+  package mutating func ask(for root: Digest, in keyspace: UInt32, by pull: UInt64, isResuming: Bool)
+    -> Answer
+  {
     end(pull)
     let version = Version(keyspace: keyspace, root: root)
     let first = firstPulls.new[version] ?? firstPulls.old[version] ?? pull

@@ -50,7 +50,9 @@ package struct PullRoute: Sendable {
   }
 
   /// Whether the only patch that the pull can use is a `FirstCopy`. Going without that is no fallback.
-  package var takesFirstCopy: Bool { destination.isNextTree && !destination.hasContent && !destination.hasPartialFiles }
+  package var takesFirstCopy: Bool {
+    destination.isNextTree && !destination.hasContent && !destination.hasPartialFiles
+  }
 
   /// Whether a full disk ends the pull instead of its patches.
   private var waitsForSpace: Bool { destination.isNextTree && destination.hasContent }

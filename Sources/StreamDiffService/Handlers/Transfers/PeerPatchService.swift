@@ -72,7 +72,8 @@ struct PeerPatchService: Sendable {
     }
     guard let content else { throw Fallback.unknownBase }
     if request.from == KeyspacePosition.empty.root, request.omitted.isEmpty {
-      return try await keeper.firstCopy(of: content, in: keyspace, request.abilities, isAwaited: request.isAwaited, judge)
+      return try await keeper.firstCopy(
+        of: content, in: keyspace, request.abilities, isAwaited: request.isAwaited, judge)
     }
     return try await keeper.chain(
       from: request.from, to: content, request.abilities, omitting: request.omitted,

@@ -42,7 +42,8 @@ extension SyncService {
     }
     if !patches.isEmpty {
       let start = PatchPosition(
-        in: RootPatch.identity(of: patches), of: patches.reduce(0) { $0 + $1.byteCount }, after: request.received)
+        in: RootPatch.identity(of: patches), of: patches.reduce(0) { $0 + $1.byteCount },
+        after: request.received)
       (response.patchSizes, response.start) = (patches.map { UInt64($0.byteCount) }, start)
       try light?.admit(patches, from: start, isRateShared: options.controller.governor.rate != nil)
     } else {
@@ -91,7 +92,8 @@ extension SyncService {
     of source: ReplicaContent, for hello: Hello, _ request: PullRequest, _ light: LightRead,
     _ transport: ServerSyncTransport, _ tuning: SessionTuning
   ) async throws -> [RootPatch] {
-    guard request.firstCopyRoom > 0, hello.root == KeyspacePosition.empty.root, tuning.settings.delta != .never,
+    guard request.firstCopyRoom > 0, hello.root == KeyspacePosition.empty.root,
+      tuning.settings.delta != .never,
       !hello.carriesDeadlines || source.deadlines == nil
     else { return [] }
     var waiter = waiter(for: request, to: source, light, transport, tuning)
@@ -102,7 +104,8 @@ extension SyncService {
   }
 
   private func waiter(
-    for request: PullRequest, to source: ReplicaContent, _ light: LightRead?, _ transport: ServerSyncTransport,
+    for request: PullRequest, to source: ReplicaContent, _ light: LightRead?,
+    _ transport: ServerSyncTransport,
     _ tuning: SessionTuning
   ) -> PatchWaiter {
     var waiter = PatchWaiter(tuning.settings, follows: request.follows, targetBytes: source.tree.bytes)

@@ -133,7 +133,8 @@ struct PatchEncoding {
           to: InterruptibleContent(content: new.readInFileOrder, check: step)
         ).recorded(memoryBytes: Self.listBytes, space: keeper.spool)
         var encoder = try RootPatchEncoder(
-          changes, kind: job.keyspace.kind, abilities: key.abilities, omitting: job.omitted, searches: !isFirstCopy)
+          changes, kind: job.keyspace.kind, abilities: key.abilities, omitting: job.omitted,
+          searches: !isFirstCopy)
         guard keeper.admit(job, putBytes: encoder.header.putBytes) else { throw Deferred() }
         if isAwaited, job.origin != .mirror {
           let effort = keeper.effort(for: job.keyspace.name)
@@ -187,7 +188,8 @@ struct PatchEncoding {
   private var delaysUpdate: Bool {
     guard isFirstCopy else { return false }
     return state.withLock { state in
-      state[running: job.id]?.isCancelled == false && state.running.contains { $0.isAwaited && $0.origin != .firstCopy }
+      state[running: job.id]?.isCancelled == false
+        && state.running.contains { $0.isAwaited && $0.origin != .firstCopy }
     }
   }
 
@@ -195,7 +197,9 @@ struct PatchEncoding {
   /// instead pauses in proportion to the time for which it had to wait for a processor.
   private func giveWay(for pause: Duration) {
     let (began, bell) = (ContinuousClock.now, Doorbell())
-    while delaysUpdate || .now + Self.pollPeriod <= began + pause && !isAwaited { bell.wait(for: Self.pollPeriod) }
+    while delaysUpdate || .now + Self.pollPeriod <= began + pause && !isAwaited {
+      bell.wait(for: Self.pollPeriod)
+    }
     state.withLock { $0[running: job.id]?.prospect.start += .now - began }
   }
 

@@ -44,7 +44,9 @@ struct PatchJob: Sendable {
   let contents: Contents
 
   var lane: EncodingLane {
-    EncodingLane(keyspace: keyspace.id, isPartial: !omitted.isEmpty, isStep: isStep, isFirstCopy: origin == .firstCopy, putBytes: putBytes)
+    EncodingLane(
+      keyspace: keyspace.id, isPartial: !omitted.isEmpty, isStep: isStep, isFirstCopy: origin == .firstCopy,
+      putBytes: putBytes)
   }
   var isStep: Bool { if case .step = origin { true } else { false } }
   /// Equal for jobs that encode the same change, for whichever receivers.

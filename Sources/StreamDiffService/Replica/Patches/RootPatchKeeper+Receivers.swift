@@ -125,7 +125,8 @@ extension RootPatchKeeper {
         let retained = try (view.versions(of: name) ?? []).map(\.root)
         let roots = move.map { [$0.from, $0.to] } ?? retained.suffix(2)
         // Machines return to earlier content from a tree that they have kept. One that lacks it asks.
-        guard let from = roots.first.flatMap(retained.lastIndex), let to = roots.last.flatMap(retained.firstIndex),
+        guard let from = roots.first.flatMap(retained.lastIndex),
+          let to = roots.last.flatMap(retained.firstIndex),
           from < to
         else { return nil }
         let contents = try roots.compactMap { try view.pinned(to: $0, of: name) }.map {

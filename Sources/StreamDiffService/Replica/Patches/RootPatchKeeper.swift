@@ -196,7 +196,9 @@ final class RootPatchKeeper: Sendable {
   }
 
   /// Hurries the jobs of a keyspace, apart from its steps and first copies.
-  func hurry(keyspace: UInt32) { hurry { $0.keyspace.id == keyspace && !$0.isStep && $0.origin != .firstCopy } }
+  func hurry(keyspace: UInt32) {
+    hurry { $0.keyspace.id == keyspace && !$0.isStep && $0.origin != .firstCopy }
+  }
 
   /// Lets jobs start now, and run at full speed.
   func hurry(where isHurried: (PatchJob) -> Bool) {

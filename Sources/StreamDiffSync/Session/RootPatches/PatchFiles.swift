@@ -242,7 +242,9 @@ package struct PatchSpool: Sendable {
     checksum = checksum.extended(over: bytes)
     parts.append(bytes)
     guard byteCount > memoryBytes else { return }
-    guard let file = try file ?? files?.makeFile(isExpendable: isExpendable) else { throw PatchFiles.NoSpace() }
+    guard let file = try file ?? files?.makeFile(isExpendable: isExpendable) else {
+      throw PatchFiles.NoSpace()
+    }
     self.file = file
     for part in exchange(&parts, with: []) { try file.append(part) }
   }

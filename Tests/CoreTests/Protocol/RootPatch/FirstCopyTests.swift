@@ -65,7 +65,7 @@ import Testing
 
   @Test("first copies and the patches of updates do not evict each other from the cache") func eviction() {
     var cache = RootPatchCache(capacity: 20_000)
-    let update = RootPatchCache.Key(keyspace: 1, from: SHA256.digest([0]), to: root)
+    let update = RootPatchCache.Key(keyspace: 1, from: SHA256.digest(Array("old".utf8)), to: root)
     let copies = (0..<200).map {
       RootPatchCache.Key(keyspace: 1, from: KeyspacePosition.empty.root, to: SHA256.digest([UInt8($0)]))
     }

@@ -70,8 +70,7 @@ final class DirectoryWriter {
       syncsOnlyData: rules.cache.isOfDeployment)
     disk.edits = rules.attempts.map { EditGuard(tree, scan, after: $0) }
     disk.didChangeNames = rules.cache.next?.noteNameChange
-    excluded = scan.excluded
-    unread = Set(scan.unread.map(\.path))
+    (excluded, unread) = (scan.excluded, Set(scan.unread.map(\.path)))
     busy = Set(scan.unread.filter { $0.error.code == .changed }.map(\.path))
     let content = scan.content
     removalGuard = RemovalGuard(content, isGuarded: rules.isGuarded, tally: rules.deletionTally)
