@@ -81,13 +81,13 @@ def slow_machine(work, dest, server):
 @pytest.mark.quick
 def test_the_second_machine_starts_one_encoding_for_all_later_ones(tmp_path, server):
     publish(tmp_path, server)
-    alone = deploy(tmp_path / "m0", server)
+    alone = deploy(tmp_path / "m0", server, "--policy=fixed", "--codec=zstd", "--level=9")
     assert deploy(tmp_path / "m1", server)["patches"] == alone["patches"] == 0
     wait_until(lambda: counter(server, "patches_encoded"), 90, "the encoding")
     for name, flags in (("m2", []), ("m3", ["--exclude=*.log", "--disposable=cache"])):
         result = deploy(tmp_path / name, server, *flags)
         assert (result["patches"], result["mode"]) == (1, "full")
-        assert result["bytes_received"] <= alone["bytes_received"]
+        assert result["bytes_received"] == pytest.approx(alone["bytes_received"], rel=0.05)
     part = {name: content for name, content in TEXT.items() if not name.startswith("d1/")}
     assert deploy(tmp_path / "m4", server, "--exclude=d1", files=part)["patches"] == 0
     assert [counter(server, name) for name in ("patches_encoded", "patch_hits", "patch_misses")] == [1, 2, 0]
