@@ -25,7 +25,7 @@ struct MirrorAttachment: Sendable {
     self.host = host
     self.start = start
     kind = origin.kind
-    var state = try await host.state(of: start.keyspace)
+    var state = try await host.state(of: start.keyspace, channel: start.channel)
     try host.replica.checkCreation(of: start.keyspace)
     identity = state.identity
     report.isVersioned = isAtomic || host.replica.store.isVersioned(keyspace)
@@ -40,6 +40,7 @@ struct MirrorAttachment: Sendable {
       try await host.commit(.createKeyspace(keyspace, kind))
     }
     try await host.replica.require(.control)
+    if state.hasOwnWriters(before: origin) { try await host.guardMoves(in: keyspace) }
     // The session opens first, so that it cannot undo its revocation by a detach.
     fence = try await host.commit(.openSession(SessionOpening(session)))
     if let record = host.record(of: keyspace),
@@ -63,7 +64,7 @@ struct MirrorAttachment: Sendable {
   /// Checks again, because clients could write until the record made the keyspace read-only, and takes the snapshot.
   private mutating func confirm(_ origin: MirrorOrigin, replacing previous: MirrorRecord?) async throws {
     do {
-      var state = try await host.state(of: keyspace)
+      var state = try await host.state(of: keyspace, channel: channel)
       state.record = previous
       state = try await host.undoingExpiry(in: state, of: keyspace, copying: origin)
       guard let loss = try acceptedLoss(of: state, copying: origin) else { return }
@@ -123,6 +124,12 @@ struct MirrorAttachment: Sendable {
   func willReceive(_ origin: MirrorOrigin) async throws {
     let history = MirrorHistory.receiving(origin, by: try record(), stored: host.history(of: keyspace))
     try await host.store(history, of: keyspace)
+  }
+
+  /// Ends a round that has left the channel, at this stamp, equal to the source's.
+  func didReceive(_ origin: MirrorOrigin, at stamp: ChannelStamp) async throws {
+    // The source may fail at this very moment, and the failback needs the receipt.
+    try await Task { try await host.storeReceipt(origin, at: stamp, of: keyspace, in: identity) }.value
   }
 
   /// Ends a round whose last chunk had no operations.

@@ -63,6 +63,7 @@ struct MirrorDetachment {
       history.detach(with: root, at: host.replica.store.appliedIndex, isComplete: isComplete)
     }
     guard host.record(of: keyspace)?.session == session else { return nil }
+    await guardMoves(detaching: history)
     let isStored = try await host.store(history, of: keyspace)
     let removed = try await host.changeRecord(of: keyspace) { $0?.session == session ? nil : $0 }
     guard removed?.session == session else { return nil }
@@ -79,6 +80,13 @@ struct MirrorDetachment {
       try await host.replica.waitUntilCurrent()
       host.logger.warning("cannot record the content of keyspace \(keyspace) at its detach: \(error)")
       return nil
+    }
+  }
+
+  /// Damage must not prevent a failover. A later mirror then takes the channels for those of an earlier release.
+  private func guardMoves(detaching history: MirrorHistory) async {
+    do { try await host.guardMoves(in: keyspace, detaching: history) } catch {
+      host.logger.warning("cannot record the channels of keyspace \(keyspace) at its detach: \(error)")
     }
   }
 

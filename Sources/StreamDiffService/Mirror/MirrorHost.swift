@@ -17,7 +17,8 @@ struct MirrorHost: Sendable {
   let snapshot: @Sendable () async throws -> LogIndex
 
   /// The keyspace with every write that was acknowledged before the call.
-  func state(of keyspace: KeyspaceName) async throws -> MirrorTargetState {
+  /// - Parameter channel: the one that the mirror follows.
+  func state(of keyspace: KeyspaceName, channel: VersionTag? = nil) async throws -> MirrorTargetState {
     let identity = try await replica.mirrorIdentity(on: pool)
     let view = try await replica.refreshedView(of: keyspace)
     let content = try ReplicaContent(forRootIn: view, keyspace: keyspace)
@@ -26,6 +27,7 @@ struct MirrorHost: Sendable {
       history: view.controls.mirrorHistory(of: view.keyspace(named: keyspace)),
       root: content.tree.root.including(content.deadlineSummary))
     state.hasDeadlines = content.deadlines != nil
+    if let channel { state.channel = try await pool.run { try view.targetChannel(channel, of: keyspace) } }
     return state
   }
 
@@ -53,22 +55,63 @@ struct MirrorHost: Sendable {
     throw Self.contention
   }
 
+  /// Records that a round has left the channel equal to that of its source.
+  func storeReceipt(
+    _ origin: MirrorOrigin, at stamp: ChannelStamp, of keyspace: KeyspaceName, in target: MirrorIdentity
+  )
+    async throws
+  {
+    try await change(entryOf: keyspace) { (stored: ChannelReceipts?) in
+      var receipts = stored ?? ChannelReceipts()
+      receipts.receive(origin, at: stamp, in: target)
+      return receipts
+    }
+  }
+
+  /// Performs `ChannelReceipts.guardMoves`, if the keyspace is versioned.
+  func guardMoves(in keyspace: KeyspaceName, detaching history: MirrorHistory? = nil) async throws {
+    guard replica.store.isVersioned(keyspace) else { return }
+    let channels = try await pool.run {
+      let view = try replica.view()
+      let tags = try (view.versions(of: keyspace) ?? []).reversed().flatMap(\.tags)
+      return try tags.filter { ChannelMark($0.description) == nil }.compactMap {
+        try view.targetChannel($0, of: keyspace)
+      }
+    }
+    try await change(entryOf: keyspace) { (stored: ChannelReceipts?) in
+      var receipts = stored ?? ChannelReceipts()
+      receipts.guardMoves(of: channels, detaching: history)
+      return receipts
+    }
+  }
+
   /// Stores a keyspace's history, unless it is stored already.
   /// - Returns: `false` if the control table is full. Mirrors keep working then, as they did without histories.
   @discardableResult
   func store(_ history: MirrorHistory, of keyspace: KeyspaceName) async throws -> Bool {
+    try await change(entryOf: keyspace) { _ in history }
+  }
+
+  @discardableResult
+  private func change<Entry: MirrorPageEntry>(entryOf keyspace: KeyspaceName, _ change: (Entry?) -> Entry)
+    async throws
+    -> Bool
+  {
     guard let id = replica.store.keyspace(named: keyspace)?.id else { return true }
-    let key = MirrorHistoryPage.key(of: id)
+    let key = MirrorPage<Entry>.key(of: id)
     for _ in 0..<Self.attempts {
       let controls = replica.store.controls
-      var page = controls[key].flatMap { MirrorHistoryPage(decoding: $0) } ?? MirrorHistoryPage()
-      guard page[id] != history else { return true }
+      var page = controls[key].flatMap { MirrorPage<Entry>(decoding: $0) } ?? MirrorPage()
+      let entry = change(page[id])
+      guard page[id] != entry else { return true }
       guard controls.refusal(toStore: page.encode(), for: key) == nil else { return false }
       let keyspaces = try await pool.run { try replica.view().stored.keyspaces }
-      let forgotten = page.store(history, for: id, existing: Set(keyspaces.map(\.id)))
+      let forgotten = page.store(entry, for: id, existing: Set(keyspaces.map(\.id)))
       guard try await commit(ControlUpdate(key: key, expected: controls[key], value: page.encode())) else {
         continue
       }
+      // Without receipts, a mirror refuses more and loses nothing.
+      guard entry is MirrorHistory else { return true }
       for other in keyspaces where forgotten.contains(other.id) { warnOfMissingHistory(of: other.name) }
       return true
     }
@@ -97,5 +140,16 @@ struct MirrorHost: Sendable {
     }
     guard refusal == .controlChanged else { throw SyncProtocolError(refusal) }
     return false
+  }
+}
+
+extension StateView {
+  /// Blocks.
+  /// - Returns: `nil` unless the keyspace has a version.
+  func targetChannel(_ channel: VersionTag, of keyspace: KeyspaceName) throws -> MirrorTargetChannel? {
+    guard let versions = try versions(of: keyspace), !versions.isEmpty else { return nil }
+    return MirrorTargetChannel(
+      channel, naming: versions.version(.tag(channel)), after: try moves(of: channel, in: keyspace).last,
+      controls.channelReceipts(of: self.keyspace(named: keyspace)))
   }
 }

@@ -66,13 +66,19 @@ struct MirrorPublisher: Sendable {
     -> (version: VersionRecord, hasMoved: Bool)?
   {
     let (replica, keyspace) = (writer.replica, writer.keyspace)
-    let retained = try await attachment.host.pool.run { try replica.view().versions(of: keyspace) ?? [] }
+    let (retained, stamp) = try await attachment.host.pool.run {
+      let view = try replica.view()
+      return (try view.versions(of: keyspace) ?? [], try view.targetChannel(channel, of: keyspace)?.stamp)
+    }
     guard let version = origin.channelVersion(among: retained) else { return nil }
     try await attachment.willReceive(origin)
     // This comes first, because it fails if the keyspace was detached or taken over.
     try await attachment.commit(position, fence: max(writer.fence, attachment.fence))
     let current = retained.version(.tag(channel))?.number
-    guard current != version.number else { return (version, false) }
+    if current == version.number, let stamp {
+      try await attachment.didReceive(origin, at: stamp)
+      return (version, false)
+    }
     let condition: TagChange.Condition = current.map { .version($0) } ?? .absent
     // A second move with the same session would count as a retry.
     let note = try makeNote(at: position, session: .random())
@@ -86,6 +92,14 @@ struct MirrorPublisher: Sendable {
         throw GRPCStatus(.unavailable, "\(failure)")
       default: throw failure
       }
+    }
+    let moved = try await Task { [pool = attachment.host.pool] in
+      try await pool.run {
+        try replica.view().moves(of: channel, in: keyspace).last { $0.note.session == note.session }
+      }
+    }.value
+    if let moved {
+      try await attachment.didReceive(origin, at: ChannelStamp(version: moved.to.rawValue, move: moved.index))
     }
     attachment.host.logger.notice(
       "the mirror moved channel \(channel) of keyspace \(keyspace) to \(version.number)")

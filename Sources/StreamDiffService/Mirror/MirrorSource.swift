@@ -53,13 +53,11 @@ struct MirrorSource: Sendable {
   }
 
   private func greet(as identity: MirrorIdentity, _ channel: MirroredChannel?) async throws {
-    let view: StateView
-    if let channel {
-      view = try await channel.read(hasExisted: start.resumes).view
-    } else {
-      view = try await currentView()
-    }
-    try await stream.send(.origin(try origin(of: view, identity, withPast: true)))
+    let reading = try await channel?.read(hasExisted: start.resumes)
+    let view = if let reading { reading.view } else { try await currentView() }
+    var origin = try origin(of: view, identity, withPast: true)
+    origin.provenance = reading?.provenance
+    try await stream.send(.origin(origin))
   }
 
   /// Names the channel's version to the target. If the target lacks it, this copies it and then names it again, unless a
@@ -77,6 +75,7 @@ struct MirrorSource: Sendable {
       if let copied, !reading.hasWithdrawn(copied) { reading = copied }
       var origin = try origin(of: reading.view, identity, withPast: base == nil)
       origin.compares = copied.take() != nil
+      origin.provenance = reading.provenance
       if start.counts { origin.count = try await channel.userEntries(in: reading, by: replica.fileCounter) }
       // A rollback is no accident, and stopping at it would leave the site on the withdrawn version.
       if start.counts, reading.moves.first?.withdraws == true { origin.deletedCount = 0 }

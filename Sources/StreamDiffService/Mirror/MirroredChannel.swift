@@ -12,6 +12,7 @@ struct MirroredChannel: Sendable {
     let version: VersionRecord
     /// The newest first.
     let moves: [VersionLog.Move]
+    let provenance: ChannelProvenance
 
     private var content: MachineReport.Content { .init(version: version.number.rawValue, root: version.root) }
 
@@ -49,8 +50,13 @@ struct MirroredChannel: Sendable {
           "channel \(tag) names \(version.number), which holds an unfinished push: publish a complete version"
         )
       }
+      let provenance = ChannelProvenance(
+        of: tag, at: ChannelStamp(version: version.number.rawValue, move: history.moves.last?.index ?? .zero),
+        view.controls.channelReceipts(of: history.keyspace), view.controls.mirrorHistory(of: history.keyspace)
+      )
       return Reading(
-        view: pinned, version: version, moves: history.moves.reversed().map { VersionLog.Move($0) })
+        view: pinned, version: version, moves: history.moves.reversed().map { VersionLog.Move($0) },
+        provenance: provenance)
     }
   }
 

@@ -169,6 +169,7 @@ extension MirrorOrigin {
     epoch = try Self.decode(message.epoch, "epoch") { EpochID(bytes: $0) }
     past = try Self.decode(message.past, "past") { MirrorPast(decoding: $0) }
     history = try Self.decode(message.history, "history") { MirrorHistory(decoding: $0) }
+    provenance = try Self.decode(message.provenance, "provenance") { ChannelProvenance(decoding: $0) }
     count = try decodeCount(message.count)
     isVersioned = message.versioned != 0
     guardedCount = try decodeCount(message.guarded)
@@ -204,6 +205,7 @@ extension MirrorOrigin {
     message.epoch = arena.bytes(epoch?.bytes ?? [])
     message.past = arena.bytes(past?.encode() ?? [])
     message.history = arena.bytes(history?.encode() ?? [])
+    message.provenance = arena.bytes(provenance?.encode() ?? [])
     message.guarded = encodeCount(guardedCount, &arena)
     message.versioned = isVersioned ? 1 : 0
     message.count = encodeCount(count, &arena)

@@ -33,6 +33,12 @@ extension EntryPoints {
       seen.note(count: page.encode().count)
       try require(MirrorHistoryPage(decoding: page.encode()) == page, "a page changes when it is encoded")
     }
+    if let page = MirrorPage<ChannelReceipts>(decoding: input) {
+      try require(MirrorPage(decoding: page.encode()) == page, "receipts change when they are encoded")
+    }
+    if let provenance = ChannelProvenance(decoding: input) {
+      try require(provenance.encode() == input, "a provenance changes when it is encoded")
+    }
     if let past = MirrorPast(decoding: input) {
       seen.note(count: past.epochs.epochs.count)
       try require(past.encode() == input, "epochs change when they are encoded")
@@ -43,6 +49,12 @@ extension EntryPoints {
     let origin = mirrorOrigin
     var page = MirrorHistoryPage()
     if let history = origin.history { _ = page.store(history, for: 1, existing: []) }
-    return [page.encode(), origin.past?.encode() ?? []]
+    var (named, receipts, receiptPage) = (origin, ChannelReceipts(), MirrorPage<ChannelReceipts>())
+    let stamp = ChannelStamp(version: 2, move: LogIndex(9))
+    named.channel = .stable
+    receipts.receive(named, at: stamp, in: origin.identity)
+    _ = receiptPage.store(receipts, for: 1, existing: [])
+    let provenance = ChannelProvenance(of: .stable, at: stamp, receipts, nil)
+    return [page.encode(), origin.past?.encode() ?? [], receiptPage.encode(), provenance.encode()]
   }
 }

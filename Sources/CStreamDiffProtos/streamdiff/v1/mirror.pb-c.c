@@ -554,7 +554,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_start__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__mirror_start__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__mirror_origin__field_descriptors[17] =
+static const ProtobufCFieldDescriptor streamdiff__v1__mirror_origin__field_descriptors[18] =
 {
   {
     "groups",
@@ -760,6 +760,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__mirror_origin__field_descr
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "provenance",
+    18,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorOrigin, provenance),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__mirror_origin__field_indices_by_name[] = {
   1,   /* field[1] = aliases */
@@ -777,13 +789,14 @@ static const unsigned streamdiff__v1__mirror_origin__field_indices_by_name[] = {
   2,   /* field[2] = keyspace_id */
   3,   /* field[3] = kind */
   8,   /* field[8] = past */
+  17,   /* field[17] = provenance */
   6,   /* field[6] = root */
   11,   /* field[11] = versioned */
 };
 static const ProtobufCIntRange streamdiff__v1__mirror_origin__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 17 }
+  { 0, 18 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__mirror_origin__descriptor =
 {
@@ -793,7 +806,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_origin__descriptor =
   "Streamdiff__V1__MirrorOrigin",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MirrorOrigin),
-  17,
+  18,
   streamdiff__v1__mirror_origin__field_descriptors,
   streamdiff__v1__mirror_origin__field_indices_by_name,
   1,  streamdiff__v1__mirror_origin__number_ranges,

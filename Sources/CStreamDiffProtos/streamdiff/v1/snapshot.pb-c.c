@@ -1412,7 +1412,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__proof_step__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__proof_step__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__export_request__field_descriptors[6] =
+static const ProtobufCFieldDescriptor streamdiff__v1__export_request__field_descriptors[7] =
 {
   {
     "local",
@@ -1486,9 +1486,22 @@ static const ProtobufCFieldDescriptor streamdiff__v1__export_request__field_desc
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "keeps_versions",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ExportRequest, keeps_versions),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__export_request__field_indices_by_name[] = {
   5,   /* field[5] = checks_first */
+  6,   /* field[6] = keeps_versions */
   0,   /* field[0] = local */
   2,   /* field[2] = reads_deadlines */
   3,   /* field[3] = reads_versions */
@@ -1498,7 +1511,7 @@ static const unsigned streamdiff__v1__export_request__field_indices_by_name[] = 
 static const ProtobufCIntRange streamdiff__v1__export_request__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 6 }
+  { 0, 7 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__export_request__descriptor =
 {
@@ -1508,7 +1521,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__export_request__descriptor =
   "Streamdiff__V1__ExportRequest",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__ExportRequest),
-  6,
+  7,
   streamdiff__v1__export_request__field_descriptors,
   streamdiff__v1__export_request__field_indices_by_name,
   1,  streamdiff__v1__export_request__number_ranges,

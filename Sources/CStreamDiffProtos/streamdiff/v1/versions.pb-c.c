@@ -832,7 +832,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__version_log__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__version_log__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__lineage__field_descriptors[4] =
+static const ProtobufCFieldDescriptor streamdiff__v1__lineage__field_descriptors[5] =
 {
   {
     "epochs",
@@ -882,9 +882,22 @@ static const ProtobufCFieldDescriptor streamdiff__v1__lineage__field_descriptors
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "detached_index",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__Lineage, detached_index),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__lineage__field_indices_by_name[] = {
   1,   /* field[1] = ancestors */
+  4,   /* field[4] = detached_index */
   0,   /* field[0] = epochs */
   3,   /* field[3] = named_epoch */
   2,   /* field[2] = named_index */
@@ -892,7 +905,7 @@ static const unsigned streamdiff__v1__lineage__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__lineage__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 4 }
+  { 0, 5 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__lineage__descriptor =
 {
@@ -902,7 +915,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__lineage__descriptor =
   "Streamdiff__V1__Lineage",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__Lineage),
-  4,
+  5,
   streamdiff__v1__lineage__field_descriptors,
   streamdiff__v1__lineage__field_indices_by_name,
   1,  streamdiff__v1__lineage__number_ranges,

@@ -5,7 +5,7 @@ package enum DisguisedRecord: String, CaseIterable, Sendable {
   /// An `Epoch` and a `PushMark` are `KeyspaceWriter` records.
   case epoch = ".epoch."
   case pushMark = ".unfinished."
-  /// A `MirrorHistoryPage`, the nodes of a Redis Cluster, `RestoredVersions`, a `RestoreRecord` and `HeldExpiry` are
+  /// A `MirrorPage`, the nodes of a Redis Cluster, `RestoredVersions`, a `RestoreRecord` and `HeldExpiry` are
   /// control records of the kind `zones`.
   case mirrorHistory = ".mirror-history."
   case clusterNodes = ".cluster-nodes."

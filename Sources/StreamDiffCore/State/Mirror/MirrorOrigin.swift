@@ -56,6 +56,8 @@ package struct MirrorOrigin: Hashable, Sendable {
   package var deletedCount: Int?
   /// Set if `root` is that of the version which this channel names.
   package var channel: VersionTag?
+  /// Set when the source names its channel, unless it or the client runs release 0.8.0 or older.
+  package var provenance: ChannelProvenance?
 
   package init(_ identity: MirrorIdentity, keyspaceID: UInt32, kind: KeyspaceKind, index: LogIndex) {
     self.identity = identity

@@ -8,6 +8,8 @@ package struct MirrorTargetState: Sendable {
   /// The present root of the keyspace, including its deadlines.
   package var root: Digest
   package var hasDeadlines = false
+  /// Set if the keyspace is versioned, and the mirror follows a channel. Its moves then count in place of `root`.
+  package var channel: MirrorTargetChannel?
 
   package init(
     _ identity: MirrorIdentity, epochs: EpochHistory, record: MirrorRecord?, history: MirrorHistory?,
@@ -28,6 +30,7 @@ package struct MirrorTargetState: Sendable {
       if let mismatch = origin.mismatch(with: record) { return mismatch }
       if let history, history.source == record.source, history.detachedRoot == nil {
         if let rollback = origin.rollback(since: history) { return rollback }
+        if let undone = moveFromBeforeAttach(copying: origin) { return undone }
         guard rootsDiffered, record.position.index > .zero, origin.ancestry(of: history) != .shared else {
           return nil
         }
@@ -36,17 +39,23 @@ package struct MirrorTargetState: Sendable {
       }
       // This mirror has not changed the keyspace yet, so the checks of a first copy still apply.
     }
-    if root == origin.content || wasReceived(by: origin) { return nil }
+    if channel?.isKnown(to: origin, of: identity) ?? (root == origin.content || wasReceived(by: origin)) {
+      return nil
+    }
     guard let history else { return lossOfFormerSource(copying: origin) }
     guard let detachedRoot = history.detachedRoot else {
       return
         "the target was a mirror of group \(history.source), and has no record of its content at the detach, "
         + "so it may have writes that the source never received"
     }
-    guard root == detachedRoot else {
+    if let change = channel?.ownChange(after: history) { return Self.loss(of: change) }
+    guard channel != nil || root == detachedRoot else {
       return
         "the target was written after it was detached from group \(history.source), and the source never "
         + "received these writes"
+    }
+    if let channel, channel.wasRemoved(afterCopyTo: origin, of: identity) {
+      return Self.loss(of: "has removed channel \(channel.name)")
     }
     if origin.isSource(of: history) {
       guard origin.keyspaceID == history.keyspaceID else { return MirrorOrigin.recreation }
@@ -59,6 +68,26 @@ package struct MirrorTargetState: Sendable {
         + "up to index \(theirs.index.rawValue)"
     }
     return lossOfFormerSource(copying: origin) ?? Self.loss(ofUnchangedCopy: history, copying: origin)
+  }
+
+  /// Whether a mirror from `origin` takes the keyspace from writers whose moves need `ChannelReceipts.guardMoves`.
+  package func hasOwnWriters(before origin: MirrorOrigin) -> Bool {
+    guard record == nil else { return false }
+    return history != nil || isFormerSource(of: origin)
+  }
+
+  /// A mirror of one channel attaches the whole keyspace. That must not let the next mirror overwrite the other channels.
+  private func moveFromBeforeAttach(copying origin: MirrorOrigin) -> String? {
+    guard let channel, channel.isGuardedWhileAttached, !channel.isKnown(to: origin, of: identity) else {
+      return nil
+    }
+    let isRemoved = channel.wasRemoved(afterCopyTo: origin, of: identity)
+    return (isRemoved ? "has removed channel \(channel.name)" : channel.ownChange(after: nil)).map(
+      Self.loss(of:))
+  }
+
+  private static func loss(of change: String) -> String {
+    "the target \(change), and the source has not received that: this mirror would undo it"
   }
 
   /// Advances the first origin of a call to what a running mirror has copied from the same leader since the source sent it.
@@ -87,15 +116,19 @@ package struct MirrorTargetState: Sendable {
 
   /// Checks a failback: the source was a mirror of the target, directly or through other groups.
   private func lossOfFormerSource(copying origin: MirrorOrigin) -> String? {
-    let handover = origin.handovers.first { identity.matches($0.group) }
+    guard isFormerSource(of: origin) else { return nil }
+    if let channel { return channel.change(unknownTo: origin, of: identity).map(Self.loss(of:)) }
     // An operator can drop the keyspace to discard these writes.
-    guard root != KeyspacePosition.empty.root,
-      handover != nil || epochs.contains(origin.history?.anchor?.epoch)
-    else { return nil }
+    guard root != KeyspacePosition.empty.root else { return nil }
+    let handover = origin.handovers.first { identity.matches($0.group) }
     let writes = (handover?.root ?? origin.history?.detachedRoot) == nil ? "may have" : "has"
     return
       "the source descends from a detached mirror of the target, and the target \(writes) writes that it "
       + "never received"
+  }
+
+  private func isFormerSource(of origin: MirrorOrigin) -> Bool {
+    origin.handovers.contains { identity.matches($0.group) } || epochs.contains(origin.history?.anchor?.epoch)
   }
 
   /// Checks a new source for a former target that has no writes of its own.

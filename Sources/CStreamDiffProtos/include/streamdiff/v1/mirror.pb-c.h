@@ -173,10 +173,14 @@ struct  Streamdiff__V1__MirrorOrigin
    * that of the start. A source that omits it has ignored it.
    */
   char *channel;
+  /*
+   * opaque: the last move of `channel`, and the moves of other groups that it has received
+   */
+  ProtobufCBinaryData provenance;
 };
 #define STREAMDIFF__V1__MIRROR_ORIGIN__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__mirror_origin__descriptor) \
-    , {0,NULL}, {0,NULL}, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, 0, {0,NULL}, {0,NULL}, {0,NULL}, {0,NULL}, NULL, 0, NULL, 0, NULL, NULL, (char *)protobuf_c_empty_string }
+    , {0,NULL}, {0,NULL}, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, 0, {0,NULL}, {0,NULL}, {0,NULL}, {0,NULL}, NULL, 0, NULL, 0, NULL, NULL, (char *)protobuf_c_empty_string, {0,NULL} }
 
 
 struct  Streamdiff__V1__MirrorDeadlines

@@ -274,10 +274,14 @@ struct  Streamdiff__V1__ExportRequest
    * with `skips_damaged`: reads each keyspace beforehand, as after a DATA_LOSS
    */
   protobuf_c_boolean checks_first;
+  /*
+   * adds the tagged versions although `rollback` is set
+   */
+  protobuf_c_boolean keeps_versions;
 };
 #define STREAMDIFF__V1__EXPORT_REQUEST__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__export_request__descriptor) \
-    , 0, (char *)protobuf_c_empty_string, 0, 0, 0, 0 }
+    , 0, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0 }
 
 
 /*

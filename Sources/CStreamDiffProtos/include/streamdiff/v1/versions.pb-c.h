@@ -166,10 +166,14 @@ struct  Streamdiff__V1__Lineage
    * of named_index; 0 if it is forgotten
    */
   uint64_t named_epoch;
+  /*
+   * where the keyspace was detached from a mirror, which counts as a restore of its source
+   */
+  uint64_t detached_index;
 };
 #define STREAMDIFF__V1__LINEAGE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__lineage__descriptor) \
-    , 0,NULL, 0,NULL, 0, 0 }
+    , 0,NULL, 0,NULL, 0, 0, 0 }
 
 
 struct  Streamdiff__V1__TagMove
