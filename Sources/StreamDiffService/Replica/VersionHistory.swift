@@ -93,10 +93,14 @@ struct VersionHistory: Sendable {
   func lineage(of version: VersionRecord?) -> Lineage {
     let restore = RestoreRecord(in: controls)
     var lineage = Lineage(epochs, restore: restore)
-    guard let version else { return lineage }
-    lineage.naming = (tags.filter { version.tags.contains($0.name) }.map(Optional.some) + [nil])
-      .compactMap { Lineage.Naming(of: version, in: keyspace.name, tag: $0, epochs, restore: restore) }
-      .max { $0.index < $1.index }
+    if let version {
+      lineage.naming = (tags.filter { version.tags.contains($0.name) }.map(Optional.some) + [nil])
+        .compactMap { Lineage.Naming(of: version, in: keyspace.name, tag: $0, epochs, restore: restore) }
+        .max { $0.index < $1.index }
+    }
+    if controls.mirror(of: keyspace.name) == nil, let mirrored = controls.mirrorHistory(of: keyspace) {
+      lineage.descend(from: mirrored)
+    }
     return lineage
   }
 

@@ -107,6 +107,7 @@ struct PullRound: Sendable {
       start = TransferStart(reader.client)
       if let content = reader.content { driver.update { $0.offered(.init(content)) } }
       driver.noteChannel()
+      driver.update { $0.offered(isRenumbered: reader.isRenumbered) }
       if reader.isCandidate { driver.update { $0.offeredCandidate() } }
       options = try await options.inputKeeper.protect(
         in: driver.destination, options, pulling: reader.keyspace, from: reader.client, driver.observer)
@@ -178,7 +179,7 @@ struct PullRound: Sendable {
     }
     var trees = trees
     trees.goesBack = machine.isReturning
-    if !hasMissedWithdrawal {
+    if !hasMissedWithdrawal || reader?.isRenumbered == true {
       trees.previousAfterSwitch = machine.previousTreeAfterSwitch.flatMap { TreeName($0.utf8) }
     }
     switch (action, seal) {

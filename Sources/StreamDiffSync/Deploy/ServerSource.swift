@@ -24,6 +24,8 @@ package final class ServerSource: VersionSource {
     var phaseStart: LogIndex?
     /// When the watch saw the tag get that target. The server keeps no record of a tag that is removed and created again.
     var naming: Lineage.Naming?
+    /// Whether the tag has come to `target` from a higher number.
+    var hasFallen: Bool = false
     /// The index of the last update from a server that cannot watch tags.
     var polled: LogIndex?
     /// Whether no round has begun since the watch reported `target`.
@@ -66,6 +68,25 @@ package final class ServerSource: VersionSource {
   // MARK: Rounds
 
   package func resolve(for machine: DeploymentMachine) async throws -> (
+    reader: VersionReader?, position: DeploymentMachine.SourcePosition?
+  ) {
+    var found = try await findTarget(for: machine)
+    if let reader = found.reader, let running = machine.site.current?.offer.content {
+      let isRenumbered = await isRenumbered(reader, since: running)
+      found.reader?.isRenumbered = isRenumbered
+    }
+    return found
+  }
+
+  /// Whether a target's number is lower only because the keyspace has another history, as after a failover or a drop.
+  private func isRenumbered(_ reader: VersionReader, since running: MachineReport.Content) async -> Bool {
+    guard tag != nil, let target = reader.content, target.version < running.version,
+      !(reader.tagState?.isRolledBack ?? watched.withLock(\.hasFallen))
+    else { return false }
+    return (try? await client.versions(of: keyspace).log())?.neverHad(running) ?? false
+  }
+
+  private func findTarget(for machine: DeploymentMachine) async throws -> (
     reader: VersionReader?, position: DeploymentMachine.SourcePosition?
   ) {
     await deadlines?.refresh()
@@ -126,7 +147,7 @@ package final class ServerSource: VersionSource {
         trail.history == history, trail.index <= place.index
       else { return nil }
       var lineage = log.lineage ?? Lineage()
-      lineage.naming = seen.naming
+      lineage.note(watched: seen.naming)
       position = .server(.init(place.history, index: place.index, lineage: lineage), continues: true)
     }
     hasWarnedOfAbsence.store(false, ordering: .relaxed)
@@ -246,7 +267,7 @@ package final class ServerSource: VersionSource {
     if let naming = seen.naming, let version = tagged(in: log), seen.target?.content == .init(version),
       seen.history.position?.history == place.history
     {
-      lineage.naming = naming
+      lineage.note(watched: naming)
     }
     return (
       log, history, .server(.init(place.history, index: place.index, lineage: lineage), continues: continues)
@@ -370,6 +391,7 @@ package final class ServerSource: VersionSource {
       let former = exchange(&watched.target, with: update.tagged)
       if former != update.tagged {
         watched.isTargetNew = true
+        watched.hasFallen = update.tagged?.content?.version ?? 0 < former?.content?.version ?? 0
         watched.naming = former == nil ? nil : .init(index: update.index, epoch: update.epoch?.low)
       }
       let phaseStart = following.takesTurns ? update.rollout?.phaseStart : nil

@@ -22,7 +22,7 @@ struct TreeBuilder {
   private let trees: TreeSwitcher
   private let client: any PullClient
   private let keyspace: KeyspaceName
-  /// `nil` if only a session can tell.
+  /// `nil` if only a session can tell, or if the number is from another history than that of the current tree.
   private let version: UInt64?
   private var options: PullOptions
   private let observer: any TransferObserver
@@ -42,7 +42,8 @@ struct TreeBuilder {
       options.handshake = $0
       return try await body(
         TreeBuilder(
-          trees: trees, client: reader.client, keyspace: reader.keyspace, version: reader.content?.version,
+          trees: trees, client: reader.client, keyspace: reader.keyspace,
+          version: reader.isRenumbered ? nil : reader.content?.version,
           options: options, observer: observer
         ))
     }

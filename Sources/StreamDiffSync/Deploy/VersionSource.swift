@@ -113,6 +113,8 @@ package struct VersionReader: Sendable {
   var content: MachineReport.Content?
   /// Whether `content` is a rollout's candidate, which the tag does not name yet.
   var isCandidate: Bool = false
+  /// Whether the running version has its higher number from another history.
+  var isRenumbered: Bool = false
   /// How the tag came to its version; `nil` if the follower has watched it get there.
   var tagState: TagState?
   var handshake: Handshake = Handshake()

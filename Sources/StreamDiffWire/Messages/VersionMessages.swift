@@ -233,6 +233,7 @@ extension VersionLog {
       ancestors: Array(UnsafeBufferPointer(start: fields.ancestors, count: fields.n_ancestors)),
       naming: named == .zero
         ? nil : .init(index: named, epoch: fields.named_epoch == 0 ? nil : fields.named_epoch))
+    lineage?.detachedAt = try ProtoCoding.index(fields.detached_index, "detached_index")
   }
 
   fileprivate func fill(_ message: inout Streamdiff__V1__VersionLog, _ arena: inout MessageArena) {
@@ -261,6 +262,7 @@ extension VersionLog {
       ($0.n_epochs, $0.n_ancestors) = (lineage.epochs.count, lineage.ancestors.count)
       $0.epochs = $1.array(copying: lineage.epochs)
       $0.ancestors = $1.array(copying: lineage.ancestors)
+      $0.detached_index = lineage.detachedAt.rawValue
       $0.named_index = lineage.naming?.index.rawValue ?? 0
       $0.named_epoch = lineage.naming?.epoch ?? 0
     }

@@ -7,6 +7,9 @@ extension DeploymentMachine {
   /// Notes that a kept tree has the target's content. The driver calls it before a build.
   package mutating func foundKeptTree(ofVersion version: UInt64) { round.keptVersion = version }
 
+  /// Notes whether the running version has a higher number only because it comes from another history.
+  package mutating func offered(isRenumbered: Bool) { round.isRenumbered = isRenumbered }
+
   /// Whether the target is a return to an earlier tree. What the live version has done to DEST must not block that.
   package var isReturning: Bool {
     guard settings.recovers, let kept = round.keptVersion, let current = site.current else { return false }

@@ -14,7 +14,7 @@ extension DeploymentMachine {
     // A candidate that the channel names is no longer on trial.
     if isOnTrial { return nil }
     // A revert gives earlier content a new number.
-    let earliestVersion = min(target.version, round.keptVersion ?? target.version)
+    let earliestVersion = min(round.isRenumbered ? .max : target.version, round.keptVersion ?? .max)
     if earliestVersion < live.offer.content.version { return nil }
     return live.name
   }

@@ -45,6 +45,8 @@ package struct DeploymentMachine: Sendable {
     var isCandidate: Bool = false
     var hasAwaitedTurn: Bool = false
     var isLeavingCandidate: Bool = false
+    /// Whether the running version has a higher number than the target only because it comes from another history.
+    var isRenumbered: Bool = false
     var afterApproval: Action?
     /// Whether the running `exec` has only a successful health check left to wait for.
     var awaitsHealth: Bool = false
@@ -325,7 +327,7 @@ package struct DeploymentMachine: Sendable {
     }
     guard turns.rollout == nil, let running = site.current?.offer.content,
       let content = round.target?.content,
-      content.version >= running.version, !isRunning(content)
+      content.version >= running.version || round.isRenumbered, !isRunning(content)
     else { return confirmation }
     let kept = deadline.flatMap { $0.content ?? content == content ? $0.time : nil }
     let time = kept ?? now + settings.switchDelay

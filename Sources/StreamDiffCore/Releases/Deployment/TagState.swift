@@ -15,6 +15,8 @@ package struct TagState: Hashable, Sendable {
     self.hasAllMoves = hasAllMoves
   }
 
+  package var isRolledBack: Bool { moves.first?.withdraws ?? false }
+
   /// Whether the tag was removed, or has moved below the version, since it last named it.
   ///
   /// A move forward lets the round finish, so that frequent releases cannot keep a slow machine at its old version.
@@ -34,5 +36,15 @@ package struct TagState: Hashable, Sendable {
 extension TagTarget {
   package var content: MachineReport.Content? {
     if case .version(let number, let root) = self { .init(version: number, root: root) } else { nil }
+  }
+}
+
+extension VersionLog {
+  /// Whether this whole history shows that it has not given this number to this content.
+  package func neverHad(_ content: MachineReport.Content) -> Bool {
+    guard let version = versions.first(where: { $0.number == content.version }) else {
+      return versions.allSatisfy { $0.number < content.version }
+    }
+    return content.root.map { $0 != version.root } ?? false
   }
 }

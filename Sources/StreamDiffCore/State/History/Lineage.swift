@@ -20,6 +20,8 @@ package struct Lineage: Hashable, Sendable {
   package var ancestors: [Mark]
   /// `nil` if the name dates from the latest restore, or from before it.
   package var naming: Naming?
+  /// Where the keyspace was detached from a mirror. No name up to this index counts, even if a follower has watched it.
+  package var detachedAt: LogIndex = .zero
 
   package init(epochs: [Mark] = [], ancestors: [Mark] = [], naming: Naming? = nil) {
     self.epochs = epochs
@@ -29,6 +31,22 @@ package struct Lineage: Hashable, Sendable {
 
   package init(_ history: EpochHistory, restore: RestoreRecord?) {
     self.init(epochs: history.epochs.map(\.id.low), ancestors: restore?.ancestors ?? [])
+  }
+}
+
+extension Lineage {
+  /// Treats a detached mirror as a restore of its source, and of the groups that came before that.
+  package mutating func descend(from mirrored: MirrorHistory) {
+    guard mirrored.detachedRoot != nil else { return }
+    let groups = mirrored.sources + mirrored.handovers.map(\.group)
+    ancestors += groups.map(\.low) + (mirrored.anchor.map { [$0.epoch.low] } ?? [])
+    detachedAt = mirrored.detachedAt
+    if let naming, naming.index <= detachedAt { self.naming = nil }
+  }
+
+  /// Takes the move that a follower has watched.
+  package mutating func note(watched naming: Naming?) {
+    self.naming = naming.flatMap { $0.index > detachedAt ? $0 : nil }
   }
 }
 
