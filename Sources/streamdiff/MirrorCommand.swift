@@ -9,32 +9,31 @@ struct MirrorCommand: AsyncParsableCommand {
     abstract: "Copy a keyspace from one group to another, once or continuously.",
     discussion: """
       Examples:
+        streamdiff mirror site --from-token-file east.token --to-token-file west.token --follow
+        streamdiff mirror --detach site --token-file west.token
         streamdiff mirror --from a1,a2,a3 --to b1,b2,b3 --keyspace users --follow
-        streamdiff mirror --from a1 --to b1 --keyspace app --atomic --at stable
-        streamdiff mirror --detach --to b1,b2,b3 --keyspace users
+
+      With NAME, the target's channel follows the source's releases and rollbacks, so that machines can deploy from it. That needs \
+      a token that may publish, or the role operator. Without flags for the target, it takes STREAMDIFF_TOKEN or your login.
 
       Only what differs is sent, deletions and deadlines included. The target stores its position, so the same command resumes from \
       any machine. The target keyspace refuses other writers and `drop`, and expires no key by itself, until --detach.
 
-      Name the keyspace with --keyspace: a mirror does not take it from a remote or from STREAMDIFF_KEYSPACE.
+      --keyspace copies the newest content instead. A mirror does not take it from a remote or from STREAMDIFF_KEYSPACE, and \
+      then uses STREAMDIFF_TOKEN only if the target has no other credentials and the token lists its address.
 
       With --atomic, the target becomes versioned and publishes each round as one version. It keeps its own history. \
-      Add --at for a target from which machines deploy: its channel then follows the source's releases and rollbacks. That needs the \
-      role operator in the target's keyspace.
+      --atomic --at CHANNEL is the same as NAME:CHANNEL.
 
-      The mirror stops with exit code 5 if it would erase writes that the source never received: those of a detached \
+      The mirror stops with exit code 5 if it would undo writes or moves that the source never received: those of a detached \
       target, of a former source, or of a source that was rolled back or replaced. It also stops at a loop, and if a \
       comparison would delete more than half of the target. `status` on the target shows the lag.
 
       \(Exit.table)
       """)
 
-  @Option(help: ArgumentHelp("Servers of the source group.", valueName: "host:port,…")) var from: String?
-  @Option(help: ArgumentHelp("Servers of the target group.", valueName: "host:port,…")) var to: String?
-  @Option(help: ArgumentHelp("Take the source's servers and TLS files from a remote.", valueName: "name"))
-  var fromRemote: String?
-  @Option(help: ArgumentHelp("Take the target's servers and TLS files from a remote.", valueName: "name"))
-  var toRemote: String?
+  @Argument(help: ChannelReference.help, transform: ChannelReference.parse) var target: ChannelReference?
+  @OptionGroup var ends: MirrorEnds
   @Option(
     name: .customLong("keyspace"),
     help: ArgumentHelp("The keyspace, in both groups. Default: `default`.", valueName: "name"))
@@ -52,49 +51,30 @@ struct MirrorCommand: AsyncParsableCommand {
   @Flag(help: "Take a snapshot of the target, then overwrite writes that the source never received.")
   var acceptLoss = false
   @OptionGroup var massDeletion: MassDeletionOptions
-  @Flag(help: "Allow unencrypted connections to other machines.") var insecure = false
   @Flag(help: "Print the result as JSON; with --follow, one line per round that changed something.")
   var json = false
-  @OptionGroup(title: "TLS for both groups") var security: TLSOptions
-  @OptionGroup(title: "TLS for one group") var sides: SideOptions
   @OptionGroup(title: "Adaptation (requested from the source)") var tunables: TunableOptions
-
-  struct SideOptions: ParsableArguments {
-    @Option(help: ArgumentHelp("--tls-cert for the source.", valueName: "file")) var fromTlsCert: String?
-    @Option(help: ArgumentHelp("--tls-key for the source.", valueName: "file")) var fromTlsKey: String?
-    @Option(help: ArgumentHelp("--tls-ca for the source.", valueName: "file")) var fromTlsCa: String?
-    @Option(help: ArgumentHelp("--tls for the source.", valueName: "mode")) var fromTls: String?
-    @Option(help: ArgumentHelp("--tls-cert for the target.", valueName: "file")) var toTlsCert: String?
-    @Option(help: ArgumentHelp("--tls-key for the target.", valueName: "file")) var toTlsKey: String?
-    @Option(help: ArgumentHelp("--tls-ca for the target.", valueName: "file")) var toTlsCa: String?
-    @Option(help: ArgumentHelp("--tls for the target.", valueName: "mode")) var toTls: String?
-  }
-
-  private enum Side { case from, to }
 
   /// Not an option group, whose help names defaults that a mirror refuses.
   private var keyspace: KeyspaceOptions {
     var options = KeyspaceOptions()
-    options.given = givenKeyspace
+    options.given = target?.keyspace.description ?? givenKeyspace
     return options
   }
 
   func validate() throws {
     try keyspace.validate()
-    guard (to ?? toRemote) != nil else { throw ValidationError("name the target with --to or --to-remote") }
-    guard detach || (from ?? fromRemote) != nil else {
-      throw ValidationError("name the source with --from or --from-remote")
+    guard target == nil || givenKeyspace == nil && at.isEmpty else {
+      throw ValidationError("give either NAME[:CHANNEL], or --keyspace and --at")
     }
-    let remotes = try [fromRemote, toRemote].compactMap(\.self).map(Remotes.named)
-    try keyspace.requireFlagIfConfigured(for: "mirror", remotes: remotes)
+    try keyspace.requireFlagIfConfigured(
+      for: "mirror", remotes: ends.check(needsSource: !detach, hasName: target != nil))
     guard !detach || !(follow || atomic || deleteAnyway || acceptLoss) else {
       throw ValidationError(
         "--detach copies nothing: leave out --follow, --atomic, --delete-anyway and --accept-loss")
     }
     try validateChannel()
     try massDeletion.validate(follows: follow, deletesAnyway: deleteAnyway)
-    if !detach { _ = try endpoint(.from) }
-    _ = try endpoint(.to)
     _ = try tunables.requested()
   }
 
@@ -108,18 +88,20 @@ struct MirrorCommand: AsyncParsableCommand {
     }
   }
 
-  private var channel: VersionTag? { at.first.flatMap { VersionTag($0) } }
+  private var channel: VersionTag? { target?.channel ?? at.first.flatMap { VersionTag($0) } }
 
   func run() async throws {
     tunables.warnWithoutEffect()
     do {
-      try await client(.to).closing { target in
+      try await ends.client(.to, hasName: target != nil).closing { target in
         if detach {
           return report(detachedAt: try await target.detachMirror(keyspace.name) { Output.complain($0) })
         }
-        try await client(.from).closing { try await copy(from: $0, to: target) }
+        try await ends.client(.from, hasName: self.target != nil).closing {
+          try await copy(from: $0, to: target)
+        }
       }
-    } catch {
+    } catch  where !(error is ValidationError) {
       throw Exit.because(of: error)
     }
   }
@@ -127,7 +109,7 @@ struct MirrorCommand: AsyncParsableCommand {
   private func copy(from source: StreamDiffClient, to target: StreamDiffClient) async throws {
     var options = MirrorOptions(follows: follow, deletesAnyway: deleteAnyway)
     options.acceptsLoss = acceptLoss
-    options.isAtomic = atomic
+    options.isAtomic = atomic || self.target != nil
     options.channel = channel
     options.stopsOnMassDeletion = massDeletion.stopOnMassDeletion
     options.requestedSettings = tunables.given
@@ -145,38 +127,6 @@ struct MirrorCommand: AsyncParsableCommand {
       try await source.mirror(keyspace.name, to: target, options: options, meter: meter)
     }
     report(result)
-  }
-
-  // MARK: Connections
-
-  private func client(_ side: Side) throws -> StreamDiffClient {
-    let (servers, files, insecure) = try endpoint(side)
-    let (given, remote) = side == .from ? (from, fromRemote) : (to, toRemote)
-    let usesFallbacks = given == nil && files?.token != nil
-    let addressBook = usesFallbacks ? try remote.map(Remotes.named)?.loadAddressBook() : nil
-    return try StreamDiffClient(
-      servers, addressBook: addressBook, dialer: Dialer(allowsCleartext: insecure, files: files),
-      readsLocally: false
-    ) { _ in }
-  }
-
-  private func endpoint(_ side: Side) throws -> ([ServerAddress], TLSFiles?, insecure: Bool) {
-    let isSource = side == .from
-    var tls = security
-    tls.tlsCert = (isSource ? sides.fromTlsCert : sides.toTlsCert) ?? security.tlsCert
-    tls.tlsKey = (isSource ? sides.fromTlsKey : sides.toTlsKey) ?? security.tlsKey
-    tls.tlsCa = (isSource ? sides.fromTlsCa : sides.toTlsCa) ?? security.tlsCa
-    tls.tls = (isSource ? sides.fromTls : sides.toTls) ?? security.tls
-    let remote = try (isSource ? fromRemote : toRemote).map(Remotes.named)
-    do throws(ValidationError) {
-      let given = try (isSource ? from : to).map(ServerOptions.addresses)
-      let servers = given ?? remote?.servers ?? []
-      return (
-        servers, try tls.files(remote: remote), insecure || remote?.allowsCleartext(to: servers) == true
-      )
-    } catch {
-      throw ValidationError("--\(side): \(error.message)")
-    }
   }
 
   // MARK: Output
