@@ -58,6 +58,9 @@ package final class RocksDBSource: ExternalSource {
   /// Calls `push` now and after every change, until the task is cancelled.
   /// - Parameter onChange: takes the first result, and each one that has changed something or skipped other keys.
   package func follow(_ push: () async throws -> PushResult, onChange: (PushResult) -> Void) async throws {
+    try await FileThreads.run { [name, family] () throws in
+      try ForeignOptions.checkTables(of: Self.path(in: name) ?? name, family: family ?? "default")
+    }
     var skipped: Int?
     try await FollowLoop(.databasePush, warn: warn).run {
       let result = try await push()

@@ -365,6 +365,18 @@ def test_follows_a_database_with_other_options(writer, server, tmp_path, options
         await_equal(push, writer, server)
 
 
+@pytest.mark.parametrize("cause", ["PlainTable", "format_version=5"])
+def test_following_is_refused_before_the_first_unreadable_table(writer, server, cause):
+    plain = "plain_table_factory={user_key_len=0;hash_table_ratio=0};allow_mmap_reads=true"
+    writer.start(plain if cause == "PlainTable" else "")
+    writer.fill(3)
+    options = writer.newest("OPTIONS-*")
+    options.write_text(options.read_text().replace("format_version=5", "format_version=6"))
+    assert not list(writer.path.glob("*.sst"))
+    assert cause in run("push", writer.source, "--follow", server=server, codes=(5,), timeout=60).stderr
+    run("get", "0001", server=server, codes=(1,))
+
+
 def test_another_table_type_is_refused_by_name(writer, server):
     writer.start("plain_table_factory={user_key_len=0;hash_table_ratio=0};allow_mmap_reads=true")
     writer.fill(3)
