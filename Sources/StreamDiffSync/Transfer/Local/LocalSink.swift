@@ -98,7 +98,10 @@ enum LocalSink {
 
   /// Whether an interrupted pull has left files that this one continues.
   var hasPartialFiles: Bool {
-    if case .directory(let sink) = self { sink.hasInheritedPartialFiles } else { false }
+    switch self {
+    case .directory(let sink): sink.hasInheritedPartialFiles
+    case .entries(let sink): sink.continuesPull
+    }
   }
 
   var directory: DirectorySink? { if case .directory(let sink) = self { sink } else { nil } }
@@ -140,7 +143,9 @@ enum LocalSink {
   func close(keepingPartialFiles: Bool = false) async {
     switch self {
     case .directory(let sink): await sink.close(keepingPartialFiles: keepingPartialFiles)
-    case .entries(let sink): if !keepingPartialFiles { sink.abandon() }
+    case .entries(let sink):
+      if !keepingPartialFiles { sink.abandon() }
+      sink.closeJournal(isKept: keepingPartialFiles)
     }
   }
 }

@@ -183,6 +183,7 @@ struct PullTransfer {
           if let directory = sink.directory, !options.isDryRun {
             return await directory.closeKeepingLargeFiles()
           }
+          if case .entries(let lines) = sink, !options.isDryRun { return lines.abandon() }
           await sink.close(keepingPartialFiles: options.isDryRun)
         } during: {
           var result = try await fetch(into: sink, assumption, rules, client, along: route)

@@ -12,6 +12,7 @@ struct EntryFileWriter: Sendable {
   private let temporary: [CChar]
   private let temporaryPath: String
   private let mark: UnsyncedMark
+  private let journalName: String
 
   init(_ path: String) throws(FileError) {
     let parts = PathText.split(path)
@@ -27,7 +28,10 @@ struct EntryFileWriter: Sendable {
     temporary = PathText.cString(temporaryName)
     temporaryPath = "\(parts.directory)/\(temporaryName)"
     mark = UnsyncedMark(in: directory, base: number)
+    journalName = PathText.string(TemporaryName.make(number &+ 1))
   }
+
+  func openJournal() -> OperationJournal { OperationJournal(in: directory, named: journalName) }
 
   /// The file's present version; `nil` if there is none.
   var stamp: FileStamp? {

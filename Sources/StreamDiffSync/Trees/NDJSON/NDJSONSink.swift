@@ -30,6 +30,12 @@ public final class NDJSONSink: SyncSink {
     var hasCleanedUp = false
     /// The file as it was read; nil where there was none.
     var stamp: FileStamp?
+    /// `nil` for standard output and for a dry run.
+    var journal: OperationJournal?
+    /// Whether the operations include those of an earlier pull, which later ones may have undone.
+    var isResumed: Bool = false
+    /// The operations that have no net effect.
+    var undone: Int = 0
 
     /// The entries that the file is to have.
     var fileEntries: SortedEntries { complete ?? reported }
@@ -39,6 +45,8 @@ public final class NDJSONSink: SyncSink {
   public let before: ComparedContent
   /// `before`, with its values.
   let scanned: SortedEntries
+  /// All entries of the file when the sink was opened.
+  private let original: SortedEntries
   /// Whether the file ended in an incomplete line. It must then be written even if all entries are equal.
   let isCut: Bool
   /// Set if `pull --values` found lines in the file.
@@ -55,11 +63,12 @@ public final class NDJSONSink: SyncSink {
     self.valuesGuard = valuesGuard
     before = ComparedContent(reported, files: reported.tree.count)
     scanned = reported
+    original = complete ?? reported
     state = Mutex(
       State(
         reported: reported, complete: complete, sorter: RunSorter(bounds),
         puts: rules.keepsOthers ? RunSorter(bounds) : nil, hasChanges: isCut || isKeyless,
-        stamp: old?.stamp))
+        stamp: old?.stamp, journal: rules.isDryRun ? nil : writer?.openJournal()))
   }
 
   /// Reads the file, if there is one. Where `path` is a symbolic link, its target is read and written, and the link
@@ -117,6 +126,44 @@ public final class NDJSONSink: SyncSink {
     writer?.removeTemporary(isOurs: isPublishing.load(ordering: .relaxed))
   }
 
+  /// Whether a stopped pull has left operations, which `content` includes.
+  var continuesPull: Bool { state.withLock { $0.journal?.isInherited ?? false } }
+
+  /// - Parameter isKept: whether the next pull continues with the operations of this one.
+  func closeJournal(isKept: Bool) {
+    state.withLock { state in
+      if isKept { state.journal?.close() } else { state.journal?.remove() }
+    }
+  }
+
+  private func resume(_ state: inout State) throws(FileError) {
+    guard !state.isResumed, var journal = state.journal, journal.isInherited else { return }
+    state.isResumed = true
+    try journal.replay { operations throws(FileError) in
+      // The earlier pull may have had other exclusions.
+      guard !operations.contains(where: { rules.exclusions.contains(operations.bytes[$0.key]) }) else {
+        return
+      }
+      try take(operations, into: &state)
+    }
+    state.journal = journal
+  }
+
+  /// Replaces the counts of a resumed pull by its net effect, and takes back the kept entries that the source lacks.
+  private func settle(_ state: inout State) throws {
+    var old = RecordCursor(entries: scanned)
+    var new = RecordCursor(entries: state.reported)
+    var changes = 0
+    state.deletions = 0
+    while let pair = try old.merge(&new) {
+      if pair.differs { changes += 1 }
+      if pair.right == nil { state.deletions += 1 }
+    }
+    state.undone = Int(state.operations) - changes
+    guard rules.keepsOthers else { return }
+    state.complete = try SortedEntries(merging: [original.asRun, state.reported.asRun], in: bounds.directory)
+  }
+
   /// The content with the operations of earlier sessions, those that broke off included.
   public func content() async throws -> any SyncContent { try await seal() }
 
@@ -124,7 +171,11 @@ public final class NDJSONSink: SyncSink {
     _ run: OperationRun, done: @escaping @Sendable (Result<AppliedRun, any Error>) -> Void
   ) async throws {
     try await FileThreads.run { () throws(FileError) in
-      try self.state.withLock { state throws(FileError) in try self.take(run.operations, into: &state) }
+      try self.state.withLock { state throws(FileError) in
+        try self.resume(&state)
+        try self.take(run.operations, into: &state)
+        state.journal?.append(run.operations)
+      }
     }
     done(.success(AppliedRun()))
   }
@@ -167,8 +218,9 @@ public final class NDJSONSink: SyncSink {
   }
 
   public func seal() async throws -> any SyncContent {
-    try await FileThreads.run { () throws(FileError) in
-      try self.state.withLock { state throws(FileError) in
+    try await FileThreads.run { () throws in
+      try self.state.withLock { state throws in
+        try self.resume(&state)
         if !state.hasCleanedUp, !self.rules.isDryRun {
           self.writer?.removeTemporary()
           state.hasCleanedUp = true
@@ -184,6 +236,7 @@ public final class NDJSONSink: SyncSink {
           }
           state.sorter = RunSorter(self.bounds)
           if state.puts != nil { state.puts = RunSorter(self.bounds) }
+          if state.isResumed { try self.settle(&state) }
         }
         return state.reported
       }
@@ -198,7 +251,8 @@ public final class NDJSONSink: SyncSink {
           (kept, tree) = (state.deletions, try state.fileEntries.without(self.rules.exclusions).tree)
         }
         return PullSummary(
-          changed: Int(state.operations) - kept, deleted: state.deletions - kept, entries: tree.count,
+          changed: Int(state.operations) - state.undone - kept, deleted: state.deletions - kept,
+          entries: tree.count,
           bytes: UInt64(tree.bytes), root: tree.root)
       }
     }
@@ -229,12 +283,16 @@ public final class NDJSONSink: SyncSink {
     try await FileThreads.run { () throws in
       try self.state.withLock { state throws in
         try self.writer?.recover()
-        guard let writer = self.writer, state.hasChanges || writer.stamp == nil else { return }
+        guard let writer = self.writer, state.hasChanges || writer.stamp == nil else {
+          state.journal?.remove()
+          return
+        }
         try self.check(state)
         self.isPublishing.store(true, ordering: .relaxed)
         defer { self.isPublishing.store(false, ordering: .relaxed) }
         state.stamp = try writer.replace(state.stamp, with: state.fileEntries, as: self.rules.lines)
         state.hasChanges = false
+        state.journal?.remove()
         try self.reportChanges(to: state.reported)
       }
     }
