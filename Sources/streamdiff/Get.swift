@@ -24,6 +24,7 @@ struct Get: NamedCommand {
   @OptionGroup var named: NameOption
   @OptionGroup var reading: ConsistencyOptions
   @OptionGroup var snapshot: SnapshotReadOptions
+  @OptionGroup(title: "Backup") var stored: BackupReadOptions
   @Argument(help: "A key, or a path in a directory keyspace.") var key: String
 
   @Flag(help: "Print when the key expires, or `never`, instead of its value; --json has both.")
@@ -36,10 +37,17 @@ struct Get: NamedCommand {
 
   var selection: ChannelSelection? { named.target }
 
+  var readsBackup: Bool { stored.backup != nil }
+
   func validate() throws {
-    try snapshot.validate(with: selection)
+    try stored.validate(snapshot, with: selection)
     if deadline, proof || root != nil {
       throw ValidationError("a proof covers only the value: omit --deadline, or --proof and --root")
+    }
+    if readsBackup, deadline || proof || root != nil {
+      throw ValidationError(
+        "--backup checks the root of the whole version, which has no deadlines: omit --deadline, --proof and --root"
+      )
     }
     if let root, Digest(hex: root) == nil {
       throw ValidationError("--root \(root): a root has 64 hexadecimal digits")
@@ -49,6 +57,9 @@ struct Get: NamedCommand {
   func run(on connection: Connection) async throws {
     do {
       let key = try keyBytes(key)
+      if let backup = try stored.read(at: snapshot, of: selection) {
+        return try await read(key, from: backup.open(keyspace.name, observer: server.observer).version)
+      }
       let view = snapshot.completed(by: selection)
       try await view.withClient(connection, of: keyspace.name, reading.consistency) { client in
         let entry = try await client.get(key, in: keyspace.name)
@@ -84,13 +95,23 @@ struct Get: NamedCommand {
       printer.add(
         deadline && !server.json ? Array("\(entry.deadline?.description ?? "never")\n".utf8) : value)
     }
-    guard isFound else {
-      if server.json { Output.print(JSON.object([("found", .bool(false))]).text) }
-      if entry.kind == nil { throw ClientFailure(missing: keyspace.name) }
-      Output.complain("\(self.key) is not in \(keyspace.name)")
-      throw Exit.failed
-    }
+    guard isFound else { throw absence(hasKeyspace: entry.kind != nil) }
     printer.finish(index: entry.index, deadline: entry.deadline)
+  }
+
+  private func read(_ key: [UInt8], from backup: BackupVersion) async throws {
+    var printer = Printer(isJSON: server.json, version: backup.version)
+    let isFound = try await backup.read(backup.kind == .directory ? Self.path(key) : key) { printer.add($0) }
+    guard isFound else { throw absence(hasKeyspace: true) }
+    printer.finish(index: .zero, deadline: nil)
+  }
+
+  /// Reports that the key does not exist.
+  private func absence(hasKeyspace: Bool) -> any Error {
+    if server.json { Output.print(JSON.object([("found", .bool(false))]).text) }
+    guard hasKeyspace else { return ClientFailure(missing: keyspace.name) }
+    Output.complain("\(key) is not in \(keyspace.name)")
+    return Exit.failed
   }
 
   /// Drops a leading "/" or "./", as `ls` does.

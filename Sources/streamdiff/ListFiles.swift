@@ -26,6 +26,7 @@ struct ListFiles: NamedCommand {
   @OptionGroup var named: NameOption
   @OptionGroup var reading: ConsistencyOptions
   @OptionGroup var snapshot: SnapshotReadOptions
+  @OptionGroup(title: "Backup") var stored: BackupReadOptions
   @Argument(help: "A directory or a file; the top directory by default.") var path: String?
   @Flag(name: [.customShort("R"), .long], help: "Also list what the subdirectories hold.") var recursive =
     false
@@ -33,19 +34,33 @@ struct ListFiles: NamedCommand {
 
   var selection: ChannelSelection? { named.target }
 
+  var readsBackup: Bool { stored.backup != nil }
+
   func validate() throws {
-    try snapshot.validate(with: selection)
+    try stored.validate(snapshot, with: selection)
     if keyspaces, selection != nil { throw ValidationError("--keyspaces lists all keyspaces: omit --in") }
+    if keyspaces, readsBackup {
+      throw ValidationError("`repo log` and `snapshot verify` list the keyspaces of a backup")
+    }
     guard keyspaces, path != nil || recursive || snapshot.at != nil else { return }
     throw ValidationError("--keyspaces lists the present keyspaces: omit the path, --recursive and --at")
   }
 
   func run(on connection: Connection) async throws {
     do {
+      let listed = PathText.bytes(path ?? "")
+      if let backup = try stored.read(at: snapshot, of: selection) {
+        let version = try await backup.open(keyspace.name, observer: server.observer).version
+        return try await printFiles { try await version.list(listed, isRecursive: recursive, $0) }
+      }
       let view = snapshot.completed(by: selection)
       try await view.withClient(connection, of: keyspace.name, reading.consistency) { client in
         if keyspaces { return try await listKeyspaces(client) }
-        do { try await listFiles(client) } catch let failure as ClientFailure {
+        do {
+          try await printFiles {
+            try await client.list(listed, isRecursive: recursive, in: keyspace.name, $0)
+          }
+        } catch let failure as ClientFailure {
           throw await hinted(failure, client)
         }
       }
@@ -66,11 +81,10 @@ struct ListFiles: NamedCommand {
     )
   }
 
-  private func listFiles(_ client: StreamDiffClient) async throws {
+  private func printFiles(of list: (([FileInfo], FileView) -> Void) async throws -> Void) async throws {
     var shown: FileView?
     var count = 0
-    try await client.list(PathText.bytes(path ?? ""), isRecursive: recursive, in: keyspace.name) {
-      files, view in
+    try await list { files, view in
       var text = server.json && shown == nil ? "{\"files\":[" : ""
       for file in files {
         text += server.json ? (count == 0 ? "" : ",") + file.json.text : file.line + "\n"

@@ -160,6 +160,7 @@ struct Pull: KeyspaceCommand {
       runner.followsDeadlines = store.ttl
       runner.beforeRound = check
       runner.repositoryURL = repository.repo
+      runner.backup = try backupRead()
       runner.openRepository = { try repositoryPull() }
       try await runner.run(to: store.location(dest, server, for: .pull(allowsEviction: flags.allowEviction)))
     } catch {

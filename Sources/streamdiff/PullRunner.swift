@@ -25,6 +25,7 @@ struct PullRunner: Sendable {
   var expectsReader = false
   var beforeRound: @Sendable () async throws -> Void = {}
   var repositoryURL: String?
+  var backup: BackupRead?
   /// Returns `nil` for a pull from a server.
   var openRepository: @Sendable () throws -> RepositoryPull? = { nil }
 
@@ -119,6 +120,13 @@ struct PullRunner: Sendable {
   private func pull(to location: TransferLocation, _ options: PullOptions, _ observer: TerminalObserver)
     async throws -> PullResult
   {
+    if let (version, inputs) = try await backup?.open(keyspace, observer: observer) {
+      let result = try await PullDriver(
+        BackupVersionSource(version, inputs: inputs), to: location, options, observer
+      ).pull()
+      report(result, of: keyspace)
+      return result
+    }
     if let stored = try openRepository() {
       Allocator.returnMemoryAtOnce()
       let result = try await stored.run(to: location, options: options, observer: observer.counting(stored))

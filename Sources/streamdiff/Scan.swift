@@ -30,6 +30,7 @@ struct Scan: KeyspaceCommand {
   @Option(help: ArgumentHelp("Stop after this many entries or paths.", valueName: "count")) var limit: Int?
 
   func validate() throws {
+    try snapshot.validate(with: nil)
     if let limit, limit < 1 { throw ValidationError("--limit must be at least 1") }
   }
 

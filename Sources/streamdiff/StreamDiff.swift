@@ -91,7 +91,7 @@ struct StreamDiff: AsyncParsableCommand {
         subcommands: [Serve.self, Health.self, Member.self, TransferLeader.self, Certs.self]),
       CommandGroup(
         name: "Backup and migration",
-        subcommands: [Repo.self, Snapshot.self, MirrorCommand.self, Migrate.self]),
+        subcommands: [Repo.self, Snapshot.self, RestoreCommand.self, MirrorCommand.self, Migrate.self]),
       CommandGroup(name: "Maintenance", subcommands: [Drop.self, Compact.self, Tune.self, Check.self]),
     ])
 }

@@ -38,6 +38,7 @@ struct Verify: NamedCommand {
   @OptionGroup var server: ServerOptions
   @OptionGroup var keyspace: KeyspaceOptions
   @OptionGroup var snapshot: SnapshotReadOptions
+  @OptionGroup(title: "Backup") var stored: BackupReadOptions
   @OptionGroup var input: SourceFormatOptions
   @OptionGroup var exclusions: ExcludeOptions
   @Option(
@@ -59,16 +60,21 @@ struct Verify: NamedCommand {
     return text
   }
 
+  var readsBackup: Bool { stored.backup != nil }
+
   func validate() throws {
     try store.validate(for: path, hasFormat: input.format != .automatic)
     try input.validateLinks(for: path)
-    try snapshot.validate(with: selection)
+    try stored.validate(snapshot, with: selection)
     if selection == nil { try server.reserveStandardInput() }
     if selection != nil, releasedPath == nil || input.key != nil {
       throw ValidationError(
         "NAME takes a directory or a file, as `publish` does; name other keyspaces with --keyspace")
     }
     guard snapshot.at == nil || path != nil else { throw ValidationError("--at needs PATH") }
+    guard !readsBackup || path != nil else {
+      throw ValidationError("--backup needs PATH; `repo verify` and `snapshot verify` check a backup itself")
+    }
     guard !exclusions.isGiven && paths.isEmpty || path != nil else {
       throw ValidationError("--exclude, --exclude-from and --path need PATH")
     }
@@ -113,12 +119,18 @@ struct Verify: NamedCommand {
         try ReleaseExclusions(for: path, adding: exclusions) { Output.complain($0) }
       }
       let format: SourceFormat = releasedPath.map(PathText.isFile) == true ? .file : input.format
-      let view = snapshot.completed(by: selection)
-      let result = try await view.withClient(connection, of: keyspace.name) { client in
-        try await client.verify(
-          location, against: keyspace.name, format: format, excluding: release?.stored ?? exclusions,
-          locally: release?.local,
+      let result: VerifyResult
+      if let backup = try stored.read(at: snapshot, of: selection) {
+        result = try await backup.open(keyspace.name, observer: server.observer).version.verify(
+          location, format: format, excluding: release?.stored ?? exclusions, locally: release?.local,
           copyingLinks: input.copyLinks, observer: server.observer, onFound: list)
+      } else {
+        result = try await snapshot.completed(by: selection).withClient(connection, of: keyspace.name) {
+          client in
+          try await client.verify(
+            location, against: keyspace.name, format: format, excluding: release?.stored ?? exclusions,
+            locally: release?.local, copyingLinks: input.copyLinks, observer: server.observer, onFound: list)
+        }
       }
       result.unsupported.complain()
       if server.json {

@@ -55,6 +55,7 @@ from versions import (
     V0_5,
     V0_6,
     V0_7,
+    V0_8,
     Release,
     binary_of,
     mixed_group,
@@ -331,6 +332,8 @@ CHECKS = [
         ("the guard of a patch: --prefix", mixed_verdicts.check_prefix, (OLD,)),
         ("the guard of a patch: --follow", mixed_verdicts.check_follow, (OLD,)),
     ),
+    # This needs a release that mirrors channels, and keeps no receipts.
+    *for_releases(V0_7, V0_8, ("mirror: a failover between two releases", mixed_mirrors.check_failover, (OLD,))),
     # These need a release with batches and token records that ignores the file `failures` and members' keys.
     *for_releases(
         V0_7,

@@ -19,7 +19,7 @@ package struct RepositoryPull: Sendable {
     let keyspace: RepositoryManifest.Keyspace
     let deadlines: RepositoryManifest.Keyspace?
     let isPushed: Bool
-    /// What the version lacks of this keyspace.
+    /// What the version lacks of this keyspace, and whether `stable` names other content.
     var warnings: [String] = []
   }
 
@@ -100,10 +100,16 @@ package struct RepositoryPull: Sendable {
         "v\(manifest.version) of \(repository.store.address) has \(problem)"
           + (names.isEmpty ? "" : ": choose one of \(list)\(more) with --keyspace"))
     }
+    let name = "backup v\(manifest.version)"
+    let mismatch = ChannelMismatch(of: listed.name, try? await catalog.historyTable(of: listed)?.history)?
+      .warning(
+        about: name,
+        remedy:
+          "for that version, use --backup in place of --repo; `streamdiff restore` brings the channels back")
     return Choice(
       catalog: catalog, version: manifest.version, keyspace: listed,
       deadlines: manifest[listed.name.deadlines], isPushed: manifest.origin == .push,
-      warnings: manifest.gaps.warnings(about: "backup v\(manifest.version)", in: listed.name))
+      warnings: manifest.gaps.warnings(about: name, in: listed.name) + [mismatch].compactMap(\.self))
   }
 
   /// Searches the manifests, from the latest one back. An unreadable one matters only if no other has the root.

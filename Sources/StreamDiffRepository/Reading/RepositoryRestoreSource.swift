@@ -91,3 +91,12 @@ package struct RepositoryRestoreSource: RestoreSource {
     }
   }
 }
+
+extension RepositoryRestoreSource: VersionBackup {
+  package var gaps: BackupGaps { version.gaps }
+
+  package func content(of name: KeyspaceName, meter: ScanMeter) async throws -> any SyncSource & DeltaBase {
+    guard let listed = version[name] else { preconditionFailure("\(name) is not listed") }
+    return try await catalog.content(of: listed)
+  }
+}

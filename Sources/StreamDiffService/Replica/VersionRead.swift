@@ -9,23 +9,28 @@ struct VersionRead: Sendable {
     .invalidArgument, "a published version is read-only: send writes without \(VersionMetadata.name)")
   static let snapshotRefusal = GRPCStatus(
     .invalidArgument,
-    "a snapshot shows only the version that was the newest at its index: name one or the other")
+    "a snapshot shows only the version that was the newest at its index, unless \(SnapshotMetadata.version) names another"
+  )
 
   private let name: String
   private let root: String?
+  /// Whether it names a version of a snapshot or of a leased view.
+  let isInView: Bool
 
   /// - Returns: `nil` if the call names no version.
   init?(_ metadata: Metadata) {
     guard let name = metadata[VersionMetadata.name] else { return nil }
     self.name = name
     root = metadata[VersionMetadata.root]
+    isInView = false
   }
 
-  /// - Returns: `nil` unless a backup names a version in the view that it has leased.
+  /// - Returns: `nil` unless the call names a version of a snapshot or of a leased view.
   init?(inView metadata: Metadata) {
     guard let name = metadata[SnapshotMetadata.version] else { return nil }
     self.name = name
     root = nil
+    isInView = true
   }
 
   /// Returns a view in which the keyspace shows this version. Blocks.

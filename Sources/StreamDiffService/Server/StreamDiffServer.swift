@@ -394,8 +394,11 @@ public final class StreamDiffServer: Sendable {
       election: configuration.replica.timers.election)
     let batches = BatchCoordinator(survey: survey, pool: pool, logger: logger)
     router.merge(
-      VersionService(replica: replica, reads: keyValue.reads, pool: pool, onRolloutChange: batches.wake)
-        .router)
+      VersionService(
+        replica: replica, reads: keyValue.reads, snapshots: snapshots, pool: pool,
+        onRolloutChange: batches.wake
+      )
+      .router)
     monitoring.follow(rollouts: survey)
     sharingTask.withLock { task in
       task?.cancel()

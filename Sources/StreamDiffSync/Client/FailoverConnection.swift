@@ -161,6 +161,14 @@ final class FailoverConnection: Sendable {
     }
   }
 
+  /// Adds a field to the metadata of `pin`.
+  func extendPin(by field: HeaderField) {
+    state.withLock { state in
+      state.pin = state.pin.map { ($0.0, Metadata(fields: $0.1.fields + [field])) }
+      updateMetadata(state)
+    }
+  }
+
   /// Makes later calls read the present state again.
   func unpin() {
     state.withLock { state in

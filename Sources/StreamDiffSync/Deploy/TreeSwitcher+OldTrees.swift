@@ -27,7 +27,7 @@ extension TreeSwitcher {
     }
     if let file = await FileThreads.run({ SetAside(root: deployment.root).example() }) {
       observer.warn(
-        "removed trees had the only copy of excluded files, such as \(path)/\(printable(file)): move or delete them, "
+        "earlier trees had the only copy of excluded files, such as \(path)/\(printable(file)): move or delete them, "
           + "or give --delete-anyway once. --disposable is for caches, and --shared for data")
     }
   }

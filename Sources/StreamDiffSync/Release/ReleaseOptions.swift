@@ -84,6 +84,8 @@ public struct ReleaseSource: Sendable {
   package var secrets: [PullInput] = []
   package var settings: AdaptationSettings = .ofClient
   package var trace: AdaptationTrace?
+  /// What to publish in place of files. `path` then only names it.
+  package var backup: (any BackupContent)?
 
   public init(_ path: String, exclude: [String] = []) {
     self.path = path
@@ -96,6 +98,8 @@ public struct ReleaseSource: Sendable {
     set { baseKeeping = newValue ? .automatic : .never }
   }
 
+  var location: TransferLocation { backup.map { .backup($0, name: path) } ?? .path(path) }
+
   /// The push of a release, with all safeguards on.
   /// - Parameter notify: takes the messages about the source's ignore file.
   /// - Throws: `.refused` if the choices do not fit the source.
@@ -104,6 +108,10 @@ public struct ReleaseSource: Sendable {
     -> PushOptions
   {
     var options = PushOptions(deletions: release.deletesAnyway ? .allowed : .guarded, isDryRun: isDryRun)
+    options.isAtomic = true
+    options.message = release.message
+    options.refusesDamage = true
+    guard backup == nil else { return options }
     if PathText.isFile(path) {
       guard exclude.isEmpty, !isArchive else {
         let name = PathText.display(path)
@@ -117,8 +125,6 @@ public struct ReleaseSource: Sendable {
       options.exclude = ignored + exclude + [".git"] + OwnDirectories(in: path, cache: cache).patterns
       if isArchive { options.format = .archive }
     }
-    options.isAtomic = true
-    options.message = release.message
     options.copiesLinks = copiesLinks
     options.base = base
     options.baseKeeping = baseKeeping
@@ -128,7 +134,6 @@ public struct ReleaseSource: Sendable {
     options.trace = trace
     options.refusesSecrets = true
     options.refusesUnfinishedFiles = true
-    options.refusesDamage = true
     options.deletesExcluded = true
     _ = try options.exclusions(for: .path(path))
     try options.checkKeptBase(of: .path(path))

@@ -16,7 +16,7 @@ final class ReleasePush: Sendable {
       var pushing = try source.pushOptions(options, notify: observer.warn)
       pushing.cache.secrets = channels.secretSearch()
       return try await channels.pushClient.push(
-        .path(source.path), to: channels.keyspace, options: pushing, for: .release(release),
+        source.location, to: channels.keyspace, options: pushing, for: .release(release),
         observer: observer)
     }
   }

@@ -183,6 +183,22 @@ extension StreamDiffClient {
     }
   }
 
+  /// Downloads one keyspace of a snapshot, with its tagged versions, into a temporary file.
+  package func download(_ keyspace: KeyspaceName, ofSnapshot index: LogIndex, observer: any TransferObserver)
+    async throws
+    -> any VersionBackup
+  {
+    let spill = try SpillFile()
+    let request = ExportRequest(rollback: keyspace.description, keepsVersions: true)
+    let export = try await withSnapshot(at: index) {
+      try await $0.download(request, into: spill.file, spill.path, observer)
+    }
+    guard export.versions[keyspace] == nil || export.histories[keyspace] != nil else {
+      throw ClientFailure(.refused, Self.oldServer(of: keyspace))
+    }
+    return export
+  }
+
   /// Members see a rollback as an ordinary push. Setting the retention again makes them clear their patches of old versions.
   private func clearSavedPatches(of keyspace: KeyspaceName, _ observer: any TransferObserver) async {
     do {

@@ -9,6 +9,8 @@ package enum TransferLocation: Sendable {
   case stream
   /// An export that is already open, such as a downloaded snapshot.
   case export(ExportReader)
+  /// One version of a backup, with the name for messages.
+  case backup(any BackupContent, name: String)
   /// Another database.
   case external(any ExternalSource)
 
@@ -21,6 +23,7 @@ package enum TransferLocation: Sendable {
     case .path(let path): path == StandardStream.name ? "./-" : path
     case .stream: StandardStream.name
     case .export(let reader): reader.path
+    case .backup(_, let name): name
     case .external(let source): source.name
     }
   }
@@ -50,6 +53,7 @@ enum OpenedSource: Sendable {
   /// NDJSON. It is read from one descriptor into a sorted copy before anything is sent.
   case lines(path: String)
   case export(ExportReader)
+  case backup(any BackupContent)
   case external(any ExternalSource)
 
   /// - Parameter fileName: the path in the keyspace of a single file; by default the file's own name.
@@ -60,6 +64,7 @@ enum OpenedSource: Sendable {
   ) async throws -> OpenedSource {
     switch location {
     case .export(let reader): return .export(reader)
+    case .backup(let content, _): return .backup(content)
     case .external(let source): return .external(source)
     case .path, .stream:
       let opened = try await FileThreads.run { () throws in try openFile(location, format, fileName) }

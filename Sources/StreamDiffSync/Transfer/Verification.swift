@@ -47,7 +47,7 @@ struct Verification {
   let observer: any TransferObserver
   let onFound: @Sendable ([VerifyResult.Difference]) -> Void
 
-  func run(_ client: StreamDiffClient) async throws -> VerifyResult {
+  func run(_ client: any PullClient) async throws -> VerifyResult {
     let kind = try await client.kind(of: keyspace)
     if case .external(let database) = location { try database.check(kind, of: keyspace) }
     var format = format
@@ -87,7 +87,7 @@ struct Verification {
 
   /// The record of a hard link names the first path of its inode. If that path is left out, no local record can name it.
   private func judgeDeferredFiles(
-    in found: inout FoundDifferences, _ local: LocalSource, _ client: StreamDiffClient
+    in found: inout FoundDifferences, _ local: LocalSource, _ client: any PullClient
   )
     async throws
   {
@@ -99,7 +99,7 @@ struct Verification {
     found.reportDeferred(except: links.equal)
   }
 
-  private func localExclusions(_ opened: OpenedSource, _ kind: KeyspaceKind, _ client: StreamDiffClient)
+  private func localExclusions(_ opened: OpenedSource, _ kind: KeyspaceKind, _ client: any PullClient)
     async throws -> Exclusions
   {
     let exclusions = exclusionsHere

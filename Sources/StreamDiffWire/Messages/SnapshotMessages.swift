@@ -6,7 +6,7 @@ package import StreamDiffCore
 package enum SnapshotMetadata {
   package static let index = "streamdiff-snapshot"
   package static let lease = "streamdiff-lease"
-  /// Makes a pull read an older version of the keyspace.
+  /// Makes a call read an older version of the keyspace.
   package static let version = "streamdiff-view-version"
 }
 
@@ -288,12 +288,14 @@ package struct ExportRequest: WireMessage {
   package var readsVersions: Bool
   package var skipsDamaged: Bool
   package var checksFirst: Bool
+  package var keepsVersions: Bool
 
   package init(
     isLocal: Bool = false, rollback: String = "", readsDeadlines: Bool = true, readsVersions: Bool = true,
-    skipsDamaged: Bool = false, checksFirst: Bool = false
+    skipsDamaged: Bool = false, checksFirst: Bool = false, keepsVersions: Bool = false
   ) {
     (self.skipsDamaged, self.checksFirst) = (skipsDamaged, checksFirst)
+    self.keepsVersions = keepsVersions
     self.readsDeadlines = readsDeadlines
     self.readsVersions = readsVersions
     self.isLocal = isLocal
@@ -306,7 +308,8 @@ package struct ExportRequest: WireMessage {
       Self(
         isLocal: message.local != 0, rollback: try ProtoCoding.string(message.rollback, "rollback"),
         readsDeadlines: message.reads_deadlines != 0, readsVersions: message.reads_versions != 0,
-        skipsDamaged: message.skips_damaged != 0, checksFirst: message.checks_first != 0)
+        skipsDamaged: message.skips_damaged != 0, checksFirst: message.checks_first != 0,
+        keepsVersions: message.keeps_versions != 0)
     }
   }
 
@@ -315,6 +318,7 @@ package struct ExportRequest: WireMessage {
       $0.local = isLocal ? 1 : 0
       $0.rollback = $1.string(rollback)
       $0.reads_deadlines = readsDeadlines ? 1 : 0
+      $0.keeps_versions = keepsVersions ? 1 : 0
       $0.reads_versions = readsVersions ? 1 : 0
       ($0.skips_damaged, $0.checks_first) = (skipsDamaged ? 1 : 0, checksFirst ? 1 : 0)
     }

@@ -28,7 +28,7 @@ extension Connection {
   }
 
   /// A command line that reaches the same group, for a command that takes only `--keyspace`.
-  private func hint(_ words: [String], in keyspace: KeyspaceName) -> String {
+  func hint(_ words: [String], in keyspace: KeyspaceName) -> String {
     let usesLogin = profile == nil && token?.isFile == true
     return hint(verb: words + ["--keyspace", "\(keyspace)"] + (usesLogin ? ["--login"] : []))
   }

@@ -25,9 +25,13 @@ struct NameOption: ParsableArguments {
 protocol NamedCommand: KeyspaceCommand {
   /// `nil` without a NAME.
   var selection: ChannelSelection? { get throws }
+  /// Whether the command reads a backup, and so needs no token.
+  var readsBackup: Bool { get }
 }
 
 extension NamedCommand {
+  var readsBackup: Bool { false }
+
   mutating func run() async throws {
     guard let selection = try selection else {
       let connection = try resolveConnection()
@@ -35,7 +39,7 @@ extension NamedCommand {
     }
     guard keyspace.given == nil else { throw ValidationError("give either NAME or --keyspace") }
     keyspace.given = selection.keyspace.description
-    let connection = try await Connection.forVerb(server)
+    let connection = readsBackup ? try Connection(server) : try await Connection.forVerb(server)
     if let repository = connection.repository {
       let url = try repository.url(of: selection.keyspace)
       let advice = ChannelRepository.alternative(to: CommandLine.arguments[1], at: url) ?? ""

@@ -92,26 +92,35 @@ enum SnapshotSelector: ExpressibleByArgument {
 struct SnapshotReadOptions: ParsableArguments {
   @Option(
     help: ArgumentHelp(
-      "Read a version (v12 or a tag; see `version log`), or a snapshot (its index, or @latest; see `snapshot list`).",
+      "Read a version (v12 or a tag; see `version log`), a snapshot (its index, or @latest; see `snapshot list`), or a channel in one (@latest:stable).",
       valueName: "version|index"), completion: SnapshotSelector.defaultCompletionKind)
   var at: String?
 
-  private var snapshot: SnapshotSelector? { at.flatMap { SnapshotSelector(argument: $0) } }
-
-  func validate() throws {
-    guard let at, snapshot == nil, VersionSelector(at) == nil else { return }
-    throw ValidationError("--at takes a version such as v12, a tag, the index of a snapshot, or @latest")
+  private var parts: [String] {
+    at?.split(separator: ":", maxSplits: 1, omittingEmptySubsequences: false).map(String.init) ?? []
   }
+  private var snapshot: SnapshotSelector? { parts.first.flatMap { SnapshotSelector(argument: $0) } }
+  /// The channel to read in the snapshot.
+  private var channel: VersionTag? { parts.count > 1 ? VersionTag(parts[1]) : nil }
 
-  /// Refuses `--at` beside the channel of a NAME.
+  /// Checks `--at` for a server. Only a snapshot can stand beside the channel of a NAME.
   func validate(with name: ChannelSelection?) throws {
-    if at != nil, name?.channel != nil { throw ValidationError("give either NAME:CHANNEL or --at") }
+    guard let at else { return }
+    guard snapshot == nil ? VersionSelector(at) != nil : parts.count == 1 || channel != nil else {
+      throw ValidationError(
+        "--at takes a version such as v12, a tag, the index of a snapshot, or @latest, or a snapshot's channel as in @latest:stable"
+      )
+    }
+    if name?.channel != nil, snapshot == nil || channel != nil {
+      throw ValidationError("give either NAME:CHANNEL or --at")
+    }
   }
 
   /// Without `--at`, a NAME stands for the version of its channel, as for `deploy`.
   func completed(by name: ChannelSelection?) -> SnapshotReadOptions {
     var options = SnapshotReadOptions()
     options.at = at ?? name.map { "\($0.channel ?? .stable)" }
+    if let at, let channel = name?.channel { options.at = "\(at):\(channel)" }
     return options
   }
 
@@ -141,12 +150,19 @@ struct SnapshotReadOptions: ParsableArguments {
     }
     var isOpen = false
     do {
-      return try await client.withSnapshot(at: LogIndex(index)) {
+      return try await client.withSnapshot(at: LogIndex(index)) { reader in
         isOpen = true
-        return try await body($0)
+        if let channel {
+          try await reader.select(channel, of: keyspace)
+        } else if let mismatch = await reader.channelMismatch(in: keyspace) {
+          Output.complain(
+            mismatch.warning(about: "snapshot \(index)", remedy: "for that version, use --at \(index):stable")
+          )
+        }
+        return try await body(reader)
       }
     } catch let failure as ClientFailure
-      where !isOpen && failure.kind == .failed && at != SnapshotSelector.latestName
+      where !isOpen && failure.kind == .failed && UInt64(at) != nil
     {
       let log = try? await client.versions(of: keyspace).log()
       guard log?.versions.contains(where: { $0.number == index }) == true else { throw failure }

@@ -28,8 +28,11 @@ extension Pull {
     try refuse(reading.interval != nil && !flags.follow, "--interval needs --follow")
     guard let url = repository.repo else {
       try refuse(reading.root != nil, "--root needs --repo")
+      if try backupRead() != nil {
+        return try refuse(flags.follow, "a backup does not change: omit --follow")
+      }
       try ReportFlags.check(interval: reading.interval)
-      return try flags.snapshot.validate()
+      return try flags.snapshot.validate(with: nil)
     }
     try refuse(
       server.tokenFile != nil || server.login, "a token has no effect with --repo, which needs no server")
@@ -54,6 +57,14 @@ extension Pull {
     try refuse(
       (try? RepositoryAddress(url))?.isWeb == true && repository.keys.trust == nil && reading.root == nil,
       "a web server is not trusted: add --trust with the repository's public key, or --root")
+  }
+
+  /// - Returns: `nil` without `--backup`.
+  func backupRead() throws -> BackupRead? {
+    try repository.backup.map {
+      try BackupRead(
+        BackupLocation(text: $0, keys: repository.keys, headerFile: repository.web.headerFile), at: flags.at)
+    }
   }
 
   /// - Returns: `nil` without `--repo`.

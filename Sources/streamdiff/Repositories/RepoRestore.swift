@@ -10,7 +10,7 @@ extension Repo {
       "Make a new data directory from a version.",
       "`serve` starts it as a new group of one, which `member add` can grow. Every root is checked, and no server accepts "
         + "the directory of a restore that failed or was killed. If the version lacks something that you asked for, the "
-        + "rest is restored, and the exit code is 2. To restore one keyspace into a running group, use `pull --repo` and `push`.",
+        + "rest is restored, and the exit code is 2. To restore one keyspace into a running group, use `streamdiff restore`, or for keys `pull --repo` and `push`.",
       examples: "restore s3://b/prod --data-dir ./restored --trust key.pub",
       "restore /mnt/repo --data-dir ./restored --at 2026-03-01T06:00")
 

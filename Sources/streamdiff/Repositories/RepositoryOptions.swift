@@ -202,10 +202,15 @@ struct PushRepositoryOptions: ParsableArguments {
 struct PullRepositoryOptions: ParsableArguments {
   @Option(help: ArgumentHelp("Pull from this repository instead of a server.", valueName: "url"))
   var repo: String?
+  @Option(help: BackupRead.help, completion: .file()) var backup: String?
   @OptionGroup var keys: RepositoryReadKeys
   @OptionGroup var web: WebServerOptions
 
   func validate() throws {
+    guard backup == nil else {
+      if repo != nil { throw ValidationError("give either --repo or --backup") }
+      return
+    }
     guard repo != nil || web.headerFile == nil && keys.acceptDisk == nil else {
       throw ValidationError("--header-file and --accept-disk need --repo")
     }

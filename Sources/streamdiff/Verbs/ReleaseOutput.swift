@@ -48,7 +48,8 @@ struct ReleaseOutput: Sendable {
   }
 
   private func upload(in record: ReleaseRecord) -> UploadOutput? {
-    guard let pushed = record.pushed else { return nil }
+    // The hints about a slow upload name flags of `publish`.
+    guard let pushed = record.pushed, source?.backup == nil else { return nil }
     guard connection.repository != nil else { return UploadOutput(pushed, waitSeconds: record.waitSeconds) }
     return UploadOutput(pushed, waitSeconds: record.waitSeconds, toRepositoryWith: source?.settings)
   }
@@ -75,7 +76,7 @@ struct ReleaseOutput: Sendable {
   }
 
   private func printBase(of record: ReleaseRecord) {
-    if !connection.json {
+    if !connection.json, source?.backup == nil {
       record.pushed?.baseLines(isToRepository: connection.repository != nil).forEach(Output.complain)
     }
   }

@@ -10,7 +10,7 @@ from mirrors import Addressed, FollowingMirror, mirror_command
 from replica_group import Group
 from retries import eventually
 from stores import Redis
-from streamdiff_tools import Server, require, require_data, run, run_json
+from streamdiff_tools import BINARY, Server, require, require_data, run, run_json
 from versions import mixed_group, repair
 
 
@@ -196,3 +196,38 @@ def check_channel(work: Path, old: Path) -> None:
         require_deployment(b"bad")
         run("rollback", "default", server=east)
         require_deployment(b"good")
+
+
+def check_failover(work: Path, old: Path) -> None:
+    """An old site and a new one mirror a channel in both directions, and the new one keeps its hotfix."""
+    at = ("--atomic", "--at", "stable")
+    with Server(work / "east", binary=old) as east, Server(work / "west") as west:
+
+        def publish(name: str, server: Server) -> None:
+            run("publish", write_tree(work / "source", {"name": name.encode()}), "default", server=server)
+
+        def require_mirror(source: Server, target: Server, name: str, binary: Path) -> None:
+            run(*mirror_command(source, target, *at), binary=binary)
+            require_data(run("get", "name", "--in=default", server=target).stdout == name, f"{name} has not arrived")
+
+        for name, binary in (("one", old), ("two", BINARY)):
+            publish(name, east)
+            require_mirror(east, west, name, binary)
+        detach(west, old)
+        publish("hotfix", west)
+        for binary in (old, BINARY):
+            message = run(*mirror_command(east, west, *at), codes=(5,), binary=binary).stderr
+            require("has moved channel stable" in message, message)
+        require_mirror(west, east, "hotfix", BINARY)
+        detach(east, BINARY)
+        require_mirror(east, west, "hotfix", old)
+        publish("three", east)
+        require_mirror(east, west, "three", BINARY)
+        run("snapshot", "create", server=east)
+        for words in (("restore", "@latest", "default"), ("get", "name", "--at=@latest:stable")):
+            message = run(*words, server=east, codes=(5,)).stderr
+            require("snapshot export" in message, message)
+    # The former release starts on the receipts, and detaches the keyspace.
+    with Server(work / "west", binary=old) as west:
+        detach(west, old)
+        run("verify", "--deep", server=west, binary=old)

@@ -82,6 +82,27 @@ package struct ChannelPosition: Sendable {
     drop(of: root) ?? withdrawal(ofAny: versions.filter { $0.root == root }.map(\.number))
   }
 
+  /// As `withdrawal(of:)`, for the version that a backup has on this channel. The keyspace may have forgotten it since.
+  /// - Parameter time: when the backup was made, in Unix seconds.
+  package func withdrawal(ofBackedUp version: VersionRecord, at time: UInt64) -> VersionLog.Move? {
+    guard current?.root != version.root else { return nil }
+    if let move = withdrawal(of: version.root) { return move }
+    let number = version.number.rawValue
+    let isRetained = versions.contains { $0.number == number }
+    let arrivals = moves.filter { $0.to == number }
+    // A keyspace that was dropped after the backup has given the number to other content.
+    if !isRetained, arrivals.isEmpty || arrivals.contains(where: { $0.time <= time }),
+      let move = withdrawal(ofAny: [number])
+    {
+      return move
+    }
+    // Removing the channel and creating it again withdraws a secret. A new keyspace begins at v1 instead.
+    guard let creation = moves.last, creation.from == nil, creation.time >= time, creation.to > 1,
+      arrivals.isEmpty
+    else { return nil }
+    return versions.contains { $0.root == version.root && named.contains($0.number) } ? nil : creation
+  }
+
   /// A move back withdraws the version that it leaves, and the channel's earlier versions that it passes.
   func withdrawal(ofAny numbers: [UInt64]) -> VersionLog.Move? {
     let known = named.intersection(numbers)

@@ -16,8 +16,8 @@ struct ReadCall: Sendable {
   init(_ kind: ReadPolicy.Kind, of keyspace: KeyspaceName?, _ metadata: Metadata, isLocal: Bool = false) {
     self.kind = kind
     self.keyspace = keyspace
-    version = VersionRead(metadata)
     consistency = SnapshotRead.isRequested(by: metadata) ? .snapshot : isLocal ? .local : .linearizable
+    version = VersionRead(metadata) ?? (consistency == .snapshot ? VersionRead(inView: metadata) : nil)
   }
 
   func migration(in controls: ControlTable) -> MigrationRecord? {
@@ -26,8 +26,8 @@ struct ReadCall: Sendable {
 
   /// Why the call cannot read the version that it names.
   var versionRefusal: GRPCStatus? {
-    guard version != nil else { return nil }
-    if consistency == .snapshot { return VersionRead.snapshotRefusal }
+    guard let version else { return nil }
+    if consistency == .snapshot, !version.isInView { return VersionRead.snapshotRefusal }
     switch kind {
     case .get, .scan, .proof, .pull, .files: return nil
     case .watch, .export, .mirror:

@@ -56,7 +56,7 @@ struct RelayInterceptor: Sendable {
   private static let leasedMethods: Set<String> = Set(
     [
       "KeyValue/Get", "KeyValue/Scan", "StreamDiff/Sync", "Files/Stat", "Files/List", "Files/Read",
-      "Snapshots/Prove",
+      "Snapshots/Prove", "Versions/Log",
       "Snapshots/Export", "Snapshots/Renew", "Snapshots/Release",
     ].map { "/streamdiff.v1.\($0)" })
 }

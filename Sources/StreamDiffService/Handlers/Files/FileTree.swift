@@ -30,18 +30,36 @@ struct FileTree: Sendable {
   private static let seeksPerPage = 1024
   private static let slash = UInt8(ascii: "/")
 
-  private let view: StateView
-  private let keyspace: KeyspaceRecord
+  private let name: KeyspaceName
+  private let get: @Sendable ([UInt8]) throws -> [UInt8]?
+  private let records: @Sendable ([(lower: [UInt8], upper: [UInt8]?)], _ limit: Int) throws -> [DigestRecord]
 
   init(_ view: StateView, of name: KeyspaceName) throws(GRPCStatus) {
     guard let keyspace = view.keyspace(named: name) else {
       throw GRPCStatus(missing: name)
     }
-    guard keyspace.kind == .directory else {
-      throw GRPCStatus(.failedPrecondition, "keyspace \(name) holds keys, not files: use scan or get")
+    try Self.check(keyspace.kind, of: name)
+    self.name = name
+    get = { try view.get($0, in: keyspace) }
+    records = { try view.digests(in: keyspace, ranges: $0, limit: $1) }
+  }
+
+  init(_ version: BackupVersion) throws(GRPCStatus) {
+    try Self.check(version.kind, of: version.name)
+    name = version.name
+    get = { try version.value(of: $0) }
+    records = { ranges, limit in
+      var found: [DigestRecord] = []
+      for range in ranges {
+        try version.readRecords(from: range.lower, to: range.upper, limit: limit - found.count, into: &found)
+      }
+      return found
     }
-    self.view = view
-    self.keyspace = keyspace
+  }
+
+  private static func check(_ kind: KeyspaceKind, of name: KeyspaceName) throws(GRPCStatus) {
+    guard kind != .directory else { return }
+    throw GRPCStatus(.failedPrecondition, "keyspace \(name) holds keys, not files: use scan or get")
   }
 
   // MARK: Entries
@@ -53,14 +71,14 @@ struct FileTree: Sendable {
     let directory = namesDirectory ? path : path + [Self.slash]
     if let entry = try recorded(directory) { return entry }
     guard try path.isEmpty || !keys(from: directory, in: directory, limit: 1).isEmpty else {
-      throw GRPCStatus(.notFound, "\(printable(path.prefix(1024))) is not in \(keyspace.name)")
+      throw GRPCStatus(.notFound, "\(printable(path.prefix(1024))) is not in \(name)")
     }
     return Self.unrecorded(directory)
   }
 
   private func recorded(_ path: [UInt8]) throws -> Entry? {
     let key = DirectoryKey.record(path)
-    guard let value = try view.get(key, in: keyspace) else { return nil }
+    guard let value = try get(key) else { return nil }
     // Clients join listed paths to their own, so a listing has none that a pull would refuse.
     _ = try DirectoryKey(decoding: key.span)
     let record = try DirectoryRecord(decoding: value, path: path)
@@ -143,7 +161,7 @@ struct FileTree: Sendable {
   }
 
   private func keys(from start: [UInt8], in directory: [UInt8], limit: Int) throws -> [DigestRecord] {
-    try view.digests(in: keyspace, ranges: [(lower: start, upper: Self.end(of: directory))], limit: limit)
+    try records([(lower: start, upper: Self.end(of: directory))], limit)
   }
 
   /// The first key after a directory's subtree; `nil` for the top directory.
@@ -171,7 +189,7 @@ struct FileTree: Sendable {
     let keys = Set(try step(&walk, maximumBytes: .max).map(\.piece.digest))
       .map { DirectoryKey.piece(path, $0) }.sorted { KeyOrder.precedes($0, $1) }
     let ranges = keys.map { (lower: $0, upper: Optional($0 + [0])) }
-    guard try keys.isEmpty || view.digests(in: keyspace, ranges: ranges).count == keys.count else {
+    guard try keys.isEmpty || records(ranges, keys.count).count == keys.count else {
       throw MissingContent(path: path)
     }
     return keys.count
@@ -186,7 +204,7 @@ struct FileTree: Sendable {
 
   /// The view has checked the value against what was pushed. This also checks it against the file's record.
   private func value(_ key: [UInt8], _ item: DirectoryRecord.Item, of path: [UInt8]) throws -> [UInt8] {
-    guard let value = try view.get(key, in: keyspace) else { throw MissingContent(path: path) }
+    guard let value = try get(key) else { throw MissingContent(path: path) }
     guard value.count == item.length, SHA256.digest(value) == item.digest else {
       throw FileError(.malformed, path: printable(path), "a piece is not what its digest says")
     }

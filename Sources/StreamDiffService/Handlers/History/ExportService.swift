@@ -119,7 +119,8 @@ struct ExportService: Sendable {
     }
     let writer = ExportWriter(
       content: content, group: await replica.groupID(pool: pool), filter: chosen,
-      includesVersions: request.readsVersions && request.rollback.isEmpty, pool: background)
+      includesVersions: request.readsVersions && (request.rollback.isEmpty || request.keepsVersions),
+      pool: background)
     try await withTaskExecutorPreference(background) { try await writer.write(to: send) }
     if request.rollback.isEmpty, content.gaps.isEmpty { await backups.exportSent(manifest) }
   }
@@ -161,15 +162,15 @@ struct ExportService: Sendable {
     let request = try GetRequest(decoding: call.request)
     let name = try KeyValueService.keyspace(request.keyspace)
     try KeyValueService.check(key: request.key)
+    let read = ReadCall(.proof, of: name, call.metadata, isLocal: request.isLocal)
     let prove: @Sendable (StateView) async throws -> ProveResponse = { view in
       try await pool.run {
-        try Self.prove(request.key, in: name, ServedView(view, of: name, at: VersionRead(call.metadata)))
+        try Self.prove(request.key, in: name, ServedView(view, of: name, at: read.version))
       }
     }
     if let read = try await keeper.read(call.metadata, by: call.peer, on: replica) {
       return try await read.run(treeOf: name, prove)
     }
-    let read = ReadCall(.proof, of: name, call.metadata, isLocal: request.isLocal)
     do { return try await prove(reads.admitView(read)) } catch { throw reads.failure(error, of: read) }
   }
 

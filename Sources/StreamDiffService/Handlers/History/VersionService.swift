@@ -21,6 +21,7 @@ struct VersionService: Sendable {
 
   let replica: Replica
   let reads: ReadGate
+  let snapshots: SnapshotKeeper
   let pool: ReadPool
   /// Is called after a request that may have changed a rollout in batches.
   let onRolloutChange: @Sendable (KeyspaceName) -> Void
@@ -47,6 +48,13 @@ struct VersionService: Sendable {
   private func log(_ call: UnaryCall) async throws -> VersionLogResponse {
     let request = try VersionRequest(decoding: call.request)
     let tag = VersionTag(request.wantsLineage ? request.version : request.tag)
+    if let snapshot = try await snapshots.read(call.metadata, by: call.peer, on: replica) {
+      let name = try KeyValueService.keyspace(request.keyspace)
+      let history = try await snapshot.run { view in
+        try await pool.run { try VersionHistory(of: name, in: view, tag: tag) }
+      }
+      return try Self.response(history.log(), to: request, history)
+    }
     let read = try Self.read(of: request.keyspace, call.metadata, isLocal: request.isLocal)
     do {
       try await reads.admit(read.call)
@@ -145,7 +153,9 @@ struct VersionService: Sendable {
     let name = try KeyValueService.keyspace(keyspace)
     let read = ReadCall(.scan, of: name, metadata, isLocal: isLocal)
     guard read.consistency != .snapshot else {
-      throw GRPCStatus(.invalidArgument, "a snapshot shows no history: read it without the snapshot's index")
+      throw GRPCStatus(
+        .invalidArgument,
+        "the versions of a snapshot cannot be compared: read them without the snapshot's index")
     }
     return (name, read)
   }

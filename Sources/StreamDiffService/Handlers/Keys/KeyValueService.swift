@@ -79,8 +79,9 @@ public final class KeyValueService: Sendable {
     try Self.check(key: request.key)
     let read = try await snapshot(call.metadata, by: call.peer)
     counters.get.add(1)
+    let version = VersionRead(inView: call.metadata)
     return try await read.run { [pool] view in
-      try await pool.run { try Self.get(request, in: name, ServedView(view, of: name, at: nil)) }
+      try await pool.run { try Self.get(request, in: name, ServedView(view, of: name, at: version)) }
     }
   }
 

@@ -4,7 +4,7 @@ import StreamDiffCore
 indirect enum LocalSource {
   case directory(DirectorySource)
   case entries(NDJSONSource)
-  case export(ExportSource)
+  case export(any BackupContent)
   case external(ExternalContent)
 
   /// Reads all content that is not excluded.
@@ -34,6 +34,7 @@ indirect enum LocalSource {
         }
       }
       return .export(source)
+    case .backup(let content): return .export(content)
     case .lines(let path):
       if let credentials, path != StandardStream.name {
         try await FileThreads.run { try credentials.check(linesIn: path) }
@@ -213,11 +214,11 @@ indirect enum LocalSource {
   }
 
   func compare<Found: Differences>(
-    with client: any PushClient, _ question: Comparison,
+    with client: any ComparedReceiver, _ question: Comparison,
     into empty: @autoclosure @escaping @Sendable () -> Found = NoDifferences()
   ) async throws(ClientFailure) -> ComparisonResult<Found> {
     var question = question
-    question.carriesDeadlines = carriesDeadlines && client.storesDeadlines
+    question.carriesDeadlines = carriesDeadlines && (client as? any PushClient)?.storesDeadlines == true
     do { return try await client.compare(content, question, into: empty()) } catch {
       throw ClientFailure(error)
     }

@@ -135,7 +135,7 @@ struct PullTransfer {
         observer.warn(DeadlineNotice.pull(of: keyspace))
       }
       return result
-    case .export, .external:
+    case .export, .backup, .external:
       guard case .external(let database) = dest, let destination = database.destination else {
         throw ClientFailure(.refused, "\(dest.name) can only be read")
       }

@@ -1,8 +1,16 @@
 package import StreamDiffCore
 import Synchronization
 
+/// One version of a keyspace in a backup, as the source of a push.
+package protocol BackupContent: SyncSource {
+  var kind: KeyspaceKind { get }
+  /// Whether a filter may have left entries out.
+  var isPartial: Bool { get }
+  var warnings: [String] { get }
+}
+
 /// One keyspace of an export file, as the source of a push.
-final class ExportSource: SyncSource {
+final class ExportSource: BackupContent, DeltaBase {
   /// A session reads records and values at different places at once.
   private static let cachedBlocks = 8
 
@@ -11,7 +19,7 @@ final class ExportSource: SyncSource {
   let countedEntries: Int
   let pushState: PushState
   let deadlines: (any SyncSource)?
-  /// Warns if the export has an older version in place of the newest.
+  /// Warns if the export has an older version in place of the newest, or if `stable` names another.
   let warnings: [String]
   private let reader: ExportReader
   private let blocks: [ExportReader.Block]
@@ -19,6 +27,8 @@ final class ExportSource: SyncSource {
   private let cache = Mutex<[(number: Int, entries: ExportReader.Entries)]>([])
 
   var isPartial: Bool { reader.manifest.kind == .partialExport }
+
+  var readsInAnyOrder: Bool { true }
 
   /// Verifies the keyspace, so that a damaged file changes nothing on the server. Blocks.
   convenience init(
@@ -56,13 +66,19 @@ final class ExportSource: SyncSource {
     blocks = reader.blocks[keyspace.name] ?? []
     let expiring = try keyspace.deadlineKeyspace.map { try ExportSource(reader, $0, exclusions, meter) }
     deadlines = expiring?.tree.count == 0 ? nil : expiring
-    warnings = reader.gaps.affectingRestore(withVersions: false).warnings(
-      about: "the export", in: keyspace.name)
+    let command = shellCommandLine(["streamdiff", "restore", reader.path, keyspace.name.description])
+    let mismatch = ChannelMismatch(of: keyspace.name, reader.histories[keyspace.name])?.warning(
+      about: "the export", remedy: "`\(command)` brings the channels back, and --backup reads them")
+    warnings =
+      reader.gaps.affectingRestore(withVersions: false).warnings(about: "the export", in: keyspace.name)
+      + [mismatch].compactMap(\.self)
     self.reader = reader
     self.exclusions = exclusions
   }
 
   func sorter(_ rules: PlanRules, for kind: KeyspaceKind) -> any OperationSorter { sorter(of: kind, rules) }
+
+  func expectations(of keys: [[UInt8]]) -> [Expectation] { keys.map { _ in .any } }
 
   func readRecords(from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord])
     throws

@@ -55,3 +55,19 @@ extension ExportReader: RestoreSource {
     try await consume { visit in try read(keyspace, meter: meter, visit) }
   }
 }
+
+/// A backup from which single versions can be read.
+package protocol VersionBackup: RestoreSource {
+  var gaps: BackupGaps { get }
+
+  /// The newest version of one of `manifest.keyspaces`.
+  func content(of name: KeyspaceName, meter: ScanMeter) async throws -> any SyncSource & DeltaBase
+}
+
+extension ExportReader: VersionBackup {
+  package func content(of name: KeyspaceName, meter: ScanMeter) async throws -> any SyncSource & DeltaBase {
+    try await FileThreads.run { () throws in
+      try ExportSource(self, keyspace: name, excluding: .none, meter: meter)
+    }
+  }
+}

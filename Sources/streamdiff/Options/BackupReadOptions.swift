@@ -1,0 +1,116 @@
+import ArgumentParser
+import StreamDiffCore
+import StreamDiffRepository
+import StreamDiffService
+
+/// An export file or a repository, as a command names it.
+struct BackupLocation: Sendable {
+  let text: String
+  /// Chooses among the backups of a repository.
+  var version: RepositoryHead.Selector?
+  let keys: RepositoryReadKeys
+  let headerFile: String?
+
+  private var isExport: Bool { text == StandardStream.name || PathText.isFile(text) }
+
+  /// - Returns: also the local files that reading the backup needs.
+  func channels(of keyspace: KeyspaceName) async throws -> (channels: BackupChannels, inputs: [PullInput]) {
+    let shown = text == StandardStream.name ? "standard input" : PathText.display(text)
+    guard !isExport else {
+      guard version == nil, !keys.areGiven, headerFile == nil else {
+        throw ClientFailure(
+          .refused,
+          "\(shown) is an export, which holds one backup and needs no keys: omit the flags of a repository")
+      }
+      let export = try await FileThreads.run { [text] () throws in try ExportReader(argument: text) }
+      let push = shellCommandLine(["streamdiff", "push", text, "--keyspace", "\(keyspace)"])
+      return (
+        try BackupChannels(
+          of: keyspace, in: export, named: shown, alternative: "`\(push)` restores its newest content"),
+        [PullInput("the export", text)].compactMap(\.self)
+      )
+    }
+    let repository = try keys.open(text, headerFile: headerFile)
+    guard !repository.store.address.isWeb || repository.keys.authenticates else {
+      throw ClientFailure(
+        .refused, "a web server is not trusted: add --trust with the repository's public key")
+    }
+    let source = try await RepositoryRestoreSource(repository, at: version ?? .latest)
+    let name = "backup v\(source.version.version) of \(repository.store.address)"
+    if let symptom = source.unreadableTags[keyspace] {
+      throw ClientFailure(
+        .verification, "the channels of \(keyspace) in \(name) cannot be read, because \(symptom)")
+    }
+    let alternative =
+      "`streamdiff pull --repo` fetches its newest content, or with --at a tag of the repository"
+    return (
+      try BackupChannels(of: keyspace, in: source, named: name, alternative: alternative), repository.inputs
+    )
+  }
+}
+
+/// A channel's version in a backup, as `--backup` and `--at` name it.
+struct BackupRead: Sendable {
+  static let help: ArgumentHelp = ArgumentHelp(
+    "Read a channel's version in this export or repository, without a server. --at takes CHANNEL (default: stable), "
+      + "the repository's version or a time, or both as v3:canary.", valueName: "file|url")
+
+  private var location: BackupLocation
+  private let channel: VersionTag
+
+  /// - Parameter named: the channel of a NAME.
+  init(_ location: BackupLocation, at: String?, channel named: VersionTag? = nil) throws(ValidationError) {
+    self.location = location
+    var tag: VersionTag?
+    if let at {
+      self.location.version = RepositoryHead.Selector(at)
+      if self.location.version == nil {
+        let colon = at.lastIndex(of: ":")
+        self.location.version = colon.flatMap { RepositoryHead.Selector(String(at[..<$0])) }
+        tag = VersionTag(colon.map { String(at[$0...].dropFirst()) } ?? at)
+        guard tag != nil, (colon == nil) == (self.location.version == nil) else {
+          throw ValidationError(
+            "with --backup, --at takes a channel, a repository's version or time, or both as v3:canary")
+        }
+      }
+    }
+    guard tag == nil || named == nil else {
+      throw ValidationError("name the channel either in NAME or in --at")
+    }
+    channel = tag ?? named ?? .stable
+  }
+
+  func open(_ keyspace: KeyspaceName, observer: TerminalObserver) async throws -> (
+    version: BackupVersion, inputs: [PullInput]
+  ) {
+    let (channels, inputs) = try await location.channels(of: keyspace)
+    return (try await channels.versions(of: [channels.channel(channel)], observer: observer)[0], inputs)
+  }
+}
+
+/// `--backup` for the commands that have no `--repo`.
+struct BackupReadOptions: ParsableArguments {
+  @Option(help: BackupRead.help, completion: .file()) var backup: String?
+  @OptionGroup var keys: RepositoryReadKeys
+  @OptionGroup var web: WebServerOptions
+
+  func validate() throws {
+    guard backup == nil, keys.areGiven || keys.acceptDisk != nil || web.headerFile != nil else { return }
+    throw ValidationError("--trust, --encrypt-key, --accept-disk and --header-file need --backup")
+  }
+
+  /// - Returns: `nil` without `--backup`.
+  func read(at snapshot: SnapshotReadOptions, of name: ChannelSelection?) throws(ValidationError)
+    -> BackupRead?
+  {
+    guard let backup else { return nil }
+    return try BackupRead(
+      BackupLocation(text: backup, keys: keys, headerFile: web.headerFile), at: snapshot.at,
+      channel: name?.channel)
+  }
+
+  /// Checks `--at` for a backup or for a server.
+  func validate(_ snapshot: SnapshotReadOptions, with name: ChannelSelection?) throws {
+    if try read(at: snapshot, of: name) == nil { try snapshot.validate(with: name) }
+  }
+}

@@ -1,0 +1,130 @@
+import ArgumentParser
+import StreamDiffCore
+import StreamDiffRepository
+import StreamDiffService
+
+struct RestoreCommand: AsyncParsableCommand {
+  static let configuration: CommandConfiguration = CommandConfiguration(
+    commandName: "restore",
+    abstract: "Bring the channels of a keyspace back from a snapshot or a backup.",
+    discussion: """
+      Examples:
+        streamdiff restore @latest site
+        streamdiff restore backup.sdx site:stable
+        streamdiff restore /mnt/backups site --at 2026-03-01T06:00 --trust key.pub
+
+      The server keeps running, and no other keyspace changes. The command publishes the content of each channel as a new \
+      version, so machines follow as for a release, and `streamdiff rollback` undoes it. If it is interrupted, run it again.
+
+      It restores nothing if a channel would lose more than half of its files, or has withdrawn that content. With --json, it \
+      prints the object of `publish` for each channel, one per line.
+
+      \(Exit.table)
+      """)
+
+  @Argument(help: "A snapshot's index or @latest, an export file, or a repository.", completion: .file())
+  var source: String
+  @Argument(
+    help: ArgumentHelp("The keyspace, and a channel if not all of them.", valueName: "name[:channel]"),
+    transform: ChannelSelection.parse)
+  var target: ChannelSelection
+  @Option(help: ArgumentHelp("The keyspace's name in the backup, if it is another.", valueName: "name"))
+  var fromKeyspace: String?
+  @Option(
+    help: ArgumentHelp(
+      "Restore this version of the backup although it was withdrawn. Repeatable.", valueName: "version"))
+  var ifVersion: [String] = []
+  @Option(name: .shortAndLong, help: ArgumentHelp("Describe the new versions.", valueName: "text"))
+  var message: String?
+  @OptionGroup var batches: BatchOptions
+  @Option(help: BatchOptions.bakeHelp) var bake: TimeSpan?
+  @OptionGroup var waiting: WaitOptions
+  @Flag(help: "Only list what would change.") var dryRun: Bool = false
+  @Flag(help: "Allow the loss of more than half of the files.") var deleteAnyway: Bool = false
+  @Option(
+    help: ArgumentHelp(
+      "The repository's backup: a version such as v12, or the last one up to a time. Default: the latest.",
+      valueName: "version|time"),
+    transform: RepositoryHead.Selector.parse)
+  var at: RepositoryHead.Selector?
+  @OptionGroup(title: "Repository") var keys: RepositoryReadKeys
+  @OptionGroup(title: "Repository") var web: WebServerOptions
+  @OptionGroup(title: "Connection") var server: ServerOptions
+
+  private var snapshot: SnapshotSelector? { SnapshotSelector(argument: source) }
+  private var original: KeyspaceName { fromKeyspace.flatMap { KeyspaceName($0) } ?? target.keyspace }
+
+  private var approved: [VersionNumber] {
+    ifVersion.compactMap { if case .number(let number)? = VersionSelector($0) { number } else { nil } }
+  }
+
+  func validate() throws {
+    guard approved.count == ifVersion.count else {
+      throw ValidationError("--if-version takes a version such as v12")
+    }
+    if let fromKeyspace, KeyspaceName(fromKeyspace) == nil {
+      throw ValidationError("--from-keyspace takes 1 to 128 of A-Z a-z 0-9 . _ -")
+    }
+    if snapshot != nil, at != nil || keys.areGiven || web.headerFile != nil {
+      throw ValidationError(
+        "\(source) names a snapshot, which takes no flags of a repository; write ./\(source) for a path")
+    }
+    guard source != StandardStream.name else {
+      throw ValidationError("save the export in a file, and name that")
+    }
+  }
+
+  func run() async throws {
+    let options = try waiting.options(
+      message: message, deletesAnyway: deleteAnyway, batches: batches, bake: bake)
+    let connection = try await Connection.forVerb(server)
+    guard connection.repository == nil else {
+      throw ValidationError("the remote names repositories, and `restore` needs a server")
+    }
+    do {
+      try await SignalHandler.ending {
+        try await connection.client().closing { try await restore(on: $0, over: connection, options) }
+      }.get()
+    } catch {
+      throw connection.exit(after: error, in: target.keyspace)
+    }
+  }
+
+  private func restore(on client: StreamDiffClient, over connection: Connection, _ options: ReleaseOptions)
+    async throws
+  {
+    let observer = connection.observer(in: target.keyspace)
+    let restore = ChannelRestore(
+      from: try await channels(of: client, on: connection), to: target.keyspace, on: client,
+      observer: observer)
+    var incomplete: (any Error)?
+    for step in try await restore.steps(for: target.channel, approving: approved, options, isDryRun: dryRun) {
+      if dryRun, !connection.json { Output.print("channel \(step.target.channel):") }
+      let record = await ReleaseDriver(
+        .publish(via: nil), on: step.target, source: step.source, options: step.options, client: client,
+        observer: observer
+      ).run()
+      let output = ReleaseOutput(
+        goal: .publish(via: nil), target: step.target, source: step.source, connection: connection,
+        tunables: nil)
+      // A machine that fails on one channel must not keep the others from coming back.
+      do { try output.finish(record) } catch  where record.failure == nil && !Task.isCancelled {
+        incomplete = incomplete ?? error
+      }
+    }
+    if let incomplete { throw incomplete }
+  }
+
+  private func channels(of client: StreamDiffClient, on connection: Connection) async throws -> BackupChannels
+  {
+    guard let index = try await snapshot?.resolve(with: client) else {
+      return try await BackupLocation(text: source, version: at, keys: keys, headerFile: web.headerFile)
+        .channels(of: original).channels
+    }
+    let backup = try await client.download(original, ofSnapshot: LogIndex(index), observer: server.observer)
+    let command = connection.hint(["snapshot", "rollback", "\(index)"], in: original)
+    return try BackupChannels(
+      of: original, in: backup, named: "snapshot \(index)",
+      alternative: "`\(command)` restores its newest content")
+  }
+}
