@@ -47,7 +47,6 @@ def recorded(tmp_path):
 
 def test_the_backup_page(group, tmp_path, monkeypatch):
     page = (ROOT / "Sources/Documentation/BackUpAndRestore.md").read_text()
-    page = page.replace("keyspace site", "keyspace users")
     for port in ("7401", "7402", "7403"):
         page = page.replace(f":{port}", f":{free_port()}")
     servers = []
@@ -84,7 +83,7 @@ def test_the_backup_page(group, tmp_path, monkeypatch):
         eventually("put", "k", "v", server=servers[1])
         monkeypatch.setenv("STREAMDIFF_SERVER", servers[1].address)
         run("delete", "user/7", "--keyspace", "users")
-        follow("Restore one keyspace")
+        follow("Restore keys")
         run("verify", "users", "--keyspace", "users")
 
 
