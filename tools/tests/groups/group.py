@@ -69,7 +69,9 @@ def survives(group, work):
         lost = [number for number in writer.acknowledged if f"w{number:05}" not in found]
         require_data(not lost, f"node {replica.number} lacks acknowledged writes {lost[:5]}")
     spaces = group.agreed()
-    require_data(any(space["name"] == "set" and space["entries"] == 20_000 for space in spaces), f"after the push: {spaces}")
+    require_data(
+        any(space["name"] == "set" and space["entries"] == 20_000 for space in spaces), f"after the push: {spaces}"
+    )
     done = run("verify", source, "--keyspace", "set", server=group, codes=None)
     require(done.returncode == 0, f"verify: {done.stderr}")
     return writer
@@ -91,7 +93,10 @@ def strangers(group, work):
     with alone:
         run("put", "own", "3", server=alone)
         alone.stop()
-    refused(Server(work / "alone", "--node-id", "1", "--peers", group.peers, "--election", "2s"), "always been a group of one")
+    refused(
+        Server(work / "alone", "--node-id", "1", "--peers", group.peers, "--election", "2s"),
+        "always been a group of one",
+    )
     listed = Server(work / "unlisted", "--node-id", "9", "--peers", group.peers, "--election", "2s")
     refused(listed, "does not name this replica, node 9", code=64)
     wrong = group.replicas[0]
@@ -147,7 +152,8 @@ def full(group):
         replica.arguments = replica.arguments[:-2]
         group.rejoin(replica)
     group.leader()
-    run("put", "room", "1", server=group)
+    # The leader learns of the free space from the members' next answers.
+    eventually("put", "room", "1", server=group)
 
 
 def law():
@@ -160,7 +166,9 @@ def law():
             full(group)
             status = run_json("status", server=group.leader())
             require([member["node_id"] for member in status["members"]] == [1, 2, 3], f"members: {status['members']}")
-    return f"{len(writer.acknowledged)} puts beside three kills of the leader; the longest gap was {writer.longest:.2f} s"
+    return (
+        f"{len(writer.acknowledged)} puts beside three kills of the leader; the longest gap was {writer.longest:.2f} s"
+    )
 
 
 if __name__ == "__main__":

@@ -67,7 +67,7 @@ def failover_and_failback(work):
         recorded_tree = (work / "dest/current").readlink()
         assert deployed(work, target) == release(1) and (work / "dest/current").readlink() == recorded_tree
         publish(work, target, 4)
-        assert "written after it was detached" in run(*mirror(source, target), codes=(5,)).stderr
+        assert "has moved channel stable" in run(*mirror(source, target), codes=(5,)).stderr
         assert deployed(work, target) == release(4)
 
         assert run_json(*mirror(target, source))["moved"]

@@ -33,7 +33,7 @@ def test_each_command_has_the_flags_of_its_full_help():
         text = sections["-".join(path)]
         text += "".join(sections[anchor] for anchor in re.findall(r"\(#([\w-]+-options)\)", text))
         listed = " ".join(re.findall(r"(?m)^\| (`-.*?) \| ", text))
-        helped = " ".join(re.findall(r"(?m)^  (?:-\w, )?(--\S+)", run(*path, "--help-hidden").stdout))
+        helped = " ".join(re.findall(r"(?m)^  (?:-\w, )?(--\S+(?: --\S+)?)", run(*path, "--help-hidden").stdout))
         # `pull` knows --trace only in order to refuse it with advice.
         omitted = {"--help", "--version"} | ({"--trace"} if path == ("pull",) else set())
         assert flags_in(listed) == flags_in(helped) - omitted, path

@@ -6,7 +6,7 @@ package struct ChannelStamp: Hashable, Sendable {
   static let unknown: ChannelStamp = ChannelStamp(version: 0, move: .zero)
 
   private let version: UInt64
-  private let move: LogIndex
+  let move: LogIndex
 
   /// - Parameter move: the index of the channel's last move; zero if none is recorded.
   package init(version: UInt64, move: LogIndex) {
@@ -62,20 +62,25 @@ package struct ChannelReceipt: Hashable, Sendable {
 
 /// What the source of a mirror says about its channel: the present stamp, and what it has received itself.
 ///
-///     is complete u8 | `ChannelReceipt`
+///     is complete u8 | `ChannelReceipt` | [mirrored root 32]
 package struct ChannelProvenance: Hashable, Sendable {
   let receipt: ChannelReceipt
   /// `false` if an earlier release has detached the source, which may then have received the channel without a record.
   let isComplete: Bool
+  /// Stands in for the stamp that a mirror of an earlier release has not left.
+  let mirroredRoot: Digest?
 
+  /// - Parameter mirroredRoot: the content to which a mirror has last moved the channel, if the keyspace retains it.
   package init(
-    of channel: VersionTag, at stamp: ChannelStamp, _ stored: ChannelReceipts?, _ history: MirrorHistory?
+    of channel: VersionTag, at stamp: ChannelStamp, mirroredRoot: Digest? = nil, _ stored: ChannelReceipts?,
+    _ history: MirrorHistory?
   ) {
     receipt = ChannelReceipt(stamp, copies: stored?[channel]?.copies ?? [])
     isComplete = ChannelReceipts.lists(stored, allChannelsAt: history)
+    self.mirroredRoot = receipt.copies.first?.stamp ?? .unknown == .unknown ? mirroredRoot : nil
   }
 
-  package func encode() -> [UInt8] { [isComplete ? 1 : 0] + receipt.encode() }
+  package func encode() -> [UInt8] { [isComplete ? 1 : 0] + receipt.encode() + (mirroredRoot?.bytes ?? []) }
 
   /// - Returns: `nil` unless `encode` produces exactly these bytes.
   package init?(decoding bytes: [UInt8]) {
@@ -83,6 +88,7 @@ package struct ChannelProvenance: Hashable, Sendable {
     guard let flag = reader.u8(), let receipt = ChannelReceipt(reading: &reader) else { return nil }
     self.receipt = receipt
     isComplete = flag == 1
+    mirroredRoot = reader.digest()
     guard encode() == bytes else { return nil }
   }
 }

@@ -22,7 +22,12 @@ package struct MirrorTargetChannel: Sendable {
 
   /// Whether the source's channel has the same content, or descends from this channel's last move.
   func isKnown(to origin: MirrorOrigin, of target: MirrorIdentity) -> Bool {
-    root == origin.root || Self.copies(in: origin, of: target).contains { $0.stamp == stamp }
+    guard let stamp else { return false }
+    if root == origin.root || Self.copies(in: origin, of: target).contains(where: { $0.stamp == stamp }) {
+      return true
+    }
+    return origin.provenance?.mirroredRoot == root
+      && origin.handovers.contains { target.matches($0.group) && stamp.move <= $0.index }
   }
 
   /// What the target's own clients have done to the channel since a mirror delivered it; `nil` if nothing.

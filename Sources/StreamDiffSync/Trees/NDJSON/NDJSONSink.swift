@@ -161,7 +161,18 @@ public final class NDJSONSink: SyncSink {
     }
     state.undone = Int(state.operations) - changes
     guard rules.keepsOthers else { return }
-    state.complete = try SortedEntries(merging: [original.asRun, state.reported.asRun], in: bounds.directory)
+    // A merge needs sequence numbers to prefer the source's entries.
+    var sorter = RunSorter(bounds)
+    try state.reported.visitAll { entry throws(FileError) in
+      sorter.add(sequence: 1) { arena throws(Never) -> (keyBytes: Int, valueBytes: Int?)? in
+        arena.append(contentsOf: entry.key)
+        if let value = entry.value { arena.append(contentsOf: value) }
+        return (entry.key.count, entry.value?.count)
+      }
+      if sorter.isFull { try sorter.spill() }
+    }
+    try sorter.spill()
+    state.complete = try SortedEntries(merging: [original.asRun] + sorter.runs, in: bounds.directory)
   }
 
   /// The content with the operations of earlier sessions, those that broke off included.

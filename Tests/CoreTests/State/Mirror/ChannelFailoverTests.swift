@@ -216,6 +216,23 @@ import Testing
     #expect(loss(at: west, from: east)?.contains("may have removed channel stable") == true)
   }
 
+  @Test("a standby that an earlier release has detached shows what it received by its moves") func upgraded()
+  {
+    var (east, west) = Self.mirroredPair()
+    west.detach()
+    let hotfix = west.publish(Self.content(1))
+    west.move(.stable, to: hotfix)
+    var origin = west.origin(of: .stable)
+    let stamp = ChannelStamp(version: 2, move: west.index)
+    origin.provenance = ChannelProvenance(
+      of: .stable, at: stamp, mirroredRoot: Self.content(0), nil, west.history)
+    #expect(east.state(for: .stable).loss(copying: origin) == nil)
+    for version in [east.publish(Self.content(2)), east.versions[0]] {
+      east.move(.stable, to: version)
+      #expect(east.state(for: .stable).loss(copying: origin) != nil)
+    }
+  }
+
   @Test("a failback through a third site knows the first site's move") func thirdSite() {
     var (east, west) = Self.mirroredPair()
     var north = Site(3)
