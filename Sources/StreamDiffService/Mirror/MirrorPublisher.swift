@@ -70,6 +70,10 @@ struct MirrorPublisher: Sendable {
       let view = try replica.view()
       return (try view.versions(of: keyspace) ?? [], try view.targetChannel(channel, of: keyspace)?.stamp)
     }
+    if let earlier = origin.missedRollback(among: retained) {
+      _ = try await move(channel, from: retained.version(.tag(channel))?.number, to: earlier, at: position)
+      return try await move(channel, to: origin, at: position)
+    }
     guard let version = origin.channelVersion(among: retained) else { return nil }
     try await attachment.willReceive(origin)
     // This comes first, because it fails if the keyspace was detached or taken over.
@@ -79,6 +83,20 @@ struct MirrorPublisher: Sendable {
       try await attachment.didReceive(origin, at: stamp)
       return (version, false)
     }
+    if let moved = try await move(channel, from: current, to: version, at: position) {
+      try await attachment.didReceive(origin, at: ChannelStamp(version: moved.to.rawValue, move: moved.index))
+    }
+    return (version, true)
+  }
+
+  /// - Returns: the recorded move, unless a client has removed the channel at once.
+  private func move(
+    _ channel: VersionTag, from current: VersionNumber?, to version: VersionRecord,
+    at position: MirrorPosition
+  )
+    async throws -> TagMove?
+  {
+    let (replica, keyspace) = (writer.replica, writer.keyspace)
     let condition: TagChange.Condition = current.map { .version($0) } ?? .absent
     // A second move with the same session would count as a retry.
     let note = try makeNote(at: position, session: .random())
@@ -93,17 +111,13 @@ struct MirrorPublisher: Sendable {
       default: throw failure
       }
     }
-    let moved = try await Task { [pool = attachment.host.pool] in
+    attachment.host.logger.notice(
+      "the mirror moved channel \(channel) of keyspace \(keyspace) to \(version.number)")
+    return try await Task { [pool = attachment.host.pool] in
       try await pool.run {
         try replica.view().moves(of: channel, in: keyspace).last { $0.note.session == note.session }
       }
     }.value
-    if let moved {
-      try await attachment.didReceive(origin, at: ChannelStamp(version: moved.to.rawValue, move: moved.index))
-    }
-    attachment.host.logger.notice(
-      "the mirror moved channel \(channel) of keyspace \(keyspace) to \(version.number)")
-    return (version, true)
   }
 
   private func makeNote(at position: MirrorPosition, session: SessionID) throws -> VersionNote {

@@ -50,12 +50,9 @@ struct MirroredChannel: Sendable {
           "channel \(tag) names \(version.number), which holds an unfinished push: publish a complete version"
         )
       }
-      let mirrored = history.moves.last(where: \.note.isByMirror).flatMap {
-        history.records.version(.number($0.to))
-      }
       let provenance = ChannelProvenance(
         of: tag, at: ChannelStamp(version: version.number.rawValue, move: history.moves.last?.index ?? .zero),
-        mirroredRoot: mirrored?.root,
+        in: history.log(),
         view.controls.channelReceipts(of: history.keyspace), view.controls.mirrorHistory(of: history.keyspace)
       )
       return Reading(

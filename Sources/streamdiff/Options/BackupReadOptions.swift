@@ -13,20 +13,24 @@ struct BackupLocation: Sendable {
 
   private var isExport: Bool { text == StandardStream.name || PathText.isFile(text) }
 
+  /// - Parameter push: the command that restores a keyspace without channels from an export; `nil` for a read.
   /// - Returns: also the local files that reading the backup needs.
-  func channels(of keyspace: KeyspaceName) async throws -> (channels: BackupChannels, inputs: [PullInput]) {
+  func channels(of keyspace: KeyspaceName, orElse push: String? = nil) async throws -> (
+    channels: BackupChannels, inputs: [PullInput]
+  ) {
     let shown = text == StandardStream.name ? "standard input" : PathText.display(text)
     guard !isExport else {
       guard version == nil, !keys.areGiven, headerFile == nil else {
         throw ClientFailure(
           .refused,
-          "\(shown) is an export, which holds one backup and needs no keys: omit the flags of a repository")
+          "\(shown) is an export, which holds one backup and needs no keys: give --at only a channel, and omit the flags of a repository"
+        )
       }
       let export = try await FileThreads.run { [text] () throws in try ExportReader(argument: text) }
-      let push = shellCommandLine(["streamdiff", "push", text, "--keyspace", "\(keyspace)"])
+      let alternative = push.map { "`\($0)` restores its newest content" } ?? "--backup reads only channels"
       return (
         try BackupChannels(
-          of: keyspace, in: export, named: shown, alternative: "`\(push)` restores its newest content"),
+          of: keyspace, in: export, named: shown, alternative: alternative),
         [PullInput("the export", text)].compactMap(\.self)
       )
     }
@@ -41,8 +45,12 @@ struct BackupLocation: Sendable {
       throw ClientFailure(
         .verification, "the channels of \(keyspace) in \(name) cannot be read, because \(symptom)")
     }
+    let pull = [
+      "streamdiff", "pull", "DEST", "--repo", text, "--at", "v\(source.version.version)", "--keyspace",
+      "\(keyspace)",
+    ]
     let alternative =
-      "`streamdiff pull --repo` fetches its newest content, or with --at a tag of the repository"
+      "`\(shellCommandLine(pull))`\(keys.areGiven ? " with the keys" : "") fetches its newest content"
     return (
       try BackupChannels(of: keyspace, in: source, named: name, alternative: alternative), repository.inputs
     )

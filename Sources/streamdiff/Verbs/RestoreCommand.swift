@@ -69,6 +69,11 @@ struct RestoreCommand: AsyncParsableCommand {
       throw ValidationError(
         "\(source) names a snapshot, which takes no flags of a repository; write ./\(source) for a path")
     }
+    if snapshot == nil,
+      source.split(separator: ":").first.flatMap({ SnapshotSelector(argument: String($0)) }) != nil
+    {
+      throw ValidationError("the channel belongs to NAME, as in `restore @latest site:canary`")
+    }
     guard source != StandardStream.name else {
       throw ValidationError("save the export in a file, and name that")
     }
@@ -117,14 +122,22 @@ struct RestoreCommand: AsyncParsableCommand {
 
   private func channels(of client: StreamDiffClient, on connection: Connection) async throws -> BackupChannels
   {
+    func push(_ file: String) -> String {
+      connection.hint(
+        ["push", file] + (fromKeyspace.map { ["--from-keyspace", $0] } ?? []), in: target.keyspace)
+    }
     guard let index = try await snapshot?.resolve(with: client) else {
-      return try await BackupLocation(text: source, version: at, keys: keys, headerFile: web.headerFile)
-        .channels(of: original).channels
+      let location = BackupLocation(text: source, version: at, keys: keys, headerFile: web.headerFile)
+      return try await location.channels(of: original, orElse: push(source)).channels
     }
     let backup = try await client.download(original, ofSnapshot: LogIndex(index), observer: server.observer)
-    let command = connection.hint(["snapshot", "rollback", "\(index)"], in: original)
+    // `snapshot rollback` overwrites the keyspace of the same name.
+    let commands =
+      original == target.keyspace
+      ? "`\(connection.hint(["snapshot", "rollback", "\(index)"], in: original))`"
+      : "after `snapshot export FILE --at \(index)`, `\(push("FILE"))`"
     return try BackupChannels(
       of: original, in: backup, named: "snapshot \(index)",
-      alternative: "`\(command)` restores its newest content")
+      alternative: "\(commands) restores its newest content")
   }
 }

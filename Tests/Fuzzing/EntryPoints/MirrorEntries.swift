@@ -54,7 +54,7 @@ extension EntryPoints {
     named.channel = .stable
     receipts.receive(named, at: stamp, in: origin.identity)
     _ = receiptPage.store(receipts, for: 1, existing: [])
-    let provenance = ChannelProvenance(of: .stable, at: stamp, receipts, nil)
+    let provenance = ChannelProvenance(of: .stable, at: stamp, in: VersionLog(), receipts, nil)
     return [page.encode(), origin.past?.encode() ?? [], receiptPage.encode(), provenance.encode()]
   }
 }

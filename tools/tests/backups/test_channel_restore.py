@@ -2,6 +2,7 @@
 
 import json
 import random
+import shlex
 import shutil
 
 import pytest
@@ -163,7 +164,11 @@ def test_a_backup_without_channels_or_with_damage_changes_nothing(server, tmp_pa
     run("put", "key", "value", "--keyspace=users", server=server)
     backup = after_a_rollback(server, tmp_path, "export")
     run("drop", "app", "--yes", server=server)
-    assert "streamdiff push" in run("restore", backup, "users", server=server, codes=(5,)).stderr
+    run("put", "key", "live", "--keyspace=users", server=server)
+    advice = run("restore", backup, "copy", "--from-keyspace=users", server=server, codes=(5,)).stderr.split("`")[1]
+    run(*shlex.split(advice)[1:], server=server)
+    values = [run("get", "key", "--keyspace", name, server=server).stdout for name in ("users", "copy")]
+    assert values == ["live", "value"]
     assert "app, users" in run("restore", backup, "ap", server=server, codes=(1,)).stderr
     run("restore", tmp_path / "missing", "app", server=server, codes=(1,))
     damaged = bytearray(backup.read_bytes())

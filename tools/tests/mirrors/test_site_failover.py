@@ -70,8 +70,21 @@ def test_no_mirror_undoes_a_withdrawal(server, west, tmp_path, side, move):
     target.stop()
     target.start()
     assert f"has {'removed' if move == 'removal' else 'moved'} channel stable" in mirror(source, target, code=5)
-    assert "snapshot" in mirror(source, target, "app", "--accept-loss")
+    assert ":stable --keyspace app`" in mirror(source, target, "app", "--accept-loss")
     assert page(target) == "bad"
+
+
+def test_a_rollback_between_two_rounds_reaches_the_target(server, west, tmp_path):
+    for text in ("good", "bad"):
+        publish(server, tmp_path, text)
+        mirror(server, west)
+    run("rollback", "app", server=server)
+    publish(server, tmp_path, "hotfix")
+    mirror(server, west)
+    assert page(west) == "hotfix"
+    detach(west)
+    run("rollback", "app", server=west)
+    assert page(west) == "good"
 
 
 def test_a_canary_at_the_first_site_does_not_hinder_the_failback(server, west, tmp_path):

@@ -14,9 +14,9 @@ package struct ChannelStamp: Hashable, Sendable {
     self.move = move
   }
 
-  fileprivate func encode() -> [UInt8] { [version, move.rawValue].flatMap { [UInt8](littleEndian: $0) } }
+  func encode() -> [UInt8] { [version, move.rawValue].flatMap { [UInt8](littleEndian: $0) } }
 
-  fileprivate init?(reading reader: inout LittleEndianReader) {
+  init?(reading reader: inout LittleEndianReader) {
     guard let version = reader.u64(), let move = reader.u64() else { return nil }
     self.init(version: version, move: LogIndex(move))
   }
@@ -24,11 +24,13 @@ package struct ChannelStamp: Hashable, Sendable {
 
 /// A channel's stamp, and the stamps at which other groups had that channel when a mirror last copied it.
 ///
-///     stamp | count u8 | for each copy: group 16, stamp
+///     stamp | count u8 | for each copy: group 16, stamp, is own u8
 package struct ChannelReceipt: Hashable, Sendable {
   struct Copy: Hashable, Sendable {
     let group: GroupID
     let stamp: ChannelStamp
+    /// Whether that group has made the move itself, and has not only passed it on.
+    var isOwn: Bool = false
   }
 
   /// The most groups through which a channel is traced.
@@ -38,58 +40,28 @@ package struct ChannelReceipt: Hashable, Sendable {
   /// The nearest group first.
   let copies: [Copy]
 
-  fileprivate init(_ stamp: ChannelStamp, copies: [Copy]) {
+  init(_ stamp: ChannelStamp, copies: [Copy]) {
     self.stamp = stamp
     self.copies = Array(copies.prefix(Self.maximumCopies))
   }
 
-  fileprivate func encode() -> [UInt8] {
-    stamp.encode() + [UInt8(copies.count)] + copies.flatMap { $0.group.bytes + $0.stamp.encode() }
+  func encode() -> [UInt8] {
+    stamp.encode() + [UInt8(copies.count)]
+      + copies.flatMap { $0.group.bytes + $0.stamp.encode() + [$0.isOwn ? 1 : 0] }
   }
 
-  fileprivate init?(reading reader: inout LittleEndianReader) {
+  init?(reading reader: inout LittleEndianReader) {
     guard let stamp = ChannelStamp(reading: &reader), let count = reader.u8() else { return nil }
     var copies: [Copy] = []
     for _ in 0..<count {
-      guard let group = reader.id(GroupID.self), let stamp = ChannelStamp(reading: &reader) else {
+      guard let group = reader.id(GroupID.self), let stamp = ChannelStamp(reading: &reader),
+        let own = reader.u8()
+      else {
         return nil
       }
-      copies.append(Copy(group: group, stamp: stamp))
+      copies.append(Copy(group: group, stamp: stamp, isOwn: own == 1))
     }
     self.init(stamp, copies: copies)
-  }
-}
-
-/// What the source of a mirror says about its channel: the present stamp, and what it has received itself.
-///
-///     is complete u8 | `ChannelReceipt` | [mirrored root 32]
-package struct ChannelProvenance: Hashable, Sendable {
-  let receipt: ChannelReceipt
-  /// `false` if an earlier release has detached the source, which may then have received the channel without a record.
-  let isComplete: Bool
-  /// Stands in for the stamp that a mirror of an earlier release has not left.
-  let mirroredRoot: Digest?
-
-  /// - Parameter mirroredRoot: the content to which a mirror has last moved the channel, if the keyspace retains it.
-  package init(
-    of channel: VersionTag, at stamp: ChannelStamp, mirroredRoot: Digest? = nil, _ stored: ChannelReceipts?,
-    _ history: MirrorHistory?
-  ) {
-    receipt = ChannelReceipt(stamp, copies: stored?[channel]?.copies ?? [])
-    isComplete = ChannelReceipts.lists(stored, allChannelsAt: history)
-    self.mirroredRoot = receipt.copies.first?.stamp ?? .unknown == .unknown ? mirroredRoot : nil
-  }
-
-  package func encode() -> [UInt8] { [isComplete ? 1 : 0] + receipt.encode() + (mirroredRoot?.bytes ?? []) }
-
-  /// - Returns: `nil` unless `encode` produces exactly these bytes.
-  package init?(decoding bytes: [UInt8]) {
-    var reader = LittleEndianReader(bytes)
-    guard let flag = reader.u8(), let receipt = ChannelReceipt(reading: &reader) else { return nil }
-    self.receipt = receipt
-    isComplete = flag == 1
-    mirroredRoot = reader.digest()
-    guard encode() == bytes else { return nil }
   }
 }
 
@@ -124,7 +96,9 @@ package struct ChannelReceipts: Hashable, Sendable {
   package mutating func receive(_ origin: MirrorOrigin, at stamp: ChannelStamp, in target: MirrorIdentity) {
     guard let channel = origin.channel else { return }
     let theirs = origin.provenance?.receipt
-    let direct = ChannelReceipt.Copy(group: origin.identity.group, stamp: theirs?.stamp ?? .unknown)
+    let direct = ChannelReceipt.Copy(
+      group: origin.identity.group, stamp: theirs?.stamp ?? .unknown, isOwn: origin.provenance?.isOwn ?? false
+    )
     let indirect = theirs?.copies.filter { !target.matches($0.group) } ?? []
     if receipts[channel] == nil, receipts.count >= Self.capacity {
       let names = receipts.keys.sorted()

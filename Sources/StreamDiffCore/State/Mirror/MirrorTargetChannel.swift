@@ -49,6 +49,16 @@ package struct MirrorTargetChannel: Sendable {
     return isCertain ? nil : "may have removed channel \(name)"
   }
 
+  /// Whether the channel came from the source through a third group, which has moved it since without the source's knowledge.
+  func hasMove(ofGroupAfter origin: MirrorOrigin) -> Bool {
+    let copies = receipts?[name]?.copies ?? []
+    guard let mover = copies.first(where: \.isOwn), !origin.identity.matches(mover.group),
+      copies.contains(where: { origin.identity.matches($0.group) })
+    else { return false }
+    let known = origin.provenance?.receipt.copies ?? []
+    return !known.contains { $0.group == mover.group && $0.stamp.move >= mover.stamp.move }
+  }
+
   /// Whether the source has received this channel from the target, which no longer has it.
   func wasRemoved(afterCopyTo origin: MirrorOrigin, of target: MirrorIdentity) -> Bool {
     stamp == nil && !Self.copies(in: origin, of: target).isEmpty

@@ -57,6 +57,9 @@ package struct MirrorTargetState: Sendable {
     if let channel, channel.wasRemoved(afterCopyTo: origin, of: identity) {
       return Self.loss(of: "has removed channel \(channel.name)")
     }
+    if let channel, channel.hasMove(ofGroupAfter: origin) {
+      return Self.loss(of: "has a move of channel \(channel.name) from a third group")
+    }
     if origin.isSource(of: history) {
       guard origin.keyspaceID == history.keyspaceID else { return MirrorOrigin.recreation }
       return origin.rollback(since: history)

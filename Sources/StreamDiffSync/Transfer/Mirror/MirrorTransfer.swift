@@ -254,8 +254,9 @@ private struct MirrorTransfer {
     guard attached.snapshot > .zero else { return }
     snapshot = snapshot ?? attached.snapshot
     let index = attached.snapshot.rawValue
+    let place = "--at \(index)\(start.channel.map { ":\($0)" } ?? "") --keyspace \(start.keyspace)"
     options.onWarning(
-      "snapshot \(index) of the target was taken before overwriting it, and `pull --at \(index)` reads it: "
+      "snapshot \(index) of the target was taken before overwriting it, and `pull \(place)` reads it there: "
         + printable(attached.loss.utf8))
   }
 }

@@ -66,9 +66,8 @@ final class ExportSource: BackupContent, DeltaBase {
     blocks = reader.blocks[keyspace.name] ?? []
     let expiring = try keyspace.deadlineKeyspace.map { try ExportSource(reader, $0, exclusions, meter) }
     deadlines = expiring?.tree.count == 0 ? nil : expiring
-    let command = shellCommandLine(["streamdiff", "restore", reader.path, keyspace.name.description])
     let mismatch = ChannelMismatch(of: keyspace.name, reader.histories[keyspace.name])?.warning(
-      about: "the export", remedy: "`\(command)` brings the channels back, and --backup reads them")
+      about: "the export", remedy: "`restore` brings the channels back, and --backup reads them")
     warnings =
       reader.gaps.affectingRestore(withVersions: false).warnings(about: "the export", in: keyspace.name)
       + [mismatch].compactMap(\.self)

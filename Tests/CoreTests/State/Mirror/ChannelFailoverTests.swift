@@ -72,6 +72,13 @@ import Testing
       MirrorTargetChannel(name, naming: named[name], after: moves[name], receipts)
     }
 
+    func log(of name: VersionTag) -> VersionLog {
+      var log = VersionLog()
+      log.versions = versions.reversed().map { VersionLog.Version(number: $0.number.rawValue, root: $0.root) }
+      log.moves = moves[name].map { [VersionLog.Move($0)] } ?? []
+      return log
+    }
+
     func origin(of name: VersionTag?) -> MirrorOrigin {
       var origin = MirrorOrigin(identity, keyspaceID: 1, kind: .directory, index: index)
       origin.upstream = record.map { [$0.source] } ?? []
@@ -82,7 +89,7 @@ import Testing
       origin.root = name.flatMap { named[$0]?.root } ?? root
       if let name, let stamp = channel(name).stamp {
         origin.provenance = ChannelProvenance(
-          decoding: ChannelProvenance(of: name, at: stamp, receipts, history).encode())
+          decoding: ChannelProvenance(of: name, at: stamp, in: log(of: name), receipts, history).encode())
       }
       return origin
     }
@@ -219,13 +226,16 @@ import Testing
   @Test("a standby that an earlier release has detached shows what it received by its moves") func upgraded()
   {
     var (east, west) = Self.mirroredPair()
+    let mirrored = west.log(of: .stable).moves
     west.detach()
     let hotfix = west.publish(Self.content(1))
     west.move(.stable, to: hotfix)
+    var log = west.log(of: .stable)
+    log.moves += mirrored
     var origin = west.origin(of: .stable)
     let stamp = ChannelStamp(version: 2, move: west.index)
     origin.provenance = ChannelProvenance(
-      of: .stable, at: stamp, mirroredRoot: Self.content(0), nil, west.history)
+      of: .stable, at: stamp, in: log, nil, west.history)
     #expect(east.state(for: .stable).loss(copying: origin) == nil)
     for version in [east.publish(Self.content(2)), east.versions[0]] {
       east.move(.stable, to: version)
@@ -241,10 +251,22 @@ import Testing
     west.move(.stable, to: hotfix)
     north.receive(from: &west, .stable)
     north.detach()
+    #expect(
+      north.state(for: .stable).loss(copying: east.origin(of: .stable))?.contains("third group") == true)
     #expect(east.state(for: .stable).loss(copying: north.origin(of: .stable)) == nil)
     let release = east.publish(Self.content(2))
     east.move(.stable, to: release)
     #expect(east.state(for: .stable).loss(copying: north.origin(of: .stable))?.contains("has moved") == true)
+  }
+
+  @Test("the end of a chain may mirror the first site directly") func shortcut() {
+    var (east, west) = Self.mirroredPair()
+    var north = Site(3)
+    north.receive(from: &west, .stable)
+    north.detach()
+    let release = east.publish(Self.content(1))
+    east.move(.stable, to: release)
+    #expect(north.state(for: .stable).loss(copying: east.origin(of: .stable)) == nil)
   }
 
   @Test("the receipts of release 0.9.0 stay readable") func fixture() {
@@ -252,7 +274,7 @@ import Testing
     west.detach()
     let stamps: [UInt8] = [1, 5].flatMap { [UInt8](littleEndian: UInt64($0)) }
     var stored: [UInt8] = [1, 6, 0, 0, 0, 0, 0, 0, 0, 6, 0] + Array("stable".utf8) + [0] + stamps + [1]
-    stored += GroupID(high: 0, low: 1).bytes + [1, 4].flatMap { [UInt8](littleEndian: UInt64($0)) }
+    stored += GroupID(high: 0, low: 1).bytes + [1, 4].flatMap { [UInt8](littleEndian: UInt64($0)) } + [1]
     #expect(west.receipts != nil && ChannelReceipts(decoding: stored) == west.receipts)
     #expect(
       MirrorPage<ChannelReceipts>.key(of: 65)
