@@ -4,7 +4,7 @@
 ///
 /// Flag 1 is `isComplete`, and flag 2 `isOwn`.
 package struct ChannelProvenance: Hashable, Sendable {
-  private struct Rollback: Hashable, Sendable {
+  struct Rollback: Hashable, Sendable {
     let withdrawn: Digest
     let destination: Digest
   }
@@ -19,10 +19,9 @@ package struct ChannelProvenance: Hashable, Sendable {
   /// One for each retained version that the channel has withdrawn.
   private let rollbacks: [Rollback]
 
-  /// - Parameter log: the source's versions, with the moves of this channel.
-  package init(
+  init(
     of channel: VersionTag, at stamp: ChannelStamp, in log: VersionLog, _ stored: ChannelReceipts?,
-    _ history: MirrorHistory?
+    _ history: MirrorHistory?, rollbacks: [Rollback]
   ) {
     func root(_ number: UInt64?) -> Digest? { log.versions.first { $0.number == number }?.root }
     receipt = ChannelReceipt(stamp, copies: stored?[channel]?.copies ?? [])
@@ -31,14 +30,7 @@ package struct ChannelProvenance: Hashable, Sendable {
     isOwn = mirrored != 0 && stored?[channel]?.stamp != stamp
     mirroredRoot =
       receipt.copies.first?.stamp ?? .unknown == .unknown ? root(mirrored.map { log.moves[$0].to }) : nil
-    let position = ChannelPosition(of: channel, in: log)
-    let candidates = log.moves.contains(where: \.withdraws) ? log.versions : []
-    rollbacks = candidates.compactMap { version in
-      let numbers = log.versions.filter { $0.root == version.root }.map(\.number)
-      return root(position.withdrawal(ofAny: numbers)?.to).map {
-        Rollback(withdrawn: version.root, destination: $0)
-      }
-    }
+    self.rollbacks = rollbacks
   }
 
   /// Where the source's channel went when it withdrew this content; `nil` if it has not.
