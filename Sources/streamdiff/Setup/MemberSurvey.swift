@@ -44,7 +44,8 @@ struct MemberSurvey {
         let (node, listed) = try await client.opened(awaitingAcceptance: true).closing {
           try await Self.membership($0)
         }
-        if listed.isEmpty, asked.count > 1 {
+        let isOwnData = server == setup?.localAddress && setup?.hasData == true && named == nil
+        if listed.isEmpty, asked.count > 1, !isOwnData {
           throw ClientFailure(.unreachable, "\(server) waits to be added to a group")
         }
         list(
@@ -54,14 +55,16 @@ struct MemberSurvey {
         failure = failure ?? ClientFailure(error)
       }
     }
+    // The token must not depend on the one server that is known to be down.
+    if members.isEmpty, named == nil, let setup { publicAddresses += setup.otherMembers.map(\.description) }
     // A server that has never run belongs to no group, and reads its roles when it starts.
     if !members.isEmpty || setup?.isUnused == true { failure = nil }
   }
 
-  /// The servers to ask first.
+  /// The servers to ask, in this order, until one answers.
   static func contacts(of setup: ServerSetup?, named: [ServerAddress]?) -> [ServerAddress] {
     guard let setup else { return named ?? [] }
-    let others = named ?? (setup.hasData ? [] : setup.otherMembers)
+    let others = named ?? setup.otherMembers
     return [setup.localAddress] + others.filter { $0 != setup.localAddress }
   }
 
@@ -84,6 +87,9 @@ struct MemberSurvey {
     addsAddresses: Bool
   ) {
     guard listed.contains(where: { $0.nodeID != node }) else {
+      if addsAddresses, !isLocal, !publicAddresses.contains("\(server)") {
+        publicAddresses.append("\(server)")
+      }
       return members = [(NodeID(node), "the server (\(server))", server)]
     }
     for member in listed {

@@ -91,6 +91,18 @@ def test_an_untouched_machine_outlives_growth_a_loss_a_renewal_and_a_restore(run
     assert not admits(first, leaked)
 
 
+def test_the_first_host_revokes_and_issues_tokens_while_its_server_is_down(running, first, tmp_path):
+    second, third = joined(running, first, "second"), joined(running, first, "third")
+    leaked = first.invite("site", "--publish", "--name=leaked")
+    first.kill()
+    said = command("invite", "--revoke=leaked", "--setup", first.setup, code=2).stderr
+    assert "all members that answer obey it" in said and "not replicated" not in said
+    assert not admits(second, leaked) and not admits(third, leaked)
+    issued = json.loads(command("invite", "site", "--publish", "--json", "--setup", first.setup, code=2).stdout)
+    (tmp_path / "ci.token").write_text(issued["token"])
+    command("publish", write_tree(tmp_path / "site", {"page": b"one"}), "site", "--token-file", tmp_path / "ci.token")
+
+
 def test_forged_replayed_and_deleted_records_grant_nothing(running, first, tmp_path):
     second = joined(running, first, "second")
     kept, stolen = first.invite("site"), first.invite("site", "--name=stolen")
