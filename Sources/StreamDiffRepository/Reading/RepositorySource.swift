@@ -149,6 +149,16 @@ package final class RepositorySource: VersionSource {
     return VersionReader(pull.open(choice, reusing: nil, since: repository.store.meter.counts))
   }
 
+  /// Machines send no reports here, so the tag's previous version counts as good, and no majority is known.
+  package func fallback(from content: MachineReport.Content, for process: UInt64?, needsMajority: Bool)
+    async throws -> MachineReport.Content?
+  {
+    guard !needsMajority, let tag, let named = try await readHead().head.tag(named: tag),
+      named.version == content.version, let previous = named.previous, previous < named.version
+    else { return nil }
+    return try await reader(of: .init(version: previous, root: nil))?.content
+  }
+
   /// Adds the repository's figures to the result of the latest round.
   package func complete(_ pulled: PullResult, warn: (String) -> Void) -> RepositoryPull.Result {
     guard let (stored, counts) = state.withLock(\.opened) else {

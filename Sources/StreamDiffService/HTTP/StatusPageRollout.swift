@@ -50,7 +50,7 @@ extension StatusPage {
     // Each tag, and each channel that machines ask for. The name is null for the newest version.
     function channelsOf(keyspace, fleet) {
       const history = fleet.histories?.find(each => each.keyspace === keyspace);
-      const allGroups = fleet.rollouts.find(each => each.keyspace === keyspace)?.groups ?? [];
+      const rollout = fleet.rollouts.find(each => each.keyspace === keyspace), allGroups = rollout?.groups ?? [];
       const names = new Set([...history?.channels.map(each => each.name) ?? [], ...allGroups.map(each => each.channel)]);
       if (!names.size && history?.versions.length) names.add(null);
       return [...names].map(name => {
@@ -62,6 +62,7 @@ extension StatusPage {
           keyspace, name, number, total: machineCount(groups), move: tag?.version === number ? tag.move : null,
           version: history?.versions.find(each => each.version === number),
           batches: batchesOf(keyspace, fleet.rollouts).find(each => each.channel === name),
+          waysOut: rollout?.channels.find(each => each.channel === name)?.ways_out ?? [],
           counts: Object.fromEntries(Object.keys(STATES).map(state => [state, sum(groups.map(each => each.counts[state]))])),
         };
       });
@@ -124,6 +125,11 @@ extension StatusPage {
       return progressBar(summary, Object.entries(STATES).map(([name, tone]) => ({ tone, name, number: counts[name] })));
     }
 
+    function waysOut({ waysOut }) {
+      const commands = waysOut.filter(each => each.command);
+      return commands.length ? element("div.ways", commands.map(each => element("p", element("small", each.effect), element("code", each.command)))) : [];
+    }
+
     function channelList(channels, fleet) {
       const urgency = ({ counts, total, batches }) => {
         if (counts.failed || hasHalted(batches)) return 0;
@@ -137,7 +143,7 @@ extension StatusPage {
       const [shown, button] = fold("channels", channels, limit, "channel");
       const rows = shown.map(each => element("div.row.channel",
         element("div", clipped("b.name", each.keyspace), each.name === null ? element("small", "newest version") : clipped("span.tag", each.name)),
-        release(each, fleet.time), progress(each)));
+        release(each, fleet.time), progress(each), waysOut(each)));
       const warnings = [...new Set(fleet.rollouts.flatMap(each => each.warnings))].map(each => note(`${capitalized(each)}.`));
       return Object.assign(element("section", rows, button, warnings), { id: "channels" });
     }

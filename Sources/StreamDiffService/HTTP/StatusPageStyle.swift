@@ -82,6 +82,8 @@ extension StatusPage {
     .title { display: flex; gap: 10px; }
     .title b { flex: none; }
     .batches { display: grid; gap: 3px; margin-top: 10px; }
+    .ways { display: grid; grid-column: 2 / -1; gap: 4px; margin-top: 6px; }
+    .ways small { margin-right: 8px; }
     .bar { display: flex; gap: 2px; height: 12px; margin: 5px 0 9px; border-radius: 4px; overflow: hidden; }
     .bar:empty { background: var(--line); }
     .bar span { min-width: 5px; background: var(--tone); }
@@ -129,6 +131,7 @@ extension StatusPage {
       .channel { grid-template-columns: 1fr; }
       .channel > :first-child { display: flex; flex-wrap: wrap; align-items: baseline; gap: 0 10px; }
       .title { font-size: 14px; }
+      .ways { grid-column: 1; }
       .machine { grid-template-columns: 1fr auto; row-gap: 2px; }
       .reason, .position { grid-column: 1 / -1; text-align: left; }
       .version { column-gap: 8px; }

@@ -158,6 +158,19 @@ public struct KeyspaceVersions: Sendable {
     }
   }
 
+  /// The positions of many channels, by name. Each takes a call, of which 16 run at a time.
+  package func positions(of channels: [VersionTag]) async throws -> [ChannelPosition] {
+    try await withThrowingTaskGroup(of: ChannelPosition.self) { group in
+      var positions: [ChannelPosition] = []
+      for (count, channel) in channels.enumerated() {
+        if count >= 16, let position = try await group.next() { positions.append(position) }
+        group.addTask { try await position(of: channel) }
+      }
+      for try await position in group { positions.append(position) }
+      return positions.sorted { $0.channel < $1.channel }
+    }
+  }
+
   /// Removes a tag. Its version is forgotten unless `keep` or another tag retains it.
   /// - Returns: the remaining history.
   @discardableResult

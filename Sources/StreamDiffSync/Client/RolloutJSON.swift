@@ -2,8 +2,10 @@ package import StreamDiffCore
 
 extension RolloutStatus {
   /// The object of `rollout status --json`, and of each keyspace in `/api/rollout`.
-  package func json(of keyspace: KeyspaceName) -> JSON {
-    .object([
+  package func json(of keyspace: KeyspaceName) -> JSON { .object(fields(of: keyspace)) }
+
+  package func fields(of keyspace: KeyspaceName) -> [(String, JSON)] {
+    [
       ("keyspace", .string(keyspace.description)), ("complete", .bool(isComplete)),
       ("warnings", .array(warnings.map { .string($0) })), ("total", .number(counts.total)),
       ("counts", counts.json), ("ended", .number(ended)),
@@ -11,7 +13,16 @@ extension RolloutStatus {
       ("groups", .array(groups.map { .object($0.position.members + [("counts", $0.counts.json)]) })),
       ("machines", .array(machines.map(\.json))), ("members", .array(members.map(\.json))),
       ("batches", .array(batches.map(\.json))), ("unhealthy", .number(unhealthy)),
-    ])
+    ]
+  }
+}
+
+extension WayOut {
+  /// - Parameter commandLine: see `line`.
+  package func json(in keyspace: KeyspaceName, _ commandLine: ([String]) -> String = Self.plainCommandLine)
+    -> JSON
+  {
+    .object([("effect", .string(effect)), ("command", .nonEmpty(arguments(in: keyspace).map(commandLine)))])
   }
 }
 

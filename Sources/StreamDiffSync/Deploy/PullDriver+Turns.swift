@@ -55,6 +55,18 @@ extension PullDriver {
     }
   }
 
+  /// Saves what the checks between two rounds add to the record, so that a restart does not forget an unhealthy tree. It runs
+  /// until the task is cancelled, and leaves a failed save to the next round.
+  func saveHealth(in site: DeploymentSite) async throws {
+    var saved = machine.site.record
+    while true {
+      saved = try await wait { [saved] in $0.site.record == saved ? nil : $0.site.record }
+      guard await !site.hasChanged() else { continue }
+      try? await site.save(saved, warn: observer.warn)
+      await site.unlock()
+    }
+  }
+
   private func failure(of check: HealthCheck?, on tree: DeploymentMachine.Tree) async throws -> ServiceHealth
     .CheckFailure?
   {

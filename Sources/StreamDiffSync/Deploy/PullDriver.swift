@@ -336,6 +336,12 @@ package final class PullDriver: Sendable {
           return false
         }
       }
+      if let site, machine.settings.hasHealth {
+        group.addTask {
+          try await self.saveHealth(in: site)
+          return false
+        }
+      }
       if let audit, let current = machine.site.current {
         group.addTask {
           try await audit.run(expecting: current) { found in

@@ -128,7 +128,10 @@ extension PullRound {
   private func waitForMove(_ following: Following) async throws {
     let site = machine.site
     let running = machine.action == .exec ? site.current?.offer.content : nil
-    let roots = [machine.target?.content, site.record.rejection?.content, running].compactMap { $0?.root }
+    let handled = [
+      machine.target?.content, machine.substitutedVersion, site.record.rejection?.content, running,
+    ]
+    let roots = handled.compactMap { $0?.root }
     guard reader != nil, reader?.content == nil else {
       return try await following.news.waitUnlessCancelled { news in
         guard let target = news.followed.target, target != followed || reader != nil && news.changes > changes

@@ -104,11 +104,17 @@ struct PullRound: Sendable {
     let resolved = try await driver.source.resolve(for: machine)
     (reader, followed) = (resolved.reader, news?.withLock(\.followed.target))
     if let reader {
-      start = TransferStart(reader.client)
       if let content = reader.content { driver.update { $0.offered(.init(content)) } }
       driver.noteChannel()
-      driver.update { $0.offered(isRenumbered: reader.isRenumbered) }
-      if reader.isCandidate { driver.update { $0.offeredCandidate() } }
+      driver.update { machine in
+        machine.offered(isRenumbered: reader.isRenumbered)
+        machine.offered(reader.tagState)
+        if reader.isCandidate { machine.offeredCandidate() }
+      }
+      if machine.wantsSubstitute { try await substitute(reader) }
+    }
+    if let reader {
+      start = TransferStart(reader.client)
       options = try await options.inputKeeper.protect(
         in: driver.destination, options, pulling: reader.keyspace, from: reader.client, driver.observer)
       if let trees = atomic?.trees, !options.isDryRun {
@@ -117,6 +123,25 @@ struct PullRound: Sendable {
     }
     return .resolved(
       hasTarget: reader != nil, resolved.position, freeBytes: await atomic?.site.freeBytes() ?? 0)
+  }
+
+  /// Replaces the reader of a version that has failed here by that of the channel's last good one.
+  private mutating func substitute(_ failed: VersionReader) async throws {
+    guard let named = failed.content else { return }
+    let source = driver.source
+    let good = try await source.fallback(from: named, for: driver.reporter?.process, needsMajority: false)
+    var found: VersionReader?
+    if let good { found = try await source.reader(of: good) }
+    driver.update { $0.offeredSubstitute(found?.content) }
+    guard machine.substitutedVersion != nil, let content = found?.content else {
+      await found?.close()
+      return
+    }
+    driver.observer.warn(
+      "the live version is withdrawn, and \(named.name) has failed, so this machine takes \(content.name)")
+    await failed.close()
+    found?.tagState = failed.tagState
+    reader = found
   }
 
   /// Runs `body` with options whose sessions tell the machine what they find.

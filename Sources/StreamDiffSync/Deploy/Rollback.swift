@@ -79,13 +79,16 @@ struct Rollback {
   func fallBack(check: (TreeSeal) async throws -> DeploymentMachine.Event) async throws -> Outcome {
     guard var offer = driver.machine.site.current?.offer else { return (.treeUnusable, nil) }
     let failed = offer.content
+    let needsMajority = driver.machine.fallbackNeedsMajority
     do {
       let answer = try await withDeadline(.now + Self.sourceTimeout) { [driver] in
-        try await driver.source.fallback(from: failed, for: driver.reporter?.process)
+        try await driver.source.fallback(
+          from: failed, for: driver.reporter?.process, needsMajority: needsMajority)
       }
       guard case let good?? = answer else { return (.treeUnusable, nil) }
+      let extent = needsMajority ? "on most machines" : "after a rollback"
       warn(
-        "\(failed.name) has failed on most machines, so this one takes the last good version, \(good.name)")
+        "\(failed.name) has failed \(extent), so this one takes the last good version, \(good.name)")
       offer.content = good
       let seal = try await pull(offer, repairing: nil)
       let excludedFiles = try await trees.linkExcludedFiles(since: nil, in: deployment)

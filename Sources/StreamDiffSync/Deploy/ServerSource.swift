@@ -188,7 +188,8 @@ package final class ServerSource: VersionSource {
     }
   }
 
-  package func fallback(from content: MachineReport.Content, for process: UInt64?) async throws
+  package func fallback(from content: MachineReport.Content, for process: UInt64?, needsMajority: Bool)
+    async throws
     -> MachineReport.Content?
   {
     guard let tag else { return nil }
@@ -198,7 +199,8 @@ package final class ServerSource: VersionSource {
     let position = try await client.versions(of: keyspace).position(of: tag)
     let status = try await client.rollout(of: keyspace).status(query)
     let others = FleetCensus(of: position, in: status, without: process)
-    return position.fallback(from: content, by: others).map(MachineReport.Content.init)
+    return position.fallback(from: content, by: others, needsMajority: needsMajority).map(
+      MachineReport.Content.init)
   }
 
   private func reader(

@@ -42,9 +42,10 @@ package protocol VersionSource: Sendable {
   /// - Returns: `nil` if the source no longer has it.
   func reader(of content: MachineReport.Content) async throws -> VersionReader?
 
-  /// The tag's last good version, if `content` has failed on most machines other than that of `process`.
-  func fallback(from content: MachineReport.Content, for process: UInt64?) async throws -> MachineReport
-    .Content?
+  /// The tag's last good version before `content`.
+  /// - Parameter needsMajority: whether `content` must have failed on most machines other than that of `process`.
+  func fallback(from content: MachineReport.Content, for process: UInt64?, needsMajority: Bool) async throws
+    -> MachineReport.Content?
 }
 
 extension VersionSource {
@@ -53,9 +54,8 @@ extension VersionSource {
   package func beginRound(in space: PullSpace) async {}
   package func endRound(keepingDownloads: Bool) async {}
 
-  /// A source without reports knows nothing of other machines.
-  package func fallback(from content: MachineReport.Content, for process: UInt64?) async throws
-    -> MachineReport.Content?
+  package func fallback(from content: MachineReport.Content, for process: UInt64?, needsMajority: Bool)
+    async throws -> MachineReport.Content?
   { nil }
 }
 
@@ -110,7 +110,7 @@ package struct VersionReader: Sendable {
   let client: any PullClient
   let keyspace: KeyspaceName
   /// `nil` if only a session can tell.
-  var content: MachineReport.Content?
+  package internal(set) var content: MachineReport.Content?
   /// Whether `content` is a rollout's candidate, which the tag does not name yet.
   var isCandidate: Bool = false
   /// Whether the running version has its higher number from another history.

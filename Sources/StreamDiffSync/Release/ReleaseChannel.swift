@@ -116,6 +116,12 @@ public struct ReleaseChannel: Sendable {
       (record.warnings(for: step.stage) + step.machineWarnings).forEach(warn)
       if step.stage.isHalted { warn(printable(step.stage.haltReason.utf8)) }
     }
+    if let shortage = record.tagShortage {
+      warn("keyspace \(target.keyspace) is near a limit: \(shortage.text)")
+    }
+    for way in record.waysOut + [record.tagShortage?.wayOut].compactMap(\.self) {
+      warn(printable(way.line(in: target.keyspace).utf8))
+    }
     if let failure = record.failure { throw failure }
     guard let step = record.target else { preconditionFailure("a release has ended without its channel") }
     return ReleaseResult(step, of: record)

@@ -50,6 +50,8 @@ package struct ReleaseDriver {
     self.store = store
     self.server = server
     self.source = source
+    var options = options
+    options.message = options.message.map { VersionNote.fitting(message: $0, warn: observer.warn) }
     self.options = options
     self.observer = observer
     review = SourceReview(allowsLoss: options.deletesAnyway, observer: observer)
@@ -58,7 +60,6 @@ package struct ReleaseDriver {
       expectedMachines: options.expectedMachines, hasReports: server != nil)
     checksRole = source.map { !$0.isDryRun } ?? (goal.canaries != nil)
     record.isOnServer = server != nil
-    record.batchSize = options.batches?.size
   }
 
   private var channels: ServerChannels {
@@ -87,6 +88,15 @@ package struct ReleaseDriver {
     record.findings = review.findings
     if let pushEnd { record.waitSeconds = pushEnd.duration(to: .now).seconds }
     if let updateCopy = record.pushed?.updateCopy.take(), !Task.isCancelled { note(await updateCopy()) }
+    record.undoBatch = machine.undoBatch
+    record.waysOut = machine.waysOut
+    record.strandedCanaries = machine.strandedCanaries
+    if var shortage = machine.tagShortage, !Task.isCancelled {
+      try? shortage.rank(
+        await channels.positions(of: shortage.suspects, mayBeNew: true),
+        by: await channels.reports(listsAll: false))
+      record.tagShortage = shortage
+    }
     switch outcome {
     case .done: record.undo = machine.undo
     case .failed:
@@ -156,6 +166,10 @@ package struct ReleaseDriver {
       for warning in move.pacing?.warnings ?? [] { observer.warn(warning) }
       let moved = try await store.perform(move, message: options.message ?? "")
       hasMoved = true
+      if moved.position.losesBake {
+        observer.warn(
+          "warning: this fix has no bake, because the group's leader runs release 0.8.0 or earlier")
+      }
       record.damage = moved.damage
       return .moved(moved.position)
     case .readNaming(let channel):
@@ -163,6 +177,7 @@ package struct ReleaseDriver {
     case .renew(let mark): try await channels.renew(mark)
     case .retry(let labels, let channel): try await channels.retry(labels, on: channel)
     case .awaitFleet(let channel): try await watcher.awaitFleet(of: channel)
+    case .awaitReturn(let rollout): try await watcher.awaitResumption(of: rollout)
     case .watch(let rollout, let isOwn): return try await watch(rollout, isOwn: isOwn)
     case .wait(let stage, let goal): return try await wait(for: stage, goal)
     case .finish: preconditionFailure("a finished release has no action")
@@ -295,8 +310,7 @@ extension ReleaseMachine.Pacing {
     if bakesWithoutChecks { warnings.append("no machine has --health, so --bake only pauses") }
     if endsHaltedReturn {
       warnings.append(
-        "the return from the last candidate has halted, so the channel moves first, and the machines follow in "
-          + "batches without a bake, as in a rollback")
+        "the last return has halted, so the channel moves first, and the machines follow in batches")
     }
     return warnings
   }

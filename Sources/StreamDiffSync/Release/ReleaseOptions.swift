@@ -3,7 +3,7 @@ public import StreamDiffCore
 
 /// The choices that publishing, promoting and rolling back share. The defaults are those of the commands.
 public struct ReleaseOptions: Sendable {
-  /// Describes the move, and a new version. It has at most 1,024 bytes.
+  /// Describes the move, and a new version. A longer one than 1,024 bytes is cut, with a warning.
   public var message: String?
   /// Whether to wait until the channel's machines run the version. A release always waits for its canaries.
   public var waits: Bool
@@ -36,9 +36,6 @@ public struct ReleaseOptions: Sendable {
 
   /// What exceeds the limits of a release. The text begins with the name that the property and its flag share.
   package var exceededLimit: String? {
-    if let message, message.utf8.count > VersionLimits.messageBytes {
-      return "message has at most \(VersionLimits.messageBytes) bytes"
-    }
     guard let batches else { return nil }
     let longest = BatchPolicy.longestTime
     if batches.bake < .zero { return "bake cannot be negative" }

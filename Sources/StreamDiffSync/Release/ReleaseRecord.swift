@@ -31,8 +31,11 @@ package struct ReleaseRecord: Sendable {
   /// Why the release has ended before the target channel had its version.
   package internal(set) var failure: ClientFailure?
 
-  /// The size of the job's batches, which the command that undoes it repeats.
-  package internal(set) var batchSize: BatchSize?
+  /// The size of the batches in the command that undoes the job.
+  package internal(set) var undoBatch: BatchSize?
+  package internal(set) var waysOut: [WayOut] = []
+  package internal(set) var strandedCanaries: (channel: VersionTag, version: UInt64)?
+  package internal(set) var tagShortage: TagShortage?
 
   var isOnServer: Bool = true
 

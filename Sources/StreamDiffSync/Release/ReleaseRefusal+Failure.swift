@@ -25,7 +25,7 @@ extension ReleaseRefusal {
 
   private var isConflict: Bool {
     switch self {
-    case .rolledBackMeanwhile, .movedMeanwhile, .haltedMeanwhile, .unexpectedVersion: true
+    case .rolledBackMeanwhile, .movedMeanwhile, .haltedReturn, .unexpectedVersion: true
     default: false
     }
   }
@@ -44,10 +44,9 @@ extension ReleaseRefusal {
       return "v\(number) was not put on \(channel): while this job ran, \(watched) was \(event)"
     case .movedMeanwhile(let number):
       return "v\(number) was not promoted to \(channel), because that channel has moved meanwhile"
-    case .haltedMeanwhile(let name, let number):
-      return
-        "v\(number) was not put on \(name), because the return from its last candidate halted while this job ran: "
-        + "if v\(number) is the fix, repeat the command, which then moves the channel without a bake"
+    case .haltedReturn(let name, let number):
+      return "v\(number) was not put on \(name), because the return from its last candidate is halted"
+    case .tooManyTags(let limit): return "\(channel) has not moved, because \(limit.problem)"
     case .unexpectedVersion(let name, let expected, let found):
       let state = found.map { "names v\($0)" } ?? "does not exist"
       return "channel \(name) \(state), but the condition was \(expected.text), so nothing has moved"
@@ -64,8 +63,7 @@ extension ReleaseRefusal {
       let channel = ChannelReference(unfinished.rollout.channel, of: target.keyspace)
       return "\(channel) was already rolled back to v\(unfinished.target), but \(unfinished.text)\(state)"
     case .unfinishedFix(let number):
-      return
-        "\(target) has not finished its move to v\(number), and the return to the version before it had halted, so neither is safe"
+      return "\(target) has not finished its move to v\(number), and the version before it may not start"
     case .silentFleet(let labels, let name):
       return "\(name) has not moved, because all of its machines are silent (\(Self.names(labels)))"
     case .tooFewMachines(let count, let expected):
@@ -95,13 +93,23 @@ extension ReleaseRefusal {
     case .noChannel, .noVersion: .listVersions
     case .noCanary(let canaries): .deployMachine(canaries)
     case .silentCanaries, .silentFleet: .forgetSilentMachines
-    case .notReturned(let unfinished): unfinished.remedy
+    case .notReturned(let unfinished): .showChannel(unfinished.rollout.channel)
     case .rolledBackMeanwhile(let name, _, _), .unexpectedVersion(let name, _, _): .showChannel(name)
-    case .haltedMeanwhile(let name, _): .showChannel(name)
+    case .haltedReturn(let name, _): .showChannel(name)
     case .movedMeanwhile, .older, .tooFewMachines: .showChannel(channel)
     case .withdrawn(let number, _): .approveVersion(number)
     case .alreadyRolledBack, .alreadyDropped, .unfinishedFix, .neverMoved, .noGoodVersion: .chooseVersion
-    case .canariesFailed, .contended, .noBatches, .holding, .noTurns: nil
+    case .canariesFailed, .contended, .noBatches, .holding, .noTurns, .tooManyTags: nil
     }
+  }
+}
+
+extension TagTable.Limit {
+  /// Completes "… has not moved, because".
+  var problem: String {
+    guard case .tags(let number) = self else {
+      return "channels and tags would hold more than \(maximum) versions"
+    }
+    return "v\(number) would have more than \(maximum) tags"
   }
 }

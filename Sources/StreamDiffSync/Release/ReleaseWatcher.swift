@@ -61,6 +61,26 @@ struct ReleaseWatcher: Sendable {
     }
   }
 
+  /// Waits while a return is halted, at most for the timeout.
+  func awaitResumption(of rollout: BatchRollout) async throws {
+    observer.warn(
+      "the return from \(rollout.content.name) has halted: waiting up to \(TimeSpan(options.timeout)) for it to resume"
+    )
+    observer.warn("for the other ways out, \(observer.advice(.showChannel(rollout.channel)))")
+    var query = RolloutQuery()
+    query.channel = rollout.channel.description
+    query.limit = 0
+    let end = ContinuousClock.now + options.timeout
+    try await observer.show(.waiting { ProgressReading(.waitingForMachines) }) {
+      while .now < end {
+        guard try await confirmedStatus(query).batches.first?.rollout.phaseStart == rollout.phaseStart else {
+          return
+        }
+        try await Task.sleep(for: RolloutPace.longestHold)
+      }
+    }
+  }
+
   /// Waits while a rollout is in progress. The group limits that time, so only an outage can time out here.
   /// - Returns: its last known state.
   func end(of rollout: BatchRollout) async throws -> BatchRollout {

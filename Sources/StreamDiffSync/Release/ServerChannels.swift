@@ -34,18 +34,10 @@ struct ServerChannels: ChannelStore {
 
   /// Reads all channels in one round trip.
   func positions(of channels: [VersionTag], mayBeNew: Bool) async throws -> [ChannelPosition] {
-    try await withThrowingTaskGroup { group in
-      for channel in channels {
-        group.addTask {
-          if mayBeNew { return try await versions.position(of: channel) }
-          return ChannelPosition(
-            of: channel, in: try await versions.log(of: "", movesOf: channel.description))
-        }
-      }
-      var positions: [ChannelPosition] = []
-      for try await position in group { positions.append(position) }
-      return positions.sorted { $0.channel < $1.channel }
-    }
+    let positions = try await versions.positions(of: channels)
+    // The server words why a keyspace has no versions.
+    if !mayBeNew, positions.contains(where: \.hasNoVersions) { _ = try await versions.log() }
+    return positions
   }
 
   /// - Parameter listsAll: `false` lists only the machines that do not run their channel's version, so that a healthy fleet

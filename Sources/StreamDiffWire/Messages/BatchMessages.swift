@@ -121,6 +121,7 @@ extension TurnReport {
     phaseStart = try ProtoCoding.index(message.phase_start, "phase_start")
     standing = Standing(number: message.standing.rawValue) ?? .switching
     reason = try ProtoCoding.reportText(message.reason, "reason", RolloutLimits.messageBytes)
+    hasStarted = message.started != 0
     if message.service != STREAMDIFF__V1__MACHINE_REPORT__TURN__SERVICE__UNREPORTED {
       isAlreadyDown = message.service == STREAMDIFF__V1__MACHINE_REPORT__TURN__SERVICE__ALREADY_DOWN
     }
@@ -132,6 +133,7 @@ extension TurnReport {
       message.phase_start = phaseStart.rawValue
       message.standing = .init(rawValue: standing.number)
       message.reason = arena.string(reason)
+      message.started = hasStarted ? 1 : 0
       guard let isAlreadyDown else { return }
       message.service =
         isAlreadyDown

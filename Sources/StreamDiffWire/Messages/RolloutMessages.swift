@@ -109,6 +109,9 @@ extension RolloutStatus {
       batchObstacle = obstacle.isEmpty ? "its release is 0.6.0 or earlier: upgrade all members" : obstacle
     }
     unhealthy = Int(message.unhealthy)
+    for name in Array(message.paced_channels, count: message.n_paced_channels) {
+      pacedChannels.append(try ProtoCoding.string(name, "paced_channels"))
+    }
     counts = Counts(message.counts)
     awaitedRunning = Int(message.awaited_running)
     awaitedFailed = Int(message.awaited_failed)
@@ -151,6 +154,8 @@ extension RolloutStatus {
     message.takes_batches = batchObstacle == nil ? 1 : 0
     message.batch_obstacle = arena.string(batchObstacle ?? "")
     message.unhealthy = UInt32(clamping: unhealthy)
+    message.n_paced_channels = pacedChannels.count
+    message.paced_channels = arena.strings(pacedChannels)
     message.awaited_running = UInt32(clamping: awaitedRunning)
     message.awaited_failed = UInt32(clamping: awaitedFailed)
     message.stale_versions = hasStaleVersions ? 1 : 0

@@ -226,6 +226,7 @@ extension VersionLog {
       moves.append(move)
     }
     rollout = try BatchRollout(message.rollout)
+    bakesFixes = message.bakes_fixes != 0
     guard let fields = message.lineage?.pointee else { return }
     let named = try ProtoCoding.index(fields.named_index, "named_index")
     lineage = Lineage(
@@ -248,6 +249,7 @@ extension VersionLog {
       }
     }
     message.rollout = rollout?.encoded(in: &arena)
+    message.bakes_fixes = bakesFixes ? 1 : 0
     message.job = arena.string(job ?? "")
     message.own_numbers = arena.string(ownNumbers ?? "")
     message.index = index.rawValue

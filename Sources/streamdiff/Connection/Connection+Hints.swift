@@ -33,6 +33,15 @@ extension Connection {
     return hint(verb: words + ["--keyspace", "\(keyspace)"] + (usesLogin ? ["--login"] : []))
   }
 
+  /// The lines that offer these commands. They are never wrapped, so that they can be copied.
+  func lines(for ways: [WayOut], in keyspace: KeyspaceName) -> [String] {
+    ways.map { RolloutStatus.cell($0.line(in: keyspace, hint(verb:))) }
+  }
+
+  func json(for ways: [WayOut], in keyspace: KeyspaceName) -> (String, JSON) {
+    ("ways_out", .array(ways.map { $0.json(in: keyspace, hint(verb:)) }))
+  }
+
   /// Reports the failure of a verb.
   /// - Parameter printsJSON: `false` if the command has printed its result already.
   func exit(after error: any Error, in keyspace: KeyspaceName, printsJSON: Bool = true) -> ExitCode {
@@ -69,13 +78,6 @@ extension Connection {
     case .listVersions: "\(log) lists the versions and channels"
     case .showChannel(let channel): "see \(verb("status", "\(name):\(channel)"))"
     case .chooseVersion: "add --to with a version from \(log)"
-    case .finishReturn(let channel, let number):
-      "\(verb("rollback", "\(name):\(channel)", "--to", "v\(number)")) switches them at once"
-    case .leaveHalt(let channel, let number):
-      "to go forward, publish a fix; to switch them to v\(number) anyway, run \(verb("rollback", "\(name):\(channel)", "--to", "v\(number)")), "
-        + "which moves all at once unless you add --batch"
-    case .retryMachines(let channel):
-      "a machine switches when it can, and \(verb("rollout", "retry", "--in", "\(name):\(channel)")) tries at once"
     case .approveVersion(let number): "add --if-version v\(number) to promote it anyway"
     case .publishFirstVersion: "\(verb("publish", "SOURCE", name)) creates one, unless it holds plain keys"
     case .deployMachine(let channel): "run \(verb("deploy", "\(name):\(channel)", "DEST")) on one"

@@ -22,9 +22,6 @@ struct PublishOptions: ParsableArguments {
     }
     if let tag, VersionTag(tag) == nil { throw ValidationError("--tag: \(VersionTag.rule)") }
     if move, tag == nil { throw ValidationError("--move needs --tag") }
-    if let message, message.utf8.count > VersionLimits.messageBytes {
-      throw ValidationError("--message has at most \(VersionLimits.messageBytes) bytes")
-    }
   }
 
   func apply(to options: inout PushOptions) {
@@ -32,7 +29,7 @@ struct PublishOptions: ParsableArguments {
     options.ifRoot = condition ?? .any
     options.tag = tag.flatMap { VersionTag($0) }
     options.movesTag = move
-    options.message = message
+    options.message = message.map { VersionNote.fitting(message: $0, warn: Output.complain) }
   }
 
   /// Mentions channels at a keyspace's first version, when it has none that the push could miss. Many keyspaces never need

@@ -59,9 +59,6 @@ extension Repo {
         guard flags.follow else { throw ValidationError("--interval needs --follow") }
         guard Self.intervals.contains(interval) else { throw ValidationError("--interval takes 10ms to 24h") }
       }
-      if let message = flags.message, message.utf8.count > VersionLimits.messageBytes {
-        throw ValidationError("--message has at most \(VersionLimits.messageBytes) bytes")
-      }
     }
 
     func execute(on connection: Connection) async throws {
@@ -97,7 +94,7 @@ extension Repo {
       options.isFull = flags.full
       options.writesPatches = !flags.noPatches
       options.isContinuous = flags.follow
-      options.message = flags.message ?? ""
+      options.message = VersionNote.fitting(message: flags.message ?? "", warn: Output.complain)
       return options
     }
 

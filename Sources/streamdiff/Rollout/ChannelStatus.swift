@@ -22,8 +22,6 @@ struct ChannelSelection {
 struct ChannelStatus {
   private typealias Moves = [String: [VersionLog.Move]]
 
-  private static let concurrentCalls = 16
-
   private let selection: ChannelSelection
   private let client: StreamDiffClient
   private let connection: Connection
@@ -58,15 +56,8 @@ struct ChannelStatus {
   }
 
   private func moves(of tags: ArraySlice<String>) async throws -> Moves {
-    let versions = client.versions(of: selection.keyspace)
-    return try await withThrowingTaskGroup(of: (String, [VersionLog.Move]).self) { group in
-      var moves: Moves = [:]
-      for (count, tag) in tags.enumerated() {
-        if count >= Self.concurrentCalls, let (name, found) = try await group.next() { moves[name] = found }
-        group.addTask { (tag, try await versions.log(of: "", movesOf: tag).moves) }
-      }
-      for try await (name, found) in group { moves[name] = found }
-      return moves
-    }
+    let positions = try await client.versions(of: selection.keyspace).positions(
+      of: tags.compactMap { VersionTag($0) })
+    return Dictionary(positions.map { ($0.channel.description, $0.moves) }) { first, _ in first }
   }
 }

@@ -29,7 +29,7 @@ struct ChannelStatusOutput {
     .object([
       ("keyspace", .string("\(keyspace)")), ("channels", .array(overview.channels.map(\.json))),
       ("moves", .array(overview.latestMoves.map(\.json))), ("unread_tags", .number(unreadTags)),
-      ("rollout", overview.status.json(of: keyspace)),
+      ("rollout", overview.status.json(of: keyspace)), connection.json(for: overview.waysOut, in: keyspace),
     ])
   }
 
@@ -84,44 +84,15 @@ struct ChannelStatusOutput {
   }
 
   private var stepLines: [String] {
-    var steps = overview.steps.map(words)
+    var lines = connection.lines(for: overview.waysOut, in: keyspace)
     if overview.channels.isEmpty {
-      steps.append(("To create one", connection.hint(verb: ["publish", "SOURCE", "\(keyspace)"])))
+      lines.append("To create one: \(connection.hint(verb: ["publish", "SOURCE", "\(keyspace)"]))")
     }
     if overview.attention.unlisted > 0 {
-      steps.append(
-        ("To list all machines", connection.hint(verb: ["rollout", "status", "--all", "--in", name])))
+      lines.append(
+        "To list all machines: \(connection.hint(verb: ["rollout", "status", "--all", "--in", name]))")
     }
-    // Commands are never wrapped, so that they can be copied.
-    return TableLayout(steps.map { [$0.purpose + ":", $0.command] }, hasHeadings: false, width: nil).lines()
-  }
-
-  private func words(for step: ChannelOverview.Step) -> (purpose: String, command: String) {
-    switch step {
-    case .rollBack(let channel):
-      ("To go back", connection.hint(verb: ["rollback", "\(keyspace):\(channel)"]))
-    case .finishReturn(let unfinished):
-      (
-        "To switch all to v\(unfinished.target) at once",
-        connection.hint(verb: [
-          "rollback", "\(keyspace):\(unfinished.rollout.channel)", "--to", "v\(unfinished.target)",
-        ])
-      )
-    case .publishFix(let channel):
-      (
-        "To go forward with a fix",
-        connection.hint(verb: ["publish", "SOURCE", "\(keyspace):\(channel)", "--batch", "1"])
-      )
-    case .retry: ("To try again", connection.hint(verb: ["rollout", "retry", "--in", name]))
-    case .releaseHold: ("To release a hold", "follow its details on that machine, as its service's user")
-    case .forgetSilent:
-      (
-        "To forget silent ones",
-        connection.hint(verb: ["rollout", "forget", "--silent", "--in", "\(keyspace)"])
-      )
-    case .publish(let channel):
-      ("To create the channel", connection.hint(verb: ["publish", "SOURCE", "\(keyspace):\(channel)"]))
-    }
+    return lines
   }
 
   /// Counts the machines by the version that they run, the largest groups first: "9 on v12, 1 on v11".

@@ -161,6 +161,21 @@ extension KeyspaceRollout.Outcome {
     tagWarnings + status.warnings + (outage.map { ["the counts are not up to date: \($0.detail)"] } ?? [])
   }
 
+  /// Such as "3 of 3 machines run v2, but 1 is unhealthy".
+  /// - Parameter countsUnstarted: whether to count the machines that have switched, and whose service is not up.
+  func runningText(countsUnstarted: Bool) -> String {
+    let switched = (gate.failures + gate.pending).filter { machine in
+      machine.state != .silent && machine.held.report.running?.root == version.root
+    }
+    let unhealthy = switched.count { $0.held.report.hasStartedService && !$0.held.report.isServing }
+    let unstarted = countsUnstarted ? switched.count { !$0.held.report.hasStartedService } : 0
+    let verb = unstarted > 0 ? (gate.required == 1 ? "is on" : "are on") : gate.required == 1 ? "runs" : "run"
+    let text =
+      "\(gate.running + unhealthy + unstarted) of \(machineCount(gate.required)) \(verb) \(version.name)"
+    let down = unhealthy + unstarted
+    return down == 0 ? text : "\(text), but \(down) \(down == 1 ? "is" : "are") not healthy"
+  }
+
   var progressLines: [String] {
     let silent = gate.pending.filter { $0.state == .silent }
     return ["waiting: \(gate.running) of \(gate.required) machines run \(version.name)"]

@@ -42,41 +42,15 @@ struct ChannelWait {
   }
 
   private func printHalt() {
-    let text = "\(target.keyspace) \(HaltOutput(step.stage, status: outcome?.gate.status).text)"
-    if connection.json { Output.complain(text) } else { Output.print(text) }
-    waysOut.forEach(Output.complain)
+    let lines = HaltOutput(step.stage, status: outcome?.gate.status).lines(in: target.keyspace)
+    for line in lines { if connection.json { Output.complain(line) } else { Output.print(line) } }
     guard let outcome else { return }
-    let notable = outcome.gate.status.machines.filter { $0.held.report.isOfFollower && $0.state != .current }
+    let notable = outcome.gate.status.machines.filter { machine in
+      machine.held.report.isOfFollower
+        && (machine.state == .failed || machine.state == .silent || machine.held.failingCheck != nil)
+    }
     guard !notable.isEmpty else { return }
     for line in outcome.table(of: notable, total: notable.count) { Output.note(line + "\n") }
-  }
-
-  /// What moves the machines that a halt has left behind.
-  private var waysOut: [String] {
-    let returns = outcome?.gate.status.unfinishedReturns ?? []
-    guard returns.isEmpty else {
-      return returns.map { "\($0.text): \(connection.advice($0.remedy, in: target.keyspace))" }
-    }
-    guard let rollout = step.stage.rollout else { return [] }
-    let start = "the others stay where they are"
-    if rollout.isFix { return ["\(start): publish another fix, or repeat the command to try again"] }
-    if rollout.hasHaltedReturn, let named = step.stage.previous {
-      return ["\(start): \(connection.advice(.leaveHalt(target.channel, to: named), in: target.keyspace))"]
-    }
-    if rollout.isHalted {
-      let command = connection.hint(verb: ["rollback", "\(target)"])
-      return ["\(start): `\(command)` lets them switch, and with --batch tries again"]
-    }
-    let down = (outcome?.gate.status.machines ?? []).filter { machine in
-      let report = machine.held.report
-      return machine.position.version == machine.position.target && report.failure?.stage == .exec
-        && !report.isExecuted
-    }
-    guard let version = down.first?.position.target else { return [] }
-    let names = KeyspaceRollout.Outcome.names(of: down)
-    return [
-      "v\(version) has not started on \(names); if it no longer can, as after a migration, publish a fix"
-    ]
   }
 
   var json: JSON {
@@ -99,8 +73,7 @@ struct ChannelWait {
         : "`\(connection.hint(verb: ["deploy", "\(target)", "DEST"]))`"
       return "No machine follows it yet: run \(next)"
     }
-    let text =
-      "\(gate.running) of \(machineCount(gate.required)) \(gate.required == 1 ? "runs" : "run") \(outcome.version.name)"
+    let text = outcome.runningText(countsUnstarted: !step.stage.isForward)
     return (gate.verdict == .done ? Tint.good : .bad).applied(to: text, on: STDOUT_FILENO)
   }
 
@@ -113,16 +86,6 @@ struct ChannelWait {
       for line in outcome.table(of: machines, total: machines.count) { Output.note(line + "\n") }
     }
     list(gate.failures, under: "\(version) has failed on \(machineCount(gate.failed))")
-    // The message of a hold names its own remedy.
-    let mayRetry = gate.failures.contains { ![.held, .health].contains($0.held.report.failure?.stage) }
-    if mayRetry, outcome.movedTag == nil {
-      Output.complain(
-        "to try \(version) again, run `\(connection.hint(verb: ["rollout", "retry", "--in", "\(target.keyspace)"]))`"
-      )
-    } else if gate.failures.contains(where: { $0.held.report.failure?.stage == .held }) {
-      Output.complain(
-        "a command that releases a hold must run on that machine, with its service's user and flags")
-    }
     if gate.required < gate.rules.minimum {
       Output.complain(
         "expected \(machineCount(gate.rules.minimum)), but \(target.channel) has \(gate.required)")

@@ -39,7 +39,14 @@ struct ReleaseOutput: Sendable {
         throw connection.exit(after: failure, in: target.keyspace, printsJSON: false)
       }
     }
-    if let failure = record.failure { throw failure }
+    defer { printNextSteps(after: record) }
+    if let failure = record.failure {
+      guard !record.waysOut.isEmpty || record.tagShortage != nil else { throw failure }
+      // The cause must precede the commands, which replace a mere pointer to `status`.
+      let isPointer = if case .showChannel? = failure.remedy { !record.waysOut.isEmpty } else { false }
+      let cause = isPointer ? ClientFailure(failure.kind, failure.problem) : failure
+      throw connection.exit(after: cause, in: target.keyspace, printsJSON: false)
+    }
     guard let step = record.target else { return }
     if record.canaries == nil { printBase(of: record) }
     print(step, of: record, headline: headline(step.stage, of: record), closing: undo(of: record))
@@ -135,7 +142,7 @@ struct ReleaseOutput: Sendable {
     guard let undo = record.undo else { return nil }
     let version = undo.skipsVersions ? ["--to", undo.version.name] : []
     var words = ["rollback", "\(target)"] + version
-    if let size = record.batchSize, size != .all { words += ["--batch", size.description] }
+    if let size = record.undoBatch { words += ["--batch", size.description] }
     return "Undo: \(connection.hint(verb: words))"
   }
 
@@ -148,8 +155,7 @@ struct ReleaseOutput: Sendable {
     }
     if let skipped = record.undo.flatMap(Self.skipped) { Output.complain("a rollback skips \(skipped)") }
     for channel in stage.channelsLeft {
-      let command = connection.hint(verb: ["rollback", "\(ChannelReference(channel, of: target.keyspace))"])
-      Output.complain("\(channel) still has the withdrawn version: `\(command)` takes it back there")
+      Output.complain("\(channel) still has the withdrawn version")
     }
     if !stage.followedInstead.isEmpty {
       let others = printable(stage.followedInstead.joined(separator: ", ").utf8)
@@ -160,6 +166,30 @@ struct ReleaseOutput: Sendable {
     if record.pushed?.summary.entriesTotal == 0 {
       Output.complain("warning: \(stage.version.name) has no files")
     }
+  }
+
+  private func printNextSteps(after record: ReleaseRecord) {
+    if let (channel, number) = record.strandedCanaries {
+      Output.complain(
+        "\(channel) still names v\(number), and each canary that has started it goes on serving it")
+    }
+    // The closing line has the rollback, and the wait's own lines deal with the machines that were silent before it.
+    let hasUndo = record.undo != nil && !connection.json
+    let hasSilent = [record.canaries, record.target].contains { step in
+      step?.stage.isHalted == false && step?.outcome?.gate.silent.isEmpty == false
+    }
+    let ways = record.waysOut.filter { way in
+      if case .rollback(target.channel, _, _) = way.command { return !hasUndo }
+      return way.command != .forgetSilent || !hasSilent
+    }
+    for line in connection.lines(for: ways, in: target.keyspace) { Output.note(line + "\n") }
+    guard let shortage = record.tagShortage else { return }
+    Output.complain("warning: \(target.keyspace) is near a limit: \(shortage.text)")
+    guard let removal = shortage.wayOut, let newest = shortage.idle.last else { return }
+    Output.complain(
+      "no machine reports for the channels below, and the last of them moved \(ChannelStatusOutput.age(newest.since))"
+    )
+    for line in connection.lines(for: [removal], in: target.keyspace) { Output.note(line + "\n") }
   }
 
   private static func skipped(by rollback: RollbackTarget) -> String? {
@@ -229,6 +259,7 @@ struct ReleaseOutput: Sendable {
     }
     let rollout = (record.target ?? record.canaries)?.stage.rollout
     members.append(("batches", rollout.map { .object($0.members) } ?? .null))
+    members.append(connection.json(for: record.waysOut, in: target.keyspace))
     guard let step = record.target else { return .object(members) }
     if case .rollback = goal {
       let skipped = step.stage.rollback.map { $0.skippedAsFailed + $0.skippedAsEqual } ?? []

@@ -24,12 +24,6 @@ struct MoveOptions: ParsableArguments {
   @OptionGroup var condition: TagConditionOption
   @Option(name: .shortAndLong, help: ArgumentHelp("Describe the move in `version moves`.", valueName: "text"))
   var message: String?
-
-  func validate() throws {
-    if let message, message.utf8.count > VersionLimits.messageBytes {
-      throw ValidationError("--message has at most \(VersionLimits.messageBytes) bytes")
-    }
-  }
 }
 
 extension Versions {
@@ -101,7 +95,8 @@ extension VersionSubcommand {
     async throws
   {
     let moved: MovedTag = try await versions.move(
-      tag, to: target, if: options.condition.value, message: options.message ?? "")
+      tag, to: target, if: options.condition.value,
+      message: VersionNote.fitting(message: options.message ?? "", warn: Output.complain))
     let text: String =
       switch moved.move.map(\.from) {
       case nil: "tag \(tag) of \(keyspace.name) names v\(moved.number) already"

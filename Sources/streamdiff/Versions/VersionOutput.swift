@@ -2,7 +2,14 @@ import StreamDiffCore
 import StreamDiffService
 
 extension VersionLog {
-  var json: [(String, JSON)] {
+  var json: [(String, JSON)] { json(with: nil) }
+
+  /// - Parameter remarks: for each version, what channels have done to it; `nil` if that is unknown.
+  func json(with remarks: [[String]]?) -> [(String, JSON)] {
+    let listed: [JSON] = versions.indices.map { index in
+      let notes = remarks.map { [("notes", JSON.array($0[index].map(JSON.string)))] }
+      return .object(versions[index].json + (notes ?? []))
+    }
     let draft: JSON? = draft.map {
       .object([
         ("writer", $0.writer.map { .string($0) } ?? .null), ("retained_bytes", .number($0.retainedBytes)),
@@ -13,18 +20,23 @@ extension VersionLog {
       ("keep", .number(keep)), ("retained_bytes", .number(retainedBytes)), ("draft", draft ?? .null),
       ("job", job.map { .string($0) } ?? .null), ("index", .number(index.rawValue)),
       ("own_numbers", ownNumbers.map { .string($0) } ?? .null),
-      ("versions", .array(versions.map { .object($0.json) })),
+      ("versions", .array(listed)),
     ]
   }
 
-  var lines: [String] {
+  func lines(with remarks: [[String]]) -> [String] {
     let columns = [
       "VERSION", "CREATED", "ROOT", kind == .directory ? "FILES" : "ENTRIES", "SIZE", "RETAINED", "TAGS",
       "WRITER", "MESSAGE",
     ]
-    var lines =
-      versions.isEmpty
-      ? [] : TextTable.lines([columns] + versions.map { $0.row(kind) }, right: [3, 4, 5], minor: [2, 7, 8])
+    var rows = [columns] + versions.map { $0.row(kind) }
+    var minor: Set<Int> = [2, 7, 8]
+    if !remarks.allSatisfy(\.isEmpty) {
+      let notes = ["NOTE"] + remarks.map { $0.isEmpty ? "-" : $0.joined(separator: ", ") }
+      for index in rows.indices { rows[index].insert(notes[index], at: 7) }
+      minor = [2, 8, 9]
+    }
+    var lines = versions.isEmpty ? [] : TextTable.lines(rows, right: [3, 4, 5], minor: minor)
     lines.append(summary)
     if let ownNumbers { lines.append("note: \(printable(ownNumbers.utf8))") }
     lines += versions.compactMap(\.warning)

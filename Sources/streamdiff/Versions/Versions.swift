@@ -50,7 +50,8 @@ struct Versions: AsyncParsableCommand {
       "log",
       "List the retained versions, the newest first.",
       "\(sizeNote) RETAINED is the size of the replaced entries that are kept for a version. A tag in parentheses marks the version "
-        + "that it named before its last move. --json has the complete roots.",
+        + "that it named before its last move. NOTE marks the versions that a channel has withdrawn, and its last dropped "
+        + "candidate. --json has the complete roots.",
       example: "log site")
 
     @Argument(help: Versions.nameHelp) var name: String?
@@ -64,7 +65,10 @@ struct Versions: AsyncParsableCommand {
 
     func execute(_ versions: KeyspaceVersions) async throws {
       let log = try await versions.countedLog()
-      print(log.json, or: log.lines.joined(separator: "\n"))
+      let tags = log.versions.flatMap(\.tagsWithoutMarks).prefix(ChannelOverview.inspectedTags)
+      let positions = try await versions.positions(of: tags.compactMap { VersionTag($0) })
+      let remarks = log.versions.map { version in positions.compactMap { $0.remark(on: version) } }
+      print(log.json(with: remarks), or: log.lines(with: remarks).joined(separator: "\n"))
       if log.kind == .directory, !server.json, Output.isTerminal { Output.note(Self.sizeNote + "\n") }
     }
   }
@@ -126,7 +130,8 @@ struct Versions: AsyncParsableCommand {
 
     func execute(_ versions: KeyspaceVersions) async throws {
       let (head, isNew) = try await versions.publish(
-        target, ifRoot: ifRoot.flatMap { Digest(hex: $0) }, message: message ?? "")
+        target, ifRoot: ifRoot.flatMap { Digest(hex: $0) },
+        message: VersionNote.fitting(message: message ?? "", warn: Output.complain))
       let text =
         isNew
         ? "reverted \(keyspace.name) to \(target): published \(head.name)"
@@ -170,24 +175,35 @@ struct Versions: AsyncParsableCommand {
   struct Untag: VersionSubcommand {
     static let configuration = command(
       "untag",
-      "Remove a tag.",
-      "Its version, and its previous one, are forgotten unless `keep` or another tag retains them. Works below the disk floor.",
-      example: "untag site canary", forms: ["[<name>] <tag>"])
+      "Remove tags or channels.",
+      "A tag's version, and its previous one, are forgotten unless `keep` or another tag retains them. Several tags need "
+        + "NAME. Works below the disk floor.",
+      example: "untag site pr-41 pr-42", forms: ["<name> <tag> ...", "<tag>"])
 
     @OptionGroup var server: ServerOptions
     @OptionGroup var keyspace: KeyspaceOptions
     @OptionGroup var named: NameOption
     @Argument(help: Versions.nameHelp) var first: String
-    @Argument(help: ArgumentHelp("The tag or channel.", valueName: "tag")) var second: String?
+    @Argument(help: ArgumentHelp("The tags or channels.", valueName: "tag")) var others: [String] = []
 
-    var nameOperand: String? { second == nil ? nil : first }
-    private var name: String { second ?? first }
+    var nameOperand: String? { others.isEmpty ? nil : first }
+    private var names: [String] { others.isEmpty ? [first] : others }
 
-    func validate() throws { try check(tag: name) }
+    func validate() throws { try names.forEach(check(tag:)) }
 
     func execute(_ versions: KeyspaceVersions) async throws {
-      let log = try await versions.untag(name)
-      print(log.json, or: "removed the tag \(name) from \(keyspace.name); \(log.summary)")
+      var log = VersionLog()
+      if names.count > 1 {
+        // A mistyped name removes nothing, so that the command can be repeated.
+        log = try await versions.log()
+        if let missing = names.first(where: { name in !log.versions.contains { $0.tags.contains(name) } }) {
+          throw ClientFailure(.failed, "nothing was removed, because \(keyspace.name) has no tag \(missing)")
+            .with(.listVersions)
+        }
+      }
+      for name in Set(names).sorted() { log = try await versions.untag(name) }
+      let removed = "the tag\(names.count > 1 ? "s" : "") \(names.joined(separator: ", "))"
+      print(log.json, or: "removed \(removed) from \(keyspace.name); \(log.summary)")
     }
   }
 

@@ -63,7 +63,8 @@ def test_a_failed_release_reaches_one_machine_and_counts_as_a_rollback(fleet):
     said = fleet.publish("bad", "--batch=1", code=1).stdout
     name = fleet.starts()[0][0]
     reason = f"v3 failed on {name}: --exec failed (exit code 1)"
-    assert said == f"site {reason}. {name} is back on v2, and the other 2 machines never left it\n"
+    state = f"Channel stable stays on v2: {name} is back on v2, and the other 2 machines never left it"
+    assert said.splitlines() == [state, f"site {reason}"]
     assert reason in command("status", "site").stdout
     assert "already rolled back" in command("rollback", "site", code=5).stderr
     command("version", "rollback", "stable", "--keyspace=site", code=5)

@@ -45,7 +45,7 @@ def test_a_failed_release_is_shown_with_the_command_that_undoes_it(publish, tmp_
     assert "check of v2" in text and "v1 -> v2 (failing on 1 machine)" in text
     assert text.replace("\n", "").isprintable()
 
-    command(*shlex.split(re.search(r"To go back: +streamdiff (.*)", text)[1]))
+    command(*shlex.split(re.search(r"To go back to v1: streamdiff (.*)", text)[1]))
     after = status("site:stable")
     assert [(each["channel"], each["version"]) for each in after["channels"]] == [("stable", 1)]
     moves = [(each["to"], each["rollback"], each["failed"]) for each in after["moves"]]

@@ -18,6 +18,11 @@ def fleet(server, tmp_path, monkeypatch):
         yield running
 
 
+def offered(text):
+    """The arguments of the commands that an output offers, in order."""
+    return re.findall(r"^To [^:]*: streamdiff (.*)$", text, re.M)
+
+
 def test_a_return_halts_after_a_migration_and_a_fix_starts(fleet, tmp_path):
     fleet.add("a", "b", "c")
     job = fleet.held_release(3, "two")
@@ -25,12 +30,20 @@ def test_a_return_halts_after_a_migration_and_a_fix_starts(fleet, tmp_path):
     (tmp_path / "refuse-v2").touch()
     fleet.resume()
     code, said = output(job)
-    assert code == 1 and "The return to v1 has halted, because v1 did not start on" in said, said
-    assert "back on" not in said
-    ways_out = r"1 machine still runs the dropped v2.*publish a fix.*`streamdiff rollback site:stable --to v1"
-    assert re.search(ways_out, said) and re.search(ways_out, command("rollback", "site", code=5).stderr)
+    assert code == 1 and "The return to v1 has halted, and 1 machine still runs the dropped v2\n" in said, said
+    assert re.search(r"^v1 has not started on \w, \w; the return resumes", said, re.M) and "back on" not in said
+    assert max(map(len, job.stdout.read_text().splitlines())) < 120
+    ways = [
+        "publish SOURCE site:stable --batch 1",
+        "rollback site:stable --to v1 --batch 1",
+        "rollback site:stable --to v2 --batch 1",
+    ]
     status = command("status", "site").stdout
-    assert "1 machine still runs the dropped v2" in status and "rollback site:stable --to v1" in status
+    assert offered(said) == offered(command("rollback", "site", code=5).stderr) == offered(status) == ways
+    assert "1 machine still runs the dropped v2" in status
+    assert re.search(r"^v2 .* dropped from stable ", command("version", "log", "site").stdout, re.M)
+    repeated = fleet.publish("two", "--batch=1", "--timeout=1s", code=5).stderr
+    assert "is halted" in repeated and offered(repeated) == ways and stable() == 1
     assert (batches()["phase"], batches()["halted"]) == ("returning", True)
     assert sorted(map(fleet.live, "abc")) == ["one", "one", "two"]
 
@@ -47,7 +60,7 @@ def test_a_return_without_a_machine_left_to_protect_names_those_that_are_down(fl
     (tmp_path / "refuse-v1").touch()
     command("rollback", "site", code=1)
     code, said = output(job)
-    assert code == 1 and "v1 has not started on web" in said and "publish a fix" in said, said
+    assert code == 1 and "v1 has not started on web" in said and offered(said)[0].startswith("publish"), said
 
 
 def test_a_rollback_in_batches_continues_a_halted_return(fleet, tmp_path):
@@ -57,9 +70,98 @@ def test_a_rollback_in_batches_continues_a_halted_return(fleet, tmp_path):
     job.wait_until(lambda: batches()["machines"]["baking"] == 3, "the bake")
     (tmp_path / "refuse-v1").touch()
     for remaining in ("2 machines still run", "1 machine still runs"):
-        assert remaining in command("rollback", "site", "--to=v1", "--batch=1", code=1).stderr
+        assert remaining in command("rollback", "site", "--to=v1", "--batch=1", code=1).stdout
     (tmp_path / "refuse-v1").unlink()
     assert "3 of 3 machines run v1" in command("rollback", "site", "--to=v1").stdout
+
+
+def test_a_halted_return_resumes_and_the_repeated_job_keeps_its_bake(fleet, tmp_path):
+    fleet.add("a", "b")
+    job = fleet.held_release(2, "two", "--bake=1h", "--batch=100%")
+    fleet.resume()
+    job.wait_until(lambda: batches()["machines"]["baking"] == 2, "the bake")
+    (tmp_path / "refuse-v1").touch()
+    assert "halted" in command("rollback", "site", "--to=v1", "--batch=1", code=1).stdout
+    job = fleet.start("publish", fleet.site, "site", "--batch=1", "--bake=1h")
+    job.wait_until(lambda: "for it to resume" in job.stderr.read_text(), "the wait")
+    (tmp_path / "refuse-v1").unlink()
+    job.wait_until(lambda: batches()["phase"] == "advancing" and batches()["machines"]["baking"] == 1, "the bake")
+    assert stable() == 1 and sorted(map(fleet.live, "ab")) == ["one", "two"]
+
+
+def test_the_leader_halts_a_fix_that_dies_in_its_bake(fleet, tmp_path):
+    fleet.add("a", "b", "c")
+    job = fleet.held_release(3, "two", "--bake=1h", "--batch=100%")
+    fleet.resume()
+    job.wait_until(lambda: batches()["machines"]["baking"] == 3, "the bake")
+    (tmp_path / "refuse-v1").touch()
+    command("rollback", "site", "--to=v1", "--batch=1", code=1)
+    (fleet.site / "index.html").write_text("fix")
+    fix = fleet.start("publish", fleet.site, "site", "--batch=1", "--bake=1h")
+    fix.wait_until(lambda: stable() == 3 and "current" in fleet.states().values(), "the first batch")
+    for name in "abc":
+        (tmp_path / f"sick-{name}-v3").touch()
+    code, said = output(fix)
+    assert code == 1 and "The move has halted" in said and "site v3 failed on" in said and "no bake" not in said, said
+    assert "two" in map(fleet.live, "abc")
+    assert offered(said)[0] == "publish SOURCE site:stable --batch 1 --bake 1h"
+
+
+def test_the_first_way_out_of_a_halted_rollback_restarts_nothing(fleet, tmp_path):
+    fleet.add("a", "b")
+    fleet.publish("two")
+    (tmp_path / "refuse-v1").touch()
+    halted = command("rollback", "site", "--batch=1", code=1)
+    assert "halted" in halted.stdout and "failed on" in halted.stdout
+    assert offered(halted.stderr)[0] == "rollback site:stable --to v2 --batch 1"
+    assert re.search(r"^v2 .* withdrawn from stable ", command("version", "log", "site").stdout, re.M)
+    starts = fleet.starts()
+    assert "2 of 2 machines run v2" in command(*offered(halted.stderr)[0].split()).stdout
+    assert fleet.starts() == starts and offered(command("status", "site").stdout) == []
+
+
+def test_a_machine_that_was_unhealthy_stays_on_the_chosen_version_even_after_a_restart(fleet, tmp_path):
+    machine = fleet.add("web")["web"]
+    fleet.publish("two")
+    (tmp_path / "sick-web").touch()
+    record = tmp_path / "web/.streamdiff-atomic/failures"
+    machine.wait_until(lambda: record.exists() and record.stat().st_size > 0, "the record of the outage")
+    machine.process.terminate()
+    machine.process.wait()
+    command("rollback", "site", "--no-wait")
+    machine = fleet.machine("web", "--exec-timeout=1s")
+    machine.wait_until(lambda: fleet.starts().count(("web", 1)) >= 2, "the second attempt")
+    assert fleet.starts()[:3] == [("web", 2), ("web", 1), ("web", 1)]
+    assert "the withdrawn v2 was unhealthy too" in machine_report("web")["failure"]["message"]
+    assert "1 of 1 machine is on v1, but 1 is not healthy" in command("rollback", "site", "--to=v1", code=1).stdout
+    (tmp_path / "sick-web").unlink()
+    machine.wait_until(lambda: fleet.states() == {"web": "current"}, "the recovery")
+
+
+def test_a_machine_that_has_missed_a_rollback_ends_on_the_last_good_version(fleet):
+    machine = fleet.add("web")["web"]
+    fleet.publish("two")
+    machine.process.terminate()
+    machine.process.wait()
+    command("rollback", "site", "--no-wait")
+    fleet.publish("bad", "--no-wait")
+    machine = fleet.machine("web")
+    machine.wait_until(lambda: len(fleet.starts()) == 4 and machine_report("web")["exec"], "the last good version")
+    assert [version for _, version in fleet.starts()] == [2, 3, 2, 1]
+    assert fleet.live("web") == "one" and machine_report("web")["failure"]["version"] == 3
+
+
+def test_canaries_that_keep_a_dropped_version_are_named(fleet, tmp_path):
+    fleet.publish("one", to="site:canary")
+    fleet.add("bird", channel="canary")
+    fleet.add("web", flags=("--exec-timeout=1s",))
+    (tmp_path / "sick-web-v2").touch()
+    said = fleet.publish("two", "--via=canary", "--batch=1", code=1).stderr
+    assert "canary still names v2, and each canary that has started it goes on serving it" in said
+    assert offered(said) == ["rollback site:canary --to v1 --batch 1"]
+    assert offered(command("status", "site").stdout) == ["rollback site:canary --to v1"]
+    command(*offered(said)[0].split())
+    assert fleet.live("bird") == "one"
 
 
 def test_a_version_that_never_starts_is_named_and_a_rollback_ends_the_wait(fleet, tmp_path):

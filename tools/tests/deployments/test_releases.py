@@ -108,7 +108,7 @@ def test_promote_takes_only_a_proven_version_that_was_not_withdrawn(fleet):
     command("promote", "site", "--if-version=v1", code=5)
     assert "promoted site v2 to stable" in command("promote", "site").stdout
     assert "nothing changed" in command("promote", "site").stdout
-    assert "`streamdiff rollback site:canary`" in command("rollback", "site").stderr
+    assert "streamdiff rollback site:canary --to v1" in command("rollback", "site").stderr
     assert "--if-version v2" in command("promote", "site", code=5).stderr
     assert json.loads(command("promote", "site", "--if-version=v2", "--json").stdout)["promoted"]
     fleet.publish("hotfix")

@@ -1276,7 +1276,7 @@ const ProtobufCEnumDescriptor streamdiff__v1__machine_report__turn__service__des
   streamdiff__v1__machine_report__turn__service__value_ranges,
   NULL,NULL,NULL,NULL   /* reserved[1234] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__turn__field_descriptors[5] =
+static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__turn__field_descriptors[6] =
 {
   {
     "place",
@@ -1338,6 +1338,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__machine_report__turn__fiel
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "started",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MachineReport__Turn, started),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__machine_report__turn__field_indices_by_name[] = {
   1,   /* field[1] = phase_start */
@@ -1345,11 +1357,12 @@ static const unsigned streamdiff__v1__machine_report__turn__field_indices_by_nam
   3,   /* field[3] = reason */
   4,   /* field[4] = service */
   2,   /* field[2] = standing */
+  5,   /* field[5] = started */
 };
 static const ProtobufCIntRange streamdiff__v1__machine_report__turn__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 5 }
+  { 0, 6 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__machine_report__turn__descriptor =
 {
@@ -1359,7 +1372,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__machine_report__turn__descripto
   "Streamdiff__V1__MachineReport__Turn",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MachineReport__Turn),
-  5,
+  6,
   streamdiff__v1__machine_report__turn__field_descriptors,
   streamdiff__v1__machine_report__turn__field_indices_by_name,
   1,  streamdiff__v1__machine_report__turn__number_ranges,
@@ -2276,7 +2289,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__rollout_response__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__rollout_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__rollout_summary__field_descriptors[17] =
+static const ProtobufCFieldDescriptor streamdiff__v1__rollout_summary__field_descriptors[18] =
 {
   {
     "groups",
@@ -2482,6 +2495,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__rollout_summary__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "paced_channels",
+    18,
+    PROTOBUF_C_LABEL_REPEATED,
+    PROTOBUF_C_TYPE_STRING,
+    offsetof(Streamdiff__V1__RolloutSummary, n_paced_channels),
+    offsetof(Streamdiff__V1__RolloutSummary, paced_channels),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__rollout_summary__field_indices_by_name[] = {
   4,   /* field[4] = awaited_failed */
@@ -2494,6 +2519,7 @@ static const unsigned streamdiff__v1__rollout_summary__field_indices_by_name[] =
   0,   /* field[0] = groups */
   12,   /* field[12] = held_ms */
   1,   /* field[1] = members */
+  17,   /* field[17] = paced_channels */
   11,   /* field[11] = revision */
   7,   /* field[7] = shared_names */
   5,   /* field[5] = stale_versions */
@@ -2505,7 +2531,7 @@ static const unsigned streamdiff__v1__rollout_summary__field_indices_by_name[] =
 static const ProtobufCIntRange streamdiff__v1__rollout_summary__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 17 }
+  { 0, 18 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__rollout_summary__descriptor =
 {
@@ -2515,7 +2541,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__rollout_summary__descriptor =
   "Streamdiff__V1__RolloutSummary",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__RolloutSummary),
-  17,
+  18,
   streamdiff__v1__rollout_summary__field_descriptors,
   streamdiff__v1__rollout_summary__field_indices_by_name,
   1,  streamdiff__v1__rollout_summary__number_ranges,

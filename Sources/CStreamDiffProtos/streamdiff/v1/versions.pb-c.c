@@ -677,7 +677,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__version_request__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__version_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__version_log__field_descriptors[10] =
+static const ProtobufCFieldDescriptor streamdiff__v1__version_log__field_descriptors[11] =
 {
   {
     "versions",
@@ -799,8 +799,21 @@ static const ProtobufCFieldDescriptor streamdiff__v1__version_log__field_descrip
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "bakes_fixes",
+    11,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__VersionLog, bakes_fixes),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__version_log__field_indices_by_name[] = {
+  10,   /* field[10] = bakes_fixes */
   3,   /* field[3] = draft */
   5,   /* field[5] = index */
   4,   /* field[4] = job */
@@ -815,7 +828,7 @@ static const unsigned streamdiff__v1__version_log__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__version_log__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 10 }
+  { 0, 11 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__version_log__descriptor =
 {
@@ -825,7 +838,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__version_log__descriptor =
   "Streamdiff__V1__VersionLog",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__VersionLog),
-  10,
+  11,
   streamdiff__v1__version_log__field_descriptors,
   streamdiff__v1__version_log__field_indices_by_name,
   1,  streamdiff__v1__version_log__number_ranges,

@@ -10,6 +10,8 @@ package struct Baseline: Hashable, Sendable {
   package let stable: VersionLog.Version?
   /// The keyspace's newest version.
   private let newest: VersionLog.Version?
+  /// If the limit on tags keeps the channel from moving to a new version, the roots of the retained ones to which it can; otherwise `nil`.
+  package var admittedRoots: Set<Digest>?
 
   package init(
     version: VersionLog.Version?, isNewest: Bool, substitutes: [VersionLog.Version],
@@ -30,6 +32,9 @@ package struct Baseline: Hashable, Sendable {
 
   /// This baseline after another push has published a version.
   package var overtaken: Baseline {
-    Baseline(version: version, isNewest: false, substitutes: substitutes, stable: stable, newest: newest)
+    var baseline = Baseline(
+      version: version, isNewest: false, substitutes: substitutes, stable: stable, newest: newest)
+    baseline.admittedRoots = admittedRoots
+    return baseline
   }
 }

@@ -24,8 +24,19 @@ extension DeploymentMachine {
 
   var hasOtherGoodTree: Bool {
     guard let good = site.activated else { return false }
-    return !isRunning(good.offer.content)
+    return !isRunning(good.offer.content) && !shunsGoodTree
   }
+
+  /// Whether the channel's last good version may stand in for the good tree.
+  private var mayFallBack: Bool {
+    settings.fallsBack && (site.activated == nil || shunsGoodTree && hasLeftGoodTree && !runsRollback)
+  }
+
+  private var hasLeftGoodTree: Bool { !isRunning(site.activated?.offer.content) }
+
+  /// Whether `fallBack` takes the last good version only if the live one has failed on most other machines too. Otherwise the
+  /// fault is more likely this machine's own. That does not matter to one that would have gone back to its good tree.
+  package var fallbackNeedsMajority: Bool { !shunsGoodTree }
 
   // MARK: Starts
 
@@ -71,7 +82,8 @@ extension DeploymentMachine {
     }
     failures.forget(\.exec)
     if failure?.stage == .exec { failure = nil }
-    if rejection != nil {
+    if isRunning(turns.channel?.goal) { turns.hasStartedGoal = true }
+    if rejection != nil || round.substituted != nil {
       if owesSecondChance { takeSecondChance() }
     } else if isRunning(site.record.attempts.secondChance?.content) {
       site.record.attempts.secondChance = nil
@@ -111,14 +123,21 @@ extension DeploymentMachine {
         site.record.attempts.secondChance = .init(content: rejection.content, isUsed: false)
       }
       let hasChance = site.record.attempts.secondChance?.isUsed == false
-      let outlook = hasChance ? ", so \(rejection.content.name) gets one more try when that works again" : ""
-      let text = "\(message(for: rejection)); \(execSubject) failed there too (\(reason))\(outlook)"
+      let outlook = hasChance ? "; \(rejection.content.name) gets one more try once that works" : ""
+      let live = current.offer.content.name
+      let text = "\(cause(of: rejection)), so this machine went back to \(live), which failed too\(outlook)"
       failure = .init(.exec, at: rejection.content, fitting: text)
       return .prune(previous: round.previous)
     }
     failure = .init(.exec, at: current.offer.content, fitting: execProblem(reason))
-    let mayFallBack = settings.fallsBack && site.activated == nil
-    guard mayGoBack, canGoBack || mayFallBack else { return .prune(previous: round.previous) }
+    guard mayGoBack, canGoBack || mayFallBack else {
+      if mayGoBack, shunsGoodTree, hasLeftGoodTree, let good = site.activated?.offer.content {
+        let text =
+          "\(execProblem(reason)); it keeps trying, because the withdrawn \(good.name) was unhealthy too"
+        failure = .init(.exec, at: current.offer.content, fitting: text)
+      }
+      return .prune(previous: round.previous)
+    }
     site.record.rejection = .init(content: current.offer.content, tree: current.name, reason: reason)
     return mayFallBack ? .fallBack : .goBack(.link)
   }

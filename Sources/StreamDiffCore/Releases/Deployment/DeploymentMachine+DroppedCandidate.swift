@@ -17,10 +17,11 @@ extension DeploymentMachine {
     return site.record.failures.rejection(of: named) != nil || failure?.content == named
   }
 
-  /// `DeploymentRecord.rejection` is that of the target, so the channel's moves to the `FailureRecord` while a candidate is tried.
+  /// `DeploymentRecord.rejection` is that of the target, so the channel's moves to the `FailureRecord` while a candidate or
+  /// a substitute is tried.
   mutating func keepChannelRejection() {
-    if round.isCandidate {
-      guard let rejection, rejection.content == turns.channel?.named else { return }
+    if round.isCandidate || round.substituted != nil {
+      guard let rejection, rejection.content == round.substituted ?? turns.channel?.named else { return }
       site.record.failures.rejections = [rejection]
       return
     }

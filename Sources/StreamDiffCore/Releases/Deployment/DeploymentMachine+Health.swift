@@ -59,6 +59,7 @@ extension DeploymentMachine {
     } else {
       outage = ServiceOutage()
     }
+    noteHealthOfGoodTree()
     turns.hasOutwaitedServer = !hasServer && outage.checkFailureTime >= settings.startTimeout
   }
 

@@ -9,7 +9,7 @@ extension DeploymentMachine {
     report.isChecked = running != nil && checked == running?.content
     report.isExecuted = running != nil && settings.hasExec && !needsExec
     report.failure =
-      obstacle ?? round.targetFailure ?? failure ?? rejection.map {
+      obstacle ?? round.targetFailure ?? failure ?? reportedRejection.map {
         .init(.exec, at: $0.content, fitting: message(for: $0))
       }
       ?? healthFailure.map { .init(.health, at: running?.content, fitting: $0) } ?? drift
@@ -23,6 +23,12 @@ extension DeploymentMachine {
     report.turn = turnReport
     // The leader gives the next batch its turn only after this machine is back.
     if case .goBack = action, turns.rollout != nil { report.isChanging = true }
+  }
+
+  /// Includes the rejection of the channel's version while the machine takes the last good one.
+  private var reportedRejection: DeploymentRecord.Rejection? {
+    guard rejection == nil, !isOnTrial, turns.rollout == nil else { return rejection }
+    return site.record.failures.rejection(of: round.substituted ?? turns.channel?.named)
   }
 
   /// What messages call the step after a switch.
@@ -58,11 +64,13 @@ extension DeploymentMachine {
   /// Changes only the report. A repair would undo an emergency fix, or fill the disk below a lost mount.
   package mutating func note(_ found: Audit) { audit = found }
 
+  func cause(of rejection: DeploymentRecord.Rejection) -> String {
+    settings.hasHealth
+      ? rejection.reason : "--exec failed for \(rejection.content.name) (\(rejection.reason))"
+  }
+
   func message(for rejection: DeploymentRecord.Rejection) -> String {
-    let version = rejection.content.name
-    let cause =
-      settings.hasHealth
-      ? rejection.reason : "--exec failed for \(version) (\(rejection.reason))"
+    let cause = cause(of: rejection)
     guard !mustGoBack, let running = site.current?.offer.content else { return cause }
     let text = "\(cause), so this machine went back to \(running.name) and waits for another version"
     if case .edited(let edits, _) = audit { return "\(text). It runs an edited tree (\(edits.advice))" }

@@ -25,6 +25,8 @@ extension DeploymentMachine {
     var abandonedTree: String?
     /// Whether the service was already down when the machine started it in this phase.
     var wasDownAtStart: Bool = false
+    /// Whether the service has started on the phase's version since the phase began.
+    var hasStartedGoal: Bool = false
     /// Whether the health check has failed for the start timeout, and no server is there to give the machine a turn.
     var hasOutwaitedServer: Bool = false
 
@@ -40,6 +42,7 @@ extension DeploymentMachine {
     turns.place = report.place
     turns.hasJoined = false
     turns.wasDownAtStart = false
+    turns.hasStartedGoal = false
     if rollout.isOperatorsWayBack { outage.noteCommand(starting: rollout.phaseStart) }
     // A publisher who starts another rollout of a failed version wants it tried again.
     let isNewRollout = former != nil && rollout.phaseStart == rollout.id
@@ -75,7 +78,10 @@ extension DeploymentMachine {
 
   /// Whether another round must follow the finished one at once. A round takes a retry only when it begins, so a later
   /// request needs a round of its own.
-  package var needsAnotherRound: Bool { isRetryRequested || needsRoundForRollout }
+  package var needsAnotherRound: Bool {
+    let runsSubstitute = round.substituted != nil && isRunning(round.target?.content)
+    return isRetryRequested || needsRoundForRollout || runsSubstitute
+  }
 
   /// Whether the rollout needs another round at once, as after one that has dealt with the channel's version.
   private var needsRoundForRollout: Bool {
@@ -169,6 +175,7 @@ extension DeploymentMachine {
     var report = TurnReport(place: turns.place)
     report.phaseStart = rollout.phaseStart
     report.isAlreadyDown = turns.wasDownAtStart || outage.isAlreadyDown(in: rollout.phaseStart)
+    report.hasStarted = turns.hasStartedGoal
     if !owesReturn, let reason = reasonOfFailure(at: turns.channel?.goal) {
       guard !isRetryRequested else { return report }
       report.standing = .failed

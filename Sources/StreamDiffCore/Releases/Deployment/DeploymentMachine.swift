@@ -47,6 +47,10 @@ package struct DeploymentMachine: Sendable {
     var isLeavingCandidate: Bool = false
     /// Whether the running version has a higher number than the target only because it comes from another history.
     var isRenumbered: Bool = false
+    /// How the tag came to its version; `nil` if the follower has watched it get there.
+    var tagState: TagState?
+    /// The channel's version, if the target is the last good one before it.
+    var substituted: Content?
     var afterApproval: Action?
     /// Whether the running `exec` has only a successful health check left to wait for.
     var awaitsHealth: Bool = false
@@ -134,9 +138,11 @@ package struct DeploymentMachine: Sendable {
     if round.isRetry { forgetFailures() }
     if !isOnTrial { site.record.trial = nil }
     trackHealth(hasExecuted: false, now)
+    noteHealthOfGoodTree()
     if let wayBack = failTrial(now) { return action = wayBack }
     // Another pull has run the command with success after all.
     if mustGoBack, site.current != nil, !needsExec { site.record.rejection = nil }
+    if mustGoBack, shunsGoodTree { site.record.rejection = nil }
     if let good = site.activated?.offer.content {
       site.record.failures.rejections.removeAll { good.hasSameRoot(as: $0.content) }
     }
@@ -183,6 +189,7 @@ package struct DeploymentMachine: Sendable {
     if action == .resolve { round.hasRunExec = false }
     let planned = starting(next(after: event, now), now)
     trackHealth(hasExecuted: action == .exec, now)
+    noteHealthOfGoodTree()
     action = planned.command == nil ? starting(resumingExec(before: planned, now), now) : planned
     noteRecovery()
     guard case .finish(let outcome) = action else { return }
@@ -252,6 +259,7 @@ package struct DeploymentMachine: Sendable {
       obstacle = .init(.held, at: content, fitting: message)
       return .finish(.refused(.refusal, message))
     }
+    noteWithdrawal()
     keepChannelRejection()
     site.record.failures.hasSeenHalt = isOnTrial && isInHalt
     if let rejection, !round.isCandidate || rejection.content != turns.channel?.named {
@@ -371,6 +379,7 @@ package struct DeploymentMachine: Sendable {
       if settings.hasExec { site.record.attempts.displacedTree = site.activated?.name }
     }
     site.current = round.target.map { Tree(tree, $0) }
+    if action == .switchTree { noteRollbackAttempt() }
     updateTrial(of: tree, replacing: good)
     audit = .intact(other: nil)
     if !needsExec || failure?.stage != .exec || failure?.content != content { failure = nil }

@@ -51,9 +51,12 @@ package struct ServiceHealth: Sendable {
   /// `nil` until the checks have a result.
   var isHealthy: Bool? { failure == nil ? longestHealth.map { _ in true } : false }
 
+  /// Unlike `failure`, this does not excuse a service that may still be starting.
+  var isFailing: Bool { failures?.count ?? 0 >= Self.failureLimit }
+
   /// Why the service counts as unhealthy.
   var failure: String? {
-    guard let failures, let lastCheck, failures.count >= Self.failureLimit else { return nil }
+    guard let failures, let lastCheck, isFailing else { return nil }
     guard longestHealth != nil else {
       guard lastCheck >= startDeadline else { return nil }
       return "it did not become healthy within \(TimeSpan(startDeadline - start)) (\(failures.reason))"

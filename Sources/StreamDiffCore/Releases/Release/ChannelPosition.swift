@@ -6,9 +6,11 @@ package struct ChannelPosition: Sendable {
   /// The keyspace's retained versions, the newest first.
   let versions: [VersionLog.Version]
   /// The channel's latest moves, the newest first.
-  let moves: [VersionLog.Move]
+  package let moves: [VersionLog.Move]
   let index: LogIndex
   let rollout: BatchRollout?
+  /// Whether `rollout` is a fix with a bake that the server's release ignores.
+  package let losesBake: Bool
 
   /// - Parameter log: the history with the moves of `channel`; `nil` if the keyspace has none.
   package init(of channel: VersionTag, in log: VersionLog?) {
@@ -17,10 +19,12 @@ package struct ChannelPosition: Sendable {
     moves = log?.moves ?? []
     index = log?.index ?? .zero
     rollout = log?.rollout
+    losesBake = rollout?.isFix == true && rollout?.bake != .zero && log?.bakesFixes == false
     current = versions.first { $0.tags.contains(channel.description) }
   }
 
   package var version: UInt64? { current?.number }
+  package var hasNoVersions: Bool { versions.isEmpty }
   /// The version that the last move has left.
   var previous: UInt64? { moves.first?.from }
   var isAtNewest: Bool { current == versions.first }
@@ -80,6 +84,14 @@ package struct ChannelPosition: Sendable {
   /// The move that has taken this content off the channel; `nil` if none has, or the channel has named it since.
   func withdrawal(of root: Digest) -> VersionLog.Move? {
     drop(of: root) ?? withdrawal(ofAny: versions.filter { $0.root == root }.map(\.number))
+  }
+
+  /// What the channel has done to a version, such as "withdrawn from stable"; `nil` if nothing speaks against it.
+  package func remark(on version: VersionLog.Version) -> String? {
+    if rollout?.isDropped == true, rollout?.content.version == version.number {
+      return "dropped from \(channel)"
+    }
+    return withdrawal(ofAny: [version.number]).map { _ in "withdrawn from \(channel)" }
   }
 
   /// As `withdrawal(of:)`, for the version that a backup has on this channel. The keyspace may have forgotten it since.

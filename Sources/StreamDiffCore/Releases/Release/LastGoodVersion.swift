@@ -50,10 +50,17 @@ extension ChannelPosition {
   }
 
   /// What a machine without a good tree should run after `--exec` has failed for `content`.
-  /// - Parameter others: the census without that machine.
-  /// - Returns: `nil` unless most of them have failed at it too. The fault is then more likely the machine's own.
-  package func fallback(from content: MachineReport.Content, by others: FleetCensus) -> VersionLog.Version? {
-    guard let current, current.root == content.root, others.mostFailed(at: current) else { return nil }
+  /// - Parameters:
+  ///   - others: the census without that machine.
+  ///   - needsMajority: see `DeploymentMachine.fallbackNeedsMajority`.
+  package func fallback(
+    from content: MachineReport.Content, by others: FleetCensus, needsMajority: Bool = true
+  )
+    -> VersionLog.Version?
+  {
+    guard let current, current.root == content.root, !needsMajority || others.mostFailed(at: current) else {
+      return nil
+    }
     return rollbackTarget(by: others)?.version
   }
 

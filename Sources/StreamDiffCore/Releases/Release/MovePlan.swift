@@ -13,21 +13,26 @@ struct MovePlan: Sendable {
     let move = ReleaseMachine.Move(
       channel: position.channel, version: version.number, kind: kind, condition: position.condition,
       readIndex: position.index, pacing: pacing)
-    // A rollback leaves the marks to the next release, so that it takes one call.
+    let table = TagTable(position.versions)
+    let withoutMarks =
+      position.expendableMarks(forMoveTo: version.number).map(ReleaseMachine.Action.untag) + [.move(move)]
+    // A rollback leaves the marks to the next release, so that it takes one call, unless they are in its way.
     guard let census, version.number > position.version ?? 0 else {
-      actions = [.move(move)]
+      let fits = census == nil || table.moving(position.channel, to: version.number).exceededLimit == nil
+      actions = fits ? [.move(move)] : withoutMarks
       return
     }
 
     var wanted: UInt64?
     let good = position.lastGood(by: census)
     if good != position.current { wanted = (good ?? version).number }
-    guard position.hasSpace(toRetain: [version.number, wanted].compactMap(\.self)) else {
+    let own = ChannelMark(.before, version.number, on: position.channel)
+    let marked = wanted.map { table.removing([own.tag]).moving(own.tag, to: $0) } ?? table
+    guard marked.moving(position.channel, to: version.number).exceededLimit == nil else {
       if wanted != nil { unretained = good?.number }
-      actions = position.marks.map { .untag($0.tag) } + [.move(move)]
+      actions = withoutMarks
       return
     }
-    let own = ChannelMark(.before, version.number, on: position.channel)
     let existing = position.find(.tag(own.tag))?.number
     if existing != nil, existing != wanted { actions.append(.untag(own.tag)) }
     if let wanted, existing != wanted { actions.append(.tag(own.tag, version: wanted)) }
@@ -52,15 +57,5 @@ struct MovePlan: Sendable {
   /// Leaves the old marks, because the new one could not be set.
   mutating func keepMarks() {
     actions.removeAll { if case .untag = $0 { true } else { false } }
-  }
-}
-
-extension ChannelPosition {
-  /// Whether tags can retain these versions too, once the channel has moved.
-  fileprivate func hasSpace(toRetain numbers: [UInt64]) -> Bool {
-    let held = versions.filter { version in
-      !version.tags.isEmpty || version.formerTags.contains { $0 != channel.description }
-    }
-    return Set(held.map(\.number) + numbers).count <= VersionLimits.taggedVersions
   }
 }

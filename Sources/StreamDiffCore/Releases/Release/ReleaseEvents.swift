@@ -59,6 +59,8 @@ extension ReleaseMachine {
     case retry([String], on: VersionTag)
     /// Wait until `FleetWait` is over for this channel, or the job's timeout.
     case awaitFleet(VersionTag)
+    /// Wait while this return is halted, at most for the job's timeout.
+    indirect case awaitReturn(BatchRollout)
     /// Wait while this rollout is in progress. Answer `done` if it is the job's own, and the user has declined to wait.
     indirect case watch(BatchRollout, isOwn: Bool)
     /// The channel has its version. Wait for its machines, unless the user has declined that for the last channel.
@@ -135,6 +137,8 @@ extension ReleaseMachine {
     /// The rollout that this job has ended, as it was before.
     package internal(set) var ended: BatchRollout?
 
+    /// Whether a machine on which the version fails is about to go back from it.
+    package var isForward: Bool { version.number > previous ?? 0 }
     package var hasReachedChannel: Bool { change != .rollingOut && !isHalted }
 
     /// Whether the remaining machines will not switch to the version.
@@ -154,8 +158,9 @@ package enum ReleaseRefusal: Hashable, Sendable {
   /// - Parameter by: `nil` if the channel was removed.
   case rolledBackMeanwhile(VersionTag, version: UInt64, by: VersionLog.Move?)
   case movedMeanwhile(version: UInt64)
-  /// The return from the channel's candidate has halted since the job began, so this version was not built as its fix.
-  case haltedMeanwhile(VersionTag, version: UInt64)
+  /// The return from the channel's candidate stays halted, and this version is not its fix.
+  case haltedReturn(VersionTag, version: UInt64)
+  case tooManyTags(TagTable.Limit)
   case unexpectedVersion(VersionTag, expected: TagChange.Condition, found: UInt64?)
   case older(UInt64, than: UInt64)
   case withdrawn(UInt64, by: VersionLog.Move)

@@ -102,8 +102,13 @@ extension ReleaseMachine {
   /// - Returns: `nil` if the job can move the channel now.
   mutating func joinRollout(of version: Version) -> Action? {
     let position = position(of: channel)
-    guard batches != nil, let rollout = position.rollout, rollout.isInProgress else { return nil }
-    guard rollout.content.root == version.root, let own = position.candidate else {
+    guard batches != nil, let rollout = position.rollout else { return nil }
+    if rollout.hasHaltedReturn, !isFix(version, of: rollout) {
+      if awaitedHalts.insert(rollout.phaseStart).inserted { return .awaitReturn(rollout) }
+      return .finish(.refused(.haltedReturn(channel, version: version.number)))
+    }
+    guard rollout.isInProgress else { return nil }
+    guard !rollout.isDropped, rollout.content.root == version.root, let own = position.candidate else {
       return .watch(rollout, isOwn: false)
     }
     stay(awaiting: own, on: channel, .rollingOut)
@@ -186,15 +191,11 @@ extension ReleaseMachine {
     return .rolledBackMeanwhile(rollout.channel, version: number, by: rollout.drop(for: version))
   }
 
-  /// Refuses a job in batches that began before the channel's return halted. Its version would otherwise count as the fix, and
-  /// reach the channel without a bake.
-  func refusal(afterHaltFor version: Version) -> ReleaseRefusal? {
-    guard batches != nil, let rollout = position(of: channel).rollout, rollout.hasHaltedReturn else {
-      return nil
-    }
+  /// Only a fix may move the channel before its machines have proved it. The dropped content is none, and neither is a version
+  /// whose job began before the halt.
+  private func isFix(_ version: Version, of halted: BatchRollout) -> Bool {
     let atStart = start[channel]?.rollout
-    if atStart?.id == rollout.id, atStart?.hasHaltedReturn == true { return nil }
-    return .haltedMeanwhile(channel, version: version.number)
+    return version.root != halted.content.root && atStart?.id == halted.id && atStart?.hasHaltedReturn == true
   }
 
   /// Goes on after the wait for another job's rollout. Its move is no reason to refuse a promotion.

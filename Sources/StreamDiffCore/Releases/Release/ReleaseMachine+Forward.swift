@@ -61,7 +61,6 @@ extension ReleaseMachine {
     }
     guard let version = position.find(candidate) else { return expired(candidate) }
     if let joining = joinRollout(of: version) { return joining }
-    if let refusal = refusal(afterHaltFor: version) { return .finish(.refused(refusal)) }
     if channel == target, let comparison = dueComparison(with: version) { return comparison }
     return move(to: version, as: .ordinary)
   }

@@ -59,8 +59,12 @@ package struct ReleaseMachine: Sendable {
   var endedRollouts: Set<LogIndex> = []
   /// The channels for whose silent machines the job has waited.
   var awaitedFleets: Set<VersionTag> = []
+  /// The phases of the halted returns for which the job has waited.
+  var awaitedHalts: Set<LogIndex> = []
+  /// The results of the waits for the channels that no other job has moved meanwhile.
+  private(set) var gates: [VersionTag: RolloutGate] = [:]
 
-  private var latest: [VersionTag: ChannelPosition] = [:]
+  private(set) var latest: [VersionTag: ChannelPosition] = [:]
   private var purpose: Purpose = .start
   private var recoveries: Int = 0
   private var pushes: Int = 0
@@ -104,7 +108,7 @@ package struct ReleaseMachine: Sendable {
       latest[channel] = position
       if let current = position.current, current.number == stage?.version.number { stage?.version = current }
       return moved(by: move)
-    case (.awaitFleet, .done): return read(for: .move)
+    case (.awaitFleet, .done), (.awaitReturn, .done): return read(for: .move)
     case (.watch(let rollout, isOwn: false), .watched(let last)):
       // A later job may replace the record before the next read.
       let position = position(of: channel)
@@ -177,10 +181,20 @@ package struct ReleaseMachine: Sendable {
     candidate = nil
     channel = goal.canaries ?? target
     judgedRoot = position.current?.root
-    return .push(
-      Baseline(
-        version: position.current, isNewest: position.isAtNewest, substitutes: substitutes,
-        stable: position.stableForNewChannel, newest: position.versions.first))
+    var baseline = Baseline(
+      version: position.current, isNewest: position.isAtNewest, substitutes: substitutes,
+      stable: position.stableForNewChannel, newest: position.versions.first)
+    if exceededLimit(movingTo: TagTable.nextVersion) != nil {
+      let retained = substitutes + position.versions.prefix(1)
+      baseline.admittedRoots = Set(retained.filter { exceededLimit(movingTo: $0.number) == nil }.map(\.root))
+    }
+    return .push(baseline)
+  }
+
+  /// The limit on tags that keeps the job's remaining channels from moving to a version. A repository has its own limits.
+  private func exceededLimit(movingTo number: UInt64) -> TagTable.Limit? {
+    guard hasReports else { return nil }
+    return (channel == target ? [target] : [channel, target]).map(position).exceededLimit(movingTo: number)
   }
 
   /// The channels' versions that make a push unnecessary, because no channel would have to move down to reach them.
@@ -199,6 +213,7 @@ package struct ReleaseMachine: Sendable {
 
   mutating func move(to version: Version, as kind: Move.Kind) -> Action {
     let position = position(of: channel)
+    if let limit = exceededLimit(movingTo: version.number) { return .finish(.refused(.tooManyTags(limit))) }
     if let action = checkFleet() { return action }
     if let refusal = batchRefusal(on: channel) { return .finish(.refused(refusal)) }
     let pacing = pacingOfMove()
@@ -241,6 +256,8 @@ package struct ReleaseMachine: Sendable {
   }
 
   private mutating func waited(for stage: Stage, _ gate: RolloutGate?, hasChannelMoved: Bool) -> Action {
+    // A dropped candidate has never been on its channel.
+    if !hasChannelMoved || stage.isHalted { gates[stage.channel] = gate }
     guard channel == target else {
       guard gate?.verdict == .done else { return .finish(.refused(.canariesFailed(stage.version.number))) }
       channel = target
@@ -250,9 +267,8 @@ package struct ReleaseMachine: Sendable {
     // After another job's move, a rollback would withdraw that job's version.
     let position = position(of: target)
     let isOwnVersion = stage.change == .moved && position.version == stage.version.number && !hasChannelMoved
-    reports = gate?.status ?? reports
     if isOwnVersion, !position.isRolledBack, position.rollout == nil {
-      undo = position.rollbackTarget(by: census)
+      undo = position.rollbackTarget(by: FleetCensus(of: position, in: gate?.status ?? reports))
     }
     return .finish(.done)
   }

@@ -9,6 +9,7 @@ struct BatchParticipant {
   let isAlreadyDown: Bool
   /// Whether the dropped candidate has failed on it, so that it has gone back without a turn.
   let hasLeftCandidate: Bool
+  let runsChannel: Bool
 
   init?(_ machine: RolloutStatus.Machine, _ presence: Presence, in rollout: BatchRollout) {
     let report = machine.held.report
@@ -16,6 +17,7 @@ struct BatchParticipant {
     held = machine.held
     self.turn = turn
     self.presence = presence
+    runsChannel = machine.runsChannel
     knowsPhase = turn.phaseStart == rollout.phaseStart
     let hadLastTurn = rollout.cursor.batch == 0 && rollout.cursor.places?.contains(turn.place) == true
     if knowsPhase {
@@ -42,7 +44,7 @@ struct BatchParticipant {
     return held.report.isChanging && turn.isAlreadyDown != true
   }
 
-  /// While a rollout advances, whether the machine has started the candidate and then vanished without a clean stop.
+  /// During a release, whether the machine has started the new version and then vanished without a clean stop.
   var isSilentOnCandidate: Bool {
     let hasVanished = presence.isOverdue || presence == .stopped
     return hasVanished && (standing == .baking || standing == .done)

@@ -26,6 +26,11 @@ package struct BatchPlanner: Sendable {
     var abandoned: Set<UInt64> = []
     /// The machines that were already down. A restart of their process does not change that, but a recovery does.
     var down: Set<UInt64> = []
+    /// The machines that have been away from the phase's version, or down on it. For those of release 0.8.0, a later arrival
+    /// stands in for `TurnReport.hasStarted`.
+    var departed: Set<UInt64> = []
+    /// The machines whose service has come up on a fix.
+    var arrived: Set<UInt64> = []
     /// Since when a return waits only for such machines.
     var returnedSince: Duration?
     /// When the first batch of a return was due.
@@ -41,6 +46,9 @@ package struct BatchPlanner: Sendable {
   private static let recoveryTime: Duration = .seconds(30)
   /// How long the first batch of an automatic return waits for machines that have left the candidate by themselves.
   private static let restartTime: Duration = .seconds(10)
+  /// How long a machine needs to find and report that its service has died. The bake of a fix includes it.
+  private static let detectionTime: Duration =
+    ServiceHealth.interval * ServiceHealth.failureLimit + .seconds(1)
 
   private let start: Duration
   private var memory: Memory
@@ -56,12 +64,13 @@ package struct BatchPlanner: Sendable {
   /// - Parameter status: lists all machines of the channel.
   /// - Returns: `nil` while the rollout has to wait.
   package mutating func step(_ rollout: BatchRollout, by status: RolloutStatus, now: Duration) -> BatchStep? {
-    guard rollout.isInProgress, !status.hasStaleVersions else { return nil }
+    guard rollout.isRunning, !status.hasStaleVersions else { return nil }
     follow(rollout)
     let channel = rollout.channel.description
     let machines = status.machines.filter { $0.position.channel == channel }
     let fleet = machines.compactMap { Participant($0, status.presence(of: $0.held), in: rollout) }
-    for machine in fleet { noteReport(of: machine, in: rollout) }
+    for machine in fleet { noteReport(of: machine, in: rollout, now: now) }
+    if rollout.hasHaltedReturn { return resumption(of: rollout, fleet, status) }
     if let halt = haltingStep(of: rollout, fleet) { return halt }
 
     let expectsReports = expectsReports(of: machines, fleet, for: rollout, status, now: now)
@@ -72,7 +81,7 @@ package struct BatchPlanner: Sendable {
     if expectsReports, now - start < RolloutLimits.silence { return nil }
     memory.incompleteSince = nil
 
-    if rollout.phase == .advancing {
+    if rollout.isRelease {
       for machine in fleet where machine.isSilentOnCandidate { fail(machine, .silent, isLoss: false) }
     }
     let unfinished = fleet.filter { isUnfinished($0, in: rollout, now: now) }
@@ -85,7 +94,23 @@ package struct BatchPlanner: Sendable {
     if waitsForRestarts(of: fleet, in: rollout, now: now) { return nil }
     if let cursor = nextBatch(of: rollout, fleet) { return .open(cursor) }
     if rollout.phase == .advancing { return endOfRelease(rollout, fleet, now: now) }
-    return rollout.isDropped && waitsForRecovery(of: fleet, now: now) ? nil : .finish
+    let awaitsRecovery = rollout.isDropped || rollout.bake > .zero
+    return awaitsRecovery && waitsForRecovery(of: fleet, now: now) ? nil : .finish
+  }
+
+  /// A halted return goes on once the channel's version has proved that it can start. A service that has run since before the
+  /// candidate proves nothing, because the candidate may have migrated the database.
+  private func resumption(of rollout: BatchRollout, _ fleet: [Participant], _ status: RolloutStatus)
+    -> BatchStep?
+  {
+    guard status.hasAllSavedReports, let halt = rollout.halt else { return nil }
+    let onChannel = fleet.filter { $0.presence == .connected && $0.runsChannel }
+    guard onChannel.allSatisfy(\.held.report.isServing) else { return nil }
+    let isProven = onChannel.contains { machine in
+      machine.knowsPhase && (machine.turn.hasStarted || memory.departed.contains(machine.turn.key))
+    }
+    // A halt starts the phase `returning` again, in every release's state machine.
+    return isProven ? .halt(halt) : nil
   }
 
   /// However many failures the policy allows, some machine must have proved the candidate.
@@ -201,10 +226,15 @@ package struct BatchPlanner: Sendable {
   // MARK: Failures
 
   private func isDown(_ machine: Participant) -> Bool {
-    machine.isAlreadyDown || memory.down.contains(machine.turn.key)
+    let key = machine.turn.key
+    return (machine.isAlreadyDown || memory.down.contains(key)) && !memory.arrived.contains(key)
   }
 
-  private mutating func noteReport(of machine: Participant, in rollout: BatchRollout) {
+  private mutating func noteReport(of machine: Participant, in rollout: BatchRollout, now: Duration) {
+    if machine.knowsPhase, machine.standing != .done { memory.departed.insert(machine.turn.key) }
+    if rollout.isFix, machine.standing == .done, machine.isPresent {
+      watchFix(on: machine, in: rollout, now: now)
+    }
     if machine.isAlreadyDown, !machine.isWaiting { memory.down.insert(machine.turn.key) }
     // On the way back, only a machine that serves waits for a turn.
     if machine.knowsPhase, machine.isWaiting, !machine.isAlreadyDown { memory.down.remove(machine.turn.key) }
@@ -213,6 +243,17 @@ package struct BatchPlanner: Sendable {
     if rollout.isDropped, !machine.held.report.hasFailedStart { return }
     let isBeforeSwitch = [.pull, .held, .check].contains(machine.held.report.failure?.stage)
     fail(machine, isBeforeSwitch ? .notReady : .failed, isLoss: false)
+  }
+
+  /// The channel names a fix already, so its machines neither bake it nor fail it. The leader does both for them.
+  private mutating func watchFix(on machine: Participant, in rollout: BatchRollout, now: Duration) {
+    if memory.arrived.insert(machine.turn.key).inserted, rollout.bake > .zero {
+      memory.bakeEnd = now + rollout.bake + Self.detectionTime
+    }
+    let report = machine.held.report
+    guard report.isHealthy == false else { return }
+    let reason = report.failure.flatMap { $0.stage == .health ? $0.message : nil }
+    fail(machine, .failed, detail: reason ?? "it is unhealthy", isLoss: false)
   }
 
   /// Judges a machine that has its turn, has not finished it, and does not report.

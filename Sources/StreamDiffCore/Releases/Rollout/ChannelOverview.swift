@@ -24,19 +24,6 @@ package struct ChannelOverview: Sendable {
     package var isRollback: Bool { move.withdraws }
   }
 
-  /// What an operator can do next.
-  package enum Step: Hashable, Sendable {
-    case rollBack(channel: String)
-    /// Switch the machines that wait on a dropped candidate to the channel's version.
-    case finishReturn(UnfinishedReturn)
-    /// Publish a version after the way back has halted.
-    case publishFix(channel: String)
-    case retry
-    case releaseHold
-    case forgetSilent
-    case publish(channel: String)
-  }
-
   package static let listedMoves: Int = 5
   package static let listedMachines: Int = 10
   /// The most tags whose moves a client reads, because each takes a call.
@@ -137,43 +124,28 @@ package struct ChannelOverview: Sendable {
     return latest
   }
 
-  package var steps: [Step] {
-    var steps: [Step] = channels.filter(suggestsRollback).prefix(ChannelHints.listed).map {
-      .rollBack(channel: $0.name)
-    }
-    let returns = reports.unfinishedReturns.prefix(ChannelHints.listed)
-    for each in returns where each.rollout.holdsMachines {
-      if each.rollout.isHalted { steps.append(.publishFix(channel: each.rollout.channel.description)) }
-      steps.append(.finishReturn(each))
-    }
-    let failed = reports.machines.filter { $0.state == .failed }
-    let canRetry = failed.contains { machine in
-      machine.held.isLiveFollower && machine.position.target > 0 && machine.held.report.standing == nil
-        && ![.held, .health].contains(machine.held.report.failure?.stage)
-    }
-    if canRetry || returns.contains(where: { !$0.rollout.holdsMachines }) { steps.append(.retry) }
-    if failed.contains(where: { $0.held.report.failure?.stage == .held }) { steps.append(.releaseHold) }
-    if reports.counts[.silent] > 0 { steps.append(.forgetSilent) }
-    let missing = channels.filter { $0.version == nil && VersionTag($0.name) != nil }
-    return steps + missing.prefix(ChannelHints.listed).map { .publish(channel: $0.name) }
+  /// The ways out of the first channels that need any. Those that concern the whole keyspace come once.
+  package var waysOut: [WayOut] {
+    var seen: Set<WayOut> = []
+    let troubled = channels.map(waysOut(of:)).filter { !$0.isEmpty }.prefix(ChannelHints.listed)
+    return troubled.flatMap(\.self).filter { seen.insert($0).inserted }
   }
 
-  private func suggestsRollback(_ channel: Channel) -> Bool {
-    if let rollout = reports.batches.map(\.rollout).first(where: { $0.channel.description == channel.name }) {
-      return rollout.phase == .advancing
-    }
-    guard let last = channel.moves.first, last.from != nil, !last.withdraws else { return false }
-    return failures(of: last.to, on: channel.name) > 0
+  package func waysOut(of channel: Channel) -> [WayOut] {
+    guard let tag = VersionTag(channel.name) else { return reports.waysOutWithoutChannel }
+    var history = log
+    history.moves = channel.moves
+    history.rollout = reports.batches.map(\.rollout).first { $0.channel == tag }
+    return ChannelPosition(of: tag, in: history).waysOut(by: reports)
   }
 
   private func failures(of number: UInt64, on channel: String) -> Int {
-    let root = version(number)?.root
-    return reports.machines.count { machine in
-      guard machine.position.channel == channel, let failure = machine.held.report.failure,
-        failure.stage != .held, let content = failure.content, content.version == number
+    reports.machines.count { machine in
+      let report = machine.held.report
+      guard machine.position.channel == channel,
+        let root = version(number)?.root ?? report.failure?.content?.root
       else { return false }
-      // After a restore, a report's number may name other content.
-      return root == nil || content.root == nil || content.root == root
+      return report.hasFailed(at: VersionLog.Version(number: number, root: root))
     }
   }
 

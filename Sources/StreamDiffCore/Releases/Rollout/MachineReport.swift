@@ -138,6 +138,14 @@ package struct MachineReport: Hashable, Sendable {
 
   /// Whether `--exec` or the first health check has failed on the live tree, and is not running again.
   var hasFailedStart: Bool { failure?.stage == .exec && !isExecuted && !isChanging }
+  /// Whether the service has started on the live tree. It may have become unhealthy since.
+  package var hasStartedService: Bool { running != nil && !isChanging && !hasFailedStart }
+  package var isServing: Bool { hasStartedService && isHealthy != false && failingCheck == nil }
+  /// A hold is no fault of the version. After a restore, the number in a report may name other content.
+  func hasFailed(at version: VersionLog.Version) -> Bool {
+    guard let failure, failure.stage != .held, let content = failure.content else { return false }
+    return content.version == version.number && content.root ?? version.root == version.root
+  }
   /// Whether the client numbers its reports, as every pull does.
   var isOrdered: Bool { process != 0 && sequence != 0 }
   var shouldFollow: Bool { isOfFollower && !hasEnded }

@@ -6,11 +6,6 @@ package enum Remedy: Hashable, Sendable, CustomStringConvertible {
   case showChannel(VersionTag)
   /// Name the version to which a rollback leads.
   case chooseVersion
-  /// Let the machines that wait for their turns switch to the channel's version, which has this number.
-  case finishReturn(VersionTag, to: UInt64)
-  /// Go forward or back from a return that has halted.
-  case leaveHalt(VersionTag, to: UInt64)
-  case retryMachines(VersionTag)
   /// Promote this version although it was withdrawn.
   case approveVersion(UInt64)
   case publishFirstVersion
@@ -38,9 +33,6 @@ package enum Remedy: Hashable, Sendable, CustomStringConvertible {
     case .listVersions: "the keyspace's log lists the retained versions"
     case .showChannel(let channel): "see the moves of \(channel)"
     case .chooseVersion: "name a retained version"
-    case .finishReturn(_, let number): "a rollback to v\(number) switches them at once"
-    case .leaveHalt(_, let number): "publish a fix, or roll back to v\(number) to switch them anyway"
-    case .retryMachines: "a machine switches when it can, and `streamdiff rollout retry` tries at once"
     case .approveVersion(let number): "approve v\(number) to promote it anyway"
     case .publishFirstVersion: "publish the first one"
     case .deployMachine(let channel): "deploy \(channel) on a machine"

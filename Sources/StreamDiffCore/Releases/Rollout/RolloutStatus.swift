@@ -67,6 +67,12 @@ package struct RolloutStatus: Hashable, Sendable {
       self.state = state
       self.position = position
     }
+
+    /// Whether the live tree has the channel's version, however its service fares.
+    package var runsChannel: Bool {
+      state == .current
+        || position.target > 0 && position.version == position.target && !position.isOtherContent
+    }
   }
 
   package struct Member: Hashable, Sendable {
@@ -127,16 +133,20 @@ package struct RolloutStatus: Hashable, Sendable {
   package var batchObstacle: String?
   /// The connected machines whose health check fails.
   package var unhealthy: Int = 0
+  /// The channels on which several connected machines take turns, if the group has ever rolled out in batches.
+  package var pacedChannels: [String] = []
 
   package init() {}
 
   /// - Parameters:
   ///   - reports: those of all members. A machine that has changed members has several.
   ///   - versions: the retained ones, the newest first; none for a keyspace without versions.
+  ///   - hasUsedBatches: whether the group has reached that feature level.
   ///   - awaitsRetry: whether a machine's newest report is from before a retry that an operator has asked for.
   package init(
     _ reports: [HeldReport], versions: [VersionLog.Version], _ query: RolloutQuery,
-    rollouts: [BatchRollout] = [], awaitsRetry: (HeldReport) -> Bool = { _ in false }
+    rollouts: [BatchRollout] = [], hasUsedBatches: Bool = false,
+    awaitsRetry: (HeldReport) -> Bool = { _ in false }
   ) {
     let history: History = History(versions)
     batches = rollouts.filter { query.channel == nil || query.channel == $0.channel.description }
@@ -144,6 +154,7 @@ package struct RolloutStatus: Hashable, Sendable {
     var counted: [Position: Counts] = [:]
     var listed: [State: [Machine]] = [:]
     var warned: [MachineReport] = []
+    var takingTurns: [String: Int] = [:]
     for var held in HeldReport.withoutReplacedTokens(HeldReport.newest(of: reports))
     where query.channel == nil || query.channel == held.report.channel {
       if awaitsRetry(held) { held.report.isRetrying = true }
@@ -158,6 +169,9 @@ package struct RolloutStatus: Hashable, Sendable {
       if held.report.hasEnded, held.isSilent { ended += 1 }
       if held.isNameShared { sharedNames += 1 }
       if held.isLiveFollower, held.report.isHealthy == false { unhealthy += 1 }
+      if hasUsedBatches, held.isLiveFollower, held.report.turn != nil {
+        takingTurns[held.report.channel, default: 0] += 1
+      }
       for index in batches.indices { batches[index].count(held) }
       if isExpiring { expiringCertificates += 1 }
       if !held.report.warnings.isEmpty { warned.append(held.report) }
@@ -168,6 +182,7 @@ package struct RolloutStatus: Hashable, Sendable {
       if isListed, query.limit > 0 { listed[machine.state, default: []].append(machine) }
     }
     fleetWarnings = MachineWarning.Kind.allCases.compactMap { FleetWarning($0, in: warned) }
+    pacedChannels = Array(takingTurns.filter { $0.value > 1 }.keys.sorted().prefix(RolloutLimits.groups))
     groups = counted.map(Group.init).sorted { $0.counts.total > $1.counts.total }
       .prefix(RolloutLimits.groups).sorted { $0.order < $1.order }
     for state in State.allCases where machines.count < query.limit {

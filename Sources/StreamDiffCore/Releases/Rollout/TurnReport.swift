@@ -18,6 +18,8 @@ package struct TurnReport: Hashable, Sendable {
   package var reason: String = ""
   /// Whether the service is down for another reason than this phase's switch; `nil` from release 0.7.0.
   package var isAlreadyDown: Bool?
+  /// Whether the service has started on the phase's version since the phase began. Release 0.8.0 does not tell.
+  package var hasStarted: Bool = false
 
   package init(place: UInt64) { self.place = place }
 
@@ -65,7 +67,9 @@ package struct BatchProgress: Hashable, Sendable {
     guard cursor.batch > 0 else { return rollout.isDropped ? "returning" : "waiting for the first batch" }
     let batch = "batch \(cursor.batch) of \(cursor.batches)"
     if rollout.isDropped { return "returning, \(batch)" }
-    let isBaking = rollout.bake > .zero && counts[.baking] != nil && counts[.switching] == nil
+    // The machines do not know that the leader bakes a fix.
+    let isBaking =
+      rollout.bake > .zero && (counts[.baking] != nil || rollout.isFix) && counts[.switching] == nil
     return isBaking ? "\(batch), baking for \(TimeSpan(rollout.bake))" : batch
   }
 
@@ -77,15 +81,10 @@ package struct BatchProgress: Hashable, Sendable {
     case .advancing: return "rolling out \(rollout.content.name), \(progress)"
     case .rollingBack where rollout.isFix: return "moving to \(rollout.content.name), \(progress)"
     case .rollingBack: return "rolling back to \(rollout.content.name), \(progress)"
-    case .returning where rollout.isHalted:
-      return "\(reason); the return has halted, because the channel's version did not start on a machine"
+    case .returning where rollout.isHalted: return "\(reason); the return has halted"
     case .returning: return "\(reason); \(progress)"
     case .dropped: return "\(reason); the channel has not moved"
-    case .halted where rollout.isFix:
-      return "\(reason); the move has halted, and the waiting machines stay until the next release"
-    case .halted:
-      return
-        "\(reason); the rollback has halted, and the waiting machines stay until the next rollback or release"
+    case .halted: return "\(reason); the \(rollout.isFix ? "move" : "rollback") has halted"
     }
   }
 

@@ -1,4 +1,4 @@
-/// The machines that still run a dropped candidate, and what moves them.
+/// The machines that still run a dropped candidate.
 package struct UnfinishedReturn: Hashable, Sendable {
   package let rollout: BatchRollout
   package let machines: Int
@@ -9,12 +9,6 @@ package struct UnfinishedReturn: Hashable, Sendable {
   package var text: String {
     let subject = machines == 1 ? "1 machine still runs" : "\(machines) machines still run"
     return "\(subject) the dropped \(rollout.content.name)"
-  }
-
-  package var remedy: Remedy {
-    if rollout.isHalted { return .leaveHalt(rollout.channel, to: target) }
-    return rollout.holdsMachines
-      ? .finishReturn(rollout.channel, to: target) : .retryMachines(rollout.channel)
   }
 }
 

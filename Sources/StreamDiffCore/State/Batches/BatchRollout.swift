@@ -1,7 +1,7 @@
 /// A channel's replicated record of a rollout in batches. Its size does not depend on the fleet.
 ///
 ///     release    advancing ─▶ the channel moves, and the record is removed
-///                    └─▶ returning ─▶ dropped, unless it halts
+///                    └─▶ returning ─▶ dropped; it may halt and resume on the way
 ///     rollback   the channel moves ─▶ rollingBack ─▶ the record is removed
 ///                                          └─▶ halted
 ///
@@ -103,11 +103,12 @@ package struct BatchRollout: Hashable, Sendable {
     revision = index
   }
 
-  /// Whether it retains its version, and keeps another release from starting. That includes a return that has halted.
+  /// Whether it retains its version, keeps another release from starting, and needs the leader's attention. That includes a
+  /// return that has halted.
   package var isRunning: Bool { holdsMachines && phase != .halted }
-  /// Whether the leader has to advance it.
+  /// Whether machines are taking their turns.
   package var isInProgress: Bool { holdsMachines && !isHalted }
-  /// Whether the waiting machines stay where they are until an operator acts.
+  /// Whether the waiting machines stay where they are. Only a return can resume without an operator.
   package var isHalted: Bool { phase == .halted || hasHaltedReturn }
   /// A return halts by a batch without places, which every release can store, and which admits no machine.
   package var hasHaltedReturn: Bool { phase == .returning && cursor.batch > 0 && cursor.places == nil }
@@ -121,7 +122,9 @@ package struct BatchRollout: Hashable, Sendable {
   package var isRollback: Bool { phase == .rollingBack || phase == .halted }
   /// `nil` once it is dropped, and for a rollback.
   package var candidate: ReleasedContent? { phase == .advancing ? content : nil }
-  package var bake: Duration { phase == .advancing ? policy.bake : .zero }
+  package var bake: Duration { isRelease ? policy.bake : .zero }
+  /// Whether the machines switch to a version that has yet to prove itself.
+  package var isRelease: Bool { phase == .advancing || isFix }
 
   /// Whether the machine with this place may switch.
   package func admits(_ place: UInt64) -> Bool {

@@ -31,6 +31,13 @@ public struct VersionNote: Hashable, Sendable {
     self.session = session
     self.time = time
     self.writer = WriterRequest(.default, writer: writer).writer
+    self.message = Self.fitting(message: message) { _ in }
+  }
+
+  /// Cuts a message to `VersionLimits.messageBytes`. A long commit message must not stop a release or a rollback.
+  package static func fitting(message: String, warn: (String) -> Void) -> String {
+    guard message.utf8.count > VersionLimits.messageBytes else { return message }
+    warn("warning: the message is cut to \(VersionLimits.messageBytes) bytes")
     var scalars = String.UnicodeScalarView()
     var bytes = 0
     for scalar in message.unicodeScalars {
@@ -38,7 +45,7 @@ public struct VersionNote: Hashable, Sendable {
       guard bytes <= VersionLimits.messageBytes else { break }
       scalars.append(scalar)
     }
-    self.message = String(scalars)
+    return String(scalars)
   }
 
   /// The start of the name under which a mirror publishes.

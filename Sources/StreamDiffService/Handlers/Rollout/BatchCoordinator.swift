@@ -74,7 +74,7 @@ final class BatchCoordinator: Sendable {
   private func hasRunningRollout(_ keyspace: KeyspaceName) async -> Bool {
     do {
       return try await pool.run { [replica] in
-        try replica.view().rollouts(of: keyspace).contains(where: \.isInProgress)
+        try replica.view().rollouts(of: keyspace).contains(where: \.isRunning)
       }
     } catch {
       logger.warning("cannot read the rollouts of keyspace \(keyspace): \(replica.noting(error))")
@@ -115,7 +115,7 @@ final class BatchCoordinator: Sendable {
     async throws
   {
     let now = survey.store.now
-    let rollouts = status.batches.map(\.rollout).filter(\.isInProgress)
+    let rollouts = status.batches.map(\.rollout).filter(\.isRunning)
     planners = planners.filter { id, _ in rollouts.contains { $0.id == id } }
     for rollout in rollouts {
       let step = planners[rollout.id, default: BatchPlanner(for: rollout, now: now)].step(
@@ -131,6 +131,10 @@ final class BatchCoordinator: Sendable {
         )
       }
       guard case .halt(let halt) = step else { continue }
+      guard !rollout.hasHaltedReturn else {
+        logger.info("the return from \(rollout.content.name) on \(keyspace):\(rollout.channel) resumes")
+        continue
+      }
       var halted = rollout
       halted.halt = halt
       logger.warning(

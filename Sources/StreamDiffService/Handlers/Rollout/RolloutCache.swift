@@ -6,7 +6,7 @@ import StreamDiffTransport
 ///
 /// The cache limits how often the members are asked, and answers with older values while one of them hangs.
 final class RolloutCache: Sendable {
-  typealias Overview = [(keyspace: KeyspaceName, status: RolloutStatus)]
+  typealias Overview = [(keyspace: KeyspaceName, status: RolloutStatus, waysOut: [String: [WayOut]])]
 
   private struct State {
     var overview: Overview = []
@@ -29,13 +29,21 @@ final class RolloutCache: Sendable {
 
   init(_ survey: RolloutSurvey) { self.survey = survey }
 
-  /// The object of `rollout status --json` for each keyspace that the caller may read.
+  /// The object of `rollout status --json` for each keyspace that the caller may read, with the ways out of its channels.
   func json(for rights: Rights) async -> [JSON] {
-    await overview().filter { rights.maySee($0.keyspace.description) }.map { $0.status.json(of: $0.keyspace) }
+    await overview().filter { rights.maySee($0.keyspace.description) }.map { keyspace, status, waysOut in
+      let channels: [JSON] = waysOut.sorted { $0.key < $1.key }.map { channel, ways in
+        .object([
+          ("channel", channel.isEmpty ? .null : .string(channel)),
+          ("ways_out", .array(ways.map { $0.json(in: keyspace) })),
+        ])
+      }
+      return .object(status.fields(of: keyspace) + [("channels", .array(channels))])
+    }
   }
 
   func report(to report: inout StatusReport) async {
-    for (keyspace, status) in await overview() { Self.report(status, of: keyspace, to: &report) }
+    for (keyspace, status, _) in await overview() { Self.report(status, of: keyspace, to: &report) }
   }
 
   private static func report(
@@ -128,10 +136,14 @@ final class RolloutCache: Sendable {
     }
     Task { [survey, state] in
       // A group that deploys nothing is spared the calls between its members.
-      let overview: Overview? = try? await survey.mayHaveRollouts() ? survey.overview(RolloutQuery()) : []
-      let shortened: Overview = (overview ?? []).map { ($0.keyspace, Self.shortened($0.status)) }
+      let overview = try? await survey.mayHaveRollouts() ? survey.overview(RolloutQuery()) : []
+      var shortened: Overview = []
+      for (keyspace, status) in overview ?? [] {
+        let waysOut = try? await survey.waysOut(in: keyspace, by: status)
+        shortened.append((keyspace, Self.shortened(status), waysOut ?? [:]))
+      }
       let excess: Duration = start.duration(to: .now) - Self.cheapRefresh
-      state.update { state in
+      state.update { [shortened] state in
         state.overview = shortened
         state.isRefreshing = false
         state.nextRefresh = .now + min(excess * Self.pauseFactor, Self.longestPause)

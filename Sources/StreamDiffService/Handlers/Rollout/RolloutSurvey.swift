@@ -97,6 +97,24 @@ final class RolloutSurvey: Sendable {
     }
   }
 
+  /// The ways out of the channels that have machines or a rollout, by this replica's own state.
+  func waysOut(in keyspace: KeyspaceName, by status: RolloutStatus) async throws -> [String: [WayOut]] {
+    guard status.counts.total > status.counts[.current] || !status.batches.isEmpty else { return [:] }
+    return try await pool.run { [replica] in
+      let view = try replica.view()
+      let log = view.isVersioned(keyspace) ? try VersionHistory(of: keyspace, in: view).log() : VersionLog()
+      let tags = Set(log.versions.flatMap(\.tags))
+      var moves: [String: [VersionLog.Move]] = [:]
+      for name in tags.intersection(status.groups.map(\.position.channel)) {
+        guard let tag = VersionTag(name) else { continue }
+        moves[name] = try view.moves(of: tag, in: keyspace).reversed().map(VersionLog.Move.init)
+      }
+      let overview = ChannelOverview(log, moves: moves, status, only: nil)
+      return Dictionary(uniqueKeysWithValues: overview.channels.map { ($0.name, overview.waysOut(of: $0)) })
+        .filter { !$0.value.isEmpty }
+    }
+  }
+
   /// Whether this member holds a report, or some keyspace has versions.
   func mayHaveRollouts() async throws -> Bool {
     guard store.withLedger({ ledger, _ in ledger.isEmpty }) else { return true }
@@ -118,6 +136,7 @@ final class RolloutSurvey: Sendable {
       let reports = findings.answers.reports(in: keyspace)
       var status: RolloutStatus = RolloutStatus(
         reports, versions: versions, query, rollouts: history?.rollouts ?? [],
+        hasUsedBatches: replica.store.featureLevel >= .batches,
         awaitsRetry: { findings.orders.awaitsRetry($0, in: keyspace, now: findings.start) })
       if replica.store.featureLevel < .batches { status.batchObstacle = replica.obstacle(to: .batches) }
       if let history, let newest = versions.first,

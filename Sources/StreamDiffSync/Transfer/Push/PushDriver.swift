@@ -219,8 +219,13 @@ struct PushDriver {
       guard options.isDryRun || attempt.local.unread.isEmpty else {
         throw ClientFailure(unpublished: attempt.local.unread)
       }
-      progress.reviewRefusal = try await purpose.release?.review.run(
-        attempt, after: baseline?.reviewed, in: versions)
+      if baseline?.admittedRoots?.contains(attempt.local.tree.root) == false {
+        progress.reviewRefusal = ClientFailure(
+          .refused, "nothing was published, because \(TagTable.Limit.heldVersions.problem)")
+      } else {
+        progress.reviewRefusal = try await purpose.release?.review.run(
+          attempt, after: baseline?.reviewed, in: versions)
+      }
       if let refusal = progress.reviewRefusal, !options.isDryRun { throw refusal }
     }
     let isDirectory = if case .directory = attempt.local { true } else { false }

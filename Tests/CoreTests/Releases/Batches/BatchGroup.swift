@@ -2,7 +2,7 @@ import StreamDiffCore
 
 /// The channel `stable` on the real state machine. It starts at v1.
 struct BatchGroup {
-  let state: VersionedState
+  var state: VersionedState
   private(set) var versions: [VersionRecord] = []
   private(set) var rollout: BatchRollout?
 
@@ -24,6 +24,7 @@ struct BatchGroup {
     versions.reversed().map { record in
       var version = VersionLog.Version(number: record.number.rawValue, root: record.root)
       version.tags = record.tags.map(\.description)
+      version.formerTags = record.formerTags.map(\.description)
       return version
     }
   }
@@ -44,7 +45,8 @@ struct BatchGroup {
   func status(of reports: [HeldReport]) -> RolloutStatus {
     var query = RolloutQuery()
     query.listsAll = true
-    return RolloutStatus(reports, versions: listed, query, rollouts: rollout.map { [$0] } ?? [])
+    return RolloutStatus(
+      reports, versions: listed, query, rollouts: rollout.map { [$0] } ?? [], hasUsedBatches: true)
   }
 
   mutating func push() throws -> UInt64 {
@@ -74,7 +76,10 @@ struct BatchGroup {
 
   mutating func perform(_ request: ReleaseMachine.Move) throws {
     switch request.pacing {
-    case let pacing? where pacing.movesFirst: try rollBack(to: request.version, pacing.policy)
+    case let pacing? where pacing.movesFirst:
+      try rollBack(to: request.version, pacing.policy)
+      // The server starts a halted return again in this way.
+      if let rollout, rollout.hasHaltedReturn, let halt = rollout.halt { try take(.halt(halt)) }
     case let pacing?: try release(request.version, pacing.policy)
     case nil: try move(to: request.kind == .rollback ? nil : request.version)
     }

@@ -6,7 +6,9 @@ struct BatchHost {
   struct Server {
     let view: ChannelView
     let retained: [UInt64]
-    /// The answer to `fallBack`.
+    /// The channel's moves, the newest first.
+    let moves: [VersionLog.Move]
+    /// The answer to `fallBack`, and the substitute for the channel's version.
     var fallback: MachineReport.Content?
   }
 
@@ -64,6 +66,7 @@ struct BatchHost {
     var report = MachineReport(name: name)
     report.channel = "stable"
     report.follows = true
+    report.takesRetries = true
     report.hasEnded = hasEnded
     report.process = process
     report.sequence = sequence
@@ -77,6 +80,7 @@ struct BatchHost {
     machine = DeploymentMachine(machine.settings)
     machine.begin(at: site, now: now)
     process += 1
+    service.failedChecks = 0
     view = nil
     exec = nil
     needsRound = true
@@ -146,7 +150,7 @@ struct BatchHost {
     let outage = DeploymentMachine.Event.failed(.outage, "no server", freeBytes: 0)
     let target = machine.target?.content
     switch machine.action {
-    case .resolve: return server.map { resolve($0.view) } ?? outage
+    case .resolve: return server.map { resolve($0) } ?? outage
     case .build: return server == nil ? outage : build(target!)
     case .reuseKeptTree: return trees.reuse(target, allowsEdits: false, in: site)
     case .reuseEditedTree: return trees.reuse(target, allowsEdits: true, in: site)
@@ -175,12 +179,15 @@ struct BatchHost {
     return .done
   }
 
-  private mutating func resolve(_ channel: ChannelView) -> DeploymentMachine.Event {
+  private mutating func resolve(_ server: Server) -> DeploymentMachine.Event {
+    let channel = server.view
     let candidate = machine.candidate(in: channel).map(MachineReport.Content.init)
     machine.offered(.init(candidate ?? channel.named!))
     observe(channel)
     needsRound = false
+    machine.offered(TagState(naming: channel.named, moves: server.moves))
     if candidate != nil { machine.offeredCandidate() }
+    if machine.wantsSubstitute { machine.offeredSubstitute(server.fallback) }
     return .resolved(hasTarget: true, nil, freeBytes: trees.isFull ? 0 : 1 << 30)
   }
 
@@ -216,7 +223,10 @@ struct BatchHost {
     machine.startCheckFailed(failure, began: now, now: now)
     if machine.runsDroppedCandidate { return .commandFailed("its rollout has ended") }
     if now >= exec!.start + Self.startTimeout { return .commandFailed("it did not become healthy") }
-    let known = [machine.target?.content, site.record.rejection?.content, site.current?.offer.content]
+    let known = [
+      machine.target?.content, machine.substitutedVersion, site.record.rejection?.content,
+      site.current?.offer.content,
+    ]
     let hasMoved = view != nil && view?.rollout?.candidate == nil && !known.contains(view?.named)
     guard hasMoved || machine.isMissingTurn else { return nil }
     let since = exec?.waitingSince ?? now

@@ -49,7 +49,7 @@ import Testing
     var job = start
     while true {
       switch job.action {
-      case .finish, .watch, .awaitFleet: return job
+      case .finish, .watch, .awaitFleet, .awaitReturn: return job
       case .read:
         let reports = fleet.currentStatus.machines.map(\.held).filter { held in
           fleet.hosts.contains { $0.name == held.report.name }
@@ -188,11 +188,12 @@ import Testing
   @Test("a rollback counts the machines that still run the dropped version, and one with --to moves them")
   func unfinishedReturn() throws {
     try haltReturn()
-    guard case .finish(.refused(.notReturned(let unfinished))) = try rollBack().action else {
+    let refused = try rollBack()
+    guard case .finish(.refused(.notReturned(let unfinished))) = refused.action else {
       throw BatchSimulation.Violation(description: "the rollback does not count the machines")
     }
     #expect(unfinished.text == "1 machine still runs the dropped v3")
-    #expect(unfinished.remedy == .leaveHalt(.stable, to: 2))
+    #expect(refused.waysOut.map(\.destination) == [nil, 2, 3])
     fleet.environment.schema = 0
     _ = try run(ReleaseMachine(.rollback(to: .number(VersionNumber(2)), condition: .any), on: .stable))
     try fleet.run(for: 5)
@@ -217,8 +218,53 @@ import Testing
     fleet.behaviors[3] = .doesNotStart
     try resume(job)
     try #require(fleet.group.rollout?.hasHaltedReturn == true)
-    #expect(try resume(queued).action == .finish(.refused(.haltedMeanwhile(.stable, version: 4))))
+    var waiting = try resume(queued)
+    try #require(waiting.action == .awaitReturn(fleet.group.rollout!))
+    waiting.step(.done)
+    #expect(try run(waiting).action == .finish(.refused(.haltedReturn(.stable, version: 4))))
     #expect(fleet.group.named.version == 2 && fleet.group.rollout?.hasHaltedReturn == true)
+  }
+
+  @Test("the dropped content waits for the halted return, and is then a candidate", arguments: [false, true])
+  func repeatedAfterHalt(resumes: Bool) throws {
+    try haltReturn()
+    var job = try publish(3)
+    try #require(job.action == .awaitReturn(fleet.group.rollout!))
+    if resumes {
+      fleet.environment.schema = 0
+      try fleet.run { $0.group.rollout?.isHalted == false }
+    }
+    job.step(.done)
+    job = try run(job)
+    #expect(fleet.group.named.version == 2)
+    guard resumes else {
+      #expect(job.action == .finish(.refused(.haltedReturn(.stable, version: 3))))
+      #expect(job.waysOut.contains { $0.command == .rollback(.stable, to: 2, batch: .machines(1)) })
+      fleet.dropped = []
+      try publish(3, inBatches: false)
+      return #expect(fleet.group.named.version == 3)
+    }
+    try resume(job)
+    #expect(fleet.group.rollout?.candidate?.version == 3 && fleet.group.rollout?.bake == policy.bake)
+  }
+
+  @Test(
+    "the leader bakes a fix, also on machines of release 0.8.0 and after an election",
+    arguments: [false, true], [false, true])
+  func bakedFix(isFormer: Bool, elects: Bool) throws {
+    for _ in 0..<3 { fleet.addHost() }
+    try fleet.run(for: 6)
+    try haltReturn(after: 5)
+    if isFormer { fleet.formerRelease = Set(fleet.hosts.indices) }
+    fleet.behaviors[4] = .crashes(after: .seconds(22))
+    let baked = BatchPolicy(size: .machines(1), bake: .seconds(22))
+    let job = try run(ReleaseMachine(.publish(via: nil), on: .stable, batches: baked))
+    try fleet.run(for: 15)
+    if elects { fleet.elect() }
+    try resume(job)
+    #expect(
+      stage?.isHalted == true && fleet.group.rollout?.halt?.detail.contains("health check failed") == true)
+    #expect(fleet.group.named.version == 4 && running.count { $0 == 3 } >= 2)
   }
 
   @Test("after a fix has failed too, a plain rollback is refused, and an outage moves no machine")

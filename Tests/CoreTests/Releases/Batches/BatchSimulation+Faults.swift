@@ -2,12 +2,14 @@ import StreamDiffCore
 
 /// A random history of commands and faults.
 extension BatchSimulation {
-  mutating func runHistory(seconds: Int) throws {
+  /// - Parameter inspect: sees the fleet after each second.
+  mutating func runHistory(seconds: Int, inspect: (Self) throws -> Void = { _ in }) throws {
     isRough = true
     for _ in 0..<seconds {
       if now >= noQuorumUntil, chance(group.rollout?.isInProgress == true ? 2 : 15) { try command() }
       if chance(6) { try fault() }
       try run(for: 1)
+      try inspect(self)
     }
     isRough = false
     environment.schema = 0
@@ -82,7 +84,9 @@ extension BatchSimulation {
     case _ where rollout?.hasHaltedReturn == true:
       let number = try group.push()
       behaviors[number] = behavior
-      try change { try $0.rollBack(to: number, policy) }
+      var fix = policy
+      fix.nextChannel = .stable
+      try change { try $0.rollBack(to: number, fix) }
     default:
       try release(behavior, policy)
       try require(rollout?.isRunning != true || group.rollout == rollout, "a second release has not waited")

@@ -24,6 +24,8 @@ struct BatchSimulation {
   var muted: Set<Int> = []
   /// The hosts whose good tree may be out of reach.
   var damaged: Set<Int> = []
+  /// The candidates that must not reach the channel.
+  var dropped: Set<UInt64> = []
   private(set) var now = Duration.zero
   /// The hosts in the order in which they have switched during rollouts, and to what.
   private(set) var switches: [(host: Int, version: UInt64)] = []
@@ -35,7 +37,6 @@ struct BatchSimulation {
   private var proposals: [(step: BatchStep, revision: LogIndex, arrival: Duration)] = []
   private var electionTime = Duration.zero
   private var everNamed: Set<UInt64> = [1]
-  private var dropped: Set<UInt64> = []
   /// The hosts that have used a turn and whose service is not up yet, with their rollouts.
   private var switching: [Int: LogIndex] = [:]
   /// The hosts whose working service a switch has stopped, until it has started again.
@@ -45,12 +46,24 @@ struct BatchSimulation {
   /// The versions that each host has started.
   private var started: [Int: Set<UInt64>] = [:]
   private var largestBatch = 0
+  /// The version on which each host's service was unhealthy when a switch stopped it.
+  private var leftUnhealthy: [Int: UInt64] = [:]
+  private var moves: [VersionLog.Move] = []
 
-  init(seed: UInt64, machines: Int) throws {
+  /// - Parameter keeping: how many versions the group retains without a tag.
+  init(seed: UInt64, machines: Int, keeping: Int = 1) throws {
     random = SplitMix64(seed: seed)
     group = try BatchGroup()
+    try group.apply(.keep(keeping))
     for _ in 0..<machines { addHost() }
     try run(for: 6)
+  }
+
+  /// A simulation that goes on independently of this one.
+  func copy() throws -> Self {
+    var copy = self
+    copy.group.state = try group.state.copy()
+    return copy
   }
 
   var behaviors: [UInt64: ServiceBehavior] {
@@ -88,6 +101,9 @@ struct BatchSimulation {
     try body(&group)
     let named = group.named.version
     everNamed.insert(named)
+    moves = try group.position.moves
+    // An operator may choose a dropped candidate after all.
+    if group.rollout?.isRollback == true { dropped.remove(named) }
     if let candidate = before?.candidate, group.rollout?.candidate != candidate, named != candidate.version {
       dropped.insert(candidate.version)
     }
@@ -146,7 +162,8 @@ struct BatchSimulation {
     now += .seconds(1)
     let server =
       now >= noQuorumUntil
-      ? BatchHost.Server(view: group.view, retained: group.versions.map(\.number.rawValue)) : nil
+      ? BatchHost.Server(view: group.view, retained: group.versions.map(\.number.rawValue), moves: moves)
+      : nil
     for index in hosts.indices where hosts[index].isUp {
       let reached = hosts[index].isLinkCut ? nil : server
       if let view = reached?.view, view != hosts[index].view, !isRough || chance(50) {
@@ -183,7 +200,15 @@ struct BatchSimulation {
         "a service restarts without a switch")
     }
     var server = reached
-    if action == .fallBack { server?.fallback = try fallback(for: index) }
+    if action == .fallBack, let failed = before.site.current?.offer.content {
+      server?.fallback = try lastGood(
+        before: failed, for: index, needsMajority: before.machine.fallbackNeedsMajority)
+      if server?.fallback != nil { seen.insert("fallback") }
+    } else if action == .resolve,
+      before.site.record.failures[objectionsTo: before.site.activated?.offer.content] != []
+    {
+      server?.fallback = try lastGood(before: group.named, for: index, needsMajority: false)
+    }
     var shared = environment
     defer { environment = shared }
     guard hosts[index].step(server, &shared, now: now) else { return false }
@@ -192,6 +217,8 @@ struct BatchSimulation {
     if let good = host.site.activated?.offer.content.version {
       try require(everNamed.contains(good), "the unproven v\(good) has become a good tree")
     }
+    try judgeReturn(of: index, from: before)
+    if host.machine.substitutedVersion != nil { seen.insert("substitute") }
     if action == .resolve, let server {
       if server.view.rollout?.isHalted == true { halted.insert(index) } else { halted.remove(index) }
     }
@@ -207,13 +234,31 @@ struct BatchSimulation {
     return host.machine.action != .exec
   }
 
-  private mutating func fallback(for index: Int) throws -> MachineReport.Content? {
-    guard let failed = hosts[index].site.current?.offer.content else { return nil }
+  private mutating func lastGood(before failed: MachineReport.Content, for index: Int, needsMajority: Bool)
+    throws
+    -> MachineReport.Content?
+  {
     let position = try group.position
     let others = FleetCensus(of: position, in: currentStatus, without: hosts[index].report().process)
-    guard let good = position.fallback(from: failed, by: others) else { return nil }
-    seen.insert("fallback")
-    return .init(good)
+    return position.fallback(from: failed, by: others, needsMajority: needsMajority).map { .init($0) }
+  }
+
+  /// A host must not return by itself to a version that was unhealthy there, once it knows that the channel has withdrawn it.
+  private mutating func judgeReturn(of index: Int, from before: BatchHost) throws {
+    let host = hosts[index]
+    if host.serviceStart != nil, host.service.failedChecks == 0, leftUnhealthy[index] == host.running {
+      leftUnhealthy[index] = nil
+    }
+    guard let former = before.running, let running = host.running, running != former else { return }
+    let isWithdrawn = host.view?.named.map { $0.version < running } ?? false
+    if case .goBack = before.machine.action, isWithdrawn {
+      try require(
+        leftUnhealthy[index] != running, "\(host.name) returns to the unhealthy, withdrawn v\(running)")
+      seen.insert("return to a withdrawn version")
+    }
+    if before.serviceStart != nil, before.site.activated == before.site.current {
+      leftUnhealthy[index] = before.service.failedChecks >= 2 ? former : nil
+    }
   }
 
   /// Whether a host's checks have failed for so long, or since before the operator's command, that no switch can harm it.
@@ -281,7 +326,10 @@ struct BatchSimulation {
   mutating func report(_ index: Int) throws {
     guard !hosts[index].isLinkCut, !muted.contains(index) else { return }
     var report = hosts[index].report()
-    if formerRelease.contains(index) { report.turn?.isAlreadyDown = nil }
+    if formerRelease.contains(index) {
+      report.turn?.isAlreadyDown = nil
+      report.turn?.hasStarted = false
+    }
     let claimsStart =
       report.isExecuted || report.isHealthy == true || [.baking, .done].contains(report.standing)
     try require(!claimsStart || hosts[index].serviceStart != nil, "\(report.name) reports a start in vain")
@@ -308,7 +356,7 @@ struct BatchSimulation {
   // MARK: The leader
 
   private mutating func plan() throws {
-    guard let rollout = group.rollout, rollout.isInProgress else { return }
+    guard let rollout = group.rollout, rollout.isRunning else { return }
     if planner?.id != rollout.id { planner = (rollout.id, BatchPlanner(for: rollout, now: now)) }
     var status = group.status(
       of: reports.values.map { HeldReport($0.report, from: .anonymous, age: now - $0.time) })
@@ -317,7 +365,11 @@ struct BatchSimulation {
     guard let step = planner?.planner.step(rollout, by: status, now: now) else { return }
     proposals.append(
       (step, rollout.revision, now + .seconds(isRough ? Int.random(in: 0...3, using: &random) : 0)))
+    if rollout.hasHaltedReturn { seen.insert("resumed return") }
     if case .halt = step { return }
+    if rollout.isFix, rollout.bake > .zero, rollout.cursor.batch > 0 {
+      try require(now - electionTime >= rollout.bake, "a new leader has not restarted the bake of a fix")
+    }
     guard rollout.phase == .advancing else { return }
     try judgeProgress(of: rollout, by: status)
     guard step == .finish else { return }

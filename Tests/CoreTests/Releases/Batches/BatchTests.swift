@@ -37,7 +37,7 @@ import Testing
     let wanted =
       BatchRollout.Phase.allCases.map(\.rawValue) + [
         "failed", "silent", "rollback", "incomplete_list", "second pass", "halted return", "already down",
-        "hold", "fallback",
+        "hold", "fallback", "resumed return", "return to a withdrawn version",
       ]
     if seeds.count >= 100 { #expect(Set(wanted).subtracting(seen) == []) }
   }

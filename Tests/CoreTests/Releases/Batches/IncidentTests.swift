@@ -205,13 +205,46 @@ import Testing
     #expect(rollout?.hasHaltedReturn == true && serving == 3)
   }
 
-  @Test("a halted return starts again with the next machine")
-  func restartedReturn() throws {
+  @Test(
+    "a halted return resumes once its version has started again",
+    arguments: [(false, false), (false, true), (true, false)])
+  func resumedReturn(isFormer: Bool, elects: Bool) throws {
+    if isFormer { fleet.formerRelease = [0, 1, 2, 3] }
     _ = try haltReturn()
+    try fleet.run(for: 100)
+    #expect(rollout?.hasHaltedReturn == true)
     fleet.environment.schema = 0
-    try fleet.change { try $0.take(.halt($0.rollout!.halt!)) }
+    if elects {
+      // The machines recover while the group has no leader that could watch them.
+      fleet.incompleteUntil = fleet.now + .seconds(60)
+      try fleet.run(for: 59)
+      fleet.elect()
+    }
+    try fleet.run { $0.group.rollout?.isHalted == false }
     try fleet.finish()
-    #expect(rollout?.phase == .dropped && running == [1, 1, 1, 1])
+    #expect(rollout?.phase == .dropped && running == [1, 1, 1, 1] && serving == 4)
+  }
+
+  @Test("a machine that has never left the version, or a silent one, does not resume a return")
+  func unprovenReturn() throws {
+    let switched = try release(.migrates, untilBatch: 3)
+    try fleet.change { try $0.move(to: nil) }
+    try fleet.finish()
+    let failed = try #require(switched.first { running[$0] == 1 })
+    fleet.hosts[failed].isDead = true
+    try fleet.run(for: 200)
+    #expect(rollout?.hasHaltedReturn == true && running.count { $0 == 2 } == 2)
+  }
+
+  @Test("a halted rollback waits for a person, although its version could start by now")
+  func haltedRollback() throws {
+    try publish(.migrates)
+    try fleet.finish()
+    try fleet.change { try $0.rollBack(to: nil, policy) }
+    try fleet.finish()
+    fleet.environment.schema = 0
+    try fleet.run(for: 200)
+    #expect(rollout?.phase == .halted && running == [2, 2, 2, 2])
   }
 
   @Test("a return that has no machine left to protect ends, so that the next release is a candidate again")

@@ -28,6 +28,8 @@ struct SimulatedService {
   private(set) var bootEnd = Duration.zero
   /// Since when the checks have failed without a success, on whichever versions.
   private(set) var failingSince: Duration?
+  /// The checks that have failed in a row since the service last started, or its machine's `deploy`.
+  var failedChecks = 0
   /// The longest series of successful checks since the switch.
   private(set) var longestHealth = Duration.zero
   private var healthySince: Duration?
@@ -63,11 +65,13 @@ struct SimulatedService {
     guard fails else {
       let since = healthySince ?? now
       failingSince = nil
+      failedChecks = 0
       healthySince = since
       longestHealth = max(longestHealth, now - since)
       return nil
     }
     failingSince = failingSince ?? now
+    failedChecks += 1
     healthySince = nil
     return .init("exit code 7", output: "connection refused")
   }

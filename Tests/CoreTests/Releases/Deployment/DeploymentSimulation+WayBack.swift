@@ -16,6 +16,8 @@ extension DeploymentSimulation {
     var isExecOwed = false
     /// Whether `--exec` has failed on the good tree since the rejection.
     var hasGoodTreeFailed = false
+    /// The roots on which `--exec` has ever failed.
+    var failedRoots: Set<Digest?> = []
     /// The version that has had its second chance.
     var excused: Content?
     /// Whether the machine has asked the source for the good version in this round.
@@ -47,6 +49,7 @@ extension DeploymentSimulation {
         open == 3 || commands.condemned.contains(running) || hasCheckDied,
         "a command fails although it has had results or clean stops")
       commands.condemned.insert(running)
+      commands.failedRoots.insert(running.root)
       if open == 3 { commands.open = (running, 2) }
       if rejected == nil, hasOtherGoodTree {
         try require(machine.action == .goBack(.link), "a version that takes the machine down stays live")
@@ -88,6 +91,7 @@ extension DeploymentSimulation {
     let running = disk.current?.offer.content
     onSave.append { $0.commands.open = nil }
     service.note(event)
+    if case .commandFailed = event { commands.failedRoots.insert(running?.root) }
     switch event {
     case .commandFailed where rejected != nil: onSave.append { $0.commands.hasGoodTreeFailed = true }
     case .commandFailed where hasOtherGoodTree:
@@ -110,7 +114,11 @@ extension DeploymentSimulation {
   }
 
   var hasOtherGoodTree: Bool {
-    disk.activated.map { $0.offer.content.root != disk.current?.offer.content.root } ?? false
+    guard let good = disk.activated?.offer.content else { return false }
+    let objections = machine.site.record.failures[objectionsTo: good]
+    let isShunned =
+      objections.isSuperset(of: [.unhealthy, .withdrawn]) && commands.failedRoots.contains(good.root)
+    return good.root != disk.current?.offer.content.root && !isShunned
   }
 
   // MARK: Going back

@@ -325,8 +325,14 @@ import Testing
     let record = try #require(FailureRecord(decoding: first))
     #expect(record.rejections.map { "\($0.content.name) \($0.tree) \($0.reason)" } == ["v7 t no"])
     #expect(record.hasSeenHalt && record.encode() == first)
-    let later = file([9, 2, 0, 0, 0, 1, 2], [1, 17, 0, 0, 0], rejection, [5], [2, 1, 0, 0, 0, 5])
-    #expect(FailureRecord(decoding: later) == record)
+    let skipped = file([9, 2, 0, 0, 0, 1, 2], [1, 17, 0, 0, 0], rejection, [5], [2, 1, 0, 0, 0, 5])
+    #expect(FailureRecord(decoding: skipped) == record)
+    let root = SHA256.digest([1])
+    let later = file(
+      [1, 16, 0, 0, 0], rejection, [3, 42, 0, 0, 0], [2, 0, 0, 0, 0, 0, 0, 0, 1], root.bytes, [5])
+    let withObjections = try #require(FailureRecord(decoding: later))
+    #expect(withObjections[objectionsTo: .init(version: 2, root: root)] == [.unhealthy, .triedRollback])
+    #expect(withObjections.encode() == later)
     #expect(FailureRecord().encode() == [] && FailureRecord(decoding: []) == FailureRecord())
 
     var random = SplitMix64(seed: 1)

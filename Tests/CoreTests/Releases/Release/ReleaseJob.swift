@@ -62,7 +62,7 @@ struct ReleaseJob {
       server.settle()
       let gate = RolloutGate(goal, awaiting: .init(stage.version), list(stage.channel, on: server))
       return .waited(gate, hasChannelMoved: server.version(of: stage.channel) != stage.version.number)
-    case .retry, .awaitFleet, .watch, .finish: break
+    case .retry, .awaitFleet, .awaitReturn, .watch, .finish: break
     }
     return .done
   }
@@ -72,6 +72,7 @@ struct ReleaseJob {
   )
     -> ReleaseMachine.Event
   {
+    if baseline.admittedRoots?.contains(content.root) == false { return .failed(.fatal) }
     if let old = baseline.version {
       guard server.retains(old.number) else { return .failed(.rejected) }
       wasGuarded = !deletesAnyway && !content.passesGuard(over: server.contents[old.number])

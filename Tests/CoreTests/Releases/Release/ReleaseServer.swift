@@ -86,7 +86,8 @@ struct ReleaseServer {
     if !isOld, let refusal = change.leaderRefusal(after: moves[tag] ?? [], readAt: readAt) { throw refusal }
     let from = versions.version(.tag(tag))?.number
     guard from != to else { return }
-    versions = versions.moving(tag, to: to)!
+    guard let moved = versions.moving(tag, to: to) else { throw .tooManyTags }
+    versions = moved
     moves[tag, default: []].append(
       TagMove(from: from, to: to, index: index, note: note, isRollback: number == nil))
     expire()

@@ -18,6 +18,7 @@ private func machine(on channel: String, failure: MachineReport.Failure? = nil) 
   var report = MachineReport(name: channel)
   report.channel = channel
   report.follows = true
+  report.takesRetries = true
   report.running = MachineReport.Content(version(1))
   report.failure = failure
   return HeldReport(report, from: .anonymous, age: .zero)
@@ -41,7 +42,10 @@ private func overview(
     let moves = Dictionary(uniqueKeysWithValues: moved.map { ($0, [move(nil, 1)]) })
     let found = overview([tagged], moves, [machine(on: "pulled"), machine(on: "stabel")])
     #expect(found.channels.map(\.name) == ["stable", "pulled", "stabel", "canary", "eu+before-vat"])
-    #expect(found.steps == [.publish(channel: "stabel")])
+    #expect(
+      found.waysOut.map { $0.line(in: .default) } == [
+        "To create the channel: streamdiff publish SOURCE default:stabel"
+      ])
   }
 
   @Test("the last five moves keep each channel's order, even if a clock has gone back")
@@ -57,15 +61,17 @@ private func overview(
 
   @Test("only a failure of the channel's content suggests a rollback, and never a second one")
   func steps() {
-    func steps(_ stage: MachineReport.Failure.Stage, root: UInt8, from: UInt64?) -> [ChannelOverview.Step] {
+    func steps(_ stage: MachineReport.Failure.Stage, root: UInt8, from: UInt64?) -> [WayOut.Command] {
       let content = MachineReport.Content(version: 2, root: version(root).root)
       let failed = machine(on: "stable", failure: .init(stage, at: content, message: ""))
-      return overview([version(2, "stable"), version(1)], ["stable": [move(from, 2)]], [failed]).steps
+      return overview([version(2, "stable"), version(1)], ["stable": [move(from, 2)]], [failed]).waysOut.map(
+        \.command)
     }
-    #expect(steps(.exec, root: 2, from: 1) == [.rollBack(channel: "stable"), .retry])
-    #expect(steps(.exec, root: 9, from: 1) == [.retry])
-    #expect(steps(.exec, root: 2, from: 3) == [.retry])
-    #expect(steps(.exec, root: 2, from: nil) == [.retry])
+    let retry = WayOut.Command.retry(.stable, machine: nil)
+    #expect(steps(.exec, root: 2, from: 1) == [.rollback(.stable, to: nil, batch: nil), retry])
+    #expect(steps(.exec, root: 9, from: 1) == [retry])
+    #expect(steps(.exec, root: 2, from: 3) == [.publish(.stable, batch: nil, bake: .zero), retry])
+    #expect(steps(.exec, root: 2, from: nil) == [retry])
     #expect(steps(.held, root: 2, from: 1) == [.releaseHold])
   }
 }

@@ -9,6 +9,8 @@ struct SessionState: ~Copyable {
   private(set) var index = LogIndex.zero
   var now = LogTime.zero
 
+  func copy() -> SessionState { SessionState(store: store, index: index, now: now) }
+
   mutating func apply(_ command: Command) throws -> StateMachine.Outcome {
     index = index + 1
     return try machine.apply(command.stamped(at: now), at: index, to: &store)

@@ -19,6 +19,13 @@ final class VersionedState {
 
   init() throws { _ = try base.apply(.featureLevel(.versions)) }
 
+  func copy() throws -> VersionedState {
+    let copy = try VersionedState()
+    copy.base = base.copy()
+    copy.sessions = sessions
+    return copy
+  }
+
   /// Each command passes through its encoding.
   @discardableResult
   func apply(_ command: Command) throws -> StateMachine.Outcome {

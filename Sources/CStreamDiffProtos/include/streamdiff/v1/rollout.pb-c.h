@@ -232,10 +232,14 @@ struct  Streamdiff__V1__MachineReport__Turn
    */
   char *reason;
   Streamdiff__V1__MachineReport__Turn__Service service;
+  /*
+   * the service has started on the phase's version since the phase began; not from release 0.8.0
+   */
+  protobuf_c_boolean started;
 };
 #define STREAMDIFF__V1__MACHINE_REPORT__TURN__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__machine_report__turn__descriptor) \
-    , 0, 0, STREAMDIFF__V1__MACHINE_REPORT__TURN__STANDING__PREPARING, (char *)protobuf_c_empty_string, STREAMDIFF__V1__MACHINE_REPORT__TURN__SERVICE__UNREPORTED }
+    , 0, 0, STREAMDIFF__V1__MACHINE_REPORT__TURN__STANDING__PREPARING, (char *)protobuf_c_empty_string, STREAMDIFF__V1__MACHINE_REPORT__TURN__SERVICE__UNREPORTED, 0 }
 
 
 struct  Streamdiff__V1__MachineReport__Warning
@@ -552,10 +556,15 @@ struct  Streamdiff__V1__RolloutSummary
    * machines that follow, are not silent, and report UNHEALTHY
    */
   uint32_t unhealthy;
+  /*
+   * The channels on which several connected machines take turns, if the group has ever rolled out in batches; at most 1,000.
+   */
+  size_t n_paced_channels;
+  char **paced_channels;
 };
 #define STREAMDIFF__V1__ROLLOUT_SUMMARY__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__rollout_summary__descriptor) \
-    , 0,NULL, 0,NULL, NULL, 0, 0, 0, 0, 0, 0, 0, 0,NULL, 0, 0, 0,NULL, 0, (char *)protobuf_c_empty_string, 0 }
+    , 0,NULL, 0,NULL, NULL, 0, 0, 0, 0, 0, 0, 0, 0,NULL, 0, 0, 0,NULL, 0, (char *)protobuf_c_empty_string, 0, 0,NULL }
 
 
 /*

@@ -136,10 +136,14 @@ struct  Streamdiff__V1__VersionLog
    * of the request's `tag`, or of its `version` if that is a tag
    */
   Streamdiff__V1__BatchRollout *rollout;
+  /*
+   * `rollout` is a release that has moved first, and this server would time its bake. Release 0.8.0 does not
+   */
+  protobuf_c_boolean bakes_fixes;
 };
 #define STREAMDIFF__V1__VERSION_LOG__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__version_log__descriptor) \
-    , 0,NULL, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, NULL, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0,NULL, NULL, NULL }
+    , 0,NULL, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, NULL, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0,NULL, NULL, NULL, 0 }
 
 
 /*
