@@ -1,37 +1,93 @@
 import ArgumentParser
 import StreamDiffCore
 import StreamDiffService
+import StreamDiffTransport
 
-struct Health: ClientCommand {
+struct Health: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
     commandName: "health",
-    abstract: "Check every member of a group, and exit with 0 only if all are healthy.",
+    abstract: "Exit with 0 only if a keyspace's machines, or a group's members, are healthy.",
     discussion: """
       Examples:
+        streamdiff health site
+        streamdiff health site:canary --json | jq .problems
         streamdiff health --server 10.0.0.1:7400
         streamdiff health --json | jq -r '.members[].version'
 
-      Finds the members through any of them, asks each one directly, and lists all alarms with their remedies. It needs \
-      no quorum, and any role may run it.
+      With NAME, it lists what needs a person, with the remedies: failed, unhealthy, held or silent machines, a halted rollout, \
+      machines on a dropped version, a mirror that is far behind, or an incomplete list of machines. It finds its token as \
+      `publish` does.
 
-      Exit codes: 0 healthy, 1 a member has an alarm or does not answer, 4 no server answers, 5 refused (certificates), \
-      64 wrong usage.
+      Without NAME, it finds the members through any of them, asks each one directly, and lists all alarms with their remedies. \
+      That needs no quorum, and any role may run it.
+
+      Exit codes: 0 healthy, 1 a person is needed, or a member has an alarm or does not answer, 4 no server answers, 5 refused \
+      (certificates), 64 wrong usage.
       """)
 
+  @Argument(
+    help: ArgumentHelp("A keyspace, or one of its channels.", valueName: "name[:channel]"),
+    transform: ChannelSelection.parse)
+  var target: ChannelSelection?
   @OptionGroup var server: ServerOptions
   @Option(
-    parsing: .unconditional, help: ArgumentHelp("How long to wait for each member's answer.", valueName: "5s")
-  )
-  var timeout = TimeSpan(.seconds(5))
+    parsing: .unconditional,
+    help: ArgumentHelp(
+      "How long to wait for each member's answer; with NAME, for the verdict. (default: 5s, or 30s with NAME)",
+      valueName: "time"))
+  var timeout: TimeSpan?
+  @Option(
+    parsing: .unconditional,
+    help: ArgumentHelp(
+      "With NAME, how far its mirror may be behind the source. (default: 5m)", valueName: "time"))
+  var maxLag: TimeSpan?
 
   func validate() throws {
-    guard timeout.duration > .zero else { throw ValidationError("--timeout must be more than 0") }
+    guard timeout?.duration != .zero else { throw ValidationError("--timeout must be more than 0") }
+    guard maxLag?.duration != .zero else { throw ValidationError("--max-lag must be more than 0") }
+    guard maxLag == nil || target != nil else { throw ValidationError("--max-lag needs NAME") }
   }
 
-  func run(on connection: Connection) async throws {
+  func run() async throws {
+    guard let target else { return try await checkMembers(on: Connection(server)) }
+    try await check(target, on: .forVerb(server))
+  }
+
+  private func check(_ target: ChannelSelection, on connection: Connection) async throws {
+    guard connection.repository == nil else {
+      throw ValidationError(
+        "machines that read a repository report to no server, so `health NAME` cannot check them")
+    }
+    let limit = timeout?.duration ?? .seconds(30)
+    let lagLimit = maxLag?.duration ?? FleetVerdict.defaultLagLimit
+    let overview: ChannelOverview
+    do {
+      let client = try connection.client()
+      let answer = try await withDeadline(.now + limit) {
+        try await client.opened().closing { client in
+          var status = ChannelStatus(of: target, from: client, on: connection)
+          return try await status.overview(lagLimit: lagLimit)
+        }
+      }
+      guard let answer else {
+        throw ClientFailure(
+          .unreachable, "no verdict within \(TimeSpan(limit)); `streamdiff health` checks the servers")
+      }
+      overview = answer
+    } catch {
+      throw connection.exit(after: error, in: target.keyspace)
+    }
+    let output = VerdictOutput(overview: overview, selection: target, connection: connection)
+    Output.print(server.json ? output.json.text : output.lines.joined(separator: "\n"))
+    guard overview.verdict.isHealthy else { throw Exit.failed }
+  }
+
+  private func checkMembers(on connection: Connection) async throws {
     let health: GroupHealth
     do {
-      health = try await connection.client().closing { try await $0.groupHealth(timeout: timeout.duration) }
+      health = try await connection.client().closing {
+        try await $0.groupHealth(timeout: timeout?.duration ?? .seconds(5))
+      }
     } catch {
       throw Exit.because(of: error, on: connection)
     }

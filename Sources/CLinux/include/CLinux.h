@@ -160,6 +160,9 @@ static inline void streamdiff_enlarge_receive_buffer(int fd, int bytes) {
 // Has posix_spawn close all descriptors from `first` on. glibc declares this only under _GNU_SOURCE.
 int streamdiff_spawn_close_from(void *file_actions, int first) __asm__("posix_spawn_file_actions_addclosefrom_np");
 
+// Creates a file in memory: memfd_create(2). The flag 1 is MFD_CLOEXEC.
+int streamdiff_memory_file(const char *name, unsigned flags) __asm__("memfd_create");
+
 int fork(void);
 
 // Swift marks fork(2) as unavailable. It is safe only while the process has one thread.

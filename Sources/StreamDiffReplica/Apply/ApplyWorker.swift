@@ -160,6 +160,7 @@ final class ApplyWorker {
           flush.hurry()
         }
         onVersionCommand?(command, outcome, entry.completion != nil)
+        if entry.completion != nil { status.ownVersionCommand.current?(command, entry.id.index) }
       }
       guard let completion = entry.completion else { continue }
       if case .seal(let keyspace) = entry.command {

@@ -105,6 +105,9 @@ package final class ReplicaStatus: Sendable {
   /// The last entry in the state.
   package var applied: LogIndex { LogIndex(lastApplied.load(ordering: .acquiring)) }
 
+  /// Called on the apply thread after each version command that this member has proposed, when views show its effect.
+  package let ownVersionCommand: SharedClosure<@Sendable (VersionCommand, LogIndex) -> Void> = SharedClosure()
+
   func reached(_ index: LogIndex) { lastApplied.store(index.rawValue, ordering: .releasing) }
 
   /// Bytes of log that are kept for members that lack entries.

@@ -62,6 +62,7 @@ struct HTTPEndpoints: Sendable {
     return .object([
       ("number", .number(connection.session)), ("peer", .string(connection.peer)),
       ("machine", machine.map { .string($0) } ?? .null),
+      ("author", connection.writer.map { .string(WriterText.short($0)) } ?? .null),
       ("delivered_bytes", delivered.map { .number($0) } ?? .null),
     ])
   }

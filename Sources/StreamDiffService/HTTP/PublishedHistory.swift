@@ -43,7 +43,8 @@ struct PublishedHistory: Sendable {
     .object([
       ("version", .number(version.number)), ("time", .number(version.created)),
       ("writer", .string(version.writer)), ("message", .string(version.message)),
-      ("bytes", .number(version.bytes)), ("unfinished_push", .bool(version.hasUnfinishedPush)),
+      ("author", .string(WriterText.short(version.writer))), ("bytes", .number(version.bytes)),
+      ("unfinished_push", .bool(version.hasUnfinishedPush)),
     ])
   }
 
@@ -51,7 +52,7 @@ struct PublishedHistory: Sendable {
     .object([
       ("from", move.from.map { .number($0) } ?? .null), ("time", .number(move.time)),
       ("writer", .string(move.writer)), ("message", .string(move.message)),
-      ("rollback", .bool(move.isRollback)),
+      ("author", .string(WriterText.short(move.writer))), ("rollback", .bool(move.isRollback)),
     ])
   }
 }

@@ -9,31 +9,25 @@ extension StatusPage {
       ready: ["unknown", "waiting"], preparing: ["unknown", "preparing"],
     };
     const isRunning = batches => ["advancing", "returning", "rolling_back"].includes(batches?.phase) && !batches.halted;
-    // A candidate that a person has dropped needs no attention, unless the return has halted.
-    const hasHalted = batches => Boolean(batches?.halt) && (batches.halted || batches.halt.cause !== "rollback");
+    // The server decides what needs a person. Each problem has its keyspace, and a channel or null.
+    const problemsOf = rollouts => rollouts.flatMap(({ keyspace, verdict }) => verdict.problems.map(each => ({ keyspace, ...each })));
+    const subjectOf = ({ keyspace, channel }) => channel ? `${keyspace}:${channel}` : keyspace;
     const versionName = number => number ? `v${number}` : "–";
     const machineCount = groups => sum(groups.flatMap(each => Object.values(each.counts)));
     const message = text => text ? clipped("span.message", text) : element("span.message.absent", "No message");
 
     // The server's own health leaves the machines out, so that they cannot fail its checks. Null without machines.
     function rolloutHealth(rollouts) {
-      const batches = rollouts.flatMap(({ keyspace, batches }) => batches.map(each => ({ keyspace, ...each })));
-      const halted = batches.filter(hasHalted), running = batches.filter(isRunning);
-      const rolloutName = each => `the rollout of v${each.version} to ${each.keyspace}:${each.channel}`;
-      if (halted.length > 1) return { level: "warning", summary: `${count(halted.length)} rollouts have halted` };
-      if (halted.length) return { level: "warning", summary: `${rolloutName(halted[0])} has halted` };
+      const [worst] = problemsOf(rollouts), others = sum(rollouts.map(each => each.verdict.problem_count)) - 1;
+      if (worst) {
+        return { level: "warning", summary: `${worst.summary} on ${subjectOf(worst)}${others ? `, and ${counted(others, "more problem")}` : ""}` };
+      }
       const total = sum(rollouts.map(each => each.total));
       if (!total) return null;
       const inState = state => sum(rollouts.map(each => each.counts[state]));
       const are = number => number === 1 ? "is" : "are";
-      const ended = sum(rollouts.map(each => each.ended));
-      const [failed, silent, behind, upToDate] = [inState("failed"), inState("silent") - ended, inState("behind"), inState("current")];
-      if (failed || silent) {
-        const problems = Object.entries({ failed, silent, behind }).filter(([, number]) => number)
-          .map(([state, number]) => `${count(number)}\u00a0${state}`);
-        const affected = failed + silent + behind, verb = affected === 1 ? "needs" : "need";
-        return { level: "warning", summary: `${count(affected)} of ${counted(total, "machine")} ${verb} attention: ${problems.join(", ")}` };
-      }
+      const [behind, upToDate] = [inState("behind"), inState("current")];
+      const running = rollouts.flatMap(each => each.batches).filter(isRunning);
       if (running.length) return { level: "active", summary: `${counted(running.length, "channel")} ${are(running.length)} switching in batches` };
       if (behind) return { level: "active", summary: `${count(behind)} of ${counted(total, "machine")} ${are(behind)} behind` };
       if (!upToDate) return null;
@@ -45,7 +39,11 @@ extension StatusPage {
     // Channels
 
     // The rollouts in batches of a keyspace; a channel has at most one.
-    const batchesOf = (keyspace, rollouts) => rollouts.find(each => each.keyspace === keyspace)?.batches ?? [];
+    function batchesOf(keyspace, rollouts) {
+      const rollout = rollouts.find(each => each.keyspace === keyspace);
+      const hasHalted = ({ channel }) => rollout.verdict.problems.some(each => each.problem === "halted" && each.channel === channel);
+      return rollout?.batches.map(each => ({ ...each, hasHalted: hasHalted(each) })) ?? [];
+    }
 
     // Each tag, and each channel that machines ask for. The name is null for the newest version.
     function channelsOf(keyspace, fleet) {
@@ -62,6 +60,7 @@ extension StatusPage {
           keyspace, name, number, total: machineCount(groups), move: tag?.version === number ? tag.move : null,
           version: history?.versions.find(each => each.version === number),
           batches: batchesOf(keyspace, fleet.rollouts).find(each => each.channel === name),
+          hasProblem: rollout?.verdict.problems.some(each => each.channel === name) ?? false,
           waysOut: rollout?.channels.find(each => each.channel === name)?.ways_out ?? [],
           counts: Object.fromEntries(Object.keys(STATES).map(state => [state, sum(groups.map(each => each.counts[state]))])),
         };
@@ -69,26 +68,26 @@ extension StatusPage {
     }
 
     function batchesBadge(batches) {
-      if (hasHalted(batches)) return badge("critical", "halted");
+      if (batches.hasHalted) return badge("critical", "halted");
       if (batches.halt) return badge("unknown", "dropped");
       return badge("active", batches.phase === "advancing" ? "candidate" : "rolling back");
     }
 
     function batchesDetails(batches, now) {
-      const { summary, size, bake_seconds, max_failures, started, writer } = batches;
+      const { summary, size, bake_seconds, max_failures, started, author } = batches;
       const policy = [
         `batches of ${size}`, bake_seconds && `bake of ${duration(bake_seconds)}`,
         max_failures && `tolerates ${counted(max_failures, "failure")}`,
       ];
       return element("div.batches", element("p", batchesBadge(batches), " ", element("bdi", summary)),
-        element("p.muted", "Started ", ago(started, now), writer ? [" by ", element("bdi", writer)] : [],
+        element("p.muted", "Started ", ago(started, now), author ? [" by ", element("bdi", author)] : [],
           policy.filter(Boolean).map(each => ` · ${each}`)));
     }
 
     function release({ name, number, version, move, batches }, now) {
       if (!number) return element("div.release.absent", name === null ? "This keyspace has no versions." : "No version has this tag.");
-      const event = (action, { time, writer }, reason) => element("p.muted", `${action} `, ago(time, now),
-        writer ? [" by ", element("bdi", writer)] : [], reason ? clipped("span", reason) : []);
+      const event = (action, { time, author }, reason) => element("p.muted", `${action} `, ago(time, now),
+        author ? [" by ", element("bdi", author)] : [], reason ? clipped("span", reason) : []);
       // A push that moves the tag records its own writer and message for the move.
       const isSeparateMove = move && (move.rollback || move.writer !== version?.writer);
       return element("div.release",
@@ -125,15 +124,15 @@ extension StatusPage {
       return progressBar(summary, Object.entries(STATES).map(([name, tone]) => ({ tone, name, number: counts[name] })));
     }
 
-    function waysOut({ waysOut }) {
-      const commands = waysOut.filter(each => each.command);
-      return commands.length ? element("div.ways", commands.map(each => element("p", element("small", each.effect), element("code", each.command)))) : [];
+    function waysOut(ways) {
+      const line = ({ effect, command, advice }) => element("p", element("small", effect), command ? element("code", command) : advice);
+      return ways.length ? element("div.ways", ways.map(line)) : [];
     }
 
     function channelList(channels, fleet) {
-      const urgency = ({ counts, total, batches }) => {
-        if (counts.failed || hasHalted(batches)) return 0;
-        if (counts.silent || counts.behind || isRunning(batches)) return 1;
+      const urgency = ({ counts, total, batches, hasProblem }) => {
+        if (hasProblem) return counts.failed || batches?.hasHalted ? 0 : 0.5;
+        if (counts.behind || isRunning(batches)) return 1;
         return total ? 2 : 3;
       };
       const byName = (a, b) => a.keyspace.localeCompare(b.keyspace, "en", { numeric: true }) || b.total - a.total;
@@ -143,9 +142,19 @@ extension StatusPage {
       const [shown, button] = fold("channels", channels, limit, "channel");
       const rows = shown.map(each => element("div.row.channel",
         element("div", clipped("b.name", each.keyspace), each.name === null ? element("small", "newest version") : clipped("span.tag", each.name)),
-        release(each, fleet.time), progress(each), waysOut(each)));
+        release(each, fleet.time), progress(each), waysOut(each.waysOut)));
       const warnings = [...new Set(fleet.rollouts.flatMap(each => each.warnings))].map(each => note(`${capitalized(each)}.`));
       return Object.assign(element("section", rows, button, warnings), { id: "channels" });
+    }
+
+    function mirrorList({ rollouts }) {
+      const rows = rollouts.filter(each => each.verdict.mirror_lag_seconds !== null).map(({ keyspace, verdict }) => {
+        const isLate = verdict.problems.some(each => each.problem === "mirror_lag");
+        return element("div.row.machine", clipped("b.name", keyspace), badge(isLate ? "warning" : "ok", isLate ? "behind" : "current"),
+          element("p", `${duration(verdict.mirror_lag_seconds)} behind its source`));
+      });
+      const [shown, button] = fold("lags", rows, 4, "mirror");
+      return rows.length ? section("lags", "Mirrored here", "", shown, button) : [];
     }
 
     // Machines
@@ -188,21 +197,47 @@ extension StatusPage {
       ].filter(Boolean).map(each => clipped("p.message", each));
     }
 
-    function attention({ rollouts, time }) {
+    const machinesOf = rollouts => rollouts.flatMap(({ keyspace, machines }) => machines.map(each => ({ keyspace, ...each })));
+
+    // `unlisted` tells how many machines of a keyspace the server has left out.
+    function machineRows(list, machines, limit, { rollouts, time }, unlisted) {
       const urgency = each => each.ended ? 3 : { failed: 0, silent: 1, behind: 2 }[each.state] ?? 4;
-      const machines = rollouts.flatMap(({ keyspace, machines }) => machines.map(each => ({ keyspace, ...each })))
-        .sort((a, b) => urgency(a) - urgency(b) || a.name.localeCompare(b.name, "en", { numeric: true }));
-      if (!machines.length) return [];
-      const [shown, button] = fold("attention", machines, 6, "machine");
+      machines.sort((a, b) => urgency(a) - urgency(b) || a.name.localeCompare(b.name, "en", { numeric: true }));
+      const [shown, button] = fold(list, machines, limit, "machine");
       const runs = each => each.version ? ` · runs v${each.version}${each.other_content ? " (other content)" : ""}` : "";
+      const state = each => each.ended ? badge("unknown", "stopped") : badge(STATES[each.state], each.state);
       const rows = shown.map(each => element("div.row.machine",
         element("div", clipped("b.name", each.name), [each.destination, each.identity].filter(Boolean).map(text => clipped("small", text))),
-        badge(STATES[each.state], each.state), element("div.reason", reasons(each, time)),
-        clipped("small.position", `${each.keyspace}${each.channel ? `:${each.channel}` : ""}${runs(each)}`)));
-      const unlisted = ({ counts, machines }) => Math.max(0, counts.failed + counts.behind + counts.silent - machines.length);
+        state(each), element("div.reason", reasons(each, time)), clipped("small.position", `${subjectOf(each)}${runs(each)}`)));
       const rest = shown.length < machines.length ? [] : rollouts.filter(unlisted).map(each =>
         note(withCommands(`${count(unlisted(each))} more in \`streamdiff rollout status --keyspace ${each.keyspace}\``)));
-      return section("attention", "Needs attention", counted(machines.length + sum(rollouts.map(unlisted)), "machine"), rows, rest, button);
+      return [...rows, ...rest, button].flat();
+    }
+
+    function attention(fleet) {
+      const problems = problemsOf(fleet.rollouts);
+      if (!problems.length) return [];
+      // The rows of the machines tell the other problems.
+      const general = problems.filter(each => !each.machines || each.problem === "dropped_version").map(each =>
+        element("div.row.problem", clipped("b.name", subjectOf(each)),
+          clipped("p.message", capitalized(each.summary) + (each.detail ? `: ${each.detail}` : ""))));
+      const ways = waysOut(fleet.rollouts.flatMap(each => each.verdict.ways_out)
+        .filter((way, index, all) => all.findIndex(each => each.effect === way.effect) === index));
+      const unlisted = ({ verdict, machines }) => verdict.affected_machines - machines.filter(each => each.problem).length;
+      const affected = sum(fleet.rollouts.map(each => each.verdict.affected_machines));
+      return section("attention", "Needs attention", affected ? counted(affected, "machine") : "", general,
+        ways.length === 0 ? [] : element("div.row.problem", ways),
+        machineRows("attention", machinesOf(fleet.rollouts).filter(each => each.problem), 6, fleet, unlisted));
+    }
+
+    // The machines that need nobody, but are not up to date or have a warning.
+    function otherMachines(fleet) {
+      const machines = machinesOf(fleet.rollouts).filter(each => !each.problem);
+      const unlisted = ({ counts, verdict, machines }) =>
+        Math.max(0, counts.failed + counts.behind + counts.silent - verdict.affected_machines - machines.filter(each => !each.problem).length);
+      if (!machines.length) return [];
+      return section("others", "Other machines", counted(machines.length + sum(fleet.rollouts.map(unlisted)), "machine"),
+        machineRows("others", machines, 4, fleet, unlisted));
     }
 
     // Empty states
@@ -231,6 +266,7 @@ extension StatusPage {
       const keyspaces = new Set([...fleet.histories ?? [], ...fleet.rollouts].map(each => each.keyspace));
       const channels = [...keyspaces].flatMap(each => channelsOf(each, fleet));
       return part("rollout", "Rollout", channels.length ? channelList(channels, fleet) : [], attention(fleet),
+        otherMachines(fleet), mirrorList(fleet),
         channels.some(each => each.total) ? [] : firstSteps(status, channels));
     }
 
@@ -254,7 +290,7 @@ extension StatusPage {
         return element("div.row.version",
           element("div.line", element("b", versionName(each.version)), tags, remark(),
             each.unfinished_push ? badge("warning", "unfinished push") : []),
-          message(each.message), element("small.writer", element("bdi", each.writer)),
+          message(each.message), element("small.writer", element("bdi", each.author)),
           element("div.facts", element("small", machines ? counted(machines, "machine") : []),
             element("small", bytes(each.bytes)), element("small", ago(each.time, fleet.time))));
       });

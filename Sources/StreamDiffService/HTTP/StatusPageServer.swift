@@ -74,11 +74,11 @@ extension StatusPage {
           element("p.muted", capitalized(snapshots.waiting))));
     }
 
-    function connection(session, status, { machine, delivered_bytes } = {}) {
+    function connection(session, status, { machine, author, delivered_bytes } = {}) {
       const key = `${session.number}/${session.peer}`, total = session.bytes_sent + session.bytes_received;
       const isReplication = session.keyspace === "(raft)";
       const member = status.members.find(each => each.address === session.peer);
-      const name = machine ?? (member ? `Node ${member.node_id}` : session.peer);
+      const name = author ?? machine ?? (member ? `Node ${member.node_id}` : session.peer);
       const action = isReplication ? "Replication" : `${session.sending ? "Downloading" : "Uploading"} ${session.keyspace}`;
       // `bytes_sent` includes what still waits in the server's queues.
       const speed = session.sending && delivered_bytes != null ? rate(`${key}/delivered`, delivered_bytes, STALL_SECONDS)
@@ -129,8 +129,12 @@ extension StatusPage {
 
     function serverPart(status, fleet) {
       const shownElsewhere = ["members", "keyspaces", "sessions", "alarms", ...fleet?.histories ? ["versions"] : []];
-      return part("server", "Server", alarms(status), overview(status), connections(status, fleet?.connections ?? []),
-        members(status), keyspaces(status), snapshots(status), featureTables(status, shownElsewhere));
+      // Only a server's operator needs these.
+      const isOpen = unfolded.has("tables");
+      const button = element("button", `${isOpen ? "Hide" : "Show"} the server's tables`);
+      button.dataset.list = "tables";
+      return part("server", "Server", alarms(status), overview(status), connections(status, fleet?.connections ?? []), button,
+        isOpen ? [members(status), keyspaces(status), snapshots(status), featureTables(status, shownElsewhere)].flat() : []);
     }
     """#
 }

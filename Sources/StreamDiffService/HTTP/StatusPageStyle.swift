@@ -90,6 +90,8 @@ extension StatusPage {
     .legend, .legend small { display: flex; flex-wrap: wrap; gap: 0 12px; color: var(--muted); font-size: 12px; }
     .legend b { margin-right: auto; color: var(--text); }
     .machine { grid-template-columns: var(--names) minmax(76px, max-content) 1fr fit-content(260px); }
+    .problem { display: grid; grid-template-columns: var(--names) 1fr; gap: 4px 20px; }
+    .problem .ways { margin-top: 0; }
     .machine .badge { justify-self: start; }
     .reason .message { -webkit-line-clamp: 4; }
     .position, .facts { text-align: right; }
@@ -128,7 +130,7 @@ extension StatusPage {
       body { padding: 0 12px 20px; }
       header span { order: 1; flex-basis: 100%; }
       h1 { margin-top: 20px; font-size: 18px; }
-      .channel { grid-template-columns: 1fr; }
+      .channel, .problem { grid-template-columns: 1fr; }
       .channel > :first-child { display: flex; flex-wrap: wrap; align-items: baseline; gap: 0 10px; }
       .title { font-size: 14px; }
       .ways { grid-column: 1; }

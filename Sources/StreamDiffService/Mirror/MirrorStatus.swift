@@ -11,7 +11,7 @@ enum MirrorStatus {
     var rows: [StatusRow] = []
     for (key, value) in replica.store.controls.records(of: .mirror) {
       guard let name = key.keyspace?.description, let record = MirrorRecord(decoding: value) else { continue }
-      let lag = max(0, Double(UnixTime.milliseconds) - Double(record.position.time)) / 1000
+      let lag = record.lag.seconds
       let index = record.position.index.rawValue
       report.add(
         .gauge("mirror_lag_seconds", "Time since the last complete round of a mirror began."), lag,
@@ -27,6 +27,18 @@ enum MirrorStatus {
             "source_index": .integer(index), "lag_seconds": .number(lag),
           ]))
     }
-    report.table("mirrors", rows)
+    report.table(StatusTable.mirrors, rows)
   }
+
+  static func lags(in replica: Replica) -> [KeyspaceName: Duration] {
+    var lags: [KeyspaceName: Duration] = [:]
+    for (key, value) in replica.store.controls.records(of: .mirror) {
+      if let name = key.keyspace { lags[name] = MirrorRecord(decoding: value)?.lag }
+    }
+    return lags
+  }
+}
+
+extension MirrorRecord {
+  fileprivate var lag: Duration { .milliseconds(max(UnixTime.milliseconds, position.time) - position.time) }
 }

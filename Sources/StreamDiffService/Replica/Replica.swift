@@ -50,6 +50,9 @@ public final class Replica: Sendable {
   var overdueKeys: OverdueKeys { parts.overdueKeys }
   var clocks: ClockMonitor { parts.clocks }
   var traces: EntryTraces? { status.traces }
+  var ownVersionCommand: SharedClosure<@Sendable (VersionCommand, LogIndex) -> Void> {
+    status.ownVersionCommand
+  }
 
   /// Opens the directory, or creates one, and begins to replay what the log has beyond the state: `waitForLeader` returns
   /// when that is done. Blocks while files are read: call it on a thread that may block.

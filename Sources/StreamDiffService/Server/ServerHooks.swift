@@ -16,6 +16,8 @@ public struct ServerHooks: Sendable {
 
   /// Called when a group member starts to wait for its group before `onStart`.
   package var onWaiting: (@Sendable (ServerAddress) -> Void)?
+  /// Runs on the leader for each release, rollback, halt and change of a verdict. An error is logged.
+  package var onEvent: (@Sendable (FleetEvent) async throws -> Void)?
 
   public init() {}
 
@@ -36,6 +38,10 @@ public struct ServerHooks: Sendable {
   func saving(_ manifest: SnapshotManifest) async throws -> ExportFilter? {
     guard let onSnapshotSave else { return nil }
     return try await run("snapshot") { try await onSnapshotSave(manifest) }
+  }
+
+  func announcing(_ event: FleetEvent) async throws {
+    if let onEvent { try await run("event") { try await onEvent(event) } }
   }
 
   /// The tasks are unstructured, so that a hook that ignores cancellation cannot hold up the server.

@@ -1,12 +1,13 @@
 import Glibc
 import Logging
 import NIOCore
+import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffSync
 import StreamDiffTransport
 import Synchronization
 
-/// A server's status sources, the counters that outlive its replicas, and its HTTP port.
+/// A server's status sources, the counters that outlive its replicas, its events and its HTTP port.
 final class ServerMonitoring: Sendable {
   let sources = StatusSources()
   let counters: ReplicaCounters
@@ -14,6 +15,9 @@ final class ServerMonitoring: Sendable {
   private let current = Mutex<KeyspaceCache?>(nil)
   private let rollouts: Mutex<RolloutCache?> = Mutex(nil)
   private let listening = Mutex<HTTPServer?>(nil)
+  private let watching: Mutex<Task<Void, any Error>?> = Mutex(nil)
+  /// Starts with the first replica, and outlives it.
+  private let eventHook: Mutex<(hook: EventHook, task: Task<Void, any Error>)?> = Mutex(nil)
 
   init(_ configuration: ServerConfiguration) {
     self.configuration = configuration
@@ -32,10 +36,27 @@ final class ServerMonitoring: Sendable {
   func follow(_ group: GroupService?) {
     current.withLock { $0 = group.map(KeyspaceCache.init) }
     rollouts.withLock { $0 = nil }
+    watching.withLock { $0.take() }?.cancel()
   }
 
   /// Call this after `follow(_:)`, for the same replica.
-  func follow(rollouts survey: RolloutSurvey) { rollouts.withLock { $0 = RolloutCache(survey) } }
+  func follow(rollouts survey: RolloutSurvey, logger: Logger) {
+    rollouts.withLock { $0 = RolloutCache(survey) }
+    let hook = startEventHook(logger: logger)
+    let watcher = FleetWatcher(survey: survey, logger: logger) { hook?.add($0) }
+    watching.withLock { $0 = watcher.start() }
+  }
+
+  private func startEventHook(logger: Logger) -> EventHook? {
+    guard configuration.hooks.onEvent != nil else { return nil }
+    return eventHook.withLock { started in
+      if let started { return started.hook }
+      let hook = EventHook(configuration.hooks, logger: logger)
+      sources.add { report, _ in hook.report(to: &report) }
+      started = (hook, Task { try await hook.run() })
+      return hook
+    }
+  }
 
   /// Opens the HTTP port, if one is configured.
   func listen(
@@ -83,6 +104,9 @@ final class ServerMonitoring: Sendable {
   func stop() async {
     await listening.withLock { $0.take() }?.close()
     follow(nil)
+    let hookTask = eventHook.withLock { $0?.task }
+    hookTask?.cancel()
+    _ = await hookTask?.result
     sources.removeAll()
   }
 }

@@ -31,16 +31,36 @@ package final class ShellCommand: Sendable {
   package convenience init(_ command: String, variables: [String], output: CInt = STDERR_FILENO)
     throws(ClientFailure)
   {
-    try self.init(
-      arguments: ["/usr/bin/env"] + variables + ["/bin/sh", "-c", command], output: output)
+    try self.init(arguments: Self.shell(command, variables), output: output)
+  }
+
+  /// As `init(_:variables:output:)`, with these bytes as standard input. The command need not read them.
+  package convenience init(_ command: String, variables: [String], input bytes: [UInt8]) throws(ClientFailure)
+  {
+    let closeOnExec: UInt32 = 1
+    let input = streamdiff_memory_file("input", closeOnExec)
+    defer { if input >= 0 { close(input) } }
+    guard input >= 0, pwrite(input, bytes, bytes.count, 0) == bytes.count else {
+      throw ClientFailure(.failed, "cannot store its input: \(String(cString: strerror(errno)))")
+    }
+    try self.init(arguments: Self.shell(command, variables), input: input, output: STDERR_FILENO)
+  }
+
+  private static func shell(_ command: String, _ variables: [String]) -> [String] {
+    ["/usr/bin/env"] + variables + ["/bin/sh", "-c", command]
   }
 
   /// Runs the program at the path in the first argument, with both of its output streams on `output`.
-  package init(arguments words: [String], output: CInt) throws(ClientFailure) {
+  /// - Parameter input: `nil` for an empty standard input.
+  package init(arguments words: [String], input: CInt? = nil, output: CInt) throws(ClientFailure) {
     var actions = posix_spawn_file_actions_t()
     posix_spawn_file_actions_init(&actions)
     defer { posix_spawn_file_actions_destroy(&actions) }
-    posix_spawn_file_actions_addopen(&actions, STDIN_FILENO, "/dev/null", O_RDONLY, 0)
+    if let input {
+      posix_spawn_file_actions_adddup2(&actions, input, STDIN_FILENO)
+    } else {
+      posix_spawn_file_actions_addopen(&actions, STDIN_FILENO, "/dev/null", O_RDONLY, 0)
+    }
     posix_spawn_file_actions_adddup2(&actions, output, STDOUT_FILENO)
     posix_spawn_file_actions_adddup2(&actions, output, STDERR_FILENO)
     streamdiff_spawn_close_from(&actions, STDERR_FILENO + 1)

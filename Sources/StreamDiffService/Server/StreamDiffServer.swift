@@ -399,7 +399,7 @@ public final class StreamDiffServer: Sendable {
         onRolloutChange: batches.wake
       )
       .router)
-    monitoring.follow(rollouts: survey)
+    monitoring.follow(rollouts: survey, logger: logger)
     sharingTask.withLock { task in
       task?.cancel()
       task = ReportSharer(replica: replica, store: reports, dialer: dialer).start(beside: batches)

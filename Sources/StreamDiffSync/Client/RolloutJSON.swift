@@ -11,9 +11,13 @@ extension RolloutStatus {
       ("counts", counts.json), ("ended", .number(ended)),
       ("version_without_channel", versionWithoutChannel.map { .number($0) } ?? .null),
       ("groups", .array(groups.map { .object($0.position.members + [("counts", $0.counts.json)]) })),
-      ("machines", .array(machines.map(\.json))), ("members", .array(members.map(\.json))),
+      ("machines", .array(machines.map { json(of: $0) })), ("members", .array(members.map(\.json))),
       ("batches", .array(batches.map(\.json))), ("unhealthy", .number(unhealthy)),
     ]
+  }
+
+  private func json(of machine: Machine) -> JSON {
+    .object(machine.fields + [("problem", .nonEmpty(problem(of: machine)?.rawValue))])
   }
 }
 
@@ -22,7 +26,10 @@ extension WayOut {
   package func json(in keyspace: KeyspaceName, _ commandLine: ([String]) -> String = Self.plainCommandLine)
     -> JSON
   {
-    .object([("effect", .string(effect)), ("command", .nonEmpty(arguments(in: keyspace).map(commandLine)))])
+    .object([
+      ("effect", .string(effect)), ("command", .nonEmpty(arguments(in: keyspace).map(commandLine))),
+      ("advice", .nonEmpty(advice)),
+    ])
   }
 }
 
@@ -35,6 +42,7 @@ extension BatchProgress {
       ("phase", .string(rollout.phase.rawValue)), ("batch", .number(rollout.cursor.batch)),
       ("batch_count", .number(rollout.cursor.batches)), ("machines", .object(machines)),
       ("summary", .string(summary)), ("halted", .bool(rollout.isHalted)),
+      ("author", .string(WriterText.short(rollout.note.writer))),
     ]
     return .object(rollout.members + progress)
   }
@@ -76,7 +84,9 @@ extension RolloutStatus.Position {
 }
 
 extension RolloutStatus.Machine {
-  package var json: JSON {
+  package var json: JSON { .object(fields) }
+
+  fileprivate var fields: [(String, JSON)] {
     let report: MachineReport = held.report
     let names: [(String, JSON)] = [
       ("name", .string(report.name)), ("destination", .nonEmpty(report.destination)),
@@ -106,7 +116,7 @@ extension RolloutStatus.Machine {
       ("healthy", report.isHealthy.map { .bool($0) } ?? .null),
       ("failing_check", held.failingCheck?.json ?? .null),
     ]
-    return .object(names + position.members + details + remarks + batches)
+    return names + position.members + details + remarks + batches
   }
 
   private func result(of stage: MachineReport.Failure.Stage, hasPassed: Bool) -> JSON {
@@ -158,8 +168,8 @@ extension RolloutStatus.Member {
 }
 
 extension JSON {
-  fileprivate static func nonEmpty(_ text: String?) -> JSON {
+  static func nonEmpty(_ text: String?) -> JSON {
     text.flatMap { $0.isEmpty ? nil : .string($0) } ?? .null
   }
-  fileprivate static func version(_ number: UInt64) -> JSON { number == 0 ? .null : .number(number) }
+  static func version(_ number: UInt64) -> JSON { number == 0 ? .null : .number(number) }
 }

@@ -214,3 +214,16 @@ extension StreamDiffClient {
     return ServerTunables(response)
   }
 }
+
+extension ServerStatus {
+  /// `nil` unless the keyspace is a mirror's target.
+  package func mirrorLag(of keyspace: KeyspaceName) -> Duration? {
+    let rows = tables.first { $0.name == StatusTable.mirrors }?.rows
+    let row = rows?.first { $0.text("keyspace") == keyspace.description }
+    guard case .number(let seconds) = row?.fields.first(where: { $0.name == "lag_seconds" })?.value,
+      seconds >= 0
+    else { return nil }
+    // No real lag reaches the bound, which keeps a server's number from overflowing a duration.
+    return .seconds(min(seconds, 1e12))
+  }
+}

@@ -29,18 +29,24 @@ extension Connection {
 
   /// A command line that reaches the same group, for a command that takes only `--keyspace`.
   func hint(_ words: [String], in keyspace: KeyspaceName) -> String {
-    let usesLogin = profile == nil && token?.isFile == true
-    return hint(verb: words + ["--keyspace", "\(keyspace)"] + (usesLogin ? ["--login"] : []))
+    hint(verb: words + ["--keyspace", "\(keyspace)"] + (usesLogin ? ["--login"] : []))
   }
 
   /// The lines that offer these commands. They are never wrapped, so that they can be copied.
   func lines(for ways: [WayOut], in keyspace: KeyspaceName) -> [String] {
-    ways.map { RolloutStatus.cell($0.line(in: keyspace, hint(verb:))) }
+    ways.map { RolloutStatus.cell($0.line(in: keyspace, commandLine(for: $0))) }
   }
 
   func json(for ways: [WayOut], in keyspace: KeyspaceName) -> (String, JSON) {
-    ("ways_out", .array(ways.map { $0.json(in: keyspace, hint(verb:)) }))
+    ("ways_out", .array(ways.map { $0.json(in: keyspace, commandLine(for: $0)) }))
   }
+
+  /// Without NAME, `health` does not look for a saved token.
+  private func commandLine(for way: WayOut) -> ([String]) -> String {
+    { hint(verb: $0 + (way.command == .checkGroup && usesLogin ? ["--login"] : [])) }
+  }
+
+  private var usesLogin: Bool { profile == nil && token?.isFile == true }
 
   /// Reports the failure of a verb.
   /// - Parameter printsJSON: `false` if the command has printed its result already.

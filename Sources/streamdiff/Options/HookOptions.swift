@@ -20,6 +20,14 @@ struct HookOptions: ParsableArguments {
   var hookSnapshot: String?
 
   @Option(
+    help: ArgumentHelp(
+      """
+      Run on the leader for each release, rollback or halt, and when machines need attention or have recovered. It gets the \
+      event as JSON on standard input. A failure is logged.
+      """, valueName: "command"))
+  var hookEvent: String?
+
+  @Option(
     parsing: .unconditional, help: ArgumentHelp("Time after which a hook is killed.", valueName: "time"))
   var hookTimeout = TimeSpan(ServerHooks().timeout)
 
@@ -32,16 +40,27 @@ struct HookOptions: ParsableArguments {
   /// - Parameter started: the server, once its start has succeeded.
   func hooks(directory: String, started: AsyncCondition<StreamDiffServer?>) -> ServerHooks {
     @Sendable func run(
-      _ hook: String, _ command: String, on known: StreamDiffServer? = nil, _ values: [String] = []
+      _ hook: String, _ command: String, on known: StreamDiffServer? = nil, _ values: [String] = [],
+      input: [UInt8]? = nil
     ) async throws {
       let server: StreamDiffServer = try await started.waitUnlessCancelled { known ?? $0 }
       let all = ["HOOK=\(hook)", "DATA_DIR=\(directory)", "SERVER=\(server.localAddress)"] + values
-      try await ShellCommand(command, variables: all.map { "STREAMDIFF_" + $0 }).wait()
+      let variables = all.map { "STREAMDIFF_" + $0 }
+      let running =
+        try input.map { try ShellCommand(command, variables: variables, input: $0) }
+        ?? ShellCommand(command, variables: variables)
+      try await running.wait()
     }
     var hooks = ServerHooks()
     hooks.timeout = hookTimeout.duration
     if let hookStart { hooks.onStart = { try await run("start", hookStart, on: $0) } }
     if let hookStop { hooks.onStop = { try await run("stop", hookStop) } }
+    if let hookEvent {
+      hooks.onEvent = { event in
+        let line = event.json.text + "\n"
+        try await run("event", hookEvent, ["EVENT=\(event.kind.rawValue)"], input: Array(line.utf8))
+      }
+    }
     if let hookSnapshot {
       hooks.onSnapshotSave = { manifest in
         // The command may itself export the snapshot.

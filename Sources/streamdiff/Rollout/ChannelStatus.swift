@@ -8,6 +8,8 @@ struct ChannelSelection {
   /// `nil` unless the NAME has one.
   let channel: VersionTag?
 
+  var name: String { channel.map { "\(keyspace):\($0)" } ?? "\(keyspace)" }
+
   static func parse(_ text: String) throws -> ChannelSelection {
     if text.contains(":"), let port = text.split(separator: ":").last, UInt16(port) != nil {
       throw ValidationError("a channel is not a number; name a server with --server")
@@ -18,7 +20,7 @@ struct ChannelSelection {
   }
 }
 
-/// Reads what `status NAME` shows, with calls that a reader may make.
+/// Reads what `status NAME` and `health NAME` show, with calls that a reader may make.
 struct ChannelStatus {
   private typealias Moves = [String: [VersionLog.Move]]
 
@@ -35,24 +37,55 @@ struct ChannelStatus {
   }
 
   mutating func lines() async throws -> [String] {
+    let (overview, unreadTags) = try await overview(of: try await log())
+    let output = ChannelStatusOutput(
+      overview: overview, selection: selection, connection: connection, unreadTags: unreadTags)
+    return connection.json ? [output.json.text] : output.lines
+  }
+
+  /// Also serves a keyspace without versions, which may have followers or be a mirror's target.
+  mutating func overview(lagLimit: Duration) async throws -> ChannelOverview {
+    var history = VersionLog()
+    do {
+      history = try await log()
+    } catch {
+      guard error.isNotVersioned, selection.channel == nil else { throw error }
+    }
+    return try await overview(of: history, lagLimit: lagLimit).overview
+  }
+
+  private func log() async throws(ClientFailure) -> VersionLog {
+    try await client.versions(of: selection.keyspace).log(
+      of: "", movesOf: selection.channel?.description ?? "")
+  }
+
+  private mutating func overview(of log: VersionLog, lagLimit: Duration = FleetVerdict.defaultLagLimit)
+    async throws -> (overview: ChannelOverview, unreadTags: Int)
+  {
     let keyspace = selection.keyspace
     let channel = selection.channel?.description
-    let log = try await client.versions(of: keyspace).log(of: "", movesOf: channel ?? "")
-    let reports = try await client.rollout(of: keyspace).status(ChannelOverview.query(for: selection.channel))
+    let reports = try await reports()
     let tags = channel.map { [$0] } ?? ChannelOverview.candidates(in: log, reports)
     if let channel {
       known = (log.index, [channel: log.moves])
     } else if known?.index != log.index {
       known = (log.index, try await moves(of: tags.prefix(ChannelOverview.inspectedTags)))
     }
-    let overview = ChannelOverview(log, moves: known?.moves ?? [:], reports, only: selection.channel)
+    let overview = ChannelOverview(
+      log, moves: known?.moves ?? [:], reports, only: selection.channel,
+      mirrorLag: try await client.status(roots: false).mirrorLag(of: keyspace), lagLimit: lagLimit)
     if let channel, overview.channels.isEmpty {
       throw ClientFailure(.failed, "\(keyspace) has no channel \(channel)").with(.listVersions)
     }
-    let output = ChannelStatusOutput(
-      overview: overview, selection: selection, connection: connection,
-      unreadTags: max(0, tags.count - ChannelOverview.inspectedTags))
-    return connection.json ? [output.json.text] : output.lines
+    return (overview, max(0, tags.count - ChannelOverview.inspectedTags))
+  }
+
+  /// The verdict needs every machine that is not current.
+  private func reports() async throws -> RolloutStatus {
+    let rollout = client.rollout(of: selection.keyspace)
+    let first = try await rollout.status(ChannelOverview.query(for: selection.channel))
+    if first.listsAllButCurrent { return first }
+    return try await rollout.status(ChannelOverview.query(for: selection.channel, after: first))
   }
 
   private func moves(of tags: ArraySlice<String>) async throws -> Moves {

@@ -7,7 +7,6 @@ struct ChannelStatusOutput {
   private static let listedChannels = 20
   /// The most versions that a channel's row names.
   private static let listedVersions = 3
-  private static let messageLength = 60
 
   let overview: ChannelOverview
   let selection: ChannelSelection
@@ -16,11 +15,13 @@ struct ChannelStatusOutput {
   let unreadTags: Int
 
   private var keyspace: KeyspaceName { selection.keyspace }
-  private var name: String { selection.channel.map { "\(keyspace):\($0)" } ?? "\(keyspace)" }
+  private var name: String { selection.name }
 
   var lines: [String] {
     let sections: [[String]] = [
-      [headline], channelLines, overview.status.batchLines, attentionLines, moveLines, stepLines,
+      [headline], channelLines, overview.status.batchLines, attentionLines, otherLines,
+      overview.verdict.mirrorLines,
+      moveLines, stepLines,
     ]
     return Array(sections.filter { !$0.isEmpty }.joined(separator: [""]))
   }
@@ -30,6 +31,7 @@ struct ChannelStatusOutput {
       ("keyspace", .string("\(keyspace)")), ("channels", .array(overview.channels.map(\.json))),
       ("moves", .array(overview.latestMoves.map(\.json))), ("unread_tags", .number(unreadTags)),
       ("rollout", overview.status.json(of: keyspace)), connection.json(for: overview.waysOut, in: keyspace),
+      ("verdict", .object(overview.verdict.fields)),
     ])
   }
 
@@ -45,7 +47,7 @@ struct ChannelStatusOutput {
       [
         channel.name.isEmpty ? "(newest)" : channel.name, channel.version?.name ?? "none",
         channel.since.map(Self.age) ?? "", Self.machines(of: channel),
-        Self.subject(of: channel.version?.message ?? ""),
+        VersionNote.subject(of: channel.version?.message ?? ""),
       ]
     }
     var lines = Self.table(["CHANNEL", "VERSION", "MOVED", "MACHINES", "MESSAGE"], rows, minor: [4])
@@ -56,15 +58,27 @@ struct ChannelStatusOutput {
   }
 
   private var attentionLines: [String] {
+    guard !overview.verdict.isHealthy else { return [] }
+    // The table and the lines of the rollouts have the causes.
+    let problems = overview.verdict.lines { $0.channel == nil ? $0.text : $0.headline }
+    return ["Needs attention:"] + problems + table(of: overview.attention)
+  }
+
+  private var otherLines: [String] {
     let status = overview.status
-    let (machines, unlisted) = overview.attention
-    var lines = machines.isEmpty ? [] : status.lines(of: machines, on: STDOUT_FILENO)
-    if unlisted > 0 { lines.append("and \(unlisted) more") }
+    let machines = table(of: overview.others)
+    var lines = machines.isEmpty ? [] : ["Other machines:"] + machines
     lines += status.warnings.map { "warning: \(RolloutStatus.cell($0))" }
     if selection.channel == nil, let number = status.versionWithoutChannel, !overview.channels.isEmpty {
       lines.append("the newest version, v\(number), is on no channel")
     }
-    return lines.isEmpty ? [] : ["Needs attention:"] + lines
+    return lines
+  }
+
+  private func table(of list: (machines: [RolloutStatus.Machine], unlisted: Int)) -> [String] {
+    guard !list.machines.isEmpty else { return [] }
+    return overview.status.lines(of: list.machines, on: STDOUT_FILENO)
+      + (list.unlisted > 0 ? ["and \(list.unlisted) more"] : [])
   }
 
   private var moveLines: [String] {
@@ -75,8 +89,8 @@ struct ChannelStatusOutput {
         change += " (failing on \(each.failures) \(each.failures == 1 ? "machine" : "machines"))"
       }
       return [
-        Self.age(each.move.time), each.channel, change, Self.author(each.move.writer),
-        Self.subject(of: each.message),
+        Self.age(each.move.time), each.channel, change, WriterText.short(each.move.writer),
+        VersionNote.subject(of: each.message),
       ]
     }
     guard !rows.isEmpty else { return [] }
@@ -88,7 +102,7 @@ struct ChannelStatusOutput {
     if overview.channels.isEmpty {
       lines.append("To create one: \(connection.hint(verb: ["publish", "SOURCE", "\(keyspace)"]))")
     }
-    if overview.attention.unlisted > 0 {
+    if overview.attention.unlisted + overview.others.unlisted > 0 {
       lines.append(
         "To list all machines: \(connection.hint(verb: ["rollout", "status", "--all", "--in", name]))")
     }
@@ -105,20 +119,6 @@ struct ChannelStatusOutput {
     let others = groups.dropFirst(listedVersions).reduce(0) { $0 + $1.counts.total }
     if others > 0 { parts.append("\(others) on others") }
     return parts.joined(separator: ", ")
-  }
-
-  /// Shortens a message, which may be a whole commit message, to the start of its first line.
-  static func subject(of message: String) -> String {
-    let line = message.split(whereSeparator: \.isNewline).first ?? ""
-    return line.count > messageLength ? "\(line.prefix(messageLength - 1))…" : String(line)
-  }
-
-  /// Omits the process from a writer such as "root@laptop, process 4711".
-  private static func author(_ writer: String) -> String {
-    guard let comma = writer.lastIndex(of: ","), writer[comma...].hasPrefix(", process ") else {
-      return writer
-    }
-    return String(writer[..<comma])
   }
 
   static func age(_ timestamp: UInt64) -> String {

@@ -44,7 +44,7 @@ struct RepositoryStatus {
       let previous = tag.previous.map { "v\($0)" + (tag.isRolledBack ? " (withdrawn)" : "") }
       return [
         "\(tag.name)", version.name, ChannelStatusOutput.age(version.created), previous ?? "",
-        ChannelStatusOutput.subject(of: version.message),
+        VersionNote.subject(of: version.message),
       ]
     }
     lines += ChannelStatusOutput.table(

@@ -16,16 +16,14 @@ extension RolloutStatus {
     }
     var lines: [String] =
       ["\(keyspace): \(machineCount(counts.total)) (\(Tint.states(in: counts.text)))"] + warnings
-    lines += batchLines + [""] + groupLines(on: STDOUT_FILENO)
+    lines += batchLines + unfinishedReturns.map { "\($0.rollout.channel): \($0.text)" }
+    lines += [""] + groupLines(on: STDOUT_FILENO)
     if !machines.isEmpty { lines += [""] + self.lines(of: machines, on: STDOUT_FILENO) }
     if unlisted > 0 { lines.append("and \(unlisted) more; --all lists them") }
     return lines
   }
 
-  var batchLines: [String] {
-    batches.map { Self.cell("\($0.rollout.channel): \($0.summary)") }
-      + unfinishedReturns.map { "\($0.rollout.channel): \($0.text)" }
-  }
+  var batchLines: [String] { batches.map { Self.cell("\($0.rollout.channel): \($0.summary)") } }
 
   /// How many more machines need attention than `machines` has.
   var unlisted: Int { counts[.failed] + counts[.behind] + counts[.silent] - machines.count }
@@ -75,12 +73,7 @@ extension RolloutStatus {
     TextTable.lines(rows.map { $0.map(Self.cell) }, right: right, minor: minor, on: descriptor)
   }
 
-  /// Unicode's direction controls would let a name reverse the rest of its row.
-  static func cell(_ text: String) -> String {
-    printable(text.utf8).unicodeScalars.map { scalar in
-      scalar.properties.isBidiControl ? "\\u{\(String(scalar.value, radix: 16))}" : String(scalar)
-    }.joined()
-  }
+  static func cell(_ text: String) -> String { printableLine(text) }
 }
 
 extension RolloutStatus.Counts {

@@ -27,7 +27,7 @@ cause is gone, and one about a backup clears when a backup succeeds. `…` stand
 # A metric belongs to the first subject whose pattern matches the beginning of its name, without "streamdiff_".
 SUBJECTS = {
     "Health": "alarms|ready|read_only|build_info|node_id|start_time",
-    "Rollouts and versions": "rollout_|version|unfinished_pushes",
+    "Rollouts and versions": "rollout_|event_hook_|version|unfinished_pushes",
     "Transfers": "transfer|controller_|send_|bulk_",
     "Patches": r"(\w+_)?patch",
     "Calls and connections": "rpc_|requests|calls_|connections|socket_|relayed_",

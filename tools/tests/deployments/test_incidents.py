@@ -159,7 +159,10 @@ def test_canaries_that_keep_a_dropped_version_are_named(fleet, tmp_path):
     said = fleet.publish("two", "--via=canary", "--batch=1", code=1).stderr
     assert "canary still names v2, and each canary that has started it goes on serving it" in said
     assert offered(said) == ["rollback site:canary --to v1 --batch 1"]
-    assert offered(command("status", "site").stdout) == ["rollback site:canary --to v1"]
+    assert offered(command("status", "site").stdout) == [
+        "rollback site:canary --to v1",
+        "publish SOURCE site:stable --batch 1",
+    ]
     command(*offered(said)[0].split())
     assert fleet.live("bird") == "one"
 

@@ -50,6 +50,11 @@ def opened(browser, server):
         yield page, problems
 
 
+def unfold_tables(page):
+    expect(page.locator("#keyspaces")).to_have_count(0)
+    page.get_by_text("Show the server's tables").click()
+
+
 @contextlib.contextmanager
 def slow_push(group, source):
     source.mkdir()
@@ -79,6 +84,7 @@ def test_group_with_a_member_down_and_a_transfer(browser, tmp_path):
         dead, follower = group.followers()
         with opened(browser, leader) as (page, problems):
             expect(page.locator("h1.ok")).to_have_text("All 3 members are healthy.")
+            unfold_tables(page)
             expect(page.locator("#keyspaces")).to_contain_text("equal on 3 of 3 members")
             expect(page.locator("#keyspaces code")).to_have_text(keyspace(leader)["root"][:16])
             dead.kill()
@@ -97,6 +103,7 @@ def test_group_with_a_member_down_and_a_transfer(browser, tmp_path):
                 assert_fits_a_phone(page)
             assert problems == []
         with opened(browser, follower) as (page, problems):
+            unfold_tables(page)
             expect(page.locator("#members tr", has_text=leader.address).locator(".unknown").first).to_have_text(
                 "leader"
             )
@@ -141,6 +148,7 @@ def test_empty_states_name_the_next_commands(browser, tmp_path):
         assert problems == []
         page.route("**/api/rollout", lambda route: route.fulfill(status=404))
         expect(page.locator("#rollout")).to_contain_text("unknown")
+        unfold_tables(page)
         expect(page.locator("#versions")).to_contain_text("site")
 
 
@@ -155,12 +163,13 @@ def test_a_channel_through_a_failure_and_a_rollback_with_html_as_text(browser, t
         channel = page.locator(".channel")
         expect(page.locator("h2")).to_have_text(["Rollout", "Versions", "Server"])
         expect(channel).to_contain_text(f"defaultstablev2{MARKUP}")
-        expect(channel.locator("bdi")).to_contain_text([socket.gethostname()])
+        expect(channel.locator("bdi")).to_have_text([re.compile(f"@{re.escape(socket.gethostname())}$")])
+        expect(channel.locator(".ways code")).to_have_text(["streamdiff rollback default:stable"])
         expect(channel.locator(".legend > *")).to_have_text(["1 of 2 up to date", "1 failed"])
         expect(page.locator(".machine .name")).to_contain_text(MARKUP)
         expect(page.locator(".reason")).to_contain_text("<i>/current stays as it is")
         assert page.locator("img, i").count() == 0
-        expect(page.locator("h1.warning")).to_have_text("1 of 2 machines needs attention: 1 failed.")
+        expect(page.locator("h1.warning")).to_have_text("1 machine has failed on default:stable.")
         assert_fits_a_phone(page)
         run(*pull, server=server)
         expect(page.locator("h1.ok")).to_contain_text("2 machines are up to date")
@@ -182,11 +191,12 @@ def test_a_rollout_shows_its_batch_its_bake_and_why_it_has_halted(browser, tmp_p
             expect(page.locator("h1.active")).to_have_text("1 channel is switching in batches.")
             expect(page.locator(".legend > *")).to_have_text(["0 of 1 done", "1 baking"])
             expect(page.locator(".reason p")).to_have_text(["Baking", "Its health check passes"])
+            expect(page.locator("#attention")).to_have_count(0)
             expect(page.locator(".version .line")).to_have_text(["v2candidate", "v1stable"])
             machine.mark("sick-2")
             expect(batches).to_contain_text(f"v2 failed on {MARKUP}")
             expect(batches).to_have_text(re.compile("health check.*the channel has not moved"))
-            expect(page.locator("h1.warning")).to_have_text("The rollout of v2 to default:stable has halted.")
+            expect(page.locator("h1.warning")).to_have_text("The rollout of v2 has halted on default:stable.")
             assert page.locator("img").count() == 0
             assert_fits_a_phone(page)
             machine.deploy(3)
@@ -209,9 +219,10 @@ def test_a_large_fleet_is_folded_and_hides_no_state(browser, tmp_path, all_stubs
             expect(page.locator(".reason")).to_contain_text(["disk full", "No report for", "has no version"])
             expect(page.locator(".channel")).to_have_count(8)
             expect(page.locator(".channel .tag").first).to_have_text("zone-z")
+            expect(page.locator("#attention .machine")).to_have_count(2)
             page.get_by_text("Show 44 more machines").click()
             expect(page.locator(".machine")).to_have_count(50)
-            expect(page.locator("#attention")).to_contain_text("450 more in streamdiff rollout status")
+            expect(page.locator("#others")).to_contain_text("450 more in streamdiff rollout status")
             assert_fits_a_phone(page)
             assert problems == []
 
@@ -264,6 +275,7 @@ def test_alarms_and_tables_of_features_stay_text(browser, tmp_path):
         with opened(browser, server) as (page, problems):
             expect(page.locator("h1.critical")).to_contain_text(MARKUP)
             page.route("**/api/status", lambda route: route.fulfill(json=status))
+            unfold_tables(page)
             expect(page.locator("#jobs td")).to_have_text([MARKUP, "1.5 min", "unknown"])
             assert page.locator("img").count() == 0
             assert_fits_a_phone(page)

@@ -5,6 +5,8 @@ package enum HealthLevel: String, Sendable { case ok, unknown, warning, critical
 package struct StatusTable: Hashable, Sendable {
   /// The name of the table whose rows have a `problem` and a `remedy`, critical ones first.
   package static let alarms = "alarms"
+  /// The name of the table with the `keyspace` and the `lag_seconds` of each mirror's target.
+  package static let mirrors: String = "mirrors"
 
   package let name: String
   package var rows: [StatusRow]

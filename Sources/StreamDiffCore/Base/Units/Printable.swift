@@ -28,3 +28,10 @@ private func firstScalar(of bytes: ArraySlice<UInt8>) -> (Unicode.Scalar, length
 }
 
 private func escaped(_ byte: UInt8) -> String { "\\x\(hexadecimal([byte]))" }
+
+/// As `printable`, and also escapes Unicode's direction controls, with which a name could reverse the rest of its line.
+package func printableLine(_ text: String) -> String {
+  printable(text.utf8).unicodeScalars.map { scalar in
+    scalar.properties.isBidiControl ? "\\u{\(String(scalar.value, radix: 16))}" : String(scalar)
+  }.joined()
+}

@@ -26,6 +26,26 @@ package enum WriterText {
     return unverified(text, beside: suffix) + suffix
   }
 
+  /// A writer without ids and process numbers, such as "ci on laptop" or "root@laptop".
+  package static func short(_ writer: String) -> String {
+    var claim = writer[...]
+    var label: String?
+    if let open = writer.firstIndex(of: "<"), let close = writer[open...].firstIndex(of: ">") {
+      let name = String(writer[writer.index(after: open)..<close])
+      label = TokenName(name)?.label ?? name
+      if open == writer.startIndex { claim = writer[close...].dropFirst(2) }
+    }
+    if writer.hasPrefix(VersionNote.mirrorPrefix) {
+      return label.map { "the mirror (\($0))" } ?? "the mirror"
+    }
+    if let comma = claim.lastIndex(of: ","), claim[comma...].hasPrefix(", process ") {
+      claim = claim[..<comma]
+    }
+    guard let label else { return String(claim) }
+    guard let at = claim.lastIndex(of: "@") else { return claim.isEmpty ? label : "\(label) (\(claim))" }
+    return "\(label) on \(claim[at...].dropFirst())"
+  }
+
   private static func unverified(_ text: String, beside verified: String) -> String {
     let bytes = text.utf8.prefix(KeyspaceWriter.maximumNameBytes - verified.utf8.count)
     return String(decoding: bytes.map { isAllowed($0) ? $0 : UInt8(ascii: "?") }, as: UTF8.self)

@@ -28,19 +28,21 @@ package struct ChannelOverview: Sendable {
   package static let listedMachines: Int = 10
   /// The most tags whose moves a client reads, because each takes a call.
   package static let inspectedTags: Int = 128
-  /// The most reports that a client reads. The server sends those of failed machines first.
+  /// The most reports that a client reads at first. The server sends those of current machines last.
   private static let inspectedReports: Int = 1000
 
   package let channels: [Channel]
+  package let verdict: FleetVerdict
   private let log: VersionLog
   private let reports: RolloutStatus
 
   /// Asks for current machines too, whose reports may still show the failure of a withdrawn version.
-  package static func query(for channel: VersionTag?) -> RolloutQuery {
+  /// - Parameter shortened: an earlier answer for which `listsAllButCurrent` does not hold.
+  package static func query(for channel: VersionTag?, after shortened: RolloutStatus? = nil) -> RolloutQuery {
     var query = RolloutQuery()
     query.channel = channel?.description
     query.listsAll = true
-    query.limit = inspectedReports
+    query.limit = inspectedReports + (shortened.map { $0.counts.total - $0.counts[.current] } ?? 0)
     return query
   }
 
@@ -56,8 +58,9 @@ package struct ChannelOverview: Sendable {
   ///   - selected: the only tag to show, for which `reports` were asked.
   package init(
     _ log: VersionLog, moves: [String: [VersionLog.Move]], _ reports: RolloutStatus,
-    only selected: VersionTag?
+    only selected: VersionTag?, mirrorLag: Duration? = nil, lagLimit: Duration = FleetVerdict.defaultLagLimit
   ) {
+    verdict = FleetVerdict(reports, mirrorLag: mirrorLag, lagLimit: lagLimit)
     let known = Self.knownChannels(in: log, reports)
     let tags = Self.candidates(in: log, reports).filter { tag in
       if let selected { return tag == selected.description }
@@ -75,26 +78,31 @@ package struct ChannelOverview: Sendable {
     self.reports = reports
   }
 
-  /// The counts of all machines, and the first ones that need attention.
+  /// The counts of all machines, and the first ones that have a problem, are not up to date or have a warning.
   package var status: RolloutStatus {
     var status = reports
-    status.machines = Array(notable.prefix(Self.listedMachines))
+    let others = notable.filter { reports.problem(of: $0) == nil }
+    status.machines = Array((attention.machines + others).prefix(Self.listedMachines))
     return status
   }
 
-  /// As `status`, without the machines that only bake or wait in a rollout that is in progress.
+  /// The first machines that the verdict counts.
   package var attention: (machines: [RolloutStatus.Machine], unlisted: Int) {
-    let advancing = reports.batches.map(\.rollout).filter(\.isInProgress).map(\.channel.description)
-    let all = notable
-    let urgent = all.filter { machine in
-      let report = machine.held.report
-      let onlyWaits = machine.state == .behind && [.ready, .baking, .done].contains(report.standing)
-      return !onlyWaits || Self.hasWarning(machine) || !advancing.contains(report.channel)
-    }
-    let listed = Array(urgent.prefix(Self.listedMachines))
-    let counts = reports.counts
-    let total = counts[.failed] + counts[.behind] + counts[.silent] - (all.count - urgent.count)
-    return (listed, max(0, total - listed.count))
+    Self.shortened(notable.filter { reports.problem(of: $0) != nil })
+  }
+
+  /// The first machines that need nobody, but are not up to date or have a warning. Those that only bake or wait are left to
+  /// the counts of their rollout.
+  package var others: (machines: [RolloutStatus.Machine], unlisted: Int) {
+    Self.shortened(
+      notable.filter { machine in
+        let onlyWaits = [.ready, .baking, .done].contains(machine.held.report.standing)
+        return reports.problem(of: machine) == nil && (!onlyWaits || Self.hasWarning(machine))
+      })
+  }
+
+  private static func shortened(_ machines: [RolloutStatus.Machine]) -> ([RolloutStatus.Machine], Int) {
+    (Array(machines.prefix(listedMachines)), max(0, machines.count - listedMachines))
   }
 
   private var notable: [RolloutStatus.Machine] {
@@ -125,18 +133,35 @@ package struct ChannelOverview: Sendable {
   }
 
   /// The ways out of the first channels that need any. Those that concern the whole keyspace come once.
-  package var waysOut: [WayOut] {
-    var seen: Set<WayOut> = []
-    let troubled = channels.map(waysOut(of:)).filter { !$0.isEmpty }.prefix(ChannelHints.listed)
-    return troubled.flatMap(\.self).filter { seen.insert($0).inserted }
+  package var waysOut: [WayOut] { waysOut(among: channels) }
+
+  /// As `waysOut`, for only the channels that the verdict names.
+  package var remedies: [WayOut] {
+    let troubled = Set(verdict.problems.map(\.channel))
+    return waysOut(among: channels.filter { troubled.contains($0.name) })
   }
 
-  package func waysOut(of channel: Channel) -> [WayOut] {
-    guard let tag = VersionTag(channel.name) else { return reports.waysOutWithoutChannel }
+  package func waysOut(of channel: Channel) -> [WayOut] { channelWays(of: [channel]) }
+
+  private func waysOut(among channels: [Channel]) -> [WayOut] { channelWays(of: channels) + verdict.waysOut }
+
+  /// A fix comes last, because machines that still need a command are more urgent.
+  private func channelWays(of channels: [Channel]) -> [WayOut] {
+    let positions = channels.map(position)
+    let ways = positions.map { $0?.waysOut(by: reports) ?? reports.waysOutWithoutChannel }
+    let fixes = positions.compactMap { $0?.fixAfterDrop(by: reports) }
+    let listed = ways.filter { !$0.isEmpty }.prefix(ChannelHints.listed).flatMap(\.self)
+    var seen: Set<WayOut> = []
+    return (listed + fixes.prefix(ChannelHints.listed)).filter { seen.insert($0).inserted }
+  }
+
+  /// - Returns: `nil` for the machines that pull the newest version.
+  private func position(of channel: Channel) -> ChannelPosition? {
+    guard let tag = VersionTag(channel.name) else { return nil }
     var history = log
     history.moves = channel.moves
     history.rollout = reports.batches.map(\.rollout).first { $0.channel == tag }
-    return ChannelPosition(of: tag, in: history).waysOut(by: reports)
+    return ChannelPosition(of: tag, in: history)
   }
 
   private func failures(of number: UInt64, on channel: String) -> Int {

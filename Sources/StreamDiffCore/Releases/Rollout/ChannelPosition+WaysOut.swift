@@ -25,6 +25,12 @@ extension ChannelPosition {
     return (other == nil && rollout != nil ? [fix(fleet.batch)] : []) + good + fleet.remedies
   }
 
+  /// What ends the verdict on a failed candidate, after all machines have left it. Its own job need not say so.
+  func fixAfterDrop(by status: RolloutStatus) -> WayOut? {
+    guard let rollout, rollout.needsPerson, !rollout.holdsMachines else { return nil }
+    return fix(pace(by: status, after: nil))
+  }
+
   /// The size of the batches in which the channel's machines should switch; `nil` for all at once.
   func pace(by status: RolloutStatus?, after requested: BatchSize?) -> BatchSize? {
     if let size = requested ?? rollout?.policy.size, size != .all { return size }

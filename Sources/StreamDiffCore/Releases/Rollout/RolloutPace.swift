@@ -21,6 +21,14 @@ package enum RolloutPace {
     return min(polling, pausePerReport * reports)
   }
 
+  /// The least time between two surveys by which the leader judges the fleet.
+  package static func verdictPause(reports: Int) -> Duration { .seconds(1) + pausePerReport * reports }
+
+  /// The time between those surveys while no report changes. Only they notice a silent machine or a stopped mirror.
+  package static func idleVerdictPause(reports: Int) -> Duration {
+    .seconds(5) + pausePerReport * reports * 2
+  }
+
   /// The leader surveys for at most half of the time while it advances a rollout in batches.
   package static func leaderPause(afterSurveyOf time: Duration) -> Duration {
     min(time, pauses.upperBound)

@@ -200,11 +200,17 @@ package struct RolloutStatus: Hashable, Sendable {
   /// As `isComplete`, but a member that has just started counts with the reports that it has saved.
   var hasAllSavedReports: Bool { members.allSatisfy { $0.error == nil ? !$0.isRefusing : $0.isCovered } }
 
+  /// Why the list is incomplete or out of date, unless a member has only just started.
+  var lastingGap: String? {
+    let member = members.first { $0.error == nil ? $0.isRefusing : !$0.isCovered }
+    return member?.gap ?? (hasStaleVersions ? Self.staleVersions : nil)
+  }
+
+  private static let staleVersions: String =
+    "the member cannot reach a leader, so its versions and tags may be out of date"
+
   package var warnings: [String] {
-    members.compactMap(\.warning)
-      + (hasStaleVersions
-        ? ["the member cannot reach a leader, so its versions and tags may be out of date"] : [])
-      + machineWarnings
+    members.compactMap(\.warning) + (hasStaleVersions ? [Self.staleVersions] : []) + machineWarnings
   }
 
   /// The warnings that do not concern the members.

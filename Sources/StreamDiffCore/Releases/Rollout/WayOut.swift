@@ -10,6 +10,9 @@ package struct WayOut: Hashable, Sendable {
     /// Only a command on the machine can do that.
     case releaseHold
     case untag([VersionTag])
+    case checkGroup
+    /// The group does not know the mirror's command.
+    case restartMirror
   }
 
   package let command: Command
@@ -40,7 +43,8 @@ package struct WayOut: Hashable, Sendable {
       let name = channel.map { "\(keyspace):\($0)" } ?? "\(keyspace)"
       return ["rollout", "retry"] + (machine.map { [$0] } ?? []) + ["--in", name]
     case .forgetSilent: return ["rollout", "forget", "--silent", "--in", "\(keyspace)"]
-    case .releaseHold: return nil
+    case .checkGroup: return ["health"]
+    case .releaseHold, .restartMirror: return nil
     case .untag(let channels): return ["version", "untag", "\(keyspace)"] + channels.map(\.description)
     }
   }
@@ -50,9 +54,16 @@ package struct WayOut: Hashable, Sendable {
   package func line(in keyspace: KeyspaceName, _ commandLine: ([String]) -> String = Self.plainCommandLine)
     -> String
   {
-    let action =
-      arguments(in: keyspace).map(commandLine) ?? "follow its details on that machine, as its service's user"
-    return "\(effect): \(action)"
+    "\(effect): \(arguments(in: keyspace).map(commandLine) ?? advice ?? "")"
+  }
+
+  /// What to do where no command can be given.
+  package var advice: String? {
+    switch command {
+    case .releaseHold: "follow its details on that machine, as its service's user"
+    case .restartMirror: "start the mirror's command again, and check that it reaches both groups"
+    default: nil
+    }
   }
 
   package static func plainCommandLine(_ arguments: [String]) -> String {

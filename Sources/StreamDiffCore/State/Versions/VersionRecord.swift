@@ -48,6 +48,14 @@ public struct VersionNote: Hashable, Sendable {
     return String(scalars)
   }
 
+  /// Shortens a message, which may be a whole commit message, to the start of its first line.
+  package static func subject(of message: String) -> String {
+    let line = message.split(whereSeparator: \.isNewline).first ?? ""
+    return line.count > subjectLength ? "\(line.prefix(subjectLength - 1))…" : String(line)
+  }
+
+  private static let subjectLength: Int = 60
+
   /// The start of the name under which a mirror publishes.
   package static let mirrorPrefix = "mirror of group "
 

@@ -125,20 +125,6 @@ final class BatchCoordinator: Sendable {
         .step(rollout.channel, revision: rollout.revision, step, time: UnixTime.milliseconds))
       try await replica.changeVersions(of: keyspace, .batches(change))
       survey.store.revisions.advance(in: keyspace)
-      if case .open(let cursor) = step, cursor.places == nil {
-        logger.warning(
-          "the return from \(rollout.content.name) on \(keyspace):\(rollout.channel) halts: a machine did not come up"
-        )
-      }
-      guard case .halt(let halt) = step else { continue }
-      guard !rollout.hasHaltedReturn else {
-        logger.info("the return from \(rollout.content.name) on \(keyspace):\(rollout.channel) resumes")
-        continue
-      }
-      var halted = rollout
-      halted.halt = halt
-      logger.warning(
-        "the rollout on \(keyspace):\(rollout.channel) halts: \(printable((halted.haltReason ?? "").utf8))")
     }
   }
 }

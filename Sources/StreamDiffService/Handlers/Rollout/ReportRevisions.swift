@@ -14,6 +14,9 @@ final class ReportRevisions: Sendable {
 
   func current(in keyspace: KeyspaceName) -> UInt64 { counter(of: keyspace).withLock { $0 } }
 
+  /// Changes with the revision of any keyspace.
+  var total: UInt64 { counters.reduce(0) { sum, counter in sum &+ counter.withLock { $0 } } }
+
   func advance(in keyspace: KeyspaceName) { counter(of: keyspace).update { $0 += 1 } }
 
   /// Returns when the keyspace has another revision, or after `timeout`.

@@ -6,7 +6,7 @@ import StreamDiffTransport
 ///
 /// The cache limits how often the members are asked, and answers with older values while one of them hangs.
 final class RolloutCache: Sendable {
-  typealias Overview = [(keyspace: KeyspaceName, status: RolloutStatus, waysOut: [String: [WayOut]])]
+  typealias Overview = [(fleet: RolloutSurvey.Fleet, waysOut: [String: [WayOut]])]
 
   private struct State {
     var overview: Overview = []
@@ -29,21 +29,49 @@ final class RolloutCache: Sendable {
 
   init(_ survey: RolloutSurvey) { self.survey = survey }
 
-  /// The object of `rollout status --json` for each keyspace that the caller may read, with the ways out of its channels.
+  /// The object of `rollout status --json` for each keyspace that the caller may read, with its verdict and its ways out.
   func json(for rights: Rights) async -> [JSON] {
-    await overview().filter { rights.maySee($0.keyspace.description) }.map { keyspace, status, waysOut in
-      let channels: [JSON] = waysOut.sorted { $0.key < $1.key }.map { channel, ways in
-        .object([
-          ("channel", channel.isEmpty ? .null : .string(channel)),
-          ("ways_out", .array(ways.map { $0.json(in: keyspace) })),
-        ])
+    await overview().filter { rights.maySee($0.fleet.keyspace.description) }.map { fleet, waysOut in
+      func list(_ ways: [WayOut]) -> (String, JSON) {
+        ("ways_out", .array(ways.map { $0.json(in: fleet.keyspace) }))
       }
-      return .object(status.fields(of: keyspace) + [("channels", .array(channels))])
+      let channels: [JSON] = waysOut.sorted { $0.key < $1.key }.map { channel, ways in
+        .object([("channel", channel.isEmpty ? .null : .string(channel)), list(ways)])
+      }
+      let verdict: JSON = .object(fleet.verdict.fields + [list(fleet.verdict.waysOut)])
+      return .object(
+        fleet.status.fields(of: fleet.keyspace) + [("channels", .array(channels)), ("verdict", verdict)])
     }
   }
 
   func report(to report: inout StatusReport) async {
-    for (keyspace, status, _) in await overview() { Self.report(status, of: keyspace, to: &report) }
+    for (fleet, _) in await overview() {
+      Self.report(fleet.status, of: fleet.keyspace, to: &report)
+      Self.report(verdictOf: fleet, to: &report)
+    }
+  }
+
+  private static func report(verdictOf fleet: RolloutSurvey.Fleet, to report: inout StatusReport) {
+    let name = fleet.keyspace.description
+    report.add(
+      .gauge("rollout_needs_attention", "1 if the keyspace needs a person, as `health NAME` judges it."),
+      !fleet.verdict.isHealthy, ["keyspace": name])
+    let existing = Set(fleet.status.groups.filter { $0.position.target > 0 }.map(\.position.channel))
+    var sizes: [String: [FleetProblem.Kind: Int]] = [:]
+    for problem in fleet.verdict.problems {
+      let channel = problem.channel ?? ""
+      let isMissing = problem.machines > 0 && !channel.isEmpty && !existing.contains(channel)
+      sizes[isMissing ? missingChannel : channel, default: [:]][problem.kind, default: 0] += max(
+        1, problem.machines)
+    }
+    for (channel, kinds) in sizes.sorted(by: { $0.key < $1.key }) {
+      for (kind, size) in kinds.sorted(by: { $0.key.rawValue < $1.key.rawValue }) {
+        report.add(
+          .gauge("rollout_problems", "Machines with a problem, or 1 for another problem. Absent without it."),
+          size,
+          ["keyspace": name, "channel": channel, "problem": kind.rawValue])
+      }
+    }
   }
 
   private static func report(
@@ -102,18 +130,20 @@ final class RolloutCache: Sendable {
       progress.counts[.baking] ?? 0, ["keyspace": name, "channel": channel])
     report.add(
       .gauge("rollout_halted", "1 if the group has halted the rollout, until the next release or move."),
-      rollout.isHalted || rollout.halt.map { $0.cause != .rollback } ?? false,
+      rollout.needsPerson,
       ["keyspace": name, "channel": channel])
   }
 
-  /// Keeps `listedMachines` machines, in their order. The states take turns, so that the many machines that are behind
-  /// during a rollout do not displace the silent ones.
+  /// Keeps `listedMachines` machines, in their order. The problems and states take turns, so that the many machines that are
+  /// behind during a rollout do not displace the silent ones.
   private static func shortened(_ status: RolloutStatus) -> RolloutStatus {
-    var seen: RolloutStatus.Counts = RolloutStatus.Counts()
+    var seen: [FleetProblem.Kind?: RolloutStatus.Counts] = [:]
     var candidates: [(turn: Int, index: Int)] = []
-    for (index, machine) in status.machines.enumerated() where seen[machine.state] < listedMachines {
-      seen[machine.state] += 1
-      candidates.append((seen[machine.state], index))
+    for (index, machine) in status.machines.enumerated() {
+      let problem = status.problem(of: machine)
+      let turn = (seen[problem]?[machine.state] ?? 0) + 1
+      seen[problem, default: RolloutStatus.Counts()][machine.state] = turn
+      if turn <= listedMachines { candidates.append((turn, index)) }
     }
     let kept: [Int] = candidates.sorted { $0 < $1 }.prefix(listedMachines).map(\.index)
     var shortened: RolloutStatus = status
@@ -135,12 +165,12 @@ final class RolloutCache: Sendable {
       return
     }
     Task { [survey, state] in
-      // A group that deploys nothing is spared the calls between its members.
-      let overview = try? await survey.mayHaveRollouts() ? survey.overview(RolloutQuery()) : []
+      let overview = try? await survey.overview(asksMembers: survey.mayHaveRollouts())
       var shortened: Overview = []
-      for (keyspace, status) in overview ?? [] {
-        let waysOut = try? await survey.waysOut(in: keyspace, by: status)
-        shortened.append((keyspace, Self.shortened(status), waysOut ?? [:]))
+      for var fleet in overview ?? [] {
+        let waysOut = try? await survey.waysOut(in: fleet.keyspace, by: fleet.status)
+        fleet.status = Self.shortened(fleet.status)
+        shortened.append((fleet, waysOut ?? [:]))
       }
       let excess: Duration = start.duration(to: .now) - Self.cheapRefresh
       state.update { [shortened] state in

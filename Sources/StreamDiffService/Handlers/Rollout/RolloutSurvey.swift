@@ -17,6 +17,13 @@ final class RolloutSurvey: Sendable {
     let start: Duration
   }
 
+  /// One keyspace of an overview.
+  struct Fleet: Sendable {
+    let keyspace: KeyspaceName
+    var status: RolloutStatus
+    let verdict: FleetVerdict
+  }
+
   static let collectPath: String = "/streamdiff.v1.Rollout/Collect"
   /// Surveys in flight; further ones wait. Each holds a copy of the group's reports, and a connection to each member.
   private static let maximumSurveys: Int = 4
@@ -24,7 +31,7 @@ final class RolloutSurvey: Sendable {
   let replica: Replica
   let store: ReportStore
   private let reads: ReadGate
-  private let pool: ReadPool
+  let pool: ReadPool
   let dialer: Dialer
   /// Covers a new connection and a call. A distant group has a long election timeout, and gets more time.
   let memberTimeout: Duration
@@ -84,17 +91,32 @@ final class RolloutSurvey: Sendable {
     return status
   }
 
-  /// The status of each keyspace that has reports, by this replica's own state.
-  func overview(_ query: RolloutQuery) async throws -> [(keyspace: KeyspaceName, status: RolloutStatus)] {
-    try await withFindings(about: nil) { findings in
-      var overview: [(keyspace: KeyspaceName, status: RolloutStatus)] = []
-      for keyspace in Set(findings.answers.flatMap { Array($0.reports.keys) + $0.copies.keys }).sorted() {
-        if let status = try await status(of: keyspace, from: findings, query) {
-          overview.append((keyspace, status))
-        }
-      }
-      return overview
+  /// Each keyspace that has reports or a rollout, or is a mirror's target, by this replica's own state.
+  /// - Parameter asksMembers: `false` if there are no reports, which spares the calls between the members.
+  func overview(asksMembers: Bool) async throws -> [Fleet] {
+    guard asksMembers else {
+      return try await overview(from: Findings(answers: [], orders: OrderBook(), start: store.now))
     }
+    return try await withFindings(about: nil, overview)
+  }
+
+  private func overview(from findings: Findings) async throws -> [Fleet] {
+    let lags = MirrorStatus.lags(in: replica)
+    var keyspaces = Set(findings.answers.flatMap { Array($0.reports.keys) + $0.copies.keys }).union(lags.keys)
+    if replica.store.featureLevel >= .batches {
+      let withRollouts = try await pool.run { [replica] in
+        let view = try replica.view()
+        return replica.store.versionedNames.filter { (try? view.rollouts(of: $0).isEmpty) == false }
+      }
+      keyspaces.formUnion(withRollouts)
+    }
+    var overview: [Fleet] = []
+    for keyspace in keyspaces.sorted() {
+      guard let status = try await status(of: keyspace, from: findings, RolloutQuery()) else { continue }
+      overview.append(
+        Fleet(keyspace: keyspace, status: status, verdict: FleetVerdict(status, mirrorLag: lags[keyspace])))
+    }
+    return overview
   }
 
   /// The ways out of the channels that have machines or a rollout, by this replica's own state.

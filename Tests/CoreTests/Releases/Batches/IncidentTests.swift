@@ -377,6 +377,6 @@ import Testing
     log.versions = fleet.group.listed
     let overview = ChannelOverview(log, moves: [:], fleet.currentStatus, only: nil)
     #expect(overview.status.machines.count == 2 && overview.attention.machines.isEmpty)
-    #expect(overview.attention.unlisted == 0)
+    #expect(overview.verdict.isHealthy && overview.others.machines.isEmpty)
   }
 }

@@ -104,7 +104,7 @@ extension BatchSimulation {
       affected.removeAll { index in !selected.machines.contains { $0.report.name == hosts[index].name } }
       for index in affected { hosts[index].retry() }
     case .forgetSilent: return try require(currentStatus.counts[.silent] > 0, "no machine is silent")
-    case .releaseHold, .untag: return
+    case .releaseHold, .untag, .checkGroup, .restartMirror: return
     }
     // The leader can only pace the machines that it sees, and cannot tell clones apart.
     let paced = affected.filter { index in
