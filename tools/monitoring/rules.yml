@@ -187,21 +187,36 @@ groups:
         annotations:
           summary: "Watchers of {{ $labels.instance }} keep falling behind its history and have to scan again."
           description: Raise --watch-history, or make the watchers read faster.
+      # Every member judges the machines of the whole group, as `streamdiff health NAME` does.
       - alert: StreamDiffMirrorLagging
-        expr: min by (job, keyspace) (streamdiff_mirror_lag_seconds) > 60
-        for: 5m
+        expr: min by (job, keyspace) (streamdiff_rollout_problems{problem="mirror_lag"}) > 0
+        for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The mirror of {{ $labels.keyspace }} is more than a minute behind."
+          summary: "The mirror of {{ $labels.keyspace }} is more than five minutes behind."
           description: Check that `mirror --follow` runs and reaches both groups, or detach the keyspace.
-      # Every member reports the machines of the whole group.
       - alert: StreamDiffMachinesFailed
-        expr: max by (job, keyspace, channel) (streamdiff_rollout_machines{state="failed"}) > 0
+        expr: >-
+          max by (job, keyspace, channel)
+          (sum without (problem) (streamdiff_rollout_problems{problem=~"failed|unhealthy|held"})) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} machines have failed to deploy {{ $labels.keyspace }}, or fail their health check."
-          description: Run `streamdiff rollout status` for their names and the causes.
+          description: Run `streamdiff health {{ $labels.keyspace }}` for their names, the causes and the remedies.
+      - alert: StreamDiffFleetNeedsAttention
+        expr: max by (job, keyspace, problem) (streamdiff_rollout_problems{problem=~"dropped_version|incomplete_list"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.keyspace }} has the problem {{ $labels.problem }}."
+          description: Run `streamdiff health {{ $labels.keyspace }}` for the cause and the remedy.
+      - alert: StreamDiffEventHookFailing
+        expr: increase(streamdiff_event_hook_failures_total[1h]) > 0 or increase(streamdiff_event_hook_dropped_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The event hook of {{ $labels.instance }} has missed an event."
+          description: The server's log has the event and the hook's output.
       # Machines that have returned from a dropped candidate count as current, so no other alert shows a halt.
       - alert: StreamDiffRolloutHalted
         expr: max by (job, keyspace, channel) (streamdiff_rollout_halted) == 1
@@ -211,9 +226,7 @@ groups:
           summary: "The rollout to {{ $labels.keyspace }}:{{ $labels.channel }} has halted."
           description: Run `streamdiff status {{ $labels.keyspace }}` for the cause. The next release clears this alert.
       - alert: StreamDiffMachinesSilent
-        expr: >-
-          max by (job, keyspace)
-          (sum without (channel, state) (streamdiff_rollout_machines{state="silent"}) - streamdiff_rollout_ended) > 0
+        expr: max by (job, keyspace) (sum without (channel) (streamdiff_rollout_problems{problem="silent"})) > 0
         for: 15m
         labels: {severity: warning}
         annotations:

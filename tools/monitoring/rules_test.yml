@@ -253,7 +253,7 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'streamdiff_mirror_lag_seconds{instance="a",job="streamdiff",keyspace="k"}', values: 1x60 60+60x90}
+      - {series: 'streamdiff_rollout_problems{instance="a",job="streamdiff",keyspace="k",problem="mirror_lag"}', values: _x61 1x90}
     alert_rule_test:
       - {alertname: StreamDiffMirrorLagging, eval_time: 1h, exp_alerts: []}
     promql_expr_test:
@@ -316,16 +316,26 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'streamdiff_rollout_machines{instance="a",job="streamdiff",keyspace="k",channel="c",state="failed"}', values: 0x60 1x90}
-      - {series: 'streamdiff_rollout_machines{instance="b",job="streamdiff",keyspace="k",channel="c",state="failed"}', values: 0x60 1x90}
-      - {series: 'streamdiff_rollout_machines{instance="a",job="streamdiff",keyspace="k",channel="c",state="silent"}', values: 2x60 3x90}
-      - {series: 'streamdiff_rollout_ended{instance="a",job="streamdiff",keyspace="k"}', values: 2x150}
+      - {series: 'streamdiff_rollout_problems{instance="a",job="streamdiff",keyspace="k",channel="c",problem="failed"}', values: _x61 1x90}
+      - {series: 'streamdiff_rollout_problems{instance="a",job="streamdiff",keyspace="k",channel="c",problem="unhealthy"}', values: _x61 1x90}
+      - {series: 'streamdiff_rollout_problems{instance="b",job="streamdiff",keyspace="k",channel="c",problem="failed"}', values: _x61 1x90}
+      - {series: 'streamdiff_rollout_problems{instance="a",job="streamdiff",keyspace="k",channel="c",problem="silent"}', values: _x61 1x90}
+      - {series: 'streamdiff_rollout_problems{instance="a",job="streamdiff",keyspace="k",channel="c",problem="dropped_version"}', values: _x61 1x90}
+      - {series: 'streamdiff_event_hook_failures_total{instance="a",job="streamdiff"}', values: 0x60 1+1x90}
       - {series: 'streamdiff_rollout_certificates_expiring{instance="a",job="streamdiff",keyspace="k"}', values: 0x60 1x90}
     alert_rule_test:
       - {alertname: StreamDiffMachinesFailed, eval_time: 1h, exp_alerts: []}
       - {alertname: StreamDiffMachinesSilent, eval_time: 1h, exp_alerts: []}
       - {alertname: StreamDiffMachineCertificatesExpiring, eval_time: 1h, exp_alerts: []}
+      - {alertname: StreamDiffFleetNeedsAttention, eval_time: 1h, exp_alerts: []}
+      - {alertname: StreamDiffEventHookFailing, eval_time: 1h, exp_alerts: []}
     promql_expr_test:
+      - expr: count(ALERTS{alertname="StreamDiffFleetNeedsAttention",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
+      - expr: count(ALERTS{alertname="StreamDiffEventHookFailing",alertstate="firing"})
+        eval_time: 150m
+        exp_samples: [{labels: "{}", value: 1}]
       - expr: count(ALERTS{alertname="StreamDiffMachinesFailed",alertstate="firing"})
         eval_time: 150m
         exp_samples: [{labels: "{}", value: 1}]

@@ -1,12 +1,8 @@
 """/metrics and tools/monitoring, checked by promtool and a real Prometheus."""
 
-import contextlib
-import http.client
-import json
 import random
 import re
 import subprocess
-import urllib.parse
 from math import inf
 
 import pytest
@@ -16,16 +12,15 @@ from deployed_machine import DeployingMachine
 from manual_pages import MANUAL
 from migration_workload import migrate
 from mirrors import mirror_command
-from monitoring import HTTP_FLAGS, fetch, http_address, metrics, page_status
+from monitoring import HTTP_FLAGS, fetch, metrics, page_status
+from prometheus import MONITORING, dashboard_panels, prometheus
 from replica_group import Group
 from single_batch import start_rollout
 from snapshots import WHOLE_CHUNKS
 from stores import Redis
-from streamdiff_tools import ROOT, Server, free_port, ndjson, run, status, wait_until
+from streamdiff_tools import ROOT, Server, ndjson, run, status, wait_until
 from test_health import connect
 from test_repair import flip
-
-MONITORING = ROOT / "tools/monitoring"
 
 
 @pytest.fixture
@@ -169,34 +164,6 @@ def test_counters_survive_a_repair(group, tmp_path):
     assert seen["reads_damaged_total"] > 0
 
 
-@contextlib.contextmanager
-def prometheus(work, servers):
-    """Runs the shipped configuration against the servers. Yields a function that says whether a query has data."""
-    targets = json.dumps([http_address(server) for server in servers])
-    text = (MONITORING / "prometheus.yml").read_text().replace("15s", "1s")
-    text = re.sub(r"targets: .*", f"targets: {targets}", text).replace("rules.yml", str(MONITORING / "rules.yml"))
-    (work / "prometheus.yml").write_text(text)
-    address = f"127.0.0.1:{free_port()}"
-
-    def has_data(query):
-        with contextlib.closing(http.client.HTTPConnection(address, timeout=30)) as connection:
-            try:
-                connection.request("GET", "/api/v1/query?" + urllib.parse.urlencode({"query": query}))
-            except ConnectionRefusedError:
-                return False
-            response = connection.getresponse()
-            assert response.status in (200, 503), response.read()
-            series = json.load(response)["data"]["result"] if response.status == 200 else []
-        return any(each["value"][1] != "NaN" for each in series)
-
-    flags = ["--config.file=prometheus.yml", "--storage.tsdb.path=tsdb", f"--web.listen-address={address}"]
-    with subprocess.Popen(["prometheus", "--log.level=warn", *flags], cwd=work) as process:
-        try:
-            yield has_data
-        finally:
-            process.kill()
-
-
 @pytest.fixture
 def featured(group, tmp_path):
     """A server with certificates, a mirrored keyspace, a migration and a backup."""
@@ -209,18 +176,21 @@ def featured(group, tmp_path):
         yield server
 
 
-def test_every_dashboard_query_returns_data(group, featured, tmp_path):
-    panels = json.loads((MONITORING / "dashboard.json").read_text())["panels"]
+def test_every_dashboard_query_about_servers_returns_data(group, featured, tmp_path):
+    """test_fleet_health.py has the panels about machines and the controller."""
+    panels = dashboard_panels()
     assert len({panel["id"] for panel in panels}) == len(panels)
     assert all(panel["gridPos"]["x"] + panel["gridPos"]["w"] <= 24 for panel in panels)
     queries = ["sum(up) == 4", "consensus_commit_latency_99", "peer_discovery_fail_rate"]
-    queries += [target["expr"] for panel in panels for target in panel["targets"]]
+    queries += [target["expr"] for panel in panels for target in panel.get("targets", [])]
+    run("repo", "init", tmp_path / "repository")
+    run("repo", "backup", tmp_path / "repository", "--all", server=group)
     servers = [*group.replicas, featured]
-    with prometheus(tmp_path, servers) as has_data:
+    with prometheus(tmp_path, servers) as values:
         for query in queries:
 
             def is_answered(query=query):
-                if has_data(query.replace("$job", "streamdiff").replace("$__rate_interval", "1m")):
+                if re.search("_rollout_|_controller_(?!decisions)", query) or values(query):
                     return True
                 run("put", "k", "v", server=group)
 

@@ -1,0 +1,243 @@
+"""`health NAME`, the leader's log and `--hook-event`. FleetVerdictTests has the decisions."""
+
+import http.server
+import json
+import re
+import shlex
+import subprocess
+
+import pytest
+from playwright.sync_api import expect
+
+from batch_fleet import BatchFleet, batches, output
+from initialized_server import InitializedServer, command
+from local_files import write_tree
+from manual_pages import MANUAL
+from mirrors import FollowingMirror
+from monitoring import HTTP_FLAGS, metrics
+from page_examples import steps_of
+from prometheus import dashboard_panels, prometheus
+from replica_group import Group
+from streamdiff_tools import Server, run, wait_until
+from test_expiry_faults import give_clocks, move
+from test_health import connect
+from test_rollout import reporter
+from test_status_page import browser, opened  # noqa: F401
+
+SHELL_TEXT = "$(touch owned) `touch owned`; '\"\n\x1b[2J"
+
+
+def recording(path):
+    return ["--hook-event", f"cat >> {path}"]
+
+
+def events(path):
+    lines = path.read_text().splitlines(keepends=True) if path.exists() else []
+    return [json.loads(line) for line in lines if line.endswith("\n")]
+
+
+def kinds(verdict):
+    return [each["problem"] for each in verdict["problems"]]
+
+
+class Views:
+    """All that tells about the keyspace `site` of a group."""
+
+    def __init__(self, group, hook, page, viewed):
+        self.group, self.hook, self.page, self.viewed = group, hook, page, viewed
+        self.start = 0
+
+    def step(self):
+        """Only the events from now on count."""
+        self.start = len(events(self.hook))
+
+    def news(self):
+        return events(self.hook)[self.start :]
+
+    def verdicts(self):
+        return [each for each in self.news() if each["event"] in ("attention", "healthy")]
+
+    def agree(self, problem, summary, is_announced=True):
+        expected = [problem] if problem else []
+        if is_announced:
+            wait_until(
+                lambda: [kinds(each) for each in self.verdicts()[-1:]] == [expected], 120, f"the event {expected}"
+            )
+            text = self.verdicts()[-1]["text"]
+            assert (summary if problem else "site is healthy again") in text and text in self.group.leader().log_text()
+        health = command("health", "site", code=1 if problem else 0).stdout
+        assert (summary if problem else "site is healthy") in health
+        assert kinds(json.loads(command("health", "site:stable", "--json", code=None).stdout)) == expected
+        status = command("status", "site").stdout
+        assert ("Needs attention:" in status) == bool(problem) and (not problem or summary in status)
+        expect(self.page.locator("#attention")).to_have_count(len(expected))
+        # A lost member takes the headline, and the machines go below it.
+        expect(self.page.locator("body")).to_contain_text(summary, ignore_case=True)
+
+        def is_exported():
+            samples = metrics(self.viewed)
+            problems = re.findall(r'rollout_problems\S*problem="(\w+)"', " ".join(samples))
+            return problems == expected and samples['rollout_needs_attention{keyspace="site"}'] == len(expected)
+
+        wait_until(is_exported, 60, "the metrics", pause=0.5)
+        return health
+
+
+def assert_panels_have_data(values, pattern):
+    for panel in dashboard_panels():
+        for target in panel.get("targets", []):
+            if re.search(pattern, target["expr"]):
+                wait_until(lambda query=target["expr"]: values(query), 60, panel["title"], pause=0.5)
+
+
+def test_every_view_agrees_from_a_good_rollout_to_a_dead_mirror(browser, server, tmp_path, monkeypatch):  # noqa: F811
+    hook = tmp_path / "events"
+    group = Group(tmp_path, arguments=[*HTTP_FLAGS, *recording(hook)])
+    give_clocks(tmp_path, *group.replicas)
+    monkeypatch.setenv("STREAMDIFF_SERVER", group.address)
+    with group, BatchFleet(tmp_path) as fleet, prometheus(tmp_path, group.replicas) as values:
+        first, viewed = group.leader(), group.followers()[0]
+        with opened(browser, viewed) as (page, problems):
+            views = Views(group, hook, page, viewed)
+            fleet.publish("one")
+            machines = fleet.add("a", "b")
+
+            job = fleet.held_release(1, "two", "--message", SHELL_TEXT)
+            views.agree(None, "switching in batches", is_announced=False)
+            assert_panels_have_data(values, "_rollout_(?!problems)|_controller_")
+            fleet.resume()
+            assert output(job)[0] == 0
+            wait_until(lambda: len(views.news()) == 3, 60, "the events of two releases")
+            seen = [(each["event"], each["version"], each["message"]) for each in views.news()]
+            assert seen == [("release", 1, None), ("rollout", 2, SHELL_TEXT), ("release", 2, SHELL_TEXT)]
+            assert all(each["text"].isprintable() and each["text"] in first.log_text() for each in views.news())
+
+            (tmp_path / "sick-a").touch()
+            assert "(a)" in views.agree("unhealthy", "1 machine is unhealthy")
+            assert_panels_have_data(values, "_rollout_problems")
+            (tmp_path / "sick-a").unlink()
+            views.agree(None, "machines are up to date")
+
+            views.step()
+            fleet.publish("bad", "--batch=1", code=1)
+            assert "streamdiff publish SOURCE site:stable" in views.agree("halted", "the rollout of v3 has halted")
+            assert [each["event"] for each in views.news()][:2] == ["rollout", "drop"] and batches()["halt"]
+
+            views.step()
+            first.kill()
+            views.agree("halted", "the rollout of v3 has halted")
+            alarms = next(each for each in dashboard_panels() if each["title"] == "Alarms")["targets"][0]["expr"]
+            wait_until(lambda: values("sum(streamdiff_alarms)") == [2] and values(alarms) == [1], 60, "one alarm")
+            fleet.publish("three", "--batch=1")
+            views.agree(None, "machines are up to date")
+
+            for machine in machines.values():
+                machine.process.terminate()
+                machine.process.wait(60)
+            command("drop", "site", "--yes")
+            run("publish", fleet.site, "site", "--no-wait", server=server)
+            views.step()
+            with FollowingMirror(tmp_path, server, group, "site"):
+                assert re.search(
+                    r"^Mirror: .* behind its source\n\nLast moves:", command("status", "site").stdout, re.M
+                )
+                expect(page.locator("#lags")).to_contain_text("current")
+            for member in group.replicas:
+                move(member, 2 * 86_400 + 600)
+            assert "To catch up" in views.agree("mirror_lag", "the mirror is 2 d behind its source")
+            command("health", "site", "--max-lag=49h")
+            assert problems == []
+        for panel in dashboard_panels():
+            if not all(values(each["expr"]) for each in panel.get("targets", [])):
+                assert panel["fieldConfig"]["defaults"].get("noValue"), panel["title"]
+    assert not list(tmp_path.rglob("owned"))
+
+
+@pytest.mark.quick
+def test_health_names_a_remedy_that_works_and_the_other_codes_stay(tmp_path, monkeypatch):
+    hook = tmp_path / "events"
+    with Server(tmp_path / "data", *recording(hook)) as server, BatchFleet(tmp_path) as fleet:
+        monkeypatch.setenv("STREAMDIFF_SERVER", server.address)
+        fleet.publish("one")
+        assert command("health", "site").stdout.startswith("site is healthy: no machine has reported\n")
+        fleet.publish("one", to="site:canary")
+        fleet.add("web")
+        fleet.publish("bad", code=1)
+        said = command("health", "site", code=1).stdout
+        assert said.startswith("site needs attention\nstable: 1 machine has failed (web")
+        for words in (["health", "site:canary"], ["health"], ["status", "site"]):
+            command(*words)
+        for remedy in re.findall(r"^To (?:go back|list).*: streamdiff (.*)", said, re.M):
+            command(*shlex.split(remedy))
+        command("health", "site")
+        wait_until(lambda: "rollback" in [each["event"] for each in events(hook)], 60, "the rollback's event")
+        assert "site:stable was rolled back from v2 to v1 by " in server.log_text()
+
+
+def test_a_thousand_machines_make_a_few_events_and_their_names_stay_data(tmp_path, all_stubs):
+    hook = tmp_path / "events"
+    with (
+        Server(tmp_path / "data", "--hook-event", f"cd {tmp_path}; cat >> events") as server,
+        connect(server) as channel,
+    ):
+        run("put", "k", "v", server=server)
+        send = reporter(channel)
+        for number in range(1000):
+            send(f"{SHELL_TEXT}{number}", channel=f"zone-{number % 50}", failure={"message": SHELL_TEXT}).result()
+        wait_until(lambda: any("and 47 more" in each["text"] for each in events(hook)), 120, "all channels")
+        assert len(events(hook)) <= 4 and all(each["text"].isprintable() for each in events(hook))
+        said = run("health", "default", server=server, codes=(1,)).stdout
+        assert "and 30 more problems" in said and said.replace("\n", "").isprintable()
+    assert not (tmp_path / "owned").exists()
+
+
+def test_a_stuck_or_failing_hook_delays_nothing(tmp_path):
+    hook = f"cd {tmp_path}; test -e stuck && exit 3; touch stuck; while test -e stuck; do sleep 0.05; done"
+    with Server(tmp_path / "data", *HTTP_FLAGS, "--hook-event", hook, "--hook-timeout=1h") as server:
+        for text in (b"one", b"two"):
+            run("publish", write_tree(tmp_path / "site", {"page": text}), "site", "--no-wait", server=server)
+        wait_until(lambda: (tmp_path / "stuck").exists() and "v2 was released" in server.log_text(), 60, "the hook")
+        assert metrics(server)["event_hook_failures_total"] == 0 and server.stop() == 0
+        server.start()
+        run("rollback", "site", "--no-wait", server=server)
+        wait_until(lambda: "the event hook failed: exit code 3" in server.log_text(), 60, "the failure")
+        assert metrics(server)["event_hook_failures_total"] == 1 and server.log_text().count("was released") == 2
+
+
+def test_the_recipe_posts_to_a_webhook(tmp_path):
+    posted = []
+
+    class Webhook(http.server.BaseHTTPRequestHandler):
+        def do_POST(self):
+            posted.append(json.loads(self.rfile.read(int(self.headers["Content-Length"])))["text"])
+            self.send_response(503 if len(posted) == 1 else 200)
+            self.end_headers()
+
+    [recipe] = [step for step in steps_of((MANUAL / "Monitoring.md").read_text()) if "notify.sh" in step.commands]
+    subprocess.run(["sh", "-c", recipe.commands], cwd=tmp_path, check=True)
+    with http.server.HTTPServer(("127.0.0.1", 0), Webhook) as chat:
+        variables = {"WEBHOOK_URL": f"http://127.0.0.1:{chat.server_port}/hooks/x", "no_proxy": "127.0.0.1"}
+        with Server(tmp_path / "data", "--hook-event", f"sh {tmp_path}/notify.sh", environment=variables) as server:
+            site = write_tree(tmp_path / "site", {"page": b"one"})
+            run("publish", site, "site", "--no-wait", "--message", '<!channel> & "$(id)"', server=server)
+            chat.timeout = 60
+            for _ in range(2):
+                chat.handle_request()
+    assert len(posted) == 2 and posted[1].endswith(': &lt;!channel&gt; &amp; "$(id)"')
+
+
+def test_health_finds_a_token_and_answers_mistakes(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+    with InitializedServer(tmp_path) as host:
+        for name in ("site", "other"):
+            host.operate("publish", write_tree(tmp_path / "site", {"index.html": b"one"}), name)
+        command("login", stdin=host.invite("site")["token"])
+        assert json.loads(command("health", "site", "--json").stdout)["healthy"]
+        for words, code, answer in [
+            ("other", 5, "other"),
+            ("site:stabel", 1, "no channel stabel"),
+            ("--max-lag 1h", 64, "needs NAME"),
+            ("localhost:7400", 64, "--server"),
+        ]:
+            assert answer in command("health", *words.split(), code=code).stderr
+    command("health", "site", code=4)
