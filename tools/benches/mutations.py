@@ -305,7 +305,17 @@ class Simulation:
             if not path.exists() or path.read_bytes() != content:
                 path.parent.mkdir(parents=True, exist_ok=True)
                 path.write_bytes(content)
-        command = ["swift", "build", "-c", self.configuration, "-j", "2", "--package-path", str(self.folder), *self.build_options]
+        command = [
+            "swift",
+            "build",
+            "-c",
+            self.configuration,
+            "-j",
+            "2",
+            "--package-path",
+            str(self.folder),
+            *self.build_options,
+        ]
         command += ["-debug-info-format", "none"]
         done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
         if done.returncode != 0:
@@ -318,7 +328,9 @@ class Simulation:
         """- Returns: what the simulation says about the first run that goes wrong; None if all go well."""
         command = ["timeout", str(SECONDS), *self.command(*tests)]
         environment = {"STREAMDIFF_SEEDS": str(SEEDS), "STREAMDIFF_SWEEPS": "full"}
-        process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, env=environment)
+        process = subprocess.Popen(
+            command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, env=environment
+        )
         with process:
             for line in process.stdout:
                 if found := self.found(line) or re.search(r"Fatal error: .*", line):
@@ -343,11 +355,20 @@ let package = Package(name: "mutant", targets: [
     copied += [f"{CORE}/Base/Units/{name}.swift" for name in units]
     copied += ["Tests/CoreTests/Raft/Simulation", "Tests/CoreTests/SeededBytes.swift", "Tests/CoreTests/TestSize.swift"]
     build_options = ["--build-tests"]
-    generated = {"Package.swift": package, f"{CORE}/EntryTrace.swift": "package struct EntryTrace: Hashable, Sendable {}\n"}
+    generated = {
+        "Package.swift": package,
+        f"{CORE}/EntryTrace.swift": "package struct EntryTrace: Hashable, Sendable {}\n",
+    }
 
     def command(self):
         program = self.programs / "mutantPackageTests.xctest"
-        return [str(program), "--testing-library", "swift-testing", "--filter", "RaftSimulationTests/faults|CrashSimulationTests"]
+        return [
+            str(program),
+            "--testing-library",
+            "swift-testing",
+            "--filter",
+            "RaftSimulationTests/faults|CrashSimulationTests",
+        ]
 
     def found(self, line):
         return re.search(r"[^↳]*(?=; replay: STREAMDIFF_SEED=\d+)", line)
@@ -389,8 +410,28 @@ let package = Package(
   ])
 """.replace("CHECKOUTS", str(ROOT / ".build/checkouts"))
     generated = {"Package.swift": package}
-    copied = [f"Sources/{name}" for name in ("CZstd", "CSnappy", "CXXHash", "CRocksDB", "CRocksDBShims", "CISAL", "CCrypto", "CJemalloc", "CLinux")]
-    copied += [CORE, "Sources/CIPSecMB", "Sources/StreamDiffStorage", REPLICA, "Tests/Simulator", "Tests/SimulationDriver"]
+    copied = [
+        f"Sources/{name}"
+        for name in (
+            "CZstd",
+            "CSnappy",
+            "CXXHash",
+            "CRocksDB",
+            "CRocksDBShims",
+            "CISAL",
+            "CCrypto",
+            "CJemalloc",
+            "CLinux",
+        )
+    ]
+    copied += [
+        CORE,
+        "Sources/CIPSecMB",
+        "Sources/StreamDiffStorage",
+        REPLICA,
+        "Tests/Simulator",
+        "Tests/SimulationDriver",
+    ]
     build_options = ["--product", "simulate"]
 
     def command(self, workload: str = "groups") -> list[str]:
@@ -431,10 +472,21 @@ let package = Package(
     ]
     copied += [
         f"Tests/CoreTests/{name}.swift"
-        for name in ("Codecs/Delta/DeltaDecoderTests", "State/Mirror/MirrorPositionTests", "State/Machine/MemoryStore", "Content/Merkle/Reference")
+        for name in (
+            "Codecs/Delta/DeltaDecoderTests",
+            "State/Mirror/MirrorPositionTests",
+            "State/Machine/MemoryStore",
+            "Content/Merkle/Reference",
+        )
     ]
-    copied += [f"Tests/CoreTests/State/Versions/{name}.swift" for name in ("VersionedState", "VersionModelTests", "VersionRuleTests")]
-    copied += [f"Tests/CoreTests/{name}.swift" for name in ("State/Machine/SessionTests", "State/Machine/StateMachineTests", "Protocol/Sync/Content")]
+    copied += [
+        f"Tests/CoreTests/State/Versions/{name}.swift"
+        for name in ("VersionedState", "VersionModelTests", "VersionRuleTests")
+    ]
+    copied += [
+        f"Tests/CoreTests/{name}.swift"
+        for name in ("State/Machine/SessionTests", "State/Machine/StateMachineTests", "Protocol/Sync/Content")
+    ]
     copied += ["Tests/CoreTests/SeededBytes.swift", "Tests/CoreTests/TestSize.swift"]
     build_options = ["--build-tests"]
 
@@ -448,7 +500,13 @@ let package = Package(
             sys.exit(f"a test fails without a mutation: {failure}")
 
     def command(self, tests: str) -> list[str]:
-        return [str(self.programs / "mutantPackageTests.xctest"), "--testing-library", "swift-testing", "--filter", tests]
+        return [
+            str(self.programs / "mutantPackageTests.xctest"),
+            "--testing-library",
+            "swift-testing",
+            "--filter",
+            tests,
+        ]
 
     def found(self, line: str) -> re.Match[str] | None:
         return re.search(r"Test .* recorded an issue.*", line)
@@ -539,11 +597,14 @@ PACK_MUTATIONS = [
 
 class PackTests(UnitTests):
     mutations = PACK_MUTATIONS
-    package = GroupSimulation.package.split("    .executableTarget(")[0] + """\
+    package = (
+        GroupSimulation.package.split("    .executableTarget(")[0]
+        + """\
     .testTarget(name: "StorageTests", dependencies: ["Simulator"]),
     .testTarget(name: "ReplicaTests", dependencies: ["Simulator"]),
   ])
 """
+    )
     generated = {"Package.swift": package}
     copied = [*GroupSimulation.copied[:-1], "Tests/StorageTests"] + [
         f"Tests/ReplicaTests/{name}.swift"
@@ -716,7 +777,7 @@ INCIDENT_RULES = [
     ("a silent fleet is released to", JOB, "let fleet = fleet(of: channel), fleet.isAllSilent {", "let fleet = fleet(of: channel), fleet.isAllSilent, !hasReports {"),
     ("--expect is checked last", JOB, "fleet.followers.count < expectedMachines", "fleet.followers.count < 0"),
     ("the fleet holds up a rollback", JOB, "guard batches != nil, !goal.isRollback else", "guard batches != nil else"),
-    ("a fix waits for a halted return", JOB, "let rollout = position.rollout, rollout.isInProgress else", "let rollout = position.rollout, rollout.isRunning else"),
+    ("a fix waits for a halted return", JOB, "if rollout.hasHaltedReturn, !isFix(version, of: rollout) {", "if rollout.hasHaltedReturn {"),
     ("a queued job ships after a rollback", JOB, "rollout.isDropped, rollout.isOperatorsWayBack,", "rollout.isDropped, rollout.isRollback,"),
     ("an automatic drop refuses a queued job", JOB, "rollout.isDropped, rollout.isOperatorsWayBack, ", "rollout.isDropped, "),
     ("a rollback leads to an unhealthy version", "Releases/Release/FleetCensus", "unhealthy[startedRoot, default: 0] += 1", "unhealthy[startedRoot] = 0"),
@@ -731,10 +792,23 @@ class BatchTests(UnitTests):
         (f"incidents: {name}", f"{CORE}/{file}.swift", line, broken, "IncidentTests|BatchJobTests|BatchTests")
         for name, file, line, broken in INCIDENT_RULES
     ]
-    copied = [*UnitTests.copied, "Tests/CoreTests/Releases/Batches", "Tests/CoreTests/Releases/Deployment/SimulatedTrees.swift"]
+    copied = [
+        *UnitTests.copied,
+        "Tests/CoreTests/Releases/Batches",
+        "Tests/CoreTests/Releases/Deployment/SimulatedTrees.swift",
+    ]
 
 
-SIMULATIONS = (CoreSimulation, GroupSimulation, UnitTests, PackTests, DeploymentTests, RouteTests, ReleaseTests, BatchTests)
+SIMULATIONS = (
+    CoreSimulation,
+    GroupSimulation,
+    UnitTests,
+    PackTests,
+    DeploymentTests,
+    RouteTests,
+    ReleaseTests,
+    BatchTests,
+)
 
 
 def stale_patterns(mutations: list[tuple[str, ...]]) -> list[str]:
@@ -743,7 +817,9 @@ def stale_patterns(mutations: list[tuple[str, ...]]) -> list[str]:
     for name, file, line, *_ in mutations:
         count = (ROOT / file).read_text().count(line) if (ROOT / file).exists() else 0
         if count != 1:
-            faults.append(f"{file} has the text of the mutation '{name}' {count} times; update tools/benches/mutations.py: {line}")
+            faults.append(
+                f"{file} has the text of the mutation '{name}' {count} times; update tools/benches/mutations.py: {line}"
+            )
     return faults
 
 
@@ -758,25 +834,43 @@ def check() -> list[str]:
         for name, content in CoreSimulation.files().items():
             if name != "Package.swift":
                 pathlib.Path(scratch, name.replace("/", "-")).write_bytes(content)
-        command = ["swiftc", "-typecheck", "-wmo", "-swift-version", "6", "-module-name", "StreamDiffCore", "-package-name", "mutant"]
+        command = [
+            "swiftc",
+            "-typecheck",
+            "-wmo",
+            "-swift-version",
+            "6",
+            "-module-name",
+            "StreamDiffCore",
+            "-package-name",
+            "mutant",
+        ]
         done = subprocess.run([*command, *pathlib.Path(scratch).iterdir()], capture_output=True, text=True)
     if done.returncode != 0:
         faults.append("the files that tools/benches/mutations.py copies for the Raft core do not compile:")
-        faults += [line.removeprefix(f"{scratch}/") for line in done.stderr.splitlines() if re.match(r"\S*:? ?error: ", line)][:10]
+        faults += [
+            line.removeprefix(f"{scratch}/") for line in done.stderr.splitlines() if re.match(r"\S*:? ?error: ", line)
+        ][:10]
     return faults
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("words", nargs="*", metavar="WORD")
-    parser.add_argument("--debug", action="store_true", help="build simulations without optimization: quicker to build, slower to run")
-    parser.add_argument("--check", action="store_true", help="only check that the patterns and file lists fit the sources")
+    parser.add_argument(
+        "--debug", action="store_true", help="build simulations without optimization: quicker to build, slower to run"
+    )
+    parser.add_argument(
+        "--check", action="store_true", help="only check that the patterns and file lists fit the sources"
+    )
     options = parser.parse_args()
     if options.check:
         return "\n".join(check()) or 0
     (count, missed) = (0, 0)
     for simulation in SIMULATIONS:
-        chosen = [each for each in simulation.mutations if not options.words or any(word in each[0] for word in options.words)]
+        chosen = [
+            each for each in simulation.mutations if not options.words or any(word in each[0] for word in options.words)
+        ]
         if not chosen:
             continue
         if faults := stale_patterns(chosen):
@@ -792,9 +886,14 @@ def main():
                 start = time.monotonic()
                 said = copy.find(*tests)
                 (count, missed) = (count + 1, missed + (said is None))
-                print(f"{'found ' if said else 'MISSED'} {time.monotonic() - start:4.0f} s  {name}\n       {said or ''}", flush=True)
+                print(
+                    f"{'found ' if said else 'MISSED'} {time.monotonic() - start:4.0f} s  {name}\n       {said or ''}",
+                    flush=True,
+                )
     if count == 0:
-        return "no mutation has such a name; the names are:\n" + "\n".join(each[0] for kind in SIMULATIONS for each in kind.mutations)
+        return "no mutation has such a name; the names are:\n" + "\n".join(
+            each[0] for kind in SIMULATIONS for each in kind.mutations
+        )
     print(f"{count - missed} of {count} found")
     return missed > 0
 

@@ -103,13 +103,3 @@ extension ReleaseRefusal {
     }
   }
 }
-
-extension TagTable.Limit {
-  /// Completes "… has not moved, because".
-  var problem: String {
-    guard case .tags(let number) = self else {
-      return "channels and tags would hold more than \(maximum) versions"
-    }
-    return "v\(number) would have more than \(maximum) tags"
-  }
-}

@@ -24,7 +24,7 @@ def dashboard_panels() -> list[dict[str, Any]]:
 
 @contextlib.contextmanager
 def prometheus(work: Path, servers: Iterable[Server]) -> Iterator[Callable[[str], list[float]]]:
-    """Scrapes the servers every second. Yields a function that returns the values of a query, which may be a panel's."""
+    """Scrapes the servers every second. Yields a function that returns the values of a panel's query."""
     targets = json.dumps([http_address(server) for server in servers])
     text = (MONITORING / "prometheus.yml").read_text().replace("15s", "1s")
     text = re.sub(r"targets: .*", f"targets: {targets}", text).replace("rules.yml", str(MONITORING / "rules.yml"))

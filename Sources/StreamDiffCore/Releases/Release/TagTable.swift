@@ -98,3 +98,13 @@ extension ChannelPosition {
     marks.map(\.tag).filter { number > version ?? 0 || find(.tag($0))?.number == number }
   }
 }
+
+extension TagTable.Limit {
+  /// Completes "… has not moved, because".
+  package var problem: String {
+    guard case .tags(let number) = self else {
+      return "channels and tags would hold more than \(maximum) versions"
+    }
+    return "v\(number) would have more than \(maximum) tags"
+  }
+}
