@@ -80,7 +80,7 @@ public enum EntryPoints {
     core + selection + chunks + sync + wire + http2 + storage + state + entryFiles + unfinishedFiles + service
     + exports + adapters + tuning + access + tracing + rootPatches + deflate + repositoryFormat
     + taggedBackups
-    + objectStores
+    + objectStores + releaseFiles
     + [
       rocksDBRecord, rocksDBBatch, rocksDBFile, storeCredentials, keyPattern, remotes, clusterNodes,
       peerChunks, serviceUnit,

@@ -17,6 +17,12 @@ package struct DeploymentRecord: Hashable, Sendable {
     package let content: MachineReport.Content
     package let tree: String
     package let reason: String
+
+    package init(content: MachineReport.Content, tree: String, reason: String) {
+      self.content = content
+      self.tree = tree
+      self.reason = reason
+    }
   }
 
   private static let magic: [UInt8] = Array("SDDEPL01".utf8)
