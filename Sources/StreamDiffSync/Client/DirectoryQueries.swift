@@ -29,11 +29,22 @@ extension StreamDiffClient {
     }
   }
 
+  func keys(after key: [UInt8], limit: Int, in keyspace: KeyspaceName) async throws -> [[UInt8]] {
+    try await entries(after: key, limit: limit, keysOnly: true, in: keyspace).map(\.key)
+  }
+
   func entries(after key: [UInt8] = [], limit: Int, in keyspace: KeyspaceName) async throws -> [(
     key: [UInt8], value: [UInt8]
   )] {
+    try await entries(after: key, limit: limit, keysOnly: false, in: keyspace)
+  }
+
+  private func entries(after key: [UInt8], limit: Int, keysOnly: Bool, in keyspace: KeyspaceName) async throws
+    -> [(key: [UInt8], value: [UInt8])]
+  {
     let request = ScanRequest(
-      keyspace: keyspace.description, after: key, limit: UInt64(limit), isLocal: readsLocally)
+      keyspace: keyspace.description, after: key, limit: UInt64(limit), keysOnly: keysOnly,
+      isLocal: readsLocally)
     return try await connection.run { rpc in
       let stream = try await rpc.open(Self.path("KeyValue/Scan"))
       return try await IdleTimeout.run(on: stream) {

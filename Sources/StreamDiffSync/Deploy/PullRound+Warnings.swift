@@ -20,6 +20,36 @@ extension PullRound {
     note(await trees.survey.run(except: isFormerClean ? formerTree : nil))
   }
 
+  /// Creates the directories that the version has at shared paths, and reports the files there. A failure is only a warning.
+  /// - Parameter isNew: whether the tree or its version is new. Otherwise only a follower's first round has to look.
+  func provideShared(_ trees: TreeSwitcher, from reader: VersionReader, isNew: Bool) async {
+    guard !trees.local.shared.isEmpty, isNew || machine.settings.follows && !machine.warnings.knowsHiddenFiles
+    else {
+      return
+    }
+    do {
+      // A tree with the version's own root lacks nothing, which spares most machines every request.
+      let hidden =
+        reader.content?.root == pulled?.deployedRoot
+        ? HiddenEntries()
+        : try await HiddenEntries(at: trees.local.shared, in: reader.keyspace, of: reader.client)
+      if let failure = await FileThreads.run({ hidden.createDirectories(in: trees.path) }) {
+        driver.observer.warn("warning: cannot create a directory of the version in a shared path: \(failure)")
+      }
+      let before = machine.warnings.hiddenFiles
+      driver.update {
+        $0.warnings.noteHidden(hidden.files, fingerprint: hidden.fingerprint, in: reader.content?.root)
+      }
+      if let warning = machine.warnings.hiddenFiles, warning != before {
+        driver.observer.warn(warning.text(on: "this machine"))
+      }
+    } catch {
+      guard !Task.isCancelled else { return }
+      driver.observer.warn(
+        "warning: cannot list what the version has at the shared paths: \(ClientFailure(error).detail)")
+    }
+  }
+
   func note(_ found: [MachineWarning]) {
     // A survey that was cancelled is incomplete.
     guard !Task.isCancelled else { return }

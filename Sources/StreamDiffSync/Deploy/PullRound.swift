@@ -299,6 +299,9 @@ struct PullRound: Sendable {
     if !built.isNew {
       try await trees.keepCurrent(verified, except: built.generated, in: deployment)
     }
+    // A version that differs only at shared paths needs no new tree.
+    await provideShared(
+      trees, from: reader, isNew: built.isNew || machine.site.current?.offer.content != offer.content)
     return .built(isNew: built.isNew)
   }
 
@@ -439,19 +442,5 @@ struct PullRound: Sendable {
       isPointless: { [driver] in driver.awaitsHealthInVain }, observer: driver.observer
     )
     .run { try await command?(tree) }
-  }
-}
-
-extension DeploymentMachine.Action {
-  /// The cache of a large tree takes time to write. A switch does not wait for that, and the steps after it change the stamps.
-  fileprivate var keepsCacheInMemory: Bool {
-    switch self {
-    case .confirm, .switchTree, .prune, .prepare: true
-    default: false
-    }
-  }
-
-  fileprivate var goesBack: Bool {
-    if case .goBack = self { true } else { self == .fallBack }
   }
 }

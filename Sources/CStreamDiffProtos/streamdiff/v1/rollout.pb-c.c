@@ -1379,22 +1379,24 @@ const ProtobufCMessageDescriptor streamdiff__v1__machine_report__turn__descripto
   (ProtobufCMessageInit) streamdiff__v1__machine_report__turn__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCEnumValue streamdiff__v1__machine_report__warning__kind__enum_values_by_number[5] =
+static const ProtobufCEnumValue streamdiff__v1__machine_report__warning__kind__enum_values_by_number[6] =
 {
   { "LEFT_BEHIND", "STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__LEFT_BEHIND", 0 },
   { "PENDING_DELETION", "STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__PENDING_DELETION", 1 },
   { "DELETED", "STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__DELETED", 2 },
   { "EXCLUDED_DATABASE", "STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__EXCLUDED_DATABASE", 3 },
   { "EDITED_TREE", "STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__EDITED_TREE", 4 },
+  { "HIDDEN_FILES", "STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__HIDDEN_FILES", 5 },
 };
 static const ProtobufCIntRange streamdiff__v1__machine_report__warning__kind__value_ranges[] = {
-{0, 0},{0, 5}
+{0, 0},{0, 6}
 };
-static const ProtobufCEnumValueIndex streamdiff__v1__machine_report__warning__kind__enum_values_by_name[5] =
+static const ProtobufCEnumValueIndex streamdiff__v1__machine_report__warning__kind__enum_values_by_name[6] =
 {
   { "DELETED", 2 },
   { "EDITED_TREE", 4 },
   { "EXCLUDED_DATABASE", 3 },
+  { "HIDDEN_FILES", 5 },
   { "LEFT_BEHIND", 0 },
   { "PENDING_DELETION", 1 },
 };
@@ -1405,9 +1407,9 @@ const ProtobufCEnumDescriptor streamdiff__v1__machine_report__warning__kind__des
   "Kind",
   "Streamdiff__V1__MachineReport__Warning__Kind",
   "streamdiff.v1",
-  5,
+  6,
   streamdiff__v1__machine_report__warning__kind__enum_values_by_number,
-  5,
+  6,
   streamdiff__v1__machine_report__warning__kind__enum_values_by_name,
   1,
   streamdiff__v1__machine_report__warning__kind__value_ranges,

@@ -5,8 +5,22 @@ package struct DestinationWarnings: Sendable {
   var editedTree: MachineWarning?
   private var deletion: MachineWarning?
   private var switchesSinceDeletion: Int = 0
+  package private(set) var hiddenFiles: MachineWarning?
+  /// What was hidden when the machine last looked, and in which version.
+  private var hidden: (fingerprint: Int, root: Digest?)?
 
-  var all: [MachineWarning] { (found ?? []) + [deletion, editedTree].compactMap(\.self) }
+  var all: [MachineWarning] { (found ?? []) + [deletion, editedTree, hiddenFiles].compactMap(\.self) }
+
+  package var knowsHiddenFiles: Bool { hidden != nil }
+
+  /// The warning lasts for one version, and returns when another one changes those files. So one publisher sees it.
+  package mutating func noteHidden(_ files: [[UInt8]], fingerprint: Int, in root: Digest?) {
+    let isKnown = hidden?.fingerprint == fingerprint
+    // A tree may be built twice, as after a failed check.
+    if isKnown, root != nil, hidden?.root == root { return }
+    hiddenFiles = isKnown ? nil : MachineWarning(.hiddenFiles, files: files)
+    hidden = (fingerprint, root)
+  }
 
   package mutating func noteDeletion(of files: [[UInt8]]) {
     guard let warning = MachineWarning(.deleted, files: files) else { return }

@@ -9,6 +9,8 @@ package struct MachineWarning: Hashable, Sendable {
     case deleted
     case excludedDatabase = "excluded_database"
     case editedTree = "edited_tree"
+    /// The version has files at a shared path.
+    case hiddenFiles = "hidden_files"
   }
 
   package static let maximumPaths: Int = 5
@@ -59,6 +61,10 @@ package struct MachineWarning: Hashable, Sendable {
     case .excludedDatabase:
       return "an excluded SQLite database can block a release or a rollback on \(machines): \(list). "
         + "Give --shared PATH instead of --exclude"
+    case .hiddenFiles:
+      return
+        "--shared hides files of the version on \(machines): \(list). They never arrive there: share only the "
+        + "paths that the application writes, or leave these files out of the release"
     case .editedTree:
       return "a rollback could not repair edited files on \(machines): \(list). "
         + "Give --shared PATH or --exclude for files that the application writes"

@@ -28,6 +28,8 @@ protocol PullClient: TransferClient, ComparedReceiver {
   /// The first entries whose keys follow `key`.
   func entries(after key: [UInt8], limit: Int, in keyspace: KeyspaceName) async throws
     -> [(key: [UInt8], value: [UInt8])]
+  /// The first keys that follow `key`.
+  func keys(after key: [UInt8], limit: Int, in keyspace: KeyspaceName) async throws -> [[UInt8]]
   /// Reads the records of paths, in any order. A path that is gone has none.
   func forEachRecord(
     of paths: [[UInt8]], in keyspace: KeyspaceName, _ visit: ([UInt8], DirectoryRecord) -> Void

@@ -37,14 +37,21 @@ struct StoredClient: PullClient {
 
   // MARK: Entries
 
-  func entries(after key: [UInt8], limit: Int, in keyspace: KeyspaceName) async throws
-    -> [(key: [UInt8], value: [UInt8])]
-  {
+  func keys(after key: [UInt8], limit: Int, in keyspace: KeyspaceName) async throws -> [[UInt8]] {
     let content = try await stored.content()
     return try await pool.run {
       var records: [DigestRecord] = []
       try content.readRecords(from: key.isEmpty ? [] : key + [0], to: nil, limit: limit, into: &records)
-      let keys = records.map(\.key)
+      return records.map(\.key)
+    }
+  }
+
+  func entries(after key: [UInt8], limit: Int, in keyspace: KeyspaceName) async throws
+    -> [(key: [UInt8], value: [UInt8])]
+  {
+    let keys = try await keys(after: key, limit: limit, in: keyspace)
+    let content = try await stored.content()
+    return try await pool.run {
       var entries: [(key: [UInt8], value: [UInt8])] = []
       try content.readValues(of: keys) { entries.append((keys[$0], $1.withUnsafeBytes { Array($0) })) }
       return entries

@@ -96,7 +96,11 @@ typedef enum _Streamdiff__V1__MachineReport__Warning__Kind {
   /*
    * a rollback has switched to a tree whose edits it could not repair
    */
-  STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__EDITED_TREE = 4
+  STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__EDITED_TREE = 4,
+  /*
+   * the version has new or changed files at a shared path, which never arrive
+   */
+  STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__HIDDEN_FILES = 5
     PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND)
 } Streamdiff__V1__MachineReport__Warning__Kind;
 typedef enum _Streamdiff__V1__MachineReport__Failure__Stage {
