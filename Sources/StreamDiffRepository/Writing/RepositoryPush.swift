@@ -332,15 +332,33 @@ extension RepositoryPush: RetainedVersions {
   package func records(of paths: [[UInt8]], in version: VersionLog.Version) async throws -> [[UInt8]:
     DirectoryRecord]
   {
-    guard let keyspace = release?.target.keyspace else {
-      preconditionFailure("only a release has a baseline")
-    }
-    let catalog = try await writer.repository.read()
-    guard let stored = try await catalog.manifest(ofListed: version.number)[keyspace] else { return [:] }
-    let content = try await writer.cache.content(of: stored, layers: stored.layers.count, in: catalog)
+    guard let content = try await content(of: version) else { return [:] }
     return try await pool.run {
       try content.directoryRecords(of: paths.filter { try content.hasRecord(of: $0) })
     }
+  }
+
+  package func values(of keys: [[UInt8]], in version: VersionLog.Version) async throws -> [[UInt8]] {
+    guard let content = try await content(of: version) else { return [] }
+    return try await pool.run {
+      var values: [[UInt8]] = []
+      try content.readValues(of: keys) { _, value in values.append(value.withUnsafeBytes { Array($0) }) }
+      return values
+    }
+  }
+
+  private func content(of version: VersionLog.Version) async throws -> RepositoryContent? {
+    guard let keyspace = release?.target.keyspace else {
+      preconditionFailure("only a release has a baseline")
+    }
+    // Most releases follow the latest version, whose manifest is known.
+    let latest = try await latest()
+    let isLatest =
+      latest.manifest?.version == version.number && latest.manifest?[keyspace]?.position.root == version.root
+    let catalog = isLatest ? latest.catalog : try await writer.repository.read()
+    let manifest = isLatest ? latest.manifest : try await catalog.manifest(ofListed: version.number)
+    guard let stored = manifest?[keyspace] else { return nil }
+    return try await writer.cache.content(of: stored, layers: stored.layers.count, in: catalog)
   }
 
   /// A client that only compares, with one version.

@@ -12,7 +12,7 @@ public struct ReleaseOptions: Sendable {
   /// The rollout is incomplete if fewer machines run the version.
   public var expectedMachines: Int = 0
   /// Lets a version lack more than half of the files that the channel has, or hold a Git LFS pointer or an outdated SQLite
-  /// database in place of real content.
+  /// database in place of real content, or add the files that a lost `.streamdiffignore` has kept back.
   public var deletesAnyway: Bool = false
   /// How many machines switch at a time. A published or promoted version reaches the channel only after the last batch.
   public var batchSize: BatchSize?

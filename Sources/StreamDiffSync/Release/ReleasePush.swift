@@ -10,9 +10,12 @@ final class ReleasePush: Sendable {
     _ source: ReleaseSource, for channel: VersionTag, of channels: any ChannelStore, options: ReleaseOptions,
     review: SourceReview, observer: any TransferObserver
   ) {
-    let release = PendingRelease(on: channel, reviewedBy: review)
+    let server = source.backup == nil ? channels.pushClient as? StreamDiffClient : nil
+    let ignoreFile = FormerIgnoreFile(for: source.path, of: channels.keyspace, asking: server)
+    let release = PendingRelease(on: channel, reviewedBy: review, ignoreFile: ignoreFile)
     self.release = release
     task = Task {
+      defer { ignoreFile.abandon() }
       var pushing = try source.pushOptions(options, notify: observer.warn)
       pushing.cache.secrets = channels.secretSearch()
       return try await channels.pushClient.push(
@@ -26,10 +29,13 @@ final class ReleasePush: Sendable {
     return try await withTaskCancellationHandler {
       try await task.value
     } onCancel: {
-      task.cancel()
+      abandon()
     }
   }
 
   /// Ends the push of a release that has failed before it. The error does not wait for files that are still being read.
-  func abandon() { task.cancel() }
+  func abandon() {
+    task.cancel()
+    release.ignoreFile.abandon()
+  }
 }

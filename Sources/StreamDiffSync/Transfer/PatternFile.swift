@@ -3,7 +3,7 @@ import StreamDiffCore
 
 /// Reads an `ExcludeFile` from disk: the argument of `--exclude-from`, or the ignore file of a release's source.
 package enum PatternFile {
-  private static let ignoreFile: String = ".streamdiffignore"
+  private static let ignoreFile: String = SourceFacts.ignoreFile
 
   /// - Parameter name: what a message calls the file.
   package static func patterns(at path: String, named name: String) throws(ClientFailure) -> [String] {
@@ -40,15 +40,22 @@ package enum PatternFile {
         .refused, "\(name) does not lead to a regular file: replace it by one, or remove it")
     }
     let patterns = try patterns(at: path, named: name)
-    if let pattern = (try? Exclusions(patterns))?.matchingNoPath {
+    let exclusions = try? Exclusions(patterns)
+    if let pattern = exclusions?.matchingNoPath {
       throw ClientFailure(
         .refused,
         "\(name): '\(printable(pattern.utf8))' matches nothing: paths begin with the first name in the directory"
       )
     }
     let count = patterns.count == 1 ? "1 pattern" : "\(patterns.count) patterns"
+    let risk =
+      exclusions?.contains(ignoreFile.utf8) == true
+      ? "; it excludes itself, so no later release can notice its loss" : ""
     notify(
-      patterns.isEmpty ? "\(name) has no patterns, so it excludes nothing" : "using \(count) from \(name)")
+      patterns.isEmpty
+        ? "\(name) has no patterns, so it excludes nothing" : "using \(count) from \(name)\(risk)")
+    MisplacedPatterns.warnings(about: patterns, in: directory, named: "the pattern", includesOwnName: true)
+      .forEach(notify)
     for pattern in patterns {
       guard let doubt = Braces.doubt(about: pattern) else { continue }
       notify("warning: the pattern '\(printable(pattern.utf8))' may match nothing: \(doubt)")

@@ -18,7 +18,7 @@ struct Publish: ReleaseCommand {
       last, and a failure takes the machines back. The server goes on if you end the command.
 
       A SOURCE that holds this command's token or key, or the key of its CA, is refused, and so is one that would delete \
-      more than half of the files, replace a file by a Git LFS pointer, or lack the commits in a SQLite -wal file. --via \
+      more than half of the files, replace a file by a Git LFS pointer, lack the commits in a SQLite -wal file, or add what a lost .streamdiffignore has kept back. --via \
       promotes only if every canary runs the version, there is at least one, and the channel has not moved meanwhile. If the channel is rolled back during the upload, it stays there, and the exit code \
       is 5. `streamdiff push --help-hidden` describes patterns and patches.
 

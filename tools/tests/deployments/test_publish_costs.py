@@ -89,8 +89,8 @@ def test_a_small_release_makes_few_calls(fleet, server):
     fleet.publish("one")
     first, second = calls(server), calls(server)
     fleet.publish("two", "--no-wait")
-    # The role, the channel, the push, the channel and its reports, and the move.
-    assert calls(server) - second - (second - first) <= 6
+    # The role, the channel and at the same time its ignore file, the push, the channel and its reports, and the move.
+    assert calls(server) - second - (second - first) <= 7
 
 
 def test_the_server_holds_the_query_of_a_waiting_publisher(fleet, server):

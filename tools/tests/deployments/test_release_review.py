@@ -14,10 +14,11 @@ from pathlib import Path
 import pytest
 
 from background_command import BackgroundCommand
+from broken_disk_shim import shim
 from file_trees import read_tree
 from local_files import write_tree
 from proxy_faults import Hold
-from streamdiff_tools import Server, run
+from streamdiff_tools import BINARY, ROOT, Server, run, wait_until
 from tcp_proxy import Proxy
 
 POINTER = b"version https://git-lfs.github.com/spec/v1\noid sha256:%s\nsize 200000\n" % (b"4d" * 32)
@@ -186,6 +187,59 @@ def test_the_warning_of_private_files_has_a_command_that_works(served):
     assert all(path.stat().st_mode & 0o004 for path in served.source.iterdir())
 
 
+def test_the_changes_show_a_lost_page_a_disabled_program_and_a_closed_directory(project):
+    files = PAGES | {"index.html": b"home", "bin/run": b"#!/bin/sh\n", "lib/a.so.1": b"\x7fELF", "notes": b"text"}
+    project.build(files)
+    for name in ("bin/run", "lib/a.so.1", "notes"):
+        (project.source / name).chmod(0o755)
+    project.publish()
+    project.build(files | {"bin/run": b"#!/bin/sh\ntrue\n"})
+    (project.source / "index.html").rename(project.source / "bin/index.html")
+    (project.source / "lib").chmod(0o700)
+    expected = {"lost_index_page": ["index.html"], "lost_execute_permission": ["bin/run"], "closed_directory": ["lib/"]}
+    assert project.findings("--dry-run") == project.findings(channel="canary") == project.findings() == expected
+    write_tree(project.source, {"bin/run": b"#!/bin/sh\nfalse\n"})
+    assert project.findings() == {}
+
+
+# Sizes
+
+
+def test_a_file_that_cannot_fit_is_refused_by_its_size(served):
+    with open(served.build(PAGES) / "disk.img", "wb") as image:
+        image.truncate(1 << 40)
+    assert "disk.img has 1.1 TB" in served.publish(code=5).stderr
+    assert served.name not in served.run("status").stdout
+    assert "disk.img" in served.run("push", served.source, "--keyspace", served.name, code=1).stderr
+    served.run("pull", served.work / "copy", "--keyspace", served.name)
+    assert read_tree(served.work / "copy") == PAGES
+
+
+def test_holes_are_not_read_and_give_the_same_root_as_zeros(served, tmp_path):
+    with open(served.build({}) / "disk.img", "wb") as image:
+        for offset in (5, (20 << 20) - 7, 45 << 20):
+            image.seek(offset)
+            image.write(noise(offset, 10_000))
+        image.truncate(70 << 20)
+    served.publish()
+    dense = write_tree(tmp_path / "dense", {"disk.img": (served.source / "disk.img").read_bytes()})
+    assert served.live() == read_tree(dense) and "nothing changed" in served.publish(source=dense).stdout
+    with subprocess.Popen(
+        [BINARY, "publish", served.source, served.name, "--checksum", "--dry-run", *served.flags]
+    ) as job:
+        os.waitid(os.P_PID, job.pid, os.WEXITED | os.WNOWAIT)
+        assert int(Path(f"/proc/{job.pid}/io").read_text().split()[1]) < 5 << 20
+    assert job.returncode == 0
+
+
+def test_empty_directories_are_no_lost_content(project):
+    project.build(PAGES)
+    for number in range(100):
+        (project.source / f"cache/{number}").mkdir(parents=True)
+    project.publish()
+    assert "warning" not in project.release(PAGES).stderr
+
+
 # SQLite
 
 
@@ -212,20 +266,32 @@ def test_a_database_does_not_go_without_its_commits(project, tmp_path):
     assert project.findings(source=database) == {}
 
 
-def test_a_database_does_not_go_with_half_a_transaction(served, tmp_path):
+def test_the_log_of_a_replaced_database_gets_no_checkpoint(served, tmp_path):
     database = tmp_path / "catalog.db"
+    commit_and_die(database, "create table old(n)")
+    with closing(sqlite3.connect(tmp_path / "new.db")) as writer:
+        writer.execute("create table new(n)")
+    (tmp_path / "new.db").replace(database)
+    message = served.publish(source=database, code=5).stderr
+    assert "remove the -wal and -shm files" in message and "checkpoint" not in message
+
+
+@pytest.mark.parametrize("as_directory", [False, True])
+def test_a_database_does_not_go_with_half_a_transaction(served, as_directory):
+    database = served.build(PAGES) / "catalog.db"
+    source = served.source if as_directory else database
     with closing(sqlite3.connect(database)) as writer:
         writer.executescript("pragma journal_mode=persist; create table t as select zeroblob(900000) as b")
-    assert Path(f"{database}-journal").exists() and served.findings(source=database) == {}
+    assert Path(f"{database}-journal").exists() and served.findings(source=source) == {}
     published = database.read_bytes()
     program = "import os, sqlite3, sys; db = sqlite3.connect(sys.argv[1]); db.executescript(sys.argv[2]); os._exit(0)"
     script = "pragma cache_size=5; begin; update t set b = printf('%.900000c', 'x')"
     subprocess.run([sys.executable, "-c", program, database, script], check=True)
     assert database.read_bytes() != published
-    assert served.findings(source=database, code=5) == {"database_in_transaction": ["catalog.db"]}
+    assert served.findings(source=source, code=5) == {"database_in_transaction": ["catalog.db"]}
     with closing(sqlite3.connect(database)) as reader:
         reader.execute("pragma integrity_check").fetchall()
-    assert served.findings(source=database) == {}
+    assert served.findings(source=source) == {}
 
 
 def test_the_files_of_a_reader_may_go_but_not_a_log_with_data(project):
@@ -246,6 +312,8 @@ def test_only_a_committed_log_that_is_left_out_matters(served, tmp_path):
     assert served.findings("--exclude", "*-wal") == {}
     os.utime(log, (2**32, 2**32))
     assert served.findings("--exclude", "*-wal") == {"database_may_lack_commits": ["catalog.db"]}
+    assert served.findings() == {"database_has_log": ["catalog.db"]}
+    write_tree(served.source, {"page-0.html": b"edited"})
     assert served.findings() == {}
     os.utime(log, (1, 1))
     assert served.findings("--exclude", "*-wal") == {"database_may_lack_commits": ["catalog.db"]}
@@ -260,7 +328,44 @@ def test_only_a_committed_log_that_is_left_out_matters(served, tmp_path):
     assert linked.findings("--copy-links") == {"database_may_lack_commits": ["catalog.db"]}
 
 
+@pytest.mark.parametrize("flags", [["--file"], []], ids=["file", "directory"])
+def test_a_push_names_a_database_once(served, tmp_path, flags):
+    database = served.build(PAGES) / "catalog.db"
+    words = ["push", database if flags else served.source, *flags, "--keyspace", served.name, *served.flags]
+    with closing(sqlite3.connect(database, isolation_level=None)) as writer:
+        writer.executescript("pragma journal_mode=wal; create table prices(n)")
+        assert "changes to catalog.db" in run(*words).stderr
+        writer.execute("pragma wal_checkpoint(truncate)")
+        assert "SQLite" not in run(*words).stderr
+        with BackgroundCommand(tmp_path, *words, "--follow", "--json") as follower:
+            follower.wait_until(follower.lines, "the first round")
+            writer.executescript("insert into prices values(1); pragma wal_checkpoint(truncate)")
+            follower.wait_until(lambda: len(follower.lines()) > 1, "the second round")
+            assert follower.stderr.read_text().count("`VACUUM INTO`") == 1
+
+
 # A build that is still running
+
+
+def test_a_file_that_cannot_be_asked_must_stay_unchanged(served, tmp_path, monkeypatch):
+    served.release(PAGES)
+    monkeypatch.setenv("LD_PRELOAD", str(shim(tmp_path, ROOT / "tools/tests/shims/no_leases.c")))
+    with open(served.source / "app.js", "wb", buffering=0) as writer:
+        writer.write(b"first half")
+        with BackgroundCommand(tmp_path, "publish", served.source, served.name, *served.flags) as job:
+
+            def has_ended():
+                writer.write(b".")
+                return job.process.poll() is not None
+
+            job.wait_until(lambda: "must stay unchanged" in job.stderr.read_text(), "the wait")
+            wait_until(has_ended, 90, "the refusal", pause=0.2)
+            assert job.process.returncode == 1 and "still writing app.js" in job.stderr.read_text()
+    assert served.live() == PAGES
+    for path in served.source.iterdir():
+        os.utime(path, (1, 1))
+    assert "must stay unchanged" not in served.publish().stderr
+
 
 CHANGES = {
     "comes": (lambda source: (source / "assets/late.js").write_text("late"), 1),
@@ -299,6 +404,28 @@ def test_the_ignore_file_needs_no_flag(project):
     done = project.release(kept | {".env": b"KEY=1", "a/b.log": b"2", "drop.log": b"3"}, "--exclude", "drop.log")
     assert f"using 4 patterns from {project.source}/.streamdiffignore" in done.stderr
     assert {path: data for path, data in project.live().items() if data is not None} == kept
+
+
+def test_a_release_that_has_lost_its_ignore_file_is_refused(project):
+    rules = {".streamdiffignore": b"*.db\nkeys/\n"}
+    private = {"shop.db": b"rows", "keys/api": b"secret"}
+    project.release(PAGES | rules | private)
+    project.build(PAGES | private)
+    for options in ({}, {"channel": "new"}):
+        assert project.findings(code=5, **options) == {"lost_ignore_file": ["keys/api", "shop.db"]}
+    assert project.findings("--exclude=*.db", "--exclude=keys", channel="flags") == {}
+    assert project.findings(code=5) == {"lost_ignore_file": ["keys/api", "shop.db"]}
+    assert project.live() == PAGES | rules
+    assert project.findings("--delete-anyway") == {"lost_ignore_file": ["keys/api", "shop.db"]}
+
+
+def test_ignore_rules_without_an_effect_are_named(served):
+    served.build(
+        PAGES | {".streamdiffignore": b"source/a.db\n/source/b.db\n.*\n!docs/.*", "docs/.streamdiffignore": b"*"}
+    )
+    message = served.publish("--dry-run").stderr
+    assert "Did you mean '/a.db'?" in message and "Did you mean '/b.db'?" in message and "excludes itself" in message
+    assert served.findings() == {"nested_ignore_file": ["docs/.streamdiffignore"]}
 
 
 def test_an_ignore_file_outside_the_source_gets_a_warning(served, tmp_path, monkeypatch):

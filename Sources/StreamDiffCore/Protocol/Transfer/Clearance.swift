@@ -46,8 +46,10 @@ package struct Clearance: Sendable {
       try DeletionRefusal.check(removals.files.count, of: heldFiles, unit, earlier: counted.files.count)
     }
     if plan.isDirectory {
-      let heldRecords = plan.heldRecords + gone.records
-      guard 2 * removals.records <= heldRecords else {
+      // A directory holds no content of its own.
+      let directories = removals.directories.count
+      let heldRecords = plan.heldRecords + gone.records - directories
+      guard 2 * (removals.records - directories) <= max(0, heldRecords) else {
         throw DeletionRefusal(
           count: removals.files.count, total: heldFiles ?? 0, unit: .files, isBySize: true,
           earlier: counted.files.count)
@@ -143,10 +145,7 @@ package struct DeletionRefusal: Error, Hashable, Sendable {
       return
         "\(source) is one file, which may replace only a single file of a similar name and size: \(lost); \(done)"
     }
-    if isBySize {
-      let lost = count == 0 ? "this would delete directories there" : loss
-      return "\(lost), which by size is more than half; \(done)"
-    }
+    if isBySize { return "\(loss), which by size is more than half; \(done)" }
     return isTargetEmpty ? "\(source) is empty: \(loss); \(done)" : "\(loss), more than half; \(done)"
   }
 }

@@ -62,9 +62,9 @@ package struct ReleaseReview: Sendable {
   /// The refusals come first.
   package var findings: [ReleaseFinding] {
     var all: [ReleaseFinding?] = [lostCommits, tornDatabases]
-    if !isUnchanged { all += [replacedContent, newPointers, shrunkFiles, noContent] }
-    all.append(doubtfulDatabases)
-    if !isUnchanged { all += [lostPermissions, inwardLinks, newSecrets] }
+    if !isUnchanged { all += [lostIgnoreFile, replacedContent, newPointers, shrunkFiles, noContent] }
+    all += [doubtfulDatabases, shippedLogs]
+    if !isUnchanged { all += [lostPermissions, inwardLinks, nestedIgnoreFiles, newSecrets] }
     let found = all.compactMap(\.self)
     return found.filter(\.isRefused) + found.filter { !$0.isRefused }
   }
@@ -101,8 +101,15 @@ package struct ReleaseReview: Sendable {
 
   // MARK: SQLite
 
-  private static let databaseRemedy: String =
-    "run `PRAGMA wal_checkpoint(TRUNCATE)` first, or publish a copy from `VACUUM INTO`"
+  /// SQLite applies a log to any database of that name, so a checkpoint would damage one that has replaced the log's own.
+  private static func remedy(for databases: [SourceFacts.Database]) -> String {
+    guard databases.contains(where: \.mayBeReplaced) else {
+      return "run `PRAGMA wal_checkpoint(TRUNCATE)` first, or publish a copy from `VACUUM INTO`"
+    }
+    return
+      "the database has changed after that log. If you have replaced it, remove the -wal and -shm files before "
+      + "anything opens it, or the old rows come back; otherwise publish a copy from `VACUUM INTO`"
+  }
 
   /// New commits leave the database as it is, so a log that may be newer than the former version counts as a change.
   private func hasChanged(_ database: SourceFacts.Database) -> Bool {
@@ -118,15 +125,24 @@ package struct ReleaseReview: Sendable {
     if allowsLoss { databases = databases.filter(hasChanged) }
     guard !databases.isEmpty else { return nil }
     return ReleaseFinding(.databaseLacksCommits, paths: databases.map(\.path), isRefused: !allowsLoss) {
-      "the latest commits to \($0) are only in a SQLite -wal file that is left out: \(Self.databaseRemedy)"
+      "the latest commits to \($0) are only in a SQLite -wal file that is left out: \(Self.remedy(for: databases))"
     }
   }
 
   private var tornDatabases: ReleaseFinding? {
     guard !facts.tornDatabases.isEmpty, !(allowsLoss && isUnchanged) else { return nil }
     return ReleaseFinding(.databaseInTransaction, paths: facts.tornDatabases, isRefused: !allowsLoss) {
-      "a transaction on \($0) is unfinished, and its SQLite -journal file is left out: let the writer finish, or run "
+      "a transaction on \($0) is unfinished, as its SQLite -journal file shows: let the writer finish, or run "
         + "`PRAGMA integrity_check`, which rolls back the transaction of a dead one"
+    }
+  }
+
+  private var shippedLogs: ReleaseFinding? {
+    let databases = facts.databasesWithLogs.filter { hasNewContent(WriteAheadFile.log(of: $0.path)) }
+    guard !databases.isEmpty else { return nil }
+    return ReleaseFinding(.databaseHasLog, paths: databases.map(\.path)) {
+      "the latest commits to \($0) are in a SQLite -wal file, which readers with `immutable=1` ignore: "
+        + Self.remedy(for: databases)
     }
   }
 
@@ -134,7 +150,7 @@ package struct ReleaseReview: Sendable {
     let databases = facts.databases.filter { !isRefusable($0) && hasChanged($0) }
     guard !databases.isEmpty else { return nil }
     return ReleaseFinding(.databaseMayLackCommits, paths: databases.map(\.path)) {
-      "the latest commits to \($0) may be only in a SQLite -wal file that is left out: \(Self.databaseRemedy)"
+      "the latest commits to \($0) may be only in a SQLite -wal file that is left out: \(Self.remedy(for: databases))"
     }
   }
 
@@ -186,6 +202,21 @@ package struct ReleaseReview: Sendable {
     guard !paths.isEmpty else { return nil }
     return ReleaseFinding(.inwardLink, paths: paths) {
       "an absolute link into SOURCE leads elsewhere on the machines: make \($0) relative, as with `ln -sr`"
+    }
+  }
+
+  private var lostIgnoreFile: ReleaseFinding? {
+    guard let lost = facts.lostIgnoreFile, lost.count > 0, let former else { return nil }
+    return ReleaseFinding(.lostIgnoreFile, paths: lost.paths, count: lost.count, isRefused: !allowsLoss) {
+      "SOURCE lacks the \(SourceFacts.ignoreFile) of \(former.name), which kept back \($0): put that file back, "
+        + "and let the CI system's artifact include hidden files"
+    }
+  }
+
+  private var nestedIgnoreFiles: ReleaseFinding? {
+    guard !facts.nestedIgnoreFiles.isEmpty else { return nil }
+    return ReleaseFinding(.nestedIgnoreFile, paths: facts.nestedIgnoreFiles) {
+      "only the ignore file at the top of SOURCE is used, and not \($0): move the patterns there"
     }
   }
 

@@ -12,6 +12,9 @@ package struct SQLiteLog: Sendable {
   /// A rollback journal starts with these bytes only while the database may hold a part of its transaction.
   package static let hotJournalHeader: [UInt8] = [0xd9, 0xd5, 0x05, 0xf9, 0x20, 0xa1, 0x63, 0xd7]
 
+  /// The offset of the byte in a database's header that is 2 in WAL mode, and 1 otherwise.
+  package static let versionOffset: Int = 18
+
   /// With the lowest bit set, the checksums read big-endian words.
   private static let magic: UInt32 = 0x377f_0682
   private static let format: UInt32 = 3_007_000

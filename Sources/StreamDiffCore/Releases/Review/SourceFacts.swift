@@ -2,7 +2,7 @@
 ///
 /// Names and sizes select the few files whose content is read, so the facts cost no pass over the data.
 package struct SourceFacts: Sendable {
-  /// A SQLite database whose write-ahead log the version lacks.
+  /// A SQLite database with a write-ahead log that may hold commits.
   package struct Database: Sendable {
     package let path: [UInt8]
     /// Whether the log is known to hold commits that the database lacks. Otherwise it could not be judged.
@@ -10,6 +10,8 @@ package struct SourceFacts: Sendable {
     package let isLogExcluded: Bool
     /// When the log was last written, in Unix seconds.
     package let logTime: UInt64
+    /// Whether the log may belong to an earlier database of that name.
+    package var mayBeReplaced: Bool = false
 
     package init(path: [UInt8], lacksCommits: Bool, isLogExcluded: Bool, logTime: UInt64) {
       self.path = path
@@ -18,6 +20,20 @@ package struct SourceFacts: Sendable {
       self.logTime = logTime
     }
   }
+
+  /// The former version's ignore file is missing.
+  package struct LostIgnoreFile: Sendable {
+    /// The first of the new files that it would have excluded.
+    package let paths: [[UInt8]]
+    package let count: Int
+
+    package init(paths: [[UInt8]], count: Int) {
+      self.paths = paths
+      self.count = count
+    }
+  }
+
+  package static let ignoreFile: String = ".streamdiffignore"
 
   /// The sizes of a Git LFS pointer without extensions, with either line ending.
   package static let pointerSizes: ClosedRange<UInt64> = 124...142
@@ -37,8 +53,11 @@ package struct SourceFacts: Sendable {
   /// Whether the source has files or links, and all of them are empty or dead.
   package var isHollow: Bool = false
   package var pointers: [[UInt8]] = []
+  /// Those whose log the version lacks.
   package var databases: [Database] = []
-  /// The SQLite databases that may hold half a transaction, because the version lacks their hot journal.
+  /// Those whose log the version includes.
+  package var databasesWithLogs: [Database] = []
+  /// The SQLite databases that may hold half a transaction, because they have a hot journal.
   package var tornDatabases: [[UInt8]] = []
   /// The `.env` files and private keys.
   package var secrets: [[UInt8]] = []
@@ -47,10 +66,17 @@ package struct SourceFacts: Sendable {
   /// The files that others may not read.
   package var privateFiles: [[UInt8]] = []
 
+  /// The ignore files below the top directory.
+  package var nestedIgnoreFiles: [[UInt8]] = []
+  package var lostIgnoreFile: LostIgnoreFile?
+
   package init(source: String) { self.source = source }
 
   /// The paths that give a finding if they are new.
-  package var suspects: [[UInt8]] { pointers + secrets + inwardLinks + databases.map(\.path) }
+  package var suspects: [[UInt8]] {
+    let logs = databasesWithLogs.map { WriteAheadFile.log(of: $0.path) }
+    return pointers + secrets + inwardLinks + databases.map(\.path) + logs
+  }
 
   /// Evenly spaced private files; none unless most files are private.
   package var privateSample: [[UInt8]] {

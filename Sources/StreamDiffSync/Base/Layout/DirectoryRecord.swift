@@ -142,6 +142,13 @@ public enum PieceList {
   public static let maximumPageItems = 2048
   /// Pieces of a file of about 128 GiB; their list takes some 450 MB of memory.
   static let maximumPieces = 8 << 20
+  /// A larger file has too many pieces, whatever its content.
+  static let largestFileBytes: UInt64 = UInt64(maximumPieces) * UInt64(FastCDC.maximum)
+
+  /// Says what is wrong with a file above `largestFileBytes`, after its name.
+  static func excess(ofFileWith bytes: UInt64) -> String {
+    "has \(readable(bytes: bytes)), and no file of over \(ByteSize(largestFileBytes)) fits: split it, or --exclude it"
+  }
 
   /// Divides a list into pages: their ranges of indices, in order, none of them empty.
   static func pages(of pieces: [DirectoryRecord.Item]) -> [Range<Int>] {

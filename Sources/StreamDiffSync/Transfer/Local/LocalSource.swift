@@ -13,13 +13,14 @@ indirect enum LocalSource {
   /// - Parameter isComplete: throws for the first entry that cannot be read. Otherwise `unread` lists such entries.
   /// - Parameter isBase: whether the content only serves as the base of a patch. See `ScanOptions.isSource`.
   /// - Parameter credentials: warns of the credentials in the content, before `willRead`.
-  /// - Parameter bytecode: examines the Python bytecode of a tree, unless that is read as an archive.
+  /// - Parameter didWalk: see `ScanOptions.didWalk`.
   /// - Parameter willRead: see `ScanOptions`.
   static func scan(
     _ opened: OpenedSource, keyspace: KeyspaceName, as format: SourceFormat,
     excluding exclusions: Exclusions = .none, cache: ScanCache = ScanCache(directory: nil), isComplete: Bool,
     isBase: Bool = false, observer: any TransferObserver, credentials: CredentialCheck? = nil,
-    bytecode: BytecodeCheck? = nil, willRead: (@Sendable (GrowingSource) -> Void)? = nil
+    didWalk: (@Sendable ([FoundEntry], TreeLocation) throws -> Void)? = nil,
+    willRead: (@Sendable (GrowingSource) -> Void)? = nil
   ) async throws -> LocalSource {
     let meter = ScanMeter()
     let activity: ProgressReading.Activity = isBase ? .readingBase : .reading
@@ -48,10 +49,10 @@ indirect enum LocalSource {
       var options = ScanOptions(
         exclusions: exclusions, isArchive: format == .archive, cache: cache, isSource: !isBase,
         willRead: willRead)
-      if credentials != nil || bytecode != nil {
+      if credentials != nil || didWalk != nil {
         options.didWalk = { found, walked in
           try credentials?.check(found, in: walked)
-          if format != .archive { bytecode?.examine(found, in: walked) }
+          try didWalk?(found, walked)
         }
       }
       let source = try await observer.show(.scan(meter, as: activity)) { [options] in

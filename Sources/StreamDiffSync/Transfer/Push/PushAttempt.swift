@@ -148,5 +148,6 @@ extension PushResult {
     self.init(
       summary: summary, deleted: log.deleted, comparedAt: log.comparedAt, index: outcome.position.index,
       unread: local.unread)
+    plan = log
   }
 }

@@ -222,9 +222,9 @@ struct PushDriver {
       if baseline?.admittedRoots?.contains(attempt.local.tree.root) == false {
         progress.reviewRefusal = ClientFailure(
           .refused, "nothing was published, because \(TagTable.Limit.heldVersions.problem)")
-      } else {
-        progress.reviewRefusal = try await purpose.release?.review.run(
-          attempt, after: baseline?.reviewed, in: versions)
+      } else if let pending = purpose.release {
+        progress.reviewRefusal = try await pending.review.run(
+          attempt, after: baseline?.reviewed, in: versions, ignoreFile: pending.ignoreFile)
       }
       if let refusal = progress.reviewRefusal, !options.isDryRun { throw refusal }
     }
@@ -282,6 +282,11 @@ struct PushDriver {
       // The publisher moves the channel next, even to content that has needed no seal.
       result.version?.missedChannels = []
       try await attempt.options.beforeSeal?()
+      if let former = baseline?.reviewed,
+        let plan = (progress.verdicts[.version(former)]?.result ?? result).plan
+      {
+        await purpose.release?.review.finish(attempt.local, changing: plan, after: former, in: versions)
+      }
     }
     transfer.complete(&result, from: attempt.local, onlyCompares: isRepeated, after: previous, client)
     if format != .archive { transfer.warnings.bytecode.warn(observer) }

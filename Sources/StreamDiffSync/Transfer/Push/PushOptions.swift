@@ -100,6 +100,8 @@ public struct PushResult: Sendable {
   public internal(set) var version: PublishedVersion?
   /// Planned changes in key order; only in a dry run.
   public internal(set) var changes: [PullResult.Change] = []
+  /// What its session has planned.
+  var plan: PlanSummary?
   /// Whether the changes were sent as a patch, against `PushOptions.base` or the source of the last push.
   public internal(set) var isPatched = false
   /// Why the push compared although it had `PushOptions.base`, or why it sent 1 MB of changes without a patch.

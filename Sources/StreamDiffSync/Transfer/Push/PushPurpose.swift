@@ -18,11 +18,13 @@ package struct PendingRelease: Sendable {
   let channel: VersionTag
   /// Reviews the source before anything is stored.
   let review: SourceReview
+  let ignoreFile: FormerIgnoreFile
   private let known: AsyncCondition<Baseline?> = AsyncCondition(nil)
 
-  init(on channel: VersionTag, reviewedBy review: SourceReview) {
+  init(on channel: VersionTag, reviewedBy review: SourceReview, ignoreFile: FormerIgnoreFile) {
     self.channel = channel
     self.review = review
+    self.ignoreFile = ignoreFile
   }
 
   func provide(_ baseline: Baseline) { known.update { $0 = baseline } }

@@ -6,6 +6,7 @@ struct SourceWarnings: Sendable {
   /// The paths of the credentials that have had their warning.
   let credentials = AsyncCondition<Set<[UInt8]>>([])
   let bytecode = BytecodeCheck()
+  let databases: DatabaseCheck = DatabaseCheck()
 }
 
 /// The steps of a push that deal with its source: the scan, the checks before a session, and the warnings after it.
@@ -91,7 +92,7 @@ struct PushTransfer {
   {
     guard options.refusesUnfinishedFiles, case .directory(let directory) = attempt.local else { return }
     try await attempt.options.beforeSeal?()
-    let check = try await WriterCheck(of: directory, scannedFrom: start)
+    let check = try await WriterCheck(of: directory, scannedFrom: start, observer: observer)
     if mayOverlap { attempt.options.beforeSeal = check.confirm } else { try await check.confirm() }
   }
 
@@ -220,7 +221,7 @@ struct PushTransfer {
         let local = try await LocalSource.scan(
           opened, keyspace: options.exportedKeyspace ?? keyspace, as: format, excluding: exclusions,
           cache: cache, isComplete: false, observer: observer, credentials: credentials,
-          bytecode: warnings.bytecode, willRead: { early?.scanBegins($0) })
+          didWalk: checkOfNames(as: format), willRead: { early?.scanBegins($0) })
         if !opened.isSuperseded { return local }
       } catch is FileError where opened.isSuperseded {}
       early?.abandon()
@@ -229,6 +230,24 @@ struct PushTransfer {
       .failed,
       "\(source.name) was switched to another directory during each of \(Self.maximumScans) scans: "
         + "push the directory of one release by its own path")
+  }
+
+  /// What is checked before any content is read.
+  private func checkOfNames(as format: SourceFormat) -> @Sendable ([FoundEntry], TreeLocation) throws -> Void
+  {
+    { [warnings, observer, isRelease, follows = follow != nil] found, location in
+      if format != .archive { warnings.bytecode.examine(found, in: location) }
+      guard isRelease else {
+        if let warning = warnings.databases.examine(found, in: location, follows: follows) {
+          observer.warn(warning)
+        }
+        return
+      }
+      guard let file = found.first(where: { $0.bytes > PieceList.largestFileBytes }) else { return }
+      throw ClientFailure(
+        .refused,
+        "nothing was published, because \(printable(file.path)) \(PieceList.excess(ofFileWith: file.bytes))")
+    }
   }
 
   func session(_ kind: KeyspaceKind, _ exclusions: Exclusions) -> SenderOptions {

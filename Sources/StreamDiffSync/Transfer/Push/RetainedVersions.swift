@@ -9,6 +9,8 @@ package protocol RetainedVersions: Sendable {
   /// - Parameter paths: in key order.
   /// - Returns: the records of those paths that the version has.
   func records(of paths: [[UInt8]], in version: VersionLog.Version) async throws -> [[UInt8]: DirectoryRecord]
+  /// The values of keys that the version has, in their order.
+  func values(of keys: [[UInt8]], in version: VersionLog.Version) async throws -> [[UInt8]]
   /// The same versions on a server, which keeps drafts and can restore files from them; `nil` for a repository.
   var onServer: KeyspaceVersions? { get }
 }
@@ -21,6 +23,14 @@ extension RetainedVersions {
 
 extension KeyspaceVersions: RetainedVersions {
   package var onServer: KeyspaceVersions? { self }
+
+  package func values(of keys: [[UInt8]], in version: VersionLog.Version) async throws -> [[UInt8]] {
+    try await reading(version) { reader in
+      var values: [[UInt8]] = []
+      for key in keys { values.append(try await reader.get(key, in: keyspace).value ?? []) }
+      return values
+    }
+  }
 
   package func comparing<Value>(
     with version: VersionLog.Version, _ body: (any PushClient) async throws -> Value

@@ -3,21 +3,29 @@ import StreamDiffCore
 /// Keeps a release from publishing a file that a program is still writing, or a build that still creates files.
 ///
 /// An open file shows at once. A writer that opens its file again for each write shows only after a quiet time, which
-/// passes during the upload.
+/// passes during the upload. That time is longer if the kernel does not say whether a file is open.
 struct WriterCheck: Sendable {
   /// `nil` if the source had been quiet before the first look.
   private let secondLook: Task<Void, any Error>?
+  /// Explains a long wait, once.
+  private let notice: @Sendable () -> Void
 
   /// Takes the first look.
   /// - Parameter start: when the scan began, in Unix nanoseconds.
-  init(of source: DirectorySource, scannedFrom start: UInt64) async throws {
+  init(of source: DirectorySource, scannedFrom start: UInt64, observer: any TransferObserver) async throws {
     let (began, now) = (ContinuousClock.now, UnfinishedFile.now)
-    let lastChange = try await Self.look(at: source, scannedFrom: start)
+    let (lastChange, doubt) = try await Self.look(at: source, scannedFrom: start)
     // The look has seen the first files at its start, so its own time is no quiet time.
-    let remaining = UnfinishedFile.remainingQuietTime(
-      of: source, after: lastChange, at: now)
-    let end = began + remaining
-    guard remaining > .zero else {
+    let quiet = UnfinishedFile.remainingQuietTime(of: source, after: lastChange, at: now)
+    let end = began + max(quiet, doubt?.remaining ?? .zero)
+    let first = FirstWarning()
+    notice = {
+      guard let doubt, end - .now > .seconds(1), first.claim() else { return }
+      observer.warn(
+        "waiting: \(printable(doubt.path)) must stay unchanged for a few seconds, because the system does not say "
+          + "whether it is still open")
+    }
+    guard end > began else {
       secondLook = nil
       return
     }
@@ -28,18 +36,24 @@ struct WriterCheck: Sendable {
   }
 
   /// Waits for the end of the quiet time.
-  @Sendable func confirm() async throws { try await secondLook?.value }
+  @Sendable func confirm() async throws {
+    notice()
+    try await secondLook?.value
+  }
 
   /// - Returns: the time of the last change of a directory, in Unix nanoseconds.
-  private static func look(at source: DirectorySource, scannedFrom start: UInt64) async throws -> UInt64 {
-    if let file = await UnfinishedFile.find(in: source, scannedFrom: start) {
+  private static func look(at source: DirectorySource, scannedFrom start: UInt64) async throws -> (
+    lastChange: UInt64, UnfinishedFile.Doubt?
+  ) {
+    let (file, doubt) = await UnfinishedFile.find(in: source, scannedFrom: start)
+    if let file {
       throw ClientFailure(
         .failed,
         "nothing was published, because a program is still writing \(printable(file.path)): wait until it has "
           + "finished, or --exclude the file if it is a log or a database")
     }
     let names = await FileThreads.run { ChangedNames(in: source, scannedFrom: start) }
-    guard let path = names.example else { return names.newestChange }
+    guard let path = names.example else { return (names.newestChange, doubt) }
     throw ClientFailure(
       .failed,
       "nothing was published, because a program is still creating or removing files in SOURCE, such as "

@@ -96,11 +96,35 @@ extension UnfinishedFile {
     return max(.zero, quietTime - age)
   }
 
+  /// A file for which the kernel does not say whether it is open.
+  struct Doubt: Sendable {
+    let path: [UInt8]
+    /// For how much longer it must stay unchanged.
+    let remaining: Duration
+  }
+
   /// Finds a file that a program is still writing, in a source that inotify does not watch.
   /// - Parameter start: when the scan began, in Unix nanoseconds.
-  static func find(in source: DirectorySource, scannedFrom start: UInt64) async -> UnfinishedFile? {
+  /// - Returns: also the longest doubt about the other files.
+  static func find(in source: DirectorySource, scannedFrom start: UInt64) async -> (
+    file: UnfinishedFile?, Doubt?
+  ) {
     let since = start - min(start, UInt64(idleTime.seconds * 1e9))
-    return await FileThreads.run { source.unfinishedFile(changedSince: since) { _ in .finished } }
+    return await FileThreads.run {
+      let began = Double(now)
+      var longest: Doubt?
+      // The trace is asked only for a file that gives no answer.
+      let file = source.unfinishedFile(changedSince: since) { path in
+        guard let stamp = source.content.entry(path)?.stamp else { return .finished }
+        // A copy that preserves times sets them when it has finished.
+        let written = min(Double(stamp.changed), Double(stamp.modified) + 1e9)
+        let remaining =
+          WriterTraces.Trace.none.doubt(isEmpty: false) - .seconds(max(0, began - written) / 1e9)
+        if remaining > longest?.remaining ?? .zero { longest = Doubt(path: path, remaining: remaining) }
+        return .finished
+      }
+      return (file, longest)
+    }
   }
 }
 

@@ -21,6 +21,8 @@ struct DatabaseLog {
 
   /// In Unix seconds.
   var modified: UInt64 { stamp.modified / 1_000_000_000 }
+  /// Its status change, in Unix nanoseconds.
+  var changed: UInt64 { stamp.changed }
 
   /// A checkpoint leaves the log in place, so only the pages show whether its commits are in the database. Blocks.
   /// - Returns: `nil` if the log cannot be read or understood, is too long, or has changed meanwhile.

@@ -27,15 +27,21 @@ final class SourceReview: Sendable {
 
   /// Reviews the source of an attempt, and gives the warnings that are new.
   /// - Returns: the refusal, if there is one.
-  func run(_ attempt: PushAttempt, after version: VersionLog.Version?, in versions: ReleaseVersions)
+  func run(
+    _ attempt: PushAttempt, after version: VersionLog.Version?, in versions: ReleaseVersions,
+    ignoreFile: FormerIgnoreFile
+  )
     async throws -> ClientFailure?
   {
     guard case .directory(let source) = attempt.local else { return nil }
-    let facts = try await Self.facts(of: source)
+    var facts = try await Self.facts(of: source)
     var former = version
     var changes: [[UInt8]: ReleaseReview.Change] = [:]
     if let version, version.root != source.tree.root {
       do {
+        if !version.isUnusable {
+          facts.lostIgnoreFile = try await ignoreFile.loss(in: source, after: version, versions.versions)
+        }
         changes = try await Self.changes(of: attempt, source, facts, from: version, in: versions)
       } catch {
         let failure = ClientFailure(error)
@@ -49,6 +55,21 @@ final class SourceReview: Sendable {
     let review = ReleaseReview(
       of: facts, root: source.tree.root, after: former, changes: changes, allowsLoss: allowsLoss)
     return report(review.findings)
+  }
+
+  /// Gives the warnings that need the list of changes. They cannot stop the release, so neither does a failure to find them.
+  func finish(
+    _ local: LocalSource, changing plan: PlanSummary, after version: VersionLog.Version,
+    in versions: ReleaseVersions
+  ) async {
+    guard case .directory(let source) = local, source.tree.root != version.root, !version.isUnusable,
+      var review = try? await FileThreads.run({ () throws in try SourceSurvey(of: source).review(of: plan) })
+    else { return }
+    // That warning has a command which opens the directories too.
+    if findings.contains(where: { $0.kind == .lostReadPermission }) { review.closedDirectories = [] }
+    guard let records = try? await Self.records(of: review.suspects, in: version, versions) else { return }
+    let modes = records.filter { if case .link = $0.value.content { false } else { true } }.mapValues(\.mode)
+    _ = report(findings + review.findings(after: version, modes: modes, source: source.location.shownPath))
   }
 
   /// Looks only for refusals that need no former version. They say more than that a database is open for writing.

@@ -1,9 +1,12 @@
-import Glibc
 import StreamDiffCore
 
 /// Collects the `SourceFacts` of a scanned directory. It reads only the files that their names or sizes single out.
 /// All functions block.
 struct SourceSurvey {
+  static let ignoreFile: [UInt8] = Array(SourceFacts.ignoreFile.utf8)
+  /// The most changed files whose first bytes are read, to find the programs among them.
+  private static let examinedFiles: Int = 1000
+
   private let source: DirectorySource
   private let tree: RootedDirectory
   /// The path of the source without links, with a final "/".
@@ -34,13 +37,14 @@ struct SourceSurvey {
     facts.files += 1
     if ReleaseReview.File(size: size, mode: entry.mode).isPrivate { facts.privateFiles.append(entry.path) }
     guard size > 0 else { return }
+    if entry.path.count > Self.ignoreFile.count, DirectoryKey.name(of: entry.path) == Self.ignoreFile[...] {
+      facts.nestedIgnoreFiles.append(entry.path)
+    }
     if SourceFacts.pointerSizes.contains(size), SourceFacts.isPointer(content(of: entry, bytes: size)) {
       return facts.pointers.append(entry.path)
     }
     if isSecret(entry, size: size) { facts.secrets.append(entry.path) }
-    guard size.isMultiple(of: UInt64(SQLiteLog.smallestPage)) else { return }
-    if let database = database(entry) { facts.databases.append(database) }
-    if hasHotJournal(entry) { facts.tornDatabases.append(entry.path) }
+    if DatabaseFile.mayHaveSize(size) { examine(database: entry, into: &facts) }
   }
 
   private func isSecret(_ entry: DirectoryEntry, size: UInt64) -> Bool {
@@ -59,41 +63,51 @@ struct SourceSurvey {
     return parent.map { PathText.bytes($0 + "/").starts(with: root) } ?? false
   }
 
-  /// - Returns: `nil` unless the entry is a SQLite database with a log that the source leaves out, and that matters.
-  private func database(_ entry: DirectoryEntry) -> SourceFacts.Database? {
-    let logName = WriteAheadFile.log(of: entry.path)
-    guard let log = omittedFile("-wal", of: entry).flatMap(DatabaseLog.init(at:)), isDatabase(entry),
-      let file = try? tree.file(entry.path)
-    else { return nil }
-    let isExcluded = source.excluded.contains(logName)
-    let lacksCommits = log.hasCommits(missingFrom: file)
-    guard lacksCommits != false else { return nil }
-    return SourceFacts.Database(
-      path: entry.path, lacksCommits: lacksCommits == true, isLogExcluded: isExcluded, logTime: log.modified)
-  }
-
-  private func hasHotJournal(_ entry: DirectoryEntry) -> Bool {
-    guard let path = omittedFile("-journal", of: entry), PathText.isFile(path) else { return false }
-    let descriptor = open(PathText.cString(path), O_RDONLY | O_NONBLOCK | O_CLOEXEC)
-    guard descriptor >= 0 else { return false }
-    let journal = OpenFile(owning: descriptor)
-    let header = try? journal.bytes(at: 0, count: SQLiteLog.hotJournalHeader.count)
-    return header == SQLiteLog.hotJournalHeader && isDatabase(entry)
-  }
-
-  /// The path of a file that SQLite would keep beside the entry; `nil` if the source would include such a file.
-  private func omittedFile(_ suffix: String, of entry: DirectoryEntry) -> String? {
-    let name = entry.path + suffix.utf8
+  private func examine(database entry: DirectoryEntry, into facts: inout SourceFacts) {
+    let log = WriteAheadFile.log(of: entry.path)
     let mayLieElsewhere = tree.singleFile != nil || tree.followsLinks
-    guard mayLieElsewhere || source.excluded.contains(name), source.content.entry(name) == nil else {
-      return nil
+    let hasSideFile = [log, entry.path + "-journal".utf8].contains {
+      source.excluded.contains($0) || source.content.entry($0) != nil
     }
-    // SQLite keeps it beside the file to which a link leads.
-    return PathText.resolved(path(of: entry)).map { $0 + suffix }
+    guard mayLieElsewhere || hasSideFile, let file = DatabaseFile(at: path(of: entry)) else { return }
+    if file.hasHotJournal { facts.tornDatabases.append(entry.path) }
+    guard let database = file.withPendingLog(named: entry.path, isLogExcluded: source.excluded.contains(log))
+    else {
+      return
+    }
+    if source.content.entry(log) == nil {
+      facts.databases.append(database)
+    } else if database.lacksCommits {
+      facts.databasesWithLogs.append(database)
+    }
   }
 
-  private func isDatabase(_ entry: DirectoryEntry) -> Bool {
-    content(of: entry, bytes: UInt64(SQLiteLog.databaseHeader.count)) == SQLiteLog.databaseHeader
+  /// The suspects among the changes of a release.
+  func review(of plan: PlanSummary) -> ChangeReview {
+    var review = ChangeReview()
+    review.deletesIndexPage =
+      plan.deletes(ChangeReview.indexPage) && source.record(of: ChangeReview.indexPage) == nil
+    // A file that has changed only its mode comes first, and then one whose name has no extension.
+    var files: [(rank: Int, entry: DirectoryEntry)] = []
+    for entry in source.content.entries where entry.kind != .link {
+      if entry.kind == .directory {
+        guard review.closedDirectories.count < ChangeReview.maximumSuspects, !entry.path.isEmpty,
+          !ChangeReview.isOpenDirectory(entry.mode), plan.replaces(entry.path)
+        else { continue }
+        review.closedDirectories.append(entry.path)
+      } else if !ChangeReview.isExecutable(entry.mode), plan.replaces(entry.path) {
+        let hasExtension = DirectoryKey.name(of: entry.path).contains(UInt8(ascii: "."))
+        files.append(((plan.bytes(of: entry.path) == 0 ? 0 : 2) + (hasExtension ? 1 : 0), entry))
+      }
+    }
+    for (_, entry) in files.sorted(by: { $0.rank < $1.rank }).prefix(Self.examinedFiles)
+    where review.programs.count < ChangeReview.maximumSuspects {
+      let header = content(of: entry, bytes: UInt64(ChangeReview.programHeaderBytes))
+      if ChangeReview.isProgram(named: DirectoryKey.name(of: entry.path), header: header) {
+        review.programs.append(entry.path)
+      }
+    }
+    return review
   }
 
   private func path(of entry: DirectoryEntry) -> String {

@@ -6,6 +6,8 @@ struct OpenedEntry: Sendable {
   let entry: DirectoryEntry
   /// `nil` unless the entry is a regular file whose pieces are unknown.
   let file: OpenFile?
+  /// Whether it pays to ask where the file's holes are.
+  var isSparse: Bool = false
 
   /// The size of `file` when it was opened, or 0.
   var bytes: UInt64 { file == nil ? 0 : entry.stamp?.size ?? 0 }
@@ -29,6 +31,7 @@ struct FileReader: ~Copyable {
     var entry = DirectoryEntry(found, content: .directory)
     var opened: OpenFile?
     var confirmed: FileContent?
+    var isSparse = false
     switch found.kind {
     case .directory:
       if found.attributes == nil { entry.omit(accessListBits: accessListBits(ofDirectory: found)) }
@@ -38,6 +41,11 @@ struct FileReader: ~Copyable {
       let file = try tree.file(path)
       let status = try file.status(path: tree.display(path))
       guard status.st_mode & S_IFMT == S_IFREG else { throw tree.changed(path) }
+      let bytes = UInt64(status.st_size)
+      guard bytes <= PieceList.largestFileBytes else {
+        throw FileError(.tooLarge, path: tree.display(path), PieceList.excess(ofFileWith: bytes))
+      }
+      isSparse = file.hasLargeHoles(status)
       let level = trust.level(of: file, status)
       let current = FoundEntry(path, status, isArchive: found.attributes != nil)
       if tree.secrets == nil { confirmed = written.confirm(file, current.stamp) }
@@ -54,7 +62,7 @@ struct FileReader: ~Copyable {
       let file = if let opened { opened } else { try tree.handle(path) }
       entry.attributes?.extended = try Inode(file: file, name: tree.display(path)).extendedAttributes()
     }
-    return OpenedEntry(entry: entry, file: confirmed == nil ? opened : nil)
+    return OpenedEntry(entry: entry, file: confirmed == nil ? opened : nil, isSparse: isSparse)
   }
 
   /// Fills `buffer` with bytes of the file.
@@ -63,7 +71,10 @@ struct FileReader: ~Copyable {
     throws(FileError)
   {
     let path = opened.entry.path
-    let count = try opened.file?.read(into: buffer, at: offset, path: tree.display(path)) ?? 0
+    let count =
+      opened.isSparse
+      ? try opened.file?.readAroundHoles(into: buffer, at: offset, path: tree.display(path)) ?? 0
+      : try opened.file?.read(into: buffer, at: offset, path: tree.display(path)) ?? 0
     guard count == buffer.count else { throw tree.changed(path) }
   }
 

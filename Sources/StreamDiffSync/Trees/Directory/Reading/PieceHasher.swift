@@ -1,3 +1,4 @@
+import Glibc
 import StreamDiffCore
 
 /// The memory of a `PieceHasher`. One thread uses it at a time, and a lock or a task's start orders their accesses.
@@ -17,6 +18,7 @@ struct PieceHasher: Sendable {
   /// Where each piece is in the buffer, and in its file.
   private var ranges: [Range<Int>] = []
   private var offsets: [UInt64] = []
+  private var areZero: [Bool] = []
 
   init(_ storage: PieceBuffer = PieceBuffer()) { self.storage = storage }
 
@@ -41,7 +43,10 @@ struct PieceHasher: Sendable {
     try read(UnsafeMutableRawBufferPointer(rebasing: buffer[first..<end]))
     var start = first
     while start < end, isEnd || end - start >= FastCDC.maximum + lookahead {
-      let length = FastCDC.cut(UnsafeRawBufferPointer(rebasing: buffer[start..<end]).bytes)
+      let rest = UnsafeRawBufferPointer(rebasing: buffer[start..<end])
+      let isZero = ZeroPiece.begins(rest)
+      let length = isZero ? ZeroPiece.piece.length : FastCDC.cut(rest.bytes)
+      areZero.append(isZero)
       ranges.append(start..<start + length)
       offsets.append(offset + UInt64(start - first))
       start += length
@@ -62,14 +67,32 @@ struct PieceHasher: Sendable {
   /// - Returns: the pieces in the order in which they were added.
   mutating func finish() -> [FileContent.Piece] {
     let values = ranges.map { UnsafeRawBufferPointer(rebasing: buffer[$0]) }
-    let digests = SHA256.digests(of: values)
-    let pieces = values.indices.map {
-      FileContent.Piece(
-        digest: digests[$0], offset: offsets[$0], length: values[$0].count,
-        checksum: CRC32C(values[$0].bytes))
+    var digests = SHA256.digests(of: values.indices.filter { !areZero[$0] }.map { values[$0] })[...]
+    let pieces = values.indices.map { index in
+      let zero = areZero[index] ? ZeroPiece.piece : nil
+      return FileContent.Piece(
+        digest: zero?.digest ?? digests.removeFirst(), offset: offsets[index], length: values[index].count,
+        checksum: zero?.checksum ?? CRC32C(values[index].bytes))
     }
+    areZero.removeAll(keepingCapacity: true)
     ranges.removeAll(keepingCapacity: true)
     offsets.removeAll(keepingCapacity: true)
     return pieces
+  }
+}
+
+/// The piece of which a hole consists. Comparing with it is several times faster than cutting and hashing.
+private enum ZeroPiece {
+  private static let zeros: [UInt8] = Array(repeating: 0, count: FastCDC.maximum)
+
+  static let piece: FileContent.Piece = {
+    let bytes = Array(zeros.prefix(FastCDC.cut(zeros.span.bytes)))
+    return FileContent.Piece(
+      digest: SHA256.digest(bytes), offset: 0, length: bytes.count, checksum: CRC32C(bytes))
+  }()
+
+  static func begins(_ bytes: UnsafeRawBufferPointer) -> Bool {
+    guard bytes.count >= FastCDC.maximum, bytes[0] == 0, let start = bytes.baseAddress else { return false }
+    return memcmp(start, zeros, FastCDC.maximum) == 0
   }
 }
