@@ -9,7 +9,12 @@ enum Program {
     // A parent may have ignored this signal, and the kernel would then discard the exit status of every command.
     signal(SIGCHLD, SIG_DFL)
     // A server handles its signals itself, and keeps its process id across upgrades.
-    if getpid() == 1, CommandLine.arguments.dropFirst().first != "serve" { InitProcess.continueInChild() }
+    let isServer = CommandLine.arguments.dropFirst().first == "serve"
+    if getpid() == 1, !isServer { InitProcess.continueInChild() }
+    do { try SharedPools.configure(isServer: isServer) } catch {
+      Output.complain(error.detail)
+      exit(Exit.failed.rawValue)
+    }
     Allocator.configure()
     var failure: (any Error)?
     do {

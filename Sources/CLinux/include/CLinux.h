@@ -163,6 +163,9 @@ int streamdiff_spawn_close_from(void *file_actions, int first) __asm__("posix_sp
 // Creates a file in memory: memfd_create(2). The flag 1 is MFD_CLOEXEC.
 int streamdiff_memory_file(const char *name, unsigned flags) __asm__("memfd_create");
 
+// Writes the processors on which a thread may run into `mask`, one bit each: sched_getaffinity(2).
+int streamdiff_processor_mask(int thread, unsigned long size, void *mask) __asm__("sched_getaffinity");
+
 int fork(void);
 
 // Swift marks fork(2) as unavailable. It is safe only while the process has one thread.

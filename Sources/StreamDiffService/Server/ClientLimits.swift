@@ -1,4 +1,3 @@
-import Glibc
 import Logging
 import StreamDiffCore
 import StreamDiffTransport
@@ -20,7 +19,7 @@ struct ClientLimits {
       throw ClientFailure(.refused, "the limits on connections and transfers must be at least 1")
     }
     var rpc = try configuration.limits.fittingDescriptorLimit(reserving: reserved)
-    let bytes = Self.memory()
+    let bytes = HostResources.memoryBytes
     let budget = MemoryBudget(bytes: bytes)
     let memory = "\(bytes >> 20) MiB of memory"
     if budget.connections < rpc.connections {
@@ -37,29 +36,5 @@ struct ClientLimits {
     self.rpc = rpc
     transfers = min(configuration.transfers, budget.transfers)
     queuedReads = max(configuration.queuedReads, 2 * rpc.connections)
-  }
-
-  /// The machine's memory, or the lowest limit of the process's control group and its ancestors.
-  private static func memory() -> Int {
-    var files = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"]
-    var group = "/sys/fs/cgroup"
-    for name in lines(of: "/proc/self/cgroup").first(where: { $0.hasPrefix("0::") })?.split(separator: "/")
-      .dropFirst() ?? []
-    {
-      group += "/\(name)"
-      files.append("\(group)/memory.max")
-    }
-    let physical = sysconf(Int32(_SC_PHYS_PAGES)) * sysconf(Int32(_SC_PAGESIZE))
-    return files.flatMap(lines).compactMap { Int($0) }.reduce(physical, min)
-  }
-
-  /// - Returns: nothing if the file cannot be read.
-  private static func lines(of path: String) -> [Substring] {
-    let descriptor = open(path, O_RDONLY | O_CLOEXEC)
-    guard descriptor >= 0 else { return [] }
-    defer { close(descriptor) }
-    var buffer = [UInt8](repeating: 0, count: 4096)
-    let count = buffer.withUnsafeMutableBytes { read(descriptor, $0.baseAddress, $0.count) }
-    return String(decoding: buffer.prefix(max(0, count)), as: UTF8.self).split(separator: "\n")
   }
 }

@@ -1,10 +1,9 @@
-import NIOCore
 import NIOPosix
 import Synchronization
 
-/// Threads that read and write files of the command line: those of NIO's shared pool, one to a core.
+/// Threads that read and write files of the command line: those of NIO's shared pool.
 package enum FileThreads {
-  static var count: Int { System.coreCount }
+  static var count: Int { HostResources.width }
 
   private static let running = Atomic<Int>(0)
   /// Whether files of this process are being read or written.

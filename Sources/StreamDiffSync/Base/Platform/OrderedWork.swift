@@ -1,6 +1,5 @@
 import DequeModule
 import Dispatch
-import NIOCore
 import NIOPosix
 import Synchronization
 
@@ -37,7 +36,7 @@ final class OrderedWork<Value: Sendable>: Sendable {
 
 /// The threads that all `OrderedWork` of a process shares. They leave one core to everything else, such as Raft's timers.
 private enum SpareCores {
-  private static let threads: Int = min(7, System.coreCount - 1)
+  private static let threads: Int = HostResources.width - 1
   /// The jobs of one caller whose results it has not taken: one for each thread and the caller, and one that waits.
   static let window: Int = threads + 2
   /// The jobs that all callers together may still share, which bounds the memory. A caller without a slot works alone.
