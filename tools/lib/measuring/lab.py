@@ -27,7 +27,7 @@ def why_not():
     require(done.returncode == CANNOT_RUN_HERE, f"linklab run -- true: exit {done.returncode}: {done.stderr}")
     reason = done.stderr.strip()
     # Where everything is there for it, in CI, a law must not pass by being left out.
-    require(not (os.geteuid() == 0 and os.environ.get("STREAMDIFF_TEST_CI") == "true"), f"skipped as root in CI: {reason}")
+    require(not (os.geteuid() == 0 and os.environ.get("CI") == "true"), f"skipped as root in CI: {reason}")
     return reason
 
 

@@ -30,9 +30,6 @@ OLD, NEW = "1.43.100", "1.44.5"
 if "STREAMDIFF_CACHE_DIR" not in os.environ:
     _scans = tempfile.TemporaryDirectory(prefix="streamdiff-scans-", ignore_cleanup_errors=True)
     os.environ["STREAMDIFF_CACHE_DIR"] = _scans.name
-# `publish` reads CI, and must behave alike wherever the tools run.
-if "CI" in os.environ:
-    os.environ["STREAMDIFF_TEST_CI"] = os.environ.pop("CI")
 
 # The same holds for the heads of repositories that clients remember. A user may have set this variable, so it is replaced.
 _state = tempfile.TemporaryDirectory(prefix="streamdiff-state-", ignore_cleanup_errors=True)
@@ -218,7 +215,21 @@ def trees(old=OLD):
             with scratch() as work:
                 work = pathlib.Path(work)
                 fetched = subprocess.run(
-                    [sys.executable, "-m", "pip", "download", "--no-deps", "-q", "--timeout", "20", "--retries", "1", "-d", work, f"botocore=={version}"],
+                    [
+                        sys.executable,
+                        "-m",
+                        "pip",
+                        "download",
+                        "--no-deps",
+                        "-q",
+                        "--timeout",
+                        "20",
+                        "--retries",
+                        "1",
+                        "-d",
+                        work,
+                        f"botocore=={version}",
+                    ],
                     capture_output=True,
                 )
                 wheels = list(work.glob("*.whl"))

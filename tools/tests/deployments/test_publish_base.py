@@ -70,9 +70,29 @@ def test_no_keep_base_removes_the_copies_for_every_address(publish, server):
     assert not any(copy.exists() for copy in copies) and other.exists()
 
 
-def test_a_ci_job_keeps_a_copy_once_its_cache_has_lasted(publish):
-    results = [publish(step, CI="true") for step in range(3)]
-    assert [("kept_base" in each, is_small(each)) for each in results] == [(False, False), (True, False), (True, True)]
+def test_a_stale_or_foreign_cache_is_named(publish, tmp_path):
+    cache = tmp_path / "cache"
+
+    def notes(seed):
+        source = write_tree(tmp_path / "source", {"model": weights(seed, 3 * SIZE)})
+        return command("publish", source, "app", STREAMDIFF_CACHE_DIR=str(cache)).stderr
+
+    notes(1)
+    shutil.copytree(cache, tmp_path / "saved")
+    assert "cache" not in notes(2)
+    shutil.rmtree(cache)
+    shutil.copytree(tmp_path / "saved", cache)
+    assert "the cache is older than v2" in notes(3)
+    if os.geteuid() == 0:
+        subprocess.run(["chown", "-R", "nobody", cache], check=True)
+        assert "belongs to user nobody" in notes(4)
+
+
+def test_another_model_on_a_new_channel_leaves_the_copy_of_stable(publish, tmp_path):
+    publish(1, size=3 * SIZE)
+    command("publish", write_tree(tmp_path / "trial", {"model": weights(2, 3 * SIZE), "config": b"other"}), "app:trial")
+    result = publish(2, size=3 * SIZE)
+    assert result["patched"] and result["bytes_sent"] < SIZE / 2 and has_arrived(tmp_path)
 
 
 def test_the_least_recently_used_copy_goes_but_not_one_that_was_asked_for(publish, small_disk, monkeypatch):
@@ -118,7 +138,7 @@ def test_channels_with_unrelated_content_get_a_copy_each(publish, tmp_path, flag
         for seed, channel in enumerate(("stable", "staging")):
             source = write_tree(tmp_path / channel, {"model": weights(seed, 2 * SIZE, step)})
             results.append(json.loads(command("publish", source, f"app:{channel}", "--json", *flags).stdout))
-    assert [is_small(each) for each in results] == [False, False, False, True, True, True]
+    assert [is_small(each) for each in results] == [False, False, True, True, True, True]
     copies = set(map(copy_of, results))
     assert sum(copy.exists() for copy in copies) == 2
     for summary in copy_of(results[0]).parent.glob("*/summary"):

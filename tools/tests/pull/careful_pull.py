@@ -60,8 +60,10 @@ def guards(server, work):
             done = run("pull", dest, "--keyspace", name, *flags, *dry, server=server, codes=None)
             require(done.returncode == code, f"{where} {dry}: exit {done.returncode}: {done.stderr}")
             if code == 5:
-                require(f"{there - kept} of the {there} " in done.stderr and "--delete-anyway" in done.stderr,
-                        f"{where}: {done.stderr}")
+                require(
+                    f"{there - kept} of the {there} " in done.stderr and "--delete-anyway" in done.stderr,
+                    f"{where}: {done.stderr}",
+                )
             if dry or code == 5:
                 require_data(state(dest) == before, f"{where} {dry}: DEST was written to")
         if code == 0:
@@ -83,20 +85,30 @@ def combinations(server, work):
             dest = write(OLD, work / f"dest-{done}", kind)
             leave = excluded if exclude else lambda path: False
             goal = {path: text for path, text in NEW.items() if not leave(path)}
-            goal |= {path: text for path, text in OLD.items()
-                     if leave(path) or path not in goal and "--no-delete" in flags}
-            told = json.loads(run("pull", dest, "--keyspace", f"all-{kind}", "--dry-run", "--json", *flags, server=server).stdout)
+            goal |= {
+                path: text for path, text in OLD.items() if leave(path) or path not in goal and "--no-delete" in flags
+            }
+            told = json.loads(
+                run("pull", dest, "--keyspace", f"all-{kind}", "--dry-run", "--json", *flags, server=server).stdout
+            )
             made = json.loads(run("pull", dest, "--keyspace", f"all-{kind}", "--json", *flags, server=server).stdout)
             there = read(dest, kind)
-            require_data(there == goal, f"{where}: unexpected {set(there) ^ set(goal)}, of one content "
-                    f"{[p for p in goal if there.get(p) != goal[p]]}")
+            require_data(
+                there == goal,
+                f"{where}: unexpected {set(there) ^ set(goal)}, of one content "
+                f"{[p for p in goal if there.get(p) != goal[p]]}",
+            )
             written = {path for path in goal if OLD.get(path) != goal[path]}
             gone = set(OLD) - set(goal)
             listed = {(each["key"], each["how"]) for each in told["keys"]}
-            require(listed == {(p, "write") for p in written} | {(p, "delete") for p in gone}, f"{where}: said {listed}")
+            require(
+                listed == {(p, "write") for p in written} | {(p, "delete") for p in gone}, f"{where}: said {listed}"
+            )
             for result in (told, made):
-                require((result["entries_changed"], result["entries_deleted"]) == (len(written | gone), len(gone)),
-                        f"{where}: {result}")
+                require(
+                    (result["entries_changed"], result["entries_deleted"]) == (len(written | gone), len(gone)),
+                    f"{where}: {result}",
+                )
             require(told["entries_total"] == made["entries_total"], f"{where}: {told} {made}")
             require(made["skipped"] == [] and made["entries_skipped"] == 0, f"{where}: {made}")
             again = json.loads(run("pull", dest, "--keyspace", f"all-{kind}", "--json", *flags, server=server).stdout)
@@ -120,6 +132,7 @@ def record(pieces):
 
 def raw(server, name, puts):
     """Puts keys into a directory keyspace as any client may, without comparison."""
+
     def put(key, value):
         return b"\x01" + varint(len(key)) + key + b"\x00" + varint(len(value)) + value
 
@@ -127,10 +140,15 @@ def raw(server, name, puts):
     stub = importlib.import_module("streamdiff.v1.streamdiff_pb2_grpc").StreamDiffStub
     plain = b"".join(put(key, value) for key, value in puts)
     with grpc.insecure_channel(server.address) as channel:
+
         def requests():
-            yield sync.StreamDiffRequest(hello=sync.Hello(
-                role=sync.SENDER, version=1, keyspace=name, kind=common.DIRECTORY, session=secrets.token_bytes(16)))
+            yield sync.StreamDiffRequest(
+                hello=sync.Hello(
+                    role=sync.SENDER, version=1, keyspace=name, kind=common.DIRECTORY, session=secrets.token_bytes(16)
+                )
+            )
             yield chunk(sync, 1, plain, 1, True)
+
         sealed = [m for m in stub(channel).Sync(requests(), timeout=60) if m.WhichOneof("control") == "seal_result"]
     require(sealed, "the operations were not sealed")
 
@@ -180,7 +198,7 @@ def same_names(server, work):
             subprocess.run(["losetup", "-d", device], check=True)
             why = mounted.stderr.strip()
     if why:
-        require(os.geteuid() != 0 or os.environ.get("STREAMDIFF_TEST_CI") != "true", f"as root exFAT must be there: {why}")
+        require(os.geteuid() != 0 or os.environ.get("CI") != "true", f"as root exFAT must be there: {why}")
         return f"exFAT skipped: {why}"
     try:
         (folder / "README").write_text("")
@@ -203,7 +221,9 @@ def same_names(server, work):
         new = write({"readme": "lower", "docs/a": "2", "plain": "4"}, work / "renamed", "directory")
         run("push", new, "--keyspace", "names", "--delete-anyway", server=server)
         run("pull", folder, "--keyspace", "names", "--delete-anyway", server=server)
-        require(read(folder) == {"readme": "lower", "docs/a": "2", "plain": "4"}, f"after a change of case: {read(folder)}")
+        require(
+            read(folder) == {"readme": "lower", "docs/a": "2", "plain": "4"}, f"after a change of case: {read(folder)}"
+        )
         require(sorted(os.listdir(folder)) == ["docs", "plain", "readme"], f"left: {os.listdir(folder)}")
     finally:
         subprocess.run(["umount", folder], check=True)
@@ -221,7 +241,9 @@ def rights(server, work):
     run("verify", source, "--keyspace", "rights", server=server)
     dest = work / "rights-dest"
     run("pull", dest, "--keyspace", "rights", server=server)
-    require((dest / "tool").stat().st_mode & 0o7777 == 0o755 and (dest / "d").stat().st_mode & 0o7777 == 0o2755, "modes")
+    require(
+        (dest / "tool").stat().st_mode & 0o7777 == 0o755 and (dest / "d").stat().st_mode & 0o7777 == 0o2755, "modes"
+    )
     # As a push of an older client recorded it.
     raw(server, "rights", [(b"tool\0", record([b"x"]).replace(struct.pack("<H", 0o644), struct.pack("<H", 0o6755), 1))])
     for folder, changed in ((work / "rights-new", 3), (work / "rights-new", 0), (dest, 0)):
@@ -264,7 +286,7 @@ def mounted_below(server, work):
     folders = [dest / "below", dest / "idle"]
     done = subprocess.run(["mount", "-t", "tmpfs", "none", folders[0]], capture_output=True, text=True)
     if done.returncode:
-        require(os.geteuid() != 0 or os.environ.get("STREAMDIFF_TEST_CI") != "true", f"as root a tmpfs must be possible: {done.stderr}")
+        require(os.geteuid() != 0 or os.environ.get("CI") != "true", f"as root a tmpfs must be possible: {done.stderr}")
         return f"mounts skipped: {done.stderr.strip()}"
     try:
         subprocess.run(["mount", "-t", "tmpfs", "none", folders[1]], check=True)
@@ -274,13 +296,25 @@ def mounted_below(server, work):
             (source / folder).chmod((dest / folder).stat().st_mode & 0o7777)
         run("push", source, "--keyspace", "mounts", server=server)
         subprocess.run(
-            [str(BINARY), "pull", str(dest), "--keyspace", "mounts", "--server", server.address], check=True,
-            capture_output=True, env={**os.environ, "LD_PRELOAD": str(library), "SYNCFS_LOG": str(log)})
+            [str(BINARY), "pull", str(dest), "--keyspace", "mounts", "--server", server.address],
+            check=True,
+            capture_output=True,
+            env={**os.environ, "LD_PRELOAD": str(library), "SYNCFS_LOG": str(log)},
+        )
         synced = {int(line.split()[1]) for line in log.read_text().splitlines()}
         require(synced == {dest.stat().st_dev, folders[0].stat().st_dev}, f"synced {synced}")
         # A mount point cannot go: what it held does, and all the rest is done.
-        run("push", write({"a": "1"}, work / "mounts-few", "directory"), "--keyspace", "mounts", "--delete-anyway", server=server)
-        result = json.loads(run("pull", dest, "--keyspace", "mounts", "--delete-anyway", "--json", server=server, codes=(2,)).stdout)
+        run(
+            "push",
+            write({"a": "1"}, work / "mounts-few", "directory"),
+            "--keyspace",
+            "mounts",
+            "--delete-anyway",
+            server=server,
+        )
+        result = json.loads(
+            run("pull", dest, "--keyspace", "mounts", "--delete-anyway", "--json", server=server, codes=(2,)).stdout
+        )
         require({each["path"] for each in result["skipped"]} == {"below/", "idle/"}, f"skipped {result['skipped']}")
         require(read(dest) == {"a": "1"}, f"there: {read(dest)}")
     finally:
@@ -299,14 +333,18 @@ def hostile_patterns(server, work):
             (sync.RECEIVER, [b"["]), (sync.RECEIVER, [b"\xff"]), (sync.RECEIVER, [b"a"] * 1001),
             (sync.RECEIVER, [b"a" * 1000] * 66), (sync.RECEIVER, [b"a" * 1025]), (sync.SENDER, [b"a"]),
         ):  # fmt: skip
-            hello = sync.Hello(role=role, version=1, keyspace="all-plain", root=root, exclude=patterns,
-                               session=secrets.token_bytes(16))
+            hello = sync.Hello(
+                role=role, version=1, keyspace="all-plain", root=root, exclude=patterns, session=secrets.token_bytes(16)
+            )
             try:
                 list(stub(channel).Sync(iter([sync.StreamDiffRequest(hello=hello)]), timeout=60))
                 code, details = "OK", ""
             except grpc.RpcError as error:
                 code, details = error.code().name, error.details()
-            require(code == "INVALID_ARGUMENT" and "exclude" in details, f"{len(patterns)} of {patterns[0][:9]}: {code} {details}")
+            require(
+                code == "INVALID_ARGUMENT" and "exclude" in details,
+                f"{len(patterns)} of {patterns[0][:9]}: {code} {details}",
+            )
 
 
 def law():

@@ -65,6 +65,7 @@ def drop_rights():
     """Root reads everything: without these two capabilities it does not."""
     if os.geteuid() == 0:
         import ctypes
+
         for capability in (1, 2):  # CAP_DAC_OVERRIDE, CAP_DAC_READ_SEARCH
             if ctypes.CDLL(None, use_errno=True).prctl(24, capability, 0, 0, 0) != 0:  # PR_CAPBSET_DROP
                 os._exit(99)
@@ -79,7 +80,11 @@ def push(source, name, server, *flags, **keywords):
     address = getattr(server, "address", server)
     return subprocess.run(
         [str(BINARY), "push", str(source), "--keyspace", name, "--server", address, *flags],
-        capture_output=True, text=True, timeout=120, **keywords)
+        capture_output=True,
+        text=True,
+        timeout=120,
+        **keywords,
+    )
 
 
 def directories(server, work):
@@ -100,7 +105,13 @@ def directories(server, work):
     rows = [
         ("unreadable file", lambda s: (s / "d/f3").chmod(0), None, {"preexec_fn": drop_rights}, "d/f3"),
         ("unreadable directory", lambda s: (s / "d").chmod(0), None, {"preexec_fn": drop_rights}, "d"),
-        ("EIO in the middle", None, None, {"env": {**os.environ, "LD_PRELOAD": str(library), "FAULT_FILE": "d/large"}}, "d/large"),
+        (
+            "EIO in the middle",
+            None,
+            None,
+            {"env": {**os.environ, "LD_PRELOAD": str(library), "FAULT_FILE": "d/large"}},
+            "d/large",
+        ),
         ("changed after the scan", None, lambda s: change(s / "d/changed"), {}, None),
         ("cut after the scan", None, lambda s: os.truncate(s / "d/changed", 10), {}, None),
         ("gone after the scan", None, lambda s: (s / "d/changed").unlink(), {}, "d/changed"),
@@ -140,7 +151,10 @@ def directories(server, work):
                 run("verify", source, "--keyspace", name, server=server)
                 continue
             require(done.returncode == 1 and named in done.stderr, f"{where}: {done}")
-            require(run("get", "was", "--keyspace", name, server=server).stdout == "a file now", f"{where}: a directory stayed")
+            require(
+                run("get", "was", "--keyspace", name, server=server).stdout == "a file now",
+                f"{where}: a directory stayed",
+            )
             del old["was/inside"]
             run("pull", work / f"{name}-held", "--keyspace", name, server=server)
             held = read_tree(work / f"{name}-held")
@@ -173,7 +187,11 @@ def lines(server, work):
     source = work / "source.ndjson"
     source.write_text(good)
     run("push", source, "--keyspace", "lines", server=server)
-    for what, text in (("cut within a line", good[: len(good) - 9]), ("cut within a key", good[:-25]), ("half a line", '{"key":"a"')):
+    for what, text in (
+        ("cut within a line", good[: len(good) - 9]),
+        ("cut within a key", good[:-25]),
+        ("half a line", '{"key":"a"'),
+    ):
         source.write_text(text)
         done = push(source, "lines", server, "--delete-anyway")
         require(done.returncode == 1 and "source.ndjson" in done.stderr and "line" in done.stderr, f"{what}: {done}")
@@ -184,7 +202,10 @@ def lines(server, work):
         require(push("-", "stream", server, input=form).returncode == 0, "a push of standard input")
         told = run("pull", "-", "--keyspace", "stream", server=server)
         entries = [json.loads(line) for line in told.stdout.splitlines()]
-        require(sorted(each["key"] for each in entries) == sorted(f"k{n}" for n in range(50)), f"a pull to standard output: {told}")
+        require(
+            sorted(each["key"] for each in entries) == sorted(f"k{n}" for n in range(50)),
+            f"a pull to standard output: {told}",
+        )
         require("pulled stream" in told.stderr, f"a pull to standard output: {told.stderr}")
 
 
@@ -215,7 +236,9 @@ def destinations(server, work):
     (work / "real/file").write_text('{"key":"old","value":"o"}\n')
     (work / "link").symlink_to("real/file")
     run("pull", work / "link", "--keyspace", "dest", "--delete-anyway", server=server)
-    require((work / "link").is_symlink() and (work / "real/file").read_text() == source.read_text(), "the link was replaced")
+    require(
+        (work / "link").is_symlink() and (work / "real/file").read_text() == source.read_text(), "the link was replaced"
+    )
     (work / "nowhere").symlink_to("not/there")
     done = run("pull", work / "nowhere", "--keyspace", "dest", server=server, codes=(1,))
     require("link" in done.stderr and (work / "nowhere").is_symlink(), f"a link that leads nowhere: {done}")
@@ -248,7 +271,11 @@ def unreadable(server, work):
     for skipped in (["extra"], ["extra"]):
         done = subprocess.run(
             [str(BINARY), "pull", dest, "--keyspace", "unreadable", "--server", server.address, "--json"],
-            capture_output=True, text=True, timeout=60, preexec_fn=drop_rights)
+            capture_output=True,
+            text=True,
+            timeout=60,
+            preexec_fn=drop_rights,
+        )
         require(done.returncode == 2, f"a pull over unreadable files: {done}")
         told = sorted(each["path"] for each in json.loads(done.stdout)["skipped"])
         require(told == skipped, f"skipped: {done.stdout}")
@@ -269,7 +296,10 @@ def signals(server, work):
         with Proxy(server.address, Hold(800 << 10, replies=True)) as proxy:
             pull = subprocess.Popen(
                 [str(BINARY), "pull", str(dest), "--keyspace", "big", "--server", proxy.address, "--chunk-max=64KiB"],
-                stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.PIPE,
+                text=True,
+            )
             wait_until(lambda: dest.exists() and os.listdir(dest), 60, "an unfinished file")
             pull.send_signal(number)
             _, said = pull.communicate(timeout=60)
@@ -285,7 +315,9 @@ def read_only(server, work):
         (folder / name).write_text(content)
     done = subprocess.run(["mount", "--bind", folder, folder], capture_output=True, text=True)
     if done.returncode:
-        require(os.geteuid() != 0 or os.environ.get("STREAMDIFF_TEST_CI") != "true", f"as root a bind mount must be possible: {done.stderr}")
+        require(
+            os.geteuid() != 0 or os.environ.get("CI") != "true", f"as root a bind mount must be possible: {done.stderr}"
+        )
         return f"read-only mounts skipped: {done.stderr.strip()}"
     try:
         subprocess.run(["mount", "-o", "remount,ro,bind", folder], check=True)

@@ -90,7 +90,9 @@ def floor(work, disk):
         run("verify", source, server=server, codes=(3,))
         ballast.unlink()
         wait_until(lambda: status(server)["read_only"] is None, 20, "writes with space back")
-        wait_until(lambda: run("push", source, server=server, codes=(0, 5)).returncode == 0, 60, "a push with space back")
+        wait_until(
+            lambda: run("push", source, server=server, codes=(0, 5)).returncode == 0, 60, "a push with space back"
+        )
         run("verify", source, server=server)
         require(server.pid == pid and server.process.poll() is None, "it is not the same process")
         lines = server.messages().splitlines()
@@ -155,7 +157,11 @@ def copies(work, disk):
             values(source, 1000, 64 << 10)
             run("push", source, server=group)
         member.start()
-        wait_until(lambda: "no copy of the group's state yet: read-only: only" in member.log_text(), 60, "a copy that finds no room")
+        wait_until(
+            lambda: "no copy of the group's state yet: read-only: only" in member.log_text(),
+            60,
+            "a copy that finds no room",
+        )
         require(member.process.poll() is None, f"it has ended: {member.messages()}")
         run("put", "others", "go on", server=group)
         require(mount("-o", "remount,size=1g", disk)[0], "remount")
@@ -166,12 +172,18 @@ def copies(work, disk):
 def serve(directory):
     return subprocess.run(
         [str(BINARY), "serve", "--data-dir", str(directory), "--listen", "127.0.0.1:0"],
-        capture_output=True, text=True, timeout=60)
+        capture_output=True,
+        text=True,
+        timeout=60,
+    )
 
 
 def refused(done, code, *words):
     said = done.stdout + done.stderr
-    require(done.returncode == code and all(word in said for word in words), f"exit {done.returncode}, wanted {code} and {words}: {said}")
+    require(
+        done.returncode == code and all(word in said for word in words),
+        f"exit {done.returncode}, wanted {code} and {words}: {said}",
+    )
 
 
 def directories(work, can_mount):
@@ -188,7 +200,10 @@ def directories(work, can_mount):
     (own / "letter.txt").write_text("dear")
     for done in (serve(own), run("check", "--data-dir", own, codes=None)):
         refused(done, 5, str(own), "not a data directory: it holds letter.txt")
-        require([path.name for path in own.iterdir()] == ["letter.txt"], "something was left in a directory that is not ours")
+        require(
+            [path.name for path in own.iterdir()] == ["letter.txt"],
+            "something was left in a directory that is not ours",
+        )
     for value in ("-1", "much"):
         done = run("serve", "--data-dir", data, "--disk-floor", value, codes=None)
         refused(done, 64, f"'{value}' is invalid", "--disk-floor")
@@ -221,7 +236,7 @@ def law():
         disk = work / "disk"
         disk.mkdir()
         can_mount, why = mount("-t", "tmpfs", "-o", "size=64m", "streamdiff-test", disk)
-        require(can_mount or os.geteuid() != 0 or os.environ.get("STREAMDIFF_TEST_CI") != "true", f"as root a tmpfs must mount: {why}")
+        require(can_mount or os.geteuid() != 0 or os.environ.get("CI") != "true", f"as root a tmpfs must mount: {why}")
         kept = 0
         try:
             if can_mount:

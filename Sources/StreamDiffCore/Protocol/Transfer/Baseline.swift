@@ -12,6 +12,10 @@ package struct Baseline: Hashable, Sendable {
   private let newest: VersionLog.Version?
   /// If the limit on tags keeps the channel from moving to a new version, the roots of the retained ones to which it can; otherwise `nil`.
   package var admittedRoots: Set<Digest>?
+  /// What the channels name that this release does not move.
+  package var rootsOfOtherChannels: Set<Digest> = []
+  /// The roots of `version`, of all later ones, and of those with a tag.
+  package var currentRoots: Set<Digest> = []
 
   package init(
     version: VersionLog.Version?, isNewest: Bool, substitutes: [VersionLog.Version],
@@ -35,6 +39,8 @@ package struct Baseline: Hashable, Sendable {
     var baseline = Baseline(
       version: version, isNewest: false, substitutes: substitutes, stable: stable, newest: newest)
     baseline.admittedRoots = admittedRoots
+    baseline.rootsOfOtherChannels = rootsOfOtherChannels
+    baseline.currentRoots = currentRoots
     return baseline
   }
 }

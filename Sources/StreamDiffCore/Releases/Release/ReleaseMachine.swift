@@ -184,6 +184,11 @@ package struct ReleaseMachine: Sendable {
     var baseline = Baseline(
       version: position.current, isNewest: position.isAtNewest, substitutes: substitutes,
       stable: position.stableForNewChannel, newest: position.versions.first)
+    let moved = [target.description, channel.description]
+    let others = position.versions.filter { $0.tagsWithoutMarks.contains { !moved.contains($0) } }
+    baseline.rootsOfOtherChannels = Set(others.map(\.root))
+    let recent = position.versions.filter { $0.number >= position.version ?? 0 || !$0.tags.isEmpty }
+    baseline.currentRoots = Set(recent.map(\.root))
     if exceededLimit(movingTo: TagTable.nextVersion) != nil {
       let retained = substitutes + position.versions.prefix(1)
       baseline.admittedRoots = Set(retained.filter { exceededLimit(movingTo: $0.number) == nil }.map(\.root))

@@ -223,6 +223,13 @@ struct PushBases: Sendable {
     }
     let isOutdated = !options.keepsBase && result.summary.entriesChanged > 0
     let sentBytes = result.summary.bytesSent
+    if let baseline, options.baseKeeping == .automatic, options.base == nil,
+      sentBytes >= Fallback.notableBytes,
+      result.summary.mode != .full,
+      let problem = await FileThreads.run({ store.problem(for: channel, replacing: baseline) })
+    {
+      observer.warn(problem)
+    }
     await FileThreads.run {
       store.save(lastSource: choice.path.flatMap { SourceRecord(of: source, at: $0) })
       if isOutdated { store.copy(.asked, for: channel).remove() }

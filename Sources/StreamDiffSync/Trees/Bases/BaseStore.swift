@@ -18,7 +18,6 @@ struct BaseStore: Sendable {
   /// The new bytes that a comparison has found in the file at a path; 0 for a file without an older version.
   typealias Comparison = @Sendable ([UInt8]) -> UInt64
 
-  private static let maximumMarks: Int = 256
   private static let maximumRecords: Int = 256
   private static let maximumRecordBytes: Int = 2 << 20
   /// The bytes of `keyspace` with which the name of a channel's own copy from `--keep-base` begins.
@@ -90,10 +89,33 @@ struct BaseStore: Sendable {
   func nextCopy(_ policy: Policy, for channel: VersionTag?, replacing baseline: Baseline?, sentBytes: UInt64)
     -> KeptBase
   {
-    let needsOwn = baseline.map {
-      CopyPolicy.needsOwnCopy($0, shared: copy(policy).summary, sentBytes: sentBytes)
+    guard let baseline else { return copy(policy, for: channel) }
+    let shared = copy(policy)
+    let needsOwn = CopyPolicy.needsOwnCopy(baseline, shared: shared.summary, sentBytes: sentBytes)
+    let usual = copy(policy, for: channel, needsOwn: needsOwn)
+    let own = copy(policy, for: channel, needsOwn: true)
+    return [usual, own, shared].first { !CopyPolicy.spares($0.summary, baseline, sentBytes: sentBytes) }
+      ?? own
+  }
+
+  /// Why the automatic copies cannot serve a release as they should; `nil` if nothing is known against them.
+  func problem(for channel: VersionTag?, replacing baseline: Baseline) -> String? {
+    for path in [cache, "\(cache)/\(Policy.automatic.rawValue)"] {
+      var status = stat()
+      guard stat(PathText.cString(path), &status) == 0, status.st_uid != geteuid(),
+        path != cache || status.st_mode & 0o002 == 0
+      else { continue }
+      return
+        "the cache \(PathText.display(path)) belongs to \(UserName.of(status.st_uid)), so it gave no patch: restore it as "
+        + "the user that publishes, or set STREAMDIFF_CACHE_DIR"
     }
-    return copy(policy, for: channel, needsOwn: needsOwn ?? false)
+    guard let version = baseline.version,
+      [Policy.automatic, .asked].allSatisfy({ copy($0, holding: version.root) == nil }),
+      let summary = copy(.automatic, for: channel).summary, CopyPolicy.isStale(summary, baseline)
+    else { return nil }
+    return
+      "the cache is older than \(version.name), so the release sent more than a patch would: in CI, save the cache after "
+      + "every job, under a new key"
   }
 
   /// The copies of this keyspace for all channels and addresses, and the automatic ones whose keyspace is unknown.
@@ -190,19 +212,15 @@ struct BaseStore: Sendable {
       let isLight = CopyPolicy.isLightEdit(ofFileOf: size, changed: comparison(entry.path))
       return isLight ? total + size : total
     }
-    guard !CopyPolicy.isWorthBeginning(bytes: content.fileBytes, lightlyEdited: lightlyEdited),
-      !PathText.exists(kept.path)
-    else { return false }
-    // This leaves the mark of a CI job.
-    _ = isCacheLasting(for: kept)
-    return true
+    return !CopyPolicy.isWorthBeginning(bytes: content.fileBytes, lightlyEdited: lightlyEdited)
+      && !PathText.exists(kept.path)
   }
 
   /// Evicts other copies until this one fits. If it cannot fit or does not pay, it is removed instead.
   /// - Returns: the disk space that it may take.
   private func reserveSpace(for content: DirectoryContent, in kept: KeptBase) -> UInt64? {
     var volume = statvfs()
-    guard isCacheLasting(for: kept), PrivateDirectory.create(cache),
+    guard PrivateDirectory.create(cache),
       statvfs(PathText.cString(cache), &volume) == 0
     else {
       return nil
@@ -220,16 +238,6 @@ struct BaseStore: Sendable {
     for other in others.dropFirst(survivors) { other.remove() }
     if !stays { kept.remove() }
     return stays ? needed : nil
-  }
-
-  /// The cache of a CI job has to show that it outlives the job: the first publication only leaves a mark there.
-  private func isCacheLasting(for kept: KeptBase) -> Bool {
-    guard CopyPolicy.isDisposable(ci: getenv("CI").map { String(cString: $0) }) else { return true }
-    let marks = PrivateDirectory(cache, suffix: ".published")
-    if PathText.exists(kept.path) || marks.read(keyspace, limit: 0) != nil { return true }
-    try? marks.write([], as: keyspace, isDurable: false)
-    marks.prune(keepingFiles: Self.maximumMarks, bytes: .max)
-    return false
   }
 }
 

@@ -83,9 +83,4 @@ import Testing
       #expect(count == sizes.count || !fits(count + 1))
     }
   }
-
-  @Test("CI counts unless it is empty, 0 or false") func continuousIntegration() {
-    for value in ["true", "1", "woodpecker"] { #expect(CopyPolicy.isDisposable(ci: value)) }
-    for value in [nil, "", "0", "False"] { #expect(!CopyPolicy.isDisposable(ci: value)) }
-  }
 }

@@ -26,11 +26,6 @@ package enum CopyPolicy {
   /// Creating a file takes about as long as writing this many bytes, and at least as much disk space.
   private static let leastAverageBytes: UInt64 = 4096
 
-  /// Whether the variable `CI` suggests a cache that will be thrown away with its job.
-  package static func isDisposable(ci: String?) -> Bool {
-    !["", "0", "false"].contains(ci?.lowercased() ?? "")
-  }
-
   /// A large tree of tiny files gains little from patches.
   package static func isWorthKeeping(entries: Int, bytes: UInt64) -> Bool {
     bytes > 0 && bytes >= costlyEntries(entries) * leastAverageBytes
@@ -73,6 +68,17 @@ package enum CopyPolicy {
   package static func needsOwnCopy(_ baseline: Baseline, shared: CopySummary?, sentBytes: UInt64) -> Bool {
     guard let version = baseline.version, let shared, !baseline.isNewest else { return false }
     return shared.root != version.root && sentBytes >= Fallback.notableBytes
+  }
+
+  /// Whether a release must leave a copy as it is, because another channel names its content and differs much from this one.
+  package static func spares(_ copy: CopySummary?, _ baseline: Baseline, sentBytes: UInt64) -> Bool {
+    guard let copy, sentBytes >= Fallback.notableBytes else { return false }
+    return baseline.rootsOfOtherChannels.contains(copy.root)
+  }
+
+  /// Whether a copy has missed releases, as when a CI system restores the same cache for every job.
+  package static func isStale(_ copy: CopySummary, _ baseline: Baseline) -> Bool {
+    baseline.version != nil && !baseline.currentRoots.contains(copy.root)
   }
 
   /// The disk space for all copies together: at most a tenth of what stays free beside them.
