@@ -10,13 +10,9 @@ struct VerdictOutput {
   private var verdict: FleetVerdict { overview.verdict }
 
   var lines: [String] {
-    let status = overview.status
     guard !verdict.isHealthy else {
-      let machines =
-        status.counts.total == 0
-        ? "no machine has reported" : "\(machineCount(status.counts.total)) (\(status.counts.text))"
       return ["\(selection.name) is healthy: \(machines)"] + verdict.mirrorLines
-        + status.warnings.map { "warning: \(printableLine($0))" }
+        + (overview.status.warnings + missingChannels).map { "warning: \(printableLine($0))" }
     }
     var lines = ["\(selection.name) needs attention"] + verdict.lines(\.text)
     lines += connection.lines(for: overview.remedies, in: selection.keyspace)
@@ -25,6 +21,23 @@ struct VerdictOutput {
         "To list the machines: \(connection.hint(verb: ["rollout", "status", "--in", selection.name]))")
     }
     return lines
+  }
+
+  /// A machine that has stopped cleanly is not called silent here, because that is also the name of a problem.
+  private var machines: String {
+    let status = overview.status
+    guard status.counts.total > 0 else { return "no machine has reported" }
+    var counts = status.counts
+    counts[.silent] -= status.ended
+    let parts = [counts.text, status.ended > 0 ? "\(status.ended) stopped" : ""].filter { !$0.isEmpty }
+    return "\(machineCount(status.counts.total)) (\(parts.joined(separator: ", ")))"
+  }
+
+  /// A machine may be set up before the first release, or have a misspelled channel.
+  private var missingChannels: [String] {
+    let waiting = overview.status.groups.filter { $0.position.target == 0 && $0.counts[.behind] > 0 }
+    return Set(waiting.map(\.position.channel)).subtracting([""]).sorted().prefix(FleetVerdict.listedProblems)
+      .map { "machines follow the channel \($0), which has no version: publish to it, or correct their NAME" }
   }
 
   var json: JSON {

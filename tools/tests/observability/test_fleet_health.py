@@ -174,6 +174,27 @@ def test_health_names_a_remedy_that_works_and_the_other_codes_stay(tmp_path, mon
         assert "site:stable was rolled back from v2 to v1 by " in server.log_text()
 
 
+@pytest.mark.parametrize("flags", [[], ["--batch=1", "--bake=1s"], ["--via=canary", "--batch=1"]])
+def test_a_release_of_the_good_content_ends_the_alarm_of_a_dropped_candidate(tmp_path, monkeypatch, flags):
+    with Server(tmp_path / "data") as server, BatchFleet(tmp_path) as fleet:
+        monkeypatch.setenv("STREAMDIFF_SERVER", server.address)
+        fleet.publish("one")
+        fleet.publish("one", to="site:canary")
+        fleet.add("scout", channel="canary")
+        machines = fleet.add("web-1", "web-2")
+        fleet.publish("bad", "--batch=1", code=1)
+        assert "the rollout of v2 has halted" in command("health", "site", code=1).stdout
+        starts = fleet.starts()
+        fleet.publish("one", *flags)
+        assert command("health", "site").stdout.startswith("site is healthy: 3 machines (3 current)")
+        assert fleet.starts() == starts, "equal content restarts no service"
+
+        machines["web-1"].process.terminate()
+        fleet.machine("typo", channel="stabel")
+        wanted = ("1 stopped)", "warning: machines follow the channel stabel, which has no version")
+        wait_until(lambda: all(each in command("health", "site").stdout for each in wanted), 60, "both notices")
+
+
 def test_a_thousand_machines_make_a_few_events_and_their_names_stay_data(tmp_path, all_stubs):
     hook = tmp_path / "events"
     with (

@@ -214,6 +214,10 @@ extension ChannelPosition {
     rollout.flatMap { find(.number(VersionNumber($0.content.version))) }
   }
 
+  /// Whether the group has dropped a candidate, and all machines have returned. The channel needs attention until it moves, so
+  /// a release of its own content, as after a revert, gets a new version.
+  var hasFailedCandidate: Bool { rollout.map { $0.needsPerson && !$0.holdsMachines } ?? false }
+
   /// The drop of a candidate with this content, which counts as a rollback until the channel moves.
   func drop(of root: Digest) -> VersionLog.Move? {
     guard let rollout, rollout.isDropped, rollout.content.root == root, let version else { return nil }

@@ -24,7 +24,8 @@ extension ReleaseMachine {
         return .finish(.refused(.older(version.number, than: current.number)))
       }
       // A repeated job only waits.
-      if version.root == current.root, !current.isUnusable {
+      let endsAlarm = position.hasFailedCandidate && version.number > current.number
+      if version.root == current.root, !current.isUnusable, !endsAlarm {
         if let ending = endRollout(on: target) { return ending }
         stay(awaiting: current, on: target, .unchanged)
         return wait()
@@ -67,7 +68,8 @@ extension ReleaseMachine {
 
   private func standsIn(_ current: Version, for candidate: Version) -> Bool {
     guard current.root == candidate.root else { return false }
-    let needsNewerNumber = !current.standsForItsRoot || renewal == .needsVersion
+    let needsNewerNumber =
+      !current.standsForItsRoot || renewal == .needsVersion || position(of: channel).hasFailedCandidate
     return current.number >= candidate.number || !needsNewerNumber
   }
 

@@ -204,11 +204,10 @@ package struct ReleaseMachine: Sendable {
 
   /// The channels' versions that make a push unnecessary, because no channel would have to move down to reach them.
   private var substitutes: [Version] {
-    guard renewal != .needsVersion else { return [] }
-    let named = [target, goal.canaries].compactMap { $0.flatMap { position(of: $0).current } }
-    let rolling = [target, goal.canaries].compactMap(\.self).map(position).filter {
-      $0.rollout?.isRunning == true
-    }
+    let positions = [target, goal.canaries].compactMap(\.self).map(position)
+    guard renewal != .needsVersion, !positions.contains(where: \.hasFailedCandidate) else { return [] }
+    let named = positions.compactMap(\.current)
+    let rolling = positions.filter { $0.rollout?.isRunning == true }
     return (named + rolling.compactMap(\.candidate)).filter { version in
       named.allSatisfy { $0.number <= version.number || $0.root == version.root }
     }

@@ -27,8 +27,7 @@ extension ChannelPosition {
 
   /// What ends the verdict on a failed candidate, after all machines have left it. Its own job need not say so.
   func fixAfterDrop(by status: RolloutStatus) -> WayOut? {
-    guard let rollout, rollout.needsPerson, !rollout.holdsMachines else { return nil }
-    return fix(pace(by: status, after: nil))
+    hasFailedCandidate ? fix(pace(by: status, after: nil)) : nil
   }
 
   /// The size of the batches in which the channel's machines should switch; `nil` for all at once.

@@ -174,7 +174,11 @@ package struct RolloutStatus: Hashable, Sendable {
       }
       for index in batches.indices { batches[index].count(held) }
       if isExpiring { expiringCertificates += 1 }
-      if !held.report.warnings.isEmpty { warned.append(held.report) }
+      if !held.report.warnings.isEmpty {
+        warned.append(held.report)
+        // Those were files of a version that the channel has left.
+        if !machine.runsChannel { warned[warned.count - 1].warnings.removeAll { $0.kind == .hiddenFiles } }
+      }
       var isListed: Bool =
         query.listsAll || ![.current, .unversioned].contains(machine.state) || held.isNameShared || isExpiring
       if held.failingCheck != nil { isListed = true }
