@@ -70,16 +70,23 @@ struct Certs: ParsableCommand {
   struct Init: ParsableCommand {
     static let configuration = CommandConfiguration(
       commandName: "init",
-      abstract: "Create a CA: DIR/ca.crt and DIR/ca.key.",
+      abstract: "Create a CA: DIR/ca.crt, DIR/ca.key and DIR/roles.conf.",
       discussion: help(
-        "Every node and client needs ca.crt. Only `streamdiff certs` needs ca.key.", "init certs"))
+        "Every node and client needs ca.crt. A node also needs roles.conf to admit tokens. Only `certs` and `invite` need ca.key.",
+        "init certs"))
 
     @OptionGroup var common: Common
     @Option(help: ArgumentHelp("Lifetime of the CA.", valueName: "3650d"))
     var validFor = TimeSpan(.seconds(3650 * 86_400))
 
     func validate() throws { try Certs.check(lifetime: validFor) }
-    func run() throws { try common.create { try $0.createAuthority(lifetime: validFor.duration) } }
+    func run() throws {
+      try common.create { directory in
+        let issued = try directory.createAuthority(lifetime: validFor.duration)
+        if let roles = try directory.createRolesFile(), !common.json { Output.note("created \(roles)\n") }
+        return issued
+      }
+    }
   }
 
   struct Node: ParsableCommand {

@@ -47,6 +47,9 @@ package struct CertificateDirectory {
       && text.allSatisfy { $0.isASCII && ($0.isLetter || $0.isNumber || punctuation.contains($0)) }
   }
 
+  package static let rolesHeader: String =
+    "# ROLE [KEYSPACE, ...] = NAME, ...\n# `streamdiff invite` adds a line for each token and each revocation.\n"
+
   /// - Parameters:
   ///   - lifetime: `nil` for no end.
   ///   - keyHoldsCertificate: whether `ca.key` also gets the certificate, so that this one file can restore the CA.
@@ -59,6 +62,31 @@ package struct CertificateDirectory {
     let request = makeRequest(name, at: Certificate.currentTime, lifetime: lifetime)
     let certificate = try request.sign(key, issuer: nil)
     return try store(certificate, key: keyHoldsCertificate ? key.pem + certificate.pem : key.pem, as: "ca")
+  }
+
+  /// Writes a `roles.conf` without rules, unless there is one. A member admits the tokens of `invite` only if its own file has
+  /// this one's stamp, so the file must exist before the members get their copies.
+  /// - Returns: the path of a new file.
+  package func createRolesFile() throws(TLSError) -> String? {
+    let file = "\(path)/\(TLSFiles.rolesName)"
+    var status = stat()
+    guard lstat(file, &status) != 0 else { return nil }
+    let stamp = RolesStamp(setup: .random(in: RolesStamp.setups), serial: 0)
+    try CredentialFile.create(file, Array("\(stamp)\n\(Self.rolesHeader)".utf8), mode: 0o644)
+    return file
+  }
+
+  /// Where the CA's key is, or is to be created. This user's own link `ca.key` may lead to another volume, which a server that
+  /// reads the directory need not mount.
+  package var authorityKeyPath: String {
+    let link = "\(path)/ca.key"
+    var status = stat()
+    var bytes = [UInt8](repeating: 0, count: Int(PATH_MAX))
+    guard lstat(link, &status) == 0, status.st_uid == geteuid() else { return link }
+    let count = readlink(link, &bytes, bytes.count)
+    guard count > 0 else { return link }
+    let target = String(decoding: bytes[..<count], as: UTF8.self)
+    return target.hasPrefix("/") ? target : "\(path)/\(target)"
   }
 
   /// Writes a missing `ca.crt` from the certificate in `ca.key`.
@@ -180,7 +208,8 @@ package struct CertificateDirectory {
     -> Issued
   {
     let issued = Issued(
-      certificate: certificate, certificatePath: "\(path)/\(name).crt", keyPath: "\(path)/\(name).key")
+      certificate: certificate, certificatePath: "\(path)/\(name).crt",
+      keyPath: name == "ca" ? authorityKeyPath : "\(path)/\(name).key")
     try CredentialFile.createParents(of: issued.keyPath)
     try CredentialFile.create(issued.keyPath, key, mode: 0o600)
     do {

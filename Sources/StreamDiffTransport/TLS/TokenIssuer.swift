@@ -124,7 +124,8 @@ package struct TokenIssuer {
     try change(&ledger)
     ledger.signRevocations(by: signer.sign)
     // A line without a readable certificate stays local.
-    ledger.signGrants(newSetup: .random(in: 1 << 60 ... .max), dates: { try? dates(of: $0) }, by: signer.sign)
+    ledger.signGrants(
+      newSetup: .random(in: RolesStamp.setups), dates: { try? dates(of: $0) }, by: signer.sign)
     for certificate in keys + ownCertificate {
       guard let name = TokenName(key: certificate.name) else { continue }
       ledger.list(name, dates: .init(certificate), by: signer.sign)

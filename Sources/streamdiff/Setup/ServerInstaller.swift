@@ -22,8 +22,6 @@ struct ServerInstaller {
   static let systemDataDirectory = "/var/lib/streamdiff"
   /// The unit that `init` writes on a host without the package.
   static let ownUnitPath = "\(SystemTools.unitDirectory)/\(unit)"
-  private static let rolesHeader =
-    "# ROLE [KEYSPACE, ...] = NAME, ...\n# `streamdiff invite` adds a line for each token and each revocation.\n"
 
   let setup: ServerSetup
   /// Whether this is the server of the whole machine, which has a user of its own.
@@ -105,7 +103,7 @@ struct ServerInstaller {
         ServerSetup.nodeName, role: .node, hosts: Self.certifiedHosts(of: setup, adding: otherHosts),
         lifetime: Self.lifetime)
       if let user { try CredentialFile.Access(mode: 0o640, group: user.group).apply(to: setup.keyPath) }
-      try CredentialFile.create(setup.rolesPath, Array(Self.rolesHeader.utf8), mode: 0o644)
+      try CredentialFile.create(setup.rolesPath, Array(CertificateDirectory.rolesHeader.utf8), mode: 0o644)
       try CredentialFile.create(setup.path, Array(setup.text.utf8), mode: 0o644)
       try await installUnit(for: user)
       let purpose = TokenPurpose.operating

@@ -87,7 +87,7 @@ struct ServerSetup: Equatable {
   var keyPath: String { "\(directory)/\(Self.nodeName).key" }
   var certificatePath: String { "\(directory)/\(Self.nodeName).crt" }
   var caPath: String { "\(directory)/ca.crt" }
-  var caKeyPath: String { "\(directory)/ca.key" }
+  var caKeyPath: String { CertificateDirectory(directory).authorityKeyPath }
   var memberPath: String { "\(directory)/\(Self.memberName)" }
   var invitationsPath: String { "\(directory)/invitations" }
   var files: [String] { [caKeyPath, caPath, certificatePath, keyPath, rolesPath, memberPath, path] }

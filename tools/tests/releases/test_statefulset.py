@@ -49,10 +49,10 @@ class Cluster:
 
     def local(self, text, pod):
         text = re.sub(r":(740[01])\b", lambda port: f":{self.ports[port[1]]}", text)
-        return text.replace("0.0.0.0", self.address(pod)).replace("/tls/", "certs/").replace("/data/", f"volume-{pod}/")
+        return text.replace("0.0.0.0", self.address(pod)).replace("/data/", f"volume-{pod}/")
 
     def inside(self, pod):
-        variables = {name: self.local(value, pod) for name, value in MEMBER_VARIABLES.items()}
+        variables = {name: value.replace("/tls/", "streamdiff-tls/") for name, value in MEMBER_VARIABLES.items()}
         server = self.local(f"streamdiff-{pod}.streamdiff:7400", pod)
         return {**self.environment, **variables, "HOSTNAME": f"streamdiff-{pod}", "STREAMDIFF_SERVER": server}
 
@@ -104,7 +104,9 @@ class Cluster:
         return self.shell(self.local(line, pod), self.inside(pod))
 
     def administer(self, line):
-        variables = {name: self.local(value, 0) for name, value in ADMIN_VARIABLES.items()}
+        variables = {
+            name: self.local(value, 0).replace("/tls/", "streamdiff-admin/") for name, value in ADMIN_VARIABLES.items()
+        }
         return self.shell(self.local(line, 0), {**self.environment, **variables})
 
     def follow(self, heading):
@@ -113,8 +115,8 @@ class Cluster:
             match shlex.split(line):
                 case ["streamdiff", *_]:
                     self.shell(line, self.environment)
-                case ["kubectl", "create", "secret", *_, files]:
-                    self.shell(f"ls {files.removeprefix('--from-file=')}", self.environment)
+                case ["kubectl", "create", "secret", "generic", name, files]:
+                    self.shell(f"mkdir {name} && cp {files.removeprefix('--from-file=')} {name}", self.environment)
                 case ["kubectl", "apply", *_]:
                     self.start(0, 1, 2)
                     self.wait_for("/readyz", 0, 1, 2)
@@ -170,6 +172,16 @@ def test_one_command_line_survives_a_lost_volume_and_growth(cluster):
         advice = f"`streamdiff member remove {pod + 1}`"
         wait_until(lambda pod=pod, advice=advice: advice in cluster.log(pod), 60, "the founders to find the group")
         assert not cluster.probe(pod, "/readyz")
+
+
+def test_the_secret_lets_the_members_admit_and_revoke_tokens(cluster):
+    cluster.administer("streamdiff put k v")
+    invite = cluster.local("streamdiff invite --setup certs --server streamdiff-client:7400", 0)
+    cluster.shell(f"{invite} default --name web > token", cluster.environment)
+    assert cluster.shell("streamdiff get k --token-file token", cluster.environment) == "v"
+    cluster.shell(f"{invite} --revoke web", cluster.environment)
+    cluster.shell("! streamdiff get k --token-file token", cluster.environment)
+    assert "web" not in (cluster.work / "streamdiff-tls/roles.conf").read_text()
 
 
 def test_a_list_of_one_cannot_tell_whether_the_group_exists(tmp_path):

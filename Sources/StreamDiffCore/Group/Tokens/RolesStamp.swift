@@ -7,6 +7,9 @@ package struct RolesStamp: Hashable, Sendable, CustomStringConvertible {
   private static let prefix: String = "# streamdiff setup "
   private static let maximumPending: Int = 1000
 
+  /// A new setup takes a random id from these.
+  package static let setups: ClosedRange<UInt64> = 1 << 60 ... .max
+
   package let setup: UInt64
   package internal(set) var serial: UInt64
   /// The suffixes of tokens that were issued without a quorum, and so have no serial yet.
