@@ -1,15 +1,11 @@
 // swift-tools-version: 6.2
 import PackageDescription
 
-#if compiler(>=6.3)
-  let warningLevel = WarningLevel.error
-#else
-  // Swift 6.2 disagrees with 6.3 on which expressions need `unsafe`, and both warn of a needless one.
-  let warningLevel = WarningLevel.warning
-#endif
+/// tools/build sets the variable for the tested release of Swift. Any other build must survive a new deprecation.
+let warningLevel: WarningLevel = Context.environment["STREAMDIFF_WARNINGS"] == "errors" ? .error : .warning
 
-/// Every target of ours: existentials say `any`, C types cannot leak into an API, members need
-/// their module imported, and a warning is an error.
+/// Every target of ours: existentials say `any`, C types cannot leak into an API, and members need
+/// their module imported.
 let strict: [SwiftSetting] = [
   .enableUpcomingFeature("ExistentialAny"),
   .enableUpcomingFeature("InternalImportsByDefault"),
