@@ -74,13 +74,22 @@ def wrong_flags(work):
         for command in commands:
             said = run(*command, *flags, codes=(64,)).stderr
             require(words in said, f"{command[0]} {flags}: {said}")
-    for arguments in (("chunk-max",), ("window=2s",), ("--reset", "none"), ("--peer", "web1"), ("level=1", "--reset", "level"),
-                      ("chunk-min=64KiB", "chunk-max=4KiB"), ("growth=2", "growth=3")):
+    for arguments in (
+        ("chunk-max",),
+        ("window=2s",),
+        ("--reset", "none"),
+        ("--peer", "web1"),
+        ("level=1", "--reset", "level"),
+        ("chunk-min=64KiB", "chunk-max=4KiB"),
+        ("growth=2", "growth=3"),
+    ):
         run("tune", *arguments, codes=(64,))
     require(not (work / "none").exists(), "a server with wrong flags made its directory")
     for command in ("push", "pull", "serve"):
         helped = " ".join(run(command, "--help-hidden").stdout.split())
-        require("It takes -7 to 19, and not 0. (default: 12, or 17" in helped, f"{command} --help-hidden tells no range")
+        require(
+            "It takes -7 to 19, and not 0. (default: 12, or 17" in helped, f"{command} --help-hidden tells no range"
+        )
     return len(WRONG) + len(CONTRADICTIONS)
 
 
@@ -95,9 +104,14 @@ def sessions(server):
 def reaches(server, command, setting, shown):
     """`tune` while `command` runs: status shows what became of it. The command goes on without a cap to its end."""
     client = subprocess.Popen(
-        [BINARY, *command, "--server", server.address], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+        [BINARY, *command, "--server", server.address], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
+    )
     try:
-        wait_until(lambda: any("at rate-max" in one.get("reason", "") for one in sessions(server)), 60, f"a capped {command[0]}")
+        wait_until(
+            lambda: any("at rate-max" in one.get("reason", "") for one in sessions(server)),
+            60,
+            f"a capped {command[0]}",
+        )
         answer = run_json("tune", setting, server=server)
         require(answer["sessions"] == 1, f"{setting} reached {answer['sessions']} sessions of one")
 
@@ -128,7 +142,9 @@ def running(server, work, entries):
     source, trace, copy = work / "source.ndjson", work / "push.ndjson", work / "copy.ndjson"
     write_source(source, entries)
     tuned(server, "rate-max=40kB")
-    reaches(server, ("push", source, "--trace", trace, "--policy", "fixed"), "chunk=2KiB", lambda one: one["chunk"] == 2048)
+    reaches(
+        server, ("push", source, "--trace", trace, "--policy", "fixed"), "chunk=2KiB", lambda one: one["chunk"] == 2048
+    )
     tuned(server, "policy=fixed", "rate-max=40kB")
     reaches(server, ("pull", copy), "chunk=1KiB", lambda one: one["sending"] and one["chunk"] == 1024)
     require(copy.stat().st_size > source.stat().st_size * 0.9, "what was pulled is shorter")
@@ -147,7 +163,10 @@ def replays(work, trace):
     said = run("check", "--trace", bad, codes=(3,)).stderr
     require(f"flipped.ndjson:{index + 1}: in_flight" in said, said)
     bad.write_text("".join(lines[:index]) + lines[index][: len(lines[index]) // 2])
-    require(f":{index + 1}: the file ends within" in run("check", "--trace", bad, codes=(3,)).stderr, "half a line is taken for one")
+    require(
+        f":{index + 1}: the file ends within" in run("check", "--trace", bad, codes=(3,)).stderr,
+        "half a line is taken for one",
+    )
     return run_json("check", "--trace", trace)["decisions"]
 
 
@@ -167,7 +186,8 @@ def persistence(server, work):
     server.start()
     found = tuned(server)
     require(
-        (found["level-max"], found["chunk-max"], found["backoff"]) == ("6", "32KiB", "0.7"), f"after kill -9: {found}")
+        (found["level-max"], found["chunk-max"], found["backoff"]) == ("6", "32KiB", "0.7"), f"after kill -9: {found}"
+    )
     require(tuned(server, "--peer", "10.1.2.3")["rate-max"] == "6250kB/s", "a peer's own is lost")
     require(found["rate-max"] == "none", "a peer's own holds for all")
     require("# by hand\nlevel-max = 6   # enough\n" in file.read_text(), f"comments are lost: {file.read_text()}")
@@ -182,7 +202,11 @@ def persistence(server, work):
     require(f"tunables.conf:{line}:" in said and tuned(server)["growth"] == "1.5", said)
     server.stop()
     done = subprocess.run(
-        [BINARY, "serve", "--data-dir", server.data_dir, "--listen", "127.0.0.1:0"], capture_output=True, text=True, timeout=30)
+        [BINARY, "serve", "--data-dir", server.data_dir, "--listen", "127.0.0.1:0"],
+        capture_output=True,
+        text=True,
+        timeout=30,
+    )
     require(done.returncode == 1 and f"tunables.conf:{line}: level-max '77'" in done.stderr, f"{done}")
     file.write_text(good)
     server.start()
@@ -206,11 +230,16 @@ def peers(server):
     require(tuned(server, "--peer", "127.0.0.1")["chunk-max"] == "8KiB", "a reset hides what the file says of a peer")
     tuned(server, "--reset", "all", "--peer", "127.0.0.1", "--persist")
     require("127.0.0.1" not in (server.data_dir / "tunables.conf").read_text(), "an empty section stays")
-    require(run_json("tune", server=server)["peers"][0] == {"peer": "10.1.2.3", "settings": {"rate-max": "6250kB/s"}}, "peers")
+    require(
+        run_json("tune", server=server)["peers"][0] == {"peer": "10.1.2.3", "settings": {"rate-max": "6250kB/s"}},
+        "peers",
+    )
     answer = run_json("tune", "--reset", "all", "--persist", server=server)
     require(answer["peers"] == [], f"after a reset of everything: {answer['peers']}")
     file = server.data_dir / "tunables.conf"
-    require("=" not in file.read_text().replace("# by hand", ""), f"what was reset stands in the file: {file.read_text()}")
+    require(
+        "=" not in file.read_text().replace("# by hand", ""), f"what was reset stands in the file: {file.read_text()}"
+    )
     # What the file is about to say cannot be kept: nothing changes, and trying again would not help.
     file.unlink()
     file.mkdir()
@@ -224,7 +253,11 @@ def peers(server):
     run("tune", "growth=2", "--persist", server=server, codes=(5,))
     server.stop()
     done = subprocess.run(
-        [BINARY, "serve", "--data-dir", server.data_dir, "--listen", "127.0.0.1:0"], capture_output=True, text=True, timeout=30)
+        [BINARY, "serve", "--data-dir", server.data_dir, "--listen", "127.0.0.1:0"],
+        capture_output=True,
+        text=True,
+        timeout=30,
+    )
     require(done.returncode == 1 and f"{file}: is a FIFO" in done.stderr, f"a start with a FIFO: {done}")
     file.unlink()
     # A link stays one, and what it leads to keeps its mode.
@@ -248,10 +281,14 @@ def peers(server):
 def watching(server):
     """status --watch: a block a second; SIGINT ends it as a signal does, a server that goes with 4."""
     blocks = subprocess.Popen(
-        [BINARY, "status", "--sessions", "--watch", "--server", server.address], stdout=subprocess.PIPE, text=True)
+        [BINARY, "status", "--sessions", "--watch", "--server", server.address], stdout=subprocess.PIPE, text=True
+    )
     objects = subprocess.Popen(
         [BINARY, "status", "--sessions", "--watch", "--json", "--server", server.address],
-        stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+    )
     try:
         for _ in range(2):
             require(blocks.stdout.readline().startswith("PEER") and blocks.stdout.readline() == "\n", "no block")
@@ -306,7 +343,9 @@ def prepared(work):
     single connection has no effect, is reported once, and stays."""
     data = work / "prepared"
     data.mkdir()
-    (data / "tunables.conf").write_text("codec = none\nchunk = 4KiB\n[peer ::ffff:127.0.0.1]\npolicy = fixed\nrate-max = 20kB\nchunk-max = 64KiB\n[peer 127.0.0.1:9]\ncodec = zstd\n")
+    (data / "tunables.conf").write_text(
+        "codec = none\nchunk = 4KiB\n[peer ::ffff:127.0.0.1]\npolicy = fixed\nrate-max = 20kB\nchunk-max = 64KiB\n[peer 127.0.0.1:9]\ncodec = zstd\n"
+    )
     with Server(data) as server:
         require(tuned(server)["codec"] == "none", "a file that was there first is not read")
         require("chunk 4KiB holds with policy fixed only" in server.messages(), f"in vain: {server.messages()}")
@@ -318,7 +357,8 @@ def prepared(work):
         wishes = ("--codec", "zstd", "--policy", "model", "--congestion", "cubic", "--chunk-min", "128KiB")
         pull = ("pull", work / "forbidden.ndjson", *wishes)
         client = subprocess.Popen(
-            [BINARY, *pull, "--server", server.address], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+            [BINARY, *pull, "--server", server.address], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
+        )
         try:
             wait_until(lambda: any("codec" in one for one in sessions(server)), 20, "a session of a pull")
             (one,) = sessions(server)
@@ -337,8 +377,10 @@ def prepared(work):
 def hinted(server, work):
     """What the receiver of a push tells: how fast it decodes, while it does."""
     trace = work / "hinted.ndjson"
-    how = ("--policy", "fixed", "--codec", "zstd", "--level", "1", "--rate-max", "5MB")
-    run("push", work / "source.ndjson", "--keyspace", "hinted", "--trace", trace, *how, server=server)
+    # A receiver reports no rate for less than 5 ms of work between two reports, so a fast processor needs this much.
+    write_source(work / "large.ndjson", 8000)
+    how = ("--policy", "fixed", "--codec", "zstd", "--level", "1", "--rate-max", "40MB")
+    run("push", work / "large.ndjson", "--keyspace", "hinted", "--trace", trace, *how, server=server)
     hints = [line for line in map(json.loads, trace.read_text().splitlines()) if line["kind"] == "hint"]
     rates = [hint["decode_bytes_per_second"] for hint in hints if hint["decode_bytes_per_second"] > 0]
     require(rates and all(100_000 < rate < 1e11 for rate in rates), f"decode rates of a push's hints: {rates}")

@@ -91,7 +91,7 @@ def test_the_hints_about_machines_need_only_the_name(host, home):
         typed("rollout wait stable --count 1 --in site")
         write_tree(home / "public", {"index": b"two"})
         said = typed("publish public site", 1).stderr
-        assert "`streamdiff rollout retry --in site`" in said
+        assert "To try again: streamdiff rollout retry --in site:stable\n" in said
         assert "asked 1 machine" in follow_hint(typed("status site:stable").stdout, "rollout retry")
         wait_until(lambda: state() == ["failed"], 60, "the second failure")
         (home / "config/ready").touch()
