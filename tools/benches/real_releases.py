@@ -2,7 +2,7 @@
 
 A release must pass without a false warning, unless it drops most of its content or changes its layout. Its dry run,
 which has no local cache, must end like the real one, which may send a patch. A broken build must be refused wherever
-release 0.7.0 refuses it. Each program has a server and a cache of its own.
+the former release refuses it. Each program has a server and a cache of its own.
 """
 
 import argparse
@@ -26,7 +26,7 @@ sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
 from registry_releases import SERIES, Series
 from streamdiff_tools import BINARY, Server, main, require, scratch
 from tables import header, row
-from versions import RELEASES, V0_7, binary_of
+from versions import RELEASES, binary_of
 
 REFUSED = 5
 SERIES_AT_ONCE = 2
@@ -39,13 +39,13 @@ COLUMNS = (
     "updates",
     "refused",
     "falsely",
-    "falsely by 0.7.0",
+    "falsely by the former",
     "true warnings",
     "false warnings",
     "broken builds",
     "broken refused",
-    "by 0.7.0",
-    "only by 0.7.0",
+    "by the former",
+    "only by the former",
 )
 
 
@@ -148,7 +148,7 @@ class Trial:
         if reason:
             self.notes.append(f"{label} {reason}: {'refused' if verdict.is_refused else 'accepted'}")
         else:
-            self.counts["falsely by 0.7.0"] += former.is_refused
+            self.counts["falsely by the former"] += former.is_refused
             if verdict.is_refused:
                 self.miss("falsely", f"{label} is refused: {verdict.stderr}")
         if dry_run.is_refused != verdict.is_refused:
@@ -176,9 +176,9 @@ class Trial:
         present, former = (publisher.dry_run(source).is_refused for publisher in (self.present, self.former))
         self.counts["broken builds"] += 1
         self.counts["broken refused"] += present
-        self.counts["by 0.7.0"] += former
+        self.counts["by the former"] += former
         if former and not present:
-            self.miss("only by 0.7.0", f"{self.series.name} {label} is refused only by 0.7.0")
+            self.miss("only by the former", f"{self.series.name} {label} is refused only by the former")
 
     def miss(self, column: str, message: str) -> None:
         self.counts[column] += 1
@@ -201,7 +201,7 @@ def run_trials(chosen: list[Series], work: Path) -> Iterator[Trial]:
     others = [(other, other.unpack(other.versions[0], work / "others" / other.name)) for other in OTHER_PROJECTS]
     with (
         Server(work / "present", binary=BINARY) as present,
-        Server(work / "former", binary=binary_of(RELEASES[V0_7])) as former,
+        Server(work / "former", binary=binary_of(RELEASES[max(RELEASES)])) as former,
         ThreadPoolExecutor(SERIES_AT_ONCE) as pool,
     ):
 
