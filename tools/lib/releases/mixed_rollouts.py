@@ -107,7 +107,7 @@ def check_halted_return(work: Path, old: Path, new: Path) -> None:
         for machine in fleet.machines:
             await_report(machine, name=machine.work.name, turn="baking")
             machine.mark("fail-exec-1")
-        said = run("rollback", "default", "--batch=1", "--timeout=90s", server=group, codes=(1,)).stderr
+        said = run("rollback", "default", "--batch=1", "--timeout=90s", server=group, codes=(1,)).stdout
         require("1 machine still runs the dropped v2" in said, f"the return has not halted: {said}")
         eventually("verify", "--group", server=group)
         live = sorted((each.current / "number").read_text() for each in fleet.machines)
