@@ -115,15 +115,13 @@ extension BatchSimulation {
     var stopped: Set<Int> = []
     // A machine that is still following an earlier move is not stopped by this command.
     let goal = group.rollout?.candidate?.version ?? group.named.version
-    // One that is down on that version needs no turn. It may yet start the former one, before it learns of the command.
-    let down = Set(paced.filter { hosts[$0].running == goal }).subtracting(serving)
     let limit = (batch ?? .machines(1)).count(of: hosts.count) + (group.rollout?.policy.maximumFailures ?? 0)
     for _ in 0..<40 {
       try run(for: 1)
       stopped = stopped.union(serving.filter { hosts[$0].running == goal }).filter {
         hosts[$0].serviceStart == nil
       }
-      serving = Set(paced.filter { hosts[$0].isServing }).subtracting(down)
+      serving = Set(paced.filter { hosts[$0].isServing })
       guard isFirst else { continue }
       try require(stopped.count <= limit, "'\(way.effect)' has stopped \(stopped.sorted())")
     }
