@@ -7,7 +7,7 @@ package struct ChangeReview: Sendable {
   package static let maximumSuspects: Int = 32
   package static let programHeaderBytes: Int = 4
 
-  /// The changed files that begin like programs, and that nobody may execute.
+  /// The changed files that begin like programs, and have no execute bit.
   package var programs: [[UInt8]] = []
   /// The changed directories that others cannot enter.
   package var closedDirectories: [[UInt8]] = []

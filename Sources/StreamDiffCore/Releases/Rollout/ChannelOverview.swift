@@ -91,7 +91,7 @@ package struct ChannelOverview: Sendable {
     Self.shortened(notable.filter { reports.problem(of: $0) != nil })
   }
 
-  /// The first machines that need nobody, but are not up to date or have a warning. Those that only bake or wait are left to
+  /// The first machines that need no attention, but are not up to date or have a warning. Those that only bake or wait are left to
   /// the counts of their rollout.
   package var others: (machines: [RolloutStatus.Machine], unlisted: Int) {
     Self.shortened(

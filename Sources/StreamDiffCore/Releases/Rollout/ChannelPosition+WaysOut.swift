@@ -7,7 +7,7 @@ extension ChannelPosition {
   ///   - status: lists at least the channel's machines that are not current.
   ///   - batch: the size that the operator has just used.
   ///   - other: the version of another channel that has dropped or withdrawn this one's content, or has not got it.
-  /// - Returns: the best first; none if the channel needs nobody.
+  /// - Returns: the best first; none if the channel needs no attention.
   package func waysOut(by status: RolloutStatus, batch: BatchSize? = nil, rejectedFor other: UInt64? = nil)
     -> [WayOut]
   {

@@ -24,7 +24,7 @@ package struct FleetEvent: Hashable, Sendable {
   package private(set) var version: UInt64?
   /// The version that the channel has left.
   package private(set) var previousVersion: UInt64?
-  /// Who has asked for the change, and why. It is untrusted.
+  /// The author and the message of the change. Both are untrusted.
   package private(set) var note: VersionNote?
   /// The first ones of a verdict.
   package private(set) var problems: [FleetProblem] = []

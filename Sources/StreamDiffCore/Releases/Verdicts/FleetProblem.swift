@@ -37,7 +37,7 @@ package struct FleetProblem: Hashable, Sendable {
 }
 
 extension BatchRollout {
-  /// Whether the group has stopped the rollout. A candidate that an operator has dropped needs nobody, unless its return halts.
+  /// Whether the group has stopped the rollout. A candidate that an operator has dropped needs no attention, unless its return halts.
   package var needsPerson: Bool { isHalted || halt.map { $0.cause != .rollback } ?? false }
 
   /// What has halted, such as "the return from v8".

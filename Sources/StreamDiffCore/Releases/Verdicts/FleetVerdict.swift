@@ -1,7 +1,7 @@
 /// What needs a person in a keyspace, or in one of its channels.
 ///
 /// This is the only place that decides it: `health`, `status`, the page, the log, the event hook and the metrics show the result.
-/// A machine that downloads, bakes, waits for its turn or has stopped cleanly needs nobody.
+/// A machine that downloads, bakes, waits for its turn or has stopped cleanly needs no attention.
 package struct FleetVerdict: Hashable, Sendable {
   package static let defaultLagLimit: Duration = .seconds(300)
   /// The most problems that an output lists. Machines choose their channels, so there may be thousands.
@@ -78,7 +78,7 @@ extension RolloutStatus {
     machines.count >= counts[.failed] + counts[.behind] + counts[.silent]
   }
 
-  /// The most urgent problem of one of this status's machines; `nil` if it needs nobody.
+  /// The most urgent problem of one of this status's machines; `nil` if it needs no attention.
   package func problem(of machine: Machine) -> FleetProblem.Kind? {
     let report = machine.held.report
     switch presence(of: machine.held) {
