@@ -39,7 +39,8 @@ package struct BatchPlanner: Sendable {
     var bakeEnd: Duration?
   }
 
-  /// How long the first batch waits for the other machines to learn of the candidate, and to check it.
+  /// How long the first batch waits for the other machines to learn of the candidate, and to check it. The end of a rollback
+  /// waits for them as long as for a check.
   private static let noticeTime: Duration = .seconds(1)
   private static let checkTime: Duration = .seconds(10)
   /// How long the end of a return waits for machines that were already down, so that the job can tell whether they are back.
@@ -94,8 +95,10 @@ package struct BatchPlanner: Sendable {
     if waitsForRestarts(of: fleet, in: rollout, now: now) { return nil }
     if let cursor = nextBatch(of: rollout, fleet) { return .open(cursor) }
     if rollout.phase == .advancing { return endOfRelease(rollout, fleet, now: now) }
-    let awaitsRecovery = rollout.isDropped || rollout.bake > .zero
-    return awaitsRecovery && waitsForRecovery(of: fleet, now: now) ? nil : .finish
+    if waitsForNotice(of: fleet, in: rollout, now: now) { return nil }
+    // A machine that recovers on the withdrawn version serves again, and then needs a turn like the others.
+    let awaited = rollout.isDropped || rollout.bake > .zero ? fleet : fleet.filter { !$0.runsChannel }
+    return waitsForRecovery(of: awaited, now: now) ? nil : .finish
   }
 
   /// A halted return goes on once the channel's version has proved that it can start. A service that has run since before the
@@ -121,6 +124,11 @@ package struct BatchPlanner: Sendable {
     // Silent machines would all switch together when they return.
     guard fleet.contains(where: \.presence.isOverdue) else { return .finish }
     return now - start < rollout.policy.timeout ? nil : .halt(.init(.unproven))
+  }
+
+  /// A machine that has not heard of a rollback may be about to start the withdrawn version, and then needs a turn too.
+  private func waitsForNotice(of fleet: [Participant], in rollout: BatchRollout, now: Duration) -> Bool {
+    rollout.isRollback && now - start < Self.checkTime && fleet.contains { $0.isPresent && !$0.knowsPhase }
   }
 
   private mutating func waitsForRecovery(of fleet: [Participant], now: Duration) -> Bool {

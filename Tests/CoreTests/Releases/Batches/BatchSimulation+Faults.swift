@@ -40,6 +40,15 @@ extension BatchSimulation {
     let named = group.named.version
     for (index, host) in hosts.enumerated()
     where host.isUp && host.site.activated != nil && !damaged.contains(index) {
+      // The host may not switch back to a withdrawn version that was unhealthy, nor to one that its `--check` refuses.
+      let good = host.site.activated?.offer.content.version ?? 0
+      if good > named, leftUnhealthy[index] == good, behaviors[named] == .failsCheck {
+        let status = currentStatus
+        let listed = status.machines.filter { $0.held.report.name == host.name }
+        try require(
+          listed.contains { status.problem(of: $0) != nil }, "\(host.name) is stuck, and raises no alarm")
+        continue
+      }
       try require(!host.machine.isOnTrial || host.running == named, "\(host.name) keeps a dropped candidate")
     }
     guard behaviors[named, default: .works] == .works else { return }

@@ -47,7 +47,7 @@ struct BatchSimulation {
   private var started: [Int: Set<UInt64>] = [:]
   private var largestBatch = 0
   /// The version on which each host's service was unhealthy when a switch stopped it.
-  private var leftUnhealthy: [Int: UInt64] = [:]
+  private(set) var leftUnhealthy: [Int: UInt64] = [:]
   private var moves: [VersionLog.Move] = []
 
   /// - Parameter keeping: how many versions the group retains without a tag.

@@ -10,7 +10,10 @@ import Testing
   func histories() {
     let environment = ProcessInfo.processInfo.environment
     let count = environment["STREAMDIFF_SEEDS"].flatMap { UInt64($0) } ?? testSize(300, sample: 20)
-    let seeds = environment["STREAMDIFF_SEED"].flatMap { UInt64($0) }.map { $0..<$0 + 1 } ?? 0..<count
+    // In this history, two machines that were down start the withdrawn version just as the rollback begins.
+    let lateStart: UInt64 = 273
+    let seeds =
+      environment["STREAMDIFF_SEED"].flatMap { UInt64($0) }.map { [$0] } ?? Array(0..<count) + [lateStart]
     var effects: Set<String> = []
     for seed in seeds {
       do {
@@ -66,6 +69,21 @@ import Testing
       ])
   }
 
+  @Test("a rollback paces machines whose reports of the withdrawn version are still on their way")
+  func lateReports() throws {
+    var fleet = try BatchSimulation(seed: 1, machines: 3, keeping: 10)
+    fleet.muted = [0, 1, 2]
+    try fleet.change { try $0.move(to: try $0.push()) }
+    try fleet.run(for: 5)
+    try #require(fleet.hosts.allSatisfy { $0.running == 2 })
+    try fleet.change { try $0.rollBack(to: 1, Self.policy) }
+    try fleet.run(for: 3)
+    #expect(fleet.group.rollout != nil && fleet.hosts.allSatisfy { $0.running == 2 })
+    fleet.muted = []
+    try fleet.finish()
+    #expect(fleet.switches.map(\.version) == [1, 1, 1])
+  }
+
   @Test("a silent machine on a dropped candidate gets no retry")
   func silentMachine() throws {
     var fleet = try BatchSimulation(seed: 1, machines: 3)
@@ -111,7 +129,8 @@ extension BatchSimulation {
       let host = hosts[index]
       return host.isUp && !host.isLinkCut && hosts.count { $0.name == host.name } == 1
     }
-    var serving = Set(paced.filter { hosts[$0].isServing })
+    // A switch that a machine had confirmed before the command happens whatever the command is.
+    var serving = Set(paced.filter { hosts[$0].isServing && hosts[$0].machine.action != .switchTree })
     var stopped: Set<Int> = []
     // A machine that is still following an earlier move is not stopped by this command.
     let goal = group.rollout?.candidate?.version ?? group.named.version
