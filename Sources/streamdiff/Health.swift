@@ -16,7 +16,7 @@ struct Health: AsyncParsableCommand {
 
       With NAME, it lists what needs a person, with the remedies: failed, unhealthy, held or silent machines, a halted rollout, \
       machines on a dropped version, a mirror that is far behind, or an incomplete list of machines. It finds its token as \
-      `publish` does.
+      `publish` does. After a server's start, it waits up to 30s for the machines to report again.
 
       Without NAME, it finds the members through any of them, asks each one directly, and lists all alarms with their remedies. \
       That needs no quorum, and any role may run it.
@@ -33,7 +33,7 @@ struct Health: AsyncParsableCommand {
   @Option(
     parsing: .unconditional,
     help: ArgumentHelp(
-      "How long to wait for each member's answer; with NAME, for the verdict. (default: 5s, or 30s with NAME)",
+      "How long to wait for each member's answer; with NAME, for the verdict. (default: 5s, or 45s with NAME)",
       valueName: "time"))
   var timeout: TimeSpan?
   @Option(
@@ -58,20 +58,26 @@ struct Health: AsyncParsableCommand {
       throw ValidationError(
         "machines that read a repository report to no server, so `health NAME` cannot check them")
     }
-    let limit = timeout?.duration ?? .seconds(30)
+    let limit = timeout?.duration ?? .seconds(45)
     let lagLimit = maxLag?.duration ?? FleetVerdict.defaultLagLimit
     let overview: ChannelOverview
     do {
       let client = try connection.client()
-      let answer = try await withDeadline(.now + limit) {
+      let answer = try await withDeadline(.now + limit) { () -> ChannelOverview in
         try await client.opened().closing { client in
           var status = ChannelStatus(of: target, from: client, on: connection)
-          return try await status.overview(lagLimit: lagLimit)
+          while true {
+            let overview = try await status.overview(lagLimit: lagLimit)
+            guard overview.verdict.isHealthy, overview.verdict.isProvisional else { return overview }
+            try await Task.sleep(for: .seconds(1))
+          }
         }
       }
       guard let answer else {
         throw ClientFailure(
-          .unreachable, "no verdict within \(TimeSpan(limit)); `streamdiff health` checks the servers")
+          .unreachable,
+          "no verdict within \(TimeSpan(limit)): a server does not answer, or has just started and waits for its machines; "
+            + "`streamdiff health` checks the servers")
       }
       overview = answer
     } catch {

@@ -37,7 +37,15 @@ struct ChannelStatus {
   }
 
   mutating func lines() async throws -> [String] {
-    let (overview, unreadTags) = try await overview(of: try await log())
+    let history: VersionLog
+    do {
+      history = try await log()
+    } catch {
+      // A mirror of plain keys has no versions, but it has a lag.
+      guard error.isNotVersioned, selection.channel == nil, try await mirrorLag() != nil else { throw error }
+      history = VersionLog()
+    }
+    let (overview, unreadTags) = try await overview(of: history)
     let output = ChannelStatusOutput(
       overview: overview, selection: selection, connection: connection, unreadTags: unreadTags)
     return connection.json ? [output.json.text] : output.lines
@@ -54,6 +62,10 @@ struct ChannelStatus {
     return try await overview(of: history, lagLimit: lagLimit).overview
   }
 
+  private func mirrorLag() async throws -> Duration? {
+    try await client.status(roots: false).mirrorLag(of: selection.keyspace)
+  }
+
   private func log() async throws(ClientFailure) -> VersionLog {
     try await client.versions(of: selection.keyspace).log(
       of: "", movesOf: selection.channel?.description ?? "")
@@ -62,7 +74,6 @@ struct ChannelStatus {
   private mutating func overview(of log: VersionLog, lagLimit: Duration = FleetVerdict.defaultLagLimit)
     async throws -> (overview: ChannelOverview, unreadTags: Int)
   {
-    let keyspace = selection.keyspace
     let channel = selection.channel?.description
     let reports = try await reports()
     let tags = channel.map { [$0] } ?? ChannelOverview.candidates(in: log, reports)
@@ -73,9 +84,9 @@ struct ChannelStatus {
     }
     let overview = ChannelOverview(
       log, moves: known?.moves ?? [:], reports, only: selection.channel,
-      mirrorLag: try await client.status(roots: false).mirrorLag(of: keyspace), lagLimit: lagLimit)
+      mirrorLag: try await mirrorLag(), lagLimit: lagLimit)
     if let channel, overview.channels.isEmpty {
-      throw ClientFailure(.failed, "\(keyspace) has no channel \(channel)").with(.listVersions)
+      throw ClientFailure(.failed, "\(selection.keyspace) has no channel \(channel)").with(.listVersions)
     }
     return (overview, max(0, tags.count - ChannelOverview.inspectedTags))
   }

@@ -195,6 +195,27 @@ def test_a_release_of_the_good_content_ends_the_alarm_of_a_dropped_candidate(tmp
         wait_until(lambda: all(each in command("health", "site").stdout for each in wanted), 60, "both notices")
 
 
+def test_a_restarted_server_does_not_call_a_dead_machine_healthy(tmp_path, monkeypatch):
+    with Server(tmp_path / "data") as server, BatchFleet(tmp_path) as fleet:
+        monkeypatch.setenv("STREAMDIFF_SERVER", server.address)
+        fleet.publish("one")
+        machine = fleet.add("web")["web"]
+        machine.process.kill()
+        wait_until(lambda: fleet.states() == {"web": "silent"}, 90, "the silence", pause=1)
+        assert server.stop() == 0
+        server.start()
+        assert "has just started" in command("health", "site", "--timeout=2s", code=4).stderr
+        assert "1 machine is silent (web" in command("health", "site", "--timeout=90s", code=1).stdout
+
+
+def test_status_shows_the_lag_of_a_mirror_of_keys(tmp_path, server):
+    run("put", "k", "v", server=server)
+    with Server(tmp_path / "standby") as standby:
+        run("mirror", "--from", server.address, "--to", standby.address)
+        assert "behind its source" in run("status", "default", server=standby).stdout
+    run("status", "default", server=server, codes=(5,))
+
+
 def test_a_thousand_machines_make_a_few_events_and_their_names_stay_data(tmp_path, all_stubs):
     hook = tmp_path / "events"
     with (

@@ -13,10 +13,13 @@ package struct FleetVerdict: Hashable, Sendable {
   package private(set) var machines: Int = 0
   /// `nil` unless the keyspace is a mirror's target.
   package let mirrorLag: Duration?
+  /// Whether a machine counts by an old report, because its server has only just started. It may yet turn out to be silent.
+  package let isProvisional: Bool
 
   /// - Parameter status: of one channel, or of all. `listsAllButCurrent` must hold for it.
   package init(_ status: RolloutStatus, mirrorLag: Duration? = nil, lagLimit: Duration = defaultLagLimit) {
     self.mirrorLag = mirrorLag
+    isProvisional = status.machines.contains { status.presence(of: $0.held) == .reconnecting }
     for rollout in status.batches.map(\.rollout) where rollout.needsPerson {
       problems.append(
         FleetProblem(

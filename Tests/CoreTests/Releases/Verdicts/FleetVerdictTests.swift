@@ -133,6 +133,17 @@ private func haltedReturn() -> BatchRollout {
     #expect(judged { $0.isRefusing = true } == [.incompleteList])
   }
 
+  @Test(
+    "a verdict is provisional while a machine may still be looking for a restarted member",
+    arguments: [5, 40])
+  func provisional(age: Int) {
+    var fleet = status([machine { ($0.isReloaded, $0.age) = (true, .seconds(age)) }])
+    fleet.members = [RolloutStatus.Member(node: 2, address: "b:7400")]
+    #expect(!FleetVerdict(fleet).isProvisional)
+    fleet.members[0].isStarting = true
+    #expect(FleetVerdict(fleet).isProvisional == (age == 40))
+  }
+
   @Test("a mirror may be five minutes behind, or as far as the caller allows")
   func mirror() {
     #expect(FleetVerdict(status([]), mirrorLag: .seconds(300)).isHealthy)
