@@ -213,6 +213,16 @@ def test_a_new_time_leaves_the_other_trees_intact(once):
     assert once.current.resolve() == first and '"shared", O_RDONLY|O_NONBLOCK' not in log.read_text()
 
 
+def test_a_rollback_changes_the_second_that_http_caches_compare(once):
+    """A time just ahead of the clock stands for a release within the rollback's second."""
+    once.flags += ["--keep=2"]
+    first, second = deploy_all(quiet(once), release(1), release(2))
+    served = int((second / "number").stat().st_mtime) + 10
+    os.utime(second / "number", (served, served))
+    move(once, 1)
+    assert once.current.resolve() == first and int((first / "number").stat().st_mtime) > served
+
+
 def test_an_archive_keeps_its_times(once):
     once.flags += ["--keep=2"]
     quiet(once).deploy(release(1), "--archive")

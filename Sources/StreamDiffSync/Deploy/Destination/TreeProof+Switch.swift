@@ -3,6 +3,9 @@ import StreamDiffCore
 
 /// Gives a proven tree what a new one would have had, and tells the caches of the switch. All functions block.
 extension TreeProof {
+  /// The seconds by which quick rollbacks may push a file's time into the future. A later time comes from a clock's step.
+  private static let maximumLead: Int = 10
+
   /// The seal of the tree as it is, for a version whose number may be new.
   func listing(as target: TreeSeal) -> TreeSeal { target.listing(seal.isArchive ? sealed : [top] + sealed) }
 
@@ -27,15 +30,18 @@ extension TreeProof {
   mutating func renewTimes(in deployment: Deployment) throws(FileError) -> [UInt8]? {
     guard !seal.isArchive else { return nil }
     let tree = try open(name, in: deployment)
+    let current = try? RootedDirectory(
+      opening: TreeLocation(directory: Deployment.basePath(in: deployment.path)))
     var (linked, digests): ([FileStamp.Identity: stat], Set<UInt64>) = ([:], [])
     defer { if !linked.isEmpty { restampOtherSeals(linked, digests, in: deployment) } }
     for index in entries.indices
     where entries[index].kind == .file && difference.changed.contains(entries[index].path) {
       let path = entries[index].path
+      let time = Self.modificationTime(after: try? current?.status(of: path))
       guard let (parent, name) = try? tree.parent(of: path),
         let before = try? tree.status(of: path, named: name, in: parent),
         FileStamp(before) == entries[index].stamp,
-        withCString(name, { utimensat(parent.descriptor, $0, nil, AT_SYMLINK_NOFOLLOW) }) == 0,
+        withCString(name, { utimensat(parent.descriptor, $0, time, AT_SYMLINK_NOFOLLOW) }) == 0,
         let after = try? tree.status(of: path, named: name, in: parent)
       else { return path }
       entries[index].stamp = FileStamp(after)
@@ -45,6 +51,14 @@ extension TreeProof {
       digests.insert(sealed[index].digest)
     }
     return nil
+  }
+
+  /// HTTP compares whole seconds, so a file that replaces one of the same second gets the next second.
+  /// - Returns: the argument for `utimensat`. It is `nil` for the present, which needs only the right to write.
+  private static func modificationTime(after served: stat?) -> [timespec]? {
+    let now = Glibc.time(nil)
+    guard let second = served?.st_mtim.tv_sec, (now...now + maximumLead).contains(second) else { return nil }
+    return Array(repeating: timespec(tv_sec: second + 1, tv_nsec: 0), count: 2)
   }
 
   /// Call it after the switch.
