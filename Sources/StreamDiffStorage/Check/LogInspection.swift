@@ -161,7 +161,7 @@ public struct LogInspection {
     var encoded: EncodedCommand = EncodedCommand(payload)
     if case .placedEntry(_, _, let pack, _, _) = item {
       guard let entry = PlacedEntry(decoding: payload, pack: pack) else {
-        return damage(segment.damaged(extent.sector, "entry \(index.rawValue) has invalid places"))
+        return damage(segment.damaged(extent.sector, "entry \(index.rawValue) has invalid pack locations"))
       }
       do { encoded = try entry.load(from: packs, owner: PlacedPieces.Owner()) } catch {
         return summary.unreadable.append((index, error))

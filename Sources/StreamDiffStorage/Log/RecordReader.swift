@@ -31,7 +31,7 @@ final class RecordReader {
         entries.append(LogEntry(index: index, term: term, payload: Array(body[payload])))
       } else if case .placedEntry(let index, let term, let pack, _, let payload) = item {
         guard let entry = PlacedEntry(decoding: Array(body[payload]), pack: pack) else {
-          throw segment.damaged(location.extent.sector, "entry \(index.rawValue) has invalid places")
+          throw segment.damaged(location.extent.sector, "entry \(index.rawValue) has invalid pack locations")
         }
         unloaded.append((entries.count, entry))
         entries.append(LogEntry(index: index, term: term, payload: entry.head))

@@ -54,7 +54,8 @@ struct SharedPlaces {
     guard record.place == nil else { return record }
     // A healing has stored the piece in the database.
     guard let entry = try reads.value(of: share.source.withBytes { StoreKey.moving($0, to: .entries) }) else {
-      throw StorageError(.damaged, path: reads.path, "a digest record has neither a place nor an entry")
+      throw StorageError(
+        .damaged, path: reads.path, "a digest record has neither a pack location nor an entry")
     }
     let check = StoredEntry.withCheck(of: record.digest) { Array($0) }
     batch.put(key.withBytes { StoreKey.moving($0, to: .entries) }, check + entry.dropFirst(check.count))

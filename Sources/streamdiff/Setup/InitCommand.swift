@@ -248,7 +248,7 @@ struct InitCommand: AsyncParsableCommand {
     var lines = ["created a CA, a certificate and roles for \(setup.address) in \(setup.directory)"]
     if let unit = installed.unitPath { lines.append("wrote \(unit)") }
     if isRunning { lines.append(serviceText(setup)) }
-    if installed.user == nil {
+    if installed.user == nil, setup.caKeyPath == "\(setup.directory)/ca.key" {
       lines.append("a server that runs as you can read ca.key; run it as another user to prevent that")
     }
     lines += [

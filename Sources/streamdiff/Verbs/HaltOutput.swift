@@ -65,7 +65,7 @@ struct HaltOutput {
     let down = machines.filter { $0.state != .silent && $0.runsChannel && !$0.held.report.hasStartedService }
     let isHalted = stage.rollout?.hasHaltedReturn == true
     guard !down.isEmpty else {
-      return isHalted ? "A machine has failed or fallen silent on its way back" : nil
+      return isHalted ? "A machine has failed or fallen silent during the return" : nil
     }
     let names = KeyspaceRollout.Outcome.names(of: down)
     return

@@ -290,7 +290,8 @@ extension PushOptions {
     guard source.exists,
       cacheDirectory(outside: format == .file ? nil : path, excluding: try exclusions(for: source)) == nil
     else { return }
-    throw ClientFailure(.refused, "--keep-base has no place for its copy, because \(Self.cacheIsUnusable)")
+    throw ClientFailure(
+      .refused, "--keep-base has no directory for its copy, because \(Self.cacheIsUnusable)")
   }
 
   /// - Parameter tree: the pushed directory; `nil` for a single file.
