@@ -28,9 +28,25 @@ FOLDERS = {
     "Sources/StreamDiffSync": ["Base", "Session", "Trees", "Client", "Transfer", "Deploy", "Release", "Receiving"],
     "Sources/StreamDiffRepository": ["Storage", "Format", "Catalog", "Reading", "Maintenance", "Writing"],
     "Sources/StreamDiffService": [
-        "Replica", "Peers", "Repair", "Snapshots", "Foreign", "Trace", "Mirror", "Migration", "Status", "Handlers/Common",
-        "Handlers/Keys", "Handlers/Files", "Handlers/History", "Handlers/Transfers", "Handlers/Administration",
-        "Handlers/Rollout", "Handlers", "HTTP", "Server",
+        "Replica",
+        "Peers",
+        "Repair",
+        "Snapshots",
+        "Foreign",
+        "Trace",
+        "Mirror",
+        "Migration",
+        "Status",
+        "Handlers/Common",
+        "Handlers/Keys",
+        "Handlers/Files",
+        "Handlers/History",
+        "Handlers/Transfers",
+        "Handlers/Administration",
+        "Handlers/Rollout",
+        "Handlers",
+        "HTTP",
+        "Server",
     ],
 }
 ARCHITECTURE = "Sources/Documentation/Design/Architecture.md"
@@ -169,7 +185,7 @@ def undocumented(root):
     table = text.partition("| module | folder | contents |")[2].partition("\n\n")[0]
     if re.findall(r"^\|[^|]*\| `([\w/]+)` \|", table, re.MULTILINE) != sum(FOLDERS.values(), []):
         faults.append(f"{ARCHITECTURE}: the table of folders differs from FOLDERS in folder_order.py")
-    table = text.partition("| layer | may also use | contents |")[2].partition("\n\n")[0]
+    table = text.partition("| folder | may also use | contents |")[2].partition("\n\n")[0]
     rows = re.findall(r"^\| `(\w+)` \|([^|]*)\|", table, re.MULTILINE)
     if [(layer, re.findall(r"\w+", lower)) for layer, lower in rows] != list(LAYERS.items()):
         faults.append(f"{ARCHITECTURE}: the table of layers differs from LAYERS in tools/lib/checks/folder_order.py")
