@@ -74,7 +74,7 @@ enum UsageHint {
     }
     if option == "--keyspace", first == "status" { return "\(unknown) Write: streamdiff status NAME" }
     if option == "--in", ["push", "pull"].contains(first) {
-      return "\(unknown) Write: --keyspace NAME --login"
+      return "\(unknown) Write --keyspace NAME, and add --login to use your saved token."
     }
     if ["--bwlimit", "--limit-upload", "--limit-download"].contains(option) {
       return "\(unknown) --rate-max limits a transfer, as in --rate-max 5MB."
