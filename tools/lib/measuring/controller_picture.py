@@ -4,7 +4,7 @@ import importlib
 from pathlib import Path
 from typing import Any
 
-from controller_results import DEFAULT, FORMER, RSYNC, TAR, USUAL_LEVEL, Results, RowResult
+from controller_results import DEFAULT, RSYNC, TAR, USUAL_LEVEL, Results, RowResult
 
 WIN_COLOUR, LOSS_COLOUR = "#1f6fb2", "#d9822b"
 # The ends of the logarithmic axis. A bar beyond them is cut, and its label has the figure.
@@ -46,7 +46,6 @@ def save(results: Results, png: Path) -> None:
         f"fixed\nlevel {USUAL_LEVEL}": [ratio(each, USUAL_LEVEL) for each in rows],
         "rsync\nwith zstd": [ratio(each, RSYNC) for each in rows],
         "tar and\nzstd --adapt": [ratio(each, TAR) for each in rows],
-        f"release\n{results.former_release}": [ratio(each, FORMER) for each in rows],
     }
     size = (9.5, 1.6 + 0.28 * len(rows))
     # tools/check must pass without Matplotlib.
