@@ -64,10 +64,15 @@ def on_candidate(machines):
 
 
 def resume(machines):
-    """Starts the machines, and returns the one that the halt keeps on the candidate."""
+    """Starts the machines, and returns the one that the halt keeps on the candidate.
+
+    Version 1 still fails on the others, because a successful start would resume the return.
+    """
     held = on_candidate(machines)
     assert rollouts(held) == [("returning", True)] and tags(held.server) == {"stable": 1}
     for machine in machines:
+        if machine is not held:
+            machine.mark("fail-exec-1")
         machine.sync()
     for machine in machines:
         await_report(machine, name=machine.work.name, version=2 if machine is held else 1)
@@ -90,6 +95,11 @@ def fix_ends_the_halt(work):
 def rollback_ends_the_halt(work):
     with fleet(work) as (server, machines):
         held = resume(machines)
+        run("rollback", "default", "--to=v1", "--no-wait", server=server)
+        await_report(held, name=held.work.name, version=1, state="current")
+        for machine in machines:
+            (machine.work / "fail-exec-1").unlink(missing_ok=True)
+            await_report(machine, name=machine.work.name, version=1, state="current")
         assert "3 of 3 machines run v1" in run("rollback", "default", "--to=v1", server=server).stdout
         assert [read_tree(each.current) for each in machines] == [release(1)] * 3
         assert held.ran("exec") == [1]
