@@ -37,15 +37,7 @@ struct ChannelStatus {
   }
 
   mutating func lines() async throws -> [String] {
-    let history: VersionLog
-    do {
-      history = try await log()
-    } catch {
-      // A mirror of plain keys has no versions, but it has a lag.
-      guard error.isNotVersioned, selection.channel == nil, try await mirrorLag() != nil else { throw error }
-      history = VersionLog()
-    }
-    let (overview, unreadTags) = try await overview(of: history)
+    let (overview, unreadTags) = try await overview(of: try await history(needsVersions: true))
     let output = ChannelStatusOutput(
       overview: overview, selection: selection, connection: connection, unreadTags: unreadTags)
     return connection.json ? [output.json.text] : output.lines
@@ -53,13 +45,18 @@ struct ChannelStatus {
 
   /// Also serves a keyspace without versions, which may have followers or be a mirror's target.
   mutating func overview(lagLimit: Duration) async throws -> ChannelOverview {
-    var history = VersionLog()
+    try await overview(of: try await history(needsVersions: false), lagLimit: lagLimit).overview
+  }
+
+  /// - Parameter needsVersions: refuses a keyspace without versions, unless it is a mirror's target and so has a lag to show.
+  private func history(needsVersions: Bool) async throws -> VersionLog {
     do {
-      history = try await log()
+      return try await log()
     } catch {
       guard error.isNotVersioned, selection.channel == nil else { throw error }
+      if needsVersions, try await mirrorLag() == nil { throw error }
+      return VersionLog()
     }
-    return try await overview(of: history, lagLimit: lagLimit).overview
   }
 
   private func mirrorLag() async throws -> Duration? {
