@@ -11,8 +11,6 @@ package final class ReplicaStatus: Sendable {
     var peers: [PeerStatus] = []
     /// Who counts in majorities.
     var voting: Members
-    /// The group's list, as far as it is committed.
-    var group: GroupMembers?
     var promise: Promise
     var failure: ReplicaError?
     var onFailure: [@Sendable (ReplicaError) -> Void] = []
@@ -34,7 +32,9 @@ package final class ReplicaStatus: Sendable {
   package let counters: ReplicaCounters
   package let repair: RepairStatus = RepairStatus()
   /// The group's members, as far as they are committed; `nil` for a group of one that was never formed.
-  package var members: GroupMembers? { content.withLock { $0.group } }
+  package var members: GroupMembers? { group.withLock { $0 } }
+  /// `members`, for tasks that wait for a change.
+  package let group: AsyncCondition<GroupMembers?>
   /// `members` with the addresses in use, which differ from the stored ones while the group moves.
   package var addressedMembers: GroupMembers? { members.map { links?.readdressed($0) ?? $0 } }
   package var disconnectedMembers: [NodeID] { links?.missing ?? [] }
@@ -76,7 +76,8 @@ package final class ReplicaStatus: Sendable {
     let voting = members.map { Members($0) } ?? Members(voters: [raft.id])
     // In the present term the directory may have promised less than its log holds: the leader may replace the rest.
     let promise = Promise(term: lastTerm, through: raft.lastIndex)
-    content = Mutex(State(raft: raft, voting: voting, group: members, promise: promise))
+    content = Mutex(State(raft: raft, voting: voting, promise: promise))
+    group = AsyncCondition(members)
     found = Promise(term: raft.term, through: raft.lastIndex)
     agreement = AsyncCondition(RootAgreement(of: raft.id, members: voting))
     lastApplied = Atomic(applied.rawValue)
@@ -180,7 +181,7 @@ package final class ReplicaStatus: Sendable {
     if raft.leader != .none { counters.sawLeader(in: raft.term) }
   }
 
-  func follow(_ group: GroupMembers) { content.withLock { $0.group = group } }
+  func follow(_ members: GroupMembers) { group.update { $0 = members } }
 
   /// What this leader can expect of its group.
   /// - Parameter now: the time on the clock of `PeerStatus.lastContact`.

@@ -46,6 +46,8 @@ public final class Replica: Sendable {
 
   public var store: StateStore { parts.store }
   private var status: ReplicaStatus { parts.status }
+  /// The committed members, with their stored addresses.
+  var committedMembers: AsyncCondition<GroupMembers?> { status.group }
   var versionProgress: AsyncCondition<VersionProgress> { parts.versionProgress }
   var overdueKeys: OverdueKeys { parts.overdueKeys }
   var clocks: ClockMonitor { parts.clocks }

@@ -10,6 +10,8 @@ package struct ReportLedger: Sendable {
 
   /// Carries the repetitions, retries a link that is down, and notices a member that was downgraded.
   private static let heartbeat: Duration = .seconds(1)
+  /// Doubles with each failure, up to the heartbeat. Members that start together may refuse each other's first call.
+  private static let firstRetry: Duration = .milliseconds(20)
   /// A member that is upgraded greets the others itself.
   private static let oldMemberInterval: Duration = .seconds(10)
 
@@ -143,7 +145,8 @@ package struct ReportLedger: Sendable {
   package func pause(before node: NodeID) -> Duration? {
     guard let link = links[node] else { return nil }
     if link.isOld { return Self.oldMemberInterval }
-    return link.isDown || !isEmpty ? Self.heartbeat : nil
+    if link.isDown { return min(Self.firstRetry * (1 << min(link.failures - 1, 16)), Self.heartbeat) }
+    return isEmpty ? nil : Self.heartbeat
   }
 
   /// The caller answers each batch with `received` or `failed`, before it takes the next one for that member.

@@ -69,8 +69,8 @@ struct ReportLink: Sendable {
   private(set) var peer: (source: UInt64, lead: Duration)?
   /// The position up to which the other member has had all changes.
   private(set) var confirmed: Int?
-  /// Whether the last call has failed.
-  private(set) var isDown: Bool = false
+  /// The calls that have failed since the other member last answered or greeted.
+  private(set) var failures: Int = 0
   /// Whether the other member ran a release up to 0.5.0 when it last answered.
   private(set) var isOld: Bool = false
   /// `nil` while the next round has to send the whole table.
@@ -81,6 +81,7 @@ struct ReportLink: Sendable {
 
   init(to directory: DirectoryID) { self.directory = directory }
 
+  var isDown: Bool { failures > 0 }
   var needsWholeTable: Bool { peer != nil && round == nil && queue == nil }
 
   /// Whether the next batch must leave at once. Repetitions wait for the next heartbeat.
@@ -126,7 +127,7 @@ struct ReportLink: Sendable {
   }
 
   mutating func received(_ receipt: ReportReceipt, now: Duration) {
-    isDown = false
+    failures = 0
     isOld = false
     let lead = receipt.clock - now
     guard let known = peer, known.source == receipt.source else {
@@ -144,7 +145,7 @@ struct ReportLink: Sendable {
 
   mutating func failed(isOld: Bool) {
     reset()
-    isDown = true
+    failures += 1
     if isOld { self.isOld = true }
   }
 
@@ -152,7 +153,7 @@ struct ReportLink: Sendable {
   mutating func heard(source: UInt64, isGreeting: Bool) {
     isOld = false
     guard isGreeting, peer?.source != source else { return }
-    isDown = false
+    failures = 0
     isPrompted = true
   }
 

@@ -12,7 +12,8 @@ struct ReportSharer: Sendable {
   private static let callTimeout: Duration = .seconds(10)
   /// The reports that arrive in this pause share the next batch.
   private static let batchPause: Duration = .milliseconds(10)
-  private static let membershipInterval: Duration = .seconds(1)
+  /// The ledger drops its expired orders when it is configured, so that also happens while the members stay the same.
+  private static let expiryInterval: Duration = .seconds(1)
 
   let replica: Replica
   let store: ReportStore
@@ -27,11 +28,15 @@ struct ReportSharer: Sendable {
       var senders: [NodeID: Task<Void, any Error>] = [:]
       defer { for sender in senders.values { sender.cancel() } }
       while true {
+        let members = replica.committedMembers.withLock { $0 }
+        store.configure(for: replica)
         let peers = store.withLedger { ledger, _ in ledger.peers }
         for node in Set(senders.keys).subtracting(peers) { senders.removeValue(forKey: node)?.cancel() }
         for node in peers where senders[node] == nil { senders[node] = Task { try await share(with: node) } }
-        try await Task.sleep(for: Self.membershipInterval)
-        store.configure(for: replica)
+        // A member that dies before its first batch leaves the list of machines incomplete.
+        try await withDeadline(.now + Self.expiryInterval) {
+          try await replica.committedMembers.waitUnlessCancelled { $0 == members ? nil : () }
+        }
       }
     }
   }

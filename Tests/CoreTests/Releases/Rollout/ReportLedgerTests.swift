@@ -155,6 +155,23 @@ private typealias Simulated = SimulatedReportGroup
     #expect(group.verdict(at: 3) == .failed)
   }
 
+  @Test("A failed call is repeated soon, then once a second, and soon again after the member's greeting")
+  mutating func retries() {
+    group.isolated = [3]
+    let pauses = (0..<100).map { _ in
+      group.send(from: 1, to: 3)
+      return group.ledgers[1]?.pause(before: Simulated.id(3))
+    }
+    #expect(pauses.prefix(2) == [.milliseconds(20), .milliseconds(40)])
+    #expect(Set(pauses.dropFirst(6)) == [.seconds(1)])
+
+    group.isolated = []
+    group.restart(3)
+    group.send(from: 3, to: 1)
+    group.with(1) { ledger, _ in ledger.failed(toReach: Simulated.id(3), isOld: false) }
+    #expect(group.ledgers[1]?.pause(before: Simulated.id(3)) == .milliseconds(20))
+  }
+
   @Test("A batch that arrives late does not hide the failure of the machine's next process")
   mutating func lateBatch() throws {
     group.store(Simulated.report(), at: 3)
