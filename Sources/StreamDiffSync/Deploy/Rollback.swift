@@ -53,12 +53,12 @@ struct Rollback {
       }
       if way == .link, let seal {
         let linked = try await trees.relink(inspection, seal, in: deployment)
-        warn("going back to \(version), \(merit)")
+        warn("switching back to \(version), \(merit)")
         return try await switchToNext(linked)
       }
       let state =
         inspection.edits.map { "although it has changed (\($0))" } ?? merit
-      warn("going back to the kept tree of \(version), \(state)")
+      warn("switching back to the kept tree of \(version), \(state)")
       try await trees.switchInPlace(to: name, seal, in: deployment)
       return (.switched(to: good.name), seal)
     } catch {
@@ -109,7 +109,7 @@ struct Rollback {
 
   private func fetch(_ offer: DeploymentMachine.Offer, named name: TreeName) async throws -> Outcome {
     let seal = try await pull(offer, repairing: name)
-    warn("going back to \(offer.content.name), \(merit)")
+    warn("switching back to \(offer.content.name), \(merit)")
     return try await switchToNext(seal)
   }
 
@@ -154,7 +154,7 @@ struct Rollback {
     guard let tree = await trees.furnish(proof, in: deployment) else { return nil }
     let event = try await trees.switchTo(tree, as: proof.seal, in: deployment)
     guard case .switched = event else { return nil }
-    warn("going back to \(proof.seal.offer.content.name), \(merit)")
+    warn("switching back to \(proof.seal.offer.content.name), \(merit)")
     return (event, proof.seal)
   }
 

@@ -35,7 +35,7 @@ struct DeploymentFlags: ParsableArguments {
       "With --follow, end --check or --exec this long after a newer version arrives. (default: 20s)",
       valueName: "time"))
   var execGrace: TimeSpan?
-  @Flag(help: "If --exec fails, go back to the last tree for which it succeeded.") var rollbackOnFailure =
+  @Flag(help: "If --exec fails, switch back to the last tree for which it succeeded.") var rollbackOnFailure =
     false
   @Flag(help: "With --follow, keep the tree and retry after any failure. Safeguards still hold.")
   var unattended = false

@@ -34,7 +34,7 @@ def check_way_back(work: Path, old: Path, new: Path) -> None:
             machine.publish(files | {"number": b"%d" % (good + 1)})
             require(pull(second, 1)["rolled_back"], f"no way back to v{good}")
             require(read_tree(machine.current) == files, f"the tree is not v{good}")
-            require(f"went back to v{good}" in pull(first, 1)["refused"], "the failed version was forgotten")
+            require(f" back to v{good}" in pull(first, 1)["refused"], "the failed version was forgotten")
         require(machine.ran("exec") == [1, 2, 1, 3, 4, 3, 5, 6, 5], f"the commands were {machine.ran('exec')}")
 
 

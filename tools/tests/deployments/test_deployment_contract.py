@@ -100,7 +100,7 @@ def test_a_failed_version_is_rolled_back_and_waits_for_the_tag_to_move(machine):
     assert {name: value for name, value in read_tree(machine.current).items() if name != "data"} == release(1) | local
 
     machine.restart()
-    machine.says("went back to v1 and waits for another version")
+    machine.says("switched back to v1 and waits for another version")
     assert machine.follows or machine.pull.process.wait(90) == 1
     if machine.server:
         machine.reports("failed", "exec")

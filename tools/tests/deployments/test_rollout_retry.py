@@ -28,7 +28,7 @@ def test_each_command_causes_one_attempt(machine):
     assert site.outcome("v2", 1) == "failed"
     assert machine.ran("exec") == [1, 2, 1, 2, 1]
     machine.restart()
-    machine.says("went back to v1")
+    machine.says("switched back to v1")
 
     (machine.work / "fail-exec-2").unlink()
     waiting = machine.mark("wait-check-2")

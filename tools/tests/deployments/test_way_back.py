@@ -105,7 +105,7 @@ def test_a_full_disk_blocks_no_rollback_and_loses_no_excluded_file(machine, ext4
 
     # The rejection was saved without space.
     machine.restart()
-    machine.says("went back to v1 and waits for another version")
+    machine.says("switched back to v1 and waits for another version")
     assert machine.ran("exec") == [1, 2, 1]
     for ballast in [*ext4.glob("session-*"), *ext4.glob("log")]:
         ballast.unlink()
@@ -272,7 +272,7 @@ def test_without_a_source_the_edited_tree_is_the_last_resort(machine, server):
         proxy.target = 1
         proxy.cut()
         gate.unlink()
-        machine.says("going back to the kept tree of v1, although it has changed (edited: weights)")
+        machine.says("switching back to the kept tree of v1, although it has changed (edited: weights)")
         machine.wait(lambda: machine.ran("exec") == [1, 2, 1], "the command")
         assert machine.current.resolve() == good
         proxy.target = server.address
@@ -372,5 +372,5 @@ def test_a_version_gets_one_more_try_if_the_good_tree_has_failed_too(machine, is
         return
     machine.wait(lambda: machine.ran("exec")[-2:] == [2, 1], "the rollback")
     machine.restart()
-    machine.says("went back to v1 and waits for another version")
+    machine.says("switched back to v1 and waits for another version")
     assert machine.ran("exec").count(2) == 2

@@ -91,7 +91,7 @@ def record_seals_and_spare_tree(work):
     with Server(work / "data") as server, Machine(work, server) as machine:
         machine.flags += FLAGS
         machine.sync()
-        machine.says("went back to v2")
+        machine.says("switched back to v2")
         # Only the seal tells this file from an edit.
         (machine.current / "stray").touch()
         machine.mark("fail-exec-4")

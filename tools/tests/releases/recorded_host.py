@@ -162,7 +162,7 @@ def sealed_tree(host):
     host.run("version keep 1 --keyspace=site --login")
     assert [each["version"] for each in host.run_json("version log --keyspace=site --login")["versions"]] == [4, 3]
     host.start(UNIT)
-    host.await_log("went back to v2")
+    host.await_log("switched back to v2")
     assert read_tree(host.current) == files(2)
 
 

@@ -39,7 +39,7 @@ def test_a_recorded_machine_knows_its_failed_version_its_history_and_its_good_tr
     with Server(tmp_path / "data") as server, Machine(tmp_path, server) as machine:
         machine.flags += FLAGS
         machine.sync()
-        machine.says("went back to v2")
+        machine.says("switched back to v2")
         server.kill()
         server.data_dir = tmp_path / "restored"
         server.start()

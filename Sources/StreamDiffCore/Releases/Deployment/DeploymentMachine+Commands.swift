@@ -125,7 +125,8 @@ extension DeploymentMachine {
       let hasChance = site.record.attempts.secondChance?.isUsed == false
       let outlook = hasChance ? "; \(rejection.content.name) gets one more try once that works" : ""
       let live = current.offer.content.name
-      let text = "\(cause(of: rejection)), so this machine went back to \(live), which failed too\(outlook)"
+      let text =
+        "\(cause(of: rejection)), so this machine switched back to \(live), which failed too\(outlook)"
       failure = .init(.exec, at: rejection.content, fitting: text)
       return .prune(previous: round.previous)
     }

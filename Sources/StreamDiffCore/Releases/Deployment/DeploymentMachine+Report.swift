@@ -72,7 +72,7 @@ extension DeploymentMachine {
   func message(for rejection: DeploymentRecord.Rejection) -> String {
     let cause = cause(of: rejection)
     guard !mustGoBack, let running = site.current?.offer.content else { return cause }
-    let text = "\(cause), so this machine went back to \(running.name) and waits for another version"
+    let text = "\(cause), so this machine switched back to \(running.name) and waits for another version"
     if case .edited(let edits, _) = audit { return "\(text). It runs an edited tree (\(edits.advice))" }
     guard let repairedEdits else { return text }
     return "\(text). It had to pull \(running.name) again (\(repairedEdits.advice))"
