@@ -12,7 +12,7 @@ import pytest
 from file_trees import read_tree
 from local_files import write_tree
 from mishaps import weights
-from repository_fleet import RepositoryFleet
+from repository_fleet import REJECT_BAD, RepositoryFleet
 from streamdiff_tools import ROOT, run, wait_until
 
 MANY = {f"docs/{number}": f"chapter {number}".encode() for number in range(30)}
@@ -327,3 +327,14 @@ def test_a_remote_names_the_repository_and_its_keys(fleet, monkeypatch):
     assert fleet.live("web") == "none"
     assert "stable" in run("status", "app").stdout
     assert "names repositories" in run("get", "key", codes=(64,)).stderr
+
+
+def test_a_machine_that_has_missed_a_rollback_ends_on_the_last_good_version(fleet):
+    fleet.publish("one")
+    fleet.publish("two")
+    fleet.deploy_once("web", "--exec", REJECT_BAD)
+    fleet.verb("rollback", "app")
+    fleet.publish("bad")
+    machine = fleet.follow("web")
+    machine.wait_until(lambda: fleet.live("web") == "one", "the last good version")
+    assert "the live version is withdrawn, and v3 has failed, so this machine takes v1" in machine.stderr.read_text()
