@@ -17,7 +17,7 @@ struct ReportFlags: ParsableArguments {
     let range = RolloutLimits.intervals
     guard let interval, !range.contains(interval.duration) else { return }
     throw ValidationError(
-      "--interval: with a server, choose \(TimeSpan(range.lowerBound)) to \(TimeSpan(range.upperBound))")
+      "--interval: choose \(TimeSpan(range.lowerBound)) to \(TimeSpan(range.upperBound))")
   }
 
   static func check(name: String?) throws {

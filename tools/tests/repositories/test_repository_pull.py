@@ -308,7 +308,7 @@ def test_atomic_never_switches_to_an_unfinished_push(repo, dest, server, tmp_pat
     ("flags", "message"),
     [
         (["--root", "0" * 64], "--root needs --repo"),
-        (["--follow", "--interval", "2h"], "with a server, choose 1s to 1h"),
+        (["--follow", "--interval", "2h"], "--interval: choose 1s to 1h"),
         (["--at", "2026-01-01T00:00"], "--at takes"),
         (["--repo", "r", "--at", "no tag"], "such as v12"),
         (["--repo", "r", "--root", "abc"], "64 hexadecimal"),
