@@ -10,8 +10,8 @@ package struct ReportLedger: Sendable {
 
   /// Carries the repetitions, retries a link that is down, and notices a member that was downgraded.
   private static let heartbeat: Duration = .seconds(1)
-  /// Doubles with each failure, up to the heartbeat. Members that start together may refuse each other's first call.
-  private static let firstRetry: Duration = .milliseconds(20)
+  /// The first ones are short, because members that start together may refuse each other's first call.
+  private static let retryPauses: [Duration] = Backoff(from: .milliseconds(20), to: heartbeat).steps
   /// A member that is upgraded greets the others itself.
   private static let oldMemberInterval: Duration = .seconds(10)
 
@@ -145,7 +145,7 @@ package struct ReportLedger: Sendable {
   package func pause(before node: NodeID) -> Duration? {
     guard let link = links[node] else { return nil }
     if link.isOld { return Self.oldMemberInterval }
-    if link.isDown { return min(Self.firstRetry * (1 << min(link.failures - 1, 16)), Self.heartbeat) }
+    if link.isDown { return Self.retryPauses[min(link.failures, Self.retryPauses.count) - 1] }
     return isEmpty ? nil : Self.heartbeat
   }
 
