@@ -34,7 +34,9 @@ def check_way_back(work: Path, old: Path, new: Path) -> None:
             machine.publish(files | {"number": b"%d" % (good + 1)})
             require(pull(second, 1)["rolled_back"], f"no way back to v{good}")
             require(read_tree(machine.current) == files, f"the tree is not v{good}")
-            require(f" back to v{good}" in pull(first, 1)["refused"], "the failed version was forgotten")
+            refused = pull(first, 1)["refused"]
+            remembers = any(f"{verb} back to v{good}" in refused for verb in ("went", "switched"))  # "went" up to 0.8.0
+            require(remembers, "the failed version was forgotten")
         require(machine.ran("exec") == [1, 2, 1, 3, 4, 3, 5, 6, 5], f"the commands were {machine.ran('exec')}")
 
 
