@@ -51,7 +51,8 @@ def test_both_verbs_keep_to_each_bound(tmp_path, source):
         for line in found:
             assert 2048 <= line["chunk"] <= largest and line["codec"] == "zstd" and line["level"] in (4, 5)
             assert line["in_flight"] <= 4 << 20
-        assert any(line["rate_wait_ns"] for line in found)
+        # A line lacks the field if the sender has not waited in its interval, as after a stall.
+        assert any(line.get("rate_wait_ns", 0) > 0 for line in found)
 
 
 def test_a_minimum_gives_way_to_the_maximum_of_the_server(tmp_path, server, source):
