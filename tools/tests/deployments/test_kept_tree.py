@@ -223,6 +223,27 @@ def test_a_rollback_changes_the_second_that_http_caches_compare(once):
     assert once.current.resolve() == first and int((first / "number").stat().st_mtime) > served
 
 
+@pytest.mark.parametrize("cause", ["moved channel", "failed version"])
+def test_a_rollback_that_may_not_set_a_time_builds_a_new_tree(once, cause):
+    once.flags += ["--keep=2"]
+    (kept,) = deploy_all(once, release(1))
+    before = (kept / "number").stat().st_mtime_ns
+    if cause == "moved channel":
+        once.deploy(release(2))
+        once.move(1)
+    else:
+        once.mark("fail-exec-2")
+        once.publish(release(2))
+    log = once.work / "calls"
+    refuses = ["strace", "-f", "--seccomp-bpf", "-o", log, f"-P{kept}", "-etrace=utimensat"]
+    refuses += ["-einject=utimensat:error=EPERM"]
+    with BackgroundCommand(once.work, *once.arguments(), server=once.server, prefix=refuses) as command:
+        assert command.process.wait(90) == (0 if cause == "moved channel" else 1)
+    assert "(INJECTED)" in log.read_text()
+    assert once.current.resolve() != kept and read_tree(once.current) == release(1)
+    assert (once.current / "number").stat().st_mtime_ns > before and once.ran("exec") == [1, 2, 1]
+
+
 def test_an_archive_keeps_its_times(once):
     once.flags += ["--keep=2"]
     quiet(once).deploy(release(1), "--archive")
