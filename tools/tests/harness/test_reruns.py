@@ -96,7 +96,7 @@ def test_a_verdict_or_a_crash_fails_the_run_without_a_rerun(tmp_path):
         "wrong_count": "assert len(sys.argv) == 100",
         "absent_key": '{}["key"]',
         # It passes, apart from the crash.
-        "crash": 'server.process.send_signal(signal.SIGSEGV); wait_until(reported, 90, "the report")',
+        "crash": 'server.process.send_signal(signal.SIGSEGV); wait_until(lambda: reported(server), 90, "the report")',
     }
     source = """
         @pytest.fixture(scope="module")
@@ -104,8 +104,11 @@ def test_a_verdict_or_a_crash_fails_the_run_without_a_rerun(tmp_path):
             with Server(HERE / "data") as running:
                 yield running
 
-        def reported():
-            return os.listdir(os.environ["SWIFT_BACKTRACE"].rpartition("=")[2])
+        def reported(server):
+            # The reporter is the server's child, and can outlive a server that is killed too early.
+            lists = pathlib.Path(f"/proc/{server.pid}/task").glob("*/children")
+            has_begun = os.listdir(os.environ["SWIFT_BACKTRACE"].rpartition("=")[2])
+            return has_begun and not any(each.read_text() for each in lists)
     """
     tests = "".join(f"\ndef test_{name}(server):\n    {code}\n" for name, code in verdicts.items())
     done = run_suite(tmp_path, textwrap.dedent(source) + textwrap.dedent(FLAKY) + tests)
