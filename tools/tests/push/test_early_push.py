@@ -20,6 +20,8 @@ from unfinished_pushes import described, is_marked, write_release
 LARGE_FILES = 6
 LARGE_BYTES = 1_500_000
 FILES = LARGE_FILES + 4
+# What a push reads of each file of equal size, to find copies.
+SAMPLE_BYTES = 512
 
 
 @pytest.fixture(scope="module")
@@ -308,7 +310,7 @@ def test_a_first_atomic_push_reads_once_and_shows_nothing_before_its_root(held, 
         assert not described(server).get("entries")
         assert push.finish() == 0, push.errors
     # The files have equal sizes, so a sample of each has shown that they are no copies.
-    assert [push.bytes_read(f"large-{number}") for number in range(LARGE_FILES)] == [LARGE_BYTES + 512] * LARGE_FILES
+    assert {push.bytes_read(f"large-{number}") for number in range(LARGE_FILES)} == {LARGE_BYTES + SAMPLE_BYTES}
     assert (push.summary["mode"], push.summary["entries_changed"], push.summary["version"]) == ("full", FILES, 1)
     run("verify", source, "--at", "stable", server=server)
 
@@ -393,7 +395,7 @@ def test_a_piece_that_changes_behind_its_checksum_is_refused(late, source, serve
             opened.write(bytes(a ^ b for a, b in zip(start, bytes.fromhex("f176ec0501"), strict=True)))
         scanned = push.bytes_read("large-0")
         hold.resume()
-        push.command.wait_until(lambda: push.bytes_read("large-0") > scanned, "the session's own read")
+        push.command.wait_until(lambda: push.bytes_read("large-0") > scanned + SAMPLE_BYTES, "the session's own read")
         assert push.finish() == 1
     assert "does not have the digest in its key" in push.errors
     # Earlier entries may have arrived on their own.
