@@ -22,6 +22,7 @@ def source(tmp_path):
     return write_tree(tmp_path / "source", {"text": random.Random(2).randbytes(1_500_000).hex().encode()})
 
 
+@pytest.mark.alone
 def test_a_long_transfer_says_what_limited_it(tmp_path, server, source):
     line = r"^3\.\d MB as 1\.\d MB, zstd \d+( to \d+)?; the allowed sending rate was the limit \([\d.]+ \w?B/s, "
     for command in (("push", source), ("pull", tmp_path / "dest")):

@@ -46,6 +46,7 @@ def test_a_deploy_behind_a_near_relay_gets_compressed_bytes(tmp_path, server):
     assert "all readable" in run("check", "--trace", trace).stdout
 
 
+@pytest.mark.alone
 def test_a_kernel_without_counters_does_not_stop_the_controller(tmp_path, server, monkeypatch):
     source = write_tree(tmp_path / "source", {"text": prose(2, 7_000_000)})
     library = shim(tmp_path, Path(__file__).parents[1] / "shims/empty_tcp_info.c")
@@ -127,6 +128,7 @@ def test_a_first_download_stays_listed_and_an_upload_shows_the_rate_that_arrives
         wait_until(lambda: not sessions(), 60, "the listing to end with the connection")
 
 
+@pytest.mark.alone
 def test_a_small_patch_gets_higher_levels_under_a_low_rate(tmp_path, server):
     source = write_tree(tmp_path / "source", {"base": prose(8, 1_000_000)})
     run("publish", source, "app", "--keep-base", server=server)
@@ -136,7 +138,7 @@ def test_a_small_patch_gets_higher_levels_under_a_low_rate(tmp_path, server):
     def levels():
         return [frame[0] for line in lines(trace) for frame in line.get("patch_frames", [])] if trace.exists() else []
 
-    # The first frame needs a minute at this rate, which leaves time for a higher level on any processor.
+    # The first frame needs a minute at this rate, which leaves time for a higher level.
     flags = ["--keep-base", "--rate-max=8kB", "--trace", trace]
     with BackgroundCommand(tmp_path, "publish", source, "app", *flags, server=server):
         wait_until(lambda: len(levels()) >= 2, 60, "two frames")

@@ -77,6 +77,7 @@ def test_a_slow_link_gets_deltas_unless_they_are_off(update, flags, reuses):
         assert (traffic(summary) < len(data) / 2) == reuses
 
 
+@pytest.mark.alone
 def test_auto_stops_requesting_signatures_that_match_nothing(update):
     size = 24_000_000
     push, _ = update({"big": noise(size)}, {"big": noise(size, seed=2)}, "--rate-max", "70MB")
