@@ -46,8 +46,14 @@ package struct ChannelReceipt: Hashable, Sendable {
   }
 
   func encode() -> [UInt8] {
-    stamp.encode() + [UInt8(copies.count)]
-      + copies.flatMap { $0.group.bytes + $0.stamp.encode() + [$0.isOwn ? 1 : 0] }
+    var bytes = stamp.encode()
+    bytes.append(UInt8(copies.count))
+    for copy in copies {
+      bytes += copy.group.bytes
+      bytes += copy.stamp.encode()
+      bytes.append(copy.isOwn ? 1 : 0)
+    }
+    return bytes
   }
 
   init?(reading reader: inout LittleEndianReader) {
