@@ -5,6 +5,7 @@ import fcntl
 import os
 import random
 import signal
+import subprocess
 
 import pytest
 
@@ -155,5 +156,22 @@ def test_a_dry_run_waits_and_the_holder_may_remove_dest(server, tmp_path):
     with locked(dest), BackgroundCommand(tmp_path, "pull", dest, *WAIT, server=server) as worker:
         wait_until_queued(worker)
         dest.rmdir()
+        result_of(worker)
+    assert read_tree(dest) == model(1)
+
+
+def test_dest_may_vanish_just_as_a_waiting_pull_opens_it(server, tmp_path):
+    run("push", write_tree(tmp_path / "source", model(1)), server=server)
+    dest, log = tmp_path / "dest", tmp_path / "calls"
+    holds = ["strace", "-f", "-o", log, f"-P{dest}", "-etrace=openat", "-einject=openat:delay_enter=90s"]
+    with locked(dest), BackgroundCommand(tmp_path, "pull", dest, *WAIT, server=server) as worker:
+        wait_until_queued(worker)
+        # The end of strace releases the call.
+        with subprocess.Popen([*holds, f"-p{worker.process.pid}"], stderr=subprocess.DEVNULL) as trace:
+            try:
+                worker.wait_until(lambda: log.exists() and "openat(" in log.read_text(), "the held call")
+                dest.rmdir()
+            finally:
+                trace.kill()
         result_of(worker)
     assert read_tree(dest) == model(1)

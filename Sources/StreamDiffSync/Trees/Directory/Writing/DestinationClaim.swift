@@ -36,14 +36,18 @@ final class DestinationClaim: Sendable {
   /// - Throws: `FileError.locked` while another pull holds it.
   func tryLock() throws(FileError) {
     guard let request = state.withLock(\.request) else { return }
-    // The next round finds out what to do about a directory that is gone.
-    guard PathText.exists(request.location.path) else { return state.withLock { $0.request = nil } }
-    let location = try request.location.pinned()
-    let borrowed =
-      request.isDryRun || location.file != nil ? nil : BorrowedModes(root: location, access: R_OK)
-    defer { borrowed?.restore() }
-    let lock = try DestinationLock(location, isDryRun: request.isDryRun)
-    state.withLock { $0 = State(lock: lock) }
+    do {
+      let location = try request.location.pinned()
+      let borrowed =
+        request.isDryRun || location.file != nil ? nil : BorrowedModes(root: location, access: R_OK)
+      defer { borrowed?.restore() }
+      let lock = try DestinationLock(location, isDryRun: request.isDryRun)
+      state.withLock { $0 = State(lock: lock) }
+    } catch {
+      guard error.errorNumber == ENOENT else { throw error }
+      // The next round finds out what to do about a directory that is gone.
+      state.withLock { $0.request = nil }
+    }
   }
 
   /// The process that holds the missed lock, if this process can see it. Blocks.
