@@ -23,6 +23,7 @@ def collect(outputs: Outputs, work: Path) -> None:
     with Server(work / "data") as server, _failing_check(verbs, server, work):
         _verbs(verbs, server, work)
         _review(verbs, server, work)
+        _restore(verbs, server, work)
     _repository(verbs, work)
     _rekey(outputs, work)
     # The server warns only in its first 30 s, which a slow machine may exceed. An upload's limit depends on timing too.
@@ -75,6 +76,8 @@ def _verbs(outputs: Outputs, server: Server, work: Path) -> None:
         write_tree(site, {"page": b"third"})
         outputs.run("publish", site, "site:canary", "--batch=1", server=server, code=1)
         outputs.run("rollout status", "--keyspace=site", server=server)
+        outputs.run("health", "site", server=server, code=1)
+        outputs.run("version log", "--keyspace=site", server=server)
         (site / "broken").unlink()
         outputs.run("publish", site, "site:canary", "--batch=1", server=server)
 
@@ -86,6 +89,14 @@ def _review(outputs: Outputs, server: Server, work: Path) -> None:
     write_tree(build, {"model": LFS_POINTER})
     for verb in ("publish --dry-run", "publish"):
         outputs.run(verb, build, "model", server=server, code=5)
+
+
+def _restore(outputs: Outputs, server: Server, work: Path) -> None:
+    run("publish", write_tree(work / "notes", {"page": b"first"}), "notes", server=server)
+    run("snapshot", "create", server=server)
+    run("publish", write_tree(work / "notes", {"page": b"second"}), "notes", server=server)
+    for verb in ("restore --dry-run", "restore"):
+        outputs.run(verb, "@latest", "notes", server=server)
 
 
 @contextlib.contextmanager
