@@ -220,28 +220,12 @@ let package = Package(
     .target(
       name: "ReleasedAPI",
       dependencies: ["StreamDiffSync", "StreamDiffService", .product(name: "Logging", package: "swift-log")],
-      path: "Tests/Fixtures/c67f3fa/API", packageAccess: false),
-    .target(
-      name: "ReleasedAPI_0_3", dependencies: ["StreamDiffSync", "StreamDiffService"],
-      path: "Tests/Fixtures/374da6fe/API", packageAccess: false),
-    .target(
-      name: "ReleasedAPI_0_4", dependencies: ["StreamDiffSync", "StreamDiffService"],
-      path: "Tests/Fixtures/f445578c/API", packageAccess: false),
-    .target(
-      name: "ReleasedAPI_0_5", dependencies: ["StreamDiffSync"], path: "Tests/Fixtures/c9c617ca/API",
-      packageAccess: false),
-    .target(
-      name: "ReleasedAPI_0_7", dependencies: ["StreamDiffSync"], path: "Tests/Fixtures/640bea64/API",
-      packageAccess: false),
-    .target(
-      name: "ReleasedAPI_0_8", dependencies: ["StreamDiffSync"], path: "Tests/Fixtures/ad33c798/API",
-      packageAccess: false),
+      path: "Tests/Fixtures/5953f4fc/API", packageAccess: false),
     .target(name: "CTestWidth", path: "Tests/CTestWidth"),
     .testTarget(
       name: "ServiceTests",
       dependencies: [
-        "CTestWidth", "ReleasedAPI", "ReleasedAPI_0_3", "ReleasedAPI_0_4", "ReleasedAPI_0_5",
-        "ReleasedAPI_0_7", "ReleasedAPI_0_8",
+        "CTestWidth", "ReleasedAPI",
         "Simulator", "StreamDiffService", "StreamDiffTransport", "StreamDiffReplica", "StreamDiffWire",
         "StreamDiffStorage", "StreamDiffCore", "StreamDiffSync",
         .product(name: "NIOCore", package: "swift-nio"),

@@ -1,4 +1,4 @@
-// The supported types of StreamDiffSync in release c67f3fa: their conformances and properties.
+// The supported types of StreamDiffSync for keys, transfers and versions: their conformances and properties.
 // A key path pins the exact type of a property, and a writable one also its setter.
 import StreamDiffSync
 
@@ -37,6 +37,11 @@ func members(of value: TLSFiles) -> some Hashable & Sendable {
   return value
 }
 
+func members(of value: ZoneName) -> some Hashable & Comparable & Sendable & LosslessStringConvertible {
+  let _: KeyPath<ZoneName, String> = \.description
+  return value
+}
+
 // MARK: Errors
 
 func members(of value: ClientFailure) -> some Hashable & Error & Sendable {
@@ -67,6 +72,8 @@ func members(of value: StreamDiffClient.Entry) -> some Sendable {
   let _: KeyPath<StreamDiffClient.Entry, [UInt8]?> = \.value
   let _: KeyPath<StreamDiffClient.Entry, KeyspaceKind?> = \.kind
   let _: KeyPath<StreamDiffClient.Entry, LogIndex> = \.index
+  let _: KeyPath<StreamDiffClient.Entry, UInt64?> = \.version
+  let _: KeyPath<StreamDiffClient.Entry, KeyDeadline?> = \.deadline
   return value
 }
 
@@ -74,6 +81,9 @@ func members(of value: StreamDiffClient.Page) -> some Sendable {
   let _: KeyPath<StreamDiffClient.Page, [(key: [UInt8], value: [UInt8])]> = \.entries
   let _: KeyPath<StreamDiffClient.Page, KeyspaceKind?> = \.kind
   let _: KeyPath<StreamDiffClient.Page, LogIndex> = \.index
+  let _: KeyPath<StreamDiffClient.Page, HistoryID?> = \.history
+  let _: KeyPath<StreamDiffClient.Page, UInt64?> = \.version
+  let _: KeyPath<StreamDiffClient.Page, [[UInt8]: KeyDeadline]> = \.deadlines
   return value
 }
 
@@ -82,6 +92,7 @@ func members(of value: ProvenEntry) -> some Sendable {
   let _: KeyPath<ProvenEntry, LogIndex> = \.index
   let _: KeyPath<ProvenEntry, Digest> = \.root
   let _: KeyPath<ProvenEntry, MerkleProof> = \.proof
+  let _: KeyPath<ProvenEntry, KeyDeadline?> = \.deadline
   return value
 }
 
@@ -97,6 +108,39 @@ func members(of value: MerkleProof.Step) -> some Hashable & Sendable {
   return value
 }
 
+func members(of value: KeyDeadline) -> some Hashable & Comparable & Sendable & CustomStringConvertible {
+  let _: KeyPath<KeyDeadline, UInt64> = \.unixMilliseconds
+  return value
+}
+
+func members(of value: StreamDiffClient.DeadlineChange) -> some Sendable {
+  let _: KeyPath<StreamDiffClient.DeadlineChange, LogIndex> = \.index
+  let _: KeyPath<StreamDiffClient.DeadlineChange, KeyDeadline?> = \.deadline
+  return value
+}
+
+func members(of value: HistoryID) -> some Hashable & Sendable & LosslessStringConvertible {
+  let _: KeyPath<HistoryID, String> = \.description
+  return value
+}
+
+func members(of value: WatchUpdate) -> some Hashable & Sendable {
+  let _: KeyPath<WatchUpdate, LogIndex> = \.index
+  let _: KeyPath<WatchUpdate, [WatchEvent]> = \.events
+  let _: KeyPath<WatchUpdate, Bool> = \.isCollapsed
+  let _: KeyPath<WatchUpdate, Bool> = \.hasMore
+  let _: KeyPath<WatchUpdate, KeyspaceKind?> = \.kind
+  let _: KeyPath<WatchUpdate, HistoryID?> = \.history
+  return value
+}
+
+func members(of value: WatchEvent) -> some Hashable & Sendable {
+  let _: KeyPath<WatchEvent, [UInt8]> = \.key
+  let _: KeyPath<WatchEvent, [UInt8]?> = \.value
+  let _: KeyPath<WatchEvent, LogIndex> = \.index
+  return value
+}
+
 // MARK: Transfers
 
 func members(of value: PushOptions) -> some Sendable {
@@ -108,6 +152,10 @@ func members(of value: PushOptions) -> some Sendable {
   let _: WritableKeyPath<PushOptions, Bool> = \.overwrites
   let _: WritableKeyPath<PushOptions, Duration> = \.wait
   let _: WritableKeyPath<PushOptions, KeyspaceName?> = \.exportedKeyspace
+  let _: WritableKeyPath<PushOptions, Bool> = \.isAtomic
+  let _: WritableKeyPath<PushOptions, RootCondition> = \.ifRoot
+  let _: WritableKeyPath<PushOptions, VersionTag?> = \.tag
+  let _: WritableKeyPath<PushOptions, String?> = \.message
   return value
 }
 
@@ -117,6 +165,11 @@ func members(of value: PullOptions) -> some Sendable {
   let _: WritableKeyPath<PullOptions, Bool> = \.isDryRun
   let _: WritableKeyPath<PullOptions, DestinationFormat> = \.format
   let _: WritableKeyPath<PullOptions, ScanCache> = \.cache
+  let _: WritableKeyPath<PullOptions, [String]> = \.paths
+  let _: WritableKeyPath<PullOptions, String?> = \.keyField
+  let _: WritableKeyPath<PullOptions, Bool> = \.stopsOnMassDeletion
+  let _: WritableKeyPath<PullOptions, Duration> = \.wait
+  let _: WritableKeyPath<PullOptions, DeploymentOptions?> = \.deployment
   return value
 }
 
@@ -137,6 +190,7 @@ func members(of value: TransferSummary) -> some Sendable {
   let _: KeyPath<TransferSummary, UInt64> = \.bytesReceived
   let _: KeyPath<TransferSummary, Double> = \.seconds
   let _: KeyPath<TransferSummary, Digest> = \.root
+  let _: KeyPath<TransferSummary, Int> = \.deadlinesNotCarried
   return value
 }
 
@@ -150,6 +204,8 @@ func members(of value: PushResult) -> some Sendable {
   let _: KeyPath<PushResult, [UnreadEntry]> = \.unread
   let _: KeyPath<PushResult, ClientFailure?> = \.refusal
   let _: KeyPath<PushResult, Bool> = \.isComplete
+  let _: KeyPath<PushResult, PublishedVersion?> = \.version
+  let _: KeyPath<PushResult, [PullResult.Change]> = \.changes
   return value
 }
 
@@ -168,6 +224,11 @@ func members(of value: PullResult) -> some Sendable {
   let _: KeyPath<PullResult, [PullResult.Change]> = \.changes
   let _: KeyPath<PullResult, ClientFailure?> = \.refusal
   let _: KeyPath<PullResult, Bool> = \.isComplete
+  let _: KeyPath<PullResult, Int> = \.patches
+  let _: KeyPath<PullResult, String?> = \.patchFailure
+  let _: KeyPath<PullResult, UInt64?> = \.version
+  let _: KeyPath<PullResult, DeployedTree?> = \.deployed
+  let _: KeyPath<PullResult, Bool> = \.hasUnfinishedPush
   return value
 }
 
@@ -190,6 +251,8 @@ func members(of value: VerifyResult) -> some Sendable {
   let _: KeyPath<VerifyResult, Int> = \.entries
   let _: KeyPath<VerifyResult, Digest> = \.root
   let _: KeyPath<VerifyResult, Digest> = \.localRoot
+  let _: KeyPath<VerifyResult, Bool> = \.hasUnfinishedPush
+  let _: KeyPath<VerifyResult, Int> = \.deadlinesNotCarried
   return value
 }
 
@@ -199,145 +262,82 @@ func members(of value: VerifyResult.Difference) -> some Hashable & Sendable {
   return value
 }
 
-// MARK: Disk space
-
-func members(of value: DropPlan) -> some Hashable & Sendable {
-  let _: KeyPath<DropPlan, KeyspaceName> = \.keyspace
-  let _: KeyPath<DropPlan, UInt32> = \.id
-  let _: KeyPath<DropPlan, Int?> = \.entries
-  let _: KeyPath<DropPlan, Int?> = \.bytes
+func members(of value: DeploymentOptions) -> some Sendable {
+  let _: WritableKeyPath<DeploymentOptions, Int> = \.keptTrees
+  let _: WritableKeyPath<DeploymentOptions, (@Sendable (DeployedTree) async throws -> Void)?> = \.activate
   return value
 }
 
-func members(of value: CompactionReport) -> some Hashable & Sendable {
-  let _: KeyPath<CompactionReport, UInt64> = \.nodeID
-  let _: KeyPath<CompactionReport, Int> = \.bytesBefore
-  let _: KeyPath<CompactionReport, Int> = \.bytesAfter
+func members(of value: DeployedTree) -> some Sendable {
+  let _: KeyPath<DeployedTree, String> = \.path
+  let _: KeyPath<DeployedTree, UInt64?> = \.version
+  let _: KeyPath<DeployedTree, Digest> = \.root
+  let _: KeyPath<DeployedTree, Bool> = \.isNew
+  let _: KeyPath<DeployedTree, String?> = \.activationFailure
   return value
 }
 
-// MARK: Snapshots
+// MARK: Versions
 
-func members(of value: SnapshotManifest) -> some Hashable & Sendable {
-  let _: KeyPath<SnapshotManifest, LogIndex> = \.index
-  let _: KeyPath<SnapshotManifest, SnapshotManifest.Kind> = \.kind
-  let _: KeyPath<SnapshotManifest, UInt64> = \.created
-  let _: KeyPath<SnapshotManifest, [SnapshotManifest.Keyspace]> = \.keyspaces
-  let _: KeyPath<SnapshotManifest, Int> = \.entries
-  let _: KeyPath<SnapshotManifest, Int> = \.bytes
-  let _: KeyPath<SnapshotManifest, SnapshotManifest.Keyspace?> = \.[KeyspaceName.default]
+func members(of value: KeyspaceVersions) -> some Sendable {
+  let _: KeyPath<KeyspaceVersions, KeyspaceName> = \.keyspace
   return value
 }
 
-func members(of value: SnapshotManifest.Keyspace) -> some Hashable & Sendable {
-  let _: KeyPath<SnapshotManifest.Keyspace, KeyspaceName> = \.name
-  let _: KeyPath<SnapshotManifest.Keyspace, KeyspaceKind> = \.kind
-  let _: KeyPath<SnapshotManifest.Keyspace, Digest> = \.root
-  let _: KeyPath<SnapshotManifest.Keyspace, Int> = \.entries
-  let _: KeyPath<SnapshotManifest.Keyspace, Int> = \.bytes
+func members(of value: PublishedVersion) -> some Hashable & Sendable {
+  let _: KeyPath<PublishedVersion, UInt64> = \.number
+  let _: KeyPath<PublishedVersion, Bool> = \.isNew
   return value
 }
 
-func members(of value: SnapshotInfo) -> some Hashable & Sendable {
-  let _: KeyPath<SnapshotInfo, SnapshotManifest> = \.manifest
-  let _: KeyPath<SnapshotInfo, UInt64> = \.pinnedBytes
-  let _: KeyPath<SnapshotInfo, String?> = \.damage
+func members(of value: VersionTag) -> some Hashable & Comparable & Sendable & CustomStringConvertible {
+  let _: KeyPath<VersionTag, String> = \.description
   return value
 }
 
-func members(of value: ExportSummary) -> some Sendable {
-  let _: KeyPath<ExportSummary, SnapshotManifest> = \.manifest
-  let _: KeyPath<ExportSummary, Int> = \.fileBytes
+func members(of value: VersionLog) -> some Hashable & Sendable {
+  let _: KeyPath<VersionLog, [VersionLog.Version]> = \.versions
+  let _: KeyPath<VersionLog, VersionLog.Version?> = \.head
+  let _: KeyPath<VersionLog, KeyspaceKind> = \.kind
+  let _: KeyPath<VersionLog, Int> = \.keep
+  let _: KeyPath<VersionLog, VersionLog.Draft?> = \.draft
+  let _: KeyPath<VersionLog, String?> = \.job
+  let _: KeyPath<VersionLog, LogIndex> = \.index
+  let _: KeyPath<VersionLog, Int> = \.retainedBytes
   return value
 }
 
-// MARK: Mirrors
-
-func members(of value: MirrorOptions) -> some Sendable {
-  let _: WritableKeyPath<MirrorOptions, Bool> = \.follows
-  let _: WritableKeyPath<MirrorOptions, Bool> = \.deletesAnyway
-  let _: WritableKeyPath<MirrorOptions, @Sendable (MirrorResult) -> Void> = \.onRound
-  let _: WritableKeyPath<MirrorOptions, @Sendable (String) -> Void> = \.onWarning
+func members(of value: VersionLog.Version) -> some Hashable & Sendable {
+  let _: KeyPath<VersionLog.Version, UInt64> = \.number
+  let _: KeyPath<VersionLog.Version, String> = \.name
+  let _: KeyPath<VersionLog.Version, Digest> = \.root
+  let _: KeyPath<VersionLog.Version, Int> = \.entries
+  let _: KeyPath<VersionLog.Version, Int> = \.bytes
+  let _: KeyPath<VersionLog.Version, UInt64> = \.created
+  let _: KeyPath<VersionLog.Version, String> = \.writer
+  let _: KeyPath<VersionLog.Version, String> = \.message
+  let _: KeyPath<VersionLog.Version, [String]> = \.tags
+  let _: KeyPath<VersionLog.Version, Int> = \.retainedBytes
+  let _: KeyPath<VersionLog.Version, Bool> = \.hasUnfinishedPush
   return value
 }
 
-func members(of value: MirrorResult) -> some Sendable {
-  let _: KeyPath<MirrorResult, LogIndex> = \.sourceIndex
-  let _: KeyPath<MirrorResult, Digest> = \.root
-  let _: KeyPath<MirrorResult, Bool> = \.compared
-  let _: KeyPath<MirrorResult, Int> = \.entriesTotal
-  let _: KeyPath<MirrorResult, Int> = \.entriesChanged
-  let _: KeyPath<MirrorResult, Int> = \.bytesLogical
-  let _: KeyPath<MirrorResult, UInt64> = \.bytesReused
-  let _: KeyPath<MirrorResult, UInt64> = \.bytesSent
-  let _: KeyPath<MirrorResult, UInt64> = \.bytesReceived
-  let _: KeyPath<MirrorResult, Double> = \.seconds
+func members(of value: VersionLog.Draft) -> some Hashable & Sendable {
+  let _: KeyPath<VersionLog.Draft, String?> = \.writer
+  let _: KeyPath<VersionLog.Draft, Int> = \.retainedBytes
   return value
 }
 
-// MARK: Migrations
-
-func members(of value: MigrationPlan) -> some Hashable & Sendable {
-  let _: WritableKeyPath<MigrationPlan, String> = \.store
-  let _: WritableKeyPath<MigrationPlan, MigrationSide> = \.origin
-  let _: WritableKeyPath<MigrationPlan, [UInt8]> = \.prefix
-  let _: WritableKeyPath<MigrationPlan, [[UInt8]]> = \.skipped
+func members(of value: VersionDiff) -> some Hashable & Sendable {
+  let _: KeyPath<VersionDiff, VersionLog.Version> = \.from
+  let _: KeyPath<VersionDiff, VersionLog.Version> = \.to
+  let _: KeyPath<VersionDiff, KeyspaceKind> = \.kind
+  let _: KeyPath<VersionDiff, [VersionDiff.Change]> = \.changes
   return value
 }
 
-func members(of value: CutoverLimits) -> some Hashable & Sendable {
-  let _: WritableKeyPath<CutoverLimits, Int> = \.matches
-  let _: WritableKeyPath<CutoverLimits, Double> = \.errorRate
-  let _: WritableKeyPath<CutoverLimits, Duration> = \.p99Difference
-  let _: WritableKeyPath<CutoverLimits, Double> = \.memoryGrowth
-  let _: WritableKeyPath<CutoverLimits, Duration> = \.window
-  let _: WritableKeyPath<CutoverLimits, Duration> = \.freeze
-  let _: WritableKeyPath<CutoverLimits, Duration> = \.align
-  return value
-}
-
-func members(of value: MigrationStatus) -> some Hashable & Sendable {
-  let _: KeyPath<MigrationStatus, String> = \.id
-  let _: KeyPath<MigrationStatus, KeyspaceName> = \.keyspace
-  let _: KeyPath<MigrationStatus, MigrationPlan> = \.plan
-  let _: KeyPath<MigrationStatus, MigrationSide> = \.owner
-  let _: KeyPath<MigrationStatus, MigrationPhase> = \.phase
-  let _: KeyPath<MigrationStatus, LogIndex> = \.epoch
-  let _: KeyPath<MigrationStatus, String?> = \.problem
-  let _: KeyPath<MigrationStatus, Duration> = \.lag
-  let _: KeyPath<MigrationStatus, Digest?> = \.groupRoot
-  let _: KeyPath<MigrationStatus, Digest?> = \.storeRoot
-  let _: KeyPath<MigrationStatus, Int> = \.groupEntries
-  let _: KeyPath<MigrationStatus, Int> = \.storeEntries
-  let _: KeyPath<MigrationStatus, Double> = \.progress
-  let _: KeyPath<MigrationStatus, [MigrationStatus.Outcome: Int]> = \.records
-  let _: KeyPath<MigrationStatus, [MigrationGate]> = \.gates
-  let _: KeyPath<MigrationStatus, [MigrationStatus.ListedKey]> = \.skipped
-  let _: KeyPath<MigrationStatus, [MigrationStatus.ListedKey]> = \.strays
-  let _: KeyPath<MigrationStatus, MigrationStatus.Timing?> = \.lastCutover
-  let _: KeyPath<MigrationStatus, String?> = \.lastAbort
-  let _: KeyPath<MigrationStatus, [String]> = \.notes
-  return value
-}
-
-func members(of value: MigrationStatus.ListedKey) -> some Hashable & Sendable {
-  let _: KeyPath<MigrationStatus.ListedKey, [UInt8]> = \.key
-  let _: KeyPath<MigrationStatus.ListedKey, String> = \.reason
-  return value
-}
-
-func members(of value: MigrationStatus.Timing) -> some Hashable & Sendable {
-  let _: KeyPath<MigrationStatus.Timing, Duration> = \.freeze
-  let _: KeyPath<MigrationStatus.Timing, Duration> = \.align
-  let _: KeyPath<MigrationStatus.Timing, Duration> = \.switch
-  let _: KeyPath<MigrationStatus.Timing, Duration> = \.pause
-  return value
-}
-
-func members(of value: MigrationGate) -> some Hashable & Sendable {
-  let _: KeyPath<MigrationGate, String> = \.name
-  let _: KeyPath<MigrationGate, Bool> = \.isOpen
-  let _: KeyPath<MigrationGate, String> = \.value
-  let _: KeyPath<MigrationGate, String> = \.limit
+func members(of value: VersionDiff.Change) -> some Hashable & Sendable {
+  let _: KeyPath<VersionDiff.Change, [UInt8]> = \.key
+  let _: KeyPath<VersionDiff.Change, VersionDiff.Change.Kind> = \.kind
   return value
 }

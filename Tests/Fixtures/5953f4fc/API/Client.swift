@@ -1,5 +1,5 @@
-// The supported calls of StreamDiffSync in release c67f3fa. This code is compiled and never run. It stands for users'
-// programs, so a change that needs an edit here breaks compatibility.
+// The supported calls of StreamDiffSync. This code is compiled and never run. It stands for users' programs, so a change
+// that needs an edit here breaks compatibility.
 //
 // Each call appears with the fewest and with the most arguments. Its enclosing function pins the type that it throws.
 import StreamDiffSync
@@ -129,4 +129,109 @@ func migration(_ client: StreamDiffClient, _ name: KeyspaceName, _ time: Duratio
   let _: Int = await Tracing.withSpan("name", traceparent: parent) { calls }
   await Tracing.flush()
   await Tracing.flush(timeout: .seconds(1))
+}
+
+func deadlines(_ client: StreamDiffClient, _ bytes: [UInt8], _ name: KeyspaceName) async throws(ClientFailure)
+{
+  let ttl: Duration = .seconds(30)
+  let _: StreamDiffClient.DeadlineChange = try await client.put(bytes, bytes, ttl: ttl)
+  try await client.put(bytes, bytes, ttl: ttl, in: name)
+  let _: StreamDiffClient.DeadlineChange = try await client.put(bytes, bytes, replacing: nil, ttl: ttl)
+  try await client.put(bytes, bytes, replacing: bytes, ttl: ttl, in: name)
+  let _: StreamDiffClient.DeadlineChange? = try await client.expire(bytes, after: nil)
+  _ = try await client.expire(bytes, after: ttl, in: name)
+}
+
+func versions(_ client: StreamDiffClient, _ name: KeyspaceName, _ root: Digest) async throws(ClientFailure) {
+  let _: KeyspaceVersions = client.versions()
+  let versions: KeyspaceVersions = client.versions(of: name)
+  let _: VersionLog = try await versions.log()
+  try await versions.diff(from: "v1") { (_: VersionDiff) in }
+  try await versions.diff(from: "v1", to: "stable") { _ in }
+  try await versions.revert(to: "v1")
+  let _: VersionLog.Version = try await versions.revert(to: "v1", ifRoot: root, message: "")
+  let _: VersionLog.Version = try await versions.tag("v1", as: "stable")
+  let _: VersionLog = try await versions.untag("stable")
+  let _: Bool = try await versions.discard()
+  let _: VersionLog = try await versions.keep(5)
+}
+
+/// The closures run on the caller's actor, so they may change its local variables.
+@MainActor func versionScopes(_ client: StreamDiffClient, _ name: KeyspaceName, _ index: LogIndex)
+  async throws
+{
+  var version: UInt64?
+  try await client.withVersion("v1") { (reader: StreamDiffClient) in
+    version = try await reader.get([]).version
+  }
+  let _: UInt64? = try await client.withVersion(nil, of: name) { _ in version }
+  var history: HistoryID?
+  try await client.watch(after: index, history: history) { update in history = update.history }
+}
+
+func watches(_ client: StreamDiffClient, _ name: KeyspaceName, _ history: HistoryID)
+  async throws(ClientFailure)
+{
+  try await client.watch(after: LogIndex?.none, history: HistoryID?.none) { _ in }
+  try await client.watch(prefix: [1], in: name, after: LogIndex.zero, history: history, keysOnly: true) {
+    (_: WatchUpdate) async throws in
+  }
+}
+
+func detachedMirrors(_ client: StreamDiffClient, _ name: KeyspaceName) async throws(ClientFailure) {
+  let warn: (String) -> Void = { _ in }
+  try await client.detachMirror(onWarning: warn)
+  let _: LogIndex? = try await client.detachMirror(name, onWarning: warn)
+}
+
+func locks(_ client: StreamDiffClient, _ bytes: [UInt8], _ name: KeyspaceName) async throws(ClientFailure) {
+  let _: StreamDiffClient.DeadlineChange = try await client.expire(bytes, after: nil, ifValue: bytes)
+  _ = try await client.expire(bytes, after: Duration.seconds(30), ifValue: bytes, in: name)
+  let _: LogIndex = try await client.delete(bytes, ifValue: bytes)
+  _ = try await client.delete(bytes, ifValue: bytes, in: name)
+}
+
+func patchedPushes() {
+  let _: WritableKeyPath<PushOptions, String?> = \.base
+  let _: KeyPath<PushResult, Bool> = \.isPatched
+  let _: KeyPath<PushResult, String?> = \.patchFallback
+}
+
+func deployments() {
+  let _: WritableKeyPath<DeploymentOptions, [String]> = \.shared
+  let _: WritableKeyPath<DeploymentOptions, [String]> = \.disposable
+  let _: WritableKeyPath<DeploymentOptions, (@Sendable (DeployedTree) async throws -> Void)?> = \.check
+}
+
+func tags(_ versions: KeyspaceVersions) async throws(ClientFailure) {
+  let _: UInt64 = try await versions.move("stable", to: "v2")
+  _ = try await versions.move("stable", to: "v2", ifVersion: "v1", message: "reason")
+  let _: UInt64 = try await versions.rollback("stable")
+  _ = try await versions.rollback("stable", ifVersion: "v2", message: "reason")
+}
+
+func channels(_ client: StreamDiffClient, _ name: KeyspaceName, _ path: String) async throws(ClientFailure) {
+  let tag: VersionTag? = VersionTag("stable")
+  let warn: @Sendable (String) -> Void = { _ in }
+  let _: PullResult = try await client.pull(at: tag, to: path)
+  _ = try await client.pull(name, at: tag, to: path, options: PullOptions(), onWarning: warn)
+  try await client.follow(at: tag, to: path)
+  try await client.follow(name, at: tag, to: path, options: PullOptions(), onWarning: warn) {
+    (_: PullResult) in
+  }
+}
+
+func links(_ client: StreamDiffClient, _ name: KeyspaceName, _ path: String) async throws(ClientFailure) {
+  let _: WritableKeyPath<PushOptions, Bool> = \.copiesLinks
+  let _: VerifyResult = try await client.verify(path, copyingLinks: true)
+  _ = try await client.verify(path, against: name, format: .automatic, copyingLinks: true) { (_: String) in }
+}
+
+func unattendedDeployments() {
+  let _: WritableKeyPath<PullOptions, Duration> = \.lockWait
+  let _: WritableKeyPath<DeploymentOptions, Bool> = \.rollsBackOnFailure
+  let _: WritableKeyPath<DeploymentOptions, Bool> = \.isUnattended
+  let _: WritableKeyPath<DeploymentOptions, Duration> = \.spread
+  let _: WritableKeyPath<DeploymentOptions, String?> = \.name
+  let _: KeyPath<DeployedTree, Bool> = \.isRolledBack
 }

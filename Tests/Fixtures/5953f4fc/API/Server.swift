@@ -1,4 +1,4 @@
-// The supported API of StreamDiffService in release c67f3fa. Its import alone must also bring the client's types.
+// The supported API of StreamDiffService. Its import alone must also bring the client's types.
 import Logging
 import StreamDiffService
 
@@ -12,9 +12,13 @@ func members(of value: inout ServerConfiguration, _ text: String) -> some Sendab
   let _: WritableKeyPath<ServerConfiguration, Bool> = \.isInsecure
   let _: WritableKeyPath<ServerConfiguration, String?> = \.storeCredentials
   let _: WritableKeyPath<ServerConfiguration, ServerHooks> = \.hooks
+  let _: WritableKeyPath<ServerConfiguration, WatchHistory> = \.watchHistory
   value.watchHistory = .automatic
   value.watchHistory = .bytes(UInt64.max)
+  cases(of: WatchHistory.self, .automatic, .bytes(UInt64.max))
   value.replica.zone = .init(text)
+  let zone: ZoneName? = ZoneName("eu-1a")
+  value.replica.zone = zone
   return value
 }
 
@@ -53,4 +57,11 @@ func members(of value: StreamDiffServer) async -> some Sendable {
 
 func restore(_ file: String, into directory: String) async throws(ClientFailure) {
   let _: ExportSummary = try await DirectoryRestore.run(file, into: directory)
+  let _: ExportSummary = try await DirectoryRestore.run(file, into: directory, withVersions: true)
 }
+
+func names(_: KeyDeadline, _: HistoryID, _: KeptExport, _: DeploymentOptions, _: DeployedTree) {}
+
+func names(_: KeyspaceVersions, _: VersionLog, _: VersionDiff, _: VersionTag, _: PublishedVersion) {}
+
+func names(_: RootCondition, _: ZoneName, _: WatchUpdate, _: WatchEvent) {}

@@ -1,7 +1,7 @@
-// The supported initializers and enum cases of StreamDiffSync in release c67f3fa.
+// The supported initializers and enum cases of StreamDiffSync.
 import StreamDiffSync
 
-func initializers(_ text: String, _ root: Digest, _ proof: MerkleProof) {
+func initializers(_ text: String, _ bytes: [UInt8], _ root: Digest, _ proof: MerkleProof) {
   if let value = KeyspaceName(text) { let _: KeyspaceName = value }
   let _: KeyspaceName = KeyspaceName.default
   let _: LogIndex = LogIndex(UInt64.zero)
@@ -20,6 +20,14 @@ func initializers(_ text: String, _ root: Digest, _ proof: MerkleProof) {
   _ = [MirrorOptions(), MirrorOptions(follows: true)]
   _ = MerkleProof(leaf: [root], path: [MerkleProof.Step(sibling: root, isLeft: true)])
   let _: Bool = proof.proves(key: [1], value: [1], root: root)
+  if let value = KeyDeadline(unixMilliseconds: UInt64.zero) { let _: KeyDeadline = value }
+  if let value = HistoryID(text) { let _: HistoryID = value }
+  if let value = VersionTag(text) { let _: VersionTag = value }
+  if let value = ZoneName(text) { let _: ZoneName = value }
+  let _: DeploymentOptions = DeploymentOptions()
+  let _: MigrationPlan = MigrationPlan(store: text, origin: .store, excluded: [bytes], movesDeadlines: true)
+  _ = MigrationPlan(
+    store: text, origin: .group, prefix: bytes, skipped: [bytes], excluded: [bytes], movesDeadlines: true)
 }
 
 func conformances(_ client: StreamDiffClient, _ migration: Migration) -> some Sendable { (client, migration) }
@@ -44,4 +52,11 @@ func enums(_ side: MigrationSide, _ phase: MigrationPhase) {
   cases(of: MigrationStatus.Outcome.self, .scanned, .copied, .deleted, .skipped, .matched, .mismatched)
   cases(of: MigrationStatus.Outcome.self, .dropped, .stray, .failed)
   let _: [String] = [side.rawValue, phase.rawValue]
+}
+
+func enums(_ root: Digest, _ kind: VersionDiff.Change.Kind, _ fate: MigrationStatus.KeyCount.Fate) {
+  cases(of: RootCondition.self, .any, .absent, .root(root))
+  cases(of: VersionDiff.Change.Kind.self, .added, .changed, .deleted)
+  cases(of: MigrationStatus.KeyCount.Fate.self, .movable, .unsupported, .excluded)
+  let _: [String] = [kind.rawValue, fate.rawValue]
 }
