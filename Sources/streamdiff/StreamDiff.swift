@@ -45,7 +45,7 @@ enum Program {
 /// Every command states its `commandName`. Otherwise ArgumentParser derives it with `String(describing:)` at each start,
 /// which searches all conformances in the program three times for each command.
 struct StreamDiff: AsyncParsableCommand {
-  private static let release = "0.9.0"
+  private static let release = "0.10.0"
   /// tools/package adds the commit when it links, so that a new commit recompiles nothing.
   static let version =
     dlsym(nil, "streamdiff_commit").map {

@@ -2,7 +2,7 @@
 name: streamdiff
 
 x-image: &image
-  image: streamdiff:0.9.0
+  image: streamdiff:0.10.0
   cap_drop: [ALL]
 
 services:

@@ -60,7 +60,7 @@ spec:
                 matchLabels: {app: streamdiff}
       containers:
         - name: streamdiff
-          image: streamdiff:0.9.0
+          image: streamdiff:0.10.0
           command: [/bin/sh, -c]
           # --peers lists the founding members only. Keep it as it is when the group grows.
           args:
@@ -126,7 +126,7 @@ spec:
       securityContext: {runAsNonRoot: true, runAsUser: 65532, runAsGroup: 65532, fsGroup: 65532}
       containers:
         - name: admin
-          image: streamdiff:0.9.0
+          image: streamdiff:0.10.0
           command: [sleep, infinity]
           env:
             - {name: STREAMDIFF_SERVER, value: "streamdiff-client:7400"}
