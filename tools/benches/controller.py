@@ -42,12 +42,11 @@ from real_artifacts import cached_pair
 from slowdowns import in_turns
 from streamdiff_tools import BINARY, main, require
 from update_data import Versions, json_tree, libraries, pandas_libraries, source_tree, wheel
-from versions import RELEASES, binary_of
+from versions import FORMER_RELEASE, former_binary
 
 FIXED = "fixed"
 LEVELS = (NO_CODEC, *(str(level) for level in range(-7, 20) if level))
 PEERS = {RSYNC: copy_with_rsync, TAR: copy_with_tar}
-FORMER_RELEASE = max(RELEASES)
 # A selection of rows or contenders does not overwrite the results of a whole pass.
 PARTIAL_RESULTS = RESULTS.with_stem("controller-partial")
 # From this rate on, in Mbit/s, a fixed level gets the largest chunks. The usual 64 KiB would cost it processor time.
@@ -130,7 +129,7 @@ def sender_of(contender: str, link: Link, traces: Path | None) -> Sender:
     if contender == DEFAULT:
         return Sender(BINARY, (), traces)
     if contender == FORMER:
-        return Sender(binary_of(RELEASES[FORMER_RELEASE]), (), traces)
+        return Sender(former_binary(), (), traces)
     fixed = ("--policy", "fixed", "--chunk", "1MiB" if link.megabits >= LARGE_CHUNKS_FROM else "64KiB")
     if contender == NO_CODEC:
         return Sender(BINARY, (*fixed, "--codec", "none"), traces)
@@ -195,7 +194,7 @@ def bench() -> str:
     options = parse_options()
     reason = why_not()
     require(reason is None, f"no lab on this machine: {reason}")
-    results = Results.on_this_host(options.repeats, str(FORMER_RELEASE))
+    results = Results.on_this_host(options.repeats, FORMER_RELEASE)
     for name in options.rows or ROWS:
         results.rows.append(measure_row(name, options))
         results.save(options.output)

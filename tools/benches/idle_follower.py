@@ -21,10 +21,9 @@ from idle_machines import IdleMachines, idle_machines
 from isolated_network import IsolatedNetwork
 from local_files import write_tree
 from replica_group import Group
-from slowdowns import FORMER_RELEASE
 from streamdiff_tools import BINARY, main, require, run, scratch
 from tables import header, row
-from versions import RELEASES, binary_of
+from versions import FORMER_RELEASE, former_binary
 
 INTERVAL = 300
 MARGIN = 10
@@ -69,7 +68,7 @@ def bench() -> str:
     parser.add_argument("--seconds", type=int, help="a shorter run without the traffic; it may miss a tree's walk")
     parser.add_argument("--files", type=int, default=20_000, help="the size of the large tree")
     options = parser.parse_args()
-    builds = {THIS_BUILD: BINARY, str(FORMER_RELEASE): binary_of(RELEASES[FORMER_RELEASE])}
+    builds = {THIS_BUILD: BINARY, FORMER_RELEASE: former_binary()}
     with contextlib.ExitStack() as stack:
         work = pathlib.Path(stack.enter_context(scratch()))
         authority = Authority(work / "certs")

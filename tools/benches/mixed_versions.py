@@ -1,67 +1,39 @@
-"""tools/bench mixed_versions: this build and each release work together as client, server and group members.
+"""tools/bench mixed_versions: this build and the former release work together as client, server and group members.
 
-Each check runs against every release that it suits, newest first. The first run builds the releases into the cache.
+In the names of the checks, "old" is the former release. The first run builds it into the cache.
 """
 
 import argparse
+import os
 import random
 import subprocess
 import sys
-from collections.abc import Callable
+import time
+import traceback
+from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any
 
 sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
-import mixed_atomic
-import mixed_batches
-import mixed_channels
-import mixed_damage
-import mixed_deadlines
+import mixed_backups
+import mixed_bytes
 import mixed_deployments
 import mixed_features
-import mixed_files
-import mixed_hotfixes
-import mixed_member_patches
+import mixed_members
 import mixed_migrations
 import mixed_mirrors
-import mixed_parts
 import mixed_patches
-import mixed_reports
+import mixed_pulls
 import mixed_repositories
 import mixed_rollouts
-import mixed_tagged_backups
-import mixed_tokens
+import mixed_upgrades
 import mixed_verbs
 import mixed_verdicts
-import snapshots
 from altered_state import Alteration
-from load import Load
-from mixed_backups import check_backups, check_exports_with_deadlines
-from mixed_formats import check_downgrade, check_history_in_packs, check_packs
-from mixed_health import check_health
-from mixed_history import check_history, check_restore
-from mixed_pulls import check_pulls, check_queued_pulls, check_slow_downloads
-from mixed_pushes import check_leader_without_marks, check_unfinished_pushes
 from replica_group import Group
 from retries import eventually
-from streamdiff_tools import BINARY, Server, main, ndjson, require, run, scratch, wait_until
-from upgrades import Writer, signal_upgrade
-from versions import (
-    RELEASES,
-    V0_1,
-    V0_2,
-    V0_3,
-    V0_4,
-    V0_5,
-    V0_6,
-    V0_7,
-    V0_8,
-    Release,
-    binary_of,
-    mixed_group,
-    release_of,
-    repair,
-)
+from streamdiff_tools import BINARY, Server, main, ndjson, require, run, scratch
+from versions import FORMER_COMMIT, binary_of, mixed_group, repair
 
 
 class Workload:
@@ -135,288 +107,129 @@ def check_group(work: Path, majority: Path, minority: Path) -> None:
         run("verify", "--deep", server=group)
 
 
-def check_rolling_upgrade(work: Path, old: Path, new: Path) -> None:
-    """Upgrades one member at a time and goes back again. No call of an old or a new client may fail."""
-    with mixed_group(work, [old] * 3) as group:
-        group.leader()
-        writers = [Writer(group, "old", old), Writer(group, "new", new)]
-        with Load(*writers) as load:
-            for binary in (new, old):
-                for member in group.replicas:
-                    load.advance()
-                    require(member.stop() == 0, f"node {member.number} did not stop cleanly")
-                    member.binary = binary
-                    group.rejoin(member)
-                    eventually("verify", "--group", server=group)
-        for writer in writers:
-            writer.check()
-        group.agreed()
-
-
-def check_handover(work: Path, old: Path, new: Path, members: int) -> None:
-    """SIGUSR2 replaces each member's binary, and then puts the old one back. No call may fail, and snapshots stay."""
-    links = [work / f"streamdiff-{number}" for number in range(members)]
-    for link in links:
-        link.symlink_to(old)
-    with mixed_group(work, links) as group:
-        eventually("put", "key", "before", server=group)
-        snapshot = snapshots.create(group)
-        run("put", "key", "after", server=group)
-        writers = [Writer(group, "old", old), Writer(group, "new", new)]
-        with Load(*writers) as load:
-            for binary in (new, old):
-                for member, link in zip(group.replicas, links, strict=True):
-                    load.advance()
-                    link.unlink()
-                    link.symlink_to(binary.resolve())
-                    signal_upgrade(member)
-                    require(binary.samefile(f"/proc/{member.pid}/exe"), f"node {member.number} does not run {binary}")
-                    eventually("verify", "--group", server=group)
-                    require(snapshot in snapshots.kept(member), f"node {member.number} lost its snapshot")
-                    require(run("get", "key", "--at", snapshot, server=member).stdout == "before", "a snapshot changed")
-            load.advance()
-        for writer in writers:
-            writer.check()
-        group.agreed()
-
-
-def check_interrupted_scan(work: Path, old: Path, new: Path, other: Path) -> None:
-    """A damaged new member begins a scan. Only a member that reports a root may finish it; 0.2.0 reports none."""
-    ndjson(work / "lines.ndjson", 10_000)
-    with mixed_group(work, [new, old, other]) as group:
-        damaged, leader, _ = group.replicas
-        eventually("transfer-leader", leader.number, server=group)
-        run("push", work / "lines.ndjson", server=group)
-        expected = run("scan", server=leader).stdout
-        group.agreed()
-        damaged.stop()
-        Alteration(work).alter_value(damaged, b"user/000009000")
-        group.rejoin(damaged)
-        scans = []
-
-        def has_met_damage() -> bool:
-            scans.append(run("scan", server=group, codes=(0, 4)))
-            return bool((group.status(damaged) or {}).get("counters", {}).get("reads_damaged"))
-
-        wait_until(has_met_damage, 60, "a scan to meet the damage")
-        scan = scans[-1]
-        if release_of(other) >= V0_3:
-            require(scan.returncode == 0 and scan.stdout == expected, f"the scan was not finished: {scan.stderr}")
-        else:
-            require(scan.returncode == 4 and "root" in scan.stderr, f"exit {scan.returncode}: {scan.stderr}")
-            require(expected.startswith(scan.stdout), "the scan printed wrong entries")
-
-
-class Check(NamedTuple):
-    """`function` takes a scratch directory and then `arguments`, in which OLD stands for the older binary."""
-
-    name: str
-    function: Callable[..., None]
-    arguments: tuple[object, ...]
-    first: Release
-    last: Release | None
-
-    def suits(self, release: Release) -> bool:
-        return self.first <= release <= (self.last or release)
-
-
-def for_releases(
-    first: Release, last: Release | None, *rows: tuple[str, Callable[..., None], tuple[object, ...]]
-) -> list[Check]:
-    return [Check(*row, first, last) for row in rows]
-
-
 OLD, NEW = object(), BINARY
-CHECKS = [
-    *for_releases(
-        V0_1,
-        None,
-        ("old client, new server", check_pair, (OLD, NEW)),
-        ("new client, old server", check_pair, (NEW, OLD)),
-        ("two old members, one new", check_group, (OLD, NEW)),
-        ("two new members, one old", check_group, (NEW, OLD)),
-        ("rolling upgrade under load", check_rolling_upgrade, (OLD, NEW)),
-    ),
-    # SIGUSR2 kills release 0.1.0, which also lacks the commands that these checks use.
-    *for_releases(
-        V0_2,
-        None,
-        ("SIGUSR2 handover of a single server", check_handover, (OLD, NEW, 1)),
-        ("SIGUSR2 handover of a group", check_handover, (OLD, NEW, 3)),
-        ("pulls: old client", check_pulls, (OLD, NEW)),
-        ("pulls: an old client waits for a slot", check_queued_pulls, (OLD,)),
-        ("pulls: old server", check_pulls, (NEW, OLD)),
-        ("health with old members", check_health, (OLD, NEW)),
-        ("conditional puts and backup reports", mixed_files.check_conditions_and_reports, (OLD, NEW)),
-        ("exports, restores and rollbacks", check_restore, (OLD,)),
-        ("unfinished pushes with old members", check_unfinished_pushes, (OLD,)),
-        ("mirror: a detach on record under an old leader", mixed_mirrors.check_detach_record, (OLD, NEW)),
-        ("mirror: old and new leaders", mixed_mirrors.check_changing_leaders, (OLD, NEW)),
-        ("mirror: old client", mixed_mirrors.check_old_client, (OLD,)),
-        ("mirror: old source", mixed_mirrors.check_old_source, (OLD, NEW)),
-        ("mirror: patches", mixed_patches.check_mirror, (OLD, NEW)),
-        ("migration from etcd: old and new leaders", mixed_migrations.check_continuation, (OLD, NEW, "etcd")),
-        ("migration from Redis: old and new leaders", mixed_migrations.check_continuation, (OLD, NEW, "redis")),
-        ("interrupted scan, one old member", check_interrupted_scan, (OLD, NEW, NEW)),
-        ("interrupted scan, two old members", check_interrupted_scan, (OLD, NEW, OLD)),
-    ),
-    # These need a release that lacks what 0.3.0 added.
-    *for_releases(
-        V0_2,
-        V0_2,
-        ("--path and counts of files: old server", mixed_parts.check_old_server, (OLD,)),
-        ("ls: an old leader refuses", mixed_files.check_missing_ls, (OLD, NEW)),
-        ("patches for new members only", mixed_member_patches.check_member_patches, (OLD, NEW)),
-        ("histories with old members", check_history, (OLD,)),
-        ("repository backups with old members", check_backups, (OLD,)),
-        ("exports with deadlines and old clients", check_exports_with_deadlines, (OLD,)),
-        ("downgrade before and after the first version", check_downgrade, (OLD,)),
-        ("downgrade before and after the first deadline", mixed_deadlines.check_directory, (OLD,)),
-        ("deadlines: a mixed group refuses", mixed_deadlines.check_group, (OLD,)),
-        ("unfinished pushes under a leader without marks", check_leader_without_marks, (OLD,)),
-        ("mirror: attached and detached by an old leader", mixed_mirrors.check_old_leader, (OLD, NEW)),
-        ("mirror: a source that counts no deletions", mixed_mirrors.check_uncounted_deletions, (OLD,)),
-        ("mirror: deadlines and an old server or client", mixed_mirrors.check_deadlines, (OLD, NEW)),
-        ("mirror: deadlines and an old member", mixed_mirrors.check_deadlines_with_old_member, (OLD, NEW)),
-        ("atomic: old client", mixed_atomic.check_old_client, (OLD,)),
-        ("atomic: a mixed group refuses", mixed_atomic.check_mixed_group, (OLD, NEW)),
-        ("migration: options that need an upgrade", mixed_migrations.check_options, (OLD, NEW)),
-        ("migration: a failover after an old leader", mixed_migrations.check_unproven_failover, (OLD, NEW)),
-    ),
-    *for_releases(
-        V0_3,
-        None,
-        ("features of 0.3.0: old client, new server", mixed_features.check_pair, (OLD, NEW)),
-        ("features of 0.3.0: new client, old server", mixed_features.check_pair, (NEW, OLD)),
-        ("features of 0.3.0: a mixed group", mixed_features.check_group, (OLD, NEW)),
-        ("a repacked repository with version numbers", mixed_repositories.check_repacked, (OLD, NEW)),
-        ("restored numbers: downgrade", mixed_repositories.check_downgrade, (OLD, NEW)),
-        ("patches between old and new members", mixed_member_patches.check_both_directions, (OLD, NEW)),
-    ),
-    *for_releases(
-        V0_6,
-        None,
-        ("slow downloads: old slow machines", check_slow_downloads, (OLD, NEW)),
-        ("slow downloads: old fast machine and publisher", check_slow_downloads, (NEW, OLD)),
-        ("verbs: old server", mixed_verbs.check_verbs, (OLD, NEW)),
-        ("verbs: new server", mixed_verbs.check_verbs, (NEW, OLD)),
-        ("verbs and marks: old server", mixed_verbs.check_marks, (OLD, OLD, NEW)),
-        ("verbs and marks: new server", mixed_verbs.check_marks, (NEW, OLD, NEW)),
-        ("verbs and shared reports: old leader", mixed_verbs.check_group, (NEW, OLD)),
-        ("verbs and shared reports: new leader", mixed_verbs.check_group, (OLD, NEW)),
-        ("verbs with a repository: old readers", mixed_repositories.check_old_readers, (OLD,)),
-        ("tokens: old setup", mixed_verbs.check_tokens, (OLD, NEW)),
-        ("tokens: new setup", mixed_verbs.check_tokens, (NEW, OLD)),
-        ("tokens: joined and restored setups", mixed_verbs.check_later_setups, (OLD,)),
-        ("saved patches in either release", mixed_patches.check_continued_steps, (OLD, NEW)),
-        ("backups with gaps: old client", mixed_damage.check_gaps, (OLD,)),
-        ("files set aside in either release", mixed_deployments.check_files_set_aside, (OLD, NEW)),
-    ),
-    *for_releases(
-        V0_7,
-        None,
-        ("batches in both releases: old server", mixed_rollouts.check_batches, (OLD, NEW)),
-        ("batches in both releases: new server", mixed_rollouts.check_batches, (NEW, OLD)),
-        ("batches in both releases: a new leader continues", mixed_rollouts.check_change_of_leader, (OLD, NEW)),
-        ("batches in both releases: an old leader continues", mixed_rollouts.check_change_of_leader, (NEW, OLD)),
-        ("batches in both releases: a return halts", mixed_rollouts.check_halted_return, (OLD, NEW)),
-        ("the link to the former tree in either release", mixed_deployments.check_previous_link, (OLD, NEW)),
-        ("rollbacks to kept trees in either release", mixed_deployments.check_kept_trees, (OLD, NEW)),
-        ("first copies: old server", mixed_deployments.check_first_copies, (OLD, NEW)),
-        ("first copies: new server", mixed_deployments.check_first_copies, (NEW, OLD)),
-        ("--repo in both releases: old repository", mixed_rollouts.check_repository, (OLD, NEW)),
-        ("--repo in both releases: new repository", mixed_rollouts.check_repository, (NEW, OLD)),
-        ("--repo: a hotfix beside an old prune", mixed_hotfixes.check_old_prune, (OLD,)),
-        ("tokens: an emptied first host and a forced survivor", mixed_verbs.check_lost_hosts, (OLD,)),
-        ("the guard of a patch: the same verdicts", mixed_verdicts.check_patched_pushes, (OLD,)),
-        ("the guard of a patch: --prefix", mixed_verdicts.check_prefix, (OLD,)),
-        ("the guard of a patch: --follow", mixed_verdicts.check_follow, (OLD,)),
-    ),
-    # This needs a release that mirrors channels, and keeps no receipts.
-    *for_releases(V0_7, V0_8, ("mirror: a failover between two releases", mixed_mirrors.check_failover, (OLD,))),
-    # These need a release with batches and token records that ignores the file `failures` and members' keys.
-    *for_releases(
-        V0_7,
-        V0_7,
-        ("batches in both releases: a saved rejection", mixed_rollouts.check_failure_record, (OLD, NEW)),
-        ("tokens: members' keys beside an old leader", mixed_tokens.check_member_keys, (OLD,)),
-    ),
-    # These need a release with the verbs, but without token records and rollouts in batches.
-    *for_releases(
-        V0_6,
-        V0_6,
-        ("mirror: a channel and an old server or machine", mixed_mirrors.check_channel, (OLD,)),
-        ("tokens: records beside an old member", mixed_tokens.check_old_member, (OLD,)),
-        ("batches: old machines", mixed_batches.check_old_machines, (OLD,)),
-        ("batches: an old client steps in", mixed_batches.check_old_client, (OLD,)),
-        ("batches: an old server refuses", mixed_batches.check_old_server, (OLD,)),
-        ("batches: a mixed group refuses", mixed_batches.check_old_member, (OLD, NEW)),
-        ("batches: downgrade before and after the first", mixed_batches.check_downgrade, (OLD,)),
-        ("batches: an old deploy takes over a trial", mixed_batches.check_trial, (OLD,)),
-    ),
-    # These need a release that lacks what 0.4.0 added.
-    *for_releases(
-        V0_3,
-        V0_3,
-        ("locks and expiry in a mixed group", mixed_deadlines.check_locks, (OLD,)),
-        ("tagged versions in backups: old client", mixed_tagged_backups.check_old_client, (OLD,)),
-        ("tagged versions in backups: old server", mixed_tagged_backups.check_old_server, (OLD,)),
-        ("restored numbers: an old member", mixed_repositories.check_old_member, (OLD, NEW)),
-        ("push --base with old members", mixed_member_patches.check_push_base, (OLD, NEW)),
-        ("channels: old client", mixed_channels.check_old_client, (OLD,)),
-        ("channels: a mixed group refuses", mixed_channels.check_mixed_group, (OLD, NEW)),
-    ),
-    *for_releases(V0_2, V0_3, ("downgrade from packs by an export", check_packs, (OLD,))),
-    *for_releases(V0_3, V0_3, ("reports of pulls: an old member", mixed_reports.check_old_member, (OLD, NEW))),
-    *for_releases(V0_4, V0_4, ("intervals, gates and scoped roles", mixed_reports.check_fleet_features, (OLD, NEW))),
-    *for_releases(V0_5, None, ("the way back in either release", mixed_deployments.check_way_back, (OLD, NEW))),
-    *for_releases(V0_5, V0_5, ("shared reports and retries", mixed_reports.check_shared_reports, (OLD, NEW))),
-    *for_releases(V0_5, None, ("a patch whose last frame is wrong", mixed_patches.check_refused_patch, (OLD, NEW))),
-    *for_releases(V0_5, None, ("deflate frames and held pieces", mixed_patches.check_deflate, (OLD, NEW))),
-    *for_releases(V0_5, V0_5, ("saved patches: a downgrade", mixed_patches.check_saved_steps, (OLD, NEW, False))),
-    *for_releases(V0_5, V0_5, ("saved patches: also a kill", mixed_patches.check_saved_steps, (OLD, NEW, True))),
-    *for_releases(V0_4, V0_4, ("data formats 9 and 10", check_history_in_packs, (OLD,))),
-    *for_releases(V0_4, V0_4, ("patches after mishaps", mixed_patches.check_mishaps, (OLD, NEW))),
-    *for_releases(V0_4, V0_4, ("patches of models", mixed_patches.check_models, (OLD, NEW))),
-]
+# Each function takes a scratch directory, and then the rest of its row. OLD stands for the former release's program.
+CHECKS: dict[str, tuple[Any, ...]] = {
+    "pulls: an old client waits for a slot": (mixed_pulls.check_queued_pulls, OLD, NEW),
+    "pulls: a new client waits for a slot": (mixed_pulls.check_queued_pulls, NEW, OLD),
+    "pulls: old client": (mixed_pulls.check_pulls, OLD, NEW),
+    "pulls: old server": (mixed_pulls.check_pulls, NEW, OLD),
+    "old client, new server": (check_pair, OLD, NEW),
+    "new client, old server": (check_pair, NEW, OLD),
+    "two old members, one new": (check_group, OLD, NEW),
+    "two new members, one old": (check_group, NEW, OLD),
+    "bytes: client, server": (mixed_bytes.check_costs, OLD, NEW, mixed_bytes.transfer_costs, 2),
+    "bytes: leader, followers": (mixed_bytes.check_costs, OLD, NEW, mixed_bytes.member_costs, 2),
+    "bytes: a mirror's source, client, target": (mixed_bytes.check_costs, OLD, NEW, mixed_bytes.mirror_costs, 3),
+    "bytes: a repository's two writers, reader": (mixed_bytes.check_costs, OLD, NEW, mixed_bytes.repository_costs, 3),
+    "downgrade: a new directory": (mixed_upgrades.check_downgrade, OLD, NEW, NEW),
+    "downgrade: a raised directory": (mixed_upgrades.check_downgrade, OLD, NEW, OLD),
+    "downgrade: a raised directory, once without packs": (mixed_upgrades.check_downgrade, OLD, NEW, OLD, "--no-packs"),
+    "rolling upgrade: an old group": (mixed_upgrades.check_rolling_upgrade, OLD, NEW),
+    "rolling upgrade: an old group without packs": (mixed_upgrades.check_rolling_upgrade, OLD, NEW, "--no-packs"),
+    "rolling upgrade: a new group": (mixed_upgrades.check_rolling_upgrade, NEW, OLD),
+    "SIGUSR2: an old server": (mixed_upgrades.check_handover, OLD, NEW, 1),
+    "SIGUSR2: an old server without packs": (mixed_upgrades.check_handover, OLD, NEW, 1, "--no-packs"),
+    "SIGUSR2: an old server with a removed flag": (mixed_upgrades.check_removed_flag, OLD, NEW),
+    "SIGUSR2: a new server": (mixed_upgrades.check_handover, NEW, OLD, 1),
+    "SIGUSR2: an old group": (mixed_upgrades.check_handover, OLD, NEW, 3),
+    "SIGUSR2: an old group without packs": (mixed_upgrades.check_handover, OLD, NEW, 3, "--no-packs"),
+    "SIGUSR2: a new group": (mixed_upgrades.check_handover, NEW, OLD, 3),
+    "members: health": (mixed_members.check_health, OLD, NEW),
+    "members: conditional puts and backup reports": (mixed_members.check_conditions_and_reports, OLD, NEW),
+    "members: locks and expiry": (mixed_members.check_locks, OLD, NEW),
+    "members: follower reads": (mixed_members.check_follower_reads, OLD, NEW),
+    "members: an unfinished push": (mixed_members.check_unfinished_push, OLD),
+    "members: old ones finish a scan": (mixed_members.check_interrupted_scan, NEW, OLD),
+    "members: new ones finish a scan": (mixed_members.check_interrupted_scan, OLD, NEW),
+    "versions, deadlines and backups: old client": (mixed_features.check_pair, OLD, NEW),
+    "versions, deadlines and backups: old server": (mixed_features.check_pair, NEW, OLD),
+    "versions, deadlines and backups: a mixed group": (mixed_features.check_group, OLD, NEW),
+    "backups: old server": (mixed_backups.check_backups, OLD, NEW),
+    "backups: old client": (mixed_backups.check_backups, NEW, OLD),
+    "backups: gaps": (mixed_backups.check_gaps, OLD),
+    "backups: histories after a restore": (mixed_backups.check_histories, OLD),
+    "mirror: a detach on record under an old leader": (mixed_mirrors.check_detach_record, OLD, NEW),
+    "mirror: changing leaders, old source": (mixed_mirrors.check_changing_leaders, OLD, NEW, OLD),
+    "mirror: changing leaders, new source": (mixed_mirrors.check_changing_leaders, OLD, NEW, NEW),
+    "mirror: old client": (mixed_mirrors.check_old_client, OLD),
+    "mirror: old source": (mixed_mirrors.check_old_source, OLD, NEW),
+    "mirror: a channel's failover and rollback": (mixed_mirrors.check_failover, OLD),
+    "migration from etcd": (mixed_migrations.check_continuation, OLD, NEW, "etcd"),
+    "migration from Redis": (mixed_migrations.check_continuation, OLD, NEW, "redis"),
+    "patches: a mixed group passes them on": (mixed_patches.check_group, OLD, NEW),
+    "patches: saved by either release": (mixed_patches.check_continued_steps, OLD, NEW),
+    "patches: a wrong last frame": (mixed_patches.check_refused_patch, OLD, NEW),
+    "the guard of a patch: the same verdicts": (mixed_verdicts.check_patched_pushes, OLD),
+    "the guard of a patch: --prefix": (mixed_verdicts.check_prefix, OLD),
+    "the guard of a patch: --follow": (mixed_verdicts.check_follow, OLD),
+    "slow downloads: old slow machines": (mixed_pulls.check_slow_downloads, OLD, NEW),
+    "slow downloads: old fast machine and publisher": (mixed_pulls.check_slow_downloads, NEW, OLD),
+    "verbs: old server": (mixed_verbs.check_verbs, OLD, NEW),
+    "verbs: new server": (mixed_verbs.check_verbs, NEW, OLD),
+    "verbs and marks: old server": (mixed_verbs.check_marks, OLD, OLD, NEW),
+    "verbs and marks: new server": (mixed_verbs.check_marks, NEW, OLD, NEW),
+    "verbs and shared reports: old leader": (mixed_verbs.check_group, NEW, OLD),
+    "verbs and shared reports: new leader": (mixed_verbs.check_group, OLD, NEW),
+    "tokens: old setup": (mixed_verbs.check_tokens, OLD, NEW),
+    "tokens: new setup": (mixed_verbs.check_tokens, NEW, OLD),
+    "tokens: revocations in a mixed group": (mixed_verbs.check_revocations, OLD),
+    "tokens: joined and restored setups": (mixed_verbs.check_later_setups, OLD),
+    "tokens: an emptied first host and a forced survivor": (mixed_verbs.check_lost_hosts, OLD),
+    "batches: old server": (mixed_rollouts.check_batches, OLD, NEW),
+    "batches: new server": (mixed_rollouts.check_batches, NEW, OLD),
+    "batches: a new leader continues": (mixed_rollouts.check_change_of_leader, OLD, NEW),
+    "batches: an old leader continues": (mixed_rollouts.check_change_of_leader, NEW, OLD),
+    "batches: a return halts": (mixed_rollouts.check_halted_return, OLD, NEW),
+    "DEST: the way back": (mixed_deployments.check_way_back, OLD, NEW),
+    "DEST: files set aside": (mixed_deployments.check_files_set_aside, OLD, NEW),
+    "DEST: the link to the former tree": (mixed_deployments.check_previous_link, OLD, NEW),
+    "DEST: rollbacks to kept trees": (mixed_deployments.check_kept_trees, OLD, NEW),
+    "first copies: old server": (mixed_deployments.check_first_copies, OLD, NEW),
+    "first copies: new server": (mixed_deployments.check_first_copies, NEW, OLD),
+    "repository: verbs, old creator": (mixed_rollouts.check_repository, OLD, NEW),
+    "repository: verbs, new creator": (mixed_rollouts.check_repository, NEW, OLD),
+    "repository: a repack": (mixed_repositories.check_repacked, OLD, NEW),
+    "repository: old readers behind a cache": (mixed_repositories.check_old_readers, OLD),
+    "repository: a hotfix beside an old prune": (mixed_repositories.check_old_prune, OLD),
+}
 
 
-def run_checks(checks: list[Check], old: Path) -> int:
-    """Runs those that suit the binary, and returns their number."""
-    require(old.is_file(), f"{old}: no such file")
-    release = release_of(old)
-    suited = [check for check in checks if check.suits(release)]
-    for check in suited:
-        print(f"{release}: {check.name}", flush=True)
-        with scratch() as work:
-            check.function(Path(work), *(old if each is OLD else each for each in check.arguments))
-    return len(suited)
+def run_check(name: str, old: Path) -> bool:
+    """Prints the outcome, and returns whether the check has passed."""
+    function, *arguments = CHECKS[name]
+    start = time.monotonic()
+    with scratch() as work, scratch() as home:
+        os.environ.update(STREAMDIFF_CACHE_DIR=f"{home}/cache", XDG_STATE_HOME=f"{home}/state")
+        try:
+            function(Path(work), *(old if each is OLD else each for each in arguments))
+        except Exception:
+            print(f"FAILED {name}\n{traceback.format_exc()}", flush=True)
+            return False
+    print(f"{time.monotonic() - start:4.0f} s  {name}", flush=True)
+    return True
 
 
 def check_all() -> str:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument(
-        "--revision", action="append", default=[], help="run against this git revision only; repeatable"
-    )
-    parser.add_argument(
-        "--binary", action="append", default=[], type=Path, help="run against this older build only; repeatable"
-    )
-    parser.add_argument("--only", default="", metavar="TEXT", help="run only the checks with TEXT in their name")
-    parser.add_argument("--list", action="store_true", help="list the checks and the releases that each one suits")
+    parser.add_argument("--revision", default=FORMER_COMMIT, help="take this git revision as the former release")
+    parser.add_argument("--binary", type=Path, help="take this program as the former release")
+    parser.add_argument("--only", action="append", metavar="TEXT", help="run the checks with TEXT in their name")
+    parser.add_argument("--jobs", type=int, default=4, help="run so many checks at once; most of them mainly wait")
+    parser.add_argument("--list", action="store_true", help="list the checks")
     options = parser.parse_args()
-    checks = [check for check in CHECKS if options.only in check.name]
-    require(checks, f"no check has {options.only!r} in its name")
+    names = [name for name in CHECKS if any(text in name for text in options.only or [""])]
+    require(names, "no check has such a name; see --list")
     if options.list:
-        for check in checks:
-            print(f"{check.name:<50}", *filter(check.suits, RELEASES))
-        return f"{len(checks)} checks listed"
-    revisions = options.revision
-    if not revisions and not options.binary:
-        revisions = [RELEASES[each] for each in reversed(RELEASES) if any(check.suits(each) for check in checks)]
-    count = sum(run_checks(checks, binary.resolve()) for binary in options.binary)
-    count += sum(run_checks(checks, binary_of(revision)) for revision in revisions)
-    require(count, f"no check with {options.only!r} in its name suits that release; see --list")
-    return f"{count} checks"
+        print(*names, sep="\n")
+        return f"{len(names)} checks listed"
+    old = options.binary.resolve() if options.binary else binary_of(options.revision)
+    require(old.is_file(), f"{old}: no such file")
+    with ProcessPoolExecutor(options.jobs) as pool:
+        outcomes = {name: pool.submit(run_check, name, old) for name in names}
+    failed = [name for name, outcome in outcomes.items() if not outcome.result()]
+    require(not failed, "; ".join(failed))
+    return f"{len(names)} checks"
 
 
 if __name__ == "__main__":

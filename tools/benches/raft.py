@@ -28,9 +28,10 @@ from lab import Lab, why_not
 from memory import MIB
 from peers import c_peer
 from replica_group import Group
-from slowdowns import FORMER_RELEASE, Slowdowns, add_former_flag, builds, in_turns
+from slowdowns import Slowdowns, add_former_flag, builds, in_turns
 from streamdiff_tools import BINARY, main, processor_seconds, require, rss_anon, run, scratch, wait_until
 from transfer_cost import measure
+from versions import FORMER_RELEASE
 
 PARTS = ("loopback", "far")
 HEARTBEAT_MS, ELECTION_MS = 100, 1000
@@ -172,7 +173,7 @@ def ratios(ours: list[Figures], theirs: list[Figures]) -> list[Figures]:
 
 def compare(part: str, load: Load, rounds: int, binaries: list[Path], slowdowns: Slowdowns) -> float:
     """Prints each store's figures and our ratios to them. Returns the median ratio to etcd's rate."""
-    former = str(FORMER_RELEASE)
+    former = FORMER_RELEASE
     stores: dict[str, Callable[[Lab | None], contextlib.AbstractContextManager[Store]]] = {}
     for name, binary in zip(("ours", former), binaries, strict=False):
         stores[name] = functools.partial(our_group, binary=binary)

@@ -26,7 +26,7 @@ sys.path += map(str, Path(__file__).resolve().parents[1].glob("lib/*/"))
 from registry_releases import SERIES, Series
 from streamdiff_tools import BINARY, Server, main, require, scratch
 from tables import header, row
-from versions import RELEASES, binary_of
+from versions import former_binary
 
 REFUSED = 5
 SERIES_AT_ONCE = 2
@@ -201,7 +201,7 @@ def run_trials(chosen: list[Series], work: Path) -> Iterator[Trial]:
     others = [(other, other.unpack(other.versions[0], work / "others" / other.name)) for other in OTHER_PROJECTS]
     with (
         Server(work / "present", binary=BINARY) as present,
-        Server(work / "former", binary=binary_of(RELEASES[max(RELEASES)])) as former,
+        Server(work / "former", binary=former_binary()) as former,
         ThreadPoolExecutor(SERIES_AT_ONCE) as pool,
     ):
 

@@ -46,7 +46,7 @@ from process_usage import Usage
 from real_artifacts import earlier_fat_jar, fat_jar
 from real_models import rounded_fine_tune, sparse_step
 from shipping import MODES, ROLES, Pipeline, Profile, Shipment, ship_with_rsync, workspace
-from slowdowns import FORMER_RELEASE, MAX_SLOWDOWN, Slowdowns, add_former_flag, builds, in_turns
+from slowdowns import MAX_SLOWDOWN, Slowdowns, add_former_flag, builds, in_turns
 from streamdiff_tools import ROOT, main, require
 from tables import header, row
 from update_data import (
@@ -59,6 +59,7 @@ from update_data import (
     small_files,
     source_tree,
 )
+from versions import FORMER_RELEASE
 
 
 class CPUTarget(NamedTuple):
@@ -394,7 +395,7 @@ def bench() -> str:
     results = measure_updates(options) if "updates" in options.jobs else {}
     slowdowns = slowdowns_of(results)
     figures = bounds(results, options.scale) | cpu_ratios(results)
-    programs = dict(zip(("this build", str(FORMER_RELEASE)), builds(options), strict=False))
+    programs = dict(zip(("this build", FORMER_RELEASE), builds(options), strict=False))
     if "new-machines" in options.jobs:
         figures |= measure_first_copies(programs, options.repeats, slowdowns)
     if "switches" in options.jobs:

@@ -7,11 +7,10 @@ from typing import TypeVar
 
 from streamdiff_tools import BINARY
 from tables import header, row
-from versions import RELEASES, V0_8, binary_of
+from versions import FORMER_RELEASE, former_binary
 
 Run = TypeVar("Run")
 
-FORMER_RELEASE = V0_8
 # A row may take so many times as long as with the former release.
 MAX_SLOWDOWN = 1.1
 
@@ -26,7 +25,7 @@ def add_former_flag(parser: argparse.ArgumentParser) -> None:
 
 def builds(options: argparse.Namespace) -> list[Path]:
     """This build, followed by the former release unless the options leave it out."""
-    return [BINARY] if options.no_former else [BINARY, binary_of(RELEASES[FORMER_RELEASE])]
+    return [BINARY] if options.no_former else [BINARY, former_binary()]
 
 
 def in_turns(runs: Iterable[Run], repeat: int) -> list[Run]:
@@ -46,7 +45,7 @@ class Slowdowns:
 
     def show(self) -> None:
         if self.times:
-            header(self.unit, "this build", str(FORMER_RELEASE), f"ratio, at most {MAX_SLOWDOWN}")
+            header(self.unit, "this build", FORMER_RELEASE, f"ratio, at most {MAX_SLOWDOWN}")
         for name, now, before in self.times:
             row(name, f"{now:,.2f}", f"{before:,.2f}", f"{now / before:.2f}")
 

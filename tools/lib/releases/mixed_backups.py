@@ -1,52 +1,106 @@
-"""Checks of `tools/bench mixed_versions`: backups with older members and clients."""
+"""Checks of `tools/bench mixed_versions`: each release restores the exports and backups of the other."""
 
+import json
+import random
+import shutil
 from pathlib import Path
 
-from retries import eventually
-from streamdiff_tools import BINARY, Server, require, run, run_json
-from versions import mixed_group
+from atomic_pushes import pulled, release, tree
+from expiring_keys import deadlines
+from published_repository import PublishedRepository
+from rotten_bits import rot
+from snapshots import WHOLE_CHUNKS
+from streamdiff_tools import BINARY, Server, require, require_data, run, run_json
+
+TAGS = ("copied", "lost", "whole", "newest")
 
 
-def check_backups(work: Path, old: Path) -> None:
-    """An old leader is refused with a remedy. A new one continues the same history after it."""
-    backup = ("repo", "backup", work / "repo", "--all")
-    run("repo", "init", work / "repo")
-    with mixed_group(work, [BINARY, old, old]) as group:
-        eventually("transfer-leader", 1, server=group)
-        run("put", "key", "first", server=group)
-        require(run_json(*backup, server=group)["version"] == 1, "no backup under a new leader")
-        eventually("transfer-leader", 2, server=group)
-        run("put", "key", "second", server=group)
-        refusal = run(*backup, server=group, codes=(5,)).stderr
-        require("upgrade all members" in refusal, f"an old leader was refused with: {refusal}")
-        eventually("transfer-leader", 1, server=group)
-        require(run_json(*backup, server=group)["version"] == 2, "no backup after an old leader's term")
+def check_backups(work: Path, serving: Path, client: Path) -> None:
+    """Tagged versions and deadlines survive a backup by the client, and a restore by either release for the other."""
+    file, repo = work / "backup.sdx", PublishedRepository(work, is_encrypted=True)
+    expiring = "--keyspace=expiring"
+    with Server(work / "data", binary=serving) as server:
+        for name in "abc":
+            run("push", tree(work / "source", release(name, 8)), "--atomic", f"--tag=tag-{name}", server=server)
+        deadline = run_json("put", "key", "value", "--ttl=1h", expiring, server=server)["deadline_ms"]
+        run("snapshot", "export", file, server=server, binary=client)
+        run("repo", "backup", repo.url, "--all", *repo.writing, server=server, binary=client)
+    for command, *source in (("snapshot", file), ("repo", *repo.reading[1:])):
+        for number, (restoring, other) in enumerate([(serving, client), (client, serving)]):
+            data = work / f"{command}-{number}"
+            run(command, "verify", *source, binary=restoring)
+            run(command, "restore", *source, "--data-dir", data, "--versions", binary=restoring)
+            with Server(data, binary=other) as restored:
+                pushed = run_json("push", tree(work / "source", release("d", 8)), "--atomic", server=restored)
+                require_data(pushed["version"] > 60_000, f"the numbers began again: {pushed}")
+                for name in "abc":
+                    require_data(pulled(restored, work, f"--at=tag-{name}") == release(name, 8), f"tag-{name} differs")
+                require_data(deadlines(restored, expiring) == {"key": deadline}, f"{data} has another deadline")
 
 
-def check_exports_with_deadlines(work: Path, old: Path) -> None:
-    """An old release neither makes nor restores a backup that would lack deadlines."""
-    file, restored = work / "backup.sdx", work / "restored"
+def _position(server: Server) -> tuple[object, ...]:
+    scan = run_json("scan", "--consistency", "local", server=server)
+    require("-" in scan["history"], f"no epoch in {scan['history']}")
+    return ("--after", scan["index"], "--history", scan["history"])
 
-    def refused(*command: object, words: str, server: Server | None = None) -> None:
-        done = run(*command, server=server, binary=old, codes=None, text=False)
-        require(done.returncode != 0 and words.encode() in done.stderr, f"{command} gave: {done.stderr}")
-        require(not done.stdout, f"{command} wrote output")
 
+def check_histories(work: Path, old: Path) -> None:
+    """The old release reads a new export and serves a new restore. A rollback that it has served is detected."""
     with Server(work / "data") as server:
-        run("put", "key", "value", "--ttl", "1h", server=server)
-        snapshot = run_json("snapshot", "create", server=server)["index"]
-        run("snapshot", "export", file, server=server)
-        before = file.read_bytes()
-        for command in (("export", file), ("rollback", snapshot)):
-            refused("snapshot", *command, words="upgrade the client", server=server)
-        require(file.read_bytes() == before, "a refused export changed the earlier one")
-        refused("push", file, words="export format 2", server=server)
-        refused("snapshot", "restore", file, "--data-dir", restored, words="export format 2")
-        run("snapshot", "restore", file, "--data-dir", restored, "--no-packs")
-        refused("serve", "--data-dir", restored, "--listen", "127.0.0.1:0", words="data format 7")
-        run("expire", "key", "never", server=server)
-        run("snapshot", "export", file, server=server, binary=old)
-        without = run_json("snapshot", "create", server=server)["index"]
-        run("snapshot", "rollback", without, server=server, binary=old)
-        run("expire", "key", "1h", server=server)
-        refused("snapshot", "rollback", without, words="upgrade the client", server=server)
+        run("put", "key", "value", server=server)
+        first = _position(server)
+        run("snapshot", "export", work / "export", server=server)
+    run("snapshot", "verify", work / "export", binary=old)
+    run("snapshot", "restore", work / "export", "--data-dir", work / "restored")
+    with Server(work / "restored", binary=old) as server:
+        require(run("get", "key", server=server).stdout == "value", "the old release cannot serve a new restore")
+        run("watch", *first[:2], server=server, binary=old, codes=(1,), timeout=60)
+        server.stop()
+        shutil.copytree(server.data_dir, work / "copy")
+        server.binary = BINARY
+        run("put", "key", "lost", server=server.start())
+        lost = _position(server)
+    with Server(work / "copy", binary=old) as server:
+        for _ in range(5):
+            run("put", "key", "other", server=server)
+        server.stop()
+        server.binary = BINARY
+        refusal = run("watch", *lost, server=server.start(), codes=(1,), timeout=60).stderr
+        require("another history" in refusal, f"a rollback to the old release was not detected: {refusal}")
+
+
+def model(tag: str) -> bytes:
+    return random.Random(tag).randbytes(200_000)
+
+
+def check_gaps(work: Path, old: Path) -> None:
+    """The old release restores what a new backup has saved, names what it lacks, and continues the repository."""
+    file, repo = work / "backup.sdx", PublishedRepository(work, is_encrypted=True)
+    backup = ("repo", "backup", repo.url, "--all", *repo.writing)
+    with Server(work / "data") as server:
+        for tag in TAGS:
+            source = tree(work / tag, {"model": model(tag)})
+            run("push", source, "--atomic", f"--tag={tag}", *WHOLE_CHUNKS, server=server)
+            if tag == "copied":
+                run(*backup, server=server, binary=old)
+        rot(server, model("copied"), model("lost"), model("newest"))
+        run(*backup, server=server, codes=(3,))
+        run("snapshot", "export", file, server=server, codes=(3,))
+        _require_gaps(work / "export", old, ["snapshot", "restore", file], ["whole"])
+        _require_gaps(work / "backup", old, ["repo", "restore", *repo.reading[1:]], ["copied", "whole"])
+
+        for tag in TAGS:
+            run("push", work / tag, "--repair", server=server, codes=(0, 3))
+        run(*backup, server=server, binary=old)
+        run("repo", "verify", *repo.reading[1:])
+
+
+def _require_gaps(work: Path, old: Path, command: list[object], saved: list[str]) -> None:
+    work.mkdir()
+    done = run(*command, "--data-dir", work / "data", "--versions", "--json", binary=old, codes=(0, 2))
+    result = json.loads(done.stdout)
+    named = {TAGS[number - 1] for gap in result["incomplete"] for number in gap["versions"]}
+    require(named == set(TAGS) - set(saved), f"the old release names these gaps: {result['incomplete']}")
+    with Server(work / "data", binary=old) as restored:
+        for tag in saved:
+            require(pulled(restored, work, f"--at={tag}") == {"model": model(tag)}, f"{tag} differs")

@@ -1,4 +1,4 @@
-"""A DEST that passes between this build and a release since 0.5.0."""
+"""A DEST that passes between this build and the former release."""
 
 import json
 from pathlib import Path
@@ -8,7 +8,6 @@ from deployed_machine import DeployingMachine, Machine, release
 from file_trees import read_tree
 from local_files import write_tree
 from streamdiff_tools import Server, require, run, status
-from versions import V0_8, release_of
 
 SIZE = 300_000
 
@@ -35,8 +34,7 @@ def check_way_back(work: Path, old: Path, new: Path) -> None:
             require(pull(second, 1)["rolled_back"], f"no way back to v{good}")
             require(read_tree(machine.current) == files, f"the tree is not v{good}")
             refused = pull(first, 1)["refused"]
-            remembers = any(f"{verb} back to v{good}" in refused for verb in ("went", "switched"))  # "went" up to 0.8.0
-            require(remembers, "the failed version was forgotten")
+            require(f"switched back to v{good}" in refused, "the failed version was forgotten")
         require(machine.ran("exec") == [1, 2, 1, 3, 4, 3, 5, 6, 5], f"the commands were {machine.ran('exec')}")
 
 
@@ -56,8 +54,7 @@ def check_files_set_aside(work: Path, old: Path, new: Path) -> None:
 
 
 def check_previous_link(work: Path, old: Path, new: Path) -> None:
-    """Each release continues a DEST that has the link. This build removes one that 0.7.0 has left stale."""
-    keeps_link = release_of(old) >= V0_8
+    """Each release keeps the link current in the other's DEST."""
     with Server(work / "data") as server, DeployingMachine(work, server, follows=False) as machine:
         machine.flags += ["--keep=3"]
         link = machine.dest / ".streamdiff-previous"
@@ -70,13 +67,10 @@ def check_previous_link(work: Path, old: Path, new: Path) -> None:
         for number, binary in enumerate((old, new, old, new), start=1):
             machine.publish(number)
             deploy(binary, number)
-            if number > 1 and (binary == new or keeps_link):
+            if number > 1:
                 require(read_tree(link) == release(number - 1), f"v{number} has no link to its former tree")
         machine.move(2)
         deploy(old, 2)
-        if not keeps_link:
-            require(read_tree(link) == release(3), "the link has not become stale")
-            deploy(new, 2)
         require(not link.is_symlink(), "the link still names a withdrawn version")
 
 

@@ -1,4 +1,4 @@
-"""Checks of `tools/bench mixed_versions`: versions, patches, deadlines and repositories with 0.3.0 or later."""
+"""Checks of `tools/bench mixed_versions`: versions, patches, deadlines and repositories in both releases."""
 
 import json
 from pathlib import Path
@@ -9,7 +9,7 @@ from member_patches import ChangingTree
 from replica_group import Group
 from retries import eventually
 from streamdiff_tools import Server, require, require_data, run
-from versions import mixed_group, without_packs
+from versions import mixed_group
 
 
 def _json(binary: Path, *arguments: object, server: Server | Group | None = None) -> Any:
@@ -39,7 +39,6 @@ class _Rounds:
         self.published.append(read_tree(self.tree.path))
         number = len(self.published)
         push = ("push", self.tree.path, "--atomic", f"--tag=round-{number}")
-        # A leader refuses the first version until it knows each member's release.
         eventually(*push, server=self.server, binary=writer)
         pulled = _json(reader, "pull", self.work / "copy", server=self.server)
         require(pulled["version"] == number, f"expected v{number}: {pulled}")
@@ -81,18 +80,18 @@ class _Rounds:
 
 def check_pair(work: Path, client: Path, serving: Path) -> None:
     """The client's build also takes over the server's directory, and restores a backup for the server's build."""
-    with Server(work / "data", *without_packs(serving), binary=serving) as server:
+    with Server(work / "data", binary=serving) as server:
         rounds = _Rounds(work, server)
         rounds.play(client, client)
         for writer, reader in ((serving, client), (client, serving)):
             require(rounds.play(writer, reader) == 1, f"the pull of {reader} took no patch")
         require(server.stop() == 0, "the server did not stop cleanly")
-        server.binary, server.arguments = client, ()
+        server.binary = client
         server.start()
         rounds.check_versions(client)
         rounds.check_deadline(client, server)
         rounds.revert(client, serving)
-    run("repo", "restore", work / "repo", "--data-dir", work / "restored", *without_packs(client), binary=client)
+    run("repo", "restore", work / "repo", "--data-dir", work / "restored", binary=client)
     with Server(work / "restored", binary=serving) as restored:
         run("verify", rounds.tree.path, server=restored)
         rounds.check_deadline(client, restored)

@@ -6,8 +6,8 @@ from migration_load import entries, keyspace_entries
 from migration_workload import CUTOVER, is_verified, migrate, status_when
 from replica_group import Group
 from retries import eventually
-from stores import KINDS, Redis
-from streamdiff_tools import require, run
+from stores import KINDS
+from streamdiff_tools import require
 from versions import mixed_group
 
 
@@ -27,7 +27,8 @@ def check_continuation(work: Path, old: Path, new: Path, kind: str) -> None:
     with KINDS[kind](work) as store, mixed_group(work, [old] * 3) as group:
         store.load(expected)
         first, second, remaining = group.replicas
-        eventually("migrate", "start", "--from", store.url, "--prefix=app/", server=group)
+        options = ("--prefix=app/", "--exclude=*:token", *(["--ttl"] if kind == "redis" else []))
+        eventually("migrate", "start", "--from", store.url, *options, server=group)
         expected |= _lead(group, remaining.number, "app/before")
         for member in (first, second):
             member.stop()
@@ -35,7 +36,7 @@ def check_continuation(work: Path, old: Path, new: Path, kind: str) -> None:
             group.rejoin(member)
         for turn, leader in enumerate((first, remaining, second, remaining)):
             expected |= _lead(group, leader.number, f"app/turn-{turn}")
-        require(any(b"/mark" in key for key in store.migration_keys()), "no new leader has left a mark in the store")
+        require(any(b"/mark" in key for key in store.migration_keys()), "no leader has left a mark in the store")
         migrate(group, *CUTOVER)
         expected |= _lead(group, first.number, "app/after")
         migrate(group, "finish")
@@ -43,48 +44,3 @@ def check_continuation(work: Path, old: Path, new: Path, kind: str) -> None:
         eventually("verify", "--group", server=group)
         require(keyspace_entries(group) == store.dump() == expected, "the two sides do not hold all writes")
         require(store.migration_keys() == [], "finish left keys in the store")
-
-
-def check_options(work: Path, old: Path, new: Path) -> None:
-    """Whichever member leads, an old one keeps --ttl, --exclude and a database number from starting a migration."""
-    with Redis(work) as store, mixed_group(work, [new, new, old]) as group:
-        store.load(entries(range(10)))
-        remaining = group.replicas[2]
-        starts = [(store.url, "--ttl"), (store.url, "--exclude=*:token"), (f"{store.url}/2",)]
-        for leader in (remaining, group.replicas[0]):
-            eventually("transfer-leader", leader.number, server=group)
-            for start in starts:
-                refusal = run("migrate", "start", "--from", *start, server=group, codes=(5,)).stderr
-                require("upgrade" in refusal or "only database 0" in refusal, f"{start}: {refusal}")
-        require(store.migration_keys() == [], "a refused migration has fenced the store")
-        eventually("migrate", "start", "--from", store.url, server=group)
-        run("migrate", "start", "--from", store.url, "--ttl", server=group, codes=(5,))
-        _lead(group, remaining.number, "app/old")
-        remaining.stop()
-        remaining.binary = new
-        group.rejoin(remaining)
-        eventually("migrate", "start", "--from", store.url, "--ttl", "--exclude=*:token", server=group)
-        require(migrate(group, "status")["ttl"], "the upgraded group did not add --ttl")
-
-
-def check_unproven_failover(work: Path, old: Path, new: Path) -> None:
-    """A replica has the last mark, but lacks a write that an old leader acknowledged. A new leader suspends."""
-    with Redis(work, proxied=True) as store, Redis(work) as replica, mixed_group(work, [new, new, old]) as group:
-        expected = entries(range(100))
-        store.load(expected)
-        store.everywhere("CONFIG", "SET", "repl-diskless-sync", "no")
-        replica.everywhere("REPLICAOF", "127.0.0.1", store.ports[0])
-        eventually("migrate", "start", "--from", store.url, "--prefix=app/", server=group)
-        expected |= _lead(group, group.replicas[0].number, "app/proven")
-        expected |= _lead(group, group.replicas[2].number, "app/replicated")
-        store.put(b"unrelated", b"")
-        require(store.everywhere("WAIT", 1, 60_000) == [1], "the replica did not catch up")
-        replica.everywhere("REPLICAOF", "NO", "ONE")
-        run("put", "app/lost", "value", server=group)
-        status_when(group, lambda _: b"app/lost" in keyspace_entries(group))
-        store.cut()
-        eventually("transfer-leader", group.replicas[0].number, server=group)
-        store.links[0].proxy.target = replica.ports[0]
-        store.heal()
-        status_when(group, lambda status: status["phase"] == "suspended")
-        require(keyspace_entries(group) == expected | {b"app/lost": b"value"}, "the group's copy lost a write")

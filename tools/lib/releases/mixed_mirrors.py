@@ -1,12 +1,13 @@
-"""Checks for `tools/bench mixed_versions`: mirror histories together with an older release."""
+"""Checks for `tools/bench mixed_versions`: mirrors between this build and the former release."""
 
 import json
 import shutil
 from pathlib import Path
 
 from altered_state import Alteration
+from expiring_keys import deadlines, put_key
 from local_files import write_tree
-from mirrors import Addressed, FollowingMirror, mirror_command
+from mirrors import Addressed, mirror_command
 from replica_group import Group
 from retries import eventually
 from stores import Redis
@@ -51,38 +52,18 @@ def check_detach_record(work: Path, old: Path, new: Path) -> None:
         eventually("verify", "--group", server=group)
 
 
-def _mirror_under_each_leader(source: Server, group: Group) -> None:
-    fill(source)
-    for leader in (3, 1, 3, 2):
-        eventually("transfer-leader", leader, server=group)
-        # Each restart begins an epoch, which a leader of release 0.2.0 does not record.
-        source.stop()
-        source.start()
-        run("put", "a", leader, server=source)
-        run(*mirror_command(source, group))
-        require(run("get", "a", server=group).stdout == str(leader), f"the round under node {leader} missed a put")
-
-
-def check_changing_leaders(work: Path, old: Path, new: Path) -> None:
-    """An old leader attaches and continues a mirror between the rounds of new leaders."""
-    with Server(work / "source") as source, mixed_group(work, [new, new, old]) as group:
-        _mirror_under_each_leader(source, group)
-        eventually("verify", "--group", server=group)
-
-
-def check_old_leader(work: Path, old: Path, new: Path) -> None:
-    """A leader that records no histories refuses --accept-loss, and a new leader distrusts its detach."""
-    with Server(work / "source") as source, mixed_group(work, [new, new, old]) as group:
-        _mirror_under_each_leader(source, group)
-        eventually("transfer-leader", 3, server=group)
-        message = run(*mirror_command(source, group, "--accept-loss"), codes=(5,)).stderr
-        require("takes no snapshot" in message, f"an old leader accepted a loss: {message}")
-        detach(group, old)
-        run("put", "b", "new", server=group)
-        eventually("transfer-leader", 1, server=group)
-        require_refusal(source, group, new, "no record of its content")
-        run(*mirror_command(source, group, "--accept-loss"))
-        require(run("get", "b", server=group).stdout == "old", "--accept-loss did not overwrite the target")
+def check_changing_leaders(work: Path, old: Path, new: Path, origin: Path) -> None:
+    """Old and new leaders take turns at a mirror of keys with deadlines."""
+    with Server(work / "source", binary=origin) as source, mixed_group(work, [new, new, old]) as group:
+        fill(source)
+        for leader, client in ((3, new), (1, old), (3, old), (2, new)):
+            eventually("transfer-leader", leader, server=group)
+            # Each restart begins an epoch.
+            source.stop()
+            source.start()
+            deadline = put_key(source, "a", f"{leader}h")
+            run(*mirror_command(source, group), binary=client)
+            require_data(deadlines(group)["a"] == deadline, f"the round under node {leader} missed a deadline")
         eventually("verify", "--group", server=group)
 
 
@@ -110,17 +91,8 @@ def check_old_client(work: Path, old: Path) -> None:
             require_refusal(restored, west, old, "another history")
 
 
-def check_uncounted_deletions(work: Path, old: Path) -> None:
-    """A source that cannot count deletions does not ignore --stop-on-mass-deletion."""
-    with Server(work / "source", binary=old) as source, Server(work / "target") as target:
-        fill(source)
-        flags = ("--follow", "--stop-on-mass-deletion")
-        message = run(*mirror_command(source, target, *flags), codes=(5,), timeout=60).stderr
-        require("cannot count deletions" in message, f"the flag was ignored: {message}")
-
-
 def check_old_source(work: Path, old: Path, new: Path) -> None:
-    """A new target protects its writes from an old source, even from one that cannot prove its history."""
+    """A new target protects its writes from an old source."""
     with Server(work / "source", binary=old) as source, Server(work / "target") as target:
         fill(source)
         run(*mirror_command(source, target))
@@ -136,68 +108,6 @@ def check_old_source(work: Path, old: Path, new: Path) -> None:
         require(run("get", "a", server=target).stdout == "new", "--accept-loss did not overwrite the target")
 
 
-def check_deadlines(work: Path, old: Path, new: Path) -> None:
-    """No deadline reaches or meets a side that knows none, also if it appears while the mirror runs."""
-    with Server(work / "east") as east, Server(work / "west") as west, Server(work / "old", binary=old) as former:
-        fill(east)
-        fill(west)
-        with FollowingMirror(work, east, former) as process:
-            run("put", "session", "value", "--ttl", "1h", server=east)
-            code, message = process.ending()
-        require(code == 5 and "upgrade the target" in message, f"exit {code}: {message}")
-        require_refusal(east, former, new, "upgrade the target")
-        require_refusal(east, former, old, "command cannot copy")
-        require_refusal(east, west, old, "command cannot copy")
-        run("get", "session", server=former, codes=(1,))
-        detach(former, new)
-        require_refusal(east, former, new, "upgrade the target")
-        run("put", "still", "writable", server=former)
-
-        run("put", "a", "old", "--ttl", "1h", server=west)
-        for client in (old, new):
-            require_refusal(former, west, client, "knows no deadlines")
-        run("delete", "session", server=east)
-        require_refusal(east, west, old, "knows no deadlines")
-        require("deadline" in run_json("get", "a", server=west), "a refused mirror cleared a deadline")
-        run("expire", "a", "never", server=west)
-        run(*mirror_command(east, west), binary=old)
-
-
-def check_deadlines_with_old_member(work: Path, old: Path, new: Path) -> None:
-    """A target with an old member refuses deadlines, and stays writable."""
-    with Server(work / "source") as source, mixed_group(work, [new, new, old]) as group:
-        run("put", "session", "value", "--ttl", "1h", server=source)
-        eventually("put", "key", "value", server=group)
-        eventually("transfer-leader", 1, server=group)
-        require_refusal(source, group, new, "upgrade")
-        run("put", "still", "writable", server=group)
-
-
-def check_channel(work: Path, old: Path) -> None:
-    """An old source or target is refused before any change. An old machine follows a mirrored rollback."""
-    at = ("--atomic", "--at", "stable")
-    with Server(work / "east") as east, Server(work / "west") as west, Server(work / "old", binary=old) as former:
-
-        def publish(name: bytes, server: Server) -> None:
-            run("publish", write_tree(work / "source", {"name": name}), "default", server=server)
-
-        def require_deployment(name: bytes) -> None:
-            run(*mirror_command(east, west, *at))
-            run("deploy", "default", work / "app", "--once", server=west, binary=old)
-            require_data((work / "app/current/name").read_bytes() == name, f"the machine does not run {name!r}")
-
-        publish(b"good", east)
-        for source, target, reason in ((east, former, "without mirror --at"), (former, west, "would ignore --at")):
-            message = run(*mirror_command(source, target, *at), codes=(5,)).stderr
-            require(reason in message, f"expected {reason!r}, not: {message}")
-            publish(b"still writable", target)
-        require_deployment(b"good")
-        publish(b"bad", east)
-        require_deployment(b"bad")
-        run("rollback", "default", server=east)
-        require_deployment(b"good")
-
-
 def check_failover(work: Path, old: Path) -> None:
     """An old site and a new one mirror a channel in both directions, and the new one keeps its hotfix."""
     at = ("--atomic", "--at", "stable")
@@ -208,7 +118,8 @@ def check_failover(work: Path, old: Path) -> None:
 
         def require_mirror(source: Server, target: Server, name: str, binary: Path) -> None:
             run(*mirror_command(source, target, *at), binary=binary)
-            require_data(run("get", "name", "--in=default", server=target).stdout == name, f"{name} has not arrived")
+            run("deploy", "default", work / f"app-{target.port}", "--once", server=target, binary=binary)
+            require_data((work / f"app-{target.port}/current/name").read_text() == name, f"{name} has not arrived")
 
         for name, binary in (("one", old), ("two", BINARY)):
             publish(name, east)
@@ -223,10 +134,8 @@ def check_failover(work: Path, old: Path) -> None:
         require_mirror(east, west, "hotfix", old)
         publish("three", east)
         require_mirror(east, west, "three", BINARY)
-        run("snapshot", "create", server=east)
-        for words in (("restore", "@latest", "default"), ("get", "name", "--at=@latest:stable")):
-            message = run(*words, server=east, codes=(5,)).stderr
-            require("snapshot export" in message, message)
+        run("rollback", "default", server=east)
+        require_mirror(east, west, "hotfix", old)
     # The former release starts on the receipts, and detaches the keyspace.
     with Server(work / "west", binary=old) as west:
         detach(west, old)

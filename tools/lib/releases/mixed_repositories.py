@@ -1,30 +1,23 @@
-"""Checks of `tools/bench mixed_versions`: earlier releases on our repositories and on continued version numbers."""
+"""Checks of `tools/bench mixed_versions`: both releases read, write and prune one repository."""
 
 import json
 import os
+import random
+import signal
+import subprocess
 from pathlib import Path
 from unittest import mock
 
 from atomic_pushes import release, tree
 from background_command import BackgroundCommand
 from file_trees import read_tree
+from local_files import write_tree
 from object_stores import CachingNginx, s3_server
 from repository_fleet import RepositoryFleet
-from retries import eventually
 from streamdiff_tools import Server, require, require_data, run, run_json
 
-
-def _publish(work: Path, name: str, server: Server, binary: Path) -> int:
-    push = ("push", tree(work / name, release(name, 3)), "--atomic", "--json")
-    return int(json.loads(eventually(*push, server=server, binary=binary).stdout)["version"])
-
-
-def _restored(work: Path, new: Path) -> Path:
-    with Server(work / "data") as server:
-        _publish(work, "a", server, new)
-        run("snapshot", "export", work / "backup.sdx", server=server)
-    run("snapshot", "restore", work / "backup.sdx", "--data-dir", work / "restored", "--no-packs")
-    return work / "restored"
+ROUNDS = 8
+MODEL_BYTES = 600_000
 
 
 def check_repacked(work: Path, old: Path, new: Path) -> None:
@@ -33,7 +26,7 @@ def check_repacked(work: Path, old: Path, new: Path) -> None:
     run("repo", "init", repo, binary=old)
     with Server(work / "data") as server:
         for name, writer in zip("abcde", (new, old, new, new, old), strict=True):
-            _publish(work, name, server, new)
+            run("push", tree(work / name, release(name, 3)), "--atomic", server=server)
             run("repo", "backup", repo, "--all", server=server, binary=writer)
     require(run_json("repo", "prune", repo, "--forget=v1", "--forget=v3", "--repack")["repacked"], "nothing to repack")
     run("repo", "prune", repo, "--grace=0s", binary=old)
@@ -44,34 +37,6 @@ def check_repacked(work: Path, old: Path, new: Path) -> None:
     run("repo", "restore", repo, "--at=v4", "--data-dir", work / "restored", binary=old)
     with Server(work / "restored", binary=old) as restored:
         run("verify", work / "d", server=restored)
-
-
-def check_downgrade(work: Path, old: Path, new: Path) -> None:
-    """The old build serves a restored directory before and after its first version, and restores its export."""
-    with Server(_restored(work, new), binary=old) as server:
-        run("verify", work / "a", server=server)
-        server.stop()
-        server.binary = new
-        server.start()
-        run("snapshot", "export", work / "second.sdx", server=server)
-        run("snapshot", "restore", work / "second.sdx", "--data-dir", work / "second", binary=old)
-        number = _publish(work, "b", server, old)
-        require_data(number > 60_000, f"the numbers began again: v{number}")
-        server.stop()
-        server.binary = old
-        server.start()
-        require_data(_publish(work, "c", server, old) == number + 1, "the old server lost the numbers")
-    run("check", "--data-dir", work / "restored", binary=old)
-
-
-def check_old_member(work: Path, old: Path, new: Path) -> None:
-    """While a restored group has an old member, its numbers begin again, and all members agree."""
-    with Server(_restored(work, new)) as leader:
-        with Server(work / "member", "--node-id=2", "--join", binary=old) as member:
-            eventually("member", "add", f"2={member.address}", "--promote", server=leader)
-            require(_publish(work, "b", leader, new) == 2, "a mixed group skipped numbers")
-            require(run_json("version", "log", server=leader)["own_numbers"], "the log does not say so")
-            eventually("verify", "--group", server=leader)
 
 
 def check_old_readers(work: Path, old: Path) -> None:
@@ -107,3 +72,53 @@ def _follow_verbs(fleet: RepositoryFleet, url: str, old: Path) -> None:
     run("repo", "prune", fleet.url, "--sign-key", fleet.key, "--keep-last=1", "--grace=0s", binary=old)
     run("repo", "verify", fleet.url, binary=old)
     fleet.verb("rollback", "app")
+
+
+def objects(repository: Path) -> set[str]:
+    return set(os.listdir(repository / "objects"))
+
+
+def stop_at_first_object(publish: BackgroundCommand, repository: Path, known: set[str]) -> None:
+    while publish.process.poll() is None and objects(repository) <= known:
+        pass
+    publish.process.send_signal(signal.SIGSTOP)
+
+
+def check_old_prune(work: Path, old: Path) -> None:
+    """The prune removes a version between a release's first write and its swap. Half of the releases open a channel."""
+    noise = random.Random(1).randbytes
+    model = noise(MODEL_BYTES)
+    overlaps = set()
+    with RepositoryFleet(work, work / "releases") as fleet:
+        repository = Path(fleet.url)
+        prune = ["repo", "prune", fleet.url, "--sign-key", fleet.key, "--keep-last=1", "--grace=0s"]
+        write_tree(fleet.build, {"model": model})
+        fleet.publish("first")
+        for number in range(ROUNDS):
+            for page in ("pruned", "withdrawn"):
+                write_tree(fleet.build, {"model": noise(MODEL_BYTES)})
+                fleet.publish(f"{page} {number}", to="app:branch")
+            write_tree(fleet.build, {"model": model, "page": f"hotfix {number}".encode()})
+            target = f"app:preview{number}" if number % 2 else "app"
+            known, head = objects(repository), (repository / "head").read_bytes()
+            publish = fleet.start("publish", fleet.build, target, "--json", *fleet.writing)
+            stop_at_first_object(publish, repository, known)
+            is_before_swap = (repository / "head").read_bytes() == head
+            with BackgroundCommand(work, *prune, binary=old) as pruning:
+                try:
+                    pruning.process.wait(5)
+                    if is_before_swap and (repository / "head").read_bytes() != head:
+                        overlaps.add(number % 2)
+                except subprocess.TimeoutExpired:
+                    pass  # The stopped release has the lock of the head.
+                publish.process.send_signal(signal.SIGCONT)
+                for each in (pruning, publish):
+                    require(each.process.wait(90) == 0, f"{each.process.args!r}: {each.stderr.read_text()}")
+            sent = json.loads(publish.stdout.read_text())["bytes_sent"]
+            require(sent < MODEL_BYTES / 10, f"hotfix {number} has uploaded {sent} bytes")
+            run(*prune, binary=old)
+            run("repo", "verify", fleet.url, binary=old)
+            machine = work / f"machine-{number}"
+            run("deploy", target, machine, *fleet.reading, "--once", binary=old)
+            require_data(read_tree(machine / "current") == read_tree(fleet.build), f"hotfix {number} differs")
+    require(overlaps == {0, 1}, "no prune has overtaken a hotfix, or none the release of a new channel")

@@ -1,4 +1,4 @@
-"""Checks for `tools/bench mixed_versions` in which both releases have batches, and the verbs with --repo."""
+"""Checks of `tools/bench mixed_versions`: rollouts in batches, and the verbs with --repo."""
 
 import contextlib
 import json
@@ -115,25 +115,6 @@ def check_halted_return(work: Path, old: Path, new: Path) -> None:
         run(*fleet.publication(3, "--batch=1"), server=group)
         fleet.require_release(3)
         eventually("verify", "--group", server=group)
-
-
-def check_failure_record(work: Path, old: Path, new: Path) -> None:
-    """The old release continues a DEST that has the file `failures`. What it proves there overrides that file."""
-    with Server(work / "data") as server, Fleet(work, server, new, new) as fleet:
-        machine = fleet.machines[0]
-        fault = machine.mark("fail-exec-2")
-        run(*fleet.publication(2), server=server, codes=(1,))
-        run(*fleet.publication(3, "--bake=1h", "--no-wait"), server=server)
-        await_report(machine, name=machine.work.name, version=3, turn="baking")
-        machine.kill()
-        require((machine.dest / ".streamdiff-atomic/failures").stat().st_size, "DEST has no saved rejection")
-        fault.unlink()
-        run("rollback", "default", "--to=v2", "--no-wait", server=server)
-        for binary in (old, new):
-            fleet.start(machine, binary)
-            machine.result(2)
-            machine.kill()
-        require_data(read_tree(machine.current) == release(2), "the machine has left a version that works")
 
 
 def check_repository(work: Path, first: Path, second: Path) -> None:

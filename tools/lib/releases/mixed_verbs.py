@@ -16,6 +16,7 @@ from invited_member import InvitedMember, force_new_group
 from local_files import write_tree
 from retries import eventually
 from streamdiff_tools import Server, free_port, require, require_data, run, wait_until
+from token_group import admits, copy_setup, key_reads
 from versions import mixed_group
 
 BROKEN = 3
@@ -186,6 +187,29 @@ def check_tokens(work: Path, issuer: Path, other: Path) -> None:
             listed = json.loads(run("invite", "--list", "--json", setup, binary=client).stdout)["tokens"]
             states = sorted(each["state"] for each in listed)
             require(states == ["revoked", "valid", "valid", "valid"], f"the tokens are {listed}")
+
+
+def check_revocations(work: Path, old: Path) -> None:
+    """Under either leader, grants and revocations reach members of both releases. So does that of a member's key."""
+    with contextlib.ExitStack() as running:
+        first = running.enter_context(InitializedServer(work))
+        older, removed = (running.push(InvitedMember(work / name)) for name in ("older", "removed"))
+        older.binary = old
+        older.join(first.setup)
+        removed.join(first.setup)
+        for leader in (1, 2):
+            wait_until(
+                lambda node=leader: first.operate("transfer-leader", node, code=None).returncode == 0, 60, "a leader"
+            )
+            kept, stolen = first.invite("site"), first.invite("site", f"--name=stolen-{leader}")
+            first.invite(f"--revoke=stolen-{leader}")
+            for member in (first, older):
+                require(admits(member, kept), f"{member.binary} lacks a grant under node {leader}")
+                require(not admits(member, stolen), f"{member.binary} lacks a revocation under node {leader}")
+        key = copy_setup(removed, work / "stolen")
+        first.operate("member", "remove", 3)
+        first.invite("--revoke=member-3")
+        require(not key_reads(first, key) and not key_reads(older, key), "a member accepts a revoked key")
 
 
 def check_later_setups(work: Path, old: Path) -> None:

@@ -1,4 +1,4 @@
-"""The deletion guard of a patch gives the verdicts and counts of an earlier release, for seeded updates."""
+"""The deletion guard of a patch gives the verdicts and counts of the former release, for seeded updates."""
 
 import json
 import shutil
@@ -24,10 +24,9 @@ def write_lines(path: Path, files: Files) -> Path:
 
 
 def loss_in(refusal: str) -> str:
-    """Release 0.7.0 counts a loss by size in records and pieces, and later ones in files."""
     loss = refusal.partition("this would delete")[2].partition(";")[0]
     require(loss, f"no refusal of the guard: {refusal}")
-    return "by size" if "records and pieces" in loss or "by size" in loss else loss
+    return loss
 
 
 def outcome(binary: Path, server: Server, base: Path, source: object, name: str, flags: list[str]) -> dict[str, Any]:

@@ -12,7 +12,7 @@ from file_trees import read_tree
 from generated_archives import gnu_gzip, revised
 from generated_weights import fine_tuned, numbers, stepped
 from local_files import write_tree
-from mixed_member_patches import check_both_directions
+from mixed_bytes import member_costs
 from proxy_faults import Rewrite
 from recorded_patches import DEFLATE_FRAME, HEADER_BYTES
 from streamdiff_tools import BINARY, Server, run
@@ -104,7 +104,7 @@ def test_a_patch_travels_as_a_file_of_a_repository(writer, reader, frame, tmp_pa
     assert (pulled["patches"], pulled.get("patch_failure")) == (1, None)
     assert read_tree(old) == read_tree(new)
     if kind == DEFLATE_FRAME:
-        assert pulled["bytes_received"] < (new / "file").stat().st_size / 2, "it took the patch for older releases"
+        assert pulled["bytes_received"] < (new / "file").stat().st_size / 2, "the patch has saved little"
 
 
 def test_deltas_travel_in_a_push_and_in_a_pull(pair, tmp_path):
@@ -132,4 +132,6 @@ def test_compressed_chunks_travel_in_a_push_and_in_a_pull(pair, codec, tmp_path)
 
 
 def test_a_mixed_group_agrees_under_a_leader_of_either_architecture(tmp_path):
-    check_both_directions(tmp_path, BINARY, ARM)
+    for name, (leader, follower) in PAIRS.items():
+        (tmp_path / name).mkdir()
+        member_costs(tmp_path / name, leader, follower)
