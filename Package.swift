@@ -46,6 +46,7 @@ let package = Package(
     system("CX509", "libcrypto", "libssl-dev"),
     system("CEVP", "libcrypto", "libssl-dev"),
     system("CJemalloc", "jemalloc", "libjemalloc-dev"),
+    .systemLibrary(name: "CInet"),
     .target(name: "CLinux"),
     .target(name: "CThreadPriority"),
     .target(name: "CCurl"),
@@ -56,7 +57,7 @@ let package = Package(
     .target(
       name: "StreamDiffCore",
       dependencies: [
-        "CISAL", "CCrypto", "CIPSecMB", "CZstd", "CSnappy", "CXXHash",
+        "CISAL", "CCrypto", "CIPSecMB", "CZstd", "CSnappy", "CXXHash", "CInet",
         .product(name: "DequeModule", package: "swift-collections"),
       ],
       swiftSettings: strict + [.strictMemorySafety()]),

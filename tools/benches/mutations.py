@@ -391,10 +391,11 @@ let package = Package(
     system("CZstd", "libzstd"), system("CRocksDB", "rocksdb"), system("CISAL", "libisal"), system("CCrypto", "libcrypto"),
     system("CJemalloc", "jemalloc"), system("CSnappy", "snappy"),
     system("CXXHash", "libxxhash"),
+    .systemLibrary(name: "CInet"),
     .target(name: "CLinux"), .target(name: "CIPSecMB"), .target(name: "CRocksDBShims"),
     .target(
       name: "StreamDiffCore",
-      dependencies: ["CISAL", "CCrypto", "CIPSecMB", "CZstd", "CSnappy", "CXXHash", product("DequeModule", "swift-collections")],
+      dependencies: ["CISAL", "CCrypto", "CIPSecMB", "CZstd", "CSnappy", "CXXHash", "CInet", product("DequeModule", "swift-collections")],
       swiftSettings: settings),
     .target(name: "StreamDiffStorage", dependencies: ["StreamDiffCore", "CRocksDB", "CRocksDBShims", "CLinux"], swiftSettings: settings),
     .target(
@@ -416,6 +417,7 @@ let package = Package(
             "CZstd",
             "CSnappy",
             "CXXHash",
+            "CInet",
             "CRocksDB",
             "CRocksDBShims",
             "CISAL",
@@ -452,16 +454,17 @@ let package = Package(
   targets: [
     system("CZstd", "libzstd"), system("CISAL", "libisal"), system("CCrypto", "libcrypto"), system("CSnappy", "snappy"),
     system("CXXHash", "libxxhash"),
+    .systemLibrary(name: "CInet"),
     .target(name: "CIPSecMB"),
     .target(
       name: "StreamDiffCore",
-      dependencies: ["CISAL", "CCrypto", "CIPSecMB", "CZstd", "CSnappy", "CXXHash", .product(name: "DequeModule", package: "swift-collections")],
+      dependencies: ["CISAL", "CCrypto", "CIPSecMB", "CZstd", "CSnappy", "CXXHash", "CInet", .product(name: "DequeModule", package: "swift-collections")],
       swiftSettings: [.enableUpcomingFeature("InternalImportsByDefault")]),
     .testTarget(name: "CoreTests", dependencies: ["StreamDiffCore"]),
   ])
 """.replace("CHECKOUTS", str(ROOT / ".build/checkouts"))
     generated = {"Package.swift": package}
-    copied = [CORE, *(f"Sources/{name}" for name in ("CZstd", "CSnappy", "CXXHash", "CISAL", "CCrypto", "CIPSecMB"))]
+    copied = [CORE, *(f"Sources/{name}" for name in ("CZstd", "CSnappy", "CXXHash", "CInet", "CISAL", "CCrypto", "CIPSecMB"))]
     copied += [
         f"Tests/CoreTests/State/Migration/{name}.swift"
         for name in ("CutoverTests", "MigratingState", "MigrationSimulation", "MigrationTests", "OpenGates")

@@ -131,7 +131,7 @@ import Testing
       (":", nil), (":::", nil), (":1", nil), ("1:", nil), ("1::2::3", nil), ("1:2:3:4:5:6:7", nil),
       ("1:2:3:4:5:6:7:8:9", nil), ("1::2:3:4:5:6:7:8", nil), ("12345::", nil), ("g::", nil), ("::1.2.3", nil),
       ("::1.2.3.4:5", nil), ("1.2.3", nil), ("1.2.3.256", nil), ("1.2.3.04", nil), ("1.2.3.4.5", nil),
-      ("", nil),
+      ("", nil), ("1.2.3.4\0x", nil),
       ("1.2.3.4 ", nil), ("٣.2.3.4", nil), ("fe80::1%eth0", nil), (String(repeating: "0:", count: 99), nil),
     ] as [(String, String?)])
   func addresses(text: String, expected: String?) {
