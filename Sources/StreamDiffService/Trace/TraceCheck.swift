@@ -60,7 +60,7 @@ public struct TraceCheck: Sendable {
     guard descriptor >= 0 else { throw failure() }
     let file = OpenFile(owning: descriptor)
     // Of a line that is too long, `body` gets enough to see that.
-    var buffer = [UInt8](repeating: 0, count: 2 * ObjectReader.lineBytes)
+    var buffer = [UInt8](repeating: 0, count: 2 * TraceLine.maximumBytes)
     var have = 0
     func lend(_ range: Range<Int>, _ isComplete: Bool) -> Bool {
       buffer.withUnsafeBytes { body(UnsafeRawBufferPointer(rebasing: $0[range]), isComplete) }
@@ -79,7 +79,7 @@ public struct TraceCheck: Sendable {
         guard lend(start..<end, true) else { return }
         start = end + 1
       }
-      let isTooLong = have - start > ObjectReader.lineBytes
+      let isTooLong = have - start > TraceLine.maximumBytes
       if count == 0 || isTooLong {
         if start < have { _ = lend(start..<have, isTooLong) }
         return

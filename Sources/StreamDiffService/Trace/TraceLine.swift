@@ -1,3 +1,4 @@
+import FoundationEssentials
 import StreamDiffCore
 
 /// A trace line is a JSON object with `kind` and `time_ns` since the session began. All numbers are whole, times in
@@ -8,312 +9,312 @@ import StreamDiffCore
 ///     decision  an observation, and what the controller decided after it; for a patch, nothing about chunks
 ///     report    in a receiver's trace, how the sender says that it sends; at time 0 a session begins
 extension TraceLine {
+  /// Why a line was refused.
+  package struct Problem: Error, CustomStringConvertible {
+    package let description: String
+  }
+
+  /// The longest line. Those that this program writes have a few thousand bytes.
+  static let maximumBytes: Int = 64 << 10
+
   public var text: String {
-    var object = ObjectText()
-    switch self {
-    case .settings(let settings, let time):
-      object.add("kind", "settings")
-      object.add("time_ns", time)
-      for tunable in Tunable.ofSessions { object.add(tunable.rawValue, settings.text(of: tunable)) }
-    case .hint(let hint, let time):
-      object.add("kind", "hint")
-      object.add("time_ns", time)
-      object.add(hint)
-    case .decision(let observation, let decision):
-      object.add("kind", "decision")
-      object.add(observation)
-      object.add(decision, isPatch: observation.isPatch)
-    case .report(let report, let bytes, let time):
-      object.add("kind", "report")
-      object.add("time_ns", time)
-      object.add("received_bytes", bytes)
-      if let report { object.add(report) }
+    let encoder = JSONEncoder()
+    encoder.outputFormatting = [.sortedKeys, .withoutEscapingSlashes]
+    do { return String(decoding: try encoder.encode(TraceObject(self)), as: UTF8.self) } catch {
+      preconditionFailure("integers and strings always have a JSON form: \(error)")
     }
-    return object.text
+  }
+
+  /// - Parameter line: without its line feed.
+  package init(_ line: some Collection<UInt8>) throws {
+    guard line.count <= Self.maximumBytes else {
+      throw Problem(description: "the line has more than \(Self.maximumBytes) bytes")
+    }
+    do { self = try JSONDecoder().decode(TraceObject.self, from: Data(line)).line } catch is DecodingError {
+      throw Problem(description: "the line is not a JSON object")
+    }
   }
 }
 
-// MARK: Reading
+private struct TraceObject: Codable {
+  var line: TraceLine
 
-extension TraceLine {
-  /// Bounds of the counts of one interval and of times in nanoseconds: sums of many stay far from what an integer holds.
-  private static let countLimit = 1 << 48
-  private static let timeLimit: Int64 = 1 << 56
+  init(_ line: TraceLine) { self.line = line }
 
-  /// Reads what `text` wrote, and nothing else.
-  /// - Parameter line: without its line feed.
-  public init(_ line: UnsafeRawBufferPointer) throws(JSONProblem) {
-    var object = try ObjectReader(line)
-    switch try object.text("kind") {
-    case "settings":
-      var settings = AdaptationSettings()
-      // Traces of older versions have no `delta`.
-      for tunable in Tunable.ofSessions where tunable != .delta || object.has(tunable.rawValue) {
-        settings = try object.text(tunable.rawValue) { text in
-          var changed = settings
-          return (try? changed.set(tunable, to: text)).map { changed }
-        }
-      }
-      do throws(TunableError) {
-        try settings.check()
-      } catch {
-        throw JSONProblem(column: 1, reason: error.detail)
-      }
-      self = .settings(settings, try Self.time(&object, "time_ns"))
-    case "hint": self = .hint(try Self.hint(&object), try Self.time(&object, "time_ns"))
+  init(from decoder: any Decoder) throws {
+    let members = TraceMembers(.reading(try decoder.container(keyedBy: TraceMembers.Name.self)))
+    var kind: String = ""
+    try members.code("kind", &kind)
+    switch kind {
+    case "settings": line = .settings(AdaptationSettings(), .zero)
+    case "hint": line = .hint(AdaptationHint(), .zero)
     case "decision":
-      let observation = try Self.observation(&object)
-      self = .decision(observation, try Self.decision(&object, isPatch: observation.isPatch))
-    case "report":
-      let report = object.has("policy") ? try Self.report(&object) : nil
-      self = .report(
-        report, payloadBytes: try Self.total(&object, "received_bytes"), try Self.time(&object, "time_ns"))
-    case let kind: throw JSONProblem(column: 1, reason: "the kind \(printable(kind.utf8)) is unknown")
+      let settings = ChunkSettings(bytes: TransferController.firstChunkBytes, encoding: .plain)
+      line = .decision(Observation(), Decision(settings: settings, bytesInFlight: 0, reason: ""))
+    case "report": line = .report(nil, payloadBytes: 0, .zero)
+    default: throw TraceLine.Problem(description: "the kind \(printable(kind.utf8)) is unknown")
     }
-    try object.finish()
-  }
-
-  private static func time(_ object: inout ObjectReader, _ name: String) throws(JSONProblem) -> Duration {
-    .nanoseconds(try object.number(name, in: 0...timeLimit))
-  }
-
-  private static func count(_ object: inout ObjectReader, _ name: String) throws(JSONProblem) -> Int {
-    try object.number(name, in: 0...countLimit)
-  }
-
-  private static func total(_ object: inout ObjectReader, _ name: String) throws(JSONProblem) -> UInt64 {
-    try object.number(name)
-  }
-
-  private static func hint(_ object: inout ObjectReader) throws(JSONProblem) -> AdaptationHint {
-    var hint = AdaptationHint()
-    hint.decodeBytesPerSecond = try total(&object, "decode_bytes_per_second")
-    hint.applyBytesPerSecond = try total(&object, "apply_bytes_per_second")
-    hint.credit = try total(&object, "credit")
-    hint.chunkMinimum = try object.number("chunk_min")
-    hint.chunkMaximum = try object.number("chunk_max")
-    guard object.has("settings") else { return hint }
-    hint.settings = try object.list("settings") { value in
-      guard case .list(let pair) = value, pair.count == 2, case .text(let name) = pair[0],
-        case .text(let text) = pair[1]
-      else { return nil }
-      return Setting(name: name, value: text)
-    }
-    return hint
-  }
-
-  private static func observation(_ object: inout ObjectReader) throws(JSONProblem) -> Observation {
-    var observation = Observation()
-    observation.time = try time(&object, "time_ns")
-    if object.has("rtt_ns") { observation.link = try link(&object) }
-    if object.has("ping_ns") {
-      observation.pingRTT = try time(&object, "ping_ns")
-      observation.pingQueue = try count(&object, "ping_queue_bytes")
-    }
-    let used = try usedEncoding(&object)
-    (observation.isPatch, observation.encoding) = (used.isPatch, used.isPatch ? .plain : used.encoding)
-    observation.chunks = try count(&object, "chunks")
-    observation.plainBytes = try count(&object, "plain_bytes")
-    observation.payloadBytes = try count(&object, "payload_bytes")
-    observation.encodeTime = try time(&object, "encode_ns")
-    observation.sendWait = try time(&object, "send_wait_ns")
-    if object.has("rate_wait_ns") { observation.rateWait = try time(&object, "rate_wait_ns") }
-    observation.creditWait = try time(&object, "credit_wait_ns")
-    observation.sourceWait = try time(&object, "source_wait_ns")
-    observation.acknowledgedBytes = try count(&object, "acknowledged_bytes")
-    if object.has("acknowledgement_ns") {
-      observation.acknowledgementDelay = try time(&object, "acknowledgement_ns")
-    }
-    observation.bytesInFlight = try count(&object, "bytes_in_flight")
-    observation.probes = try results(&object, "probes")
-    observation.patchFrames = try results(&object, "patch_frames")
-    return observation
-  }
-
-  private static func results(_ object: inout ObjectReader, _ name: String) throws(JSONProblem)
-    -> [CodecProbeResult]
-  {
-    guard object.has(name) else { return [] }
-    return try object.list(name) { value in
-      guard case .list(let numbers) = value, numbers.count == 4,
-        let level: Int32 = ObjectReader.number(numbers[0]),
-        let plainBytes = ObjectReader.number(numbers[1], in: 0...countLimit),
-        let payloadBytes = ObjectReader.number(numbers[2], in: 0...countLimit),
-        let time = ObjectReader.number(numbers[3], in: 0...timeLimit)
-      else { return nil }
-      return CodecProbeResult(
-        level: level, plainBytes: plainBytes, payloadBytes: payloadBytes, time: .nanoseconds(time))
+    line = try members.line(line)
+    if let name = members.unread.min() {
+      throw TraceLine.Problem(description: "the member \(printable(name.utf8)) does not belong here")
     }
   }
 
-  private static func report(_ object: inout ObjectReader) throws(JSONProblem) -> AdaptationReport {
-    var report = AdaptationReport()
-    let used = try usedEncoding(&object)
-    report.encoding = used.encoding
-    if !used.isPatch {
-      report.chunk = try object.number("chunk")
-      report.bytesInFlight = try total(&object, "in_flight")
-    }
-    report.rtt = try time(&object, "rtt_ns")
-    report.minRTT = try time(&object, "min_rtt_ns")
-    report.loss = Double(try object.number("loss_ppm", in: 0...1_000_000)) / 1e6
-    report.wireRate = try total(&object, "wire_rate")
-    report.plainRate = try total(&object, "plain_rate")
-    report.policy = try object.text("policy")
-    report.congestion = try object.text("congestion")
-    report.reason = try object.text("reason")
-    return report
+  func encode(to encoder: any Encoder) throws {
+    var container = encoder.container(keyedBy: TraceMembers.Name.self)
+    let kind: String =
+      switch line {
+      case .settings: "settings"
+      case .hint: "hint"
+      case .decision: "decision"
+      case .report: "report"
+      }
+    try container.encode(kind, forKey: TraceMembers.Name(stringValue: "kind"))
+    _ = try TraceMembers(.writing(container)).line(line)
   }
+}
 
-  private static func link(_ object: inout ObjectReader) throws(JSONProblem) -> LinkSample {
-    var link = LinkSample()
-    link.rtt = try time(&object, "rtt_ns")
-    link.rttVariance = try time(&object, "rtt_variance_ns")
-    link.minRTT = try time(&object, "min_rtt_ns")
-    link.bytesSent = try total(&object, "bytes_sent")
-    link.bytesRetransmitted = try total(&object, "bytes_retransmitted")
-    link.bytesAcknowledged = try total(&object, "bytes_acknowledged")
-    link.deliveryRate = try total(&object, "delivery_rate")
-    link.isAppLimited = try object.boolean("app_limited")
-    link.bytesNotSent = try total(&object, "bytes_not_sent")
-    link.congestion = try object.text("congestion") { CongestionControl(rawValue: $0) }
-    return link
-  }
+// MARK: The members of each kind
 
-  private static func decision(_ object: inout ObjectReader, isPatch: Bool) throws(JSONProblem) -> Decision {
-    var decision = Decision(
-      settings: ChunkSettings(bytes: TransferController.firstChunkBytes, encoding: .plain), bytesInFlight: 0,
-      reason: try object.text("reason"))
-    if !isPatch {
-      decision.settings = ChunkSettings(
-        bytes: try object.number("chunk", in: 1...Limits.chunkBytes),
-        encoding: ChunkEncoding(
-          codec: try object.text("codec") { codecs[$0] }, level: try object.number("level")))
-      decision.bytesInFlight = try count(&object, "in_flight")
-    }
-    if object.has("patch_level") { decision.patchLevel = try object.number("patch_level") as Int32 }
-    if object.has("set_congestion") {
-      decision.congestion = try object.text("set_congestion") { CongestionControl(rawValue: $0) }
-    }
-    if object.has("probe") { decision.probe = try object.list("probe") { ObjectReader.number($0) } }
-    return decision
-  }
-
+extension TraceMembers {
   private static let codecs: [String: Codec] = ["none": .none, "zstd": .zstd, "snappy": .snappy]
 
-  private static func usedEncoding(_ object: inout ObjectReader) throws(JSONProblem) -> (
-    encoding: ChunkEncoding, isPatch: Bool
-  ) {
-    let name = try object.text("used_codec") { codecs[$0] != nil || $0 == "patch" ? $0 : nil }
-    let isPatch = name == "patch"
-    if isPatch, !object.has("used_level") { return (.plain, true) }
-    return (ChunkEncoding(codec: codecs[name] ?? .zstd, level: try object.number("used_level")), isPatch)
+  /// - Returns: the line with the values that were read.
+  fileprivate func line(_ line: TraceLine) throws -> TraceLine {
+    switch line {
+    case .settings(var settings, var elapsed):
+      try time("time_ns", &elapsed)
+      try code(&settings)
+      return .settings(settings, elapsed)
+    case .hint(var hint, var elapsed):
+      try time("time_ns", &elapsed)
+      try code(&hint)
+      return .hint(hint, elapsed)
+    case .decision(var observation, var decision):
+      try code(&observation)
+      try code(&decision, isPatch: observation.isPatch)
+      return .decision(observation, decision)
+    case .report(var report, var bytes, var elapsed):
+      try time("time_ns", &elapsed)
+      try code("received_bytes", &bytes)
+      try optional("policy", &report, blank: AdaptationReport()) { try code(&$0) }
+      return .report(report, payloadBytes: bytes, elapsed)
+    }
+  }
+
+  private func code(_ settings: inout AdaptationSettings) throws {
+    // Some stored traces have no `delta`.
+    for tunable in Tunable.ofSessions where tunable != .delta || has(tunable.rawValue, whenWriting: true) {
+      var changed = settings
+      try code(tunable.rawValue, &settings, as: settings.text(of: tunable)) { text in
+        try changed.set(tunable, to: text)
+        return changed
+      }
+    }
+    guard case .reading = container else { return }
+    do { try settings.check() } catch { throw TraceLine.Problem(description: error.detail) }
+  }
+
+  private func code(_ hint: inout AdaptationHint) throws {
+    try code("decode_bytes_per_second", &hint.decodeBytesPerSecond)
+    try code("apply_bytes_per_second", &hint.applyBytesPerSecond)
+    try code("credit", &hint.credit)
+    try code("chunk_min", &hint.chunkMinimum)
+    try code("chunk_max", &hint.chunkMaximum)
+    try list("settings", &hint.settings, as: hint.settings.map { [$0.name, $0.value] }) { pair in
+      pair.count == 2 ? Setting(name: pair[0], value: pair[1]) : nil
+    }
+  }
+
+  private func code(_ observation: inout Observation) throws {
+    try time("time_ns", &observation.time)
+    try optional("rtt_ns", &observation.link, blank: LinkSample()) { try code(&$0) }
+    try optional("ping_ns", &observation.pingRTT, blank: .zero) { try time("ping_ns", &$0) }
+    if observation.pingRTT != nil { try count("ping_queue_bytes", &observation.pingQueue) }
+    var patchLevel: Int32? = observation.patchFrames.last?.level
+    try used(&observation.encoding, isPatch: &observation.isPatch, patchLevel: &patchLevel)
+    try count("chunks", &observation.chunks)
+    try count("plain_bytes", &observation.plainBytes)
+    try count("payload_bytes", &observation.payloadBytes)
+    try time("encode_ns", &observation.encodeTime)
+    try time("send_wait_ns", &observation.sendWait)
+    if has("rate_wait_ns", whenWriting: observation.rateWait > .zero) {
+      try time("rate_wait_ns", &observation.rateWait)
+    }
+    try time("credit_wait_ns", &observation.creditWait)
+    try time("source_wait_ns", &observation.sourceWait)
+    try count("acknowledged_bytes", &observation.acknowledgedBytes)
+    try optional("acknowledgement_ns", &observation.acknowledgementDelay, blank: .zero) {
+      try time("acknowledgement_ns", &$0)
+    }
+    try count("bytes_in_flight", &observation.bytesInFlight)
+    try code("probes", &observation.probes)
+    try code("patch_frames", &observation.patchFrames)
+  }
+
+  private func code(_ link: inout LinkSample) throws {
+    try time("rtt_ns", &link.rtt)
+    try time("rtt_variance_ns", &link.rttVariance)
+    try time("min_rtt_ns", &link.minRTT)
+    try code("bytes_sent", &link.bytesSent)
+    try code("bytes_retransmitted", &link.bytesRetransmitted)
+    try code("bytes_acknowledged", &link.bytesAcknowledged)
+    try code("delivery_rate", &link.deliveryRate)
+    try code("app_limited", &link.isAppLimited)
+    try code("bytes_not_sent", &link.bytesNotSent)
+    try code("congestion", &link.congestion)
+  }
+
+  private func code(_ decision: inout Decision, isPatch: Bool) throws {
+    if !isPatch {
+      try count("chunk", &decision.settings.bytes, in: 1...Limits.chunkBytes)
+      let codec: Codec = decision.settings.encoding.codec
+      try code("codec", &decision.settings.encoding.codec, as: "\(codec)") { Self.codecs[$0] }
+      try code("level", &decision.settings.encoding.level)
+      try count("in_flight", &decision.bytesInFlight)
+    }
+    try optional("patch_level", &decision.patchLevel, blank: 0) { try code("patch_level", &$0) }
+    try optional("set_congestion", &decision.congestion, blank: .other) { try code("set_congestion", &$0) }
+    try list("probe", &decision.probe, as: decision.probe) { $0 }
+    try code("reason", &decision.reason)
+  }
+
+  private func code(_ report: inout AdaptationReport) throws {
+    var isPatch: Bool = report.isPatch
+    var patchLevel: Int32? = isPatch ? report.level : nil
+    try used(&report.encoding, isPatch: &isPatch, patchLevel: &patchLevel)
+    if let patchLevel { report.encoding = ChunkEncoding(codec: .zstd, level: patchLevel) }
+    if !isPatch {
+      try code("chunk", &report.chunk)
+      try code("in_flight", &report.bytesInFlight)
+    }
+    try time("rtt_ns", &report.rtt)
+    try time("min_rtt_ns", &report.minRTT)
+    try code("loss_ppm", &report.loss, as: Int((report.loss * 1e6).rounded())) { millionths in
+      (0...1_000_000).contains(millionths) ? Double(millionths) / 1e6 : nil
+    }
+    try code("wire_rate", &report.wireRate)
+    try code("plain_rate", &report.plainRate)
+    try code("policy", &report.policy)
+    try code("congestion", &report.congestion)
+    try code("reason", &report.reason)
+  }
+
+  /// The encoding that the sender has used. A patch has no codec, and its level may be unknown.
+  private func used(_ encoding: inout ChunkEncoding, isPatch: inout Bool, patchLevel: inout Int32?) throws {
+    var name: String = isPatch ? "patch" : "\(encoding.codec)"
+    try code("used_codec", &name, as: name) { $0 == "patch" || Self.codecs[$0] != nil ? $0 : nil }
+    isPatch = name == "patch"
+    if let codec = Self.codecs[name] {
+      encoding.codec = codec
+      try code("used_level", &encoding.level)
+    } else {
+      try optional("used_level", &patchLevel, blank: 0) { try code("used_level", &$0) }
+    }
+  }
+
+  /// Each result is a list of level, plain bytes, payload bytes and nanoseconds.
+  private func code(_ name: String, _ results: inout [CodecProbeResult]) throws {
+    let lists: [[Int]] = results.map {
+      [Int($0.level), $0.plainBytes, $0.payloadBytes, Int($0.time.nanoseconds)]
+    }
+    try list(name, &results, as: lists) { (numbers: [Int]) -> CodecProbeResult? in
+      guard numbers.count == 4, let level = Int32(exactly: numbers[0]),
+        numbers[1...2].allSatisfy(Self.counts.contains), Self.times.contains(numbers[3])
+      else { return nil }
+      return CodecProbeResult(
+        level: level, plainBytes: numbers[1], payloadBytes: numbers[2], time: .nanoseconds(numbers[3]))
+    }
   }
 }
 
-// MARK: Writing
+// MARK: Single members
 
-/// Writes a flat JSON object.
-private struct ObjectText {
-  private var members: [String] = []
+/// The members of one line. Each call writes its value, or replaces it with the one that it reads, so that one list of
+/// calls describes both directions.
+private final class TraceMembers {
+  struct Name: CodingKey {
+    let stringValue: String
+    var intValue: Int? { nil }
 
-  var text: String { "{\(members.joined(separator: ","))}" }
-
-  mutating func add(_ name: String, _ text: String) {
-    members.append("\(JSONText.string(name)):\(JSONText.string(text))")
+    init(stringValue: String) { self.stringValue = stringValue }
+    init?(intValue: Int) { nil }
   }
 
-  mutating func add(_ name: String, _ number: some BinaryInteger) { members.append("\"\(name)\":\(number)") }
-
-  mutating func add(_ name: String, _ isTrue: Bool) { members.append("\"\(name)\":\(isTrue)") }
-
-  mutating func add(_ name: String, _ time: Duration) { add(name, time.nanoseconds) }
-
-  mutating func add(_ hint: AdaptationHint) {
-    add("decode_bytes_per_second", hint.decodeBytesPerSecond)
-    add("apply_bytes_per_second", hint.applyBytesPerSecond)
-    add("credit", hint.credit)
-    add("chunk_min", hint.chunkMinimum)
-    add("chunk_max", hint.chunkMaximum)
-    guard !hint.settings.isEmpty else { return }
-    let settings = hint.settings.map { "[\(JSONText.string($0.name)),\(JSONText.string($0.value))]" }
-    members.append("\"settings\":[\(settings.joined(separator: ","))]")
+  enum Container {
+    case writing(KeyedEncodingContainer<Name>)
+    case reading(KeyedDecodingContainer<Name>)
   }
 
-  mutating func add(_ observation: Observation) {
-    add("time_ns", observation.time)
-    if let link = observation.link { add(link) }
-    if let ping = observation.pingRTT {
-      add("ping_ns", ping)
-      add("ping_queue_bytes", observation.pingQueue)
+  /// Bounds of the counts of one interval and of times in nanoseconds: sums of many stay far from what an integer holds.
+  static let counts: ClosedRange<Int> = 0...(1 << 48)
+  static let times: ClosedRange<Int> = 0...(1 << 56)
+
+  let container: Container
+  private(set) var unread: Set<String> = []
+
+  init(_ container: Container) {
+    self.container = container
+    if case .reading(let members) = container { unread = Set(members.allKeys.map(\.stringValue)) }
+  }
+
+  func has(_ name: String, whenWriting isPresent: Bool) -> Bool {
+    guard case .reading = container else { return isPresent }
+    return unread.contains(name)
+  }
+
+  /// - Parameters:
+  ///   - form: the value as it is written.
+  ///   - read: makes a value of a form, or returns `nil` if the form is not allowed.
+  func code<Value, Form: Codable>(
+    _ name: String, _ value: inout Value, as form: Form, read: (Form) throws -> Value?
+  ) throws {
+    switch container {
+    case .writing(var members): try members.encode(form, forKey: Name(stringValue: name))
+    case .reading(let members):
+      guard unread.remove(name) != nil else { throw TraceLine.Problem(description: "no \(name)") }
+      guard let found = try? read(members.decode(Form.self, forKey: Name(stringValue: name))) else {
+        throw TraceLine.Problem(description: "\(name) has an invalid value")
+      }
+      value = found
     }
-    add("used_codec", observation.isPatch ? "patch" : "\(observation.encoding.codec)")
-    let level = observation.isPatch ? observation.patchFrames.last?.level : observation.encoding.level
-    if let level { add("used_level", level) }
-    add("chunks", observation.chunks)
-    add("plain_bytes", observation.plainBytes)
-    add("payload_bytes", observation.payloadBytes)
-    add("encode_ns", observation.encodeTime)
-    add("send_wait_ns", observation.sendWait)
-    if observation.rateWait > .zero { add("rate_wait_ns", observation.rateWait) }
-    add("credit_wait_ns", observation.creditWait)
-    add("source_wait_ns", observation.sourceWait)
-    add("acknowledged_bytes", observation.acknowledgedBytes)
-    if let delay = observation.acknowledgementDelay { add("acknowledgement_ns", delay) }
-    add("bytes_in_flight", observation.bytesInFlight)
-    add("probes", observation.probes)
-    add("patch_frames", observation.patchFrames)
   }
 
-  /// Writes level, plain bytes, payload bytes and nanoseconds of each result, if there are any.
-  private mutating func add(_ name: String, _ results: [CodecProbeResult]) {
-    guard !results.isEmpty else { return }
-    let lists = results.map { "[\($0.level),\($0.plainBytes),\($0.payloadBytes),\($0.time.nanoseconds)]" }
-    members.append("\"\(name)\":[\(lists.joined(separator: ","))]")
+  func code<Value: Codable>(_ name: String, _ value: inout Value) throws {
+    try code(name, &value, as: value) { $0 }
   }
 
-  mutating func add(_ report: AdaptationReport) {
-    add("used_codec", report.codecName)
-    if let level = report.level { add("used_level", level) }
-    if !report.isPatch {
-      add("chunk", report.chunk)
-      add("in_flight", report.bytesInFlight)
+  func code(_ name: String, _ control: inout CongestionControl) throws {
+    try code(name, &control, as: control.rawValue) { CongestionControl(rawValue: $0) }
+  }
+
+  func count(_ name: String, _ count: inout Int, in range: ClosedRange<Int> = TraceMembers.counts) throws {
+    try code(name, &count, as: count) { range.contains($0) ? $0 : nil }
+  }
+
+  func time(_ name: String, _ time: inout Duration) throws {
+    try code(name, &time, as: Int(time.nanoseconds)) { Self.times.contains($0) ? .nanoseconds($0) : nil }
+  }
+
+  /// An empty list is absent.
+  func list<Value, Form: Codable>(
+    _ name: String, _ values: inout [Value], as forms: [Form], read: (Form) -> Value?
+  ) throws {
+    guard has(name, whenWriting: !forms.isEmpty) else { return }
+    try code(name, &values, as: forms) { (forms: [Form]) -> [Value]? in
+      let found: [Value] = forms.compactMap(read)
+      return found.count == forms.count ? found : nil
     }
-    add("rtt_ns", report.rtt)
-    add("min_rtt_ns", report.minRTT)
-    add("loss_ppm", Int((report.loss * 1e6).rounded()))
-    add("wire_rate", report.wireRate)
-    add("plain_rate", report.plainRate)
-    add("policy", report.policy)
-    add("congestion", report.congestion)
-    add("reason", report.reason)
   }
 
-  private mutating func add(_ link: LinkSample) {
-    add("rtt_ns", link.rtt)
-    add("rtt_variance_ns", link.rttVariance)
-    add("min_rtt_ns", link.minRTT)
-    add("bytes_sent", link.bytesSent)
-    add("bytes_retransmitted", link.bytesRetransmitted)
-    add("bytes_acknowledged", link.bytesAcknowledged)
-    add("delivery_rate", link.deliveryRate)
-    add("app_limited", link.isAppLimited)
-    add("bytes_not_sent", link.bytesNotSent)
-    add("congestion", link.congestion.rawValue)
-  }
-
-  mutating func add(_ decision: Decision, isPatch: Bool) {
-    if !isPatch {
-      add("chunk", decision.settings.bytes)
-      add("codec", "\(decision.settings.encoding.codec)")
-      add("level", decision.settings.encoding.level)
-      add("in_flight", decision.bytesInFlight)
-    }
-    if let level = decision.patchLevel { add("patch_level", level) }
-    if let congestion = decision.congestion { add("set_congestion", congestion.rawValue) }
-    if !decision.probe.isEmpty {
-      members.append("\"probe\":[\(decision.probe.map(String.init).joined(separator: ","))]")
-    }
-    add("reason", decision.reason)
+  /// A value that is `nil` is absent.
+  /// - Parameter name: one of the members that `body` codes.
+  func optional<Value>(
+    _ name: String, _ value: inout Value?, blank: Value, _ body: (inout Value) throws -> Void
+  ) throws {
+    guard has(name, whenWriting: value != nil) else { return }
+    var present: Value = value ?? blank
+    try body(&present)
+    value = present
   }
 }

@@ -55,14 +55,12 @@ extension EntryPoints {
     for line in input.split(separator: UInt8(ascii: "\n"), omittingEmptySubsequences: false) {
       let made: TraceLine
       do {
-        made = try Array(line).withUnsafeBytes { try TraceLine($0) }
-      } catch let problem as JSONProblem {
-        try require(1...line.count + 1 ~= problem.column, "column \(problem.column) of \(line.count)")
-        seen.note(String(problem.reason.prefix(24)))
+        made = try TraceLine(line)
+      } catch {
+        seen.note(String("\(error)".prefix(24)))
         continue
       }
-      let again = Array(made.text.utf8)
-      let other = again.withUnsafeBytes { try? TraceLine($0) }
+      let other = try? TraceLine(made.text.utf8)
       try require(other == made, "a line changes when it is written: \(made.text)")
       // The controller accepts any line.
       do { try replay.receive(made) } catch { seen.note("other") }

@@ -6,13 +6,7 @@ import Synchronization
 import Testing
 
 @Suite("traces") struct TraceTests {
-  private static func parsed(_ text: String) throws(JSONProblem) -> TraceLine {
-    let bytes = Array(text.utf8)
-    let result = bytes.withUnsafeBytes { line in
-      Result { () throws(JSONProblem) in try TraceLine(line) }
-    }
-    return try result.get()
-  }
+  private static func parsed(_ text: String) throws -> TraceLine { try TraceLine(text.utf8) }
 
   @Test(
     "a trace is read as it was written, and the controller decides the same again", arguments: UInt64(1)...40)
@@ -45,37 +39,78 @@ import Testing
   }
 
   @Test(
-    "a line that is none of a trace is refused with its column",
+    "a stored line keeps its members when it is read and written again",
     arguments: [
-      ("", 1), ("{}", 2), ("[1]", 1), (#"{"kind":"hint","kind":"hint"}"#, 16),
-      (#"{"kind":"wish","time_ns":1}"#, 1),
-      (#"{"kind":"hint","time_ns":1e3}"#, 27), (#"{"kind":"hint","time_ns":01}"#, 26),
-      (#"{"kind":"hint","time_ns":99999999999999999999}"#, 26), (#"{"kind":"hint","x":[[[1]]]}"#, 22),
-      (#"{"kind":"hint","time_ns":1} "# + "x", 29),
-    ])
-  func refused(text: String, column: Int) {
-    let problem = #expect(throws: JSONProblem.self) { try Self.parsed(text) }
-    #expect(problem?.column == column, "\(String(describing: problem))")
+      #"{"kind":"report","time_ns":0,"received_bytes":0}"#,
+      #"{"kind":"report","time_ns":9,"received_bytes":7,"used_codec":"patch",\#(reportEnd)}"#,
+      #"{"kind":"report","time_ns":9,"received_bytes":7,"used_codec":"patch","used_level":19,\#(reportEnd)}"#,
+      #"{"kind":"report","time_ns":9,"received_bytes":7,"used_codec":"snappy","used_level":0,"#
+        + #""chunk":512,"in_flight":8,\#(reportEnd)}"#,
+      #"{"kind":"hint","time_ns":1,"decode_bytes_per_second":2,"apply_bytes_per_second":3,"#
+        + #""credit":18446744073709551615,"chunk_min":4,"chunk_max":5,"settings":[["level-max","3"]]}"#,
+      #"{"kind":"decision","time_ns":1,"used_codec":"patch","used_level":9,\#(counts),"#
+        + #""patch_frames":[[9,30,20,10]],"patch_level":12,"reason":"a/b"}"#,
+      #"{"kind":"decision","time_ns":1,"rtt_ns":11,"rtt_variance_ns":12,"min_rtt_ns":13,"bytes_sent":14,"#
+        + #""bytes_retransmitted":15,"bytes_acknowledged":16,"delivery_rate":17,"app_limited":true,"#
+        + #""bytes_not_sent":18,"congestion":"cubic","ping_ns":19,"ping_queue_bytes":20,"used_codec":"zstd","#
+        + #""used_level":-5,\#(counts),"rate_wait_ns":21,"acknowledgement_ns":22,"probes":[[1,30,20,10]],"#
+        + #""chunk":4096,"codec":"none","level":0,"in_flight":23,"set_congestion":"bbr","probe":[1,3],"reason":""}"#,
+    ] as [String])
+  func stored(text: String) throws {
+    func members(_ text: String) throws -> NSDictionary {
+      try #require(try JSONSerialization.jsonObject(with: Data(text.utf8)) as? NSDictionary)
+    }
+    #expect(try members(Self.parsed(text).text) == members(text))
+  }
+
+  private static let reportEnd: String =
+    #""rtt_ns":2,"min_rtt_ns":1,"loss_ppm":1500,"wire_rate":3,"plain_rate":4,"policy":"model","#
+    + #""congestion":"bbr","reason":"steady""#
+  private static let counts: String =
+    #""chunks":2,"plain_bytes":3,"payload_bytes":4,"encode_ns":5,"send_wait_ns":6,"credit_wait_ns":7,"#
+    + #""source_wait_ns":8,"acknowledged_bytes":9,"bytes_in_flight":10"#
+
+  @Test("stored settings may lack delta")
+  func settingsWithoutDelta() throws {
+    let line = TraceLine.settings(AdaptationSettings(), .zero)
+    let text = line.text.replacing(/"delta":"[a-z]+",/, with: "")
+    #expect(text != line.text)
+    #expect(try Self.parsed(text) == line)
+  }
+
+  @Test(
+    "a line that is none of a trace is refused with its reason",
+    arguments: [
+      ("", "not a JSON object"), ("[1]", "not a JSON object"), ("{}", "no kind"),
+      (#"{"kind":"hint","time_ns":1} x"#, "not a JSON object"),
+      (#"{"kind":"wish","time_ns":1}"#, "wish is unknown"),
+      (#"{"kind":"hint","time_ns":1.5}"#, "time_ns has an invalid value"),
+      (#"{"kind":"hint","time_ns":99999999999999999999}"#, "time_ns has an invalid value"),
+      (String(repeating: " ", count: 65537), "more than 65536 bytes"),
+    ] as [(String, String)])
+  func refused(text: String, reason: String) {
+    let problem = #expect(throws: TraceLine.Problem.self) { try Self.parsed(text) }
+    #expect(problem?.description.contains(reason) == true, "\(String(describing: problem))")
   }
 
   @Test("a member too few or too many, or a value out of its range, is refused")
   func strict() throws {
     var maker = TraceMaker(seed: 3)
     let text = try #require(maker.lines(20).last).text
-    #expect(throws: JSONProblem.self) {
+    #expect(throws: TraceLine.Problem.self) {
       try Self.parsed(text.replacingOccurrences(of: #""chunks""#, with: #""chunx""#))
     }
-    #expect(throws: JSONProblem.self) { try Self.parsed(String(text.dropLast()) + #","more":1}"#) }
+    #expect(throws: TraceLine.Problem.self) { try Self.parsed(String(text.dropLast()) + #","more":1}"#) }
     for chunk in [0, -1, Limits.chunkBytes + 1] {
       let other = text.replacing(/"chunk":[0-9]+/, with: "\"chunk\":\(chunk)")
       #expect(other != text)
-      #expect(throws: JSONProblem.self) { try Self.parsed(other) }
+      #expect(throws: TraceLine.Problem.self) { try Self.parsed(other) }
     }
     let settings = TraceLine.settings(AdaptationSettings(), .zero).text
-    #expect(throws: JSONProblem.self) {
+    #expect(throws: TraceLine.Problem.self) {
       try Self.parsed(settings.replacingOccurrences(of: "64KiB", with: "9MiB"))
     }
-    #expect(throws: JSONProblem.self) {
+    #expect(throws: TraceLine.Problem.self) {
       try Self.parsed(settings.replacingOccurrences(of: #""1MiB""#, with: #""256""#))
     }
   }

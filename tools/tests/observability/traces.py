@@ -91,7 +91,7 @@ def wrong(work, trace):
     require(json.loads(run("check", "--trace", bad, "--json").stdout) == sound, "a trace without its last line's end")
     # The same within: that is no cut.
     bad.write_text("\n".join([lines[0][: len(lines[0]) // 2], *lines[1:]]) + "\n")
-    told(bad, line=1, reason="column")
+    told(bad, line=1, reason="not a JSON object")
 
 
 def law():

@@ -218,34 +218,4 @@ struct JSONScanner {
     while offset < line.count, UInt8(ascii: "0")...UInt8(ascii: "9") ~= line[offset] { offset += 1 }
     guard offset > start else { throw problem("expected \(what)") }
   }
-
-  /// Reads an integer without an exponent, whose magnitude fits 64 bits.
-  mutating func integer() throws(JSONProblem) -> (magnitude: UInt64, isNegative: Bool) {
-    let start = offset
-    let isNegative = take(UInt8(ascii: "-"))
-    let first = offset
-    var magnitude: UInt64 = 0
-    while offset < line.count, UInt8(ascii: "0")...UInt8(ascii: "9") ~= line[offset] {
-      let (tens, isTooLarge) = magnitude.multipliedReportingOverflow(by: 10)
-      let (sum, carries) = tens.addingReportingOverflow(UInt64(line[offset] - UInt8(ascii: "0")))
-      guard !isTooLarge, !carries else {
-        throw JSONProblem(column: start + 1, reason: "a number beyond 64 bits")
-      }
-      magnitude = sum
-      offset += 1
-    }
-    guard offset > first, offset == first + 1 || line[first] != UInt8(ascii: "0") else {
-      throw JSONProblem(column: start + 1, reason: "expected an integer")
-    }
-    return (magnitude, isNegative)
-  }
-
-  /// Reads `true` or `false`.
-  mutating func boolean() throws(JSONProblem) -> Bool {
-    for (word, value) in [("true", true), ("false", false)] where line[offset...].starts(with: word.utf8) {
-      offset += word.utf8.count
-      return value
-    }
-    throw problem("expected true or false")
-  }
 }
