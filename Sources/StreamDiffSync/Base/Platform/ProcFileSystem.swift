@@ -3,7 +3,9 @@ import Glibc
 /// Reads what `/proc` says about processes.
 package enum ProcFileSystem {
   /// Fields of `/proc/PID/stat`, numbered as in proc(5).
-  enum Field: Int { case state = 3, threads = 20, startTicks = 22, virtualBytes = 23, residentPages = 24 }
+  package enum Field: Int {
+    case state = 3, threads = 20, startTicks = 22, virtualBytes = 23, residentPages = 24
+  }
 
   /// False if `/proc` is not mounted, or belongs to another PID namespace.
   static var showsOwnNamespace: Bool {
@@ -28,7 +30,7 @@ package enum ProcFileSystem {
 
   /// - Parameter process: an id, or "self".
   /// - Returns: nothing if the file cannot be read.
-  static func statistics(of process: String) -> [Field: String] {
+  package static func statistics(of process: String) -> [Field: String] {
     let descriptor = open("/proc/\(process)/stat", O_RDONLY | O_CLOEXEC)
     guard descriptor >= 0 else { return [:] }
     defer { close(descriptor) }

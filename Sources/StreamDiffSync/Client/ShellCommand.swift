@@ -5,6 +5,7 @@ import StreamDiffTransport
 import Synchronization
 
 /// A command that runs in a session of its own. It has no terminal, so a prompt fails instead of waiting.
+/// Only `mayPrompt` makes an exception.
 package final class ShellCommand: Sendable {
   /// `POSIX_SPAWN_SETSID`, which glibc declares only under `_GNU_SOURCE`.
   private static let newSession: Int32 = 0x80
@@ -16,6 +17,8 @@ package final class ShellCommand: Sendable {
   private struct State {
     /// `nil` until the first process has been reaped.
     var result: Result<Void, ClientFailure>?
+    /// As `waitpid` has reported it.
+    var status: Int32 = 0
     var termination: SessionTermination?
     var terminationStart = ContinuousClock.now
     var survivors: [pid_t] = []
@@ -25,6 +28,8 @@ package final class ShellCommand: Sendable {
 
   /// The id of the first process, of its group and of the session.
   private let process: pid_t
+  /// Whether the command runs in this program's process group instead of a session of its own.
+  private let sharesTerminal: Bool
   private let state = Mutex(State())
 
   /// Runs a command in /bin/sh, with both of its output streams on `output`.
@@ -51,8 +56,16 @@ package final class ShellCommand: Sendable {
   }
 
   /// Runs the program at the path in the first argument, with both of its output streams on `output`.
-  /// - Parameter input: `nil` for an empty standard input.
-  package init(arguments words: [String], input: CInt? = nil, output: CInt) throws(ClientFailure) {
+  /// - Parameters:
+  ///   - input: `nil` for an empty standard input.
+  ///   - discardsErrors: sends only the standard output to `output`.
+  ///   - mayPrompt: if this program is in the foreground of a terminal, the command shares it, and receives Ctrl-C too.
+  ///     Cancellation then kills only the first process.
+  package init(
+    arguments words: [String], input: CInt? = nil, output: CInt, discardsErrors: Bool = false,
+    mayPrompt: Bool = false
+  ) throws(ClientFailure) {
+    sharesTerminal = mayPrompt && Self.isInForeground
     var actions = posix_spawn_file_actions_t()
     posix_spawn_file_actions_init(&actions)
     defer { posix_spawn_file_actions_destroy(&actions) }
@@ -62,7 +75,11 @@ package final class ShellCommand: Sendable {
       posix_spawn_file_actions_addopen(&actions, STDIN_FILENO, "/dev/null", O_RDONLY, 0)
     }
     posix_spawn_file_actions_adddup2(&actions, output, STDOUT_FILENO)
-    posix_spawn_file_actions_adddup2(&actions, output, STDERR_FILENO)
+    if discardsErrors {
+      posix_spawn_file_actions_addopen(&actions, STDERR_FILENO, "/dev/null", O_WRONLY, 0)
+    } else {
+      posix_spawn_file_actions_adddup2(&actions, output, STDERR_FILENO)
+    }
     streamdiff_spawn_close_from(&actions, STDERR_FILENO + 1)
 
     // The server ignores and blocks signals, which a child would inherit.
@@ -74,8 +91,8 @@ package final class ShellCommand: Sendable {
     posix_spawnattr_setsigmask(&attributes, &signals)
     sigfillset(&signals)
     posix_spawnattr_setsigdefault(&attributes, &signals)
-    posix_spawnattr_setflags(
-      &attributes, Int16(Self.newSession | POSIX_SPAWN_SETSIGMASK | POSIX_SPAWN_SETSIGDEF))
+    let session: Int32 = sharesTerminal ? 0 : Self.newSession
+    posix_spawnattr_setflags(&attributes, Int16(session | POSIX_SPAWN_SETSIGMASK | POSIX_SPAWN_SETSIGDEF))
 
     let arguments: [UnsafeMutablePointer<CChar>?] = words.map { strdup($0) } + [nil]
     defer { for argument in arguments { free(argument) } }
@@ -85,6 +102,13 @@ package final class ShellCommand: Sendable {
       throw ClientFailure(.failed, "cannot start it: \(String(cString: strerror(code)))")
     }
     process = id
+  }
+
+  private static var isInForeground: Bool {
+    let terminal = open("/dev/tty", O_RDONLY | O_NONBLOCK | O_CLOEXEC)
+    guard terminal >= 0 else { return false }
+    defer { close(terminal) }
+    return tcgetpgrp(terminal) == getpgrp()
   }
 
   /// Waits for the commands that are being ended, but not for one that even SIGKILL cannot end. Call it before exiting.
@@ -98,9 +122,14 @@ package final class ShellCommand: Sendable {
   /// The processes that even SIGKILL had not ended when `wait` returned.
   package var survivors: [Int32] { state.withLock { $0.survivors } }
 
+  /// Whether the shell has ended with 127, its exit code for a program that it did not find.
+  package var isNotFound: Bool { state.withLock { $0.status >> 8 == 127 } }
+
   /// Cancellation ends every process of the command's session, and waits for that as `SessionTermination` decides.
-  /// - Parameter endsSessionOnFailure: also ends the processes that a failed command leaves behind.
-  package func wait(endsSessionOnFailure: Bool = false) async throws {
+  /// - Parameters:
+  ///   - endsSessionOnFailure: also ends the processes that a failed command leaves behind.
+  ///   - killsAtOnce: cancellation leaves the processes no time to clean up.
+  package func wait(endsSessionOnFailure: Bool = false, killsAtOnce: Bool = false) async throws {
     // A task of its own is not cancelled, so it reaps a killed process too.
     let reaper = Task {
       while true {
@@ -111,22 +140,26 @@ package final class ShellCommand: Sendable {
     try await withTaskCancellationHandler {
       try await reaper.value
     } onCancel: {
-      state.withLock { terminate(&$0) }
+      state.withLock { terminate(&$0, atOnce: killsAtOnce) }
     }
     // A trap may exit with 0, although the command has not done its work.
     try Task.checkCancellation()
   }
 
-  private func terminate(_ state: inout State) {
+  private func terminate(_ state: inout State, atOnce: Bool = false) {
     guard !state.isOver, state.termination == nil else { return }
+    if sharesTerminal {
+      if state.result == nil { kill(process, SIGKILL) }
+      return
+    }
     state.termination = SessionTermination(leader: process)
-    state.terminationStart = .now
+    state.terminationStart = atOnce ? .now - SessionTermination.grace : .now
     Self.terminating.update { $0 += 1 }
   }
 
   /// - Returns: `nil` until the command is over.
   private func poll(_ state: inout State, _ endsSessionOnFailure: Bool) -> Result<Void, ClientFailure>? {
-    state.result = state.result ?? reap()
+    if state.result == nil { state.result = reap(&state.status) }
     if endsSessionOnFailure, case .failure = state.result { terminate(&state) }
     let elapsed = state.terminationStart.duration(to: .now)
     let isReaped = state.result != nil
@@ -176,12 +209,12 @@ package final class ShellCommand: Sendable {
   /// Keeps a first process that has outlasted its termination from staying a zombie.
   private func reapLater() {
     Task {
-      while reap() == nil, (try? await Task.sleep(for: .seconds(1))) != nil {}
+      var status: Int32 = 0
+      while reap(&status) == nil, (try? await Task.sleep(for: .seconds(1))) != nil {}
     }
   }
 
-  private func reap() -> Result<Void, ClientFailure>? {
-    var status: Int32 = 0
+  private func reap(_ status: inout Int32) -> Result<Void, ClientFailure>? {
     switch waitpid(process, &status, WNOHANG) {
     case 0: return nil
     case -1: return .failure(ClientFailure(.failed, "its exit status is lost"))
