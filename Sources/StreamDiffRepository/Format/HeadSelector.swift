@@ -1,5 +1,5 @@
-import Glibc
 package import StreamDiffCore
+import StreamDiffSync
 
 extension RepositoryHead {
   /// How a user names a version.
@@ -21,15 +21,6 @@ extension RepositoryHead {
       } else {
         return nil
       }
-    }
-
-    /// Formats Unix seconds as in RFC 3339, in UTC.
-    package static func text(ofTime seconds: UInt64) -> String {
-      var (time, parts) = (time_t(clamping: seconds), tm())
-      var text = [CChar](repeating: 0, count: 64)
-      guard gmtime_r(&time, &parts) != nil else { return "\(seconds)" }
-      let length = strftime(&text, text.count, "%Y-%m-%dT%H:%M:%SZ", &parts)
-      return String(decoding: text.prefix(length).map(UInt8.init(bitPattern:)), as: UTF8.self)
     }
   }
 
@@ -56,8 +47,8 @@ extension RepositoryHead {
       if let version = versions.last(where: { $0.time <= time }) { return version }
       throw RepositoryError(
         .notFound,
-        "the repository has no version from \(Selector.text(ofTime: time)) or earlier; "
-          + "the oldest is from \(Selector.text(ofTime: oldest.time))")
+        "the repository has no version from \(readable(unixTime: time)) or earlier; "
+          + "the oldest is from \(readable(unixTime: oldest.time))")
     }
   }
 }

@@ -1,4 +1,5 @@
 import StreamDiffCore
+import StreamDiffSync
 
 package struct PruneResult: Sendable {
   /// The repository after the prune, or unchanged after a dry run.
@@ -22,7 +23,7 @@ package struct PruneResult: Sendable {
   package var warning: String? {
     guard isClockBehind, let newest = catalog.head.versions.last else { return nil }
     return "the --keep options remove nothing, because v\(newest.number) is dated "
-      + "\(RepositoryHead.Selector.text(ofTime: newest.time)), which is in this machine's future: correct the clock that is wrong"
+      + "\(readable(unixTime: newest.time)), which is in this machine's future: correct the clock that is wrong"
   }
 }
 

@@ -92,7 +92,7 @@ final class VersionWriter: Sendable {
     let now = UInt64(clamping: time(nil))
     if let last = latest.catalog.head.versions.last, VersionClock.isFuture(last.time, now: now) {
       warn(
-        "v\(last.number) is dated \(RepositoryHead.Selector.text(ofTime: last.time)), which is in this machine's future: "
+        "v\(last.number) is dated \(readable(unixTime: last.time)), which is in this machine's future: "
           + "correct the clock that is wrong, because --at and the --keep options go by these times")
     }
     let (catalog, manifest) = try await latest.catalog.publish(

@@ -1,4 +1,5 @@
 import Logging
+import StreamDiffService
 import StreamDiffTransport
 
 /// Holds a server back while its clock is before the start of its certificate, as after a boot with a flat battery.
@@ -9,7 +10,7 @@ enum CertificateWait {
   static func run(for files: TLSFiles, logger: Logger) async throws {
     var logged: String?
     while let reason = reason(files) {
-      let now = readable(unixTime: Int64(clamping: Certificate.currentTime))
+      let now = readable(unixTime: Certificate.currentTime)
       let message = "waiting for the clock, which says \(now): \(reason)"
       if reason != logged { logger.warning("\(message); set the time, and the server starts by itself") }
       logged = reason

@@ -1,5 +1,5 @@
-import Glibc
 import Logging
+import StreamDiffCore
 import StreamDiffService
 import Synchronization
 
@@ -25,23 +25,11 @@ struct JSONLogHandler: LogHandler {
 
   func write(_ message: String, level: String, _ fields: [(String, JSON)] = []) {
     var members: [(String, JSON)] = [
-      ("time", .string(Self.timestamp)), ("level", .string(level)), ("logger", .string(label)),
+      ("time", .string(KeyDeadline.now.description)), ("level", .string(level)), ("logger", .string(label)),
       ("message", .string(message)),
     ]
     if !fields.isEmpty { members.append(("fields", .object(fields.sorted { $0.0 < $1.0 }))) }
     let line = JSON.object(members).text + "\n"
     Self.writing.withLock { _ in Output.note(line) }
-  }
-
-  /// RFC 3339, in UTC, with milliseconds.
-  private static var timestamp: String {
-    var now = timespec()
-    clock_gettime(CLOCK_REALTIME, &now)
-    var parts = tm()
-    gmtime_r(&now.tv_sec, &parts)
-    var text = [CChar](repeating: 0, count: 64)
-    let count = strftime(&text, 64, "%FT%T", &parts)
-    let seconds = String(decoding: text.prefix(count).map { UInt8(truncatingIfNeeded: $0) }, as: UTF8.self)
-    return "\(seconds).\(String(1000 + now.tv_nsec / 1_000_000).dropFirst())Z"
   }
 }

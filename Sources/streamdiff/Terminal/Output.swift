@@ -66,15 +66,5 @@ func readable(binary bytes: some BinaryInteger) -> String {
 
 /// As `readable(unixTime:)`, for a field in which zero means that no time was recorded.
 func readable(timestamp: UInt64) -> String {
-  timestamp > 0 ? readable(unixTime: Int64(clamping: timestamp)) : "unknown"
-}
-
-/// Formats seconds since 1970 as in RFC 3339, in UTC.
-func readable(unixTime: Int64) -> String {
-  var seconds = time_t(unixTime)
-  var parts = tm()
-  guard gmtime_r(&seconds, &parts) != nil else { return "unknown" }
-  var text = [CChar](repeating: 0, count: 64)
-  let count = strftime(&text, 64, "%FT%TZ", &parts)
-  return String(decoding: text.prefix(count).map { UInt8(truncatingIfNeeded: $0) }, as: UTF8.self)
+  timestamp > 0 ? readable(unixTime: timestamp) : "unknown"
 }

@@ -1,5 +1,6 @@
 import StreamDiffCore
 import StreamDiffRepository
+import StreamDiffService
 
 extension EntryPoints {
   static let repositoryFormat = [
@@ -73,7 +74,7 @@ extension EntryPoints {
       // Years after 9999 have a fifth digit.
       if case .time(let time) = RepositoryHead.Selector(text), time < 253_402_300_800 {
         seen.note("time")
-        let printed = RepositoryHead.Selector.text(ofTime: time)
+        let printed = readable(unixTime: time)
         try require(RepositoryHead.Selector(printed) == .time(time), "a time changes when printed")
       }
     },
