@@ -91,7 +91,6 @@ extension EncryptionKey {
 
 private enum KeyFile {
   private static let maximumBytes = 16 << 10
-  private static let byteOrderMark: [UInt8] = [0xef, 0xbb, 0xbf]
 
   /// Also reads a pipe, so that a secret need not be on a disk.
   static func read(_ path: String) throws -> [UInt8] {
@@ -103,7 +102,7 @@ private enum KeyFile {
     var (text, buffer) = ([UInt8](), [UInt8](repeating: 0, count: maximumBytes))
     while text.count <= maximumBytes {
       let count = Glibc.read(descriptor, &buffer, maximumBytes)
-      if count == 0 { return text.starts(with: byteOrderMark) ? Array(text.dropFirst(3)) : text }
+      if count == 0 { return Array(text.withoutByteOrderMark) }
       guard count > 0 || errno == EINTR else { throw FileError.system("read the key file", path: shown) }
       text += buffer.prefix(max(0, count))
     }

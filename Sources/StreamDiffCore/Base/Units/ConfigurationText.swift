@@ -16,8 +16,8 @@ package enum ConfigurationText {
     -> [String]
   {
     guard !isUTF16(bytes) else { throw Problem(line: 1, detail: utf16Advice) }
-    let body = bytes.dropFirst(bytes.starts(with: [0xef, 0xbb, 0xbf]) ? 3 : 0)
-    var parts = body.split(separator: UInt8(ascii: "\n"), omittingEmptySubsequences: false)
+    var parts = bytes.withoutByteOrderMark.split(
+      separator: UInt8(ascii: "\n"), omittingEmptySubsequences: false)
     if parts.last?.isEmpty == true { parts.removeLast() }
     var lines: [String] = []
     for (number, part) in zip(1..., parts) {
@@ -96,4 +96,9 @@ package enum ConfigurationText {
   private static func isInvisible(_ scalar: Unicode.Scalar) -> Bool {
     !scalar.isASCII && scalar.properties.isDefaultIgnorableCodePoint
   }
+}
+
+extension Collection<UInt8> {
+  /// The text without the UTF-8 byte order mark that some editors write at the start of a file.
+  package var withoutByteOrderMark: SubSequence { dropFirst(starts(with: [0xef, 0xbb, 0xbf]) ? 3 : 0) }
 }

@@ -28,10 +28,10 @@ package struct TokenLedger: Sendable {
     let lineFeed = UInt8(ascii: "\n")
     var bytes = original
     if let stamp, stamp != file.stamp {
-      let mark: [UInt8] = bytes.starts(with: [0xef, 0xbb, 0xbf]) ? [0xef, 0xbb, 0xbf] : []
-      let lines = bytes.dropFirst(mark.count).split(separator: lineFeed, omittingEmptySubsequences: false)
+      let body = original.withoutByteOrderMark
+      let lines = body.split(separator: lineFeed, omittingEmptySubsequences: false)
       let others = zip(1..., lines).filter { !file.stampLines.contains($0.0) }.map(\.1)
-      bytes = mark + Array("\(stamp)\n".utf8)
+      bytes = Array(original[..<body.startIndex]) + Array("\(stamp)\n".utf8)
       bytes += others.joined(separator: [lineFeed])
     }
     if !addedRules.isEmpty, let last = bytes.last, last != lineFeed { bytes.append(lineFeed) }

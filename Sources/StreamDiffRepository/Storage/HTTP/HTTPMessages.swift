@@ -1,3 +1,5 @@
+import StreamDiffCore
+
 package struct HTTPRequest: Sendable {
   package enum Method: String {
     case get = "GET"
@@ -96,7 +98,7 @@ extension HTTPResponse {
 
   /// Whether the body starts like an HTML or XML document.
   var isMarkup: Bool {
-    let start = body.dropFirst(body.starts(with: [0xef, 0xbb, 0xbf]) ? 3 : 0).drop(while: \.isASCIISpace)
+    let start = body.withoutByteOrderMark.drop(while: \.isASCIISpace)
     return !isPartial && isText && start.first == UInt8(ascii: "<") && start.count >= 12
       && start.prefix(12).allSatisfy { $0 < 0x7f }
   }

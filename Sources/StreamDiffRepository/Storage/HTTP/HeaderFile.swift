@@ -19,7 +19,7 @@ package struct HeaderFile: Equatable, Sendable, CustomStringConvertible {
     guard content.count <= StorageLimits.headerFileBytes else {
       throw Self.refusal("is larger than \(StorageLimits.headerFileBytes) bytes")
     }
-    let text = content.dropFirst(content.starts(with: [0xef, 0xbb, 0xbf]) ? 3 : 0)
+    let text = content.withoutByteOrderMark
     for (number, line) in zip(1..., text.split(separator: 0x0a, omittingEmptySubsequences: false)) {
       let line = line.trimmingSpace
       if line.isEmpty || line.first == UInt8(ascii: "#") { continue }

@@ -73,8 +73,7 @@ package struct ProfileFile: Equatable {
   }
 
   private static func utf8(_ content: [UInt8]) -> ArraySlice<UInt8> {
-    if content.starts(with: [0xef, 0xbb, 0xbf]) { return content.dropFirst(3) }
-    guard content.starts(with: [0xff, 0xfe]) else { return content[...] }
+    guard content.starts(with: [0xff, 0xfe]) else { return content.withoutByteOrderMark }
     let units = stride(from: 2, to: content.count - 1, by: 2).map {
       UInt16(content[$0 + 1]) << 8 | UInt16(content[$0])
     }

@@ -12,7 +12,7 @@ enum XMLScanner {
   /// the text before its end tag. `visit` returns whether to continue.
   /// - Returns: whether the document is one complete element named `root`.
   static func scan(_ document: [UInt8], root: String, _ visit: ([String], String) -> Bool) -> Bool {
-    var rest = document.dropFirst(document.starts(with: [0xef, 0xbb, 0xbf]) ? 3 : 0)
+    var rest = document.withoutByteOrderMark
     var open: [String] = []
     while let start = rest.firstIndex(of: UInt8(ascii: "<")),
       let end = rest[start...].firstIndex(of: UInt8(ascii: ">"))

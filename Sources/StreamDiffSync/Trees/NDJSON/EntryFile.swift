@@ -122,9 +122,7 @@ struct EntryFile: Sendable {
       var line = UnsafeRawBufferPointer(rebasing: unread[..<length])
       defer { start += length + 1 }
       // A byte order mark, which some editors write, is not part of the text (RFC 8259 §8.1).
-      if offset == 0, start == 0, line.starts(with: [0xef, 0xbb, 0xbf]) {
-        line = UnsafeRawBufferPointer(rebasing: line.dropFirst(3))
-      }
+      if offset == 0, start == 0 { line = UnsafeRawBufferPointer(rebasing: line.withoutByteOrderMark) }
       // Skips lines of white space, as most tools do.
       if line.allSatisfy(JSONScanner.isSpace) { continue }
       if found == nil, dropsCutLine, RecordLine.isCutOff(line) {

@@ -19,8 +19,7 @@ package struct InputDiagnosis {
   /// - Returns: `nil` if the file begins as expected, so that the parser's error says it all.
   package init?(head: [UInt8], hasKey: Bool) {
     func pipe(_ command: String) -> String { "pipe `\(command)` into `streamdiff push -`" }
-    let text = head.dropFirst(head.starts(with: [0xef, 0xbb, 0xbf]) ? 3 : 0)
-      .drop { JSONScanner.isSpace($0) || $0 == 0x0a }
+    let text = head.withoutByteOrderMark.drop { JSONScanner.isSpace($0) || $0 == 0x0a }
     let line = text.prefix { $0 != 0x0a }
     let isObject = { (bytes: ArraySlice<UInt8>) in
       bytes.withUnsafeBytes { RecordLine.candidates(in: $0) != nil }
