@@ -56,4 +56,27 @@ struct ReadingTests {
     #expect(keyspace.patchChain(from: root(6)) == [patch(6, 5), patch(5, 7)])
     for start: UInt8 in [1, 3, 7, 8] { #expect(keyspace.patchChain(from: root(start)).isEmpty) }
   }
+
+  @Test(
+    "Where a release has stored two patches for each step, the chain keeps and counts only the smaller ones")
+  func chainOfPairs() {
+    func patch(_ from: UInt8, _ sizes: [Int]) -> RepositoryManifest.Patch {
+      let parts = sizes.map { ObjectReference(generation: 1, digest: SHA256.digest([from]), bytes: $0) }
+      return .init(from: SHA256.digest([from]), to: SHA256.digest([from + 1]), parts: parts)
+    }
+    let (smaller, larger) = (30_000, 300_000)
+    let pairs = (UInt8(0)..<14).flatMap { [patch($0, [smaller, larger]), patch($0, [larger])] }
+    let listed = pairs + [patch(14, [smaller])]
+    let fetched = (UInt8(0)..<15).map { patch($0, [smaller]) }
+    #expect(PatchPolicy.chain(listed, layerBytes: 2_000_000) == fetched)
+
+    let keyspace = RepositoryManifest.Keyspace(
+      name: .default, kind: .plain, position: KeyspacePosition(root: fetched[14].to, entries: 1, bytes: 1),
+      layers: [.init(table: [], puts: 1, deletions: 0, plainBytes: 1, storedBytes: 2_000_000)],
+      patches: listed)
+    #expect(keyspace.patchChain(from: fetched[0].from) == fetched)
+
+    let large = (UInt8(0)..<15).map { patch($0, [larger]) }
+    #expect(PatchPolicy.chain(large, layerBytes: 2_000_000) == Array(large.suffix(6)))
+  }
 }

@@ -11,7 +11,7 @@ struct FollowedHead: Sendable {
   /// The latest date of any version that `deploy` has seen, in Unix seconds; `nil` for a pull.
   private let newestTime: UInt64?
 
-  /// `nil` for an unsigned head, and in the records of release 0.7.0.
+  /// `nil` for an unsigned head, and if the stored record has no key.
   private let signer: VerifyingKey?
 
   /// - Parameter text: the line of a `SeenHead`, perhaps the time or "-", and perhaps the key.

@@ -129,7 +129,7 @@ extension RepositoryManifest.Keyspace {
   /// or if they are larger than all layers together.
   package func patchChain(from root: Digest) -> [RepositoryManifest.Patch] {
     var routes: [Digest: (bytes: Int, chain: [RepositoryManifest.Patch])] = [position.root: (0, [])]
-    for patch in patches.steps.reversed().map(\.smallest) {
+    for patch in patches.preferred.reversed() {
       guard let rest = routes[patch.to] else { continue }
       let bytes = rest.bytes + patch.storedBytes
       if bytes < routes[patch.from]?.bytes ?? .max { routes[patch.from] = (bytes, [patch] + rest.chain) }

@@ -28,8 +28,7 @@ extension RepositoryRelease {
       tags = try? former.tags(after: request, naming: former.nextVersion)
     }
     let manifest = try await writer.publish(
-      [entry], after: latest, origin: .push, message: message, tags: tags, extending: parent,
-      warnsOfFirstTag: false)
+      [entry], after: latest, origin: .push, message: message, tags: tags, extending: parent)
     if tags != nil, let head = writer.remembered?.catalog.head {
       let version = VersionLog.Version(entry, in: manifest)
       move = ChannelMove(head: head, version: version, formerTags: former.tags)

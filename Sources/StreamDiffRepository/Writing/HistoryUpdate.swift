@@ -201,7 +201,7 @@ private final class SegmentSink: SyncSink {
 }
 
 extension Catalog {
-  /// Stores bytes as the part of a patch, which is how release 0.3.0 verifies them.
+  /// Stores bytes as the part of a patch, because a manifest lists a `StoredHistory` as patches.
   fileprivate func store(part bytes: [UInt8], _ uploader: ObjectUploader) async throws -> ObjectReference {
     let root: Digest = KeyspacePosition.empty.root
     let parts: [ObjectReference] = try await writePatch(bytes, from: root, to: root, uploader: uploader).parts

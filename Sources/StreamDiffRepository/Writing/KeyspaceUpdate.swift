@@ -61,7 +61,7 @@ struct KeyspaceUpdate: Sendable {
     }
     if patches, let previous, let patch = try await patch(from: previous, to: content, uploader: uploader) {
       entry.patches = PatchPolicy.chain(
-        previous.patches + patch.entries, layerBytes: entry.layers.reduce(0) { $0 + $1.storedBytes })
+        previous.patches + [patch], layerBytes: entry.layers.reduce(0) { $0 + $1.storedBytes })
     }
     return entry
   }
@@ -76,7 +76,7 @@ struct KeyspaceUpdate: Sendable {
       let patch = try await patch(from: previous, to: content, uploader: uploader)
     else { return entry }
     var entry = entry
-    entry.patches += patch.entries
+    entry.patches.append(patch)
     return entry
   }
 
@@ -116,7 +116,7 @@ struct KeyspaceUpdate: Sendable {
 
   private func patch(
     from previous: RepositoryManifest.Keyspace, to content: RepositoryContent, uploader: ObjectUploader
-  ) async throws -> PatchStep? {
+  ) async throws -> RepositoryManifest.Patch? {
     let written = content.layers.filter { !previous.layers.contains($0) }
     guard
       PatchPolicy.isWorthComparing(
@@ -128,7 +128,7 @@ struct KeyspaceUpdate: Sendable {
     // The encoder may read the new values back from the storage.
     try await uploader.flush()
     let layerBytes = written.reduce(0) { $0 + $1.storedBytes }
-    let patches = try await withTaskCancellationHandler {
+    let patch = try await withTaskCancellationHandler {
       try await FileThreads.run { () throws in
         try PatchPolicy.encode(from: base, to: content, layerBytes: layerBytes, stage: stage)
       }
@@ -136,12 +136,8 @@ struct KeyspaceUpdate: Sendable {
       base.cancelReads()
       content.cancelReads()
     }
-    stage.begin(.uploading, of: UInt64(patches.reduce(0) { $0 + $1.byteCount }))
-    guard let last = patches.last else { return nil }
-    var step = PatchStep(common: try await catalog.writePatch(last, uploader: uploader))
-    if patches.count > 1 {
-      step.smallerParts = try await catalog.writePatch(patches[0], uploader: uploader).parts
-    }
-    return step
+    stage.begin(.uploading, of: UInt64(patch?.byteCount ?? 0))
+    guard let patch else { return nil }
+    return try await catalog.writePatch(patch, uploader: uploader)
   }
 }

@@ -3,7 +3,7 @@ import StreamDiffSync
 
 /// Decides which changes get a patch beside their layer. A patch is encoded once and fetched by every client, so it gets more
 /// CPU time than a server gives to one.
-enum PatchPolicy {
+package enum PatchPolicy {
   /// A patch waits in a temporary file until it is known to pay. A manifest lists no larger one.
   private static let encoding = RootPatchPolicy(
     patchBytes: RepositoryLimits.patchParts * RepositoryLimits.partBytes)
@@ -37,32 +37,14 @@ enum PatchPolicy {
 
   /// Blocks.
   /// - Parameter layerBytes: the stored size of the new layers.
-  /// - Returns: the smallest patch, unless none pays. If release 0.5.0 cannot decode it, one for that release follows if it pays.
+  /// - Returns: `nil` unless a patch pays.
   static func encode(
     from base: RepositoryContent, to content: RepositoryContent, layerBytes: Int, stage: StageMeter
-  )
-    throws -> [RootPatch]
-  {
-    guard let best = try encode(from: base, to: content, for: .all, layerBytes: layerBytes, stage: stage)
-    else { return [] }
-    guard !best.needs.isSubset(of: .beforeDeflate),
-      let older = try encode(
-        from: base, to: content, for: .beforeDeflate, layerBytes: layerBytes, stage: stage)
-    else { return [best] }
-    let fitsOneEntry = best.byteCount + older.byteCount <= encoding.patchBytes - RepositoryLimits.partBytes
-    return fitsOneEntry && best.byteCount < older.byteCount ? [best, older] : [older]
-  }
-
-  private static func encode(
-    from base: RepositoryContent, to content: RepositoryContent, for abilities: PatchAbilities,
-    layerBytes: Int, stage: StageMeter
-  ) throws
-    -> RootPatch?
-  {
+  ) throws -> RootPatch? {
     stage.begin(.encodingPatch)
     // Samples of the whole base would cost a request each.
     let encoder = try RootPatchEncoder(
-      from: base, to: content, kind: content.kind, abilities: abilities, searches: base.localCopy != nil)
+      from: base, to: content, kind: content.kind, searches: base.localCopy != nil)
     guard let level = level(for: encoder.header) else { return nil }
     let total = UInt64(encoder.header.putBytes)
     func patch(ofAtMost bytes: Int, level: Int32) throws -> RootPatch? {
@@ -85,11 +67,13 @@ enum PatchPolicy {
   }
 
   /// The newest patches that a client would apply in a row rather than fetch the layers.
-  static func chain(_ patches: [RepositoryManifest.Patch], layerBytes: Int) -> [RepositoryManifest.Patch] {
-    var chain = patches.steps.suffix(RootPatchPolicy.chainLength)
-    while chain.count > 1, chain.reduce(0, { $0 + $1.common.storedBytes }) > max(smallBytes, layerBytes) {
+  package static func chain(
+    _ patches: [RepositoryManifest.Patch], layerBytes: Int
+  ) -> [RepositoryManifest.Patch] {
+    var chain = patches.preferred.suffix(RootPatchPolicy.chainLength)
+    while chain.count > 1, chain.reduce(0, { $0 + $1.storedBytes }) > max(smallBytes, layerBytes) {
       chain.removeFirst()
     }
-    return chain.flatMap(\.entries)
+    return Array(chain)
   }
 }
