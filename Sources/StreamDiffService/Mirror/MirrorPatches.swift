@@ -12,15 +12,11 @@ struct MirrorPatches<Transport: SyncTransport>: Sendable {
   let keeper: RootPatchKeeper
   let transport: Transport
   let options: SenderOptions
-  /// Whether the target sends its hello before it has the source's. Behind a client of release 0.2.0, it does not in
-  /// the first round.
-  let targetGreetsFirst: Bool
 
   /// - Parameter base: the view of the previous round; `nil` in the first round of a call.
   func send(from base: StateView?, to content: ReplicaContent, pool: ReadPool) async throws -> Outcome {
     // A patch has no field for deadlines.
-    guard let keyspace = content.keyspace, content.deadlines == nil, targetGreetsFirst,
-      MirrorPatchOffer.isAllowed(by: options)
+    guard let keyspace = content.keyspace, content.deadlines == nil, MirrorPatchOffer.isAllowed(by: options)
     else {
       return .session(opening: nil)
     }
@@ -44,14 +40,13 @@ struct MirrorPatches<Transport: SyncTransport>: Sendable {
       let pinned = try base.pinned(to: root, of: keyspace.name)
       return try ReplicaContent(pinned ?? base, keyspace: keyspace.name)
     }
-    let abilities = hello.pullRequest?.abilities ?? []
     var waiter = PatchWaiter(options.tuning.settings, follows: base != nil, targetBytes: content.tree.bytes)
     let judge: RootPatchKeeper.Judge = { try await waiter.judge($0, steps: $1) }
     let patches: [RootPatch]?
     if let old, old.tree.root == root {
-      patches = try? await keeper.patch(from: old, to: content, abilities, judge)
+      patches = try? await keeper.patch(from: old, to: content, judge)
     } else {
-      patches = try? await keeper.chainWithSavedSteps(from: root, to: content, abilities, on: pool, judge)
+      patches = try? await keeper.chainWithSavedSteps(from: root, to: content, on: pool, judge)
     }
     keeper.counts.count(patches ?? [])
     guard let patches,

@@ -4,18 +4,17 @@ import StreamDiffSync
 import StreamDiffTransport
 import StreamDiffWire
 
-/// Sends the bulk lane to a member that reads chunks. The controller decides how appends are encoded.
+/// Sends the bulk lane to a member. The controller decides how appends are encoded.
 final class AppendSender: Sendable {
   /// The member's address, HOST:PORT.
   let address: String
   let tuning = SessionTuning()
   private let stream: any PeerStream
   private let sender: AdaptiveSender
-  /// `nil` for a member that reads no patches.
-  private let recipient: PatchRecipient?
+  private let recipient: PatchRecipient
 
   init(
-    to address: String, on stream: any PeerStream, settings: AdaptationSettings, recipient: PatchRecipient?
+    to address: String, on stream: any PeerStream, settings: AdaptationSettings, recipient: PatchRecipient
   ) {
     self.recipient = recipient
     self.address = address
@@ -24,8 +23,7 @@ final class AppendSender: Sendable {
     sender = AdaptiveSender(tuning: tuning)
   }
 
-  /// `nil` for a member that reads no patches.
-  var node: NodeID? { recipient?.node }
+  var node: NodeID { recipient.node }
   var meter: SyncMeter { sender.meter }
 
   /// The kernel's measurements of the connection.
@@ -34,7 +32,7 @@ final class AppendSender: Sendable {
   /// Sends a message at once unless it has to wait or to be compressed. Runs on the node's thread.
   func offer(_ element: PeerQueue.Element) -> Bool {
     guard let entries = element.entries else { return stream.offer(element.encode()) }
-    guard !sender.wantsChunks(forMessageOf: entries.payloadBytes), recipient?.mayPatch(entries) != true else {
+    guard !sender.wantsChunks(forMessageOf: entries.payloadBytes), !recipient.mayPatch(entries) else {
       return false
     }
     let message = element.encode()
@@ -48,13 +46,11 @@ final class AppendSender: Sendable {
   /// - Parameter delivered: called whenever the connection has taken bytes of entries.
   func run(_ queue: PeerQueue, delivered: () -> Void) async throws {
     async let _ = sender.adapt(to: stream.link)
-    if let recipient {
-      recipient.patches.register(ObjectIdentifier(self), to: recipient.node, abilities: recipient.abilities) {
-        [sender] isBaseKnown in
-        sender.wantsPatches(isBaseKnown: isBaseKnown) && !recipient.isPaused
-      }
+    recipient.patches.register(ObjectIdentifier(self), to: recipient.node) {
+      [sender, recipient] isBaseKnown in
+      sender.wantsPatches(isBaseKnown: isBaseKnown) && !recipient.isPaused
     }
-    defer { recipient?.patches.unregister(ObjectIdentifier(self)) }
+    defer { recipient.patches.unregister(ObjectIdentifier(self)) }
     while true {
       let element = try await sender.idle { try await queue.take() }
       guard let entries = element.entries else {
@@ -62,7 +58,7 @@ final class AppendSender: Sendable {
         continue
       }
       expectAnswer(to: entries)
-      if let patched = try await recipient?.shorten(element) {
+      if let patched = try await recipient.shorten(element) {
         let message = PeerMessage.patchedAppend(patched).encode()
         // Other entries in the append still need the codec, and only chunks are paced.
         if patched.patchBytes > patched.plainBytes, tuning.settings.rateMax == nil {
@@ -89,13 +85,13 @@ final class AppendSender: Sendable {
     switch answer.result {
     case .accepted(let last):
       sender.acknowledged(through: Ordinal(last.rawValue))
-      recipient?.accepted(through: last)
+      recipient.accepted(through: last)
     case .refused: sender.rejected()
     }
   }
 
   /// The member could not rebuild the patched append that ends with this entry.
-  func patchMissed(through last: LogIndex) { recipient?.missed(through: last) }
+  func patchMissed(through last: LogIndex) { recipient.missed(through: last) }
 
   private func expectAnswer(to entries: EncodedEntries) {
     sender.expectAcknowledgement(of: entries.payloadBytes, at: Ordinal(entries.last.index.rawValue))

@@ -3,17 +3,14 @@ import StreamDiffSync
 import StreamDiffWire
 import Synchronization
 
-/// A member that reads patches, as the connection that sends it appends sees it.
+/// A member, as the connection that sends it appends sees it.
 final class PatchRecipient: Sendable {
   let node: NodeID
-  /// The kinds of frame that it decodes.
-  let abilities: PatchAbilities
   let patches: MemberPatches
   private let backoff = Mutex(EntryPatchBackoff())
 
   init(_ member: PeerHello, patches: MemberPatches) {
     node = member.node
-    abilities = member.patchAbilities
     self.patches = patches
   }
 
@@ -39,7 +36,7 @@ final class PatchRecipient: Sendable {
     else { return nil }
     append.entries = entries.entries
     let patched = try await MemberPatches.links.run { [self, append] in
-      patches.shorten(append, for: node, abilities: abilities)
+      patches.shorten(append, for: node)
     }
     if patched != nil { backoff.withLock { $0.sent(through: entries.last.index) } }
     return patched

@@ -104,8 +104,7 @@ final class EntryPatcher: Sendable {
       var rest = parts
       let first = rest.removeFirst(limit: limit) { operations, references in
         guard !recipients.isEmpty, operations.bytes.count >= EntryPatchQueue.minimumBytes else { return nil }
-        return try? EntryPatch.encode(
-          operations, against: references, in: base, abilities: patches.abilities(of: recipients))
+        return try? EntryPatch.encode(operations, against: references, in: base)
       }
       return (rest, first)
     }

@@ -13,7 +13,6 @@ final class MemberPatches: Sendable {
 
   private struct Recipient {
     let node: NodeID
-    let abilities: PatchAbilities
     let wantsPatches: @Sendable (_ isBaseKnown: Bool) -> Bool
   }
 
@@ -39,12 +38,12 @@ final class MemberPatches: Sendable {
 
   var now: Duration { start.duration(to: .now) }
 
-  /// Registers a connection to a member that reads patches.
+  /// Registers a connection to a member.
   func register(
-    _ connection: ObjectIdentifier, to node: NodeID, abilities: PatchAbilities,
+    _ connection: ObjectIdentifier, to node: NodeID,
     wantsPatches: @escaping @Sendable (_ isBaseKnown: Bool) -> Bool
   ) {
-    let recipient = Recipient(node: node, abilities: abilities, wantsPatches: wantsPatches)
+    let recipient = Recipient(node: node, wantsPatches: wantsPatches)
     connections.withLock { $0[connection] = recipient }
   }
 
@@ -54,12 +53,6 @@ final class MemberPatches: Sendable {
   /// - Parameter isBaseKnown: a client's patch has named the base.
   func recipients(isBaseKnown: Bool) -> Set<NodeID> {
     Set(connections.withLock { Array($0.values) }.filter { $0.wantsPatches(isBaseKnown) }.map(\.node))
-  }
-
-  /// What all these members decode. A patch is encoded once for all of them.
-  func abilities(of nodes: Set<NodeID>) -> PatchAbilities {
-    connections.withLock { Array($0.values) }.filter { nodes.contains($0.node) }
-      .reduce(.all) { $0.intersection($1.abilities) }
   }
 
   func add(_ patch: [UInt8], of batch: OperationBatch, for recipients: Set<NodeID>) {
@@ -74,12 +67,8 @@ final class MemberPatches: Sendable {
   func expire() { queue.withLock { $0.trim(now: now) } }
 
   /// Replaces the entries that have a patch for this member. Blocks.
-  func shorten(_ append: Append, for node: NodeID, abilities: PatchAbilities) -> PatchedAppend? {
-    let patched = PatchedAppend(shortening: append) { batch in
-      guard let patch = queue.withLock({ $0.take(batch, for: node) }) else { return nil }
-      // The member may have restarted as an older release since the encoding.
-      return abilities.isSuperset(of: EntryPatch.needs(of: patch)) ? patch : nil
-    }
+  func shorten(_ append: Append, for node: NodeID) -> PatchedAppend? {
+    let patched = PatchedAppend(shortening: append) { batch in queue.withLock { $0.take(batch, for: node) } }
     if let patched { sent.add(patched, replacing: append) }
     return patched
   }

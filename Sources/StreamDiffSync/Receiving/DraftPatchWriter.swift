@@ -26,7 +26,6 @@ final class DraftPatchWriter: Sendable {
   /// A patch whose result the draft holds.
   struct Outcome: Sendable {
     let header: RootPatchHeader
-    let needs: PatchAbilities
     let sample: ChangeSample
   }
 
@@ -137,7 +136,7 @@ final class DraftPatchWriter: Sendable {
     }
     try layer.forEachChange { if $0.put == nil { try state.batch.delete($0.key, send) } }
     try state.batch.flush(send)
-    return Outcome(header: header, needs: decoder.needs, sample: state.sample)
+    return Outcome(header: header, sample: state.sample)
   }
 
   private func take(_ change: RootPatchChange, _ state: inout State) throws {

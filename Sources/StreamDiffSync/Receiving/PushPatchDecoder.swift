@@ -175,12 +175,12 @@ final class PushPatchDecoder: Sendable {
     let patch: RootPatch
     switch (decoded, target) {
     case (.draft(let outcome), _):
-      patch = spool.finish(outcome.header, needs: outcome.needs, sample: outcome.sample)
+      patch = spool.finish(outcome.header, sample: outcome.sample)
     case (.layers(let content), .layers(let decoder)):
       guard let header = decoder.header, !hasRestoredFiles, header.from == base.tree.root,
         header.to == content.tree.position, header.to.root == root
       else { return nil }
-      patch = spool.finish(header, needs: decoder.needs, sample: try content.sample(in: kind))
+      patch = spool.finish(header, sample: try content.sample(in: kind))
     case (.layers, .draft): preconditionFailure("a draft's decoder has made layers")
     }
     return patch.byteCount <= RootPatchPolicy(patchBytes: .max).largestPatch(patch.header) ? patch : nil

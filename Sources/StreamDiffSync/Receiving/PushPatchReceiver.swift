@@ -313,7 +313,7 @@ extension PushPatchReceiver: SyncTransport {
     if hello.canTakePatch(from: sender), let base = content as? LayeredSource.Base, let kind = options.kind,
       let root = sender.root, let offer = sender.patchOffer
     {
-      (hello.takesPatch, hello.patchAbilities) = (true, .all)
+      (hello.takesPatch, hello.takesHeldPieces) = (true, true)
       if let search {
         state.withLock { $0.phase = .restoring(RetainedBase(search, in: versions, beside: base, kind: kind)) }
       } else {

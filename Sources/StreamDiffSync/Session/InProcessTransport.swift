@@ -55,8 +55,7 @@ package struct InProcessTransport: SyncTransport {
     case .report: return
     case .hello(var hello):
       hello.takesDeltas = false
-      hello.takesFineDeltas = false
-      hello.patchAbilities.remove(.heldPieces)
+      hello.takesHeldPieces = false
       message = .hello(hello)
     case .hint(var hint):
       hint.settings = []

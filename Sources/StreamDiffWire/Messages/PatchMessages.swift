@@ -7,7 +7,6 @@ package struct PatchRequest: WireMessage {
   package var keyspace: KeyspaceName
   package var from: Digest
   package var to: Digest
-  package var abilities: PatchAbilities = .all
   package var omitted: Set<[UInt8]> = []
   /// Whether a receiver waits for the patch.
   package var isAwaited: Bool = true
@@ -22,8 +21,10 @@ package struct PatchRequest: WireMessage {
         let from = try ProtoCoding.digest(message.from_root, "from_root"),
         let to = try ProtoCoding.digest(message.to_root, "to_root")
       else { throw WireError(.malformed, "a request for a patch needs a keyspace and two roots") }
+      guard message.abilities & RootPatch.allFeatures == RootPatch.allFeatures else {
+        throw WireError(.unsupported, "a request for a patch must allow every kind of frame")
+      }
       var request = Self(keyspace: keyspace, from: from, to: to)
-      request.abilities = PatchAbilities(rawValue: message.abilities).intersection(.all)
       request.omitted = Set((0..<message.n_omitted).map { [UInt8](message.omitted[$0]) })
       request.isAwaited = message.awaited != 0
       return request
@@ -36,10 +37,10 @@ package struct PatchRequest: WireMessage {
       message.keyspace = arena.string(keyspace.description)
       message.from_root = arena.bytes(from.bytes)
       message.to_root = arena.bytes(to.bytes)
-      message.abilities = abilities.rawValue
       message.n_omitted = omitted.count
       message.omitted = arena.array(copying: omitted.map { arena.bytes($0) })
       message.awaited = isAwaited ? 1 : 0
+      FormerRelease.announce(in: &message)
     }
   }
 }
@@ -50,7 +51,6 @@ package struct PatchReply: WireMessage {
   package var steps: UInt64 = 0
   /// With data, its `output` is the size of the whole patch.
   package var progress: RootPatchProgress = RootPatchProgress()
-  package var needs: PatchAbilities = []
   package var checksum: CRC32C = .empty
   package var data: [UInt8] = []
 
@@ -65,7 +65,6 @@ package struct PatchReply: WireMessage {
       reply.steps = message.steps
       reply.progress = RootPatchProgress(
         content: Int(message.content), output: Int(message.output), unaided: Int(message.unaided))
-      reply.needs = PatchAbilities(rawValue: message.needs)
       reply.checksum = CRC32C(rawValue: message.checksum)
       reply.data = [UInt8](message.data)
       return reply
@@ -79,9 +78,9 @@ package struct PatchReply: WireMessage {
       message.content = UInt64(progress.content)
       message.output = UInt64(progress.output)
       message.unaided = UInt64(progress.unaided)
-      message.needs = needs.rawValue
       message.checksum = checksum.rawValue
       message.data = arena.bytes(data)
+      FormerRelease.announce(in: &message)
     }
   }
 }

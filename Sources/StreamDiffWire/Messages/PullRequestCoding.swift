@@ -5,12 +5,7 @@ extension PullRequest {
   init(_ message: Streamdiff__V1__PullRequest) throws(WireError) {
     self.init(
       wantsOutline: message.wants_outline != 0, takesPatches: message.takes_patches != 0,
-      isSingleRound: message.single_round != 0, abilities: message.takes_dense_frames != 0 ? .denseFrames : []
-    )
-    if message.takes_long_lists != 0 { abilities.insert(.longLists) }
-    if message.takes_word_frames != 0 { abilities.insert(.wordFrames) }
-    if message.takes_deflate_frames != 0 { abilities.insert(.deflateFrames) }
-    if message.takes_held_pieces != 0 { abilities.insert(.heldPieces) }
+      isSingleRound: message.single_round != 0)
     takesPartialPatches = message.takes_partial_patches != 0
     answersQuestions = message.answers_questions != 0
     lastRoot = try ProtoCoding.digest(message.last_root, "last_root")
@@ -19,6 +14,16 @@ extension PullRequest {
     firstCopyRoom = message.first_copy_room
     if let position = message.received?.pointee { received = try PatchPosition(position) }
     fallback = Fallback(label: try ProtoCoding.string(message.fallback, "fallback"))
+    if !message.takesEveryFrame { declinePatches() }
+  }
+
+  /// Senders have one encoding of patches. A receiver that lacks a part of it gets a comparison, and no patch message.
+  private mutating func declinePatches() {
+    if takesPatches { fallback = .unsupported }
+    takesPatches = false
+    takesPartialPatches = false
+    takesSignsOfLife = false
+    firstCopyRoom = 0
   }
 
   func encoded(in arena: inout MessageArena) -> UnsafeMutablePointer<Streamdiff__V1__PullRequest>? {
@@ -26,11 +31,6 @@ extension PullRequest {
       message.wants_outline = wantsOutline ? 1 : 0
       message.takes_patches = takesPatches ? 1 : 0
       message.single_round = isSingleRound ? 1 : 0
-      message.takes_dense_frames = abilities.contains(.denseFrames) ? 1 : 0
-      message.takes_long_lists = abilities.contains(.longLists) ? 1 : 0
-      message.takes_word_frames = abilities.contains(.wordFrames) ? 1 : 0
-      message.takes_deflate_frames = abilities.contains(.deflateFrames) ? 1 : 0
-      message.takes_held_pieces = abilities.contains(.heldPieces) ? 1 : 0
       message.takes_partial_patches = takesPartialPatches ? 1 : 0
       message.answers_questions = answersQuestions ? 1 : 0
       message.last_root = arena.bytes(lastRoot?.bytes ?? [])
@@ -39,7 +39,16 @@ extension PullRequest {
       message.first_copy_room = firstCopyRoom
       message.received = received?.encoded(in: &arena)
       if let fallback { message.fallback = arena.string(fallback.label) }
+      // A request that has been decoded without these fields must not gain them.
+      if takesSignsOfLife { FormerRelease.announce(in: &message) }
     }
+  }
+}
+
+extension Streamdiff__V1__PullRequest {
+  fileprivate var takesEveryFrame: Bool {
+    takes_dense_frames != 0 && takes_long_lists != 0 && takes_word_frames != 0 && takes_deflate_frames != 0
+      && takes_held_pieces != 0
   }
 }
 

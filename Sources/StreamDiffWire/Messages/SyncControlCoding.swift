@@ -31,9 +31,8 @@ extension Hello {
     awaitsTurn = message.awaits_turn != 0
     mark = try ProtoCoding.index(message.mark, "mark")
     openRequests = message.open_requests
-    takesDeltas = message.takes_deltas != 0
-    takesFineDeltas = message.takes_fine_deltas != 0
-    blockHash = message.takes_xxh3_signatures != 0 ? .xxh3 : .sha256
+    takesDeltas = message.takes_deltas != 0 && message.takesEveryDelta
+    takesHeldPieces = message.takes_held_pieces != 0
     takesSnappy = message.takes_snappy != 0
     declinesCompression = message.declines_compression != 0
     pushState = UInt8(exactly: message.push_state.rawValue).flatMap(PushState.init) ?? .unknown
@@ -48,12 +47,8 @@ extension Hello {
     takesPaths = message.takes_paths != 0
     expandsRoot = message.expands_root != 0
     if let offer = message.patch_offer?.pointee { patchOffer = try PatchOffer(offer) }
-    takesPatch = message.takes_patch != 0
+    takesPatch = message.takes_patch != 0 && message.takesEveryFrame
     retainsBase = message.retains_base != 0
-    if message.takes_long_lists != 0 { patchAbilities.insert(.longLists) }
-    if message.takes_word_frames != 0 { patchAbilities.insert(.wordFrames) }
-    if message.takes_deflate_frames != 0 { patchAbilities.insert(.deflateFrames) }
-    if message.takes_held_pieces != 0 { patchAbilities.insert(.heldPieces) }
     patchEffort = message.takes_quick_patch != 0 ? .quick : .thorough
     if message.link_rate > 0 {
       knownLink = KnownLink(
@@ -92,8 +87,7 @@ extension Hello {
     message.mark = mark.rawValue
     message.open_requests = openRequests
     message.takes_deltas = takesDeltas ? 1 : 0
-    message.takes_fine_deltas = takesFineDeltas ? 1 : 0
-    message.takes_xxh3_signatures = blockHash == .xxh3 ? 1 : 0
+    message.takes_held_pieces = takesHeldPieces ? 1 : 0
     message.takes_snappy = takesSnappy ? 1 : 0
     message.declines_compression = declinesCompression ? 1 : 0
     message.push_state = .init(rawValue: UInt32(pushState.rawValue))
@@ -113,10 +107,6 @@ extension Hello {
     message.patch_offer = patchOffer?.encoded(in: &arena)
     message.takes_patch = takesPatch ? 1 : 0
     message.retains_base = retainsBase ? 1 : 0
-    message.takes_long_lists = patchAbilities.contains(.longLists) ? 1 : 0
-    message.takes_word_frames = patchAbilities.contains(.wordFrames) ? 1 : 0
-    message.takes_deflate_frames = patchAbilities.contains(.deflateFrames) ? 1 : 0
-    message.takes_held_pieces = patchAbilities.contains(.heldPieces) ? 1 : 0
     message.takes_quick_patch = patchEffort == .quick ? 1 : 0
     message.link_rate = knownLink.map { UInt64(exactly: $0.rate.rounded()) ?? .max } ?? 0
     message.link_rtt_us = knownLink?.roundTrip.microseconds ?? 0
@@ -125,6 +115,18 @@ extension Hello {
     message.deadlines = deadlines?.encoded(in: &arena)
     message.carries_deadlines = carriesDeadlines ? 1 : 0
     message.clock = clock?.unixMilliseconds ?? 0
+    FormerRelease.announce(in: &message)
+  }
+}
+
+/// Senders have one encoding of deltas, and one of patches. A receiver that lacks a part of one does not get it at all.
+extension Streamdiff__V1__Hello {
+  fileprivate var takesEveryDelta: Bool {
+    takes_fine_deltas != 0 && takes_xxh3_signatures != 0 && takes_long_lists != 0
+  }
+
+  fileprivate var takesEveryFrame: Bool {
+    takes_long_lists != 0 && takes_word_frames != 0 && takes_deflate_frames != 0 && takes_held_pieces != 0
   }
 }
 

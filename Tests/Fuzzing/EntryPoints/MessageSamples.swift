@@ -226,7 +226,7 @@ enum MessageSamples {
     var request = PatchRequest(keyspace: Samples.photos, from: digest, to: digest)
     request.omitted = [[97], [98, 47]]
     var reply = PatchReply()
-    (reply.steps, reply.needs, reply.data) = (3, .denseFrames, [1, 2, 3])
+    (reply.steps, reply.data) = (3, [1, 2, 3])
     reply.progress = RootPatchProgress(content: 900, output: 10, unaided: 500)
     return [CopyRequest(mark: LogIndex(300)), part, request, reply]
   }()

@@ -65,7 +65,7 @@ private enum DenseSample {
     [UInt8](repeating: 7, count: 512) + prefix.enumerated().map { $0 % 8 == 0 ? $1 &+ 1 : $1 }
 
   static let seed: [UInt8] = {
-    guard let frame = try? DenseCodec.compress(plain, prefix: prefix, level: 1), frame.needs == .denseFrames
+    guard let frame = try? DenseCodec.compress(plain, prefix: prefix, level: 1), frame.kind == .dense
     else {
       preconditionFailure("the sample has no dense edits")
     }
@@ -202,7 +202,7 @@ extension RootPatchFrameWriter {
     throws(CodecError)
     -> [UInt8]
   {
-    let packed = data.isEmpty ? [] : try Self.pack(data, prefix: prefix, level: level, abilities: []).bytes
+    let packed = data.isEmpty ? [] : try Self.pack(data, prefix: prefix, level: level).bytes
     return try frame(plan: plan, data: data, packedData: packed, level: level)
   }
 }

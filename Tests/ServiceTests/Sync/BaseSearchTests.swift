@@ -56,7 +56,7 @@ private final class WatchedBase: SyncSource {
     from base: WatchedBase, to new: PatchedEntries, omitting omitted: Set<[UInt8]> = [], searches: Bool = true
   ) throws -> RootPatch {
     let encoder = try RootPatchEncoder(
-      from: base, to: new, kind: .directory, abilities: .all, omitting: omitted, searches: searches)
+      from: base, to: new, kind: .directory, omitting: omitted, searches: searches)
     return try #require(
       try encoder.patch(policy: RootPatchPolicy(patchBytes: 1 << 30), into: PatchSpool(files: nil)))
   }
@@ -88,7 +88,7 @@ private final class WatchedBase: SyncSource {
   @Test("an estimate finds moved content too, so that the encoder does not give up") func estimate() throws {
     let weights = Self.noise(3_000_000, seed: 3)
     let (old, new) = (Self.content(["a": weights]), Self.content(["a": weights, "b": Self.stepped(weights)]))
-    let estimate = try RootPatchEncoder(from: old, to: new, kind: .directory, abilities: .all).estimate()
+    let estimate = try RootPatchEncoder(from: old, to: new, kind: .directory).estimate()
     #expect(estimate.content >= weights.count && estimate.output < weights.count / 20)
   }
 

@@ -28,7 +28,7 @@ import Testing
 
   private static func patch(_ changes: ChangeList) throws -> [UInt8] {
     var patch: [UInt8] = []
-    try RootPatchEncoder(changes, kind: .directory, abilities: .all, searches: false).encode { bytes, _ in
+    try RootPatchEncoder(changes, kind: .directory, searches: false).encode { bytes, _ in
       patch += bytes
     }
     return patch

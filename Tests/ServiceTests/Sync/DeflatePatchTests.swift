@@ -3,7 +3,7 @@ import StreamDiffCore
 import StreamDiffService
 import Testing
 
-/// Patches with deflate frames and held pieces, which release 0.5.0 lacks.
+/// Patches with deflate frames and held pieces.
 @Suite struct DeflatePatchTests {
   private let folder = URL(filePath: #filePath).appending(path: "../../../Fixtures/patch-1").standardized
 
@@ -12,17 +12,17 @@ import Testing
   }
 
   private func check(
-    _ name: String, from old: PatchedEntries, to new: PatchedEntries, needs: PatchAbilities, below size: Int
+    _ name: String, from old: PatchedEntries, to new: PatchedEntries, using feature: PatchFeature,
+    below size: Int
   ) throws {
     let fixture = folder.appending(path: name)
     let fresh = try old.patch(to: new, .directory)
     if ProcessInfo.processInfo.environment["REWRITE"] == "1" { try Data(fresh).write(to: fixture) }
     for patch in [Array(try Data(contentsOf: fixture)), fresh] {
-      #expect(try old.applying(patch, .directory, needs: needs).tree.root == new.tree.root)
+      #expect(try old.applying(patch, .directory).tree.root == new.tree.root)
+      #expect(try PatchFeature.all(in: patch) == [feature])
     }
     #expect(fresh.count < size)
-    let older = try RootPatchEncoder(from: old, to: new, kind: .directory, abilities: .beforeDeflate)
-    #expect(try older.encode { _, _ in }.isSubset(of: .beforeDeflate))
   }
 
   @Test("a stored patch with a deflate frame still decodes") func deflate() throws {
@@ -31,7 +31,7 @@ import Testing
         "a": try pieces(name + ".gz"), "b": try pieces(name + "-members.gz"), "c": try pieces(name + ".zip"),
       ])
     }
-    try check("deflate.sdrp", from: release("old"), to: release("new"), needs: .deflateFrames, below: 12_000)
+    try check("deflate.sdrp", from: release("old"), to: release("new"), using: .deflateFrames, below: 12_000)
   }
 
   @Test("a stored patch with held pieces still decodes") func held() throws {
@@ -40,6 +40,6 @@ import Testing
     let new = PatchedEntries(files: [
       "a": [shared[0], [2]] + shared, "b": [[1]] + shared.reversed(), "c": shared,
     ])
-    try check("held.sdrp", from: old, to: new, needs: .heldPieces, below: 1000)
+    try check("held.sdrp", from: old, to: new, using: .heldPieces, below: 1000)
   }
 }

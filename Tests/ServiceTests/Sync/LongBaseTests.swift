@@ -27,8 +27,8 @@ import Testing
     #expect(released == expected)
   }
 
-  @Test("a long base is selected in parts, if the receiver takes them", arguments: [true, false])
-  func selection(takesLongBases: Bool) throws {
+  @Test("a long base is selected in parts")
+  func selection() throws {
     var random = SeededRandom(seed: 1)
     let before = (0..<100).map { _ in random.bytes(4000) }
     let after = before.map { $0 + [1] }
@@ -38,7 +38,7 @@ import Testing
     var files = ChangedFiles(memory: .max)
     files.add(Self.sorted(puts + deletions))
     var planner = DeltaPlanner(files: files, salt: 1, hashBytes: 8)
-    (planner.takesLongBases, planner.selectedPieces) = (takesLongBases, 96)
+    planner.selectedPieces = 96
     var encoder = DeltaEncoder()
     let receiver = try #require(DeltaReceiver(old))
     var reused: [Int] = []
@@ -55,7 +55,7 @@ import Testing
     }
     // The first five batches carry 24 selectors each, and travel whole.
     #expect(reused.prefix(5).allSatisfy { $0 == 0 })
-    #expect(reused.dropFirst(5).allSatisfy { takesLongBases ? $0 > 30_000 : $0 == 0 })
+    #expect(reused.dropFirst(5).allSatisfy { $0 > 30_000 })
   }
 
   @Test(

@@ -4,7 +4,7 @@ import StreamDiffCore
 import StreamDiffService
 import Testing
 
-/// Patches of files whose lists are read by pages, are built in a file, or need `PatchAbilities.longLists`.
+/// Patches of files whose lists are read by pages or built in a file.
 @Suite struct LongListTests {
   private typealias Files = [String: [[UInt8]]]
 
@@ -23,14 +23,12 @@ import Testing
   }
 
   private func encode(
-    from old: PatchedEntries, to new: PatchedEntries, _ abilities: PatchAbilities = .all,
-    _ limits: PieceListLimits = PieceListLimits()
-  ) throws -> (bytes: [UInt8], needs: PatchAbilities) {
+    from old: PatchedEntries, to new: PatchedEntries, _ limits: PieceListLimits = PieceListLimits()
+  ) throws -> [UInt8] {
     var bytes: [UInt8] = []
-    let encoder = try RootPatchEncoder(
-      from: old, to: new, kind: .directory, abilities: abilities, limits: limits)
-    let needs = try encoder.encode { part, _ in bytes += part }
-    return (bytes, needs)
+    let encoder = try RootPatchEncoder(from: old, to: new, kind: .directory, limits: limits)
+    try encoder.encode { part, _ in bytes += part }
+    return bytes
   }
 
   @Test("lists in pages and in memory give the same patch", arguments: Seed.chosen(count: 6))
@@ -52,9 +50,9 @@ import Testing
     let new = PatchedEntries(files: [["a", "c"][number(0...1)]: Array(edited[cut...] + edited[..<cut])])
     var paged = PieceListLimits()
     paged.held = number(0...1100)
-    let patch = try encode(from: old, to: new, .all, paged).bytes
-    #expect(try patch == encode(from: old, to: new).bytes)
-    #expect(try old.applying(patch, .directory, limits: paged, needs: []).tree.root == new.tree.root)
+    let patch = try encode(from: old, to: new, paged)
+    #expect(try patch == encode(from: old, to: new))
+    #expect(try old.applying(patch, .directory, limits: paged).tree.root == new.tree.root)
   }
 
   private static let changes: [(old: Files, new: Files, isLong: Bool)] = {
@@ -71,25 +69,25 @@ import Testing
     ]
   }()
 
-  @Test("a patch has long lists only for a receiver that takes them", arguments: changes.indices)
-  func abilities(change: Int) throws {
+  @Test("a file whose list exceeds the limit travels as single entries", arguments: changes.indices)
+  func longestList(change: Int) throws {
     let (before, after, isLong) = Self.changes[change]
     let (old, new) = (PatchedEntries(files: before), PatchedEntries(files: after))
-    var released = Self.low
-    released.longest = released.short
+    var limited = Self.low
+    limited.longest = limited.short
 
-    let patch = try encode(from: old, to: new, .all, Self.low)
-    #expect(patch.needs == (isLong ? .longLists : []) && patch.bytes.count < 400)
-    let patched = try old.applying(patch.bytes, .directory, limits: Self.low, needs: patch.needs)
+    let patch = try encode(from: old, to: new, Self.low)
+    #expect(patch.count < 400)
+    let patched = try old.applying(patch, .directory, limits: Self.low)
     #expect(patched.tree.root == new.tree.root)
 
-    let plain = try encode(from: old, to: new, .denseFrames, Self.low)
-    #expect(plain.needs == [] && (plain.bytes != patch.bytes) == isLong)
-    #expect(try old.applying(plain.bytes, .directory, limits: released, needs: []).tree.root == new.tree.root)
+    let plain = try encode(from: old, to: new, limited)
+    #expect((plain != patch) == isLong)
+    #expect(try old.applying(plain, .directory, limits: limited).tree.root == new.tree.root)
     guard isLong else { return }
-    var decoder = RootPatchDecoder(base: old, root: old.tree.root, kind: .directory, limits: released)
+    var decoder = RootPatchDecoder(base: old, root: old.tree.root, kind: .directory, limits: limited)
     #expect(throws: RootPatchError.self) {
-      try decoder.decode(patch.bytes) { _ in }
+      try decoder.decode(patch) { _ in }
       try decoder.finish()
     }
   }
@@ -102,7 +100,7 @@ import Testing
         base: old, root: old.tree.root, kind: .directory,
         spillDirectory: try ScratchDirectory().sub("absent"),
         limits: Self.low)
-      try decoder.decode(patch.bytes) { _ in }
+      try decoder.decode(patch) { _ in }
       try decoder.finish()
     }
     try decode(pieces: 100)
@@ -114,9 +112,9 @@ import Testing
     let old = PatchedEntries(files: ["model": part])
     if ProcessInfo.processInfo.environment["REWRITE"] == "1" {
       let new = PatchedEntries(files: ["model": repeatElement(part, count: 1024).joined() + [[1], [2], [1]]])
-      try Data(encode(from: old, to: new).bytes).write(to: Self.fixture)
+      try Data(encode(from: old, to: new)).write(to: Self.fixture)
     }
-    let new = try old.applying(Array(Data(contentsOf: Self.fixture)), .directory, needs: .longLists)
+    let new = try old.applying(Array(Data(contentsOf: Self.fixture)), .directory)
     let record = try #require(new.entries[Array("model".utf8) + [0]])
     #expect(Array(record[6..<14]) == [UInt8](littleEndian: UInt64(4 << 20 + 3)))
   }

@@ -29,7 +29,7 @@ import Testing
 
   private func patch(usesSpareCores: @escaping () -> Bool) throws -> [UInt8] {
     var encoder = try RootPatchEncoder(
-      from: Self.contents.old, to: Self.contents.new, kind: .directory, abilities: .all)
+      from: Self.contents.old, to: Self.contents.new, kind: .directory)
     encoder.usesSpareCores = usesSpareCores
     encoder.effort = { .quick }
     var patch: [UInt8] = []
@@ -53,7 +53,7 @@ import Testing
     let new = PatchedEntries(files: ["text": PatchedEntries.pieces(of: text)])
     func frames(first: PatchEffort, then later: PatchEffort) throws -> [[UInt8]] {
       let effort = AsyncCondition(first)
-      var encoder = try RootPatchEncoder(from: old, to: new, kind: .directory, abilities: [], searches: false)
+      var encoder = try RootPatchEncoder(from: old, to: new, kind: .directory, searches: false)
       encoder.usesSpareCores = { false }
       encoder.effort = { effort.withLock { $0 } }
       var frames: [[UInt8]] = []

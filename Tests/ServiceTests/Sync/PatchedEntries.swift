@@ -78,18 +78,17 @@ struct PatchedEntries: SyncSource, DeltaBase {
 
   func expectations(of keys: [[UInt8]]) -> [StreamDiffCore.Expectation] { keys.map { _ in .any } }
 
-  func patch(to new: PatchedEntries, _ kind: KeyspaceKind, allowsDense: Bool = true) throws -> [UInt8] {
+  func patch(to new: PatchedEntries, _ kind: KeyspaceKind) throws -> [UInt8] {
     var patch: [UInt8] = []
-    let encoder = try RootPatchEncoder(from: self, to: new, kind: kind, abilities: allowsDense ? .all : [])
+    let encoder = try RootPatchEncoder(from: self, to: new, kind: kind)
     try encoder.encode { bytes, _ in patch += bytes }
     return patch
   }
 
   /// Decodes a patch in parts, and checks that each change is a real one and occurs once.
-  /// - Parameter needs: what the decoder must report.
   func applying(
     _ patch: [UInt8], _ kind: KeyspaceKind, partBytes: Int = 1 << 16,
-    limits: PieceListLimits = PieceListLimits(), needs: PatchAbilities? = nil
+    limits: PieceListLimits = PieceListLimits()
   ) throws -> PatchedEntries {
     var decoder = RootPatchDecoder(base: self, root: tree.root, kind: kind, limits: limits)
     var result = entries
@@ -108,7 +107,6 @@ struct PatchedEntries: SyncSource, DeltaBase {
       }
     }
     let header = try decoder.finish()
-    if let needs { #expect(decoder.needs == needs) }
     let patched = PatchedEntries(result)
     let areRecordsRight = Set(announced).isSubset(of: patched.records)
     #expect(areRecordsRight && patched.tree.root == header.to.root)
@@ -116,12 +114,35 @@ struct PatchedEntries: SyncSource, DeltaBase {
   }
 }
 
+/// A part of the patch format that only some content uses.
+enum PatchFeature {
+  case denseFrames, wordFrames, deflateFrames, heldPieces
+
+  /// Finds the features in the frames of a valid patch.
+  static func all(in patch: [UInt8]) throws -> Set<PatchFeature> {
+    var rest = patch.dropFirst(RootPatchHeader.byteCount)
+    func take(_ count: Int) -> [UInt8] {
+      defer { rest = rest.dropFirst(count) }
+      return Array(rest.prefix(count))
+    }
+    var features: Set<PatchFeature> = []
+    while !rest.isEmpty {
+      let sizes: [Int] = (0..<4).map { _ in take(4).reversed().reduce(0) { $0 << 8 | Int($1) } }
+      let plan = try PrefixCodec.decompress(take(sizes[2]), prefix: [], plainBytes: sizes[0])
+      for case .take in try RootPatchPlan(decoding: plan).steps { features.insert(.heldPieces) }
+      let data = take(sizes[3])
+      if DenseCodec.kind(of: data) == .dense { features.insert(.denseFrames) }
+      if DenseCodec.kind(of: data) == .words { features.insert(.wordFrames) }
+      if DeflateFrame.isOne(data) { features.insert(.deflateFrames) }
+      _ = take(Digest.byteCount)
+    }
+    return features
+  }
+}
+
 extension RootPatchEncoder {
   /// Encodes the patch whatever its size.
-  @discardableResult
-  func encode(write: @escaping (_ bytes: [UInt8], _ contentBytes: Int) throws -> Void) throws
-    -> PatchAbilities
-  {
+  func encode(write: @escaping (_ bytes: [UInt8], _ contentBytes: Int) throws -> Void) throws {
     try stream(onlyIfItPays: false) { try write($0.bytes, $0.contentBytes) }
   }
 }

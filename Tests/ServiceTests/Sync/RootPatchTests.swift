@@ -54,7 +54,7 @@ import Testing
       entries[[key]] = key <= 6 ? Self.noise(1 << 20, &random) : [UInt8](repeating: key, count: 1 << 20)
     }
     let (new, policy) = (PatchedEntries(entries), RootPatchPolicy(patchBytes: 32 << 20))
-    let encoder = try RootPatchEncoder(from: old, to: new, kind: .plain, abilities: .all)
+    let encoder = try RootPatchEncoder(from: old, to: new, kind: .plain)
     let patch = try #require(try encoder.patch(policy: policy, into: PatchSpool(files: .temporary())))
     #expect(patch.file != nil)
     #expect(try old.applying(patch.read(), .plain, partBytes: 1 << 16).tree.root == new.tree.root)
@@ -69,7 +69,7 @@ import Testing
     #expect(try roundTrip(old, new, .directory, partBytes: 1) < 400)
   }
 
-  @Test("a stored patch with a dense frame still decodes, and an older receiver gets none")
+  @Test("a stored patch with a dense frame still decodes")
   func storedDensePatch() throws {
     var random = SplitMix64(seed: 5)
     let weights = Self.noise(150_000, &random)
@@ -83,19 +83,15 @@ import Testing
     if ProcessInfo.processInfo.environment["REWRITE"] == "1" {
       try Data(old.patch(to: new, .directory)).write(to: fixture)
     }
-    let patches = [
-      (Array(try Data(contentsOf: fixture)), true), (try old.patch(to: new, .directory), true),
-      (try old.patch(to: new, .directory, allowsDense: false), false),
-    ]
-    for (patch, isDense) in patches {
+    for patch in [Array(try Data(contentsOf: fixture)), try old.patch(to: new, .directory)] {
       let decoder = PatchChainDecoder(base: old, kind: .directory, sizes: [UInt64(patch.count)])
       try decoder.decode(patch)
       _ = try decoder.finish(expecting: new.tree.root)
-      #expect(decoder.needs.contains(.denseFrames) == isDense)
+      #expect(try PatchFeature.all(in: patch) == [.denseFrames])
     }
   }
 
-  @Test("a stored patch with a word frame still decodes, and release 0.4.0 gets none", arguments: [2, 4])
+  @Test("a stored patch with a word frame still decodes", arguments: [2, 4])
   func storedWordPatch(width: Int) throws {
     var random = SplitMix64(seed: 7)
     let weights = Self.noise(40_000, &random)
@@ -113,10 +109,9 @@ import Testing
       try Data(old.patch(to: new, .directory)).write(to: fixture)
     }
     for patch in [Array(try Data(contentsOf: fixture)), try old.patch(to: new, .directory)] {
-      #expect(try old.applying(patch, .directory, needs: .wordFrames).tree.root == new.tree.root)
+      #expect(try old.applying(patch, .directory).tree.root == new.tree.root)
+      #expect(try PatchFeature.all(in: patch) == [.wordFrames])
     }
-    let older = try RootPatchEncoder(from: old, to: new, kind: .directory, abilities: .denseFrames)
-    #expect(try older.encode { _, _ in } == .denseFrames)
   }
 
   @Test("a decoder that reads ahead emits nothing of a frame that fails its SHA-256") func readingAhead()

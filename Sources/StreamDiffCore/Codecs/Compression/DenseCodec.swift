@@ -1,8 +1,8 @@
 /// Compresses bytes against a prefix like `PrefixCodec`, and also codes *dense edits*: bytes that mostly agree with the
 /// prefix at a constant distance, but differ so often that zstd pays for a new match every few hundred bytes.
 ///
-/// A frame is a zstd frame of `PrefixCodec`, a dense frame or a word frame. Release 0.3.0 refuses a dense frame, and release
-/// 0.4.0 a word frame. Numbers are varints, and `RootPatches.md` has the details:
+/// A frame is a zstd frame of `PrefixCodec`, a dense frame or a word frame. Numbers are varints, and `RootPatches.md` has
+/// the details:
 ///
 ///     dense: 0xDE | runs | gaps, differences: plain size, compressed size, zstd frame | rest
 ///     word:  0xDF | runs | `WordDifferences` | rest
@@ -11,10 +11,13 @@
 ///
 /// A frame has no checksum, so the caller must verify the result. Calls block.
 package enum DenseCodec {
+  package enum Kind: Sendable {
+    case zstd, dense, words
+  }
+
   /// The result of `compress`.
   package struct Frame: Sendable {
-    /// What a receiver must have to decode the frame.
-    package fileprivate(set) var needs: PatchAbilities = []
+    package fileprivate(set) var kind: Kind = .zstd
     /// Whether `ByteAligner` has found many short runs. The rest is then new code, rather than an array that has moved.
     package fileprivate(set) var isAligned: Bool = false
     /// Empty in a zstd frame.
@@ -26,7 +29,7 @@ package enum DenseCodec {
 
     package var bytes: [UInt8] {
       guard !runs.isEmpty else { return body }
-      var writer = PackedWriter(bytes: [needs == .wordFrames ? markers.words : markers.dense])
+      var writer = PackedWriter(bytes: [kind == .words ? markers.words : markers.dense])
       writer.append(runs.count)
       var end = 0
       for run in runs {
@@ -36,7 +39,7 @@ package enum DenseCodec {
       return writer.bytes + body
     }
 
-    /// Chooses between this frame and one that more releases decode. Both pay about the same for the bytes outside runs.
+    /// Chooses between this frame and a simpler one. Both pay about the same for the bytes outside runs.
     /// - Parameter divisor: this frame must save one such part of what the other spends on the runs.
     fileprivate func preferred(to other: Frame, ifItSaves divisor: Int, of plainBytes: Int) -> Frame {
       let size = min(plainBytes, other.bytes.count)
@@ -71,7 +74,7 @@ package enum DenseCodec {
   private static let markers: (dense: UInt8, words: UInt8) = (0xDE, 0xDF)
   /// The gap that skips this many bytes, and changes none.
   static let longGap = 255
-  /// With fewer stretches of changed bytes, zstd is nearly as good, and every release decodes its frames.
+  /// With fewer stretches of changed bytes, zstd is nearly as good.
   private static let leastEdits = 256
   /// Edited text has many short runs with few edits each.
   private static let leastEditsPerRun = 128
@@ -90,25 +93,25 @@ package enum DenseCodec {
   /// The headers and tables of two streams, which count only in a sample.
   private static let sampleMargin: Int = 128
 
-  /// What a receiver must have to decode a frame.
-  package static func needs(of frame: some Collection<UInt8>) -> PatchAbilities {
-    frame.first == markers.dense ? .denseFrames : frame.first == markers.words ? .wordFrames : []
+  package static func kind(of frame: some Collection<UInt8>) -> Kind {
+    switch frame.first {
+    case markers.dense: .dense
+    case markers.words: .words
+    default: .zstd
+    }
   }
 
   /// Returns a dense or word frame if sampling finds such edits and that frame is clearly smaller, and otherwise a zstd frame.
-  /// - Parameter abilities: what the receiver decodes.
+  /// - Parameter mayHaveNumbers: `false` skips the search for a word frame.
   package static func compress(
-    _ plain: [UInt8], prefix: [UInt8], level: Int32, isThorough: Bool = false,
-    abilities: PatchAbilities = .all
+    _ plain: [UInt8], prefix: [UInt8], level: Int32, isThorough: Bool = false, mayHaveNumbers: Bool = true
   ) throws(CodecError) -> Frame {
     func zstd(_ level: Int32, mostlyMatches: Bool = false) throws(CodecError) -> Frame {
       let body = try PrefixCodec.compress(
         plain, prefix: prefix, level: level, isThorough: isThorough, mostlyMatches: mostlyMatches)
       return Frame(body: body, rest: (plain.count, body.count))
     }
-    guard abilities.contains(.denseFrames), prefix.count + plain.count <= PrefixCodec.maximumBytes else {
-      return try zstd(level)
-    }
+    guard prefix.count + plain.count <= PrefixCodec.maximumBytes else { return try zstd(level) }
     let runs = DenseRun.find(in: plain, prefix: prefix)
     func denseOrZstd() throws(CodecError) -> Frame {
       guard let (dense, edits) = try denseFrame(plain, runs, prefix: prefix, level: level) else {
@@ -128,13 +131,12 @@ package enum DenseCodec {
     // Code has no long arrays of numbers, so the search for them can wait.
     let isCode = isFragmented(runs)
     if isCode, let aligned = try alignedFrame(plain, runs, prefix: prefix, level: level) { return aligned }
-    guard abilities.contains(.wordFrames), let words = try wordDifferences(plain, runs, prefix: prefix) else {
+    guard mayHaveNumbers, let words = try wordDifferences(plain, runs, prefix: prefix) else {
       if !isCode, let aligned = try alignedFrame(plain, runs, prefix: prefix, level: level) { return aligned }
       return try denseOrZstd()
     }
     let frame = try frame(
-      .wordFrames, words.runs, edits: words.encoded(plain, prefix: prefix), plain, prefix: prefix,
-      level: level)
+      .words, words.runs, edits: words.encoded(plain, prefix: prefix), plain, prefix: prefix, level: level)
     if words.defeatsZstd, frame.rest.plain <= plain.count / 8, frame.bytes.count < plain.count {
       return frame
     }
@@ -177,8 +179,7 @@ package enum DenseCodec {
     for run in runs { edits.add(run, of: plain, prefix: prefix) }
     guard edits.stretches >= max(leastEdits, leastEditsPerRun * runs.count) else { return nil }
     return (
-      try frame(.denseFrames, runs, edits: encode(edits), plain, prefix: prefix, level: level),
-      edits.stretches
+      try frame(.dense, runs, edits: encode(edits), plain, prefix: prefix, level: level), edits.stretches
     )
   }
 
@@ -210,7 +211,7 @@ package enum DenseCodec {
     let packedEdits = try encode(edits, level: isArray ? editLevel : min(level, alignedEditLevel))
     // zstd needs at least three bytes for an edit and the match behind it.
     guard packedEdits.count <= edits.stretches * 5 / 2 else { return nil }
-    var frame = try frame(.denseFrames, runs, edits: packedEdits, plain, prefix: [], level: level)
+    var frame = try frame(.dense, runs, edits: packedEdits, plain, prefix: [], level: level)
     // Rows of weights that resemble each other give short runs too, but their rest hardly compresses.
     frame.isAligned = isFragmented(blocks) && frame.rest.packed < frame.rest.plain / 5 * 3
     return frame.rest.packed <= restBytesPerEdit.packed * edits.stretches ? frame : nil
@@ -246,8 +247,7 @@ package enum DenseCodec {
 
   /// Completes a frame with the bytes outside its runs.
   private static func frame(
-    _ kind: PatchAbilities, _ runs: [DenseRun], edits: [UInt8], _ plain: [UInt8], prefix: [UInt8],
-    level: Int32
+    _ kind: Kind, _ runs: [DenseRun], edits: [UInt8], _ plain: [UInt8], prefix: [UInt8], level: Int32
   ) throws(CodecError) -> Frame {
     var (rest, end) = ([UInt8](), 0)
     for run in runs { rest += plain[exchange(&end, with: run.end)..<run.start] }
@@ -256,7 +256,7 @@ package enum DenseCodec {
     let packed =
       rest.isEmpty ? [] : try PrefixCodec.compress(rest, prefix: isRestSmall ? [] : prefix, level: level)
     return Frame(
-      needs: kind, runs: runs, body: edits + packed, readsOnlyRuns: isRestSmall || prefix.isEmpty,
+      kind: kind, runs: runs, body: edits + packed, readsOnlyRuns: isRestSmall || prefix.isEmpty,
       rest: (rest.count, packed.count))
   }
 
@@ -274,13 +274,13 @@ package enum DenseCodec {
   static func decode(_ frame: [UInt8], prefix: [UInt8], plainBytes: Int) throws(CodecError)
     -> (plain: [UInt8], runs: [DenseRun])
   {
-    guard !needs(of: frame).isEmpty, (0...PrefixCodec.maximumBytes).contains(plainBytes) else {
+    guard kind(of: frame) != .zstd, (0...PrefixCodec.maximumBytes).contains(plainBytes) else {
       return (try PrefixCodec.decompress(frame, prefix: prefix, plainBytes: plainBytes), [])
     }
     let parts: Parts
     do { parts = try Parts(frame, prefixBytes: prefix.count, plainBytes: plainBytes) } catch {
-      let kind = needs(of: frame) == .wordFrames ? "word" : "dense"
-      throw CodecError(.malformed, "a \(kind) frame is invalid (\(error.detail))")
+      let name = kind(of: frame) == .words ? "word" : "dense"
+      throw CodecError(.malformed, "a \(name) frame is invalid (\(error.detail))")
     }
     var rest: ArraySlice<UInt8> = []
     if parts.restBytes > 0 {
@@ -354,7 +354,7 @@ package enum DenseCodec {
         return (count, Array(try reader.take(size)))
       }
       edits =
-        needs(of: frame) == .wordFrames
+        kind(of: frame) == .words
         ? .words(try WordDifferences.Planes(for: runs, from: &reader))
         : .bytes(gaps: try stream(), differences: try stream())
       rest = Array(reader.rest)

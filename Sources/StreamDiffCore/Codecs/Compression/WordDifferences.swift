@@ -9,7 +9,7 @@ struct WordDifferences {
   private static let widths: [Int] = [2, 4]
   /// The stretches of a sample, and the size of each.
   private static let sample: (stretches: Int, bytes: Int) = (8, 4096)
-  /// Fewer bytes in runs do not repay a frame that older receivers cannot decode.
+  /// Fewer bytes in runs do not repay a word frame.
   private static let leastBytes: Int = 32 << 10
   /// A run continues across so many bytes that agree too little, if the next run has the same distance from the prefix.
   private static let bridgedBytes: Int = 32 << 10

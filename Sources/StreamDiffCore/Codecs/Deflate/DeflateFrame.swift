@@ -62,12 +62,12 @@ package enum DeflateFrame {
   /// One of so many fingerprints must occur in the prefix. Tokens that match nothing compress worse than their stream.
   private static let fingerprintsPerMatch: Int = 32
 
-  /// Whether a deflate frame repays the receiver's work, and a second encoding for older receivers.
+  /// Whether a deflate frame repays the receiver's work.
   package static func isClearlySmaller(_ bytes: Int, than otherBytes: Int) -> Bool {
     otherBytes - bytes >= max(512, otherBytes / 16)
   }
 
-  static func isOne(_ frame: some Collection<UInt8>) -> Bool { frame.first == marker }
+  package static func isOne(_ frame: some Collection<UInt8>) -> Bool { frame.first == marker }
 
   /// - Parameter runs: the ranges of the prefix that come from files with deflate streams.
   /// - Returns: the frame, unless the prefix has hardly any of the tokens, and the fingerprints that the prefix lacks.
@@ -88,7 +88,7 @@ package enum DeflateFrame {
     writer.append(content.text.count)
     let level = content.level(for: level)
     let body = try DenseCodec.compress(
-      content.text, prefix: old.text, level: level, isThorough: level < 6, abilities: .denseFrames)
+      content.text, prefix: old.text, level: level, isThorough: level < 6, mayHaveNumbers: false)
     return (writer.bytes + body.bytes, missed)
   }
 

@@ -10,7 +10,7 @@ package enum BlockSize: Int, Sendable {
 
 /// The function whose lowest bytes sign a block. It need not be secure, because a SHA-256 verifies each rebuilt group.
 package enum BlockHash: Sendable {
-  /// The first bytes of `SHA-256(salt u64 LE | block)`, as a little-endian number. Every release computes it.
+  /// The first bytes of `SHA-256(salt u64 LE | block)`, as a little-endian number. Senders may ask for it.
   case sha256
   /// The 64 bits of XXH3, with the salt as its seed.
   case xxh3

@@ -21,7 +21,6 @@ struct BlockIndex: Sendable {
   private var newer = Generation()
   private var older = Generation()
   private(set) var hashBytes = 8
-  private(set) var blockHash: BlockHash = .sha256
   private(set) var size = BlockSize.standard
   /// The block that would continue the current run.
   private var expected: Int?
@@ -44,7 +43,6 @@ struct BlockIndex: Sendable {
 
   mutating func add(_ hashes: [UInt64], of part: SignatureRequest.Part) {
     hashBytes = part.hashBytes
-    blockHash = part.hash
     size = part.blockSize
     for hash in hashes {
       if newer.hashes.count == DeltaLimits.searchedBlocks {
@@ -60,7 +58,7 @@ struct BlockIndex: Sendable {
 
   /// Expresses a part of a value as runs of blocks and literals.
   mutating func match(_ value: [UInt8], in part: Range<Int>, salt: UInt64) -> [DeltaInstruction] {
-    let hasher = BlockHasher(salt: salt, size: size, hash: blockHash)
+    let hasher = BlockHasher(salt: salt, size: size, hash: .xxh3)
     var instructions: [DeltaInstruction] = []
     let blocks = unsafe hasher.blocks(of: value.span.bytes.extracting(part), hashBytes: hashBytes)
     for (index, (range, hash)) in blocks.enumerated() {

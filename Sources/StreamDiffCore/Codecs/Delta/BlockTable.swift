@@ -22,7 +22,7 @@ package struct BlockTable: Sendable {
 
   /// Numbers the blocks in the first `limit` bytes of a value, and returns their hashes.
   package mutating func sign(
-    _ value: RawSpan, of key: [UInt8], limit: Int, size: BlockSize = .standard, hash: BlockHash = .sha256,
+    _ value: RawSpan, of key: [UInt8], limit: Int, size: BlockSize = .standard, hash: BlockHash = .xxh3,
     salt: UInt64, hashBytes: Int
   ) -> [UInt64] {
     let hasher = BlockHasher(salt: salt, size: size, hash: hash)

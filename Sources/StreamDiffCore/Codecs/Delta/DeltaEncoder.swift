@@ -124,8 +124,7 @@ package struct DeltaEncoder: Sendable {
     let runs = refiner.runs(for: numbers.flatMap { matched.operations[$0].instructions }, among: index.blocks)
     guard !runs.isEmpty else { return }
     matched.request.parts.append(
-      SignatureRequest.Part(
-        source: .blocks(runs), count: 0, hashBytes: index.hashBytes, hash: index.blockHash))
+      SignatureRequest.Part(source: .blocks(runs), count: 0, hashBytes: index.hashBytes))
     matched.refined.append(Array(numbers))
   }
 

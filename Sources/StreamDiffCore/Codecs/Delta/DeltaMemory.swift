@@ -12,7 +12,7 @@ package struct DeltaMemory: Sendable {
   /// and the sender then sends literals.
   /// - Parameter budget: the bytes that it may still read.
   package mutating func refine(
-    _ runs: [Range<Int>], in base: any DeltaBase, hash: BlockHash = .sha256, salt: UInt64, hashBytes: Int,
+    _ runs: [Range<Int>], in base: any DeltaBase, hash: BlockHash = .xxh3, salt: UInt64, hashBytes: Int,
     budget: inout Int
   ) -> [UInt64] {
     var values: [[StoredExtent]] = []

@@ -93,10 +93,6 @@ package struct DeltaPlanner: Sendable {
   package var repeats: RepeatedPieces?
   /// Whether large bases are signed in two steps, with coarse blocks first.
   package var refines = false
-  /// A hash that the receiver computes.
-  package var blockHash: BlockHash = .sha256
-  /// Whether the receiver takes the selectors of one base in several parts.
-  package var takesLongBases = false
   /// A base with more pieces is long.
   package var selectedPieces = DeltaLimits.selectedPieces
   private let salt: UInt64
@@ -170,7 +166,7 @@ package struct DeltaPlanner: Sendable {
     request.parts.append(
       SignatureRequest.Part(
         source: .value(key: key), count: Self.maximumBaseRatio * bytes, hashBytes: hashBytes(forBase: bytes),
-        isCoarse: refines && bytes >= Self.minimumCoarseBytes, hash: blockHash))
+        isCoarse: refines && bytes >= Self.minimumCoarseBytes))
     return .match(base: bases, part: request.parts.count - 1)
   }
 
@@ -250,8 +246,7 @@ package struct DeltaPlanner: Sendable {
       request.parts.append(
         SignatureRequest.Part(
           source: exchange(&base.source, with: .sameFile), skip: exchange(&base.skipped, with: 0),
-          count: count,
-          hashBytes: base.hashBytes, isCoarse: base.isCoarse, hash: blockHash))
+          count: count, hashBytes: base.hashBytes, isCoarse: base.isCoarse))
       return .match(base: base.number, part: base.part)
     }
     return .match(base: base.number, part: nil)
@@ -267,8 +262,7 @@ package struct DeltaPlanner: Sendable {
   private mutating func makeBase(_ sources: FileSources) -> FileBase {
     let selectors = sources.baseSelectors
     let newPieces = max(1, sources.newPieces)
-    let limit = takesLongBases ? DeltaLimits.filePieces : selectedPieces
-    let isUsable = selectors.count <= min(limit, Self.maximumBaseRatio * (newPieces + 1))
+    let isUsable = selectors.count <= min(DeltaLimits.filePieces, Self.maximumBaseRatio * (newPieces + 1))
     let pieces = isUsable ? selectors.count : 0
     let isLong = pieces > selectedPieces
     bases += 1

@@ -26,7 +26,7 @@ package struct RepeatedPieces: Sendable {
 
   package init() {}
 
-  /// Whether copies of this size justify a patch that older receivers cannot share, or a push that waits for its scan.
+  /// Whether copies of this size justify a receiver that holds pieces, or a push that waits for its scan.
   package static func areSignificant(_ repeatedBytes: Int, of totalBytes: Int) -> Bool {
     repeatedBytes >= max(64 << 10, totalBytes / 16)
   }

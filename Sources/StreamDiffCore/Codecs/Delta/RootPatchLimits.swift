@@ -12,6 +12,6 @@ package enum RootPatchLimits {
   package static let prefixBytes = 8 << 20
   /// The pieces of a file whose list is derived. No directory has a larger file.
   package static let filePieces = 8 << 20
-  /// The pieces of such a file without `PatchAbilities.longLists`: about 9 GiB.
+  /// The pieces of a list that fits in memory: about 9 GiB of content.
   package static let shortFilePieces = 1 << 20
 }

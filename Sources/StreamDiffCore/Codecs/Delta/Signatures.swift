@@ -9,7 +9,7 @@ package struct SignatureRequest: Hashable, Sendable {
     case sameFile
     /// Ascending runs of blocks that were signed before, to be signed again as fine blocks.
     case blocks([Range<Int>])
-    /// Continues the selectors of the file that was named last. It needs `PatchAbilities.longLists`.
+    /// Continues the selectors of the file that was named last.
     case moreSelectors([UInt32])
   }
 
@@ -21,7 +21,7 @@ package struct SignatureRequest: Hashable, Sendable {
     package var count: Int
     package var hashBytes: Int
     package var isCoarse = false
-    package var hash: BlockHash = .sha256
+    package var hash: BlockHash = .xxh3
 
     package var blockSize: BlockSize {
       if case .blocks = source { .fine } else { isCoarse ? .coarse : .standard }
@@ -79,10 +79,8 @@ extension SignatureRequest {
       var part = Part(
         source: try Self.source(&reader, after: &previous), skip: try reader.number("number of pieces"),
         count: try reader.number("size of a part"), hashBytes: try reader.number("hash size"))
-      if part.hashBytes > Self.xxh3Flag {
-        part.hash = .xxh3
-        part.hashBytes -= Self.xxh3Flag
-      }
+      part.hash = part.hashBytes > Self.xxh3Flag ? .xxh3 : .sha256
+      if part.hash == .xxh3 { part.hashBytes -= Self.xxh3Flag }
       part.isCoarse = part.hashBytes > Self.coarseFlag
       if part.isCoarse { part.hashBytes -= Self.coarseFlag }
       guard 1...8 ~= part.hashBytes else {

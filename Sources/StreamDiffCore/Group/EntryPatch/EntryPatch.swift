@@ -27,13 +27,10 @@ package enum EntryPatch {
   /// Patches travel on slow links only, where a better search saves more time than it takes.
   private static let level: Int32 = 6
 
-  /// - Parameters:
-  ///   - candidates: the base. Those that are absent or exceed the limits are left out.
-  ///   - abilities: what all receivers decode.
+  /// - Parameter candidates: the base. Those that are absent or exceed the limits are left out.
   /// - Returns: `nil` if the base is too small to help, or the patch is no smaller than the operations.
   package static func encode(
-    _ operations: EncodedOperations, against candidates: [BaseReference], in base: some EntryPatchBase,
-    abilities: PatchAbilities = []
+    _ operations: EncodedOperations, against candidates: [BaseReference], in base: some EntryPatchBase
   ) throws -> [UInt8]? {
     let entries = try fit(Array(candidates.prefix(maximumReferences)), in: base)
     var prefixes = try EntryPatchPrefixes(entries, from: base)
@@ -65,7 +62,7 @@ package enum EntryPatch {
 
     var patch = PackedWriter()
     func compress(_ plain: [UInt8], prefix: [UInt8]) throws -> [UInt8] {
-      try DenseCodec.compress(plain, prefix: prefix, level: level, abilities: abilities).bytes
+      try DenseCodec.compress(plain, prefix: prefix, level: level).bytes
     }
     let frame = cuts.isEmpty ? [] : try compress(pieces, prefix: prefixes.pieces)
     for part in [layout.compressed, frame] {
@@ -74,15 +71,6 @@ package enum EntryPatch {
     }
     patch.bytes += try compress(rest, prefix: prefixes.operations)
     return patch.bytes.count < bytes.count ? patch.bytes : nil
-  }
-
-  /// What a member must have to decode a patch from `encode`.
-  package static func needs(of patch: [UInt8]) -> PatchAbilities {
-    var reader = PackedReader(patch)
-    guard (try? reader.take(reader.number("length of the layout"))) != nil,
-      let frame = try? reader.take(reader.number("length of a frame"))
-    else { return [] }
-    return DenseCodec.needs(of: frame).union(DenseCodec.needs(of: patch[frame.endIndex...]))
   }
 
   private static func fit(_ candidates: [BaseReference], in base: some EntryPatchBase) throws

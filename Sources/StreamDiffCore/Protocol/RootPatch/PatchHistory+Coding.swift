@@ -2,8 +2,10 @@
 /// varints.
 ///
 ///     "SDPH" | 1 | keyspace | state u64 | known index u64 | digest | cleared at u64 | count | steps | CRC-32C of all before
-///     step:  index u64 | `RootPatchHeader` | bytes u64 | CRC-32C | needs | `ChangeSample` | 0, or 1 | changed | unchanged
+///     step:  index u64 | `RootPatchHeader` | bytes u64 | CRC-32C | features | `ChangeSample` | 0, or 1 | changed | unchanged
 ///     changed, unchanged:  count | each: key of the record | 1 if deleted, plus 2 if present | fingerprint u64 | old bytes u64
+///
+/// The features are those that the patch may use. The reader skips them, because every receiver of patches has all of them.
 extension PatchHistory {
   package static let maximumFileBytes: Int = 8 << 20
   private static let magic: [UInt8] = Array("SDPH".utf8) + [1]
@@ -41,7 +43,7 @@ extension PackedWriter {
     bytes += step.header.encoded
     bytes.append(littleEndian: UInt64(step.byteCount))
     append(Int(step.checksum.rawValue))
-    append(Int(step.needs.rawValue))
+    append(Int(RootPatch.allFeatures))
     step.sample.append(to: &self)
     guard let footprint = step.footprint else { return append(0) }
     append(1)
@@ -73,10 +75,11 @@ extension PackedReader {
     guard let header = try? RootPatchHeader(decoding: take(RootPatchHeader.byteCount)) else {
       throw .violation("a step has no valid header")
     }
+    let byteCount = try size()
+    let checksum = CRC32C(rawValue: UInt32(try number("checksum", atMost: Int(UInt32.max))))
+    _ = try number("set of features", atMost: Int(UInt32.max))
     return PatchHistory.Step(
-      index: index, header: header, byteCount: try size(),
-      checksum: CRC32C(rawValue: UInt32(try number("checksum", atMost: Int(UInt32.max)))),
-      needs: PatchAbilities(rawValue: UInt32(try number("set of abilities", atMost: Int(UInt32.max)))),
+      index: index, header: header, byteCount: byteCount, checksum: checksum,
       sample: try ChangeSample(from: &self), footprint: try footprint())
   }
 

@@ -14,20 +14,17 @@ package struct PatchHistory: Sendable {
     package let header: RootPatchHeader
     package let byteCount: Int
     package let checksum: CRC32C
-    package let needs: PatchAbilities
     let sample: ChangeSample
     package let footprint: PatchFootprint?
 
     package static func of(_ patch: RootPatch, at index: LogIndex, footprint: PatchFootprint?) -> Step {
       Step(
         index: index, header: patch.header, byteCount: patch.byteCount, checksum: patch.checksum,
-        needs: patch.needs,
         sample: patch.sample, footprint: footprint.flatMap { $0.memory <= footprintBytes ? $0 : nil })
     }
 
     package func patch(in file: any RootPatchFile) -> RootPatch {
-      RootPatch(
-        header: header, file: file, byteCount: byteCount, checksum: checksum, needs: needs, sample: sample)
+      RootPatch(header: header, file: file, byteCount: byteCount, checksum: checksum, sample: sample)
     }
   }
 
@@ -91,8 +88,8 @@ extension PatchHistory {
     }
   }
 
-  /// Whether a stored history belongs to the replica that has opened. A repair may have replaced its state, and an older release
-  /// may have withdrawn a version meanwhile.
+  /// Whether a stored history belongs to the replica that has opened. A repair may have replaced its state, and the file may
+  /// have missed the withdrawal of a version.
   /// - Parameter versions: without records if the keyspace is missing. The replay of the log may still create it.
   package func fits(_ versions: Versions, stateNumber: UInt64, lastLogIndex: LogIndex) -> Bool {
     guard stateNumber == self.stateNumber else { return false }
@@ -116,7 +113,7 @@ extension PatchHistory {
       clear(at: change.index)
     }
     let published = after.records.filter { $0.index > before.index }
-    // A mirror of a revert, and the push of an older release, look like any publication.
+    // A mirror of a revert, and a push of earlier content, look like any publication.
     for version in published where returns(to: version, after: before.records + published) {
       clear(at: version.index)
     }
@@ -148,14 +145,11 @@ extension PatchHistory {
   }
 
   /// The steps that lead from a root to the target, or else to the first retained version, from which one patch leads anywhere.
-  /// - Returns: `nil` if a step is missing, or the receiver cannot decode it.
-  package func route(
-    from root: Digest, to target: Digest, retained: Set<Digest>, for abilities: PatchAbilities
-  ) -> [Step]? {
+  /// - Returns: `nil` if a step is missing.
+  package func route(from root: Digest, to target: Digest, retained: Set<Digest>) -> [Step]? {
     var route: [Step] = []
     var reached = root
-    for step in steps
-    where step.header.from == reached && reached != target && abilities.isSuperset(of: step.needs) {
+    for step in steps where step.header.from == reached && reached != target {
       if retained.contains(reached), step.header.to.root != target { break }
       route.append(step)
       reached = step.header.to.root

@@ -1,31 +1,31 @@
 /// The changes that lead from one root of a keyspace to another, compressed against the content at the first root.
 /// `RootPatches.md` specifies the format.
 package struct RootPatch: Sendable {
+  /// The bits for dense frames, long lists, word frames, deflate frames and held pieces. Any patch may use all five.
+  package static let allFeatures: UInt32 = 0b11111
+
   package let header: RootPatchHeader
   /// The size of the encoded patch, including its header.
   package let byteCount: Int
   /// The CRC-32C of the encoded patch. Two encodings between the same roots may differ.
   package let checksum: CRC32C
-  package let needs: PatchAbilities
   /// What the encoder saw of the changes. It is not part of the format.
   package let sample: ChangeSample
   /// `nil` if the patch is in memory.
   package let file: (any RootPatchFile)?
   private let bytes: [UInt8]
 
-  package init(
-    header: RootPatchHeader, bytes: [UInt8], needs: PatchAbilities = [], sample: ChangeSample = ChangeSample()
-  ) {
-    (self.header, self.needs, self.sample) = (header, needs, sample)
+  package init(header: RootPatchHeader, bytes: [UInt8], sample: ChangeSample = ChangeSample()) {
+    (self.header, self.sample) = (header, sample)
     (self.bytes, byteCount, checksum) = (bytes, bytes.count, CRC32C(bytes))
     file = nil
   }
 
   package init(
-    header: RootPatchHeader, file: any RootPatchFile, byteCount: Int, checksum: CRC32C, needs: PatchAbilities,
+    header: RootPatchHeader, file: any RootPatchFile, byteCount: Int, checksum: CRC32C,
     sample: ChangeSample = ChangeSample()
   ) {
-    (self.header, self.needs, self.sample) = (header, needs, sample)
+    (self.header, self.sample) = (header, sample)
     (bytes, self.byteCount, self.checksum) = ([], byteCount, checksum)
     self.file = file
   }

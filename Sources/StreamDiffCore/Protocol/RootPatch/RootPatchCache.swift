@@ -9,27 +9,16 @@ package struct RootPatchCache: Sendable {
     package var keyspace: UInt32
     package var from: Digest
     package var to: Digest
-    /// What the patch's receivers decode. A patch that needs less serves other receivers too.
-    package var abilities: PatchAbilities
     /// Identifies the paths that the patch leaves out; `nil` for a whole patch.
     package private(set) var omitted: Digest?
 
-    package init(
-      keyspace: UInt32, from: Digest, to: Digest, abilities: PatchAbilities = .all,
-      omitting paths: Set<[UInt8]> = []
-    ) {
-      (self.keyspace, self.from, self.to, self.abilities) = (keyspace, from, to, abilities)
+    package init(keyspace: UInt32, from: Digest, to: Digest, omitting paths: Set<[UInt8]> = []) {
+      (self.keyspace, self.from, self.to) = (keyspace, from, to)
       guard !paths.isEmpty else { return }
       omitted = SHA256.digest(paths.sorted { KeyOrder.precedes($0, $1) }.flatMap { $0 + [0] })
     }
 
     package var isFirstCopy: Bool { from == KeyspacePosition.empty.root }
-
-    package func with(_ abilities: PatchAbilities) -> Key {
-      var key = self
-      key.abilities = abilities
-      return key
-    }
   }
 
   private struct Entry: Sendable {
@@ -42,11 +31,6 @@ package struct RootPatchCache: Sendable {
     }
 
     var isGone: Bool { patch?.file?.exists == false }
-
-    /// A patch for older receivers may be far larger than the one that this receiver can have.
-    func serves(_ abilities: PatchAbilities, under key: Key) -> Bool {
-      !isGone && key.abilities.isSuperset(of: abilities) && abilities.isSuperset(of: patch?.needs ?? [])
-    }
   }
 
   /// The memory of an entry apart from its patch.
@@ -66,9 +50,7 @@ package struct RootPatchCache: Sendable {
   package var policy: RootPatchPolicy { RootPatchPolicy(patchBytes: capacity / 2) }
 
   /// Whether the cache has this patch, or knows that it does not pay.
-  package func knows(_ key: Key) -> Bool {
-    key.abilities.supersets.map(key.with).contains { entries[$0]?.serves(key.abilities, under: $0) == true }
-  }
+  package func knows(_ key: Key) -> Bool { entries[key]?.isGone == false }
 
   /// - Parameter patch: `nil` if it does not pay.
   package mutating func insert(_ patch: RootPatch?, for key: Key) {
@@ -110,7 +92,7 @@ package struct RootPatchCache: Sendable {
   package func paths(startingLike key: Key, atMost length: Int) -> [Digest: [Key]] {
     let usable = entries.filter {
       $0.key.keyspace == key.keyspace && $0.key.omitted == key.omitted && $0.value.patch != nil
-        && $0.value.serves(key.abilities, under: $0.key)
+        && !$0.value.isGone
     }
     let (root, steps) = (key.from, Dictionary(grouping: usable.keys, by: \.from))
     var paths = [root: [Key]()]

@@ -10,11 +10,11 @@ package struct RootPatchFrameWriter: Sendable {
   package init(after header: RootPatchHeader) { digest = SHA256.digest(header.encoded) }
 
   /// Compresses the data of a frame that has some.
-  package static func pack(_ data: [UInt8], prefix: [UInt8], level: Int32, abilities: PatchAbilities)
+  package static func pack(_ data: [UInt8], prefix: [UInt8], level: Int32)
     throws(CodecError) -> DenseCodec.Frame
   {
     // Higher levels find better matches by themselves than a dense long-distance index gives them.
-    try DenseCodec.compress(data, prefix: prefix, level: level, isThorough: level < 6, abilities: abilities)
+    try DenseCodec.compress(data, prefix: prefix, level: level, isThorough: level < 6)
   }
 
   package mutating func frame(plan: [UInt8], data: [UInt8], packedData: [UInt8], level: Int32)
@@ -106,8 +106,6 @@ package struct RootPatchFrameReader: Sendable {
   package private(set) var header: RootPatchHeader?
   /// Whether the last frame has been read.
   package private(set) var isComplete = false
-  /// What the kinds of the frames so far need.
-  package private(set) var needs: PatchAbilities = []
 
   package init() {}
 
@@ -139,7 +137,9 @@ package struct RootPatchFrameReader: Sendable {
     else { return nil }
     position = buffer.count - reader.remaining
 
-    guard Self.needs(of: packedPlan).isEmpty else { throw RootPatchError("a plan is not a zstd frame") }
+    guard !DeflateFrame.isOne(packedPlan), DenseCodec.kind(of: packedPlan) == .zstd else {
+      throw RootPatchError("a plan is not a zstd frame")
+    }
     let encodedPlan = try Self.unpack(Array(packedPlan), prefix: [], bytes: sizes.plan).plain
     let plan = try RootPatchPlan(decoding: encodedPlan)
     let frame = UnverifiedFrame(
@@ -147,12 +147,7 @@ package struct RootPatchFrameReader: Sendable {
       prefix: sizes.data > 0 ? try prefix(plan) : [], dataBytes: sizes.data, digests: (digest, expected))
     digest = expected
     isComplete = plan.isLast
-    needs.formUnion([plan.needs, Self.needs(of: packedData)])
     return frame
-  }
-
-  private static func needs(of frame: ArraySlice<UInt8>) -> PatchAbilities {
-    DeflateFrame.isOne(frame) ? .deflateFrames : DenseCodec.needs(of: frame)
   }
 
   fileprivate static func unpack(_ frame: [UInt8], prefix: [UInt8], bytes: Int) throws(RootPatchError)

@@ -42,17 +42,6 @@ package struct RootPatchPlan: Hashable, Sendable {
 
   package init() {}
 
-  /// What a receiver must have to run the steps.
-  package var needs: PatchAbilities {
-    for step in steps {
-      switch step {
-      case .hold, .take: return .heldPieces
-      default: continue
-      }
-    }
-    return []
-  }
-
   package var encoded: [UInt8] {
     var writer = PackedWriter()
     writer.append(isLast ? 1 : 0)

@@ -1,4 +1,4 @@
-/// A sender's offer to replace the first comparison of a push by a patch. Older receivers ignore it.
+/// A sender's offer to replace the first comparison of a push by a patch.
 ///
 /// The receiver plans the operations of that round, so the offer has those choices of the push that shape them. The sender
 /// checks the deletion guard itself, before it sends the patch.

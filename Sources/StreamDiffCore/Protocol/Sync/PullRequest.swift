@@ -1,4 +1,4 @@
-/// What a receiver asks for beyond the operations of a comparison. Older senders ignore it.
+/// What a receiver asks for beyond the operations of a comparison.
 package struct PullRequest: Hashable, Sendable {
   /// The sender lists the changes of the first round (`ChangeOutline`) before it sends any of them.
   package var wantsOutline: Bool
@@ -6,7 +6,8 @@ package struct PullRequest: Hashable, Sendable {
   package var takesPatches: Bool
   /// The sender ends the session after its last chunk, without waiting for the result of the seal.
   package var isSingleRound: Bool
-  package var abilities: PatchAbilities
+  /// The sender may send empty patch messages before its hello.
+  package var takesSignsOfLife: Bool = true
   /// The patches may start at another root than the receiver's, and leave out the paths that it excludes or lacks.
   package var takesPartialPatches: Bool = false
   /// The sender may send `PatchQuestion`s before its hello.
@@ -24,17 +25,11 @@ package struct PullRequest: Hashable, Sendable {
   /// Why the receiver takes no patches in this call.
   package var fallback: Fallback?
 
-  package init(
-    wantsOutline: Bool, takesPatches: Bool, isSingleRound: Bool, abilities: PatchAbilities = .all
-  ) {
+  package init(wantsOutline: Bool, takesPatches: Bool, isSingleRound: Bool) {
     self.wantsOutline = wantsOutline
     self.takesPatches = takesPatches
     self.isSingleRound = isSingleRound
-    self.abilities = abilities
   }
-
-  /// Whether the sender may send empty patch messages before its hello. That came with dense frames.
-  package var takesSignsOfLife: Bool { abilities.contains(.denseFrames) }
 }
 
 /// A place in the bytes of patches in a row.
@@ -59,7 +54,7 @@ package struct PullResponse: Hashable, Sendable {
   package var patchSizes: [UInt64]
   /// The roots in the headers of the patches are not the receiver's, and the patches may not bring every change.
   package var isPartial: Bool = false
-  /// The first byte that follows; `nil` from release 0.4.0, which sends all.
+  /// The first byte that follows; `nil` if the patches follow in full, and the receiver cannot resume them.
   package var start: PatchPosition?
   /// The root of the entire keyspace, if the hello has that of a part.
   package var completeRoot: Digest?

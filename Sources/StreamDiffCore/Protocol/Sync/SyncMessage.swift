@@ -88,7 +88,7 @@ public struct Hello: Hashable, Sendable {
   public var exclude: [String] = []
   /// Client: the paths to which the server limits its content; empty for all of it.
   package var paths: [[UInt8]] = []
-  /// Server: it obeys `paths`.
+  /// Set in the hello of every supported server.
   package var takesPaths = false
   /// Sender: its comparison would begin with `Expand.ofRoot`. Receiver: it responds to that request without waiting for it.
   package var expandsRoot: Bool = false
@@ -98,10 +98,8 @@ public struct Hello: Hashable, Sendable {
   public var openRequests: UInt32 = 0
   /// Receiver: it understands `Expand.keyFormat`, signature requests and delta groups.
   public var takesDeltas = false
-  /// Receiver: it also signs coarse and fine blocks, and unpacks groups.
-  package var takesFineDeltas = false
-  /// Receiver: the fastest hash with which it signs blocks.
-  package var blockHash: BlockHash = .sha256
+  /// Receiver: it takes groups that hold and repeat pieces, even without `takesDeltas`.
+  package var takesHeldPieces: Bool = false
   /// Receiver: it decodes `Codec.snappy`.
   public var takesSnappy = false
   /// Receiver: it decodes only `Codec.none`, whatever the sender's settings are.
@@ -124,10 +122,8 @@ public struct Hello: Hashable, Sendable {
   package var pullResponse: PullResponse?
   /// Sender: it can send a patch in place of the first comparison.
   package var patchOffer: PatchOffer?
-  /// Receiver: it accepts the sender's `patchOffer`.
+  /// Receiver: it accepts the sender's `patchOffer`. This requires `takesHeldPieces`.
   package var takesPatch = false
-  /// Receiver: what it decodes in that patch.
-  package var patchAbilities: PatchAbilities = .denseFrames
   /// The receiver looks for the base of the offered patch in its earlier versions; see `VersionPatchScope`.
   package var retainsBase: Bool = false
   /// Receiver: what that patch is worth to the machines that get it from there.
@@ -363,7 +359,7 @@ public struct SealResult: Hashable, Sendable {
 // MARK: Adaptation
 
 extension Exclusions {
-  /// What a client asks the server to leave out. The client has expanded its braces, unless its release reads them literally.
+  /// What a client asks the server to leave out. The client has expanded its braces.
   package init(requestedIn hello: Hello) throws(SyncProtocolError) {
     do {
       try self.init(expanded: hello.exclude)

@@ -83,10 +83,7 @@ public struct SyncReceiver: Sendable {
     hello.mark = configuration.mark
     hello.openRequests = UInt32(SyncLimits.openRequests)
     hello.takesDeltas = configuration.takesDeltas
-    hello.takesFineDeltas = configuration.takesDeltas
-    if configuration.takesDeltas { hello.blockHash = .xxh3 }
-    if configuration.takesDeltas { hello.patchAbilities = .all }
-    if configuration.holdsPieces { hello.patchAbilities.insert(.heldPieces) }
+    hello.takesHeldPieces = configuration.takesDeltas || configuration.holdsPieces
     hello.takesSnappy = true
     hello.pushState = configuration.pushState
     hello.expandsRoot = expandsRoot

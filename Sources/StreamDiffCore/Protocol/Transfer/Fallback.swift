@@ -3,7 +3,7 @@
 package enum Fallback: Error, Hashable, Sendable, CustomStringConvertible {
   // The reasons that have a label of their own.
   case off
-  case olderPeer
+  case unsupported
   case unknownBase
   case otherFiles
   case lackingFiles
@@ -51,7 +51,7 @@ package enum Fallback: Error, Hashable, Sendable, CustomStringConvertible {
     /// Why the push does not patch the files that match.
     package enum Obstacle: Hashable, Sendable {
       case fewMatches
-      case olderServer
+      case offerIgnored
     }
 
     let base: Digest
@@ -67,8 +67,8 @@ package enum Fallback: Error, Hashable, Sendable, CustomStringConvertible {
       return switch obstacle {
       case nil: text
       case .fewMatches: "\(text); the keyspace has the base's version of hardly any changed file"
-      case .olderServer:
-        "\(text); a server that is older, or runs with --delta never, cannot patch only the files that match"
+      case .offerIgnored:
+        "\(text); the server takes no patch of the files that match, as with --delta never"
       }
     }
   }
@@ -78,7 +78,7 @@ package enum Fallback: Error, Hashable, Sendable, CustomStringConvertible {
 
   /// One reason for each label.
   package static let labelled: [Fallback] = [
-    .off, .olderPeer, .unknownBase, .otherFiles, .lackingFiles, .excludedKeys, .deadlines, .smallGain,
+    .off, .unsupported, .unknownBase, .otherFiles, .lackingFiles, .excludedKeys, .deadlines, .smallGain,
     .slowEncoder, .busy, .noSpace, .failed,
   ]
 
@@ -91,7 +91,7 @@ package enum Fallback: Error, Hashable, Sendable, CustomStringConvertible {
   package var label: String {
     switch self {
     case .off, .deltaNever: "off"
-    case .olderPeer, .offerIgnored: "older_peer"
+    case .unsupported, .offerIgnored: "older_peer"
     case .unknownBase, .notFiles, .noKnownBase, .baseOverwritten, .baseGone, .baseUnresponsive,
       .baseUnreadable,
       .resumedPush, .emptyKeyspace, .staleBase:
@@ -111,7 +111,7 @@ package enum Fallback: Error, Hashable, Sendable, CustomStringConvertible {
   package var description: String {
     switch self {
     case .off: "patches are turned off, by --delta never or --patch-cache 0"
-    case .olderPeer: "the other side runs an older release, which has no patch for this case"
+    case .unsupported: "the other side does not support a patch for this case"
     case .unknownBase: "the source has no patch from the old content here, and does not have that content"
     case .otherFiles: "the two sides have different old versions of some files"
     case .lackingFiles:
@@ -138,7 +138,7 @@ package enum Fallback: Error, Hashable, Sendable, CustomStringConvertible {
     case .mostlyNew: "most of the source is new"
     case .staleBase(let stale): stale.description
     case .sparedEntries: "the base has entries that this push leaves alone"
-    case .offerIgnored: "the server is older, or runs with --delta never"
+    case .offerIgnored: "the server takes no patch, as with --delta never"
     case .patchInterrupted: "the patch was interrupted"
     case .patchRefused(let reason): "the server reports: \(reason)"
     case .unlikeFile(let path):

@@ -96,7 +96,7 @@ package enum PatchChoice: Equatable, Sendable {
     if !situation.lacksWholePatches, let choice = fromOwnRoot(situation) { return choice }
     guard situation.mayBePartial else {
       guard situation.source == .server, situation.isFiltered else { return .compare(.unknownBase) }
-      return .compare(situation.kind == .plain ? .excludedKeys : .olderPeer)
+      return .compare(situation.kind == .plain ? .excludedKeys : .unsupported)
     }
     let isRecognizable = situation.request.isIntact || situation.request.answersQuestions
     let isTooSmall = situation.source == .server && situation.target.bytes < PatchFootprint.leastBytes

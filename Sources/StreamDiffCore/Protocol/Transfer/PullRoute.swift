@@ -131,7 +131,7 @@ package struct PullRoute: Sendable {
       fallback = rest
       return .receive
     case .comparison(let reason, let hasOutline):
-      if call.takesPatches, !takesFirstCopy { fallback = reason ?? .olderPeer }
+      if call.takesPatches, !takesFirstCopy { fallback = reason ?? .unsupported }
       if call.isOnlyForPatches { return skipProbe() }
       if mayWrite || greeting.isAtDestination { return .fetch }
       guard destination.needsPlan else { return beginWriting(after: .outline) }

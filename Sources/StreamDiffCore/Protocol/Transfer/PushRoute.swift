@@ -47,7 +47,7 @@ package struct PushRoute: Sendable {
     ///   - sparesEntries: whether the push leaves entries alone that the patch would delete.
     case judged(root: Digest?, sparesEntries: Bool)
     /// - Parameter contentBytes: the size of the new content in the patch.
-    case encoding(contentBytes: Int, lacksLongLists: Bool)
+    case encoding(contentBytes: Int)
     case sent(bytes: Int)
     /// The patch is complete.
     case written
@@ -79,7 +79,6 @@ package struct PushRoute: Sendable {
   private var isExhausted: Bool = false
   private var restoresBaseline: Bool = false
   private var wasPartial: Bool = false
-  private var lacksLongLists: Bool = false
 
   /// - Parameter isFiltered: whether the base was read with exclusions.
   package init(base: Result<KeyspacePosition, Fallback>, isFiltered: Bool) {
@@ -101,10 +100,9 @@ package struct PushRoute: Sendable {
     case (.restore, .answered(let isWorthwhile)): action = isWorthwhile ? .send : withdraw()
     case (.judge, .judged(let root, let sparesEntries)):
       action = judged(at: root, sparesEntries: sparesEntries)
-    case (_, .encoding(let bytes, let lacksLongLists)):
+    case (_, .encoding(let bytes)):
       contentBytes = max(contentBytes, bytes)
       wasPartial = !isReceiverAtBase
-      self.lacksLongLists = lacksLongLists
     case (_, .sent(let bytes)): sentBytes += bytes
     case (.send, .written): action = .wait
     case (.send, .applied(let isSealed)), (.wait, .applied(let isSealed)):
@@ -121,7 +119,6 @@ package struct PushRoute: Sendable {
   /// - Parameter payloadBytes: the size of all patches and chunks that it has sent.
   package func explanation(payloadBytes: UInt64) -> Fallback? {
     if let fallback { return fallback }
-    if lacksLongLists, sentBytes >= max(Int(Fallback.notableBytes), contentBytes / 2) { return .olderPeer }
     return wasPartial && payloadBytes >= UInt64(sentBytes) + Fallback.notableBytes ? .otherFiles : nil
   }
 
@@ -201,7 +198,7 @@ package struct PushRoute: Sendable {
     case .success(let base) where base.root != receiver.root:
       let obstacle: Fallback.StaleBase.Obstacle? =
         receiver.kind != .directory || !isWorthEncoding
-        ? nil : receiver.takesPatch ? .fewMatches : .olderServer
+        ? nil : receiver.takesPatch ? .fewMatches : .offerIgnored
       return .staleBase(
         .init(base: base.root, keyspace: receiver.root, isFiltered: isFiltered, obstacle: obstacle))
     case .success where receiver.deadlines != nil || source.hasDeadlines: return .deadlines

@@ -71,8 +71,7 @@ struct PatchSearch {
 
   /// Whether the whole patch from this root is known not to pay.
   func hasEncoderGivenUp(from root: Digest) -> Bool {
-    let key = RootPatchCache.Key(
-      keyspace: keyspace.id, from: root, to: content.tree.root, abilities: request.abilities)
+    let key = RootPatchCache.Key(keyspace: keyspace.id, from: root, to: content.tree.root)
     return keeper.state.withLock { $0.cache.knows(key) && $0.cache.chain(key, atMost: 1) == nil }
   }
 
@@ -111,10 +110,9 @@ struct PatchSearch {
     defer { self.waiter = waiter }
     let judge: RootPatchKeeper.Judge = { try await waiter.judge($0, steps: $1) }
     guard isCurrent, omitted.isEmpty else {
-      return try await keeper.chain(
-        from: root, to: content, request.abilities, omitting: omitted, on: pool, judge)
+      return try await keeper.chain(from: root, to: content, omitting: omitted, on: pool, judge)
     }
-    return try await keeper.chainWithSavedSteps(from: root, to: content, request.abilities, on: pool, judge)
+    return try await keeper.chainWithSavedSteps(from: root, to: content, on: pool, judge)
   }
 
   private mutating func chain(of step: FootprintCache.Step, omitting omitted: Set<[UInt8]>) async throws
@@ -127,8 +125,7 @@ struct PatchSearch {
     guard versioned == nil else { return try await chain(from: step.from, omitting: omitted) }
     var waiter = waiter
     defer { self.waiter = waiter }
-    let key = RootPatchCache.Key(
-      keyspace: keyspace.id, from: step.from, to: step.to, abilities: request.abilities, omitting: omitted)
+    let key = RootPatchCache.Key(keyspace: keyspace.id, from: step.from, to: step.to, omitting: omitted)
     return try await keeper.chain(ofPushes: key, omitting: omitted, atMost: 1) {
       try await waiter.judge($0, steps: $1)
     }
@@ -168,7 +165,7 @@ struct PatchSearch {
   private mutating func savedSteps(from root: Digest) async throws -> [FootprintCache.Step]? {
     var waiter = waiter
     defer { self.waiter = waiter }
-    let links = try await keeper.savedSteps(from: root, to: content, request.abilities, on: pool) {
+    let links = try await keeper.savedSteps(from: root, to: content, on: pool) {
       try await waiter.judge($0, steps: $1)
     }
     var steps: [FootprintCache.Step] = []

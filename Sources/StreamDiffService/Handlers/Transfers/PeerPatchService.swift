@@ -43,7 +43,7 @@ struct PeerPatchService: Sendable {
         try await stream.send(reply.encode())
       }
       var reply = PatchReply()
-      (reply.needs, reply.checksum, reply.progress.output) = (patch.needs, patch.checksum, patch.byteCount)
+      (reply.checksum, reply.progress.output) = (patch.checksum, patch.byteCount)
       for offset in stride(from: 0, to: patch.byteCount, by: Self.partBytes) {
         reply.data = try await pool.run { try patch.read(from: offset, count: Self.partBytes) }
         try await stream.send(reply.encode())
@@ -62,8 +62,7 @@ struct PeerPatchService: Sendable {
     }
     guard replica.store.isVersioned(name) else {
       let key = RootPatchCache.Key(
-        keyspace: keyspace.id, from: request.from, to: request.to, abilities: request.abilities,
-        omitting: request.omitted)
+        keyspace: keyspace.id, from: request.from, to: request.to, omitting: request.omitted)
       return try await keeper.chain(
         ofPushes: key, omitting: request.omitted, atMost: 1, isAwaited: request.isAwaited, judge)[0]
     }
@@ -72,11 +71,10 @@ struct PeerPatchService: Sendable {
     }
     guard let content else { throw Fallback.unknownBase }
     if request.from == KeyspacePosition.empty.root, request.omitted.isEmpty {
-      return try await keeper.firstCopy(
-        of: content, in: keyspace, request.abilities, isAwaited: request.isAwaited, judge)
+      return try await keeper.firstCopy(of: content, in: keyspace, isAwaited: request.isAwaited, judge)
     }
     return try await keeper.chain(
-      from: request.from, to: content, request.abilities, omitting: request.omitted,
-      isAwaited: request.isAwaited, on: pool, judge)[0]
+      from: request.from, to: content, omitting: request.omitted, isAwaited: request.isAwaited, on: pool,
+      judge)[0]
   }
 }

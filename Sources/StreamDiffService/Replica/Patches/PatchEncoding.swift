@@ -13,8 +13,6 @@ struct PatchEncoding {
   /// The lane for the job's size is taken. The job frees its thread and its memory, and starts again later.
   struct Deferred: Error {}
 
-  /// Up to this much new content, a push is also encoded for each earlier release before any receiver needs that.
-  private static let secondEncodingBytes: Int = 64 << 20
   /// Less new content is encoded sooner than the leader answers.
   private static let leastFetchedBytes: Int = 256 << 10
   /// The memory for the list of changes. It holds those of about 200 MB of new content in large files.
@@ -39,19 +37,11 @@ struct PatchEncoding {
     guard job.origin == .push, job.omitted.isEmpty,
       let patch = state.withLock({ $0.cache.chain(key, atMost: 1)?.first })
     else { return }
-    // The views of a push are about to go. Older receivers would then have no patch, and neither would those
-    // that exclude a file which stays and which the patch reads.
+    // The views of a push are about to go. A receiver would then have no patch if it excludes a file which stays
+    // and which the patch reads.
     for (shared, own) in try selections(from: old, to: new)?.omissions ?? []
     where try shared.isEmpty && patch.refers(toAnyOf: own) {
       addJob(omitting: own, from: old, to: new)
-    }
-    var older = state.withLock(\.seenAbilities)
-    if patch.header.putBytes <= Self.secondEncodingBytes {
-      older.formUnion([[], .denseFrames, .beforeDeflate])
-    }
-    for abilities in older.sorted(by: { $0.rawValue > $1.rawValue })
-    where !abilities.isSuperset(of: patch.needs) {
-      try make(key.with(abilities), from: old, to: new, isCounted: false)
     }
   }
 
@@ -104,11 +94,7 @@ struct PatchEncoding {
   }
 
   /// Adds a patch to the cache, or notes there that it does not pay.
-  private func make(
-    _ key: RootPatchCache.Key, from old: ReplicaContent, to new: ReplicaContent, isCounted: Bool = true
-  )
-    throws
-  {
+  private func make(_ key: RootPatchCache.Key, from old: ReplicaContent, to new: ReplicaContent) throws {
     let check: @Sendable () throws -> Void = { [keeper, id = job.id] in
       if keeper.isBelowDiskFloor { throw CancellationError() }
       try keeper.state.withLock { state in
@@ -133,8 +119,7 @@ struct PatchEncoding {
           to: InterruptibleContent(content: new.readInFileOrder, check: step)
         ).recorded(memoryBytes: Self.listBytes, space: keeper.spool)
         var encoder = try RootPatchEncoder(
-          changes, kind: job.keyspace.kind, abilities: key.abilities, omitting: job.omitted,
-          searches: !isFirstCopy)
+          changes, kind: job.keyspace.kind, omitting: job.omitted, searches: !isFirstCopy)
         guard keeper.admit(job, putBytes: encoder.header.putBytes) else { throw Deferred() }
         if isAwaited, job.origin != .mirror {
           let effort = keeper.effort(for: job.keyspace.name)
@@ -148,7 +133,7 @@ struct PatchEncoding {
         }
       }
     } catch is Known { return }
-    if isCounted { (patch == nil ? keeper.counts.skipped : counter).add(1) }
+    (patch == nil ? keeper.counts.skipped : counter).add(1)
     state.update { [patch] state in
       // A receiver may have asked with a view from before a drop.
       guard keeper.store.keyspace(named: job.keyspace.name) == job.keyspace, !state.cache.knows(key) else {
@@ -221,7 +206,7 @@ struct PatchEncoding {
       let leader = keeper.leader.current
     else { return nil }
     var request = PatchRequest(keyspace: job.keyspace.name, from: key.from, to: key.to)
-    (request.abilities, request.omitted) = (key.abilities, job.omitted)
+    request.omitted = job.omitted
     while true {
       request.isAwaited = isAwaited
       let fetch = PatchFetch(request, from: leader, into: makeSpool(), like: encoder)

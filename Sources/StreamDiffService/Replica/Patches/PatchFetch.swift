@@ -16,7 +16,7 @@ final class PatchFetch: Sendable {
 
   enum Status: Sendable {
     case running(steps: UInt64, RootPatchProgress)
-    /// Without an answer, the leader has no patch for another reason, runs an older release, or has failed.
+    /// Without an answer, the leader has no patch for another reason or has failed.
     case done(Answer?)
   }
 
@@ -85,9 +85,8 @@ final class PatchFetch: Sendable {
 
   /// Receivers verify each frame, and the root. This only keeps a patch that was damaged on the way out of the cache.
   private func answer(_ state: State) throws -> Answer? {
-    let patch = state.spool.finish(header, needs: state.last.needs, sample: sample)
+    let patch = state.spool.finish(header, sample: sample)
     guard patch.byteCount == state.last.progress.output, patch.checksum == state.last.checksum,
-      request.abilities.isSuperset(of: patch.needs),
       try patch.read(count: RootPatchHeader.byteCount) == header.encoded
     else { return nil }
     return Answer(patch: patch)

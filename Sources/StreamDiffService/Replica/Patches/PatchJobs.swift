@@ -49,8 +49,6 @@ struct PatchJob: Sendable {
       putBytes: putBytes)
   }
   var isStep: Bool { if case .step = origin { true } else { false } }
-  /// Equal for jobs that encode the same change, for whichever receivers.
-  var change: RootPatchCache.Key? { key?.with(.all) }
 
   var purpose: QueuedEncoding.Purpose {
     switch origin {
@@ -87,14 +85,12 @@ struct PatchJobs: Sendable {
   var waiting: [PatchJob] = []
   var running: [PatchJob] = []
   var isStopped: Bool = false
-  /// What the receivers that have asked for patches can decode.
-  var seenAbilities: Set<PatchAbilities> = []
   var lastShortage: ContinuousClock.Instant?
   /// Called when the cancelled jobs have released their views.
   var releases: [@Sendable () -> Void] = []
   /// What recent pulls have left out of each keyspace; the latest is last.
   private var selections: [(keyspace: UInt32, exclusions: Exclusions)] = []
-  /// The number of receivers that wait for each `PatchJob.change`.
+  /// The number of receivers that wait for each patch.
   private var receivers: [RootPatchCache.Key: Int] = [:]
   private let created: ContinuousClock.Instant = .now
 
@@ -118,7 +114,6 @@ struct PatchJobs: Sendable {
     return own.filter { job in
       guard let other = job.key else { return !key.isFirstCopy }
       return other.omitted == key.omitted && reached[other.from] != nil && (length > 1 || other.to == key.to)
-        && other.abilities.isSuperset(of: key.abilities)
     }
   }
 
@@ -195,21 +190,20 @@ struct PatchJobs: Sendable {
   /// Spares a job the comparison that another has made for the same change.
   private mutating func shareSizes() {
     for job in all where job.putBytes != nil {
-      for index in waiting.indices where waiting[index].change == job.change {
+      for index in waiting.indices where waiting[index].key == job.key {
         waiting[index].putBytes = job.putBytes
       }
     }
   }
 
-  mutating func addReceiver(of key: RootPatchCache.Key) { receivers[key.with(.all), default: 0] += 1 }
+  mutating func addReceiver(of key: RootPatchCache.Key) { receivers[key, default: 0] += 1 }
 
   /// - Returns: whether that was the last one.
   mutating func removeReceiver(of key: RootPatchCache.Key) -> Bool {
-    let change = key.with(.all)
-    guard let count = receivers.removeValue(forKey: change) else {
+    guard let count = receivers.removeValue(forKey: key) else {
       preconditionFailure("no receiver was added")
     }
-    if count > 1 { receivers[change] = count - 1 }
+    if count > 1 { receivers[key] = count - 1 }
     return count == 1
   }
 
@@ -219,7 +213,7 @@ struct PatchJobs: Sendable {
     var dropped: [PatchJob] = []
     for var job in exchange(&waiting, with: []) {
       job.target = targets[job.id] ?? job.target
-      let hasReceiver = job.change.flatMap { receivers[$0] } != nil
+      let hasReceiver = job.key.flatMap { receivers[$0] } != nil
       if QueuedEncoding.isNeeded(for: job.purpose, target: job.target, hasReceiver: hasReceiver) {
         waiting.append(job)
       } else {

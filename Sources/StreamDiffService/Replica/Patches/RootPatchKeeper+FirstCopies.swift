@@ -17,13 +17,13 @@ extension RootPatchKeeper {
     let answer = state.withLock {
       $0.firstCopies.ask(for: position.root, in: keyspace.id, by: pull, isResuming: request.received != nil)
     }
-    let key = Self.key(ofFirstCopy: position.root, in: keyspace, request.abilities)
+    let key = Self.key(ofFirstCopy: position.root, in: keyspace)
     guard answer == .wait || state.withLock({ $0.cache.knows(key) }) else {
       if answer == .encodeForLater { add(job(for: key, of: content, in: keyspace, isAwaited: false)) }
       return nil
     }
     do {
-      let patch = try await firstCopy(of: content, in: keyspace, request.abilities, isAwaited: true, judge)
+      let patch = try await firstCopy(of: content, in: keyspace, isAwaited: true, judge)
       return FirstCopy.suits(position, patchBytes: patch.byteCount, room: room) ? patch : nil
     } catch is Fallback {
       return nil
@@ -35,10 +35,9 @@ extension RootPatchKeeper {
   /// Waits for the patch, which is encoded unless the cache has it.
   /// - Throws: `Fallback`, and what `judge` throws.
   func firstCopy(
-    of content: ReplicaContent, in keyspace: KeyspaceRecord, _ abilities: PatchAbilities, isAwaited: Bool,
-    _ judge: Judge
+    of content: ReplicaContent, in keyspace: KeyspaceRecord, isAwaited: Bool, _ judge: Judge
   ) async throws -> RootPatch {
-    let key = Self.key(ofFirstCopy: content.tree.root, in: keyspace, abilities)
+    let key = Self.key(ofFirstCopy: content.tree.root, in: keyspace)
     if !state.withLock({ $0.cache.knows(key) }) {
       if let refusal = add(job(for: key, of: content, in: keyspace, isAwaited: isAwaited)) { throw refusal }
       if isAwaited { hurry { $0.key == key } }
@@ -61,11 +60,8 @@ extension RootPatchKeeper {
     extendLifetime(former)
   }
 
-  private static func key(ofFirstCopy root: Digest, in keyspace: KeyspaceRecord, _ abilities: PatchAbilities)
-    -> RootPatchCache.Key
-  {
-    RootPatchCache.Key(
-      keyspace: keyspace.id, from: KeyspacePosition.empty.root, to: root, abilities: abilities)
+  private static func key(ofFirstCopy root: Digest, in keyspace: KeyspaceRecord) -> RootPatchCache.Key {
+    RootPatchCache.Key(keyspace: keyspace.id, from: KeyspacePosition.empty.root, to: root)
   }
 
   private func job(

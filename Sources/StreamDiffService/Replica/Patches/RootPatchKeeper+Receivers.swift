@@ -26,13 +26,12 @@ extension RootPatchKeeper {
   /// - Parameter omitted: paths to leave out. There is then one patch.
   /// - Throws: `Fallback` if the receiver has to compare, and what `judge` throws.
   func chain(
-    from root: Digest, to content: ReplicaContent, _ abilities: PatchAbilities,
-    omitting omitted: Set<[UInt8]> = [], isAwaited: Bool = true,
+    from root: Digest, to content: ReplicaContent, omitting omitted: Set<[UInt8]> = [],
+    isAwaited: Bool = true,
     on pool: ReadPool, _ judge: Judge
   ) async throws -> [RootPatch] {
     guard let keyspace = content.keyspace else { throw Fallback.unknownBase }
-    let key = RootPatchCache.Key(
-      keyspace: keyspace.id, from: root, to: content.tree.root, abilities: abilities, omitting: omitted)
+    let key = RootPatchCache.Key(keyspace: keyspace.id, from: root, to: content.tree.root, omitting: omitted)
     guard let view = content.publishedView, view.isVersioned(keyspace.name) else {
       return try await chain(
         ofPushes: key, omitting: omitted, atMost: omitted.isEmpty ? RootPatchPolicy.chainLength : 1, judge)
@@ -78,12 +77,11 @@ extension RootPatchKeeper {
   }
 
   /// The patch between two contents of one keyspace, which is encoded unless the cache has it.
-  func patch(from old: ReplicaContent, to new: ReplicaContent, _ abilities: PatchAbilities, _ judge: Judge)
+  func patch(from old: ReplicaContent, to new: ReplicaContent, _ judge: Judge)
     async throws -> [RootPatch]
   {
     guard let keyspace = new.keyspace, old.keyspace == keyspace else { throw Fallback.unknownBase }
-    let key = RootPatchCache.Key(
-      keyspace: keyspace.id, from: old.tree.root, to: new.tree.root, abilities: abilities)
+    let key = RootPatchCache.Key(keyspace: keyspace.id, from: old.tree.root, to: new.tree.root)
     state.withLock { $0.addReceiver(of: key) }
     defer { removeReceiver(of: key) }
     if !state.withLock({ $0.cache.knows(key) }),
@@ -139,7 +137,6 @@ extension RootPatchKeeper {
   func wait(for key: RootPatchCache.Key, atMost length: Int, isAwaited: Bool = true, _ judge: Judge)
     async throws -> [RootPatch]
   {
-    state.withLock { _ = $0.seenAbilities.insert(key.abilities) }
     if isAwaited { hurry(keyspace: key.keyspace) }
     let result: Result<[RootPatch], Fallback> = try await wait(isAwaited: isAwaited, judge) { state in
       if let chain = state.cache.chain(key, atMost: length) { return (.success(chain), []) }

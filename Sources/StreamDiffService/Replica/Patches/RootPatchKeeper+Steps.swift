@@ -33,10 +33,7 @@ extension RootPatchKeeper {
   /// The saved steps from `root` to `content`, or to a version from which a patch to it can be encoded. The caller must have
   /// confirmed that this member is current: it may otherwise have missed a withdrawal.
   /// - Returns: none if there is no such way, or if the receiver needs none.
-  func savedSteps(
-    from root: Digest, to content: ReplicaContent, _ abilities: PatchAbilities, on pool: ReadPool,
-    _ judge: Judge
-  )
+  func savedSteps(from root: Digest, to content: ReplicaContent, on pool: ReadPool, _ judge: Judge)
     async throws -> [SavedSteps.Link]
   {
     guard let keyspace = content.keyspace, let view = content.publishedView else { return [] }
@@ -55,28 +52,24 @@ extension RootPatchKeeper {
         return (pending.isEmpty ? () : nil, pending)
       }
     }
-    let route = steps.history(of: keyspace.id)?.route(
-      from: root, to: content.tree.root, retained: retained, for: abilities)
+    let route = steps.history(of: keyspace.id)?.route(from: root, to: content.tree.root, retained: retained)
     return try await pool.run { [steps] in steps.links(of: route ?? [], in: keyspace.id) } ?? []
   }
 
   /// As `chain`, and also from a forgotten version. See `savedSteps` for the condition.
-  func chainWithSavedSteps(
-    from root: Digest, to content: ReplicaContent, _ abilities: PatchAbilities, on pool: ReadPool,
-    _ judge: Judge
-  )
+  func chainWithSavedSteps(from root: Digest, to content: ReplicaContent, on pool: ReadPool, _ judge: Judge)
     async throws -> [RootPatch]
   {
     let key = content.keyspace.map {
-      RootPatchCache.Key(keyspace: $0.id, from: root, to: content.tree.root, abilities: abilities)
+      RootPatchCache.Key(keyspace: $0.id, from: root, to: content.tree.root)
     }
     var patches: [RootPatch] = []
     if let key, !state.withLock({ $0.cache.knows(key) }) {
-      patches = try await savedSteps(from: root, to: content, abilities, on: pool, judge).map(\.patch)
+      patches = try await savedSteps(from: root, to: content, on: pool, judge).map(\.patch)
     }
     let reached = patches.last?.header.to.root ?? root
     if reached != content.tree.root {
-      patches += try await chain(from: reached, to: content, abilities, on: pool, judge)
+      patches += try await chain(from: reached, to: content, on: pool, judge)
     }
     guard RootPatchPolicy(patchBytes: .max).pays(patches) else { throw Fallback.smallGain }
     return patches

@@ -35,7 +35,7 @@ struct BatchPipeline {
     mayLookAhead = context.options.feed == nil
     let holdsPieces =
       allowsGroups && context.options.kind == .directory && context.adaptation.deltaEffort > .off
-      && context.peer()?.patchAbilities.contains(.heldPieces) == true
+      && context.peer()?.takesHeldPieces == true
     guard usesBase || holdsPieces else { return }
     var files =
       switch options.rules.order {
@@ -47,8 +47,6 @@ struct BatchPipeline {
     planner = DeltaPlanner(
       files: options.kind == .directory ? files : nil, salt: .random(in: .min ... .max),
       overwrites: options.overwrites, hashBytes: options.blockHashBytes)
-    planner?.takesLongBases = context.peer()?.patchAbilities.contains(.longLists) == true
-    planner?.blockHash = context.peer()?.blockHash ?? .sha256
     if holdsPieces { planner?.repeats = RepeatedPieces() }
     if options.pullRequest != nil { planner?.expectMatches() }
   }
@@ -154,9 +152,7 @@ struct BatchPipeline {
 
   /// Only for a push. A server sends to many receivers at once, and cannot spend the time and memory on each.
   private var refinement: DeltaRefinement {
-    guard options.rules.order == .contentFirst, context.peer()?.takesFineDeltas == true else {
-      return DeltaRefinement()
-    }
+    guard options.rules.order == .contentFirst, usesBase else { return DeltaRefinement() }
     return context.adaptation.deltaRefinement(changedBytes: Int(clamping: options.meter.plannedBytes.value))
   }
 

@@ -140,7 +140,7 @@ final class PushPatchSender: Sendable {
     while true {
       switch base.action {
       case .ask:
-        part = try await ask(receiver, over: transport)
+        part = try await ask(over: transport)
         base.step(.answered(isWorthwhile: part != nil))
       case .judge(.base): base.step(try await judgeAgainstBase())
       case .judge(.receiver):
@@ -234,8 +234,7 @@ final class PushPatchSender: Sendable {
   {
     var choice = try await pool.run { [self] in
       try? verdict?.scope?.choose(
-        among: changes(), abilities: receiver.patchAbilities, renames: verdict?.renames ?? [],
-        excluding: options.rules.exclusions)
+        among: changes(), renames: verdict?.renames ?? [], excluding: options.rules.exclusions)
     }
     if let files = base.restoredFiles { choice?.leave(files.paths) }
     let fromBaseline = base.restoredFiles?.entries(for: receiver) ?? []
@@ -261,7 +260,7 @@ final class PushPatchSender: Sendable {
   }
 
   /// - Returns: `nil` if the files that the receiver has are not worth a patch.
-  private func ask(_ receiver: Hello, over transport: any SyncTransport) async throws -> Part? {
+  private func ask(over transport: any SyncTransport) async throws -> Part? {
     guard let footprint = try await pool.run({ [self] in try? PatchFootprint(from: old, to: source) }) else {
       return nil
     }
@@ -271,8 +270,7 @@ final class PushPatchSender: Sendable {
     let (omitted, resembles) = try await pool.run { [self] in
       var resembles = false
       let omitted = footprint.omissions(ofPushUnlessHeld: held) { others in
-        let encoder = try? RootPatchEncoder(
-          changes(), kind: kind, abilities: receiver.patchAbilities, omitting: others)
+        let encoder = try? RootPatchEncoder(changes(), kind: kind, omitting: others)
         resembles = (try? encoder?.estimate()).map { $0.content > 0 && !$0.savesLittle } ?? false
         return resembles
       }
@@ -371,9 +369,7 @@ final class PushPatchSender: Sendable {
     defer { frames.finish() }
     try await pool.run { [self] in
       let changes = part?.isEmpty == true ? ChangeList(from: source, to: source) : try changes()
-      var encoder = try RootPatchEncoder(
-        changes, kind: kind, abilities: receiver.patchAbilities, omitting: part?.omitted ?? []
-      )
+      var encoder = try RootPatchEncoder(changes, kind: kind, omitting: part?.omitted ?? [])
       if receiver.patchEffort == .quick { encoder.effort = { adaptation.patchEffort } }
       encoder.chooseLevel = { adaptation.patchLevel(atLeast: $0) }
       encoder.usesSpareCores = { adaptation.patchPace == .free }
@@ -381,9 +377,7 @@ final class PushPatchSender: Sendable {
       var wholeBytes: [[UInt8]: Int] = [:]
       encoder.didSendWhole = { wholeBytes[$0, default: 0] += $1 }
       defer { base.wholeBytes = wholeBytes }
-      let isLong = kind == .directory && source.tree.count - 2 * source.countedEntries > 1 << 20
-      let lacksLongLists = isLong && !receiver.patchAbilities.contains(.longLists)
-      base.step(.encoding(contentBytes: encoder.header.putBytes, lacksLongLists: lacksLongLists))
+      base.step(.encoding(contentBytes: encoder.header.putBytes))
       options.meter.stage.begin(.sendingPatch, of: UInt64(encoder.header.putBytes))
       try encoder.stream(onlyIfItPays: base.isUnproven) { frame in
         room.wait()

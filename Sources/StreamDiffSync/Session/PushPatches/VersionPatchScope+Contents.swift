@@ -2,13 +2,12 @@ import StreamDiffCore
 
 /// Gives `VersionPatchScope` the sizes by which it decides. Calls block.
 extension VersionPatchScope {
-  func choose(
-    among changes: ChangeList, abilities: PatchAbilities, renames: [Renames.Link],
-    excluding exclusions: Exclusions
-  ) throws -> Choice? {
+  func choose(among changes: ChangeList, renames: [Renames.Link], excluding exclusions: Exclusions) throws
+    -> Choice?
+  {
     let (base, source) = (changes.base, changes.target)
     guard kind == .directory else {
-      let encoder = try RootPatchEncoder(changes, kind: kind, abilities: abilities)
+      let encoder = try RootPatchEncoder(changes, kind: kind)
       return try chooseWhole(putBytes: encoder.header.putBytes) { try encoder.estimate().output }
     }
     guard let footprint = try PatchFootprint(from: base, to: source) else { return nil }
@@ -22,8 +21,7 @@ extension VersionPatchScope {
     var choice = try choose(
       in: footprint, putBytes: putBytes, renames: oldNames, excluding: { exclusions.contains($0) }
     ) {
-      try RootPatchEncoder(changes, kind: .directory, abilities: abilities, omitting: $0)
-        .estimate().output
+      try RootPatchEncoder(changes, kind: .directory, omitting: $0).estimate().output
     }
     let content = RootPatchContent(source: base)
     let described = try choice?.restored.map { entry in

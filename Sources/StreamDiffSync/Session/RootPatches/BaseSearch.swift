@@ -73,7 +73,7 @@ final class BaseSearch {
     }
     for addresses in found.addresses where references.keyBytes < Self.keyBytes {
       guard let (list, indices, _) = try self.pieces(at: addresses, &base) else { continue }
-      try references.add(indices, of: list, limits: base.limits)
+      try references.add(indices, of: list)
     }
     return found.bytes
   }
@@ -93,7 +93,7 @@ final class BaseSearch {
     for place in deflate.index.places(of: missed, improving: packed.bytes.count)
     where references.keyBytes < Self.keyBytes {
       guard let key = deflate.key(ofFile: place.file), let list = try base.file(key) else { continue }
-      try references.add(place.pieces, of: list, limits: base.limits)
+      try references.add(place.pieces, of: list)
     }
     guard references.bytes(outside: input.guess) > 0 else { return nil }
     references.add(input.guess)

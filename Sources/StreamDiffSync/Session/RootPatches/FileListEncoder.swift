@@ -95,8 +95,6 @@ struct FileListEncoder {
     let dropped = try findDropped()
     try builder.add(.beginFile(key: file.recordKey, head: file.head))
     var selected = sources.first?.path == file.path ? 0 : nil
-    builder.use(file)
-    if let selected { builder.use(sources[selected]) }
     var window = Window(
       dropped: dropped, margin: min(builder.margin, try 16 * newBytes(in: origins.indices) + (64 << 10)))
     var offset = 0
@@ -105,10 +103,7 @@ struct FileListEncoder {
       defer { offset += piece.length }
       switch origin {
       case .kept(let source, let old, _):
-        if selected != source {
-          builder.use(sources[source])
-          try builder.add(.source(key: sources[source].recordKey))
-        }
+        if selected != source { try builder.add(.source(key: sources[source].recordKey)) }
         selected = source
         try builder.add(.keep(pieces: old..<old + 1))
         if let anchor = anchor(origin) {

@@ -13,7 +13,7 @@ struct FramePacker {
     let progress: RootPatchProgress
     /// The number of frames for which this one stands in an estimate.
     let weight: Int
-    /// `nil` unless the data has deflate streams, and the receiver takes deflate frames.
+    /// `nil` unless the data has deflate streams.
     var deflate: DeflateData?
     /// The result of `guess`, if it has been computed in advance.
     var guessed: Packed?
@@ -23,7 +23,6 @@ struct FramePacker {
   struct Attempt: Sendable {
     fileprivate let references: FrameReferences
     fileprivate let prefix: [UInt8]
-    fileprivate let abilities: PatchAbilities
     /// The parts of the prefix that have deflate streams, if the data has some.
     fileprivate let deflateRuns: [Range<Int>]
     fileprivate var isSearched: Bool = false
@@ -37,7 +36,7 @@ struct FramePacker {
 
     private func compress(_ data: [UInt8], _ deflate: inout DeflateData?, level: Int32) throws -> Packed {
       func plain(_ level: Int32) throws -> DenseCodec.Frame {
-        try RootPatchFrameWriter.pack(data, prefix: prefix, level: level, abilities: abilities)
+        try RootPatchFrameWriter.pack(data, prefix: prefix, level: level)
       }
       let result = try deflate?.compress(
         prefix: prefix, runs: deflateRuns, isSearched: isSearched, level: level, plain: plain)
@@ -46,9 +45,8 @@ struct FramePacker {
       case .plain(let frame): return packed(frame, misses: misses)
       case .deflate(let frame, let changedBytes):
         return Packed(
-          references: references,
-          needs: references.hasLongList ? [.deflateFrames, .longLists] : .deflateFrames,
-          bytes: frame, rest: (changedBytes, min(changedBytes, frame.count)), misses: misses)
+          references: references, bytes: frame, rest: (changedBytes, min(changedBytes, frame.count)),
+          misses: misses)
       }
     }
 
@@ -58,15 +56,13 @@ struct FramePacker {
       // Another client may have written a list with wrong lengths.
       if prefix.count == references.bytes { references.dropPieces(unusedBy: &frame) }
       return Packed(
-        references: references, needs: frame.needs.union(references.hasLongList ? .longLists : []),
-        bytes: frame.bytes, rest: frame.rest, hasLongRuns: !frame.needs.isEmpty && !frame.isAligned,
-        misses: misses)
+        references: references, bytes: frame.bytes, rest: frame.rest,
+        hasLongRuns: frame.kind != .zstd && !frame.isAligned, misses: misses)
     }
   }
 
   struct Packed: Sendable {
     let references: FrameReferences
-    let needs: PatchAbilities
     let bytes: [UInt8]
     fileprivate let rest: (plain: Int, packed: Int)
     /// Whether the frame has long runs, as arrays of numbers do.
@@ -113,7 +109,6 @@ struct FramePacker {
 
   /// Asked when a compression starts, on any thread. A frame may have waited for a core while the link was measured.
   let level: @Sendable () -> Int32
-  private let abilities: PatchAbilities
   private let search: BaseSearch?
   private var budget: SearchBudget?
   private var locator: ContentLocator = ContentLocator()
@@ -121,8 +116,8 @@ struct FramePacker {
   /// Whether the last frame needed the search. The next one of the same file then starts with it.
   private(set) var isFollowing: Bool = false
 
-  init(level: @escaping @Sendable () -> Int32, abilities: PatchAbilities, search: BaseSearch?) {
-    (self.level, self.abilities, self.search, budget) = (level, abilities, search, search?.budget)
+  init(level: @escaping @Sendable () -> Int32, search: BaseSearch?) {
+    (self.level, self.search, budget) = (level, search, search?.budget)
   }
 
   mutating func pack(_ input: inout Input, reading base: inout RootPatchContent) throws -> Choice {
@@ -212,6 +207,6 @@ struct FramePacker {
         try base.file(key).map { try oldFiles.mayHaveStreams($0, in: base) } ?? false
       }
     }
-    return Attempt(references: references, prefix: prefix, abilities: abilities, deflateRuns: runs)
+    return Attempt(references: references, prefix: prefix, deflateRuns: runs)
   }
 }

@@ -3,7 +3,7 @@ import StreamDiffCore
 /// The pieces of the base in the prefix of one frame, within the limits of the format.
 struct FrameReferences {
   /// For each file, the lengths of the referenced pieces by their indices.
-  private var files: [(key: [UInt8], isLong: Bool, pieces: [Int: Int])] = []
+  private var files: [(key: [UInt8], pieces: [Int: Int])] = []
   private var slots: [[UInt8]: Int] = [:]
   private(set) var pieceCount: Int = 0
   private(set) var keyBytes: Int = 0
@@ -17,9 +17,6 @@ struct FrameReferences {
     (references.bytes, references.replacedBytes) = (replacedBytes, replacedBytes)
     return references
   }
-
-  /// Whether a decoder has to read a list that needs `PatchAbilities.longLists`.
-  var hasLongList: Bool { files.contains { $0.isLong && !$0.pieces.isEmpty } }
 
   /// The record key of the file with the most pieces.
   var mainFile: [UInt8]? { files.max { $0.pieces.count < $1.pieces.count }?.key }
@@ -52,9 +49,9 @@ struct FrameReferences {
   }
 
   /// Adds pieces of a file, as far as they fit.
-  mutating func add(_ pieces: some Collection<Int>, of file: FileList, limits: PieceListLimits) throws {
+  mutating func add(_ pieces: some Collection<Int>, of file: FileList) throws {
     guard !pieces.isEmpty else { return }
-    let slot = slot(for: file.recordKey, isLong: file.pieces.count > limits.short)
+    let slot = slot(for: file.recordKey)
     for index in pieces where files[slot].pieces[index] == nil {
       guard add(index, length: try file.pieces[index].length, to: slot) else { return }
     }
@@ -63,7 +60,7 @@ struct FrameReferences {
   /// Adds the pieces of other references, as far as they fit.
   mutating func add(_ other: FrameReferences) {
     for file in other.files {
-      let slot = slot(for: file.key, isLong: file.isLong)
+      let slot = slot(for: file.key)
       for (index, length) in file.pieces.sorted(by: { $0.key < $1.key })
       where files[slot].pieces[index] == nil {
         guard add(index, length: length, to: slot) else { return }
@@ -82,7 +79,7 @@ struct FrameReferences {
   /// Drops the pieces that a frame does not read. The margins would otherwise double the receiver's reads. If the frame
   /// also replaces values, the whole prefix stays.
   mutating func dropPieces(unusedBy frame: inout DenseCodec.Frame) {
-    guard replacedBytes == 0, !frame.needs.isEmpty else { return }
+    guard replacedBytes == 0, frame.kind != .zstd else { return }
     let ordered = files.map { $0.pieces.sorted { $0.key < $1.key } }
     var isUsed = frame.dropUnusedParts(ofPrefix: ordered.flatMap { $0.map(\.value) })[...]
     for (slot, pieces) in ordered.enumerated() {
@@ -93,10 +90,10 @@ struct FrameReferences {
     }
   }
 
-  private mutating func slot(for key: [UInt8], isLong: Bool) -> Int {
+  private mutating func slot(for key: [UInt8]) -> Int {
     if let slot = slots[key] { return slot }
     slots[key] = files.count
-    files.append((key, isLong, [:]))
+    files.append((key, [:]))
     keyBytes += key.count
     return files.count - 1
   }

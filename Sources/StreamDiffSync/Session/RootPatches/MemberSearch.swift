@@ -19,7 +19,7 @@ struct MemberSearch {
     }
     guard let found = indexed.index?.predecessors(of: query) else { return }
     if found.isComplete { guess = guess.withoutPieces }
-    for place in found.places { try guess.add(place, of: file, limits: base.limits) }
+    for place in found.places { try guess.add(place, of: file) }
   }
 
   private static func index(of file: FileList, in base: RootPatchContent) throws -> MemberIndex {

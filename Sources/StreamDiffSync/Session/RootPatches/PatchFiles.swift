@@ -250,17 +250,14 @@ package struct PatchSpool: Sendable {
   }
 
   /// - Parameter header: the header with which the bytes start.
-  package func finish(_ header: RootPatchHeader, needs: PatchAbilities, sample: ChangeSample = ChangeSample())
-    -> RootPatch
-  {
+  package func finish(_ header: RootPatchHeader, sample: ChangeSample = ChangeSample()) -> RootPatch {
     if let file {
-      return RootPatch(
-        header: header, file: file, byteCount: byteCount, checksum: checksum, needs: needs, sample: sample)
+      return RootPatch(header: header, file: file, byteCount: byteCount, checksum: checksum, sample: sample)
     }
     // A growing array would have spare capacity, which a cache would not count.
     var bytes: [UInt8] = []
     bytes.reserveCapacity(byteCount)
     for part in parts { bytes += part }
-    return RootPatch(header: header, bytes: bytes, needs: needs, sample: sample)
+    return RootPatch(header: header, bytes: bytes, sample: sample)
   }
 }

@@ -51,14 +51,12 @@ struct RootPatchBuilder {
   var didPack: (CodecProbeResult) -> Void = { _ in }
   /// Rises with each frame.
   private(set) var frameNumber = 0
-  private(set) var needs: PatchAbilities = []
   private(set) var sampling: Sampling?
   private let target: RootPatchContent
   private let write: Write
   private var writer: RootPatchFrameWriter
   private var packer: FramePacker
-  /// `nil` if the receiver takes no deflate frames.
-  private var newFiles: DeflateFiles?
+  private var newFiles: DeflateFiles = DeflateFiles()
   /// `nil` for an estimate, and if the encoder may not search the base.
   private var members: MemberSearch?
   private var frame = Frame()
@@ -113,13 +111,12 @@ struct RootPatchBuilder {
 
   init(
     _ header: RootPatchHeader, base: RootPatchContent, target: RootPatchContent,
-    level: @escaping @Sendable () -> Int32, abilities: PatchAbilities, search: BaseSearch?,
+    level: @escaping @Sendable () -> Int32, search: BaseSearch?,
     sampling: Sampling? = nil, write: @escaping Write
   ) {
     self.sampling = sampling
-    newFiles = abilities.contains(.deflateFrames) ? DeflateFiles() : nil
     if search != nil, sampling == nil { members = MemberSearch(newBytes: header.putBytes) }
-    packer = FramePacker(level: level, abilities: abilities, search: search)
+    packer = FramePacker(level: level, search: search)
     self.base = base
     self.target = target
     self.write = write
@@ -165,11 +162,6 @@ struct RootPatchBuilder {
     addValue(of: record.key, bytes: record.valueBytes)
   }
 
-  /// Notes a list that the decoder will build or read.
-  mutating func use(_ file: FileList) {
-    if file.pieces.count > base.limits.short { needs.insert(.longLists) }
-  }
-
   /// Appends a piece to the open file if an earlier file has brought it. Otherwise the caller must add it next.
   /// - Returns: whether it did.
   mutating func takeHeld(_ piece: FileList.Item) throws -> Bool {
@@ -212,7 +204,7 @@ struct RootPatchBuilder {
 
   /// Adds pieces of the base to the frame's prefix, as far as they fit.
   mutating func refer(to pieces: some Collection<Int>, of file: FileList) throws {
-    try frame.references.add(pieces, of: file, limits: base.limits)
+    try frame.references.add(pieces, of: file)
   }
 
   mutating func endFrame(isLast: Bool) throws {
@@ -245,7 +237,7 @@ struct RootPatchBuilder {
     guard data.count == frame.dataBytes else {
       throw SyncLocalError(.sourceChanged, "values do not have the sizes that their records announce")
     }
-    let streams = try newFiles?.select(frame.runs, of: data, in: target) ?? (runs: [], preceding: [])
+    let streams = try newFiles.select(frame.runs, of: data, in: target)
     var guess = frame.references
     if members != nil, let query = MemberIndex.Query(data, runs: streams.runs, preceding: streams.preceding) {
       try members?.improve(&guess, for: query, reading: &base)
@@ -286,7 +278,6 @@ struct RootPatchBuilder {
     var plan = RootPatchPlan()
     (plan.isLast, plan.steps) = (pending.isLast, pending.input.steps)
     plan.references = packed?.references.planned ?? []
-    needs.formUnion([plan.needs, packed?.needs ?? []])
     try writeFinished(isDraining: true)
     let level = packed?.level ?? packer.level()
     if let packed {

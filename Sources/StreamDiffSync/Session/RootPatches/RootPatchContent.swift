@@ -10,8 +10,6 @@ struct RootPatchContent: Sendable {
   private let readRecords: @Sendable (KeyRange, _ limit: Int, inout [DigestRecord]) throws -> Void
   let readValues: @Sendable ([[UInt8]], (Int, RawSpan) throws -> Void) throws -> Void
   let limits: PieceListLimits
-  /// Whether `file` has returned a list that needs `PatchAbilities.longLists`.
-  private(set) var hasReadLongList = false
   private var files: [[UInt8]: FileList] = [:]
   private var cachedPieces = 0
   /// The last prefix, and the place of each value in it. The prefixes of consecutive frames overlap by up to a half.
@@ -81,7 +79,6 @@ struct RootPatchContent: Sendable {
   mutating func file(_ key: [UInt8]) throws -> FileList? {
     if let file = files[key] { return file }
     guard let file = try FileList(key, in: self) else { return nil }
-    if file.pieces.count > limits.short { hasReadLongList = true }
     if files.count == Self.cachedFiles || cachedPieces + file.weight > RootPatchLimits.shortFilePieces {
       (files, cachedPieces) = ([:], 0)
     }

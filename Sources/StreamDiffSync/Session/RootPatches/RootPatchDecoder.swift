@@ -66,7 +66,6 @@ package struct RootPatchDecoder: Sendable {
   private let readsAhead: Bool
   private let spillDirectory: String?
   private var base: RootPatchContent
-  private var hasBuiltLongList = false
   private var frames = RootPatchFrameReader()
   private var totals = RootPatchTotals()
   /// Whether the last frame has been verified and run.
@@ -94,12 +93,6 @@ package struct RootPatchDecoder: Sendable {
   }
 
   package var header: RootPatchHeader? { frames.header }
-  /// What the frames so far have needed.
-  package var needs: PatchAbilities {
-    var needs = frames.needs
-    if hasBuiltLongList || base.hasReadLongList { needs.insert(.longLists) }
-    return needs
-  }
 
   /// Takes the next bytes of the patch. Paths ascend, but the changes within one file come in no particular order.
   /// - Throws: `RootPatchError`, or what the base or `emit` throws. The decoder cannot continue after an error.
@@ -268,7 +261,6 @@ package struct RootPatchDecoder: Sendable {
     guard let count = file?.list.pieces.count, count < limits.longest, item.length > 0 else {
       throw RootPatchError("a piece is empty, outside a file, or beyond the limit of a file")
     }
-    if count == limits.short { hasBuiltLongList = true }
     try file?.list.pieces.append(item, holding: limits.held, spillDirectory: directory)
     file?.size += UInt64(item.length)
   }

@@ -31,7 +31,6 @@ package struct RootPatchEncoder {
   private let new: RootPatchContent
   private let changes: ChangeList
   package let sample: ChangeSample
-  private let abilities: PatchAbilities
   private let omitted: Set<[UInt8]>
   private let files: ChangedFiles
   private let repeats: RepeatedPieces?
@@ -41,32 +40,28 @@ package struct RootPatchEncoder {
 
   /// Compares the contents, without reading values.
   /// - Parameters:
-  ///   - abilities: what the receiver decodes.
   ///   - omitted: paths of a directory that the patch neither changes nor reads.
   ///   - searches: whether the encoder may read samples of the whole base to find moved content.
   package init(
-    from base: any SyncSource, to target: any SyncSource, kind: KeyspaceKind, abilities: PatchAbilities,
+    from base: any SyncSource, to target: any SyncSource, kind: KeyspaceKind,
     omitting omitted: Set<[UInt8]> = [], searches: Bool = true, limits: PieceListLimits = PieceListLimits()
   ) throws {
     try self.init(
-      ChangeList(from: base, to: target), kind: kind, abilities: abilities, omitting: omitted,
-      searches: searches, limits: limits)
+      ChangeList(from: base, to: target), kind: kind, omitting: omitted, searches: searches, limits: limits)
   }
 
   package init(
-    _ changes: ChangeList, kind: KeyspaceKind, abilities: PatchAbilities, omitting omitted: Set<[UInt8]> = [],
+    _ changes: ChangeList, kind: KeyspaceKind, omitting omitted: Set<[UInt8]> = [],
     searches: Bool = true, limits: PieceListLimits = PieceListLimits()
   ) throws {
     let (base, target) = (changes.base, changes.target)
     self.changes = changes
-    (self.abilities, self.omitted) = (abilities, omitted)
-    var limits = limits
-    if !abilities.contains(.longLists) { limits.longest = limits.short }
+    self.omitted = omitted
     old = RootPatchContent(source: base, limits: limits)
     new = RootPatchContent(source: target, limits: limits)
     var totals = RootPatchTotals()
     var sample = ChangeSample()
-    var repeats = abilities.contains(.heldPieces) ? RepeatedPieces() : nil
+    var repeats = RepeatedPieces()
     // A short list, with its pages, is recorded in full.
     var files = ChangedFiles(
       memory: SessionLimits.pulledChangesBytes,
@@ -86,10 +81,10 @@ package struct RootPatchEncoder {
       let change = record.map { PlannedOperation.Change.put(valueBytes: $0.valueBytes) } ?? .delete
       let operation = PlannedOperation(key: key, change: change, expectation: .any)
       files.add([operation])
-      repeats?.expect(operation)
+      repeats.expect(operation)
     }
     self.files = files
-    self.repeats = repeats?.areSignificant(in: totals.putBytes) == true ? repeats : nil
+    self.repeats = repeats.areSignificant(in: totals.putBytes) ? repeats : nil
     self.summed = Dictionary(summed) { first, _ in first }
     self.sample = sample
     search =
@@ -124,7 +119,7 @@ package struct RootPatchEncoder {
       try spool.append(header.encoded)
       try encode(into: &builder)
     } catch  where error is Abandoned || error is PatchFiles.NoSpace { return nil }
-    return spool.finish(header, needs: builder.needs, sample: sample)
+    return spool.finish(header, sample: sample)
   }
 
   /// - Parameter fruitless: the content so far for which the base has saved little; `nil` once the estimate has been made.
@@ -149,11 +144,8 @@ package struct RootPatchEncoder {
 
   /// Encodes a patch that travels meanwhile.
   /// - Parameter level: zstd's level; by default `RootPatchPolicy` chooses it.
-  /// - Returns: what a decoder of the patch needs.
   /// - Throws: `Fallback.littleResemblance` with `onlyIfItPays`, if an estimate shows that the base saves little.
-  @discardableResult
-  package func stream(level: Int32? = nil, onlyIfItPays: Bool, write: @escaping (Part) throws -> Void)
-    throws -> PatchAbilities
+  package func stream(level: Int32? = nil, onlyIfItPays: Bool, write: @escaping (Part) throws -> Void) throws
   {
     try write(Part(bytes: header.encoded, contentBytes: 0, isLast: false))
     var fruitless: Int? = onlyIfItPays ? 0 : nil
@@ -165,7 +157,6 @@ package struct RootPatchEncoder {
       try write(Part(bytes: bytes, contentBytes: frame.content, isLast: isLast))
     }
     try encode(into: &builder)
-    return builder.needs
   }
 
   private func makeBuilder(
@@ -176,7 +167,7 @@ package struct RootPatchEncoder {
       level: { [chooseLevel, header, effort] in
         level ?? chooseLevel(RootPatchPolicy.level(forPutBytes: header.putBytes, effort: effort()))
       },
-      abilities: abilities, search: search, sampling: sampling, write: write)
+      search: search, sampling: sampling, write: write)
     builder.usesSpareCores = usesSpareCores
     builder.repeats = repeats
     if sampling == nil { (builder.didSendWhole, builder.didPack) = (didSendWhole, didPack) }

@@ -11,7 +11,6 @@ package final class PatchChainDecoder: Sendable {
     /// The bytes that each remaining patch still lacks.
     var missing: ArraySlice<UInt64>
     var open: (decoder: RootPatchDecoder, writer: ChangeLayerWriter)?
-    var needs: PatchAbilities = []
     var header: RootPatchHeader?
   }
 
@@ -75,9 +74,6 @@ package final class PatchChainDecoder: Sendable {
   /// Makes the running call of `decode` fail soon, and all later ones. Does not block.
   package func cancel() { limit.cancel() }
 
-  /// What the complete patches have needed.
-  package var needs: PatchAbilities { state.withLock { $0.needs } }
-
   /// The header of the last complete patch. Its changes have the header's checksum.
   var header: RootPatchHeader? { state.withLock { $0.header } }
 
@@ -123,7 +119,6 @@ package final class PatchChainDecoder: Sendable {
     try options.placer?.finish()
     state.content = try content.adding(&writer)
     if !options.isPartial { try Self.check(state.content, has: header.to.root) }
-    state.needs.formUnion(decoder.needs)
     state.header = header
     state.missing.removeFirst()
   }

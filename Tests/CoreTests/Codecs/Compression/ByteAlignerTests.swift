@@ -47,7 +47,7 @@ import Testing
   func relinkedCode(seed: UInt64) throws {
     let (old, new, edits) = Self.relinked(seed: seed)
     let frame = try DenseCodec.compress(new, prefix: old, level: 9)
-    #expect(frame.needs == .denseFrames && frame.bytes.count < 2 * edits)
+    #expect(frame.kind == .dense && frame.bytes.count < 2 * edits)
     let isEqual = try DenseCodec.decompress(frame.bytes, prefix: old, plainBytes: new.count) == new
     #expect(isEqual)
   }
@@ -56,7 +56,7 @@ import Testing
     var random = SplitMix64(seed: 1)
     let old = Self.noise(100_000, &random)
     let new = old.indices.map { $0 % 40 < 2 ? 0 : old[$0] }
-    #expect(try DenseCodec.compress(new, prefix: old, level: 9).needs == [])
+    #expect(try DenseCodec.compress(new, prefix: old, level: 9).kind == .zstd)
   }
 
   /// In `plateau`, each seed is too short to keep, and is followed by bytes that neither raise its score nor end it.

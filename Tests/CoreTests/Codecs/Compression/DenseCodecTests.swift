@@ -19,9 +19,9 @@ import Testing
   }
 
   private func roundTrip(_ plain: [UInt8], _ prefix: [UInt8]) throws -> DenseCodec.Frame {
-    let frame = try DenseCodec.compress(plain, prefix: prefix, level: 3, abilities: .denseFrames)
+    let frame = try DenseCodec.compress(plain, prefix: prefix, level: 3, mayHaveNumbers: false)
     let isEqual = try DenseCodec.decompress(frame.bytes, prefix: prefix, plainBytes: plain.count) == plain
-    #expect(isEqual && DenseCodec.needs(of: frame.bytes) == frame.needs)
+    #expect(isEqual && DenseCodec.kind(of: frame.bytes) == frame.kind)
     return frame
   }
 
@@ -33,8 +33,7 @@ import Testing
     let old = [UInt8](repeating: 2, count: oldHeader) + weights
     let new = [UInt8](repeating: 3, count: newHeader) + Self.edited(weights, every: 200)
     let frame = try roundTrip(new, old)
-    #expect(frame.needs == .denseFrames && frame.bytes.count < 2000 * 2 + 1500)
-    #expect(try DenseCodec.compress(new, prefix: old, level: 3, abilities: []).needs == [])
+    #expect(frame.kind == .dense && frame.bytes.count < 2000 * 2 + 1500)
   }
 
   @Test("numbers of which every low byte has changed are aligned") func lowBytes() throws {
@@ -42,14 +41,14 @@ import Testing
     let steps = Self.noise(old.count, seed: 2)
     let new = old.indices.map { $0 % 4 == 0 ? old[$0] &+ 1 &+ steps[$0] % 4 : old[$0] }
     let frame = try roundTrip(new, Self.noise(5001, seed: 3) + old)
-    #expect(frame.needs == .denseFrames && frame.bytes.count < old.count / 10)
+    #expect(frame.kind == .dense && frame.bytes.count < old.count / 10)
   }
 
   @Test("unrelated bytes, insertions and a few edits get a zstd frame") func ordinary() throws {
     let old = Self.noise(200_000, seed: 1)
     let inserted = stride(from: 0, to: old.count, by: 2000).flatMap { old[$0..<$0 + 2000] + [1, 2, 3] }
     for new in [Self.noise(200_000, seed: 2), inserted, Self.edited(old, every: 5000), old, [1]] {
-      #expect(try roundTrip(new, old).needs == [])
+      #expect(try roundTrip(new, old).kind == .zstd)
     }
   }
 
@@ -70,7 +69,7 @@ import Testing
     let old = Self.noise(8192, seed: 1)
     let new = Self.edited(old, every: 16)
     let frame = try roundTrip(new, old).bytes
-    try #require(DenseCodec.needs(of: frame) == .denseFrames)
+    try #require(DenseCodec.kind(of: frame) == .dense)
     func decode(_ frame: [UInt8], _ prefix: [UInt8], _ size: Int) -> Int? {
       try? DenseCodec.decompress(frame, prefix: prefix, plainBytes: size).count
     }

@@ -2,12 +2,12 @@ import StreamDiffCore
 import Testing
 
 @Suite struct WordFrameTests {
-  private func roundTrip(_ plain: [UInt8], _ prefix: [UInt8], _ abilities: PatchAbilities = .all) throws
+  private func roundTrip(_ plain: [UInt8], _ prefix: [UInt8], mayHaveNumbers: Bool = true) throws
     -> DenseCodec.Frame
   {
-    let frame = try DenseCodec.compress(plain, prefix: prefix, level: 3, abilities: abilities)
+    let frame = try DenseCodec.compress(plain, prefix: prefix, level: 3, mayHaveNumbers: mayHaveNumbers)
     let isEqual = try DenseCodec.decompress(frame.bytes, prefix: prefix, plainBytes: plain.count) == plain
-    #expect(isEqual && DenseCodec.needs(of: frame.bytes) == frame.needs)
+    #expect(isEqual && DenseCodec.kind(of: frame.bytes) == frame.kind)
     return frame
   }
 
@@ -23,9 +23,9 @@ import Testing
       + numbers.tuned(weights, width: change.width, bits: change.bits)
     let frame = try roundTrip(new, old)
     let least = weights.count / change.width * change.bits / 8
-    #expect(frame.needs == .wordFrames && frame.bytes.count < least + 2000)
-    let older = try roundTrip(new, old, [.denseFrames, .longLists])
-    #expect(!older.needs.contains(.wordFrames) && older.bytes.count > frame.bytes.count)
+    #expect(frame.kind == .words && frame.bytes.count < least + 2000)
+    let other = try roundTrip(new, old, mayHaveNumbers: false)
+    #expect(other.kind != .words && other.bytes.count > frame.bytes.count)
   }
 
   @Test("moved arrays whose numbers start at different bytes share a frame") func phases() throws {
@@ -34,18 +34,18 @@ import Testing
     var new: [UInt8] = []
     for part in parts.reversed() { new += [7] + numbers.tuned(part, width: 4, bits: 16) }
     var frame = try roundTrip(new, numbers.array(bytes: 50_000) + parts.joined())
-    #expect(frame.needs == .wordFrames && frame.bytes.count < new.count / 2 + 4000)
+    #expect(frame.kind == .words && frame.bytes.count < new.count / 2 + 4000)
     let isUsed = frame.dropUnusedParts(ofPrefix: [40_000, 370_000])
     #expect(isUsed == [frame.rest.plain > 2048, true])
   }
 
-  @Test("sparse steps, unrelated numbers and small arrays keep the frames that release 0.4.0 decodes")
+  @Test("sparse steps, unrelated numbers and small arrays get no word frame")
   func otherChanges() throws {
     var numbers = GeneratedNumbers(seed: 3)
     let old = numbers.array(bytes: 200_000)
-    #expect(try roundTrip(numbers.stepped(old), old).needs == .denseFrames)
-    #expect(try roundTrip(numbers.array(bytes: 200_000), old).needs == [])
-    #expect(try roundTrip(numbers.tuned(Array(old[..<20_000]), bits: 5), old).needs != .wordFrames)
+    #expect(try roundTrip(numbers.stepped(old), old).kind == .dense)
+    #expect(try roundTrip(numbers.array(bytes: 200_000), old).kind == .zstd)
+    #expect(try roundTrip(numbers.tuned(Array(old[..<20_000]), bits: 5), old).kind != .words)
   }
 
   @Test("any mixture of changes round-trips", arguments: 0..<UInt64(testSize(20, sample: 6)))
@@ -74,7 +74,7 @@ import Testing
     let old = numbers.array(bytes: 33_000)
     let new = numbers.tuned(old, bits: 2)
     let frame = try roundTrip(new, old).bytes
-    try #require(DenseCodec.needs(of: frame) == .wordFrames)
+    try #require(DenseCodec.kind(of: frame) == .words)
     func decode(_ frame: [UInt8], _ prefix: [UInt8] = old, _ size: Int = new.count) -> Int? {
       try? DenseCodec.decompress(frame, prefix: prefix, plainBytes: size).count
     }

@@ -128,7 +128,7 @@ import Testing
   func signatures() {
     let value = (UInt8(0)..<32).flatMap { SHA256.digest([$0]).bytes }
     var blocks = BlockTable()
-    let hashes = blocks.sign(value.span.bytes, of: [1], limit: .max, salt: 7, hashBytes: 5)
+    let hashes = blocks.sign(value.span.bytes, of: [1], limit: .max, hash: .sha256, salt: 7, hashBytes: 5)
     #expect(hashes == [0x4f_5ed7_669c, 0xb9_68a5_b567, 0xde_a5a8_6e92])
     let fast = blocks.sign(value.span.bytes, of: [1], limit: .max, hash: .xxh3, salt: 7, hashBytes: 5)
     #expect(fast == [0x9_0bc2_2f6f, 0xa7_1e25_0485, 0x49_d990_0439])

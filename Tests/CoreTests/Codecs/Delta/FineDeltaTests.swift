@@ -38,21 +38,19 @@ import Testing
   /// - Parameter damage: changes the receiver's values after they were signed.
   /// - Returns: the bytes in both directions.
   private func transfer(
-    seed: Int, _ refinement: DeltaRefinement, hash: BlockHash = .xxh3,
-    damage: (inout Receiver) -> Void = { _ in }
+    seed: Int, _ refinement: DeltaRefinement, damage: (inout Receiver) -> Void = { _ in }
   ) throws -> Int {
     var random = SplitMix64(seed: UInt64(seed))
     let versions = (0..<3).map { _ in Self.versions(&random) }
     var receiver = Receiver(
       values: Dictionary(uniqueKeysWithValues: versions.enumerated().map { ([UInt8($0)], $1.old) }))
     var planner = DeltaPlanner(files: nil, salt: UInt64(seed))
-    planner.blockHash = hash
     planner.refines = refinement.usesTwoSizes
     var (encoder, memory, bytes) = (DeltaEncoder(), DeltaMemory(), 0)
     func exchange(_ sent: SignatureRequest) throws -> [UInt8]? {
       guard !sent.parts.isEmpty else { return nil }
       let request = try SignatureRequest(decoding: sent.encoded)
-      #expect(request.parts.allSatisfy { $0.hash == hash })
+      #expect(request.parts.allSatisfy { $0.hash == .xxh3 })
       var budget = DeltaLimits.signedBytes
       let response = request.response(
         request.parts.map { part in
@@ -104,13 +102,6 @@ import Testing
     #expect(try total(DeltaRefinement(packingLevel: 3, packingEffort: .quick)) < 0.85 * ordinary)
     #expect(try total(DeltaRefinement(usesTwoSizes: true)) < 0.9 * ordinary)
     #expect(try total(DeltaRefinement(packingLevel: 3, usesTwoSizes: true)) < 0.9 * packed)
-  }
-
-  @Test("both hashes find the same blocks", arguments: 0..<4)
-  func hashes(seed: Int) throws {
-    let refinement = DeltaRefinement(packingLevel: 3, usesTwoSizes: true)
-    let former = try transfer(seed: seed, refinement, hash: .sha256)
-    #expect(abs(try transfer(seed: seed, refinement, hash: .xxh3) - former) < former / 100)
   }
 
   @Test("a base that changes after it was signed gives no wrong value", arguments: 0..<4)

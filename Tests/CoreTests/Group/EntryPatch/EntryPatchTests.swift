@@ -67,7 +67,6 @@ private struct Round {
   let base: Store
   var follower: Store
   var selector: BaseSelector
-  var abilities: PatchAbilities = []
 
   init(_ base: Store, kind: KeyspaceKind = .directory) {
     (self.base, follower, selector) = (base, base, BaseSelector(kind: kind))
@@ -82,7 +81,7 @@ private struct Round {
   mutating func encode(_ changes: [Change]) throws -> (whole: Append, patched: PatchedAppend?) {
     let operations = try EncodedOperations(changes)
     let patch = try EntryPatch.encode(
-      operations, against: selector.select(for: operations, in: base), in: base, abilities: abilities)
+      operations, against: selector.select(for: operations, in: base), in: base)
     let batch = OperationBatch(keyspace: .default, kind: .directory, operations: operations)
     let entries = [Command.noop, .operations(batch)].enumerated().map {
       LogEntry(index: LogIndex(UInt64($0 + 6)), term: Term(2), payload: $1.encode())
@@ -130,8 +129,8 @@ private struct Round {
     #expect(shares[0] < 1)
   }
 
-  @Test("only a follower that allows it gets dense edits", arguments: [true, false])
-  func denseEdits(allowsDense: Bool) throws {
+  @Test("dense edits cost a few bytes each")
+  func denseEdits() throws {
     var random = SplitMix64(seed: 1)
     let old = file(pieces: 60, &random)
     var new = old
@@ -139,19 +138,15 @@ private struct Round {
       for _ in 0..<30 { new.pieces[index][.random(in: 0..<1000, using: &random)] &+= 1 }
     }
     var round = Round(old)
-    round.abilities = allowsDense ? .denseFrames : []
     round.selector.noteReads(of: old.keys)
     let (whole, shortened) = try round.encode(new.puts(into: round.base))
     let patched = try #require(shortened)
-    #expect(EntryPatch.needs(of: patched.patches[0].bytes) == round.abilities)
-    #expect((patched.patchBytes < 4500) == allowsDense)
+    #expect(patched.patchBytes < 4500)
     #expect(try patched.rebuild { _ in round.base } == whole)
   }
 
-  @Test(
-    "the runs of a client's frame name the base of moved numbers, for each kind of follower",
-    arguments: [true, false])
-  func runOrigins(allowsWords: Bool) throws {
+  @Test("the runs of a client's frame name the base of moved numbers")
+  func runOrigins() throws {
     var numbers = GeneratedNumbers(seed: 1)
     let old = File(path: "old/file", pieces: (0..<20).map { _ in numbers.array(bytes: 10_000, width: 4) })
     let new = File(
@@ -166,11 +161,9 @@ private struct Round {
     }
     var round = Round(old)
     round.selector.patch = origins
-    round.abilities = allowsWords ? .all : .denseFrames
     let (whole, shortened) = try round.encode(new.puts(into: round.base))
     let patched = try #require(shortened)
-    #expect(EntryPatch.needs(of: patched.patches[0].bytes).contains(.wordFrames) == allowsWords)
-    #expect((patched.patchBytes < 26_000) == allowsWords)
+    #expect(patched.patchBytes < 26_000)
     #expect(try patched.rebuild { _ in round.base } == whole)
   }
 

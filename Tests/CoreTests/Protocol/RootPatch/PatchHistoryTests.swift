@@ -49,15 +49,15 @@ private struct Releases {
         kind: .directory, from: old.root, to: new.position, totals: RootPatchTotals())
       var sample = ChangeSample()
       sample.add(from: nil, to: DigestRecord(key: [1], digest: new.root, valueBytes: 9), in: .plain)
-      let patch = RootPatch(header: header, bytes: header.encoded, needs: .deflateFrames, sample: sample)
+      let patch = RootPatch(header: header, bytes: header.encoded, sample: sample)
       history.add(
         .of(patch, at: new.index, footprint: PatchFootprint([.init(path: [97], before: 5, oldBytes: 6)])))
     }
   }
 
-  func steps(from start: UInt8, to target: UInt8, for abilities: PatchAbilities = .all) -> Int? {
+  func steps(from start: UInt8, to target: UInt8) -> Int? {
     history.route(
-      from: Self.root(start), to: Self.root(target), retained: Set(records.map(\.root)), for: abilities)?
+      from: Self.root(start), to: Self.root(target), retained: Set(records.map(\.root)))?
       .count
   }
 }
@@ -75,7 +75,6 @@ private struct Releases {
     #expect(
       low.steps(from: 4, to: 20) == 16 && low.steps(from: 3, to: 20) == nil
         && low.steps(from: 17, to: 19) == 2)
-    #expect(low.steps(from: 17, to: 20, for: .beforeDeflate) == nil)
     #expect(Releases(keep: 10, count: 12).steps(from: 1, to: 12) == 2)
   }
 
@@ -126,6 +125,16 @@ private struct Releases {
     releases.history = saved
     releases.publish(6)
     #expect(releases.starts == [Releases.root(5)])
+  }
+
+  @Test("a stored step claims every feature, because release 0.9.0 gives it to any receiver that has those")
+  func storedFeatures() throws {
+    let history = Releases(keep: 2, count: 3).history
+    let step = try #require(history.steps.first)
+    let header = try #require(history.encoded.firstRange(of: step.header.encoded))
+    // The size and the checksum follow the header. The checksum is a varint, whose last byte is below 128.
+    let rest = history.encoded[(header.upperBound + 8)...].drop { $0 >= 128 }
+    #expect(rest.dropFirst().first == 31)
   }
 
   @Test("a stored history still opens, and a damaged one does not") func fixture() throws {

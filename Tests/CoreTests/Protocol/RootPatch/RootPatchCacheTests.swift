@@ -51,18 +51,6 @@ import Testing
     #expect(cache.chain(key(1, 4)) == nil)
   }
 
-  @Test("an older receiver gets only patches without dense frames") func olderReceivers() {
-    var cache = RootPatchCache(capacity: 1 << 20)
-    let (dense, older) = (key(2, 3), key(1, 3).with([]))
-    insert([key(1, 2)], into: &cache)
-    cache.insert(RootPatch(header: header(dense), bytes: [0], needs: .denseFrames), for: dense)
-    #expect(cache.knows(key(1, 2).with([])) && !cache.knows(dense.with([])))
-    #expect(cache.chain(older) == nil)
-    insert([dense.with([])], into: &cache)
-    #expect(cache.chain(older)?.map(\.needs) == [[], []])
-    #expect(cache.chain(key(1, 3))?.map(\.needs) == [[], .denseFrames])
-  }
-
   @Test(
     "an encoding ends when its estimate exceeds the budget or saves too little (MiB)",
     arguments: [
@@ -74,16 +62,6 @@ import Testing
     let header = header(key(1, 2), putBytes: putBytes << 20)
     let estimate = RootPatchProgress(content: putBytes << 20, output: output << 20, unaided: unaided << 20)
     #expect(policy.isWorthContinuing(header, estimate: estimate) == continues)
-  }
-
-  @Test("a patch with long lists serves only receivers that decode them") func longLists() {
-    var cache = RootPatchCache(capacity: 1 << 20)
-    let (long, released) = (key(1, 2), key(1, 2).with(.denseFrames))
-    cache.insert(RootPatch(header: header(long), bytes: [0], needs: .all), for: long)
-    #expect(cache.knows(long) && !cache.knows(released))
-    cache.insert(RootPatch(header: header(long), bytes: [0]), for: released)
-    #expect(cache.chain(long)?.map(\.needs) == [.all])
-    #expect(cache.chain(long.with([]))?.map(\.needs) == [[]])
   }
 
   @Test("a partial patch serves only receivers that leave out the same paths") func partialPatches() {

@@ -78,12 +78,12 @@ import Testing
 
   @Test("a receiver that cannot take partial patches learns why it compares")
   func reasons() {
-    var (plain, older) = (Self.situation(kind: .plain), Self.situation { $0.takesPartialPatches = false })
+    var (plain, whole) = (Self.situation(kind: .plain), Self.situation { $0.takesPartialPatches = false })
     #expect(Self.decide(plain).choice == .compare(.unknownBase))
     plain.isFiltered = true
-    older.isFiltered = true
+    whole.isFiltered = true
     #expect(Self.decide(plain).choice == .compare(.excludedKeys))
-    #expect(Self.decide(older).choice == .compare(.olderPeer))
+    #expect(Self.decide(whole).choice == .compare(.unsupported))
     #expect(
       Self.decide(Self.situation(last: 2) { $0.answersQuestions = false }) == (.compare(.unknownBase), 0))
   }

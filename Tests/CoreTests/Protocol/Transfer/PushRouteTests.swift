@@ -42,7 +42,7 @@ private struct SimulatedPush {
   private mutating func perform(_ action: PushRoute.Action, _ fault: Fault?) {
     if action == .send {
       #expect(isJudged, "a patch precedes the verdict: \(actions)")
-      route.step(.encoding(contentBytes: 1000, lacksLongLists: false))
+      route.step(.encoding(contentBytes: 1000))
       route.step(.sent(bytes: patchBytes))
     }
     faults += 1
