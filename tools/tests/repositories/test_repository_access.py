@@ -5,6 +5,7 @@ import os
 import re
 import shlex
 import shutil
+import subprocess
 import sys
 import time
 from datetime import UTC, datetime
@@ -17,7 +18,7 @@ from file_trees import is_partial, read_tree
 from local_files import write_tree
 from object_stores import MinIO
 from published_repository import PublishedRepository, release
-from streamdiff_tools import free_port, run, run_json, wait_until
+from streamdiff_tools import BINARY, free_port, run, run_json, wait_until
 
 SECRET = "hunter2-hunter2-hunter2+/="
 ROLE = "arn:aws:iam::123456789012:role/backup"
@@ -133,6 +134,16 @@ def test_a_failed_credential_process_shows_no_secret(repo, s3_proxy, set_process
         errors = run("repo", "log", repo.url, codes=(5,)).stderr
         assert "credential_process" in errors and cause in errors and "hunter2" not in errors
     assert s3_proxy.requests == []
+
+
+def test_a_credential_process_can_prompt_at_a_terminal(repo, set_process):
+    set_process('read code </dev/tty && exit "$code"')
+    keyboard, terminal = os.openpty()
+    with open(keyboard, "wb", buffering=0) as keys, open(terminal, "rb") as standard_input:
+        keys.write(b"37\n")
+        command = ["setsid", "--ctty", "--wait", BINARY, "repo", "log", repo.url]
+        done = subprocess.run(command, stdin=standard_input, capture_output=True, text=True, timeout=60)
+    assert done.returncode == 5 and "exit code 37" in done.stderr
 
 
 def test_a_follower_renews_its_web_identity_with_the_current_token(repo, s3_proxy, sts, sessions, tmp_path):
