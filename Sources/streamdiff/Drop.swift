@@ -14,8 +14,6 @@ struct Drop: ClientCommand {
       Shows the size of the keyspace and asks before it removes anything. Running pushes to the keyspace end. Works below \
       the disk floor, and every member reclaims the disk space by itself.
 
-      All members must support drop. After the first drop, release 0.1.0 can no longer open their data directories.
-
       \(Exit.table)
       """)
 

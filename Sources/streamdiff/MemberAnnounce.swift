@@ -79,7 +79,7 @@ extension Member {
         let check = try await client.checkMove(to: hosts)
         if !check.sendsAddresses {
           Output.complain(
-            "warning: \(client.address) does not tell clients any addresses: that needs TLS and a release after 0.6.0"
+            "warning: \(client.address) does not tell clients any addresses: that needs TLS"
           )
         }
         guard !check.uncertified.isEmpty else { return }

@@ -141,14 +141,10 @@ struct Status: AsyncParsableCommand {
         + "applied \(status.applied)\(status.isSyncing ? ", syncing" : "")",
       "version  \(status.version)",
     ]
-    if let readOnly = status.readOnly, status.alarms?.contains(where: { $0.problem == readOnly }) != true {
+    if let readOnly = status.readOnly, !status.alarms.contains(where: { $0.problem == readOnly }) {
       lines.append(readOnly)
     }
-    if let alarms = status.alarms {
-      lines += alarms.flatMap { $0.lines() }
-    } else if let alarm = status.alarm {
-      lines.append("alarm    \(alarm)")
-    }
+    lines += status.alarms.flatMap { $0.lines() }
     for keyspace in status.keyspaces {
       if let damage = keyspace.damage {
         lines.append(

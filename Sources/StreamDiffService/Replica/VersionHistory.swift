@@ -72,7 +72,6 @@ struct VersionHistory: Sendable {
     log.index = index
     log.moves = moves.reversed().map(VersionLog.Move.init)
     log.rollout = rollout
-    log.bakesFixes = rollout?.isFix == true
     log.ownNumbers = ownNumbers
     if state.hasUnpublishedChanges {
       log.draft = VersionLog.Draft(

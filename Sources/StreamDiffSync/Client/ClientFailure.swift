@@ -210,10 +210,7 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
     case .unavailable: self.init(.unreachable, detail, isTransient: true)
     case .deadlineExceeded: self.init(.unreachable, detail, isTransient: true, reason: .silent)
     case .dataLoss: self.init(.verification, detail, isTransient: true)
-    case .invalidArgument where status.reason == .cannotReadExceptions:
-      self.init(
-        .refused,
-        "the server's release has no exceptions: upgrade it, or remove the ! lines of --exclude-from")
+    case .unimplemented: self.init(.refused, "\(SyncProtocolError.serverTooOld.detail) (\(detail))")
     case .permissionDenied, .unauthenticated, .resourceExhausted, .failedPrecondition:
       self.init(.refused, detail)
     default: self.init(.failed, detail)

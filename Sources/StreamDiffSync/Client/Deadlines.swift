@@ -1,7 +1,7 @@
 public import StreamDiffCore
 import StreamDiffWire
 
-/// Keys that expire. These writes are applied exactly once, like `put`, and need a group whose members all support them.
+/// Keys that expire. These writes are applied exactly once, like `put`.
 ///
 /// A TTL is from 1 ms to 36,500 days, and counts from the moment at which the leader takes the write.
 extension StreamDiffClient {
@@ -48,8 +48,7 @@ extension StreamDiffClient {
 
   /// Changes a key's deadline only if the key still holds `value`, as the owner of a lock does to keep it.
   /// - Parameter ttl: `nil` for a key that never expires.
-  /// - Throws: a failure with the reason `.conflict` if the key is absent or holds something else, and `.refused` if the
-  ///   connected member or the leader runs release 0.3.0; otherwise as `put` does.
+  /// - Throws: a failure with the reason `.conflict` if the key is absent or holds something else; otherwise as `put` does.
   @discardableResult
   public func expire(
     _ key: [UInt8], after ttl: Duration?, ifValue value: [UInt8], in keyspace: KeyspaceName = .default
@@ -57,9 +56,7 @@ extension StreamDiffClient {
     let ttl = try ttl.map(Self.checked)
     var hash = SHA256()
     let expected = EntryDigest.of(key: key, value: value, using: &hash)
-    let response: ExpireResponse = try await write(
-      "KeyValue/ExpireIf", isConditional: true, feature: "expire --if-value"
-    ) { id in
+    let response: ExpireResponse = try await write("KeyValue/ExpireIf", isConditional: true) { id in
       ExpireIfRequest(
         ExpireRequest(
           keyspace: keyspace.description, key: key, ttl: ttl, session: id.session, ordinal: id.ordinal),
@@ -73,15 +70,13 @@ extension StreamDiffClient {
     async throws(ClientFailure) -> (change: DeadlineChange?, lacksKeyspace: Bool)
   {
     let ttl = try ttl.map(Self.checked)
-    let response: ExpireResponse = try await write("KeyValue/Expire", feature: Self.expiryFeature) { id in
+    let response: ExpireResponse = try await write("KeyValue/Expire") { id in
       ExpireRequest(
         keyspace: keyspace.description, key: key, ttl: ttl, session: id.session, ordinal: id.ordinal)
     }
     let change = DeadlineChange(index: response.index, deadline: response.deadline)
     return (response.isFound ? change : nil, response.lacksKeyspace)
   }
-
-  static let expiryFeature = "keys that expire"
 
   private static func checked(_ ttl: Duration) throws(ClientFailure) -> TimeToLive {
     guard let checked = TimeToLive(ttl) else { throw ClientFailure(.refused, "\(ttl): \(TimeToLive.limits)") }

@@ -233,7 +233,6 @@ final class FailoverConnection: Sendable {
     }
     var redirected: (by: ServerAddress, to: ServerAddress)?
     var relayed: Set<ServerAddress> = []
-    var isRelayDeclined = false
     var redialTime = start + Self.redialInterval
     var last: RPCClient?
     var round = RoundFailures()
@@ -290,9 +289,6 @@ final class FailoverConnection: Sendable {
         }
         if let redirect = (error as? RPCError).flatMap(Redirect.init) {
           state.withLock { $0.redirect = redirect }
-          // Its release may be too old. A load balancer may choose a newer member.
-          isRelayDeclined = relayed.contains(redirect.leader)
-          if isRelayDeclined, servers == [server], let attempt { leave(attempt.rpc) }
           redirected = (server, redirect.leader)
         }
         if failure == .unavailable, servers == [server], snapshot == nil, .now >= redialTime, let attempt {
@@ -311,9 +307,7 @@ final class FailoverConnection: Sendable {
         let step = failover.failed(
           failure, at: server, progress: progress(), now: ContinuousClock.now - start, using: &random)
         guard case .connect(let next, let wait) = step, end.map({ .now + wait < $0 }) ?? true else {
-          guard isRelayDeclined, case RPCError.unreachable(let text) = reason else { throw reason }
-          throw RPCError.unreachable(
-            "\(text); that is the leader, and only a member after release 0.4.0 relays calls to it")
+          throw reason
         }
         server = next
         if wait > .zero {
@@ -329,7 +323,7 @@ final class FailoverConnection: Sendable {
   /// Returns the connection in use, or a new one to `server` if that one `failed` and another server is wanted.
   private func connect(to server: ServerAddress, after failed: RPCClient?) async throws -> Attempt {
     if let open = state.withLock({ $0.open(to: server, after: failed) }) { return open }
-    // A lease is valid on one server, and another may run a release that would ignore the snapshot.
+    // A lease is valid on one server.
     let lessor = state.withLock { $0.pin == nil ? nil : $0.server }
     let winner = try await race.run(
       lessor ?? server, or: lessor == nil ? servers.filter { $0 != server } : [], fallbacks: fallbacks)

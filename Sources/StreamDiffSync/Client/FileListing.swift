@@ -46,7 +46,7 @@ extension StreamDiffClient {
         next = try await IdleTimeout.run(on: stream) { try await stream.next() }
       }
     } catch {
-      let failure = Self.failure(error, of: "ls")
+      let failure = ClientFailure(error)
       guard hasBegun, error is RPCError else { throw failure }
       throw ClientFailure(
         failure.kind, "the listing is incomplete: \(failure.detail)", isTransient: failure.isTransient)

@@ -43,8 +43,6 @@ final class FollowedHistory: Sendable {
       note(update)
     } catch RPCError.status(let status, _) where status.code == .outOfRange {
       throw refusal
-    } catch RPCError.status(let status, _) where status.code == .unimplemented {
-      // A member of release 0.1.0 serves pulls but no watches.
     }
   }
 

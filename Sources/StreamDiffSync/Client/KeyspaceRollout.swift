@@ -23,12 +23,12 @@ package struct KeyspaceRollout: Sendable {
 
   package func status(_ query: RolloutQuery) async throws(ClientFailure) -> RolloutStatus {
     let request: RolloutRequest = RolloutRequest(keyspace: keyspace.description, query)
-    return try await run("rollout reports") { try await Self.call(request, on: $0) }
+    return try await run { try await Self.call(request, on: $0) }
   }
 
   package func forget(_ selection: ReportSelection) async throws(ClientFailure) -> ReportSelection.Outcome {
     let request = ForgetRequest(keyspace: keyspace.description, selection).encode()
-    return try await run("rollout forget") { rpc in
+    return try await run { rpc in
       let bytes = try await rpc.unary(
         StreamDiffClient.path("Rollout/Forget"), request, timeout: StreamDiffClient.readTimeout)
       return try ForgetResponse(decoding: bytes).outcome
@@ -38,7 +38,7 @@ package struct KeyspaceRollout: Sendable {
   package func retry(_ selection: RetrySelection) async throws(ClientFailure) -> RetrySelection.Outcome {
     let request = RetryRequest(keyspace: keyspace.description, selection, id: .random(in: 1 ... .max))
       .encode()
-    return try await run("rollout retry") { rpc in
+    return try await run { rpc in
       let bytes = try await rpc.unary(
         StreamDiffClient.path("Rollout/Retry"), request, timeout: StreamDiffClient.readTimeout)
       return try RetryResponse(decoding: bytes).outcome
@@ -126,19 +126,8 @@ package struct KeyspaceRollout: Sendable {
       ?? .init(version: 0, root: nil)
   }
 
-  private func run<Value>(_ feature: String, _ body: (RPCClient) async throws -> Value)
-    async throws(ClientFailure) -> Value
-  {
-    // Another member may run a newer release.
-    var alternatives: Int = client.connection.servers.count - 1
-    func classify(_ error: any Error) -> ServerFailure? {
-      guard (error as? RPCError)?.status.code == .unimplemented else { return ServerFailure(error) }
-      alternatives -= 1
-      return alternatives >= 0 ? .unavailable : nil
-    }
-    do { return try await client.connection.run(classify: classify, body) } catch {
-      throw StreamDiffClient.failure(error, of: feature)
-    }
+  private func run<Value>(_ body: (RPCClient) async throws -> Value) async throws(ClientFailure) -> Value {
+    do { return try await client.connection.run(body) } catch { throw ClientFailure(error) }
   }
 
   private static func call(_ request: RolloutRequest, on rpc: RPCClient) async throws -> RolloutStatus {

@@ -5,8 +5,7 @@ import StreamDiffWire
 
 /// The history of a keyspace that atomic pushes write. A version is named by `v12` or by a tag.
 ///
-/// Methods throw `.failed` for a missing keyspace, version or tag, and `.refused` for a keyspace that is not versioned or a
-/// server that needs an upgrade.
+/// Methods throw `.failed` for a missing keyspace, version or tag, and `.refused` for a keyspace that is not versioned.
 public struct KeyspaceVersions: Sendable {
   /// How long a revert or a discard waits for another writer. It covers `WriterSweep.grace`, after which the leader
   /// releases the keyspace of a killed push.
@@ -177,14 +176,7 @@ public struct KeyspaceVersions: Sendable {
   public func untag(_ name: String) async throws(ClientFailure) -> VersionLog {
     var request = VersionRequest(keyspace: keyspace.description)
     request.tag = name
-    var log = try await change("Untag", request).log
-    // A server of release 0.6.0 leaves a channel's marks, which would retain its last good version.
-    guard let channel = VersionTag(name) else { return log }
-    for mark in ChannelMark.all(of: channel, among: log.versions.flatMap(\.tags)) {
-      request.tag = mark.tag.description
-      log = try await change("Untag", request).log
-    }
-    return log
+    return try await change("Untag", request).log
   }
 
   /// Removes the changes of a failed push.
@@ -287,17 +279,17 @@ public struct KeyspaceVersions: Sendable {
       }
     } catch let error as RPCError where mayHaveApplied {
       if error.status.code == .notFound, !error.isNotApplied {
-        // Release 0.3.0 does not recognize a repeated untag, and a discard removes a keyspace that has no version yet.
+        // The earlier attempt may have removed the tag just now. A discard removes a keyspace that has no version yet.
         if method == "Untag" { return VersionChangeResponse(try await log()) }
         if method == "Discard" { return VersionChangeResponse(VersionLog(), hasChanged: true) }
       }
-      guard ServerFailure(error) != nil else { throw Self.failure(error, in: method) }
+      guard ServerFailure(error) != nil else { throw Self.failure(error) }
       let problem = "the outcome of the \(request.batches == nil ? method.lowercased() : "move") is unknown"
       let cause = ClientFailure(error).detail
       throw ClientFailure(.unknown, "\(problem); `streamdiff version log` shows it: \(cause)")
         .with(.listVersions, after: "\(problem): \(cause)")
     } catch {
-      throw Self.failure(error, in: method)
+      throw Self.failure(error)
     }
   }
 
@@ -323,10 +315,9 @@ public struct KeyspaceVersions: Sendable {
     throw ClientFailure(.refused, "the version's name is empty: give one such as v12, or a tag")
   }
 
-  static func failure(_ error: any Error, in method: String = "") -> ClientFailure {
+  static func failure(_ error: any Error) -> ClientFailure {
     guard let status = (error as? RPCError)?.status, status.code == .invalidArgument else {
-      let features = ["Move": "moving tags", "Rollback": "moving tags", "MoveInBatches": "batches"]
-      return StreamDiffClient.failure(error, of: features[method] ?? "versions")
+      return ClientFailure(error)
     }
     return ClientFailure(.refused, printable(status.message.utf8))
   }
@@ -403,9 +394,9 @@ extension StreamDiffClient {
       over: FailoverConnection(reading: pin, on: reads.connection), readsLocally: readsLocally)
   }
 
-  /// Refuses an answer from a server that has ignored the version, as an older release behind a proxy would.
+  /// Refuses an answer from a server that has ignored the version.
   func checkVersion(_ served: UInt64?) throws(ClientFailure) {
     guard let wanted = connection.version?.version.number, wanted != served else { return }
-    throw ClientFailure(SyncProtocolError(ignoredVersion: wanted))
+    throw ClientFailure(SyncProtocolError.serverTooOld)
   }
 }

@@ -18,7 +18,7 @@ public struct CompactionReport: Hashable, Sendable {
   public let nodeID: UInt64
   public let bytesBefore: Int
   public let bytesAfter: Int
-  /// What the data directory holds afterwards; `nil` from servers before 0.5.0.
+  /// What the data directory holds afterwards; `nil` if the replica could not measure that.
   package let space: DirectorySpace?
 }
 
@@ -38,7 +38,6 @@ extension StreamDiffClient {
   /// Removes the planned keyspace on all members, and ends the pushes to it. Safe to repeat: a keyspace that was created later
   /// under the same name stays.
   /// - Returns: a log index at which the keyspace is gone.
-  /// - Throws: `.refused` if a member needs an upgrade.
   @discardableResult
   public func drop(_ plan: DropPlan) async throws(ClientFailure) -> LogIndex {
     var request = DropKeyspaceRequest()
@@ -75,7 +74,7 @@ extension StreamDiffClient {
         nodeID: last.nodeID.rawValue, bytesBefore: last.bytesBefore, bytesAfter: last.bytesNow,
         space: last.space)
     } catch {
-      throw Self.failure(error, of: "compact")
+      throw ClientFailure(error)
     }
   }
 
@@ -88,15 +87,7 @@ extension StreamDiffClient {
       }
       return try DropKeyspaceResponse(decoding: bytes)
     } catch {
-      throw Self.failure(error, of: "drop")
+      throw ClientFailure(error)
     }
-  }
-
-  static func failure(_ error: any Error, of command: String) -> ClientFailure {
-    guard case RPCError.status(let status, _) = error, status.code == .unimplemented else {
-      return ClientFailure(error)
-    }
-    return ClientFailure(
-      .refused, "the server runs a release without \(command): upgrade all members of its group")
   }
 }

@@ -31,9 +31,7 @@ public struct Migration: Sendable {
     request.plan = plan
     request.isDryRun = dryRun
     request.acceptsLoss = acceptingLoss
-    guard plan.hasOptions else { return try await send("Start", request, timeout: Self.startTimeout) }
-    return try await send(
-      "StartWithOptions", request, timeout: Self.startTimeout, feature: "migrate --ttl and --exclude")
+    return try await send(plan.hasOptions ? "StartWithOptions" : "Start", request, timeout: Self.startTimeout)
   }
 
   /// - Throws: `.failed` if the keyspace has no migration.
@@ -121,11 +119,7 @@ public struct Migration: Sendable {
       "the \(status.owner) still owns the data: \(reason)")
   }
 
-  /// - Parameter feature: what a release without this method lacks.
-  private func send(
-    _ method: String, _ request: MigrationRequest, timeout: Duration = .seconds(60),
-    feature: String = "migrate"
-  )
+  private func send(_ method: String, _ request: MigrationRequest, timeout: Duration = .seconds(60))
     async throws(ClientFailure) -> MigrationStatus
   {
     if let fault = request.limits.fault { throw ClientFailure(.refused, fault) }
@@ -137,7 +131,7 @@ public struct Migration: Sendable {
       }
       return try MigrationStatus(decoding: bytes)
     } catch {
-      throw StreamDiffClient.failure(error, of: feature)
+      throw ClientFailure(error)
     }
   }
 }

@@ -41,7 +41,7 @@ final class ReadRouter: Sendable {
   /// Points the connection at a member in the client's zone, or at one of the servers that the caller listed.
   func follow(_ status: StatusResponse) {
     lastLookup.withLock { $0 = .now }
-    // A single server and an earlier release name no group.
+    // A single server names no group.
     guard GroupID(status.group) != nil else { return }
     var addresses: [NodeID: ServerAddress] = [:]
     for member in status.members { addresses[member.nodeID] = ServerAddress(member.address) }

@@ -14,7 +14,7 @@ package struct Redirect: Hashable, Sendable {
   static let relayToAny: HeaderField = HeaderField(relayField, "yes")
 
   package let leader: ServerAddress
-  /// `nil` from a release that does not name its group.
+  /// `nil` if the follower has not named its group.
   package let group: String?
 
   init(leader: ServerAddress, group: String) {

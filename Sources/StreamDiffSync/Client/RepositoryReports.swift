@@ -4,7 +4,7 @@ import StreamDiffWire
 
 /// Tells a group how current its backup in one repository is, for the status and the metrics.
 ///
-/// A report writes no log entry. If no member's release keeps such records, it has no effect.
+/// A report writes no log entry.
 package struct RepositoryBackupReporter: Sendable {
   /// A backup must not wait long for a report.
   private static let timeout = Duration.seconds(10)
@@ -25,7 +25,7 @@ package struct RepositoryBackupReporter: Sendable {
     backup.index = index
     backup.age = age
     backup.interval = interval
-    _ = try await send("Report", backup)
+    try await send("Report", backup)
   }
 
   /// Reports a failed attempt. The age of the last success keeps growing.
@@ -34,43 +34,20 @@ package struct RepositoryBackupReporter: Sendable {
     backup.failure = Self.fitted(
       reason.isEmpty ? "no reason was given" : reason, keepingLast: Self.remedyBytes)
     backup.interval = interval
-    _ = try await send("Report", backup)
+    try await send("Report", backup)
   }
 
   /// Removes the repository from the status until its next report.
   package func forget() async throws(ClientFailure) {
-    guard try await send("Forget", RepositoryBackup(repository: name)) else {
-      throw ClientFailure(.refused, "this server's release keeps no records of repository backups")
-    }
+    try await send("Forget", RepositoryBackup(repository: name))
   }
 
-  /// Calls the connected member. If its release is too old, calls the others until one takes the call.
-  /// - Returns: whether a member took it.
-  private func send(_ method: String, _ backup: RepositoryBackup) async throws(ClientFailure) -> Bool {
+  private func send(_ method: String, _ backup: RepositoryBackup) async throws(ClientFailure) {
     let message = BackupRequest(backup).encode()
-    let path = StreamDiffClient.path("Backups/\(method)")
     do {
-      do {
-        _ = try await client.connection.run(until: .now + Self.timeout) { rpc in
-          try await rpc.unary(path, message, timeout: Self.timeout)
-        }
-        return true
-      } catch let error as RPCError where error.status.code == .unimplemented {}
-      let status = try await client.status(roots: false)
-      for member in status.members where member.nodeID != status.nodeID && !member.isUnreachable {
-        guard let address = ServerAddress(member.address),
-          let rpc = try? await client.connection.dialer.connect(to: address)
-        else { continue }
-        defer { withExtendedLifetime(rpc) {} }
-        rpc.attach(Redirect(leader: address, group: status.group).metadata)
-        do {
-          _ = try await rpc.unary(path, message, timeout: Self.timeout)
-          return true
-        } catch {
-          guard error.status.code == .unimplemented || ServerFailure(error) != nil else { throw error }
-        }
+      _ = try await client.connection.run(until: .now + Self.timeout) { rpc in
+        try await rpc.unary(StreamDiffClient.path("Backups/\(method)"), message, timeout: Self.timeout)
       }
-      return false
     } catch {
       throw ClientFailure(error)
     }

@@ -7,14 +7,6 @@ import StreamDiffWire
 struct ScanReader {
   private typealias Call = (stream: ClientStream, first: ScanResponse?)
 
-  /// Why a member cannot continue the scan.
-  private enum Obstacle: String, Error, CustomStringConvertible {
-    case changed = "the keyspace has changed since it began"
-    case noRoot = "the other members do not report the keyspace's root"
-
-    var description: String { rawValue }
-  }
-
   private let connection: FailoverConnection
   /// Its `after` is the last key that the caller has received.
   private var request: ScanRequest
@@ -53,26 +45,13 @@ struct ScanReader {
   }
 
   private func resume(at root: Digest, after failure: any Error) async throws -> Call {
-    // A member of an earlier release reports no root. Another one may.
-    var alternatives = connection.servers.count - 1
-    func classify(_ error: any Error) -> ServerFailure? {
-      guard (error as? Obstacle) == .noRoot else { return ServerFailure(error) }
-      alternatives -= 1
-      return alternatives >= 0 ? .unavailable : nil
-    }
-    do {
-      return try await connection.run(classify: classify) { rpc in
-        let call = try await Self.open(request, on: rpc)
-        guard call.first?.root != root else { return call }
-        call.stream.cancel()
-        throw call.first?.root == nil ? Obstacle.noRoot : Obstacle.changed
-      }
-    } catch let obstacle as Obstacle {
-      throw ClientFailure(
-        .unreachable,
-        "the scan is incomplete, and cannot continue because \(obstacle): scan again. "
-          + "It was interrupted by: \(ClientFailure(failure))", isTransient: true)
-    }
+    let call = try await begin()
+    guard call.first?.root != root else { return call }
+    call.stream.cancel()
+    throw ClientFailure(
+      .unreachable,
+      "the scan is incomplete, and cannot continue because the keyspace has changed since it began: scan again. "
+        + "It was interrupted by: \(ClientFailure(failure))", isTransient: true)
   }
 
   private static func open(_ request: ScanRequest, on rpc: RPCClient) async throws -> Call {

@@ -19,7 +19,7 @@ struct RoundFailures {
   }
 
   /// Returns the error to report for a fallback that leads to a stranger, or to a server that may be one; otherwise `nil`.
-  /// - Parameter isConfirmed: whether the server has shown the client's group. Release 0.6.0 checks roles before the group.
+  /// - Parameter isConfirmed: whether the server has shown the client's group. A denial does not show it.
   mutating func obstacle(_ error: any Error, atFallback server: ServerAddress, isConfirmed: Bool) -> RPCError?
   {
     switch error {

@@ -29,7 +29,7 @@ public struct ServerStatus: Sendable {
     public let state: String
     /// Time since the leader last heard it; zero for the leader itself, and if that is unknown.
     public let contact: Duration
-    /// voter, learner, or joining; empty from earlier releases.
+    /// voter, learner, or joining.
     public let role: String
     public let weight: MemberWeight
     /// The age of the oldest entry that the member lacks.
@@ -75,7 +75,7 @@ public struct ServerStatus: Sendable {
   public let readOnly: String?
   /// What the operator has to decide, since the group cannot; `nil` if there is nothing.
   public let alarm: String?
-  /// `nil` from a release without snapshots.
+  /// `nil` if the server's answer leaves the snapshots out.
   public let snapshots: SnapshotStatus?
   /// The last leadership transfer away from this member.
   public let lastTransfer: TransferTimes?
@@ -89,14 +89,19 @@ public struct ServerStatus: Sendable {
   /// The group's id; empty for a single server.
   package let group: String
 
-  /// Critical ones first; `nil` from a release that does not list them.
-  package var alarms: [Alarm]? { tables.first { $0.name == StatusTable.alarms }?.rows.map { Alarm($0) } }
+  /// Critical ones first.
+  package var alarms: [Alarm] {
+    guard let table = tables.first(where: { $0.name == StatusTable.alarms }) else {
+      return [
+        Alarm(.unknown, SyncProtocolError.serverTooOld.detail, remedy: "Its health is unknown until then.")
+      ]
+    }
+    return table.rows.map { Alarm($0) }
+  }
 
   /// The server's condition in one sentence.
   package var health: (level: HealthLevel, summary: String) {
-    guard let alarms else {
-      return (.unknown, "the server's release does not report its health")
-    }
+    let alarms = self.alarms
     if let worst = alarms.first {
       let problem = worst.problem + (alarms.count > 1 ? " (and \(alarms.count - 1) more)" : "")
       let isServing = worst.level != .critical && role == "leader" && readOnly == nil
@@ -183,11 +188,11 @@ public struct ServerTunables: Sendable {
   public let peers: [Peer]
   /// How many open sessions a change reached.
   public let sessions: Int
-  /// The member that has answered; `nil` from a release that does not say.
-  package let nodeID: UInt64?
+  /// The member that has answered.
+  package let nodeID: UInt64
 
   init(_ response: TuningResponse) {
-    nodeID = response.nodeID == 0 ? nil : response.nodeID
+    nodeID = response.nodeID
     settings = response.settings
     peers = response.peers.map { Peer(peer: $0.peer, settings: $0.settings) }
     sessions = Int(response.sessions)

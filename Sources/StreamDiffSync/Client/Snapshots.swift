@@ -99,7 +99,7 @@ extension StreamDiffClient {
       value: value, index: response.index, root: root, proof: response.proof, deadline: response.deadline)
   }
 
-  /// Refuses an answer from a server that has ignored the snapshot, as an older release behind a proxy would.
+  /// Refuses an answer from a server that has ignored the snapshot.
   func checkSnapshot(of index: LogIndex) throws(ClientFailure) {
     guard let wanted = connection.snapshot?.index, wanted != index else { return }
     throw ClientFailure(
@@ -108,7 +108,7 @@ extension StreamDiffClient {
 
   private func acquire(_ index: LogIndex) async throws(ClientFailure) -> SnapshotRequest {
     do {
-      let elsewhere: [GRPCStatusCode?] = [.notFound, .unimplemented, .dataLoss]
+      let elsewhere: [GRPCStatusCode?] = [.notFound, .dataLoss]
       let bytes = try await connection.run(
         isPatient: false,
         classify: { elsewhere.contains(($0 as? RPCError)?.status.code) ? .unavailable : ServerFailure($0) }
@@ -126,7 +126,7 @@ extension StreamDiffClient {
       connection.pin(snapshot.manifest, metadata)
       return SnapshotRequest(index: index, lease: lease.id)
     } catch {
-      throw Self.failure(error, of: "snapshots")
+      throw ClientFailure(error)
     }
   }
 
@@ -167,7 +167,7 @@ extension StreamDiffClient {
         "\(printable(error.status.message.utf8)); an earlier attempt of this call, whose reply was lost, may have removed it"
       )
     } catch {
-      throw Self.failure(error, of: "snapshots")
+      throw ClientFailure(error)
     }
   }
 

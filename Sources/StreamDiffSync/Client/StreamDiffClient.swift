@@ -164,7 +164,7 @@ public final class StreamDiffClient: Sendable {
     public let kind: KeyspaceKind?
     /// The applied index of the view, the same on every page.
     public let index: LogIndex
-    /// Pass it to `watch` with `index`. It is `nil` if the server's release does not report it.
+    /// Pass it to `watch` with `index`. It is `nil` if the server does not report it.
     public let history: HistoryID?
     /// The version that was read; `nil` if the keyspace is not versioned.
     public let version: UInt64?

@@ -62,7 +62,6 @@ public struct SyncClient: ComparedReceiver {
       return try await IdleTimeout.run(on: stream) {
         try await stream.send(SyncMessage.hello(hello).encode())
         stream.halfClose()
-        // A server that knows no turns greets the session, which means yes, too.
         _ = try await stream.next()
         return true
       }
@@ -102,8 +101,6 @@ public struct SyncClient: ComparedReceiver {
     let stream = try await client.open(Self.path, metadata: claim.added(to: StreamHeartbeat.metadata))
     let meter = options.meter
     var transport = ClientSyncTransport(stream, meter: meter)
-    transport.selectsPaths = options.exclusionsThere.selection != nil
-    transport.writesArchive = claim == .yes
     transport.pinnedVersion = pinnedVersion
     let heartbeat = StreamHeartbeat.begin(on: stream)
     defer { heartbeat.cancel() }

@@ -35,7 +35,7 @@ extension StreamDiffClient {
         try await rpc.unary(Self.path("Tokens/\(method)"), request, timeout: Self.readTimeout)
       }
     } catch {
-      throw Self.failure(error, of: "replicated tokens")
+      throw ClientFailure(error)
     }
   }
 }

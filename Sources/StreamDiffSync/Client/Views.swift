@@ -47,7 +47,6 @@ package final class ViewClient: Sendable {
     var metadata = Metadata()
     try metadata.add(SnapshotMetadata.index, "\(lease.index.rawValue)")
     try metadata.add(SnapshotMetadata.lease, lease.lease)
-    try metadata.add(ServerSyncTransport.fileOrder.name, ServerSyncTransport.fileOrder.value)
     // Uploads and local work are progress that the server cannot see.
     let renewal = Task {
       while true {
@@ -83,7 +82,7 @@ package final class ViewClient: Sendable {
       }
       return try ViewResponse(decoding: bytes).view
     } catch {
-      throw StreamDiffClient.failure(error, of: "backups to repositories")
+      throw ClientFailure(error)
     }
   }
 

@@ -103,12 +103,12 @@ extension StreamDiffClient {
   }
 
   private func openWatch(_ request: WatchRequest) async throws -> (ClientStream, WatchUpdate) {
-    // A member that was just repaired has no history, and one of an older release has no Watch. Another may have both.
+    // A member that was just repaired has no history. Another one may have it.
     var alternatives = connection.servers.count - 1
     func classify(_ error: any Error) -> ServerFailure? {
-      guard case RPCError.status(let status, _) = error,
-        status.code == .outOfRange || status.code == .unimplemented
-      else { return ServerFailure(error) }
+      guard case RPCError.status(let status, _) = error, status.code == .outOfRange else {
+        return ServerFailure(error)
+      }
       alternatives -= 1
       return alternatives >= 0 ? .unavailable : nil
     }
@@ -143,8 +143,6 @@ extension StreamDiffClient {
     switch status.code {
     case .outOfRange: return ClientFailure(.failed, failure.detail, reason: .historyLost)
     case .notFound: return ClientFailure(.failed, failure.detail, reason: .keyspaceDropped)
-    case .unimplemented:
-      return ClientFailure(.failed, "the server's release does not support watches: upgrade it")
     default: return failure
     }
   }

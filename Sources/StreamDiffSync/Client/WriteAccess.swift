@@ -4,7 +4,7 @@ import StreamDiffTransport
 import StreamDiffWire
 
 extension RPCClient {
-  /// Whether the caller may write to any keyspace. Every role may ask, and a server of release 0.6.0 always says no.
+  /// Whether the caller may write to any keyspace. Every role may ask.
   func mayWrite() async throws -> Bool {
     var request = StatusRequest(skipRoots: true, fromLeader: false)
     request.isForReader = true

@@ -43,11 +43,9 @@ extension StreamDiffClient {
     _ key: [UInt8], _ value: [UInt8], expecting expectation: Expectation, ttl: TimeToLive? = nil,
     in keyspace: KeyspaceName
   ) async throws(ClientFailure) -> PutResponse {
-    // The `Put` of an older release would ignore the TTL.
-    try await write(
-      ttl == nil ? "KeyValue/Put" : "KeyValue/PutExpiring", isConditional: expectation != .any,
-      feature: ttl == nil ? nil : Self.expiryFeature
-    ) { id in
+    // A server that cannot store deadlines lacks `PutExpiring`, and so writes nothing.
+    let method = ttl == nil ? "KeyValue/Put" : "KeyValue/PutExpiring"
+    return try await write(method, isConditional: expectation != .any) { id in
       var request = PutRequest(
         keyspace: keyspace.description, key: key, value: value, expectation: expectation, session: id.session,
         ordinal: id.ordinal)
@@ -87,10 +85,8 @@ extension StreamDiffClient {
     return (response.index, response.lacksKeyspace)
   }
 
-  /// - Parameter feature: what a release without this method lacks.
   func write<Response: WireMessage>(
-    _ method: String, isConditional: Bool = false, feature: String? = nil,
-    _ request: (WriteID) -> some WireMessage
+    _ method: String, isConditional: Bool = false, _ request: (WriteID) -> some WireMessage
   ) async throws(ClientFailure) -> Response {
     let end = ContinuousClock.now + Self.writePatience
     var id = writes.take()
@@ -113,7 +109,7 @@ extension StreamDiffClient {
             throw ClientFailure(.failed, printable(error.status.message.utf8), reason: .conflict)
           case .refused where doubt == nil:
             // The session is not reused: a refusal may not have consumed the ordinal, and a gap would fail later writes.
-            throw feature.map { Self.failure(error, of: $0) } ?? ClientFailure(error)
+            throw ClientFailure(error)
           case .refused: throw Self.unknown(error)  // an earlier attempt may have been applied
           case .expired where doubt == nil: id = WriteSessions.new()
           case .expired: throw Self.unknown(error)

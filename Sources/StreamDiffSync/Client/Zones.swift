@@ -7,7 +7,7 @@ extension StreamDiffClient {
 
   /// Moves leadership and new reads out of a zone until `undrain`, and returns when the leader is outside it. The zone's
   /// members still vote and replicate.
-  /// - Throws: `.refused` if the zone is unknown, no voter would be left to lead, or a member needs an upgrade.
+  /// - Throws: `.refused` if the zone is unknown, or no voter would be left to lead.
   public func drain(_ zone: ZoneName) async throws(ClientFailure) {
     try await send(DrainRequest(zone: zone, isUndrain: false))
     let end = ContinuousClock.now + Self.drainTimeout
@@ -28,7 +28,7 @@ extension StreamDiffClient {
   }
 
   /// Transfers leadership as `transferLeadership` does.
-  /// - Returns: `nil` if the node was the leader already, or the leader's release does not measure transfers.
+  /// - Returns: `nil` if the node was the leader already.
   package func timeTransfer(to node: NodeID) async throws(ClientFailure) -> TransferTimes? {
     let response: TransferLeadershipResponse = try await call(
       "Group/TransferLeadership", TransferLeadershipRequest(to: node), isUserInput: true)
@@ -43,7 +43,7 @@ extension StreamDiffClient {
     } catch let error as RPCError where error.status.code == .invalidArgument {
       throw ClientFailure(.refused, printable(error.status.message.utf8))
     } catch {
-      throw Self.failure(error, of: "zones")
+      throw ClientFailure(error)
     }
   }
 }

@@ -13,14 +13,12 @@ package final class PullReporter: Sendable {
   private static let smallestDownload: UInt64 = 16 << 10
   /// The pauses before a report is sent again that no member has acknowledged.
   private static let resending: Backoff = Backoff(from: .seconds(1), to: .seconds(5))
-  /// For a server without reports. A new connection is tried at once.
-  private static let unsupportedInterval: Duration = .seconds(60)
   private static let callTimeout: Duration = .seconds(5)
   /// How long a pull that has ended waits for the answer to its last report. The report does not depend on the answer.
   private static let lastTimeout: Duration = .milliseconds(500)
+  private static let refusals: Set<GRPCStatusCode> = [.resourceExhausted, .invalidArgument, .unimplemented]
 
   private let keyspace: KeyspaceName
-  private let isNamed: Bool
   private let warn: @Sendable (String) -> Void
   private let state: AsyncCondition<State>
   private let sequence: Count = Count()
@@ -59,7 +57,7 @@ package final class PullReporter: Sendable {
   }
 
   /// What became of one report.
-  private enum Delivery { case acknowledged, unacknowledged, refused, unsupported }
+  private enum Delivery { case acknowledged, unacknowledged, refused }
 
   /// What a follower has reported, and when it reports again.
   private struct Repetition {
@@ -69,7 +67,6 @@ package final class PullReporter: Sendable {
     weak var used: RPCClient?
     var due: ContinuousClock.Instant = .now
     var downloadDue: ContinuousClock.Instant = .now
-    var isSupported: Bool = true
     var resending: Backoff = PullReporter.resending
   }
 
@@ -89,7 +86,6 @@ package final class PullReporter: Sendable {
   ) {
     self.keyspace = keyspace
     self.warn = warn
-    isNamed = name != nil
     let host: String = MachineReport.fit(WriterName.machine, into: RolloutLimits.nameBytes)
     var report: MachineReport = MachineReport(name: name ?? (host.isEmpty ? "(none)" : host))
     report.channel = channel?.description ?? ""
@@ -197,7 +193,6 @@ package final class PullReporter: Sendable {
   /// - Parameter interval: what the server has accepted; `nil` for the usual one.
   func repeatReports(every interval: Duration?) {
     state.update { $0.described.interval = interval }
-    if interval == nil { complain("--interval has no effect until all members run a release after 0.4.0") }
   }
 
   private var receivedBytes: UInt64 { client.withLock { $0 }?.bytesReceived ?? 0 }
@@ -262,7 +257,7 @@ package final class PullReporter: Sendable {
     }
     let rpc: RPCClient? = connection.current
     let isNewConnection: Bool = rpc != nil && rpc !== repetition.used
-    var hasNews: Bool = repetition.isSupported && next != sent
+    var hasNews: Bool = next != sent
     if hasNews, let delay = sent.flatMap(next.delay(after:)) {
       repetition.due = min(repetition.due, .now + delay)
       hasNews = false
@@ -285,10 +280,8 @@ package final class PullReporter: Sendable {
       case .acknowledged: interval
       case .unacknowledged: min(repetition.resending.next(), interval)
       case .refused: RolloutLimits.repetition
-      case .unsupported: Self.unsupportedInterval
       }
     repetition.due = .now + pause * Double.random(in: 0.8...0.9)
-    repetition.isSupported = delivery != .unsupported
     if delivery == .acknowledged {
       repetition.listener.update(after: report, on: connection.current)
     } else {
@@ -316,14 +309,8 @@ package final class PullReporter: Sendable {
       }
       state.update { $0.retry.acknowledged(report, retry: response.retry) }
       return .acknowledged
-    } catch RPCError.status(let status, _) where status.code == .unimplemented {
-      if isNamed {
-        complain("the server's release does not take reports: upgrade it for `streamdiff rollout`")
-      }
-      return .unsupported
-    } catch RPCError.status(let status, _) where [.resourceExhausted, .invalidArgument].contains(status.code)
-    {
-      complain("the server refuses the report of this pull: \(printable(status.message.utf8))")
+    } catch RPCError.status(let status, _) where Self.refusals.contains(status.code) {
+      complain("the server refuses the report of this pull: \(ClientFailure(status).detail)")
       return .refused
     } catch {
       return .unacknowledged

@@ -43,7 +43,7 @@ struct RetryListener {
 
   mutating func stop() { call.take()?.task.cancel() }
 
-  /// - Returns: `false` if another call on this connection would not help, as with a release up to 0.5.0.
+  /// - Returns: `false` if another call on this connection would not help.
   private static func listen(_ request: ReportRequest, on rpc: RPCClient) async -> Bool {
     do {
       let stream = try await rpc.open(StreamDiffClient.path("Rollout/AwaitRetry"))

@@ -26,8 +26,6 @@ package final class ServerSource: VersionSource {
     var naming: Lineage.Naming?
     /// Whether the tag has come to `target` from a higher number.
     var hasFallen: Bool = false
-    /// The index of the last update from a server that cannot watch tags.
-    var polled: LogIndex?
     /// Whether no round has begun since the watch reported `target`.
     var isTargetNew: Bool = false
     /// The latest log that a round has read, and for an unattended follower the history in which it has read it.
@@ -372,7 +370,7 @@ package final class ServerSource: VersionSource {
           update.kind != .directory || following.reports && update.isCollapsed
             || DirectoryKey.isRecord(event.key) && selection?.includes(event.key.dropLast()) != false
         }
-        if tag == nil ? update.events.contains(where: isVisible) : await hasMoved(in: update, following) {
+        if try tag == nil ? update.events.contains(where: isVisible) : hasMoved(in: update, following) {
           hasChange = true
         }
         // A version can take many messages, and needs one round.
@@ -388,28 +386,19 @@ package final class ServerSource: VersionSource {
     }
   }
 
-  private func hasMoved(in update: WatchUpdate, _ following: Following) async -> Bool {
-    let polled = watched.withLock { watched in
-      let former = exchange(&watched.target, with: update.tagged)
-      if former != update.tagged {
+  private func hasMoved(in update: WatchUpdate, _ following: Following) throws -> Bool {
+    guard let target = update.tagged else { throw SyncProtocolError.serverTooOld }
+    watched.withLock { watched in
+      let former = exchange(&watched.target, with: target)
+      if former != target {
         watched.isTargetNew = true
-        watched.hasFallen = update.tagged?.content?.version ?? 0 < former?.content?.version ?? 0
+        watched.hasFallen = target.content?.version ?? 0 < former?.content?.version ?? 0
         watched.naming = former == nil ? nil : .init(index: update.index, epoch: update.epoch?.low)
       }
       let phaseStart = following.takesTurns ? update.rollout?.phaseStart : nil
       if exchange(&watched.phaseStart, with: phaseStart) != phaseStart { watched.isTargetNew = true }
-      return exchange(&watched.polled, with: update.tagged == nil ? update.index : nil)
     }
-    if let target = update.tagged {
-      return following.observe(target, rollout: update.rollout, at: update.index)
-    }
-    // Release 0.3.0 reports only that its log has grown.
-    guard polled != update.index else { return false }
-    do { return observe(try await readTag()) || polled == nil } catch {
-      // The next progress message tries again.
-      watched.withLock { $0.polled = nil }
-      return false
-    }
+    return following.observe(target, rollout: update.rollout, at: update.index)
   }
 
   private func waitForKeyspace(_ following: Following) async throws {

@@ -52,8 +52,8 @@ struct TreeBuilder {
     case .failure(let refusal) where refusal.hello.pushState == .unknown:
       throw ClientFailure(
         .refused,
-        "the server, or the leader that wrote this content, is too old to report unfinished pushes, "
-          + "which --atomic relies on: upgrade all members"
+        "the server cannot tell yet whether a push is unfinished, which --atomic relies on: "
+          + "try again when its group has a leader"
       ).caused(by: .unknownPushState)
     case .failure:
       throw ClientFailure(

@@ -166,10 +166,6 @@ package struct ReleaseDriver {
       for warning in move.pacing?.warnings ?? [] { observer.warn(warning) }
       let moved = try await store.perform(move, message: options.message ?? "")
       hasMoved = true
-      if moved.position.losesBake {
-        observer.warn(
-          "warning: this fix has no bake, because the group's leader runs release 0.8.0 or earlier")
-      }
       record.damage = moved.damage
       return .moved(moved.position)
     case .readNaming(let channel):
@@ -295,7 +291,7 @@ extension ReleaseMachine.Pacing {
     if !unpaced.isEmpty {
       let time = movesFirst ? "now" : "at the end"
       warnings.append(
-        "these machines switch together \(time), because they run release 0.6.0 or pull without --atomic: "
+        "these machines switch together \(time), because they pull without --atomic: "
           + ReleaseRefusal.names(unpaced))
     }
     if !unhealthy.isEmpty {

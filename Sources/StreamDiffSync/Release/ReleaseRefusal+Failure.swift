@@ -82,7 +82,7 @@ extension ReleaseRefusal {
     case .noTurns(let labels, let name):
       return
         "\(name) has not moved, because none of its machines can wait for its turn (\(Self.names(labels))): "
-        + "that needs `deploy` or `pull --atomic`, of a release after 0.6.0. Change them, or leave out --batch and --bake"
+        + "that needs `deploy` or `pull --atomic`. Change them, or leave out --batch and --bake"
     case .contended:
       return "\(channel) has not moved, because other jobs keep changing \(target.keyspace): try again"
     }

@@ -1,7 +1,7 @@
 package import StreamDiffCore
 package import StreamDiffWire
 
-/// What a client tells the server about archives in the metadata of a `Sync` call. Older clients send nothing.
+/// What a client tells the server about archives in the metadata of a `Sync` call. A stock gRPC client may send nothing.
 ///
 /// A directory keyspace is an archive if it has a record for its top directory. That record is ordinary content, so
 /// snapshots, exports, repairs and mirrors carry it, and the root covers it.
@@ -10,7 +10,7 @@ package enum ArchiveClaim: String, Sendable {
   case yes
   /// The sender's content is not an archive.
   case no
-  /// The client only reads, and understands both. Servers that protect archives respond with this too.
+  /// The client only reads, and understands both.
   case either
 
   private static let name = "streamdiff-archive"
@@ -31,7 +31,7 @@ package enum ArchiveClaim: String, Sendable {
     let reason: String
     switch (claim, try content.hasTopRecord()) {
     case (nil, true):
-      reason = "is an archive, which this client does not support: upgrade the client"
+      reason = "is an archive, and the call lacks the metadata \(name)"
     case (.either, true) where hello.role == .receiver || hello.isCompareOnly: return
     case (.no, true), (.either, true):
       reason = "is an archive, and the source is not: choose another keyspace, or drop this one"

@@ -60,3 +60,9 @@ extension RPCError {
 
   var isRootMismatch: Bool { trailers[Self.rootMismatchField.name] == Self.rootMismatchField.value }
 }
+
+extension SyncProtocolError {
+  /// The error for every server that lacks a method, or that has ignored a part of a request.
+  package static let serverTooOld: SyncProtocolError = SyncProtocolError(
+    .refused, "the server needs StreamDiff \(ReleaseFloor.oldest) or later: upgrade it")
+}

@@ -128,9 +128,6 @@ package struct ServerSyncTransport: SyncTransport {
 
   package var archiveClaim: ArchiveClaim? { ArchiveClaim(stream.metadata) }
 
-  /// Asks an older server to send each file's pieces in file order. This one always does.
-  static let fileOrder = (name: "streamdiff-order", value: "file")
-
   /// Whether the connection broke under the call: its client may come back.
   package var isLost: Bool { if case .lost? = stream.ending { true } else { false } }
 
@@ -142,12 +139,8 @@ package struct ServerSyncTransport: SyncTransport {
 public struct ClientSyncTransport: SyncTransport {
   private let stream: ClientStream
   private let meter: SyncMeter
-  /// Refuses a server that would let older clients overwrite an archive.
-  var writesArchive = false
   /// Refuses a server that serves anything but this version.
   var pinnedVersion: UInt64?
-  /// Refuses a server that would ignore `Hello.paths`.
-  var selectsPaths = false
 
   /// - Parameter meter: counts messages received.
   public init(_ stream: ClientStream, meter: SyncMeter) { (self.stream, self.meter) = (stream, meter) }
@@ -156,20 +149,16 @@ public struct ClientSyncTransport: SyncTransport {
 
   public func receive() async throws -> SyncMessage? {
     guard let bytes = try await StreamHeartbeat.next(of: stream, splitting: true) else { return nil }
-    if writesArchive, ArchiveClaim(stream.initialMetadata) == nil {
-      throw SyncProtocolError(.refused, "the server is older and does not support archives: upgrade it")
-    }
     meter.messages.add(1)
     let message = try SyncMessage(arriving: bytes)
-    if case .hello(let hello) = message {
-      if let pinnedVersion, hello.servedVersion != pinnedVersion {
-        throw SyncProtocolError(ignoredVersion: pinnedVersion)
-      }
-      if selectsPaths, !hello.takesPaths {
-        throw SyncProtocolError(.refused, "the server is older and does not support --path: upgrade it")
-      }
-    }
+    if case .hello(let hello) = message { try check(hello) }
     return message
+  }
+
+  /// A server without `takesPaths` would also ignore archives, versions and the conditions of a push.
+  private func check(_ server: Hello) throws(SyncProtocolError) {
+    guard server.takesPaths else { throw SyncProtocolError.serverTooOld }
+    if let pinnedVersion, server.servedVersion != pinnedVersion { throw SyncProtocolError.serverTooOld }
   }
 
   public func finish() async throws -> Bool {
@@ -178,13 +167,6 @@ public struct ClientSyncTransport: SyncTransport {
   }
 
   public var link: ConnectionLink? { stream.link }
-}
-
-extension SyncProtocolError {
-  init(ignoredVersion number: UInt64) {
-    self.init(
-      .refused, "the server ignored the request for v\(number): upgrade it to a release with versions")
-  }
 }
 
 extension SyncMessage {
@@ -235,7 +217,7 @@ package enum StreamHeartbeat {
   {
     guard isAccepted(by: stream.metadata) else { return Task {} }
     stream.dropEmptyMessages()
-    stream.setInitialMetadata(ArchiveClaim.either.added(to: metadata))
+    stream.setInitialMetadata(Metadata(fields: metadata.fields + [FormerRelease.sessionField]))
     return Task { try await repeating(crowd: crowd) { try await stream.send(ByteBuffer()) } }
   }
 

@@ -8,11 +8,11 @@ import Synchronization
 public struct ExportSummary: Sendable {
   public let manifest: SnapshotManifest
   public let fileBytes: Int
-  /// The history that `manifest.index` belongs to; `nil` if the server's release does not record it.
+  /// The history that `manifest.index` belongs to; `nil` if the file does not record it.
   public let history: HistoryID?
   /// For each keyspace that was versioned, its newest version.
   public let versions: [KeyspaceName: VersionNumber]
-  /// The tagged versions of those keyspaces, unless release 0.3.0 took part in the export.
+  /// The tagged versions of those keyspaces, if the file has them.
   package let histories: [KeyspaceName: TaggedHistory]
   package let gaps: BackupGaps
   /// Where an export with gaps was written, if the file that it was given has content.
@@ -135,7 +135,7 @@ extension StreamDiffClient {
         return summary
       }
     } catch {
-      throw Self.failure(error, of: "snapshots")
+      throw ClientFailure(error)
     }
   }
 
@@ -159,7 +159,7 @@ extension StreamDiffClient {
         return ExportSummary(reader)
       }
     } catch {
-      let failure = Self.failure(error, of: "snapshots")
+      let failure = ClientFailure(error)
       guard hasBegun else { throw failure }
       throw ClientFailure(failure.kind, "\(failure.detail); the output is incomplete: export again")
     }
@@ -194,7 +194,7 @@ extension StreamDiffClient {
       try await $0.download(request, into: spill.file, spill.path, observer)
     }
     guard export.versions[keyspace] == nil || export.histories[keyspace] != nil else {
-      throw ClientFailure(.refused, Self.oldServer(of: keyspace))
+      throw ClientFailure(SyncProtocolError.serverTooOld)
     }
     return export
   }

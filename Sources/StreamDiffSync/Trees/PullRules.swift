@@ -40,7 +40,7 @@ public struct PullRules: Sendable {
 
   public init() {}
 
-  /// Checks a path that the server sent: a server that knows exclusions sends none that is excluded.
+  /// Checks a path that the server sent. A correct server sends none that is excluded.
   ///
   /// - Throws: `.refused` for an excluded path.
   func check(_ path: some Collection<UInt8>) throws(FileError) {
@@ -48,9 +48,7 @@ public struct PullRules: Sendable {
       throw FileError(.refused, path: printable(path), "is outside --path, and stays as it is")
     }
     guard exclusions.contains(path) else { return }
-    throw FileError(
-      .refused, path: printable(path),
-      "is excluded, and the server sent it: it is older than --exclude of a pull; nothing was written there")
+    throw FileError(.refused, path: printable(path), "matches --exclude, and stays as it is")
   }
 }
 

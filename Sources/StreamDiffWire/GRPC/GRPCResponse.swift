@@ -25,7 +25,7 @@ public enum GRPCResponse {
   static func statusFields(_ status: GRPCStatus) -> [HeaderField] {
     let code = HeaderField("grpc-status", String(status.code.rawValue))
     guard !status.message.isEmpty else { return [code] }
-    let reason = status.reason?.text.map { [HeaderField(StatusReason.field, $0)] } ?? []
+    let reason = status.reason.map { [HeaderField(StatusReason.field, $0.text)] } ?? []
     return [code, HeaderField("grpc-message", PercentEncoding.encode(status.message))] + reason
   }
 }
@@ -73,8 +73,7 @@ public struct GRPCTrailers: Hashable, Sendable {
     }
     status = GRPCStatus(code, message)
     guard code != .ok else { return }
-    status.reason =
-      fields[first: StatusReason.field].map(StatusReason.init) ?? StatusReason(ofOlderServer: status)
+    status.reason = fields[first: StatusReason.field].flatMap { StatusReason($0) }
     // A member that forwards the status would otherwise send the field twice.
     metadata = Metadata(fields: fields.filter { $0.name != StatusReason.field })
   }

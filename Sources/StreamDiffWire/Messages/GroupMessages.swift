@@ -82,7 +82,7 @@ public struct StatusResponse: WireMessage {
   /// The group's id; empty for a single server.
   package var group = ""
   package var lastTransfer: TransferTimes?
-  /// Whether the caller is a writer of some keyspace. Release 0.6.0 never sets it.
+  /// Whether the caller is a writer of some keyspace.
   package var callerMayWrite = false
 
   public init() {}

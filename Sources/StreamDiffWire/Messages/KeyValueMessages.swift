@@ -209,7 +209,7 @@ public struct PutResponse: WireMessage {
 public struct DeleteResponse: WireMessage {
   /// The log index at which the write was applied.
   public var index: LogIndex
-  /// Whether the keyspace does not exist. Release 0.2.0 does not report that.
+  /// Whether the keyspace does not exist.
   package var lacksKeyspace = false
 
   public init(index: LogIndex) {

@@ -104,10 +104,8 @@ extension RolloutStatus {
     for pointer in Array(message.batches, count: message.n_batches) {
       if let progress = try BatchProgress(pointer) { batches.append(progress) }
     }
-    if message.takes_batches == 0 {
-      let obstacle = try ProtoCoding.string(message.batch_obstacle, "batch_obstacle")
-      batchObstacle = obstacle.isEmpty ? "its release is 0.6.0 or earlier: upgrade all members" : obstacle
-    }
+    let obstacle = try ProtoCoding.string(message.batch_obstacle, "batch_obstacle")
+    batchObstacle = obstacle.isEmpty ? nil : obstacle
     unhealthy = Int(message.unhealthy)
     for name in Array(message.paced_channels, count: message.n_paced_channels) {
       pacedChannels.append(try ProtoCoding.string(name, "paced_channels"))

@@ -79,7 +79,7 @@ public struct TuningResponse: WireMessage {
   public var peers: [Peer]
   /// How many open sessions a change affected.
   public var sessions: UInt32
-  /// The member that answers; 0 from a release that does not say.
+  /// The member that answers.
   package var nodeID: UInt64 = 0
 
   public init(settings: [Setting] = [], peers: [Peer] = [], sessions: UInt32 = 0) {

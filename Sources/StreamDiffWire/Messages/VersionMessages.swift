@@ -226,7 +226,6 @@ extension VersionLog {
       moves.append(move)
     }
     rollout = try BatchRollout(message.rollout)
-    bakesFixes = message.bakes_fixes != 0
     guard let fields = message.lineage?.pointee else { return }
     let named = try ProtoCoding.index(fields.named_index, "named_index")
     lineage = Lineage(
@@ -249,7 +248,6 @@ extension VersionLog {
       }
     }
     message.rollout = rollout?.encoded(in: &arena)
-    message.bakes_fixes = bakesFixes ? 1 : 0
     message.job = arena.string(job ?? "")
     message.own_numbers = arena.string(ownNumbers ?? "")
     message.index = index.rawValue
@@ -259,6 +257,7 @@ extension VersionLog {
       $0.writer = $2.string($1.writer)
       $0.message = $2.string($1.message)
     }
+    FormerRelease.announce(in: &message)
     guard let lineage else { return }
     message.lineage = arena.message(streamdiff__v1__lineage__init) {
       ($0.n_epochs, $0.n_ancestors) = (lineage.epochs.count, lineage.ancestors.count)

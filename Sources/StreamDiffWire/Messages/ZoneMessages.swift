@@ -31,7 +31,7 @@ package struct DrainRequest: WireMessage {
 }
 
 package struct TransferLeadershipResponse: WireMessage {
-  /// `nil` if the target was the leader already, and from a release that does not measure transfers.
+  /// `nil` if the target was the leader already.
   package var times: TransferTimes?
 
   package init(times: TransferTimes?) { self.times = times }

@@ -10,7 +10,7 @@ extension Repo {
       "Name a version, or move a tag to it.",
       """
       `pull --repo URL --at TAG --follow` deploys what the tag names. A prune keeps a tagged version, and the one that the \
-      tag named before. Release 0.3.0 cannot read a repository while it has tags.
+      tag named before.
       """,
       examples: "tag s3://www/site v12 stable --move --if-version v11 --sign-key sign.key")
 

@@ -12,7 +12,7 @@ struct TuningOutput {
 
   private var isChange: Bool { former != nil }
 
-  var member: String { tuning.nodeID.map { "node \($0) at \(address)" } ?? address }
+  var member: String { "node \(tuning.nodeID) at \(address)" }
 
   var table: String {
     let defaults = AdaptationSettings()
@@ -76,7 +76,7 @@ struct TuningOutput {
     return .object([
       ("peer", peer.map { .string($0) } ?? .null), ("settings", Self.json(tuning.settings)),
       ("peers", .array(peers)),
-      ("sessions", .number(tuning.sessions)), ("node_id", tuning.nodeID.map { .number($0) } ?? .null),
+      ("sessions", .number(tuning.sessions)), ("node_id", .number(tuning.nodeID)),
       ("address", .string(address)), ("previous", Self.json(replaced)),
     ])
   }

@@ -137,7 +137,7 @@ struct ReleaseOutput: Sendable {
 
   // MARK: Advice
 
-  /// Names the version if the rollback skips others, so that the command does the same with a client of release 0.6.0.
+  /// Names the version if the rollback skips others, so that the command shows where it leads.
   private func undo(of record: ReleaseRecord) -> String? {
     guard let undo = record.undo else { return nil }
     let version = undo.skipsVersions ? ["--to", undo.version.name] : []

@@ -145,7 +145,7 @@ import Testing
     #expect(summary.root == (try await DirectorySource.scan(dest)).tree.root)
   }
 
-  @Test("an excluded entry that an old server sends is refused, and not written")
+  @Test("an excluded entry that a server sends is refused, and not written")
   func excluded() async throws {
     var rules = PullRules()
     rules.exclusions = try Exclusions(["z/"])

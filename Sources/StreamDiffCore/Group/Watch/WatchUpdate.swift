@@ -32,7 +32,7 @@ public struct WatchUpdate: Hashable, Sendable {
   public var group: GroupID?
   /// The epoch of `reachedIndex`.
   package var epoch: EpochID?
-  /// Set in a watch of a tag, unless the server's release has ignored the tag.
+  /// Set in a watch of a tag.
   package var tagged: TagTarget?
   /// The rollout of that tag, while its machines have to wait for their turns.
   package var rollout: BatchRollout?

@@ -28,10 +28,6 @@ package struct PublishRequest: Hashable, Sendable {
 
   /// Checks the server's hello before the first operation is sent.
   func check(_ server: Hello) throws(SyncProtocolError) {
-    if server.draft == nil, needsVersions {
-      throw SyncProtocolError(
-        .refused, "the server runs a release without atomic pushes: upgrade all members of its group")
-    }
     if server.draft != nil, isIncomplete { throw Self.incompleteSource }
   }
 

@@ -9,8 +9,6 @@ package struct ChannelPosition: Sendable {
   package let moves: [VersionLog.Move]
   let index: LogIndex
   let rollout: BatchRollout?
-  /// Whether `rollout` is a fix with a bake that the server's release ignores.
-  package let losesBake: Bool
 
   /// - Parameter log: the history with the moves of `channel`; `nil` if the keyspace has none.
   package init(of channel: VersionTag, in log: VersionLog?) {
@@ -19,7 +17,6 @@ package struct ChannelPosition: Sendable {
     moves = log?.moves ?? []
     index = log?.index ?? .zero
     rollout = log?.rollout
-    losesBake = rollout?.isFix == true && rollout?.bake != .zero && log?.bakesFixes == false
     current = versions.first { $0.tags.contains(channel.description) }
   }
 

@@ -53,7 +53,7 @@ extension ReleaseMachine {
       let isRepublished = start[channel]?.version == current.number
       if isRepublished, let ending = endRollout(on: channel) { return ending }
       stay(awaiting: current, on: channel, .unchanged)
-      return renewal == .needsVersion || !hasReports ? wait() : checkNaming()
+      return hasReports ? .readNaming(channel) : wait()
     }
     if let refusal = interference(with: candidate) { return .finish(.refused(refusal)) }
     if let newer = position.version, newer > candidate.number {
@@ -68,8 +68,7 @@ extension ReleaseMachine {
 
   private func standsIn(_ current: Version, for candidate: Version) -> Bool {
     guard current.root == candidate.root else { return false }
-    let needsNewerNumber =
-      !current.standsForItsRoot || renewal == .needsVersion || position(of: channel).hasFailedCandidate
+    let needsNewerNumber = !current.standsForItsRoot || position(of: channel).hasFailedCandidate
     return current.number >= candidate.number || !needsNewerNumber
   }
 

@@ -54,7 +54,6 @@ package struct ReleaseMachine: Sendable {
   private(set) var reports: RolloutStatus?
   var stage: Stage?
   var plan: MovePlan?
-  var renewal: Renewal = .unchecked
   /// The ids of the rollouts that this job has ended itself.
   var endedRollouts: Set<LogIndex> = []
   /// The channels for whose silent machines the job has waited.
@@ -120,7 +119,7 @@ package struct ReleaseMachine: Sendable {
     case (.watch, .done): return stage?.change == .rollingOut ? wait() : continuePlan()
     case (.tag, .done), (.untag, .done): return continuePlan()
     case (.readNaming, .named(let lineage)): return named(lineage)
-    case (.renew, .done): return .readNaming(channel)
+    case (.renew, .done): return renewed()
     case (.retry, .done): return wait()
     case (.wait(let stage, _), .waited(let gate, let hasChannelMoved)):
       return waited(for: stage, gate, hasChannelMoved: hasChannelMoved)
@@ -205,7 +204,7 @@ package struct ReleaseMachine: Sendable {
   /// The channels' versions that make a push unnecessary, because no channel would have to move down to reach them.
   private var substitutes: [Version] {
     let positions = [target, goal.canaries].compactMap(\.self).map(position)
-    guard renewal != .needsVersion, !positions.contains(where: \.hasFailedCandidate) else { return [] }
+    guard !positions.contains(where: \.hasFailedCandidate) else { return [] }
     let named = positions.compactMap(\.current)
     let rolling = positions.filter { $0.rollout?.isRunning == true }
     return (named + rolling.compactMap(\.candidate)).filter { version in
@@ -265,7 +264,6 @@ package struct ReleaseMachine: Sendable {
     guard channel == target else {
       guard gate?.verdict == .done else { return .finish(.refused(.canariesFailed(stage.version.number))) }
       channel = target
-      if renewal != .needsVersion { renewal = .unchecked }
       return read(for: .move)
     }
     // After another job's move, a rollback would withdraw that job's version.

@@ -1,6 +1,6 @@
 /// Whether the content of a keyspace is the result of a completed push.
 public enum PushState: UInt8, Hashable, Sendable {
-  /// The server or the leader of its group is too old to tell, or the content is not from a server.
+  /// The group's leader has not recorded its `Epoch` yet, or the content is not from a server.
   case unknown = 0
   /// No directory push has left the keyspace half changed. Plain keyspaces always have this state.
   case finished = 1

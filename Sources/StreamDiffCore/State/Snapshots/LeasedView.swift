@@ -10,9 +10,9 @@ package struct LeasedView: Hashable, Sendable {
   package var origin: ExportOrigin
   /// For each versioned keyspace, how many versions it keeps. The view shows the published one.
   package var keptVersions: [KeyspaceName: Int]
-  /// For each keyspace that is versioned, or was so before a restore. Release 0.3.0 reports none.
+  /// For each keyspace that is versioned, or was so before a restore.
   package var lastVersions: [KeyspaceName: LastVersion] = [:]
-  /// The versions that a pull from the view can name, for each versioned keyspace. Release 0.3.0 reports none.
+  /// The versions that a pull from the view can name, for each versioned keyspace.
   package var histories: [KeyspaceName: TaggedHistory] = [:]
   /// The tags of the versioned keyspaces that `histories` lacks. The client asks for them apart from the view.
   package var omittedTags: [KeyspaceName: TagList] = [:]

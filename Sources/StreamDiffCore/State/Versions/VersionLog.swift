@@ -87,9 +87,7 @@ public struct VersionLog: Hashable, Sendable {
   package var moves: [Move] = []
   /// The rollout of the tag that the request has named.
   package var rollout: BatchRollout?
-  /// Whether `rollout` is a fix, and the server that has answered would time its bake; see `BatchRollout.isFix`.
-  package var bakesFixes: Bool = false
-  /// Only if the request has asked for it, and the server runs release 0.5.0 or later.
+  /// Only if the request has asked for it.
   package var lineage: Lineage?
   /// The applied index at which the log was read.
   public package(set) var index = LogIndex.zero

@@ -52,7 +52,7 @@ final class LeaderForwarding: Sendable {
 
   /// Where to forward a call that failed here with `error`; `nil` if the client gets that error.
   static func target(after error: RPCError, _ metadata: Metadata) -> Redirect? {
-    // A leader of an older release would ignore the version, and serve the newest one.
+    // versions.proto specifies a redirect for the read of a version.
     guard VersionRead(metadata) == nil else { return nil }
     guard let target = Redirect(error) else { return nil }
     let wantsRedirect = metadata[Redirect.request.name] == Redirect.request.value
@@ -248,12 +248,6 @@ final class LeaderForwarding: Sendable {
     }
     if let error = error as? RPCError {
       if case .lost = error { return RPCError(.unavailable, "\(message); the outcome is unknown") }
-      if error.status.code == .unimplemented {
-        return RPCError(
-          .unimplemented,
-          "the leader at \(target.leader) runs an older release (\(error.status.message)): upgrade all members"
-        )
-      }
       if case .status = error, Redirect(error) == nil { return error }
     }
     return .status(GRPCStatus(.unavailable, message), trailers: RPCError.notApplied)

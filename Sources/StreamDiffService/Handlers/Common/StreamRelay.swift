@@ -58,10 +58,6 @@ struct StreamRelay: Sendable {
 
   private func passResponses() async throws {
     var next = try await leader.next()
-    // The client relies on the features that this member may have announced already.
-    guard opening.head.fields.allSatisfy(leader.initialMetadata.fields.contains) else {
-      throw RPCError(.unimplemented, "it lacks a feature of this member")
-    }
     client.setInitialMetadata(leader.initialMetadata)
     while let message = next {
       try await client.send(message)

@@ -70,19 +70,6 @@ struct ExportService: Sendable {
     }
   }
 
-  private func hasLiveDeadlines(_ name: KeyspaceName, _ stream: ServerStream) async throws -> Bool {
-    guard replica.store.keyspace(named: name.deadlines) != nil else { return false }
-    let view = try await reads.refreshedView(for: ReadCall(.export, of: name, stream.metadata, isLocal: true))
-    return try await pool.run { try view.deadlinePosition(of: name).entries > 0 }
-  }
-
-  private static func oldClient(of keyspace: KeyspaceName) -> GRPCStatus {
-    GRPCStatus(
-      .failedPrecondition,
-      "keyspace \(keyspace) has keys that expire, and this client's release cannot keep their deadlines: "
-        + "upgrade the client")
-  }
-
   private func send(
     _ view: StateView, _ all: SnapshotManifest, _ request: ExportRequest, _ stream: ServerStream,
     _ timeout: IdleTimeout
@@ -98,12 +85,12 @@ struct ExportService: Sendable {
         throw GRPCStatus(.notFound, "there is no keyspace \(name) at index \(all.index.rawValue)")
       }
       manifest.keyspaces = [keyspace]
-      // Such a client would leave a deadline on each key whose value is unchanged.
-      if !request.readsDeadlines, try await hasLiveDeadlines(name, stream) { throw Self.oldClient(of: name) }
     }
     manifest.keyspaces = try await pool.run { [manifest] in try view.addingDeadlines(to: manifest.keyspaces) }
     if !request.readsDeadlines, let keyspace = manifest.keyspaces.first(where: { $0.deadlines != nil }) {
-      throw Self.oldClient(of: keyspace.name)
+      throw GRPCStatus(
+        .failedPrecondition,
+        "keyspace \(keyspace.name) has keys that expire: the request must set `reads_deadlines`")
     }
     let isLive = all.kind == .export
     @Sendable func send(_ response: ExportResponse) async throws {

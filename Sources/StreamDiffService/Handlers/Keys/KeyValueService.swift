@@ -263,10 +263,7 @@ public final class KeyValueService: Sendable {
 
   /// Ends a call with `error`, or forwards it if the error only says that another member leads.
   func fail(_ call: UnaryCall, _ method: String, _ error: any Error) {
-    // A leader of an older release would ignore the TTL of a `Put`. An invalid one must not reach it either.
-    let mayExpire =
-      method == "Put" && ((try? PutRequest(decoding: call.request)).map { $0.ttl != nil } ?? true)
-    fail(call, path: "/\(Self.name)/\(mayExpire ? "PutExpiring" : method)", error)
+    fail(call, path: "/\(Self.name)/\(method)", error)
   }
 
   func fail(_ call: UnaryCall, path: String, _ error: any Error) {

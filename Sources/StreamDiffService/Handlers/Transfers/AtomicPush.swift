@@ -40,7 +40,7 @@ final class AtomicPush: Sendable {
     guard let request = hello.publish else {
       throw SyncProtocolError(
         .refused,
-        "keyspace \(hello.keyspace) is versioned, which this client cannot write: upgrade the client")
+        "keyspace \(hello.keyspace) is versioned: a push to it must set `publish` in its Hello")
     }
     guard let session = hello.session, hello.root != nil || request.takesAnyDraft, !hello.isPartial else {
       throw SyncProtocolError(.protocolViolation, "an atomic push needs a session and a root, and no exclude")

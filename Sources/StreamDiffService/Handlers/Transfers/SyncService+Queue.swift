@@ -4,7 +4,7 @@ import StreamDiffWire
 
 /// Keeps the clients of waiting sessions from timing out.
 extension SyncService {
-  /// A pull of release 0.3.0 that is still waiting. That release accepts signs of life only after the server's hello.
+  /// A waiting pull that accepts signs of life only after the server's hello, as that of a stock gRPC client does.
   struct QueuedPull: Sendable {
     let ticket: SyncRegistry.Ticket
     let call: ServerStream

@@ -2,8 +2,8 @@ package import StreamDiffCore
 
 /// The check that a server makes before it logs operations on a directory keyspace.
 package enum DirectoryPuts {
-  /// Reads each put with the decoders of a pull. Deletions are not checked, so that a client can remove an entry that an
-  /// earlier release has accepted. Neither is the fit between entries: a push sends pieces before their record.
+  /// Reads each put with the decoders of a pull. Deletions are not checked, so that a client can remove an invalid entry
+  /// that is stored already. Neither is the fit between entries: a push sends pieces before their record.
   ///
   /// - Throws: `.protocolViolation` for the first put that a pull would refuse.
   package static func check(_ operations: EncodedOperations, in keyspace: KeyspaceName)

@@ -32,7 +32,7 @@ extension Deployment {
     }
   }
 
-  /// Removes a link that the latest switch has not set, because a pull was killed or release 0.7.0 has made that switch.
+  /// Removes a link that the latest switch has not set, for example because a pull was killed.
   func removeStalePreviousLink() {
     guard let previous, previous.serial != current.flatMap({ order.predecessor(of: $0.serial) }) else {
       return

@@ -255,7 +255,7 @@ final class Deployment: Sendable {
     try? removeRetired()
   }
 
-  /// Leaves the spare tree to the next `prune`, also to that of an earlier release.
+  /// Leaves the spare tree to the next `prune`.
   func retireSpare() { if has(Self.spares) { try? retire(Self.spares) } }
 
   static func sparePlace(of tree: TreeName) -> String { "\(spares)/\(tree)" }

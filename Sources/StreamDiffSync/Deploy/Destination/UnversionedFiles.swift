@@ -5,7 +5,7 @@ import StreamDiffCore
 /// Calls block.
 ///
 /// Such a tree is first renamed to `trees/.sorting-NAME`, then emptied of the other files, and then renamed again. That needs no
-/// disk space, and keeps the files of a program that still runs there. Release 0.6.0 leaves both directories alone.
+/// disk space, and keeps the files of a program that still runs there.
 struct UnversionedFiles {
   static let directory: String = "\(SetAside.directory)unversioned/"
   private static let sortingPrefix: String = ".sorting-"

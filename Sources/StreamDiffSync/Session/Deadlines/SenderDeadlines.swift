@@ -43,11 +43,7 @@ final class SenderDeadlines: Sendable {
   func receive(_ message: SyncMessage) throws(SyncProtocolError) {
     switch message {
     case .hello(let hello):
-      guard carried == nil || hello.carriesDeadlines else {
-        throw SyncProtocolError(
-          .refused,
-          "the source has keys that expire, and the server is too old to store deadlines: upgrade it")
-      }
+      guard carried == nil || hello.carriesDeadlines else { throw SyncProtocolError.serverTooOld }
       state.withLock { $0.clock = hello.clock }
     case .frontier(let frontier) where !frontier.due.isEmpty:
       let keys = frontier.packedKeys.isEmpty ? frontier.keys : try frontier.unpackedKeys()

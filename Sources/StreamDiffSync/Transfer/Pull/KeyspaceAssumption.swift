@@ -76,7 +76,7 @@ final class KeyspaceAssumption: Sendable {
     try confirm(answer.kind, isArchive: answer.isArchive)
   }
 
-  /// Confirms the assumption with the hello of a server, which may be too old to say whether it has an archive.
+  /// Confirms the assumption with the server's hello. Only the answer to a `PullRequest` says whether it has an archive.
   /// - Parameter sharesRoot: whether the destination has the root that the hello names.
   func check(_ hello: Hello, sharesRoot: Bool) async throws {
     guard !isConfirmed else { return }

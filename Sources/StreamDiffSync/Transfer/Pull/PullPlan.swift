@@ -43,9 +43,6 @@ struct PullPlan: Differences {
   /// `nil` if the comparison did not look for renames.
   private var renames: Renames?
 
-  /// An excluded path that the server compared all the same.
-  private var unexpected: [UInt8]?
-
   private let before: ComparedContent
   private let exclusions: Exclusions
   private let kind: KeyspaceKind
@@ -76,11 +73,6 @@ struct PullPlan: Differences {
     question.exclusionsThere = exclusions
     let found = try await client.compare(before, question, into: empty)
     var plan = found.differences
-    if let path = plan.unexpected {
-      throw ClientFailure(
-        .refused,
-        "the server is older and does not support --exclude of a pull: it compares \(printable(path))")
-    }
     plan.position = found.position
     plan.server = found.receiver
     if case .equal = found.outcome { plan.isEqual = true }
@@ -172,7 +164,6 @@ struct PullPlan: Differences {
         }
         continue
       }
-      if exclusions.contains(path) { unexpected = path }
       if before.differsOnlyInSetIDBits(operation) { continue }
       let isCounted = kind == .plain || path.last != UInt8(ascii: "/")
       if isExtra {

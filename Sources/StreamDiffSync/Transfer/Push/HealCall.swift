@@ -22,7 +22,7 @@ extension StreamDiffClient {
         try await Self.heal(request, on: rpc.open(Self.path("Group/Heal")), supply)
       }
     } catch {
-      throw Self.failure(error, of: "push --repair")
+      throw ClientFailure(error)
     }
   }
 

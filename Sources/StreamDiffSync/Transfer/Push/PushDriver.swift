@@ -305,8 +305,9 @@ struct PushDriver {
   private mutating func note(_ error: any Error) -> PushMachine.Fault {
     lastError = error
     guard let failure = error as? ClientFailure else { return .fatal }
-    if let explained = options.movesTag ? failure.explainingMove : nil {
-      lastError = explained
+    if options.movesTag, failure.statusReason == .needsOperator {
+      lastError = ClientFailure(
+        .refused, "\(failure.detail), because --move moves a tag: omit it, or grant that role")
       return .fatal
     }
     if failure.statusReason == .knownDamage { return .knownDamage }
@@ -328,19 +329,5 @@ struct PushDriver {
       .verification,
       "nothing was published, because the version would have damage that could not be healed\(reason): "
         + ClientFailure(lastError).detail)
-  }
-}
-
-extension ClientFailure {
-  /// The message for a push with `--move`; `nil` if moving the tag is not the cause.
-  fileprivate var explainingMove: ClientFailure? {
-    switch statusReason {
-    case .cannotMoveTags:
-      ClientFailure(
-        .refused, "the server runs a release without moving tags: upgrade all members of its group")
-    case .needsOperator:
-      ClientFailure(.refused, "\(detail), because --move moves a tag: omit it, or grant that role")
-    default: nil
-    }
   }
 }

@@ -15,8 +15,6 @@ struct ReleaseContent: Hashable {
 
 /// One keyspace and its machines. Tags, retention and the status follow the server's own functions.
 struct ReleaseServer {
-  /// Whether it behaves as release 0.6.0.
-  var isOld = false
   var keep = 3
   var machines: [HeldReport] = []
   private(set) var versions: [VersionRecord] = []
@@ -45,8 +43,7 @@ struct ReleaseServer {
 
   func naming(of channel: VersionTag) -> Lineage.Naming? {
     let renewal = ChannelMark(.renewed, version(of: channel) ?? 1, on: channel).tag
-    let latest =
-      (isOld ? [channel] : [channel, renewal]).compactMap { moves[$0]?.last?.index }.max() ?? .zero
+    let latest = [channel, renewal].compactMap { moves[$0]?.last?.index }.max() ?? .zero
     return latest > restoredAt ? Lineage.Naming(index: latest, epoch: nil) : nil
   }
 
@@ -80,10 +77,10 @@ struct ReleaseServer {
     _ tag: VersionTag, to number: UInt64?, if condition: TagChange.Condition = .any, readAt: LogIndex = .zero,
     isSkipping: Bool = false
   ) throws(VersionRefusal) {
-    let note = nextNote(isSkipping: isSkipping && !isOld)
+    let note = nextNote(isSkipping: isSkipping)
     let change = TagChange(tag, to: number.map { .number(VersionNumber($0)) }, if: condition, note: note)
     let to = try change.destination(among: versions, after: moves[tag] ?? []).number
-    if !isOld, let refusal = change.leaderRefusal(after: moves[tag] ?? [], readAt: readAt) { throw refusal }
+    if let refusal = change.leaderRefusal(after: moves[tag] ?? [], readAt: readAt) { throw refusal }
     let from = versions.version(.tag(tag))?.number
     guard from != to else { return }
     guard let moved = versions.moving(tag, to: to) else { throw .tooManyTags }

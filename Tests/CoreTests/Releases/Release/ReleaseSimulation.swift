@@ -29,7 +29,6 @@ struct ReleaseSimulation {
 
   init(seed: UInt64) throws {
     random = SplitMix64(seed: seed)
-    server.isOld = seed % 4 == 0
     server.keep = [1, 2, 10][Int(seed % 3)]
     server.push(builds[0])
     for channel in Self.channels {
@@ -169,10 +168,7 @@ struct ReleaseSimulation {
     let content = server.contents[move.version]!
     try require(move.version > before.version(of: channel)!, "a publisher moves \(channel) down")
     try require(job.content ?? content == content, "a job publishes another job's content")
-    // Release 0.6.0 checks only the version, so it misses a move and its rollback between the last read and the move.
-    let isBack = before.version(of: channel) == running.latest?.version(of: channel)
-    let meanwhile = moves(
-      of: channel, since: running.first, in: server.isOld && isBack ? running.latest! : before)
+    let meanwhile = moves(of: channel, since: running.first, in: before)
     try require(!meanwhile.contains { $0.to < $0.from! }, "a running job undoes a rollback")
     if channel == job.machine.target {
       try require(
@@ -184,7 +180,7 @@ struct ReleaseSimulation {
         provenByCanaries.contains(content.root) && meanwhile.isEmpty, "a promotion skips its checks")
     }
     let wasWithdrawn = withdrawn[channel]?.remove(move.version) != nil
-    if wasWithdrawn, case .promote(_, nil) = job.machine.goal, !server.isOld {
+    if wasWithdrawn, case .promote(_, nil) = job.machine.goal {
       let since = before.moves[channel]!.reversed().prefix { $0.to.rawValue != move.version }
       try require(
         since.contains { server.contents[$0.to.rawValue] == content }, "a withdrawn version is promoted")

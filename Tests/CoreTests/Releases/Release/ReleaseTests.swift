@@ -126,14 +126,13 @@ import Testing
     #expect(run(job).outcome == .done && server.version(of: .stable) == 3)
   }
 
-  @Test(arguments: [false, true]) func equalContentReleasesTheHoldsAfterARestore(isOld: Bool) {
-    server.isOld = isOld
+  @Test func equalContentReleasesTheHoldsAfterARestore() {
     publish(1)
     publish(2, on: .canary)
     #expect(publish(1).stage?.change == .unchanged && server.marks.isEmpty)
     server.restore()
     publish(1)
-    #expect(server.naming(of: .stable) != nil && server.version(of: .stable) == (isOld ? 3 : 1))
+    #expect(server.naming(of: .stable) != nil && server.version(of: .stable) == 1)
   }
 
   @Test func holdsAfterARestoreDoNotCountAgainstTheVersion() {

@@ -48,7 +48,7 @@ struct FormerIgnoreFile: Sendable {
     let matched = await FileThreads.run {
       source.content.entries.filter { $0.kind != .directory && exclusions.contains($0.path) }.map(\.path)
     }
-    // Release 0.7.0 has shipped the file without obeying it.
+    // The version may contain paths that its own ignore file matches.
     let asked = Array(matched.prefix(Self.askedPaths))
     let shipped = asked.isEmpty ? [:] : try await versions.records(of: asked, in: version)
     let added = matched.filter { shipped[$0] == nil }
