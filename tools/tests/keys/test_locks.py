@@ -14,7 +14,6 @@ from expiring_keys import HOUR_MS, deadlines, now_ms, put_key
 from proxy_faults import Hold
 from streamdiff_tools import BINARY, ROOT, run, run_json, wait_until
 from tcp_proxy import Proxy
-from test_versions import grpc_server
 
 SESSION = b"0123456789abcdef"
 
@@ -55,14 +54,6 @@ def test_a_follower_forwards_the_condition(group, modules):
         ]
     assert codes == [grpc.StatusCode.ABORTED, grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.OK]
     assert deadlines(group)["lock"] > now_ms() + HOUR_MS
-
-
-def test_a_release_without_the_condition_gets_no_write():
-    calls = []
-    handlers = {"Expire": grpc.unary_unary_rpc_method_handler(lambda request, _: calls.append(request) or b"")}
-    with grpc_server([grpc.method_handlers_generic_handler("streamdiff.v1.KeyValue", handlers)]) as old:
-        refusal = run("expire", "lock", "1h", "--if-value", "mine", server=old, codes=(5,)).stderr
-    assert "a release without expire --if-value" in refusal and not calls
 
 
 def test_a_retry_is_told_its_own_deadline_after_the_lock_has_passed_on(server):

@@ -169,7 +169,7 @@ def test_hard_links_stay_inside_the_pulled_paths(source, server, tmp_path):
     assert run_json("pull", dest, "--archive", "--exclude", "gzip", server=server)["entries_changed"] == 0
 
 
-def test_keyspaces_keep_their_kind_and_refuse_older_clients(source, server, tmp_path):
+def test_keyspaces_keep_their_kind_and_refuse_clients_without_the_metadata(source, server, tmp_path):
     run("push", source, "--keyspace", "ordinary", server=server)
     roots = [keyspace(server, name)["root"] for name in ("default", "ordinary")]
     for command in (["push"], ["push", "--dry-run"], ["pull"]):
@@ -184,7 +184,7 @@ def test_keyspaces_keep_their_kind_and_refuse_older_clients(source, server, tmp_
         stub = importlib.import_module("streamdiff.v1.streamdiff_pb2_grpc").StreamDiffStub(channel)
         for role in (sync.SENDER, sync.RECEIVER):
             hello = sync.Hello(role=role, version=1, session=b"s" * 16, root=bytes(32))
-            with pytest.raises(grpc.RpcError, match="upgrade the client"):
+            with pytest.raises(grpc.RpcError, match="is an archive, and the call lacks the metadata"):
                 next(stub.Sync(iter([sync.StreamDiffRequest(hello=hello)]), timeout=60))
     assert [keyspace(server, name)["root"] for name in ("default", "ordinary")] == roots
     os.utime(source)
@@ -214,8 +214,6 @@ def test_an_archive_survives_a_repair(group, tmp_path):
         Alteration(tmp_path).alter_value(member, b"key")
         eventually("push", source, "--archive", *flags, server=group)
 
-    # The feature level can only rise while every member is present.
-    run("push", source, "--archive", "--keyspace", "first", server=group)
     repair(group, group.replicas[2], damage_and_push)
     run("pull", tmp_path / "dest", "--archive", *flags, server=group.replicas[2])
     assert differences(source, tmp_path / "dest") == []
