@@ -96,7 +96,6 @@ final class AtomicPush: Sendable {
     }
     let isVersioned = view.isVersioned(keyspace)
     guard isVersioned || request.enablesVersions else { throw PublishRequest.notVersioned(keyspace) }
-    if request.movesTag { try replica.checkSupport(of: .channels) }
     if isVersioned, !request.movesTag { await readTags(in: view) }
     let head = try await published(in: view)
     if let record = head.keyspace, record.kind != opening.kind {

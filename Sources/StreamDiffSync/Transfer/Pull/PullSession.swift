@@ -174,7 +174,7 @@ final class PullSession: Sendable {
     request.received = patches.position(over: base)
     request.follows = options.follows
     if route.takesFirstCopy {
-      // An earlier release then answers as it does to any empty receiver.
+      // A server without a first copy then answers as it does to any empty receiver.
       request.takesPatches = false
       request.firstCopyRoom = sink.spool.freeBytes + (request.received?.offset ?? 0)
       return request
