@@ -22,7 +22,7 @@ def checked_payload(response: StreamDiffResponse) -> bytes:
     if wire_crc32c(response) != response.chunk.wire_crc32c:
         raise Failure(f"chunk {response.sequence_id} is damaged: wire_crc32c does not match")
     if response.chunk.codec != NONE:
-        raise Failure("this example cannot decompress; it needs a server of release 0.6.0 or later")
+        raise Failure("the server has compressed a chunk, which this example cannot decompress")
     if crc32c(response.diff_patch) != response.chunk.plain_crc32c:
         raise Failure(f"chunk {response.sequence_id} is damaged: plain_crc32c does not match")
     return response.diff_patch

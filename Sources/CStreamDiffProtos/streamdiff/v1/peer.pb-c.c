@@ -1446,7 +1446,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__peer_message__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__peer_message__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__peer_hello__field_descriptors[18] =
+static const ProtobufCFieldDescriptor streamdiff__v1__peer_hello__field_descriptors[19] =
 {
   {
     "lane",
@@ -1581,6 +1581,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__peer_hello__field_descript
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
   {
+    "release",
+    12,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__PeerHello, release),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
     "reads_chunks",
     20,
     PROTOBUF_C_LABEL_NONE,
@@ -1677,20 +1689,21 @@ static const unsigned streamdiff__v1__peer_hello__field_indices_by_name[] = {
   1,   /* field[1] = node_id */
   5,   /* field[5] = peers */
   3,   /* field[3] = process */
-  11,   /* field[11] = reads_chunks */
-  13,   /* field[13] = reads_dense_patches */
-  12,   /* field[12] = reads_patches */
-  14,   /* field[14] = reads_word_patches */
-  17,   /* field[17] = supports_fleets */
-  15,   /* field[15] = supports_routing */
-  16,   /* field[16] = zone */
+  12,   /* field[12] = reads_chunks */
+  14,   /* field[14] = reads_dense_patches */
+  13,   /* field[13] = reads_patches */
+  15,   /* field[15] = reads_word_patches */
+  11,   /* field[11] = release */
+  18,   /* field[18] = supports_fleets */
+  16,   /* field[16] = supports_routing */
+  17,   /* field[17] = zone */
 };
 static const ProtobufCIntRange streamdiff__v1__peer_hello__number_ranges[3 + 1] =
 {
   { 1, 0 },
-  { 20, 11 },
-  { 65, 15 },
-  { 0, 18 }
+  { 20, 12 },
+  { 65, 16 },
+  { 0, 19 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__peer_hello__descriptor =
 {
@@ -1700,7 +1713,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__peer_hello__descriptor =
   "Streamdiff__V1__PeerHello",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__PeerHello),
-  18,
+  19,
   streamdiff__v1__peer_hello__field_descriptors,
   streamdiff__v1__peer_hello__field_indices_by_name,
   3,  streamdiff__v1__peer_hello__number_ranges,

@@ -87,7 +87,7 @@ typedef enum _Streamdiff__V1__KeyspaceKind {
 
 /*
  * The files and links of a directory keyspace, whose `entries` also include directories and the pieces of files. It is absent
- * for a plain keyspace, from release 0.2.0, and if the server could not finish counting in time; a later call continues.
+ * for a plain keyspace, and if the server could not finish counting in time; a later call continues.
  */
 struct  Streamdiff__V1__FileCount
 {
@@ -125,7 +125,7 @@ struct  Streamdiff__V1__MemberWeight
    */
   char *zone;
   /*
-   * false before the first measurement, and for a release that does not measure
+   * false before the first measurement
    */
   protobuf_c_boolean has_weight;
   /*

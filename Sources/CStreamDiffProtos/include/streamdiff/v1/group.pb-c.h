@@ -521,7 +521,7 @@ struct  Streamdiff__V1__StatusResponse
    */
   Streamdiff__V1__TransferTimes *last_transfer;
   /*
-   * the caller has the role writer in some keyspace; release 0.6.0 never sets it
+   * the caller has the role writer in some keyspace
    */
   protobuf_c_boolean caller_may_write;
 };

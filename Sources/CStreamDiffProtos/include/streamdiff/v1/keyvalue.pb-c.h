@@ -80,7 +80,6 @@ struct  Streamdiff__V1__GetResponse
   uint64_t version;
   /*
    * With `with_digest`: what a conditional put or delete sends as `expected`, so 32 bytes, or empty for an absent key.
-   * Release 0.2.0 always leaves it empty.
    */
   ProtobufCBinaryData digest;
   /*
@@ -282,8 +281,7 @@ struct  Streamdiff__V1__ScanRequest
  * A page of at most 256 KiB, or one larger entry; keys rise over the whole answer.
  * To resume a scan that ended with UNAVAILABLE, repeat it on any member with `after` set to the last key received.
  * Use the new pages only if both answers have a root and the roots are equal. A member sends no root for a
- * snapshot, for a migration's etcd, for an answer of one page without `after`, if it is the only voter, or if its
- * release is older than the field.
+ * snapshot, for a migration's etcd, for an answer of one page without `after`, or if it is the only voter.
  */
 struct  Streamdiff__V1__ScanResponse
 {
@@ -407,11 +405,11 @@ struct  Streamdiff__V1__WatchResponse
    */
   ProtobufCBinaryData epoch;
   /*
-   * with `tag`. Absent if the server's release ignores `tag`, and reports events instead
+   * with `tag`
    */
   Streamdiff__V1__TaggedVersion *tagged;
   /*
-   * the interval in effect; 0 for the usual pace, which applies while any member runs release 0.4.0
+   * the interval in effect; 0 for the usual pace
    */
   uint32_t interval_ms;
 };

@@ -130,7 +130,7 @@ struct  Streamdiff__V1__MirrorOrigin
    */
   protobuf_c_boolean compares;
   /*
-   * of the view. Release 0.2.0 sends neither this nor the following fields.
+   * of the view.
    */
   ProtobufCBinaryData root;
   /*
@@ -158,7 +158,7 @@ struct  Streamdiff__V1__MirrorOrigin
    */
   Streamdiff__V1__MirrorCount *guarded;
   /*
-   * the source and the client support keys that expire. Sent with `past`.
+   * that of the start. Sent with `past`.
    */
   protobuf_c_boolean carries_deadlines;
   /*
@@ -170,7 +170,7 @@ struct  Streamdiff__V1__MirrorOrigin
    */
   Streamdiff__V1__MirrorCount *deleted;
   /*
-   * that of the start. A source that omits it has ignored it.
+   * that of the start.
    */
   char *channel;
   /*
@@ -229,7 +229,7 @@ struct  Streamdiff__V1__MirrorProgress
    */
   uint64_t bytes_reused;
   /*
-   * only in the first progress of a call; release 0.2.0 does not send it
+   * only in the first progress of a call
    */
   Streamdiff__V1__MirrorAttached *attached;
   /*
@@ -290,7 +290,7 @@ struct  Streamdiff__V1__MirrorAttached
    */
   protobuf_c_boolean versioned;
   /*
-   * the target's leader supports keys that expire
+   * always set. Without it, the receiver ignores this message
    */
   protobuf_c_boolean takes_deadlines;
   /*

@@ -144,11 +144,11 @@ struct  Streamdiff__V1__PeerMessage
     Streamdiff__V1__PeerRoot *root;
     /*
      * An encoded StreamDiffRequest with a chunk. The puts up to is_last_chunk, their values joined, are one PeerMessage
-     * of at most 4 MiB. Sent on the bulk lane, and only if the receiver's hello has reads_chunks.
+     * of at most 4 MiB. Sent on the bulk lane.
      */
     ProtobufCBinaryData chunk;
     /*
-     * On the bulk lane, and only if the receiver's hello has reads_patches.
+     * On the bulk lane.
      */
     Streamdiff__V1__PatchedAppend *patched_append;
     /*
@@ -156,7 +156,7 @@ struct  Streamdiff__V1__PeerMessage
      */
     uint64_t patch_missed;
     /*
-     * These are sent on the control lane, and only if the receiver's hello has supports_routing.
+     * These are sent on the control lane.
      */
     /*
      * a follower's id for its request
@@ -220,6 +220,13 @@ struct  Streamdiff__V1__PeerHello
    */
   char *address;
   /*
+   * such as "0.10.0"; see Peer.Exchange
+   */
+  char *release;
+  /*
+   * Every supported release has the features of fields 20 to 23, 65 and 67. Members set them all, because 0.9.0 reads them.
+   */
+  /*
    * the sender accepts PeerMessage.chunk
    */
   protobuf_c_boolean reads_chunks;
@@ -250,7 +257,7 @@ struct  Streamdiff__V1__PeerHello
 };
 #define STREAMDIFF__V1__PEER_HELLO__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__peer_hello__descriptor) \
-    , STREAMDIFF__V1__PEER_LANE__LANE_UNSPECIFIED, 0, {0,NULL}, 0, {0,NULL}, 0,NULL, NULL, 0, 0,NULL, 0, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, (char *)protobuf_c_empty_string, 0 }
+    , STREAMDIFF__V1__PEER_LANE__LANE_UNSPECIFIED, 0, {0,NULL}, 0, {0,NULL}, 0,NULL, NULL, 0, 0,NULL, 0, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, 0, 0, 0, 0, (char *)protobuf_c_empty_string, 0 }
 
 
 /*
@@ -353,7 +360,7 @@ struct  Streamdiff__V1__PatchRequest
   ProtobufCBinaryData from_root;
   ProtobufCBinaryData to_root;
   /*
-   * what the patch may use: 1 dense frames, 2 files of over 2^20 pieces, 4 word frames
+   * always 31, the bits of the five features of patches. A request for fewer is refused
    */
   uint32_t abilities;
   /*
@@ -394,7 +401,7 @@ struct  Streamdiff__V1__PatchReply
    */
   uint64_t unaided;
   /*
-   * with data: the abilities that the patch uses
+   * always 31, as `abilities`
    */
   uint32_t needs;
   /*

@@ -69,7 +69,7 @@ typedef enum _Streamdiff__V1__MachineReport__Turn__Standing {
  */
 typedef enum _Streamdiff__V1__MachineReport__Turn__Service {
   /*
-   * outside a rollout, and from release 0.7.0
+   * counts as NOT_DOWN
    */
   STREAMDIFF__V1__MACHINE_REPORT__TURN__SERVICE__UNREPORTED = 0,
   STREAMDIFF__V1__MACHINE_REPORT__TURN__SERVICE__NOT_DOWN = 1,
@@ -165,7 +165,7 @@ typedef enum _Streamdiff__V1__ShareRequest__Standing {
    */
   STREAMDIFF__V1__SHARE_REQUEST__STANDING__WHOLE = 1,
   /*
-   * the sender acknowledges reports without a majority
+   * only in saved copies: the sender's reports do not count towards a majority
    */
   STREAMDIFF__V1__SHARE_REQUEST__STANDING__ALONE = 2
     PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__SHARE_REQUEST__STANDING)
@@ -237,7 +237,7 @@ struct  Streamdiff__V1__MachineReport__Turn
   char *reason;
   Streamdiff__V1__MachineReport__Turn__Service service;
   /*
-   * the service has started on the phase's version since the phase began; not from release 0.8.0
+   * the service has started on the phase's version since the phase began
    */
   protobuf_c_boolean started;
 };
@@ -549,11 +549,11 @@ struct  Streamdiff__V1__RolloutSummary
   size_t n_batches;
   Streamdiff__V1__BatchProgress **batches;
   /*
-   * all members support Versions.MoveInBatches
+   * set unless there is a `batch_obstacle`
    */
   protobuf_c_boolean takes_batches;
   /*
-   * otherwise, which of them to upgrade
+   * only from 0.9.0: why the group cannot roll out in batches yet
    */
   char *batch_obstacle;
   /*
@@ -561,7 +561,7 @@ struct  Streamdiff__V1__RolloutSummary
    */
   uint32_t unhealthy;
   /*
-   * The channels on which several connected machines take turns, if the group has ever rolled out in batches; at most 1,000.
+   * The channels on which several connected machines take turns; at most 1,000.
    */
   size_t n_paced_channels;
   char **paced_channels;
@@ -791,7 +791,7 @@ struct  Streamdiff__V1__CollectRequest
   char *keyspace;
   protobuf_c_boolean all_keyspaces;
   /*
-   * also asks for copies, and for the orders
+   * always set, because 0.9.0 sends copies and orders only then
    */
   protobuf_c_boolean with_copies;
   /*
@@ -837,7 +837,7 @@ struct  Streamdiff__V1__CollectResponse
   size_t n_orders;
   Streamdiff__V1__MachineOrder **orders;
   /*
-   * The first message of an answer to `with_copies` has these fields, except from a release up to 0.5.0.
+   * The first message has these fields.
    */
   /*
    * as in ShareRequest
@@ -902,7 +902,7 @@ struct  Streamdiff__V1__RetryResponse
    */
   Streamdiff__V1__RetryResponse__Machines *single_pulls;
   /*
-   * they cannot retry, because they run a release up to 0.5.0
+   * they follow, but do not set MachineReport.takes_retries
    */
   Streamdiff__V1__RetryResponse__Machines *old_followers;
   /*

@@ -121,7 +121,7 @@ typedef enum _Streamdiff__V1__DraftStart {
  */
 typedef enum _Streamdiff__V1__PushState {
   /*
-   * from a client, or from release 0.2.0
+   * from a client
    */
   STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_UNSPECIFIED = 0,
   STREAMDIFF__V1__PUSH_STATE__PUSH_STATE_FINISHED = 1,
@@ -388,7 +388,7 @@ struct  Streamdiff__V1__Hello
    * not with operations. NOT_FOUND if one of them does not exist
    */
   /*
-   * server: it obeys `paths`. A client must check this, because older servers ignore them
+   * server: always set. A client refuses a server without it
    */
   protobuf_c_boolean takes_paths;
   /*
@@ -419,18 +419,15 @@ struct  Streamdiff__V1__Hello
    */
   Streamdiff__V1__DeadlineSummary *deadlines;
   /*
-   * receiver: it takes puts with deadlines. Sender: it has deadlines, and sends them. A
+   * receiver: it takes puts with deadlines. Sender: it has deadlines, and sends them.
    */
   protobuf_c_boolean carries_deadlines;
-  /*
-   * client must check the server's reply, because older servers ignore the field
-   */
   /*
    * receiver that expires keys, if either side has deadlines: its time after it computed
    */
   uint64_t clock;
   /*
-   * receiver: every chunk must have the codec NONE. Releases up to 0.5.0 ignore this
+   * receiver: every chunk must have the codec NONE
    */
   protobuf_c_boolean declines_compression;
   /*
@@ -438,9 +435,12 @@ struct  Streamdiff__V1__Hello
    */
   protobuf_c_boolean takes_snappy;
   /*
-   * receiver: the sender may use everything under "Deltas" below
+   * receiver: the sender may use everything under "Deltas" below. It counts only together with
    */
   protobuf_c_boolean takes_deltas;
+  /*
+   * `takes_fine_deltas`, `takes_xxh3_signatures` and `takes_long_lists`
+   */
   /*
    * receiver: the sender may use everything under "Fine deltas" below
    */
@@ -462,9 +462,12 @@ struct  Streamdiff__V1__Hello
    */
   Streamdiff__V1__PatchOffer *patch_offer;
   /*
-   * receiver: it accepts `patch_offer`
+   * receiver: it accepts `patch_offer`. It counts only together with `takes_long_lists`,
    */
   protobuf_c_boolean takes_patch;
+  /*
+   * `takes_word_frames`, `takes_deflate_frames` and `takes_held_pieces`
+   */
   /*
    * receiver: that patch may have files of over 2^20 pieces, and deltas may have such bases
    */
@@ -763,7 +766,7 @@ struct  Streamdiff__V1__PublishRequest
    */
   protobuf_c_boolean incomplete;
   /*
-   * moves `tag` as Versions.Move does, and needs its role. Older releases ignore it
+   * moves `tag` as Versions.Move does, and needs its role
    */
   protobuf_c_boolean moves_tag;
   /*
@@ -772,7 +775,7 @@ struct  Streamdiff__V1__PublishRequest
   protobuf_c_boolean any_draft;
   /*
    * If the server is the last copy and knows of damage, these end the call with FAILED_PRECONDITION and the reason
-   * `known-damage`. The sender calls Group.Heal with `known_only`, and continues its session. Releases up to 0.6.0 ignore them.
+   * `known-damage`. The sender calls Group.Heal with `known_only`, and continues its session.
    * In a comparison with a named version, they concern that version, and so does a Heal with the same metadata.
    */
   /*
@@ -925,6 +928,8 @@ struct  Streamdiff__V1__KeyDigest
  *   0 for an absent path, or 1 and a fingerprint of 8 bytes
  * answer, packed: for each path one byte, which is 1 if the receiver agrees
  * A fingerprint is the start of the SHA-256 of the record; for a file, of the record from its depth on.
+ * A receiver gets patches, a first copy and empty `root_patch` messages only if it sets all of `takes_dense_frames`,
+ * `takes_long_lists`, `takes_word_frames`, `takes_deflate_frames` and `takes_held_pieces`. Otherwise the sender compares.
  */
 struct  Streamdiff__V1__PullRequest
 {

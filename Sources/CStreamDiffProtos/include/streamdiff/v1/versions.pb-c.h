@@ -80,9 +80,6 @@ struct  Streamdiff__V1__VersionRequest
    */
   protobuf_c_boolean lineage;
   /*
-   * Release 0.6.0 ignores the fields below.
-   */
-  /*
    * Move: counts as a rollback, although `version` need not be the previous one
    */
   protobuf_c_boolean rollback;
@@ -137,7 +134,7 @@ struct  Streamdiff__V1__VersionLog
    */
   Streamdiff__V1__BatchRollout *rollout;
   /*
-   * `rollout` is a release that has moved first, and this server would time its bake. Release 0.8.0 does not
+   * `rollout` is a release that has moved first, and the leader times its bake
    */
   protobuf_c_boolean bakes_fixes;
 };
