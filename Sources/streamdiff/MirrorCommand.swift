@@ -133,7 +133,7 @@ struct MirrorCommand: AsyncParsableCommand {
 
   private func report(_ round: MirrorResult) {
     guard json else {
-      // Without a count of files, this may be a directory of an older target, whose entries include pieces.
+      // Without a count of files, this may still be a directory, whose entries include pieces.
       let total =
         round.files.map { "\(EntryCount($0.total, areFiles: true))" }
         ?? "\(round.entriesTotal) stored entries"

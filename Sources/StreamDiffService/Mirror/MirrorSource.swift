@@ -27,6 +27,10 @@ struct MirrorSource: Sendable {
     }
     try await greet(as: identity, channel)
     guard case .progress(let target) = try await stream.next() else { throw MirrorStream.outOfTurn }
+    guard let attached = target.attached else {
+      throw SyncProtocolError(
+        .refused, MirrorMessage.refusal(ofOutdated: "the target or the `mirror` command"))
+    }
     let position = start.compares ? .zero : target.index
     let feed = MirrorFeed()
     let series = SessionSeries(options, requested: start.settings)
@@ -46,7 +50,7 @@ struct MirrorSource: Sendable {
       group.addTask {
         try await sendRounds(
           after: position, feed, series, MirrorIdentity(group: identity.group),
-          attached: target.attached)
+          MirrorClock(target: attached.clock))
       }
       try await group.next()
     }
@@ -88,7 +92,7 @@ struct MirrorSource: Sendable {
           var counter = MirrorCounter()
           try await send(
             isGuarded ? .gap : .overflow, from: base, to: view, identity, series, &counter,
-            MirrorClock(target: target.attached?.clock), attached: target.attached)
+            MirrorClock(target: target.attached?.clock))
         }
         copied = reading
       }
@@ -102,12 +106,10 @@ struct MirrorSource: Sendable {
     }
   }
 
-  /// - Parameter attached: `nil` unless the target has attached before the first round.
   private func sendRounds(
     after position: LogIndex, _ feed: MirrorFeed, _ series: SessionSeries, _ identity: MirrorIdentity,
-    attached: MirrorMessage.Attached?
+    _ clock: MirrorClock
   ) async throws {
-    let clock = MirrorClock(target: attached?.clock)
     // If the watch has to start anew, the first view must not precede that start.
     try await feed.reach(replica.store.appliedIndex)
     var base: StateView?
@@ -119,7 +121,7 @@ struct MirrorSource: Sendable {
       counter.isDuringPush = try await isCountingDuringPush() || wasPushing
       let round = try await feed.takeRound(after: base?.index ?? position, through: view.index)
       if view.mayHaveDeadlines(start.keyspace) { feed.beginWatchingDeadlines() }
-      try await send(round, from: base, to: view, identity, series, &counter, clock, attached: attached)
+      try await send(round, from: base, to: view, identity, series, &counter, clock)
       base = view
       try await series.idle {
         try await Task.sleep(until: began + Self.shortestRound)
@@ -150,13 +152,9 @@ struct MirrorSource: Sendable {
   /// - Parameter base: the view that the target equals; `nil` in the first round of a call.
   private func send(
     _ round: MirrorBacklog.Round, from base: StateView?, to view: StateView, _ identity: MirrorIdentity,
-    _ series: SessionSeries, _ counter: inout MirrorCounter, _ clock: MirrorClock,
-    attached: MirrorMessage.Attached?
+    _ series: SessionSeries, _ counter: inout MirrorCounter, _ clock: MirrorClock
   ) async throws {
     var origin = try origin(of: view, identity, withPast: base == nil)
-    guard origin.deadlines == nil || attached?.takesDeadlines == true else {
-      throw SyncProtocolError(.refused, MirrorOrigin.oldTarget)
-    }
     var options = series.next()
     options.kind = origin.kind
     options.carriesDeadlines = true
@@ -182,9 +180,7 @@ struct MirrorSource: Sendable {
     }
     try await stream.send(.origin(origin))
     let transport = RoundTransport(stream: stream, origin: origin, settings: start.settings)
-    let patches = MirrorPatches(
-      keeper: replica.patches, transport: transport, options: options,
-      targetGreetsFirst: attached != nil || base != nil)
+    let patches = MirrorPatches(keeper: replica.patches, transport: transport, options: options)
     if case .session(let hello) = try await patches.send(from: base, to: entries, pool: pool) {
       _ = try await SyncSession.runSender(
         source: content, over: transport, options: options, pool: pool, opening: hello)
@@ -259,7 +255,8 @@ struct MirrorSource: Sendable {
     guard origin.deadlines == nil || start.carriesDeadlines else {
       throw SyncProtocolError(
         .refused,
-        "keyspace \(keyspace.name) has keys that expire, which this `mirror` command cannot copy: upgrade it")
+        "keyspace \(keyspace.name) has keys that expire, and the mirror does not carry deadlines: use `streamdiff mirror`"
+      )
     }
     return origin
   }

@@ -34,13 +34,10 @@ final class MirrorTarget: Sendable {
   private let lastOrdinal = Mutex(Ordinal.zero)
   /// `nil` between rounds.
   private let round = Mutex<Round?>(nil)
-  private let unread: Mutex<[MirrorMessage]>
 
-  /// - Parameter unread: messages of the first round that the handshake has taken from the stream.
-  init(_ attachment: MirrorAttachment, stream: MirrorStream, unread: [MirrorMessage] = []) {
+  init(_ attachment: MirrorAttachment, stream: MirrorStream) {
     self.attachment = attachment
     self.stream = stream
-    self.unread = Mutex(unread)
     sink = ReplicaSink(
       replica: attachment.host.replica, keyspace: attachment.keyspace, kind: attachment.kind,
       session: attachment.session)
@@ -87,7 +84,7 @@ final class MirrorTarget: Sendable {
     guard let publisher else { preconditionFailure("the mirror of channel \(channel) is not atomic") }
     var progress = MirrorMessage.Progress(index: .zero)
     while true {
-      guard case .origin(let origin) = try await next() else { throw MirrorStream.outOfTurn }
+      guard case .origin(let origin) = try await stream.next() else { throw MirrorStream.outOfTurn }
       let position = MirrorPosition(index: origin.index, time: UnixTime.milliseconds)
       try await attachment.accept(origin)
       if let (version, hasMoved) = try await publisher.move(channel, to: origin, at: position) {
@@ -186,11 +183,6 @@ final class MirrorTarget: Sendable {
     try await attachment.willReceive(current.origin)
     round.withLock { $0?.isInHistory = true }
   }
-
-  private func next() async throws -> MirrorMessage {
-    if let message = unread.withLock({ $0.isEmpty ? nil : $0.removeFirst() }) { return message }
-    return try await stream.next()
-  }
 }
 
 extension MirrorTarget: SyncTransport {
@@ -202,14 +194,14 @@ extension MirrorTarget: SyncTransport {
 
   func receive() async throws -> SyncMessage? {
     if round.withLock({ $0 == nil }) {
-      guard case .origin(let origin) = try await next() else { throw MirrorStream.outOfTurn }
+      guard case .origin(let origin) = try await stream.next() else { throw MirrorStream.outOfTurn }
       let position = MirrorPosition(index: origin.index, time: UnixTime.milliseconds)
       try await attachment.accept(origin)
       let hasDeadlines = origin.deadlines != nil || deadlines.withLock { $0 != nil }
       round.withLock { $0 = Round(origin: origin, position: position, defersPosition: hasDeadlines) }
       if publisher == nil { sink.beginMirrorRound(to: position, fence: attachment.fence) }
     }
-    guard case .sync(let bytes) = try await next() else { throw MirrorStream.outOfTurn }
+    guard case .sync(let bytes) = try await stream.next() else { throw MirrorStream.outOfTurn }
     let message = try SyncMessage(arriving: bytes)
     if case .hello(let hello) = message {
       round.withLock { round in

@@ -12,6 +12,11 @@ package enum MirrorMessage: WireMessage {
   /// The trailer of a call that the deletion guard has ended.
   package static let guardTrailer = HeaderField("streamdiff-mirror", "deletions")
 
+  /// Why a mirror ends at its first messages, if they lack a field that every supported release sends.
+  package static func refusal(ofOutdated party: String) -> String {
+    "\(party) runs a release before \(ReleaseFloor.oldest): upgrade it"
+  }
+
   package struct Start: Hashable, Sendable {
     package var keyspace: KeyspaceName
     package var client: SessionID
@@ -59,7 +64,6 @@ package enum MirrorMessage: WireMessage {
     package var snapshot = LogIndex.zero
     package var count: Int?
     package var isVersioned = false
-    package var takesDeadlines = false
     package var dueKeys = 0
     package var clock: KeyDeadline?
 
@@ -233,7 +237,10 @@ extension MirrorMessage.Progress {
     isChannelPending = message.channel_pending != 0
     hasMovedChannel = message.channel_moved != 0
     deadlines = try ProtoCoding.count(message.deadlines, "deadlines")
-    if let fields = message.attached?.pointee { attached = try MirrorMessage.Attached(fields) }
+    // A target that would drop deadlines does not count as attached, so no round begins.
+    if let fields = message.attached?.pointee, fields.takes_deadlines != 0 {
+      attached = try MirrorMessage.Attached(fields)
+    }
     guard let root = try ProtoCoding.digest(message.root, "root") else { return }
     content = KeyspacePosition(
       root: root, entries: try ProtoCoding.count(message.entries, "entries"),
@@ -267,7 +274,6 @@ extension MirrorMessage.Attached {
     snapshot = try ProtoCoding.index(message.snapshot, "snapshot")
     isVersioned = message.versioned != 0
     count = try decodeCount(message.count)
-    takesDeadlines = message.takes_deadlines != 0
     dueKeys = try ProtoCoding.count(message.due, "due")
     clock = KeyDeadline(unixMilliseconds: message.clock)
   }
@@ -275,7 +281,7 @@ extension MirrorMessage.Attached {
   fileprivate func fill(_ message: inout Streamdiff__V1__MirrorAttached, _ arena: inout MessageArena) {
     message.loss = arena.string(loss)
     message.snapshot = snapshot.rawValue
-    message.takes_deadlines = takesDeadlines ? 1 : 0
+    message.takes_deadlines = 1
     message.due = UInt64(dueKeys)
     message.clock = clock?.unixMilliseconds ?? 0
     message.versioned = isVersioned ? 1 : 0

@@ -104,7 +104,7 @@ struct MirrorEnds: ParsableArguments {
     let given = try endpoint(.to, of: remote, takesSharedTLS: true)
     guard given.files == nil, (sides.toTls ?? security.tls ?? remote?.tls) != "off" else { return nil }
     guard hasName, remote == nil else {
-      // Release 0.8.0 ignored the variable, which may hold a token for another group.
+      // The variable may hold a token for another group.
       guard let token = try? TokenInput.fromVariable(), let listed = try? token.addresses() else {
         return nil
       }

@@ -18,12 +18,12 @@ package struct MirrorHistory: Hashable, Sendable {
   let keyspaceID: UInt32
   /// The target may hold the source's writes up to this index.
   package private(set) var index: LogIndex
-  /// `nil` if the source's release records no epochs.
+  /// `nil` if the source had recorded no epoch.
   package private(set) var anchor: Anchor?
   /// While the mirror record has this session, its position lies in the anchor's epoch. A round therefore needs no second commit.
   private var session: SessionID?
-  /// The keyspace's root at the detach, including its deadlines. It is `nil` while the mirror is attached, and if release
-  /// 0.2.0 detached it.
+  /// The keyspace's root at the detach, including its deadlines. It is `nil` while the mirror is attached, and if the detach
+  /// has left no record.
   package private(set) var detachedRoot: Digest?
   /// The index of `detachedRoot` in the target's own log.
   private(set) var detachedAt = LogIndex.zero
@@ -74,7 +74,7 @@ package struct MirrorHistory: Hashable, Sendable {
     guard let record, record.position.index > .zero else { return history }
     let position = record.position.index
     var result = Self(attaching: record)
-    // A leader of release 0.2.0 may have attached another source.
+    // The stored history may be that of a former source.
     guard let stored, stored.source == record.source else { return result }
     result.anchor = stored.anchor
     result.handovers = stored.handovers

@@ -6,10 +6,6 @@ extension Digest {
 }
 
 extension MirrorOrigin {
-  /// Why a target that has not shown support for deadlines gets no round of a source that has them.
-  package static let oldTarget =
-    "the source has keys that expire, and the target's release cannot store deadlines: upgrade the target"
-
   /// `root`, including the deadlines.
   var content: Digest? { root?.including(deadlines) }
 
@@ -25,8 +21,8 @@ extension MirrorOrigin {
     if isVersioned { return "the target has keys that expire, so it cannot get versions: leave out --atomic" }
     guard !carriesDeadlines else { return nil }
     return
-      "the target has keys that expire, and the release of the source or of the `mirror` command knows no "
-      + "deadlines: upgrade both, or drop the target keyspace"
+      "the target has keys that expire, and the mirror does not carry deadlines: use `streamdiff mirror`, "
+      + "or drop the target keyspace"
   }
 }
 

@@ -36,8 +36,6 @@ package struct MirrorOrigin: Hashable, Sendable {
   /// Whether the round compares Merkle trees instead of sending known changes.
   package var compares = false
 
-  // A source of release 0.2.0 sends none of the following, and a client of that release drops them from the first origin.
-
   package var root: Digest?
   package var epoch: EpochID?
   /// The source's files or entries, if the deletion guard applies. A target that takes a patch runs the guard itself.
@@ -49,14 +47,14 @@ package struct MirrorOrigin: Hashable, Sendable {
   /// The entries, or the files and links of a directory; `nil` unless the client counts deletions.
   package var count: Int?
   package var isVersioned = false
-  /// Whether the source and the client support deadlines. Set together with `past`.
+  /// Whether the client relays deadlines. Set together with `past`.
   package var carriesDeadlines = false
   package var deadlines: DeadlineSummary?
   /// With `count`, if the previous round had deadlines: the deletions since then, without those of keys that were due.
   package var deletedCount: Int?
   /// Set if `root` is that of the version which this channel names.
   package var channel: VersionTag?
-  /// Set when the source names its channel, unless it or the client runs release 0.8.0 or older.
+  /// Set when the source names its channel.
   package var provenance: ChannelProvenance?
 
   package init(_ identity: MirrorIdentity, keyspaceID: UInt32, kind: KeyspaceKind, index: LogIndex) {
@@ -64,6 +62,13 @@ package struct MirrorOrigin: Hashable, Sendable {
     self.keyspaceID = keyspaceID
     self.kind = kind
     self.index = index
+  }
+
+  /// Whether the first origin of a call has all that a target needs to judge the source.
+  /// - Parameter requested: the channel that the mirror follows.
+  package func isComplete(for requested: VersionTag?) -> Bool {
+    guard root != nil, channel == requested else { return false }
+    return channel == nil || provenance != nil
   }
 
   /// Why a target must not copy this round; `nil` if it may.

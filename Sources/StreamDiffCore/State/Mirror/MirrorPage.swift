@@ -22,10 +22,8 @@ package typealias MirrorHistoryPage = MirrorPage<MirrorHistory>
 
 /// The control record that holds the mirror histories, or the receipts of channels, for a range of keyspace ids.
 ///
-/// Release 0.2.0 cannot decode a new kind of control record, and takes every record of the kind `mirror` for an attached
-/// mirror. It stores a `zones` record that names a keyspace, includes it in the group root and copies it in repairs, but never
-/// reads it. Keyspaces share a page, so that detached ones do not fill the control table. Ids are never reused, so a keyspace
-/// that is dropped and created again has no history.
+/// It is a `DisguisedRecord` of the kind `zones`. Keyspaces share a page, so that detached ones do not fill the control table.
+/// Ids are never reused, so a keyspace that is dropped and created again has no history.
 ///
 ///     version u8 = 1 | by ascending id: keyspace id u32 LE | length u16 LE | entry
 package struct MirrorPage<Entry: MirrorPageEntry>: Hashable, Sendable {

@@ -5,14 +5,12 @@ import Synchronization
 /// in the client, so that the count survives leader changes.
 final class MirrorDeletions: Sendable {
   private let tally: DeletionTally
-  private let stops: Bool
   private let previous = Mutex<Int?>(nil)
   /// Until the first round of a call: the target's keys that are not due, if any are.
   private let unexpired = Mutex<Int?>(nil)
 
   init(stops: Bool, warn: @escaping @Sendable (String) -> Void) {
     tally = DeletionTally(stops: stops, warn: warn)
-    self.stops = stops
   }
 
   /// Starts from the target's size, so that a new process also counts what the source lost while no mirror ran.
@@ -23,11 +21,6 @@ final class MirrorDeletions: Sendable {
 
   /// - Throws: why the mirror must stop before this round.
   func check(_ origin: MirrorOrigin) throws {
-    if stops, origin.root == nil {
-      throw ClientFailure(
-        .refused,
-        "source: its release cannot count deletions: upgrade it, or leave out --stop-on-mass-deletion")
-    }
     guard let count = origin.count else { return }
     guard let before = previous.withLock({ exchange(&$0, with: count) }) else { return }
     // In a first round the source does not know the target's keys. A due key that it has refreshed counts as a new entry.

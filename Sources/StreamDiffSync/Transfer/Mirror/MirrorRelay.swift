@@ -9,9 +9,8 @@ import Synchronization
 final class MirrorRelay: Sendable {
   /// The source index that the target had when the calls began.
   let position: LogIndex
-  /// `nil` if the target, or the source, runs release 0.2.0.
+  /// `nil` if the target's release is not supported. The caller must not call `run` then.
   let attached: MirrorMessage.Attached?
-  let sourceHasDeadlines: Bool
   private let deletions: MirrorDeletions?
   private let source: MirrorCall
   private let target: MirrorCall
@@ -22,24 +21,18 @@ final class MirrorRelay: Sendable {
   private let failure = Mutex<(any Error)?>(nil)
 
   /// Opens both calls, which attaches the target.
-  /// - Parameter isAtomic: makes the target versioned. An older target lacks that method, and so changes nothing.
+  /// - Parameter isAtomic: makes the target versioned.
   init(
     _ start: MirrorMessage.Start, from: StreamDiffClient, to: StreamDiffClient, meter: SyncMeter,
     deletions: MirrorDeletions?, isAtomic: Bool
   ) async throws {
     let source = try await MirrorCall("Send", on: from, side: "source", opening: [.start(start)])
     if case .origin(let origin) = source.greeting {
-      guard origin.channel == start.channel else {
-        throw ClientFailure(
-          .refused,
-          "source: its release would ignore --at and send the newest version: upgrade all members of its group"
-        )
+      guard origin.isComplete(for: start.channel), origin.carriesDeadlines else {
+        throw ClientFailure(.refused, MirrorMessage.refusal(ofOutdated: "the source"))
       }
       try deletions?.check(origin)
       hasVersionedSource.store(origin.isVersioned, ordering: .relaxed)
-      sourceHasDeadlines = origin.deadlines != nil
-    } else {
-      sourceHasDeadlines = false
     }
     var method = isAtomic ? MirrorCall.atomicMethod : "Receive"
     if start.channel != nil { method = MirrorCall.channelMethod }
@@ -138,8 +131,7 @@ private final class MirrorCall: Sendable {
         }
       }
     } catch {
-      let commands = [Self.atomicMethod: "mirror --atomic", Self.channelMethod: "mirror --at"]
-      throw Self.failure(error, of: side, command: commands[method] ?? "mirror")
+      throw Self.failure(error, of: side)
     }
     self.side = side
     stream = opened.stream
@@ -171,10 +163,8 @@ private final class MirrorCall: Sendable {
     }
   }
 
-  private static func failure(_ error: any Error, of side: String, command: String = "mirror")
-    -> ClientFailure
-  {
-    let failure = StreamDiffClient.failure(error, of: command)
+  private static func failure(_ error: any Error, of side: String) -> ClientFailure {
+    let failure = ClientFailure(error)
     let rpc = error as? RPCError
     if rpc?.trailers[MirrorMessage.guardTrailer.name] != nil {
       return ClientFailure(

@@ -190,12 +190,12 @@ private struct MirrorTransfer {
       start, from: source, to: target, meter: meter, deletions: deletions, isAtomic: options.isAtomic)
     (start.resumes, loop.policy.hasStarted) = (true, true)
     position = relay.position
-    if relay.sourceHasDeadlines, relay.attached?.takesDeadlines != true {
+    guard let attached = relay.attached else {
       if position == .zero { _ = try await target.detach(start) }
-      throw ClientFailure(.refused, MirrorOrigin.oldTarget)
+      throw ClientFailure(.refused, MirrorMessage.refusal(ofOutdated: "the target"))
     }
-    if start.acceptsLoss { try await reportLoss(relay.attached) }
-    if relay.isSourceVersioned, relay.attached?.isVersioned != true { warnOfOrdinaryTarget() }
+    if start.acceptsLoss { reportLoss(attached) }
+    if relay.isSourceVersioned, !attached.isVersioned { warnOfOrdinaryTarget() }
     if relay.isSourceVersioned, !options.follows { await tags?.check() }
     var watching: Task<Void, Never>?
     if options.follows, let tags { watching = Task { await tags.watch(relay) } }
@@ -242,15 +242,8 @@ private struct MirrorTransfer {
     if unpublishedRounds == Self.quietRounds { loop.complain("\(problem); waiting for a complete one") }
   }
 
-  /// Names the snapshot. A target that knows no `acceptsLoss` has taken none, and must not be overwritten.
-  private mutating func reportLoss(_ attached: MirrorMessage.Attached?) async throws {
-    guard let attached else {
-      if position == .zero { _ = try await target.detach(start) }
-      throw ClientFailure(
-        .refused,
-        "target: its release takes no snapshot for --accept-loss: upgrade it, or run `snapshot create` there and "
-          + "leave the flag out")
-    }
+  /// Names the snapshot that the target has taken, if any.
+  private mutating func reportLoss(_ attached: MirrorMessage.Attached) {
     guard attached.snapshot > .zero else { return }
     snapshot = snapshot ?? attached.snapshot
     let index = attached.snapshot.rawValue

@@ -102,7 +102,8 @@ import Testing
         origin(2, at: 60, history: detached(at: 49, holding: "written")), "was written"),
       Case("switch back", written, origin(1, at: 60, history: detached(holding: "written")), nil),
       Case(
-        "detached by 0.2.0", target(2, holding: "copied", history: detached(holding: nil)), origin(1, at: 60),
+        "detached without a record", target(2, holding: "copied", history: detached(holding: nil)),
+        origin(1, at: 60),
         "no record"),
       Case("lower index", unchanged, origin(1, at: 49), "lower than"),
       Case(
@@ -183,7 +184,7 @@ import Testing
     #expect(target.loss(copying: Self.origin(1, at: 999, epochs: starts))?.contains("cannot show") == true)
   }
 
-  @Test("a page has these bytes, under a key that release 0.2.0 stores but does not read")
+  @Test("a page has these bytes, under a disguised key")
   func goldenBytes() {
     var page = MirrorHistoryPage()
     #expect(page.store(Self.detached(), for: 65, existing: [65]).isEmpty)
