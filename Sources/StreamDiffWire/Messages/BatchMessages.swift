@@ -122,9 +122,7 @@ extension TurnReport {
     standing = Standing(number: message.standing.rawValue) ?? .switching
     reason = try ProtoCoding.reportText(message.reason, "reason", RolloutLimits.messageBytes)
     hasStarted = message.started != 0
-    if message.service != STREAMDIFF__V1__MACHINE_REPORT__TURN__SERVICE__UNREPORTED {
-      isAlreadyDown = message.service == STREAMDIFF__V1__MACHINE_REPORT__TURN__SERVICE__ALREADY_DOWN
-    }
+    isAlreadyDown = message.service == STREAMDIFF__V1__MACHINE_REPORT__TURN__SERVICE__ALREADY_DOWN
   }
 
   func encoded(in arena: inout MessageArena) -> UnsafeMutablePointer<Streamdiff__V1__MachineReport__Turn> {
@@ -134,7 +132,6 @@ extension TurnReport {
       message.standing = .init(rawValue: standing.number)
       message.reason = arena.string(reason)
       message.started = hasStarted ? 1 : 0
-      guard let isAlreadyDown else { return }
       message.service =
         isAlreadyDown
         ? STREAMDIFF__V1__MACHINE_REPORT__TURN__SERVICE__ALREADY_DOWN

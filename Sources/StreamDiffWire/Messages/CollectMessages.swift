@@ -5,10 +5,9 @@ package import StreamDiffCore
 package struct CollectRequest: WireMessage {
   /// `nil` for all keyspaces.
   package var keyspace: String?
-  /// `nil` for only the member's own reports, as releases up to 0.5.0 ask.
-  package var scope: MemberReports.Scope?
+  package var scope: MemberReports.Scope
 
-  package init(keyspace: String?, _ scope: MemberReports.Scope? = nil) {
+  package init(keyspace: String?, _ scope: MemberReports.Scope) {
     self.keyspace = keyspace
     self.scope = scope
   }
@@ -23,7 +22,7 @@ package struct CollectRequest: WireMessage {
         sources: Array(message.sources, count: message.n_sources), orderDigest: message.order_digest)
       return Self(
         keyspace: message.all_keyspaces != 0 ? nil : try ProtoCoding.string(message.keyspace, "keyspace"),
-        message.with_copies != 0 ? scope : nil)
+        scope)
     }
   }
 
@@ -32,11 +31,10 @@ package struct CollectRequest: WireMessage {
     {
       $0.keyspace = $1.string(keyspace ?? "")
       $0.all_keyspaces = keyspace == nil ? 1 : 0
-      guard let scope else { return }
-      $0.with_copies = 1
       $0.n_sources = scope.sources.count
       $0.sources = $1.array(copying: scope.sources)
       $0.order_digest = scope.orderDigest
+      $0.with_copies = 1
     }
   }
 }
@@ -150,8 +148,7 @@ extension MemberReports {
 /// How refusals travel in the answer to `Rollout.Collect`; rollout.proto has the rule.
 extension ReportRefusals {
   /// - Parameter pages: the messages with a member's reports; at least one.
-  /// - Returns: the whole answer. The named keyspaces come last, because releases up to 0.5.0 take the flag of the last
-  ///   message for all keyspaces.
+  /// - Returns: the whole answer, with the named keyspaces last.
   package func marking(_ pages: [CollectResponse]) -> [CollectResponse] {
     var marked: [CollectResponse] = pages
     for index in marked.indices { marked[index].isRefusing = concernsAll }

@@ -11,8 +11,8 @@ extension Rollout {
         Each machine tries once, and one that is offline does so when it returns. Until then, `rollout wait` waits for \
         it. The command needs the role operator in the keyspace, and an answer from a majority of the members.
 
-        Single pulls and machines with StreamDiff 0.5.0 or earlier cannot retry. The exit code is 1 if such a machine \
-        is selected, or if a name matches no failed machine. The other machines are still asked.
+        A single pull cannot retry. The exit code is 1 if a selected machine cannot retry, or if a name matches no \
+        failed machine. The other machines are still asked.
 
         Examples:
           streamdiff rollout retry --in site

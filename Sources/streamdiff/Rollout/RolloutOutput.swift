@@ -282,7 +282,7 @@ extension RetrySelection.Outcome {
     }
     if oldFollowers.count > 0 {
       lines.append(
-        "StreamDiff 0.5.0 or earlier cannot retry, so upgrade and restart it on \(oldFollowers.text)")
+        "the follower does not take retries, so upgrade and restart StreamDiff on \(oldFollowers.text)")
     }
     return lines
   }

@@ -13,7 +13,7 @@ import Testing
   }
 
   @Test(
-    "A member learns the refused keyspaces, and one of release 0.5.0 learns of any refusal",
+    "A member learns the refused keyspaces",
     arguments: [[], ["default"], ["a", "b"]] as [[String]], [false, true])
   func roundTrip(names: [String], withReports: Bool) throws {
     for concernsAll in [false, true] {
@@ -27,15 +27,5 @@ import Testing
       let isAnyRefused: Bool = concernsAll || !names.isEmpty
       #expect(answer.last?.isRefusing == isAnyRefused)
     }
-  }
-
-  @Test("A refusal by a member of release 0.5.0 concerns all keyspaces", arguments: [false, true])
-  func releasedMember(withReports: Bool) {
-    var received = ReportRefusals()
-    for var page in pages(withReports: withReports) {
-      page.isRefusing = true
-      received.add(page)
-    }
-    #expect(received.concernsAll)
   }
 }

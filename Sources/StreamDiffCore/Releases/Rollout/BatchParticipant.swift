@@ -31,9 +31,7 @@ struct BatchParticipant {
     }
     hasLeftCandidate =
       rollout.isDropped && report.failure?.stage == .exec && report.failure?.content == rollout.content
-    // A machine of release 0.7.0 does not tell, but its place shows its health, and its failure a candidate that it has left.
-    let seemsDown = !turn.wasHealthy || hasLeftCandidate
-    isAlreadyDown = rollout.phase != .advancing && knowsPhase && (turn.isAlreadyDown ?? seemsDown)
+    isAlreadyDown = rollout.phase != .advancing && knowsPhase && turn.isAlreadyDown
   }
 
   var isPresent: Bool { presence == .connected || presence == .restarting }
@@ -41,7 +39,7 @@ struct BatchParticipant {
   /// Includes the way back after the machine's own failure, unless that cannot bring back a service which was down before.
   var isSwitching: Bool {
     guard standing == .failed else { return standing == .switching }
-    return held.report.isChanging && turn.isAlreadyDown != true
+    return held.report.isChanging && !turn.isAlreadyDown
   }
 
   /// During a release, whether the machine has started the new version and then vanished without a clean stop.

@@ -26,8 +26,8 @@ package struct BatchPlanner: Sendable {
     var abandoned: Set<UInt64> = []
     /// The machines that were already down. A restart of their process does not change that, but a recovery does.
     var down: Set<UInt64> = []
-    /// The machines that have been away from the phase's version, or down on it. For those of release 0.8.0, a later arrival
-    /// stands in for `TurnReport.hasStarted`.
+    /// The machines that have been away from the phase's version, or down on it. A later arrival proves that version,
+    /// also on a machine without `--exec`, which never sets `TurnReport.hasStarted`.
     var departed: Set<UInt64> = []
     /// The machines whose service has come up on a fix.
     var arrived: Set<UInt64> = []
@@ -112,7 +112,7 @@ package struct BatchPlanner: Sendable {
     let isProven = onChannel.contains { machine in
       machine.knowsPhase && (machine.turn.hasStarted || memory.departed.contains(machine.turn.key))
     }
-    // A halt starts the phase `returning` again, in every release's state machine.
+    // A halt starts the phase `returning` again.
     return isProven ? .halt(halt) : nil
   }
 
@@ -213,7 +213,7 @@ package struct BatchPlanner: Sendable {
   {
     let key = machine.turn.key
     let hasTurn = rollout.admits(machine.turn.place)
-    // A machine of release 0.7.0 needs its turn even if it is down.
+    // A machine that waits for its turn needs it, even if it is down.
     if isDown(machine), machine.standing != .ready { return false }
     let hasBegun = machine.isSwitching || machine.standing == .baking
     guard hasBegun || hasTurn && machine.isWaiting, !memory.abandoned.contains(key) else { return false }

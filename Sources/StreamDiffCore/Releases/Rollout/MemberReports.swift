@@ -12,7 +12,7 @@ package struct MemberReports: Sendable {
   }
 
   package var member: RolloutStatus.Member
-  /// The member's process; `nil` if it has not answered, or runs a release up to 0.5.0.
+  /// The member's process; `nil` if it has not answered.
   package var source: UInt64?
   package var reports: [KeyspaceName: [HeldReport]] = [:]
   package var copies: [KeyspaceName: [HeldReport]] = [:]
@@ -22,8 +22,6 @@ package struct MemberReports: Sendable {
   package var mirrored: Set<DirectoryID> = []
 
   package init(_ member: RolloutStatus.Member) { self.member = member }
-
-  package var runsOldRelease: Bool { member.error == nil && source == nil }
 }
 
 extension [MemberReports] {
@@ -37,7 +35,6 @@ extension [MemberReports] {
   /// Such a member has acknowledged each report only after a majority had it, and two majorities share a voter. A voter counts
   /// only if it has once received that member's whole table, so one that has joined since does not.
   package mutating func markCovered(in group: GroupMembers) {
-    guard !contains(where: \.runsOldRelease) else { return }
     let voters = Members(group)
     for index in indices {
       let member = self[index].member

@@ -33,7 +33,7 @@ package struct ReportCopies: Sendable {
     if batch.standing != .partial { setWhole(batch.standing == .whole, for: batch.directory) }
   }
 
-  mutating func setWhole(_ isWhole: Bool, for directory: DirectoryID) {
+  private mutating func setWhole(_ isWhole: Bool, for directory: DirectoryID) {
     guard mirrors[directory]?.isWhole == !isWhole else { return }
     mirrors[directory]?.isWhole = isWhole
     otherChanges += 1

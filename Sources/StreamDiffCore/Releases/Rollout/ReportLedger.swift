@@ -8,12 +8,10 @@ package struct ReportLedger: Sendable {
     case cutOff
   }
 
-  /// Carries the repetitions, retries a link that is down, and notices a member that was downgraded.
+  /// Carries the repetitions, and retries a link that is down.
   private static let heartbeat: Duration = .seconds(1)
   /// The first ones are short, because members that start together may refuse each other's first call.
   private static let retryPauses: [Duration] = Backoff(from: .milliseconds(20), to: heartbeat).steps
-  /// A member that is upgraded greets the others itself.
-  private static let oldMemberInterval: Duration = .seconds(10)
 
   /// Identifies this process.
   package let source: UInt64
@@ -29,9 +27,6 @@ package struct ReportLedger: Sendable {
 
   package var isEmpty: Bool { own.count == 0 && orders.count == 0 && copies.count == 0 }
   package var peers: Set<NodeID> { Set(links.keys) }
-
-  /// Beside a member of a release up to 0.5.0, a survey needs every member, so a report needs no majority.
-  private var standing: ReportBatch.Standing { links.values.contains(where: \.isOld) ? .alone : .whole }
 
   /// Takes the present members. The copies of a removed member become this member's own reports, and so reach the new ones.
   package mutating func configure(_ group: GroupMembers, as node: NodeID, now: Duration) {
@@ -65,7 +60,7 @@ package struct ReportLedger: Sendable {
   }
 
   package func progress(of position: Int) -> Progress {
-    guard let place, standing == .whole else { return .acknowledged }
+    guard let place else { return .acknowledged }
     let outcome = place.voters.outcome { node in
       guard let link = links[node] else { return node == place.member.node }
       if let confirmed = link.confirmed, confirmed >= position { return true }
@@ -138,13 +133,12 @@ package struct ReportLedger: Sendable {
   // MARK: Sending
 
   package func isUrgent(_ node: NodeID) -> Bool {
-    links[node]?.isUrgent(position: own.position, standing: standing) ?? false
+    links[node]?.isUrgent(position: own.position) ?? false
   }
 
   /// The time after which to send a batch that is not urgent; `nil` for never. A group that deploys nothing is spared the calls.
   package func pause(before node: NodeID) -> Duration? {
     guard let link = links[node] else { return nil }
-    if link.isOld { return Self.oldMemberInterval }
     if link.isDown { return Self.retryPauses[min(link.failures, Self.retryPauses.count) - 1] }
     return isEmpty ? nil : Self.heartbeat
   }
@@ -156,8 +150,7 @@ package struct ReportLedger: Sendable {
     var batch = ReportBatch(from: place.member.directory, source: source)
     batch.receiver = node
     let table = needsWholeTable ? wholeTable(now: now) : nil
-    let standing = standing
-    links[node]?.fill(&batch, table: table, position: own.position, standing: standing, now: now)
+    links[node]?.fill(&batch, table: table, position: own.position, now: now)
     return batch
   }
 
@@ -166,11 +159,7 @@ package struct ReportLedger: Sendable {
     add(receipt.orders, now: now)
   }
 
-  /// - Parameter isOld: whether the member has answered that it does not take batches.
-  package mutating func failed(toReach node: NodeID, isOld: Bool) {
-    links[node]?.failed(isOld: isOld)
-    if isOld, let directory = links[node]?.directory { copies.setWhole(false, for: directory) }
-  }
+  package mutating func failed(toReach node: NodeID) { links[node]?.failed() }
 
   /// Gives up a batch whose answer will never be passed on.
   package mutating func restartLink(to node: NodeID) { links[node]?.reset() }
@@ -242,22 +231,19 @@ package struct ReportLedger: Sendable {
 
   // MARK: Surveys
 
-  /// Expects an answer from each member that takes batches, so that the others need not send their copies of its reports.
+  /// Expects an answer from each member that it has reached, so that the others need not send their copies of its reports.
   package var scope: MemberReports.Scope {
     .init(sources: [source] + links.values.compactMap { $0.peer?.source }, orderDigest: orders.digest)
   }
 
-  /// - Parameters:
-  ///   - keyspace: `nil` for all.
-  ///   - scope: `nil` for only the member's own reports.
+  /// - Parameter keyspace: `nil` for all.
   package mutating func answer(
-    as member: RolloutStatus.Member, about keyspace: KeyspaceName?, _ scope: MemberReports.Scope?,
+    as member: RolloutStatus.Member, about keyspace: KeyspaceName?, _ scope: MemberReports.Scope,
     now: Duration
   ) -> MemberReports {
     var answer = MemberReports(member)
     answer.reports = own.reports(in: keyspace, now: now)
     answer.refusals = own.refusals(in: keyspace, now: now)
-    guard let scope else { return answer }
     answer.source = source
     answer.mirrored = copies.mirrored
     copies.add(to: &answer, in: keyspace, except: scope.sources, now: now)

@@ -1,7 +1,11 @@
 /// Reports and orders on their way to another member. rollout.proto describes the fields, as `ShareRequest`.
 package struct ReportBatch: Hashable, Sendable {
   /// In the order of rollout.proto.
-  package enum Standing: CaseIterable, Sendable { case partial, whole, alone }
+  package enum Standing: CaseIterable, Sendable {
+    case partial, whole
+    /// The sender's table does not count towards a majority. Saved copies have it until that table has arrived whole.
+    case alone
+  }
 
   package struct Report: Hashable, Sendable {
     package let keyspace: KeyspaceName
@@ -58,7 +62,6 @@ struct ReportLink: Sendable {
   private struct Round {
     var items: Items
     let position: Int
-    let standing: ReportBatch.Standing
   }
 
   /// How far the estimate of the other member's clock may fall with each answer, since clocks drift.
@@ -71,12 +74,9 @@ struct ReportLink: Sendable {
   private(set) var confirmed: Int?
   /// The calls that have failed since the other member last answered or greeted.
   private(set) var failures: Int = 0
-  /// Whether the other member ran a release up to 0.5.0 when it last answered.
-  private(set) var isOld: Bool = false
   /// `nil` while the next round has to send the whole table.
   private var queue: Items?
   private var round: Round?
-  private var toldStanding: ReportBatch.Standing?
   private var isPrompted: Bool = false
 
   init(to directory: DirectoryID) { self.directory = directory }
@@ -85,9 +85,8 @@ struct ReportLink: Sendable {
   var needsWholeTable: Bool { peer != nil && round == nil && queue == nil }
 
   /// Whether the next batch must leave at once. Repetitions wait for the next heartbeat.
-  func isUrgent(position: Int, standing: ReportBatch.Standing) -> Bool {
-    !isDown
-      && (isPrompted || queue == nil || round != nil || confirmed != position || toldStanding != standing)
+  func isUrgent(position: Int) -> Bool {
+    !isDown && (isPrompted || queue == nil || round != nil || confirmed != position)
   }
 
   mutating func enqueue(_ add: (inout Items) -> Void) {
@@ -100,15 +99,13 @@ struct ReportLink: Sendable {
 
   /// Adds the next items to `batch`.
   /// - Parameter table: all items, if `needsWholeTable`.
-  mutating func fill(
-    _ batch: inout ReportBatch, table: Items?, position: Int, standing: ReportBatch.Standing, now: Duration
-  ) {
+  mutating func fill(_ batch: inout ReportBatch, table: Items?, position: Int, now: Duration) {
     isPrompted = false
     guard let peer else { return }
     batch.receiverSource = peer.source
     batch.sendTime = max(now + peer.lead, .zero)
     if round == nil {
-      round = Round(items: table ?? queue ?? Items(), position: position, standing: standing)
+      round = Round(items: table ?? queue ?? Items(), position: position)
       queue = Items()
     }
     guard var current = round.take() else { return }
@@ -122,13 +119,12 @@ struct ReportLink: Sendable {
       item.order.age += now - item.time
       batch.orders.append(item.order)
     }
-    batch.standing = current.standing == .whole && current.items.count > 0 ? .partial : current.standing
+    batch.standing = current.items.count > 0 ? .partial : .whole
     round = current
   }
 
   mutating func received(_ receipt: ReportReceipt, now: Duration) {
     failures = 0
-    isOld = false
     let lead = receipt.clock - now
     guard let known = peer, known.source == receipt.source else {
       // That process has ignored the batch.
@@ -139,19 +135,16 @@ struct ReportLink: Sendable {
     peer = (known.source, max(lead, known.lead - Self.drift))
     guard let ended = round, ended.items.count == 0 else { return }
     confirmed = ended.position
-    toldStanding = ended.standing
     round = nil
   }
 
-  mutating func failed(isOld: Bool) {
+  mutating func failed() {
     reset()
     failures += 1
-    if isOld { self.isOld = true }
   }
 
   /// The other member has sent a batch. If it has restarted, it needs the whole table.
   mutating func heard(source: UInt64, isGreeting: Bool) {
-    isOld = false
     guard isGreeting, peer?.source != source else { return }
     failures = 0
     isPrompted = true

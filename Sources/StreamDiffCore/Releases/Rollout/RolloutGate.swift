@@ -66,7 +66,7 @@ package struct RolloutGate: Sendable {
   }
   private let awaited: MachineReport.Content
 
-  /// The client judges all machines itself, so that a member of release 0.4.0 can answer too.
+  /// The client judges all machines itself, unless the goal is a count.
   package static func query(for goal: Goal, awaiting awaited: MachineReport.Content, on channel: String?)
     -> RolloutQuery
   {

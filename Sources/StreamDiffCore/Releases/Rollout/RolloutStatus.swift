@@ -133,7 +133,7 @@ package struct RolloutStatus: Hashable, Sendable {
   package var batchObstacle: String?
   /// The connected machines whose health check fails.
   package var unhealthy: Int = 0
-  /// The channels on which several connected machines take turns, if the group has ever rolled out in batches.
+  /// The channels on which several connected machines take turns.
   package var pacedChannels: [String] = []
 
   package init() {}
@@ -141,11 +141,10 @@ package struct RolloutStatus: Hashable, Sendable {
   /// - Parameters:
   ///   - reports: those of all members. A machine that has changed members has several.
   ///   - versions: the retained ones, the newest first; none for a keyspace without versions.
-  ///   - hasUsedBatches: whether the group has reached that feature level.
   ///   - awaitsRetry: whether a machine's newest report is from before a retry that an operator has asked for.
   package init(
     _ reports: [HeldReport], versions: [VersionLog.Version], _ query: RolloutQuery,
-    rollouts: [BatchRollout] = [], hasUsedBatches: Bool = false,
+    rollouts: [BatchRollout] = [],
     awaitsRetry: (HeldReport) -> Bool = { _ in false }
   ) {
     let history: History = History(versions)
@@ -169,7 +168,7 @@ package struct RolloutStatus: Hashable, Sendable {
       if held.report.hasEnded, held.isSilent { ended += 1 }
       if held.isNameShared { sharedNames += 1 }
       if held.isLiveFollower, held.report.isHealthy == false { unhealthy += 1 }
-      if hasUsedBatches, held.isLiveFollower, held.report.turn != nil {
+      if held.isLiveFollower, held.report.turn != nil {
         takingTurns[held.report.channel, default: 0] += 1
       }
       for index in batches.indices { batches[index].count(held) }

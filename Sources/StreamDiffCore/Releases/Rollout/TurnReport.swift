@@ -16,9 +16,9 @@ package struct TurnReport: Hashable, Sendable {
   package var standing: Standing = .preparing
   /// Why the machine has failed.
   package var reason: String = ""
-  /// Whether the service is down for another reason than this phase's switch; `nil` from release 0.7.0.
-  package var isAlreadyDown: Bool?
-  /// Whether the service has started on the phase's version since the phase began. Release 0.8.0 does not tell.
+  /// Whether the service is down for another reason than this phase's switch.
+  package var isAlreadyDown: Bool = false
+  /// Whether the service has started on the phase's version since the phase began.
   package var hasStarted: Bool = false
 
   package init(place: UInt64) { self.place = place }
@@ -34,7 +34,7 @@ package struct TurnReport: Hashable, Sendable {
   package func delay(after sent: TurnReport?) -> Duration? {
     guard let sent, sent.place == place, sent.standing != .failed else { return nil }
     if phaseStart == .zero { return RolloutLimits.repetition }
-    if isAlreadyDown == true, sent.isAlreadyDown != true { return nil }
+    if isAlreadyDown, !sent.isAlreadyDown { return nil }
     return [.preparing, .switching].contains(standing) ? Self.quickStep : nil
   }
 

@@ -55,8 +55,7 @@ struct ReportSharer: Sendable {
           store.update(adding: receipt.orders) { $0.received(receipt, from: node, now: $1) }
         } catch {
           try Task.checkCancellation()
-          let isOld = (error as? RPCError)?.status.code == .unimplemented
-          store.update { ledger, _ in ledger.failed(toReach: node, isOld: isOld) }
+          store.update { ledger, _ in ledger.failed(toReach: node) }
           connection = nil
         }
       }

@@ -44,12 +44,6 @@ struct RolloutCommands: Sendable {
     let keyspace = try KeyValueService.keyspace(request.keyspace)
     if let refusal = survey.replica.health.readRefusal { throw refusal }
     let status = try await survey.withFindings(about: keyspace) { findings in
-      if let old = findings.answers.first(where: \.runsOldRelease)?.member {
-        throw GRPCStatus(
-          .failedPrecondition,
-          "node \(old.node) (\(old.address)) runs a release without rollout retry: upgrade all members of the group"
-        )
-      }
       try Self.requireAllReports(in: findings, or: "no machine was asked")
       return try await survey.confirmedStatus(of: keyspace, from: findings, request.selection.query)
     }
@@ -98,13 +92,9 @@ struct RolloutCommands: Sendable {
         timeout: survey.memberTimeout)
     } catch {
       let status = GRPCStatus(mapping: error)
-      let (code, reason): (GRPCStatusCode, String) =
-        switch status.code {
-        case .unimplemented: (.failedPrecondition, "its release cannot forget reports; upgrade it")
-        case .permissionDenied: (status.code, status.message)
-        default: (.unavailable, status.message)
-        }
-      throw GRPCStatus(code, "node \(member.node) (\(member.address)) still lists the machines: \(reason)")
+      let code: GRPCStatusCode = status.code == .permissionDenied ? .permissionDenied : .unavailable
+      throw GRPCStatus(
+        code, "node \(member.node) (\(member.address)) still lists the machines: \(status.message)")
     }
   }
 }

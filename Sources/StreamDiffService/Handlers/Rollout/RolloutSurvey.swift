@@ -50,10 +50,8 @@ final class RolloutSurvey: Sendable {
     self.dialer = dialer
   }
 
-  /// - Parameters:
-  ///   - keyspace: `nil` for all.
-  ///   - scope: `nil` for only this member's own reports.
-  func ownAnswer(about keyspace: KeyspaceName?, _ scope: MemberReports.Scope?) -> MemberReports {
+  /// - Parameter keyspace: `nil` for all.
+  func ownAnswer(about keyspace: KeyspaceName?, _ scope: MemberReports.Scope) -> MemberReports {
     let own: GroupMember? = replica.members?[replica.raft.id]
     var member: RolloutStatus.Member = .init(node: own?.node.rawValue ?? 0, address: own?.address ?? "")
     member.isStarting = opened.duration(to: .now) < RolloutLimits.silence
@@ -103,13 +101,11 @@ final class RolloutSurvey: Sendable {
   private func overview(from findings: Findings) async throws -> [Fleet] {
     let lags = MirrorStatus.lags(in: replica)
     var keyspaces = Set(findings.answers.flatMap { Array($0.reports.keys) + $0.copies.keys }).union(lags.keys)
-    if replica.store.featureLevel >= .batches {
-      let withRollouts = try await pool.run { [replica] in
-        let view = try replica.view()
-        return replica.store.versionedNames.filter { (try? view.rollouts(of: $0).isEmpty) == false }
-      }
-      keyspaces.formUnion(withRollouts)
+    let withRollouts = try await pool.run { [replica] in
+      let view = try replica.view()
+      return replica.store.versionedNames.filter { (try? view.rollouts(of: $0).isEmpty) == false }
     }
+    keyspaces.formUnion(withRollouts)
     var overview: [Fleet] = []
     for keyspace in keyspaces.sorted() {
       guard let status = try await status(of: keyspace, from: findings, RolloutQuery()) else { continue }
@@ -158,9 +154,7 @@ final class RolloutSurvey: Sendable {
       let reports = findings.answers.reports(in: keyspace)
       var status: RolloutStatus = RolloutStatus(
         reports, versions: versions, query, rollouts: history?.rollouts ?? [],
-        hasUsedBatches: replica.store.featureLevel >= .batches,
         awaitsRetry: { findings.orders.awaitsRetry($0, in: keyspace, now: findings.start) })
-      if replica.store.featureLevel < .batches { status.batchObstacle = replica.obstacle(to: .batches) }
       if let history, let newest = versions.first,
         !history.rollouts.contains(where: { $0.content.version == newest.number }),
         ChannelHints.lacksChannel(
@@ -246,8 +240,6 @@ final class RolloutSurvey: Sendable {
       }
       if let answer { return answer }
       failed.member.error = "timed out after \(TimeSpan(memberTimeout))"
-    } catch let error as RPCError where error.status.code == .unimplemented {
-      failed.member.error = "its release does not take reports; upgrade it"
     } catch {
       failed.member.error = MachineReport.fit(
         ClientFailure(error).detail.utf8, into: RolloutLimits.messageBytes)

@@ -46,7 +46,7 @@ struct BatchGroup {
     var query = RolloutQuery()
     query.listsAll = true
     return RolloutStatus(
-      reports, versions: listed, query, rollouts: rollout.map { [$0] } ?? [], hasUsedBatches: true)
+      reports, versions: listed, query, rollouts: rollout.map { [$0] } ?? [])
   }
 
   mutating func push() throws -> UInt64 {

@@ -248,14 +248,11 @@ import Testing
     #expect(fleet.group.rollout?.candidate?.version == 3 && fleet.group.rollout?.bake == policy.bake)
   }
 
-  @Test(
-    "the leader bakes a fix, also on machines of release 0.8.0 and after an election",
-    arguments: [false, true], [false, true])
-  func bakedFix(isFormer: Bool, elects: Bool) throws {
+  @Test("the leader bakes a fix, also after an election", arguments: [false, true])
+  func bakedFix(elects: Bool) throws {
     for _ in 0..<3 { fleet.addHost() }
     try fleet.run(for: 6)
     try haltReturn(after: 5)
-    if isFormer { fleet.formerRelease = Set(fleet.hosts.indices) }
     fleet.behaviors[4] = .crashes(after: .seconds(22))
     let baked = BatchPolicy(size: .machines(1), bake: .seconds(22))
     let job = try run(ReleaseMachine(.publish(via: nil), on: .stable, batches: baked))

@@ -18,8 +18,6 @@ struct BatchSimulation {
   var seen: Set<String> = []
   /// The hosts that the leader cannot count in this phase: they have joined, restarted or returned during it.
   var latecomers: Set<Int> = []
-  /// The hosts whose reports lack the fields that release 0.7.0 does not know.
-  var formerRelease: Set<Int> = []
   /// The hosts whose reports are held up.
   var muted: Set<Int> = []
   /// The hosts whose good tree may be out of reach.
@@ -325,11 +323,7 @@ struct BatchSimulation {
 
   mutating func report(_ index: Int) throws {
     guard !hosts[index].isLinkCut, !muted.contains(index) else { return }
-    var report = hosts[index].report()
-    if formerRelease.contains(index) {
-      report.turn?.isAlreadyDown = nil
-      report.turn?.hasStarted = false
-    }
+    let report = hosts[index].report()
     let claimsStart =
       report.isExecuted || report.isHealthy == true || [.baking, .done].contains(report.standing)
     try require(!claimsStart || hosts[index].serviceStart != nil, "\(report.name) reports a start in vain")

@@ -162,17 +162,6 @@ import Testing
     #expect(try secondsToReturn(without: dead) < 50)
   }
 
-  @Test("an unhealthy machine of release 0.7.0 gets a turn, and is not waited for")
-  func formerRelease() throws {
-    try publish()
-    try fleet.finish()
-    fleet.formerRelease = [0, 1, 2, 3]
-    fleet.hosts[2].service.isSick = true
-    try fleet.run(for: 5)
-    try fleet.change { try $0.rollBack(to: nil, policy) }
-    #expect(try secondsToReturn(without: 2) < 20)
-  }
-
   // MARK: A return that takes machines down
 
   @Test(
@@ -205,11 +194,8 @@ import Testing
     #expect(rollout?.hasHaltedReturn == true && serving == 3)
   }
 
-  @Test(
-    "a halted return resumes once its version has started again",
-    arguments: [(false, false), (false, true), (true, false)])
-  func resumedReturn(isFormer: Bool, elects: Bool) throws {
-    if isFormer { fleet.formerRelease = [0, 1, 2, 3] }
+  @Test("a halted return resumes once its version has started again", arguments: [false, true])
+  func resumedReturn(elects: Bool) throws {
     _ = try haltReturn()
     try fleet.run(for: 100)
     #expect(rollout?.hasHaltedReturn == true)

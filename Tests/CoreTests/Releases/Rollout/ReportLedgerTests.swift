@@ -107,19 +107,6 @@ private typealias Simulated = SimulatedReportGroup
     #expect(group.verdict(at: 1) == .timeout)
   }
 
-  @Test(
-    "Beside an old member, a report needs no majority and the gate needs every member", arguments: [1, 3])
-  mutating func oldMember(dead: Int) {
-    group.old = [3]
-    group.settle()
-    let position = group.store(Simulated.report(), at: 2)
-    #expect(group.progress(of: position, at: 2) == .acknowledged)
-    #expect(group.verdict(at: 2) == .done)
-    group.isolated = [dead]
-    group.settle()
-    #expect(group.verdict(at: 2) == .timeout)
-  }
-
   @Test("Only a member that has once received the dead one's table stands in for it, also after a restart")
   mutating func standingIn() {
     group.store(Simulated.report(hasFailed: true), at: 3)
@@ -168,7 +155,7 @@ private typealias Simulated = SimulatedReportGroup
     group.isolated = []
     group.restart(3)
     group.send(from: 3, to: 1)
-    group.with(1) { ledger, _ in ledger.failed(toReach: Simulated.id(3), isOld: false) }
+    group.with(1) { ledger, _ in ledger.failed(toReach: Simulated.id(3)) }
     #expect(group.ledgers[1]?.pause(before: Simulated.id(3)) == .milliseconds(20))
   }
 

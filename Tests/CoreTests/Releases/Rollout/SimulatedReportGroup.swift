@@ -10,8 +10,6 @@ struct SimulatedReportGroup {
   var time: Duration = .zero
   /// Members that nobody reaches, and that reach nobody.
   var isolated: Set<Int> = []
-  /// Members that run a release up to 0.5.0.
-  var old: Set<Int> = []
   private var starts: [Int: Duration] = [:]
   private var processes: UInt64 = 0
 
@@ -90,17 +88,16 @@ struct SimulatedReportGroup {
   mutating func send(from sender: Int, to receiver: Int) {
     guard let batch = with(sender, { $0.nextBatch(for: Self.id(receiver), now: $1) }) else { return }
     let isReachable = isolated.isDisjoint(with: [sender, receiver])
-    let isOld = isReachable && old.contains(receiver)
-    if isReachable, !isOld, let receipt = with(receiver, { $0.receive(batch, now: $1) }) {
+    if isReachable, let receipt = with(receiver, { $0.receive(batch, now: $1) }) {
       with(sender) { $0.received(receipt, from: Self.id(receiver), now: $1) }
     } else {
-      with(sender) { ledger, _ in ledger.failed(toReach: Self.id(receiver), isOld: isOld) }
+      with(sender) { ledger, _ in ledger.failed(toReach: Self.id(receiver)) }
     }
   }
 
   /// Sends a heartbeat on each link, and then all that is urgent.
   mutating func settle() {
-    let pairs = nodes.filter { !old.contains($0) }.flatMap { sender in nodes.map { (sender, $0) } }
+    let pairs = nodes.flatMap { sender in nodes.map { (sender, $0) } }
     var due = pairs
     while !due.isEmpty {
       for (sender, receiver) in due { send(from: sender, to: receiver) }
@@ -118,8 +115,7 @@ struct SimulatedReportGroup {
       member.error = reached.contains(other) ? nil : "down"
       member.isStarting = member.error == nil && clock(of: other) < RolloutLimits.silence
       guard member.error == nil else { return MemberReports(member) }
-      let asked = old.contains(other) ? nil : scope
-      return with(other) { $0.answer(as: member, about: .default, asked, now: $1) }
+      return with(other) { $0.answer(as: member, about: .default, scope, now: $1) }
     }
     answers.markCovered(in: group)
     return with(node) { ledger, now in
