@@ -1,5 +1,6 @@
 import ArgumentParser
 import Glibc
+import StreamDiffCore
 import StreamDiffService
 import StreamDiffTransport
 
@@ -45,7 +46,7 @@ enum Program {
 /// Every command states its `commandName`. Otherwise ArgumentParser derives it with `String(describing:)` at each start,
 /// which searches all conformances in the program three times for each command.
 struct StreamDiff: AsyncParsableCommand {
-  private static let release = "0.10.0"
+  private static let release = ReleaseNumber.current.description
   /// tools/package adds the commit when it links, so that a new commit recompiles nothing.
   static let version =
     dlsym(nil, "streamdiff_commit").map {

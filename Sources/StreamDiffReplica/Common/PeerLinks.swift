@@ -24,9 +24,6 @@ public protocol PeerLinks: Sendable {
   /// Members without a connection.
   var missing: [NodeID] { get }
 
-  /// The newest kind of log entry that all members can read (`Command.newestKind`).
-  var newestKind: UInt8 { get }
-
   /// The newest kind of log entry that one member is known to read.
   func newestKind(of member: NodeID) -> UInt8
 }
@@ -34,7 +31,7 @@ public protocol PeerLinks: Sendable {
 extension PeerLinks {
   public func roundTrip(to member: NodeID) -> Duration { .zero }
 
-  public func newestKind(of member: NodeID) -> UInt8 { newestKind }
+  public func newestKind(of member: NodeID) -> UInt8 { Command.newestKind }
 
   public var addressOverride: AddressOverride? { nil }
 

@@ -2,7 +2,7 @@ import StreamDiffCore
 import StreamDiffStorage
 
 /// Finds out why the state of a stopped directory has withdrawn. The log stores unreadable bytes and a wrong root alike, and
-/// release 0.5.0 wrote no note beside it.
+/// a stored directory may have no note beside it.
 struct WithdrawalReview {
   private enum Comparison { case agrees, differs, neverJudged, unknown }
 
@@ -48,7 +48,7 @@ struct WithdrawalReview {
     return log.firstIndex > LogIndex(1) && names.contains(ReplicaRecovery.standInMark)
   }
 
-  /// Release 0.5.0 did not mark a stand-in. It lacks the epochs from before the log's first entry, and the state that it has
+  /// A stored stand-in may have no mark. It lacks the epochs from before the log's first entry, and the state that it has
   /// replaced is usually still beside it.
   private func mayBeStandIn(_ store: StateStore) throws(StorageError) -> Bool {
     guard log.firstIndex > LogIndex(1) else { return false }

@@ -5,8 +5,7 @@ import StreamDiffStores
 
 /// Keeps the nodes of each Redis Cluster in a control record, for the next leader and the next start of the server.
 ///
-/// The record has the kind `zones` and a name derived from the store's address. Release 0.2.0 stores such a record and
-/// includes it in the group root, but never reads it.
+/// The record has the kind `zones` and a name derived from the store's address. It enters the group root.
 extension MigrationEnvironment {
   private static func key(of address: String) -> ControlKey {
     ControlKey(

@@ -186,7 +186,7 @@ extension StoreClaim {
 
 extension MigratingKeyspace {
   /// Begins an epoch and carries the proof into it. Cancellation cannot separate the two, because an epoch without a proof
-  /// counts as one of release 0.2.0, after which a failover suspends.
+  /// counts as one without marks, after which a failover suspends.
   /// - Returns: the new epoch.
   func claim(after previous: LogIndex) async throws -> LogIndex {
     try await Task {

@@ -119,7 +119,6 @@ final class GroupPeers: Sendable {
       waitForRoom: { await self.replica?.waitForMessageRoom() }, ownPromise: { self.promise },
       promised: { promise, sender in self.state.withLock { $0.roster.heard(promise, from: sender) } },
       found: { self.replica?.receive($0, from: $1) },
-      newestKind: { self.state.withLock { $0.roster.newestKind } },
       delivered: { self.replica?.delivered(to: $0) }, changed: { self.follow($0) })
     handlers.memberKind = { node in self.state.withLock { $0.roster.newestKind(of: node) } }
     handlers.heardClock = { time, member in
@@ -135,6 +134,7 @@ final class GroupPeers: Sendable {
     handlers.willAnswer = { hello in
       if let group = hello.group { self.state.withLock { $0.formation?.notice(group) } }
     }
+    handlers.refusedRelease = { if self.isFirst($0) { self.logger.error("\($0)") } }
     handlers.refusedByStranger = { self.log($0, by: $1) }
     if Tracer.shared != nil { handlers.traces = { self.replica?.traces?.traces(of: $0) ?? [] } }
     return handlers
@@ -158,9 +158,6 @@ final class GroupPeers: Sendable {
     let held = replica?.held
     return state.withLock { state in
       var hello = state.hello
-      hello.readsChunks = true
-      hello.readsPatches = true
-      hello.patchAbilities = [.denseFrames, .wordFrames]
       if let formation = state.formation { hello.peers = formation.own.peers }
       (hello.held, hello.heard) = (held ?? hello.held, state.roster.heard)
       return hello
@@ -210,11 +207,13 @@ final class GroupPeers: Sendable {
     }
   }
 
+  /// Whether a refusal has yet to be logged. The next call returns `false`.
+  private func isFirst(_ refusal: PeerRefusal) -> Bool {
+    state.withLock { $0.logged.count < Self.loggedTexts && $0.logged.insert(refusal.detail).inserted }
+  }
+
   private func log(_ refusal: PeerRefusal, by sender: NodeID) {
-    let isNew = state.withLock {
-      $0.logged.count < Self.loggedTexts && $0.logged.insert(refusal.detail).inserted
-    }
-    if isNew { logger.error("node \(sender.rawValue) refuses this replica: \(refusal)") }
+    if isFirst(refusal) { logger.error("node \(sender.rawValue) refuses this replica: \(refusal)") }
   }
 
   private func refused(_ refusal: PeerRefusal, by sender: NodeID) {

@@ -23,8 +23,6 @@ struct Membership: Sendable {
     start: ContinuousClock.Instant, dialer: Dialer, logger: Logger
   ) {
     var hello = hello
-    hello.supportsRouting = true
-    hello.supportsFleets = true
     hello.zone = configuration.zone
     peers = GroupPeers(hello, joins: configuration.joins, logger: logger)
     network = PeerNetwork(node: hello.node, handlers: peers.handlers, start: start, dialer: dialer)
@@ -43,7 +41,6 @@ struct Membership: Sendable {
   ) throws -> (Replica?, Membership?) {
     let (files, start) = (configuration.fileSystem, ContinuousClock.now)
     let directory = try DataDirectory(configuration.directory, fileSystem: files)
-    if directory.isNew { try directory.raise(to: configuration.newLayout, files) }
     if let reason = try directory.missingPromise(files) {
       throw StorageError(.foreign, path: directory.path, "must not serve: \(reason)")
     }

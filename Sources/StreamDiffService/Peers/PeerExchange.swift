@@ -96,20 +96,20 @@ extension PeerNetwork {
     on stream: some PeerStream, with hello: PeerHello, after own: PeerHello, _ lane: PeerLane
   ) async throws {
     let isMember: Bool
-    let foreign = handlers.ownHello().refusal(ofForeign: hello)
+    var stranger: PeerRefusal? = handlers.ownHello().refusal(ofForeign: hello)
+    if stranger == nil { stranger = try await releaseRefusal(of: hello) }
     do {
-      if let foreign { throw foreign }
+      if let stranger { throw stranger }
       isMember = try await judge(hello)
     } catch let refusal as PeerRefusal {
       try await stream.send(PeerMessage.refusal(refusal).encode())
       stream.halfClose()
-      await hearRefusal(on: stream, by: hello.node, isStranger: foreign != nil || refusal.code == .copied)
+      await hearRefusal(on: stream, by: hello.node, isStranger: stranger != nil || refusal.code == .copied)
       throw refusal
     }
-    let recipient = hello.readsPatches ? PatchRecipient(hello, patches: handlers.patches) : nil
+    let recipient = PatchRecipient(hello, patches: handlers.patches)
     let appends =
-      lane == .bulk && hello.readsChunks
-      ? replication.begin(to: address(of: hello), on: stream, recipient: recipient) : nil
+      lane == .bulk ? replication.begin(to: address(of: hello), on: stream, recipient: recipient) : nil
     defer { if let appends { replication.end(appends) } }
     let queue = PeerQueue { [handlers] element in
       guard appends?.offer(element) ?? stream.offer(element.encode()) else { return false }
@@ -131,6 +131,7 @@ extension PeerNetwork {
         group.addTask { try await self.receive(from: stream, link, appends) }
         group.addTask { try await self.send(to: stream, link, appends) }
         group.addTask { try await link.untilEnded() }
+        if hello.release == nil { group.addTask { try await self.watchRelease(on: link) } }
         try await group.next()
       }
       end(link, "the peer has ended the connection")

@@ -17,8 +17,6 @@ public struct PeerHandlers: Sendable {
   public var ownPromise: @Sendable () -> Promise
   public var promised: @Sendable (Promise, _ by: NodeID) -> Void
   public var found: @Sendable (RootReport, _ by: NodeID) -> Void
-  /// The newest kind of log entry that all members can read.
-  public var newestKind: @Sendable () -> UInt8
   /// Tells that a connection has taken bytes of entries.
   public var delivered: @Sendable (_ to: NodeID) -> Void
   /// Tells that the group has other members from now on.
@@ -40,7 +38,9 @@ public struct PeerHandlers: Sendable {
   var storedEntries: @Sendable (KeyspaceName) throws -> StoredEntries? = { _ in nil }
   /// Reports a caller's hello before this replica answers with its own.
   var willAnswer: @Sendable (PeerHello) -> Void = { _ in }
-  /// Reports a refusal by a replica of another group, or by a clone. It must not stop this replica.
+  /// Reports that this replica has refused another one for its release, at each of its attempts to connect.
+  var refusedRelease: @Sendable (PeerRefusal) -> Void = { _ in }
+  /// Reports a refusal by a clone, or by a replica of another group or of a refused release. It must not stop this replica.
   var refusedByStranger: @Sendable (PeerRefusal, _ by: NodeID) -> Void = { _, _ in }
 
   public init(
@@ -52,13 +52,12 @@ public struct PeerHandlers: Sendable {
     ownPromise: @escaping @Sendable () -> Promise,
     promised: @escaping @Sendable (Promise, _ by: NodeID) -> Void,
     found: @escaping @Sendable (RootReport, _ by: NodeID) -> Void = { _, _ in },
-    newestKind: @escaping @Sendable () -> UInt8 = { Command.newestKind },
     delivered: @escaping @Sendable (_ to: NodeID) -> Void = { _ in },
     changed: @escaping @Sendable (GroupMembers) -> Void = { _ in }
   ) {
     (self.ownHello, self.admit, self.refused) = (ownHello, admit, refused)
     (self.deliver, self.waitForRoom) = (deliver, waitForRoom)
     (self.ownPromise, self.promised, self.delivered) = (ownPromise, promised, delivered)
-    (self.found, self.newestKind, self.changed) = (found, newestKind, changed)
+    (self.found, self.changed) = (found, changed)
   }
 }

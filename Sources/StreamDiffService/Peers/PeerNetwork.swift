@@ -27,6 +27,7 @@ public final class PeerNetwork: PeerLinks {
     var sightings: [NodeID: PeerSighting] = [:]
     /// The process of each member that has connected last.
     var processes: [NodeID: UInt64] = [:]
+    var releases: PeerReleases = PeerReleases()
     /// How often a leader's port was found closed. The election needs all other connections, so this ends the dialers' backoff.
     var refusals: Int = 0
     var dialers: [PeerAddress: [Task<Void, Never>]] = [:]
@@ -264,8 +265,6 @@ public final class PeerNetwork: PeerLinks {
     let link = state.withLock { $0.links[PeerLink.Key(node: member, lane: .control)] }
     link?.queue.add(PeerQueue.Element(message: .root(report)))
   }
-
-  public var newestKind: UInt8 { handlers.newestKind() }
 
   public func newestKind(of member: NodeID) -> UInt8 { handlers.memberKind(member) }
 

@@ -25,13 +25,12 @@ struct PeerProbes: Sendable {
 
 extension PeerLink {
   func sendProbe(now: Duration) {
-    guard hello.supportsRouting, let number = probes.withLock({ $0.meter.probe(now: now) }) else { return }
+    guard let number = probes.withLock({ $0.meter.probe(now: now) }) else { return }
     queue.add(PeerQueue.Element(message: .probe(number)))
   }
 
   func send(_ weight: MemberWeight, sinceTransfer: Duration?, stores: StoreReach, backups: [RepositoryBackup])
   {
-    guard hello.supportsRouting else { return }
     let loss = probes.withLock { $0.meter.quality?.loss ?? 0 }
     var report = WeightReport(weight: weight, linkLoss: loss, sinceTransfer: sinceTransfer, stores: stores)
     (report.clock, report.receiverAhead) = (.now, probes.withLock { $0.peerAhead })
@@ -41,12 +40,7 @@ extension PeerLink {
 
   func endPeriod(lossThreshold: Double, now: Duration) async {
     let segments = await connection.segments()
-    // An earlier release does not echo probes.
-    let roundTrip = hello.supportsRouting ? nil : await connection.sample(measuring: false).kernel?.rtt
-    probes.withLock { probes in
-      if let roundTrip { probes.meter.add(roundTrip: roundTrip) }
-      probes.meter.endPeriod(segments: segments, lossThreshold: lossThreshold, now: now)
-    }
+    probes.withLock { $0.meter.endPeriod(segments: segments, lossThreshold: lossThreshold, now: now) }
   }
 }
 
@@ -55,13 +49,6 @@ extension PeerNetwork {
 
   func controlLink(to member: NodeID) -> PeerLink? {
     state.withLock { $0.links[PeerLink.Key(node: member, lane: .control)] }
-  }
-
-  /// The connected members that run release 0.4.0 or an earlier one.
-  var membersWithoutFleets: [NodeID] {
-    state.withLock {
-      $0.links.compactMap { $0.key.lane == .control && !$0.value.hello.supportsFleets ? $0.key.node : nil }
-    }
   }
 
   public func roundTrip(to member: NodeID) -> Duration {

@@ -27,8 +27,7 @@ final class ReplicationSessions: Sendable {
   /// Gets the advice of each connection, whichever member has dialed it.
   let onAdvice: SharedClosure<@Sendable (LinkAdvice, _ peer: String) -> Void> = SharedClosure()
 
-  func begin(to address: String, on stream: any PeerStream, recipient: PatchRecipient? = nil) -> AppendSender
-  {
+  func begin(to address: String, on stream: any PeerStream, recipient: PatchRecipient) -> AppendSender {
     stream.link.onAdvice { [onAdvice] in onAdvice.current?($0, address) }
     // A backlog yields to new writes. `BulkWindow` already limits the queue of a transfer.
     stream.link.yield { [weak self] in self?.pressure == .delayed ? .delayed : .low }
@@ -62,7 +61,7 @@ final class ReplicationSessions: Sendable {
     bulk.note(roundTrip: state.withLock { $0.gauge.distance })
     guard isTransferring else { return }
     var links: [NodeID: LinkSample] = [:]
-    for (_, sender) in senders { if let node = sender.node { links[node] = await sender.sample() } }
+    for (_, sender) in senders { links[sender.node] = await sender.sample() }
     bulk.observe(links)
   }
 

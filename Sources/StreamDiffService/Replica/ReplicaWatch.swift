@@ -49,8 +49,8 @@ final class ReplicaWatch {
   var reportsEveryIndex = true
   /// Waits until the receiver can take an update of this size. Large updates are not kept in memory meanwhile.
   var reserve: ((_ bytes: Int) async throws -> Void)?
-  /// The time between progress messages, if the watcher may have its own. The watcher learns of each change at once.
-  var interval: () -> Duration? = { nil }
+  /// The time between progress messages, if the watcher has asked for its own. The watcher learns of it at once.
+  var interval: Duration?
 
   private let replica: Replica
   private let filter: WatchFilter
@@ -65,7 +65,7 @@ final class ReplicaWatch {
   private var lastInterval: Duration?
   private var hub: WatchHub { replica.watches }
   private var isProgressDue: Bool {
-    replica.now - lastSent >= lastInterval ?? Self.progressInterval || interval() != lastInterval
+    replica.now - lastSent >= lastInterval ?? Self.progressInterval || interval != lastInterval
   }
 
   init(_ replica: Replica, _ filter: WatchFilter, pool: ReadPool) {
@@ -159,7 +159,7 @@ final class ReplicaWatch {
     lastTagged = try await tagged()
     update.tagged = lastTagged?.named
     update.rollout = lastTagged?.rollout
-    lastInterval = interval()
+    lastInterval = interval
     update.interval = lastInterval
     try await visit(update)
     hasReserved = false

@@ -28,13 +28,7 @@ struct ServerMetrics: Sendable {
     if let latencies = replica.latencies { add(latencies, to: &report) }
     if let rpc { add(rpc, to: &report) }
     tls?.report(to: &report)
-    for node in network?.membersWithoutFleets.sorted() ?? [] where tls?.roles.hasKeyspaceOperators == true {
-      report.alarm(
-        .warning, "node \(node.rawValue) runs a release that rejects a roles file with `operator KEYSPACE`",
-        remedy:
-          "Upgrade it, or remove that line. With it, the member misses all changes of the file, including `deny`, and cannot restart."
-      )
-    }
+    for node in network?.outdatedMembers ?? [] { report.alarm(ReleaseFloor.alarm(about: node)) }
     network?.replication.totals.report(to: &report)
     network?.handlers.patches.report(to: &report)
     report.add(

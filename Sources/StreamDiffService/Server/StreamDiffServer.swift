@@ -222,8 +222,7 @@ public final class StreamDiffServer: Sendable {
     if configuration.hooks.onSnapshotSave != nil {
       let task = Task { [snapshots, supervisor] in
         await snapshots.replay.follow(
-          { supervisor.replica },
-          answersReads: { supervisor.membership?.network.controlLink(to: $0)?.hello.supportsRouting })
+          { supervisor.replica }, isConnected: { supervisor.membership?.network.controlLink(to: $0) != nil })
       }
       replayTask.withLock { $0 = task }
     }
@@ -380,9 +379,7 @@ public final class StreamDiffServer: Sendable {
       followerReads: followerReads, migrations: MigrationRouter(migrationHost), snapshots: snapshots)
     var router = keyValue.router
     router.merge(
-      WatchService(
-        keyValue: keyValue, background: background, network: supervisor.membership?.network, tuning: tuning
-      ).router
+      WatchService(keyValue: keyValue, background: background, tuning: tuning).router
     )
     router.merge(FileService(keyValue: keyValue).router)
     router.merge(BackupService(records: backups.repositories).router)

@@ -16,23 +16,21 @@ final class ReplayMonitor: Sendable {
   }
 
   /// Runs until its task is cancelled.
-  /// - Parameter answersReads: whether a member's release answers a follower's read; `nil` without a link to it.
-  func follow(_ replica: () -> Replica?, answersReads: (NodeID) -> Bool?) async {
+  /// - Parameter isConnected: whether this replica has a link to a member.
+  func follow(_ replica: () -> Replica?, isConnected: (NodeID) -> Bool) async {
     while !Task.isCancelled {
-      if let replica = replica() { read(replica, answersReads) }
+      if let replica = replica() { read(replica, isConnected) }
       try? await Task.sleep(for: SnapshotReplay.period)
     }
   }
 
-  private func read(_ replica: Replica, _ answersReads: (NodeID) -> Bool?) {
+  private func read(_ replica: Replica, _ isConnected: (NodeID) -> Bool) {
     let begun = now
     let completion: @Sendable ((any Error)?) -> Void = { [replay] refusal in
       if refusal == nil { replay.update { $0.confirmed(readBegunAt: begun) } }
     }
     let raft = replica.raft
     if raft.leader == raft.id { return replica.whenCurrent(completion) }
-    guard let isAnswered = answersReads(raft.leader) else { return }
-    // A leader of an earlier release may not answer a follower's read. Every snapshot then counts as live.
-    if isAnswered { replica.confirmFollowerRead(completion) } else { completion(nil) }
+    if isConnected(raft.leader) { replica.confirmFollowerRead(completion) }
   }
 }

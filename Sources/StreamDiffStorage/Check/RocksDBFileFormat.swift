@@ -73,7 +73,7 @@ struct RocksDBFileFormat {
   }
 
   private func read(_ path: String) throws(StorageError) -> [UInt8]? {
-    // `Database` bounds a MANIFEST at 64 MiB, but release 0.1.0 let it grow past 1 GiB.
+    // `Database` bounds a MANIFEST at 64 MiB, but a stored one may have grown past 1 GiB.
     try fileSystem.readFile(path, limit: 1280 << 20)
   }
 

@@ -60,7 +60,7 @@ package struct SnapshotDirectory: Sendable {
     if try indexes().contains(checkpoint.index) {
       // The log is being replayed.
       let manifest = try manifest(of: checkpoint.index)
-      // Release 0.2.0 may have written the manifest, without the marks that the state has.
+      // The stored manifest may lack the marks that the state has.
       var replayed = manifest
       replayed.keyspaces = try checkpoint.keyspaces()
       guard replayed.encode() == manifest.encode() else {

@@ -30,12 +30,7 @@ extension PeerHello {
       held: try message.held.map { held throws(WireError) in try Promise(held.pointee) } ?? .none)
     newestKind = UInt8(clamping: message.newest_kind)
     callee = NodeID(message.callee)
-    readsChunks = message.reads_chunks != 0
-    readsPatches = message.reads_patches != 0
-    if message.reads_dense_patches != 0 { patchAbilities.insert(.denseFrames) }
-    if message.reads_word_patches != 0 { patchAbilities.insert(.wordFrames) }
-    supportsRouting = message.supports_routing != 0
-    supportsFleets = message.supports_fleets != 0
+    release = ReleaseNumber(try ProtoCoding.string(message.release, "release"))
     zone = ZoneName(try ProtoCoding.string(message.zone, "zone"))
     address = try ProtoCoding.string(message.address, "address", limit: addressBytes)
     guard message.n_heard <= GroupMembers.maximumCount else {
@@ -69,12 +64,7 @@ extension PeerHello {
     if let group { message.members = arena.bytes(group.encode()) }
     message.newest_kind = UInt32(newestKind)
     message.callee = callee.rawValue
-    message.reads_chunks = readsChunks ? 1 : 0
-    message.reads_patches = readsPatches ? 1 : 0
-    message.reads_dense_patches = patchAbilities.contains(.denseFrames) ? 1 : 0
-    message.reads_word_patches = patchAbilities.contains(.wordFrames) ? 1 : 0
-    message.supports_routing = supportsRouting ? 1 : 0
-    message.supports_fleets = supportsFleets ? 1 : 0
+    message.release = arena.string(release?.description ?? "")
     message.zone = arena.string(zone?.description ?? "")
     message.address = arena.string(address)
     message.n_heard = heard.count
@@ -91,6 +81,7 @@ extension PeerHello {
       message.address = arena.string(peer.address)
     }
     message.held = arena.message(streamdiff__v1__peer_promise__init) { message, _ in held.fill(&message) }
+    FormerRelease.announce(in: &message)
   }
 }
 

@@ -144,7 +144,7 @@ struct Invite: AsyncParsableCommand {
     switch purpose {
     case .deploying(let keyspace):
       "Run this on each machine, and paste the token:\n  sudo streamdiff deploy \(target?.description ?? "") /srv/\(keyspace) --service"
-        + "\nAn installed service switches to the channel in this command. It keeps its flags if the machine has StreamDiff 0.7.0 or later."
+        + "\nAn installed service switches to the channel in this command. It keeps its flags."
         + "\nWithout root or systemd, leave out sudo and --service, and name a directory that you can write to."
     case .publishing(let keyspace):
       "Store it as the pipeline's secret variable STREAMDIFF_TOKEN, and run:\n  streamdiff publish ./public \(keyspace)"

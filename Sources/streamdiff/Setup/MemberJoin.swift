@@ -71,7 +71,7 @@ struct MemberJoin {
     throw ClientFailure(
       failures.first { $0.kind != .unreachable }?.kind ?? .unreachable,
       "nothing was changed, because no member has sent its roles (\(failures.map(\.detail).joined(separator: "; "))): "
-        + "this host must reach a member that runs a release after 0.6.0")
+        + "this host must reach a member of the group")
   }
 
   /// A member that starts again without its data could vote twice, and other data cannot join.

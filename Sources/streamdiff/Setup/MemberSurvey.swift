@@ -158,12 +158,11 @@ struct MemberSurvey {
       Task { await probe.wait(for: member.address, isAllowed: isAllowed, until: deadline) }
     }
     let subject = name.node == nil ? "the token" : "the key \(name)"
-    let cause = name.node == nil ? "" : ", as release 0.7.0 does until its own roles.conf denies it"
     var gaps: [Gap] = []
     for (member, wait) in zip(members, waits) {
       switch await wait.value {
       case nil: break
-      case .allowed: gaps.append(Gap(member: member.name, reason: "still accepts \(subject)\(cause)"))
+      case .allowed: gaps.append(Gap(member: member.name, reason: "still accepts \(subject)"))
       case .denied: gaps.append(Gap(member: member.name, reason: "does not accept \(subject) yet"))
       case .failed(let failure):
         gaps.append(

@@ -84,9 +84,9 @@ struct ServerBackup {
     Allocator.reuseLargeBlocks()
     let meter = ScanMeter()
     let result = try await TerminalObserver(showsProgress: showsProgress).show(.scan(meter)) {
-      // A backup of release 0.3.0 has no versions.
+      // A backup may have no versions.
       try await DirectoryRestore.run(
-        source, into: directory, withVersions: !source.histories.isEmpty, layout: .packsWithHistory,
+        source, into: directory, withVersions: !source.histories.isEmpty,
         meter: meter)
     }
     let manifest = source.manifest

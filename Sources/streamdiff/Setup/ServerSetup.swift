@@ -72,7 +72,7 @@ struct SetupOption: ParsableArguments {
 struct ServerSetup: Equatable {
   static let systemDirectory = "/etc/streamdiff"
   static let fileName = "server.conf"
-  /// Holds a member's node id and its group's addresses, because release 0.6.0 refuses further settings in `server.conf`.
+  /// Holds a member's node id and its group's addresses.
   static let memberName = "member.conf"
   static let nodeName = "node"
 
@@ -179,7 +179,7 @@ extension ServerSetup {
     return NodeID(number)
   }
 
-  /// Invitations are all that release 0.7.0 has recorded of its growth. The server's user may be unable to list them.
+  /// Invitations may be the only record that the group has grown. The server's user may be unable to list them.
   private var hasInvited: Bool {
     guard let invited = try? Self.invitations(in: directory) else { return PathText.exists(invitationsPath) }
     return !invited.isEmpty

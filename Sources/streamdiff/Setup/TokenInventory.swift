@@ -37,7 +37,7 @@ struct TokenInventory {
   func show(json: Bool) async throws {
     let ledger = try issuer.ledger(with: group)
     let tokens = try issuer.entries(in: ledger)
-    // Only its holder knows a key that release 0.7.0 has issued.
+    // A key without a record is known only to its holder.
     let survey = group == nil ? nil : try? await MemberSurvey(of: directory, named: named)
     let inUse = try await survey?.certificates().compactMap(\.certificate) ?? []
     let keys = issuer.keys(in: ledger, inUse: inUse)

@@ -53,28 +53,19 @@ struct TokenReplication {
   }
 
   mutating func send(_ missing: [TokenRecord]) async {
-    guard !servers.isEmpty else { return }
-    let tokens = missing.filter { $0.rule.name.node == nil }
-    let keys = missing.filter { $0.rule.name.node != nil }
+    guard !servers.isEmpty, !missing.isEmpty else { return }
     do {
-      if !tokens.isEmpty {
-        try await call(within: Self.writeTimeout, retries: true) { try await $0.replicate(tokens) }
-      }
-      guard !keys.isEmpty else { return }
-      // A leader of release 0.7.0 refuses these records in `Tokens.Add`, but takes them as plain values.
-      try await call(as: .operator, within: Self.writeTimeout, retries: true) { client in
-        for record in keys { _ = try await client.put(record.key, record.bytes, in: .reserved) }
-      }
+      try await call(within: Self.writeTimeout, retries: true) { try await $0.replicate(missing) }
     } catch {
       failure = ClientFailure(error)
     }
   }
 
   private func call<Value: Sendable>(
-    as role: AccessRole = .node, within timeout: Duration, retries: Bool,
+    within timeout: Duration, retries: Bool,
     _ body: @escaping @Sendable (StreamDiffClient) async throws -> Value
   ) async throws -> Value {
-    let files = try issuer.probe(role: role, servers: servers.map(\.description))
+    let files = try issuer.probe(role: .node, servers: servers.map(\.description))
     let client = try StreamDiffClient.forSetup(servers, files: files, retries: retries)
     let value = try await client.closing { client in
       try await withDeadline(.now + timeout) { try await body(client) }

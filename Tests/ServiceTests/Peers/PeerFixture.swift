@@ -43,6 +43,14 @@ final class PeerFixture: Sendable {
     let hello = PeerHello(
       node: NodeID(node), directory: DirectoryID(high: 0, low: directory ?? node), process: process,
       group: nil, peers: [], held: .none)
+    return try await start(hello, limits: limits, admit: admit)
+  }
+
+  /// - Parameter services: what its server offers beside the connections of peers.
+  static func start(
+    _ hello: PeerHello, services: RPCRouter = RPCRouter(), limits: RPCLimits = RPCLimits(),
+    admit: @escaping Judge = { _ in true }
+  ) async throws -> PeerFixture {
     let (events, isFull) = (Shared(Events()), Shared(false))
     let handlers = PeerHandlers(
       ownHello: { hello },
@@ -55,12 +63,14 @@ final class PeerFixture: Sendable {
       waitForRoom: {
         while isFull.value, !Task.isCancelled { try? await Task.sleep(for: .milliseconds(1)) }
       },
-      ownPromise: { Promise(term: Term(node), through: .zero) },
+      ownPromise: { Promise(term: Term(hello.node.rawValue), through: .zero) },
       promised: { promise, _ in events.change { $0.promises.append(promise) } },
       delivered: { _ in events.change { $0.delivered += 1 } })
     let network = PeerNetwork(
       node: hello.node, handlers: handlers, start: Self.start, dialer: Dialer(allowsCleartext: true))
-    let server = try await RPCServer.bind(host: "127.0.0.1", port: 0, router: network.router, limits: limits)
+    var router = network.router
+    router.merge(services)
+    let server = try await RPCServer.bind(host: "127.0.0.1", port: 0, router: router, limits: limits)
     return PeerFixture(hello, network, server, events, isFull)
   }
 

@@ -49,7 +49,6 @@ final class VirtualLinks: PeerLinks {
   func takeGroup() -> GroupMembers? { content.withLock { $0.group.take() } }
 
   var missing: [NodeID] { [] }
-  var newestKind: UInt8 { Command.newestKind }
 
   func speak(for replica: HeartbeatRepeater?) {
     let now = clock.now

@@ -27,9 +27,8 @@ package struct GroupHealth: Sendable {
     package var applied: UInt64 = 0
     package var version = ""
     package var members: [Member] = []
-    /// `nil` from a release that does not report alarms.
-    package var alarms: [Alarm]?
-    /// `nil` without TLS, and from a release that does not replicate tokens.
+    package var alarms: [Alarm] = []
+    /// `nil` without TLS.
     package var tokenDigest: UInt64?
 
     package init(node: NodeID) { self.node = node }
@@ -165,10 +164,7 @@ package struct GroupHealth: Sendable {
 
   private mutating func collectAlarms() {
     for report in rows.compactMap(\.report) {
-      let unreported = Alarm(
-        .unknown, "node \(report.node.rawValue) runs a release that does not report its health",
-        remedy: "Upgrade it.")
-      for alarm in report.alarms ?? [unreported] {
+      for alarm in report.alarms {
         // An alarm about another member begins with that member's name, in every release.
         let subject = rows.first { alarm.problem.hasPrefix("node \($0.member.node.rawValue) ") }
         // The others cannot tell a member that is not serving from one that is down.

@@ -85,9 +85,6 @@ package struct RolesFile: Hashable, Sendable {
     }
   }
 
-  /// Whether a rule limits `operator` to keyspaces. Release 0.4.0 rejects such a file.
-  package var hasKeyspaceOperators: Bool { rules.contains { $0.role == .operator && !$0.keyspaces.isEmpty } }
-
   package func rights(of identity: CallerIdentity) -> Rights {
     let named = identity.names.flatMap(NamePattern.indexKeys(of:)).flatMap { exact[$0] ?? [] }
     let matching = (named + wildcards).compactMap { position -> Rule? in

@@ -45,7 +45,7 @@ package struct TokenName: Hashable, Sendable, CustomStringConvertible {
   /// | `node` | that of the first host, from `init` |
   /// | `node-N-SUFFIX` | one from `init --renew` or `init --restore` |
   /// | `member-N-SUFFIX` | that of one invitation |
-  /// | `member-N-*` | those of all invitations as node N, of which release 0.7.0 keeps no record |
+  /// | `member-N-*` | those of all invitations as node N, including those that have no record |
   package init?(key text: String) {
     let words = text.split(separator: "-", omittingEmptySubsequences: false).map { String($0) }
     var number: UInt64 = 1

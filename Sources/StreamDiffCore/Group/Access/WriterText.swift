@@ -2,7 +2,7 @@
 ///
 ///     <alice> root@laptop, process 4711      a client with a certificate
 ///     root@laptop, process 4711              a cleartext client
-///     mirror of group … <alice>              a mirror, which released members recognize by its first words
+///     mirror of group … <alice>              a mirror, which members recognize by its first words
 ///
 /// Angle brackets appear only around the name of a verified certificate. The text is printable ASCII within
 /// `KeyspaceWriter.maximumNameBytes`, so it is stored unchanged.

@@ -33,7 +33,7 @@ public struct GroupFormation: Hashable, Sendable {
   }
 
   /// Takes note of a group that exists without this replica. A replica that may wait then stops forming a group: it no longer names
-  /// any peers, so that no other replica forms one with it and a leader of any release can add it.
+  /// any peers, so that no other replica forms one with it and a leader can add it.
   package mutating func notice(_ group: GroupMembers) {
     guard waitsIfGroupExists, group[own.directory] == nil else { return }
     own.peers = []

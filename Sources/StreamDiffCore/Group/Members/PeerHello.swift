@@ -45,16 +45,8 @@ public struct PeerHello: Hashable, Sendable {
   public var address = ""
   /// The member for which the caller takes the other replica; `.none` where it only asks who is there.
   public var callee = NodeID.none
-  /// Whether this replica accepts appends in compressed chunks.
-  public var readsChunks = false
-  /// Whether it accepts a `PatchedAppend`.
-  package var readsPatches = false
-  /// The kinds of frame that it also decodes in an `EntryPatch`.
-  package var patchAbilities: PatchAbilities = []
-  /// Whether this replica answers probes and requests for a read index.
-  package var supportsRouting = false
-  /// Whether the sender knows operators of single keyspaces, and the intervals of reports.
-  package var supportsFleets: Bool = false
+  /// `nil` if the hello states none; see `ReleaseFloor`.
+  package var release: ReleaseNumber? = .current
   package var zone: ZoneName?
 
   public init(

@@ -64,14 +64,8 @@ public struct PeerRoster: Hashable, Sendable {
     return hello.group == nil ? .newcomer : .member
   }
 
-  /// The newest kind of log entry that all members can read. One that has said nothing yet can read what it could when it became
-  /// a member.
-  public var newestKind: UInt8 {
-    let others = own.group?.members.filter { $0.directory != own.directory } ?? []
-    return others.map { kinds[$0.directory] ?? $0.newestKind }.reduce(own.newestKind, min)
-  }
-
-  /// The newest kind of log entry that one member can read; 0 for a replica that is not a member.
+  /// The newest kind of log entry that one member can read; 0 for a replica that is not a member. One that has said nothing yet
+  /// can read what it could when it became a member.
   public func newestKind(of node: NodeID) -> UInt8 {
     guard node != own.node else { return own.newestKind }
     return own.group?[node].map { kinds[$0.directory] ?? $0.newestKind } ?? 0

@@ -55,7 +55,7 @@ extension RolesFile {
   package var retiredNodes: Set<NodeID> { Set(tokenRules.filter(\.name.isPattern).compactMap(\.name.node)) }
 
   /// Equal on members that grant and revoke the same tokens. It has 48 bits, so that a metric holds it exactly.
-  /// It leaves out members' keys, as release 0.7.0 does for the same `roles.conf`.
+  /// It leaves out members' keys. Members compare it during an upgrade, so its definition must not change.
   package var tokenDigest: UInt64 {
     var digest: UInt64 = 0
     for rule in tokenRules where rule.name.node == nil {

@@ -1,8 +1,7 @@
 /// A member's zone, and how well the member reaches a quorum.
 public struct MemberWeight: Hashable, Sendable {
   public var zone: ZoneName?
-  /// 0 for a degraded or unreachable member, otherwise 0.1 to 1. `nil` before the first measurement, and for a release that
-  /// does not measure.
+  /// 0 for a degraded or unreachable member, otherwise 0.1 to 1. `nil` before the first measurement.
   public var value: Double?
   /// `nil` if it is unknown, or if the member reaches no quorum.
   public var quality: LinkQuality?

@@ -1,5 +1,4 @@
-/// What a machine remembers of its commands. It has a file of its own, because release 0.5.0 holds a machine whose
-/// `DeploymentRecord` has an unknown field.
+/// What a machine remembers of its commands. It has a file of its own, beside the `DeploymentRecord`.
 ///
 ///     "SDTRYS01" | fields, each after its number u8 | CRC32C of all that, u32
 ///     1 (check), 2 (exec): content | starts u8   3: tree   4: content | is used u8

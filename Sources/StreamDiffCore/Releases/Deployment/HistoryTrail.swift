@@ -56,7 +56,7 @@ package struct HistoryTrail: Hashable, Sendable {
     let lastShared = lineage.epochs.lastIndex(where: marks.contains)
     let descends = lineage.ancestors.contains(where: (marks + groups).contains)
     guard seenIndex != nil || lastShared != nil || descends else {
-      // Earlier releases, and keyspaces without versions, report no ancestors.
+      // Keyspaces without versions report no ancestors.
       let mayDescend = lineage.ancestors.isEmpty && server.index.followsRestore
       return mayDescend && offersRunningRoot ? .follow : mayDescend ? .unknown : .unrelated
     }

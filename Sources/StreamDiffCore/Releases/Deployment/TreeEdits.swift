@@ -6,7 +6,7 @@ package struct TreeEdits: Hashable, Sendable, CustomStringConvertible {
   private let examples: [String]
   private let count: Int
 
-  /// - Parameter paths: empty if they are unknown, as for a removed file of a tree that release 0.5.0 has sealed.
+  /// - Parameter paths: empty if they are unknown, as for a removed file of a tree whose seal has no paths.
   package init(_ paths: [[UInt8]]) {
     count = paths.count
     examples = paths.prefix(Self.listedPaths).map { path in

@@ -2,8 +2,6 @@
 /// kept tree. That switch records the order, and the trees that are built later come before all recorded ones.
 ///
 ///     serial numbers in decimal, separated by spaces, the latest first
-///
-/// Release 0.8.0 ignores the record, and goes by the serial numbers.
 package struct TreeOrder: Equatable, Sendable {
   /// Further trees go by their serial numbers.
   private static let capacity: Int = 256

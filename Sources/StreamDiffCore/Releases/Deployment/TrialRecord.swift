@@ -1,5 +1,5 @@
 /// Names the tree of a rollout's candidate. That tree becomes the good one only when the channel names its version. The record
-/// has a file of its own, which release 0.6.0 ignores.
+/// has a file of its own.
 ///
 ///     "SDTRIA01" | tree text | has started u8 | former tree text, if any | CRC32C of all that, u32
 package struct TrialRecord: Hashable, Sendable {

@@ -61,23 +61,6 @@ extension Command {
   /// The newest kind of command that this program can read. It can read all earlier ones.
   public static let newestKind = kindOfBatches
 
-  /// No case of `Kind` has this number.
-  package static let kindOfContinuedNumbers = Kind.withDeadlines.rawValue + 1
-
-  /// A member that reports this kind logs a refresh whenever it logs a deletion.
-  package static let kindOfRefreshes = kindOfContinuedNumbers
-
-  /// The newer of the two kinds with which a group agrees on roots.
-  public static let kindOfVerdicts = Kind.verdict.rawValue
-
-  /// The kind with which members change.
-  public static let kindOfChangedMembers = Kind.changedMembers.rawValue
-
-  static let kindOfDrop = Kind.dropKeyspace.rawValue
-  static let kindOfControl = Kind.control.rawValue
-  static let kindOfVersions = Kind.version.rawValue
-  static let kindOfDeadlines = Kind.withDeadlines.rawValue
-  static let kindOfChannels = Kind.channel.rawValue
   static let kindOfBatches: UInt8 = Kind.batches.rawValue
 
   /// The level that a payload sets; `nil` for all other commands.

@@ -55,7 +55,7 @@ package struct RefreshWindow: Sendable {
 /// Counts the seconds in which leaders have held due keys back, so that repeated elections cannot put off expiry without bound.
 ///
 /// The seconds form periods. When one ends, the keys that were due at its start are released: no leader holds them back any more.
-/// It is a control record that release 0.3.0 stores without reading it, with three little-endian integers:
+/// It is a `DisguisedRecord` with three little-endian integers:
 ///
 ///     released u64, or 0 | start of the period u64 | seconds u64
 package struct HeldExpiry: Hashable, Sendable {

@@ -44,7 +44,7 @@ package struct ExportOrigin: Hashable, Sendable {
 /// What an export file holds, and where that came from.
 package struct ExportContent: Sendable {
   package let manifest: SnapshotManifest
-  /// `nil` in a file that release 0.2.0 wrote.
+  /// `nil` if the file records none.
   package let origin: ExportOrigin?
 
   package init(_ manifest: SnapshotManifest, origin: ExportOrigin?) {
@@ -75,10 +75,10 @@ package struct ExportContent: Sendable {
   }
 
   private func reasonInHistory(toKeep former: ExportContent) -> String? {
-    // Otherwise every export of a server that runs release 0.2.0 would leave a file behind.
+    // Otherwise every export without an origin would leave a file behind.
     if origin == nil, former.origin == nil { return nil }
     guard let origin, let earlier = former.origin else {
-      return "one of the two exports is from a release that does not record its history"
+      return "one of the two exports does not record its history"
     }
     let index = former.manifest.index
     let applied = EntryID(manifest.index, term: origin.term)

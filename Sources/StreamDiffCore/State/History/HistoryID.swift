@@ -3,7 +3,7 @@
 public struct HistoryID: Hashable, Sendable, LosslessStringConvertible {
   /// A server that was never in a group reports the id of its data directory.
   public var group: GroupID
-  /// `nil` if no leader has recorded one, as with release 0.2.0. Without it, a server cannot detect a rolled-back directory.
+  /// `nil` if no leader has recorded one. Without it, a server cannot detect a rolled-back directory.
   public var epoch: EpochID?
 
   public init(group: GroupID, epoch: EpochID? = nil) {

@@ -1,7 +1,6 @@
 /// What a restore has brought, and from which history. With it, a follower can tell its restored group from an unrelated one.
 ///
-/// Like `RestoredVersions`, it is a control record that earlier releases store without reading it, because a restore must
-/// not raise the feature level. Only a restore writes it.
+/// Like `RestoredVersions`, it is a `DisguisedRecord`. Only a restore writes it.
 ///
 ///     index u64 LE | ancestors | [tags, unless there are too many]; see `encodedMarks`
 package struct RestoreRecord: Hashable, Sendable {

@@ -1,4 +1,4 @@
-/// The replicated state that is stored as a record of another kind, so that release 0.2.0 applies and copies it unread.
+/// The replicated state that is stored as a record of another kind. Stored logs and states have it in that form.
 ///
 /// Each record lies under a keyspace name, which is this raw value and a suffix. A keyspace of that name would share it.
 package enum DisguisedRecord: String, CaseIterable, Sendable {
@@ -26,7 +26,7 @@ package enum DisguisedRecord: String, CaseIterable, Sendable {
   }
 
   /// Why a keyspace of this name must not be created or migrated; `nil` if it may. The leader checks this before it
-  /// proposes, because the state machine must decide as earlier releases do.
+  /// proposes, because the state machine must replay stored logs unchanged.
   package static func refusal(of name: KeyspaceName) -> String? {
     guard name.description.utf8.first == UInt8(ascii: ".") else { return nil }
     return allCases.first { $0.reserves(name) }.map {

@@ -43,7 +43,7 @@ public struct MigrationPlan: Hashable, Sendable {
     globs.compactMap { try? KeyPattern($0) }
   }
 
-  /// Whether the plan has an option of `FeatureLevel.deadlines`, which earlier releases would ignore.
+  /// Whether the plan has an option of `FeatureLevel.deadlines`.
   package var hasOptions: Bool { movesDeadlines || !excluded.isEmpty }
 
   package func contains(_ key: some Collection<UInt8>) -> Bool { key.starts(with: prefix) && !skips(key) }

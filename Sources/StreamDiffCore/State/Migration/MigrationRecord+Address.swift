@@ -1,6 +1,6 @@
 extension MigrationRecord {
-  /// The entry that changes only the store's address. Release 0.2.0 has no migration step for that, but applies a control
-  /// update to any record. The epoch stays, so the `StoreProof` remains in force.
+  /// The entry that changes only the store's address. It is a control update, and no migration step.
+  /// The epoch stays, so the `StoreProof` remains in force.
   package func update(of keyspace: KeyspaceName, toStore address: String) -> ControlUpdate {
     var next = self
     next.plan.store = address

@@ -42,7 +42,7 @@ package struct StoreProof: Hashable, Sendable {
   /// Every shard must hold at least this mark; `nil` if the store has nothing to prove yet.
   package private(set) var mark: StoreMark?
   /// Whether `mark` follows every write that the group copied or acknowledged. Only then may the migration go on with
-  /// other primaries than before. A leader of release 0.2.0 forwards writes without marks, and a full etcd accepts none.
+  /// other primaries than before. A stored migration may have begun without marks, and a full etcd accepts none.
   package private(set) var allowsFailover = false
   package private(set) var servers: [StoreObservation.Server] = []
   /// A checksum of the last recorded `StoreObservation.incarnation`.
@@ -141,8 +141,8 @@ package struct StoreProof: Hashable, Sendable {
   }
 }
 
-/// The proof is the control record of kind `zones` under the migrating keyspace's name. Release 0.2.0 stores such a record
-/// without reading it, includes it in the group root, and removes it with the keyspace. Integers are little-endian:
+/// The proof is the control record of kind `zones` under the migrating keyspace's name. It enters the group root,
+/// and is removed with the keyspace. Integers are little-endian:
 ///
 ///     version u8 = 1 | migration 16 | generation u16 | epoch u64 | token u64 | count u64 (0: no mark)
 ///     | allows failover u8 | breach u8 (0: none) | needs comparison u8 | incarnation u32

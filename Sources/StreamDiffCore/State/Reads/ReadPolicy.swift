@@ -126,6 +126,6 @@ package enum ReadPolicy {
 
 extension LogIndex {
   /// The index of a scan that no watch can continue, because the group's copy was not following the scanned store.
-  /// Earlier releases refuse it as ahead of the group. It is the largest integer that every JSON parser preserves.
+  /// It is the largest integer that every JSON parser preserves.
   package static let unwatchable = LogIndex((1 << 53) - 1)
 }

@@ -27,7 +27,7 @@ package struct RepositoryBackup: Hashable, Sendable {
 
 /// A member's records of repository backups. Members exchange all their records and keep the newest one for each repository.
 ///
-/// The records are not in the log, because a backup would see its own report as a change, and release 0.2.0 could not apply it.
+/// The records are not in the log, because a backup would see its own report as a change.
 /// They travel with ages instead of times, so the members' clocks need not agree.
 package struct RepositoryLedger: Sendable {
   package static let maximumRepositories = 32

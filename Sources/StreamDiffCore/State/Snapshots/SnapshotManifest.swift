@@ -123,7 +123,7 @@ extension SnapshotManifest {
   }
 }
 
-/// Release 0.2.0 refuses a manifest with more fields, so the marks of unfinished pushes are stored apart from it:
+/// A manifest has no room for more fields, so the marks of unfinished pushes are stored apart from it:
 ///
 ///     number of marked keyspaces u32 | the position of each in `keyspaces` u32
 extension SnapshotManifest {

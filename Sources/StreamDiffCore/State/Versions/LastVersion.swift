@@ -33,8 +33,8 @@ package struct LastVersion: Hashable, Sendable {
     isKnown && oldest >= firstUnusedNumber(atMilliseconds: 0)
   }
 
-  /// The message for the entry that makes the restored keyspace versioned. It tells apply the first number, and is the only
-  /// field of that entry that release 0.3.0 stores without reading it.
+  /// The message for the entry that makes the restored keyspace versioned. It tells apply the first number, for which
+  /// that entry has no field.
   package func adoptionMessage(atMilliseconds now: UInt64) -> String {
     "restored from a backup of v\(number)\(Self.noteSuffix)\(firstUnusedNumber(atMilliseconds: now))"
   }
@@ -50,7 +50,7 @@ package struct LastVersion: Hashable, Sendable {
 
 /// The `LastVersion` of each keyspace that was versioned before the group was restored. Only a restore writes it.
 ///
-/// It is a control record that release 0.3.0 stores without reading it. Each entry has three little-endian integers:
+/// It is a `DisguisedRecord`. Each entry has three little-endian integers:
 ///
 ///     the first bytes of the SHA-256 of the keyspace's name, or 0 for all other keyspaces u64 | number u64 | time u64
 package struct RestoredVersions: Hashable, Sendable {

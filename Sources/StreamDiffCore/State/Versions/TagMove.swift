@@ -95,7 +95,7 @@ package struct TagMove: Hashable, Sendable {
   }
 }
 
-/// A rollback that skips versions is an ordinary move in the log, because members of release 0.6.0 must reach the same state.
+/// A rollback that skips versions is an ordinary move in the log.
 /// The upper half of its session id tells it apart.
 extension TagMove {
   /// "rollback" in ASCII.

@@ -121,7 +121,9 @@ struct MemberService: Sendable {
       throw MemberRefusal(
         .invalid, "\(new.address) forms another group: start it with --join, and without --peers")
     }
-    if let refusal = level.refusal(of: hello) { throw MemberRefusal(.unsafe, refusal.detail) }
+    if let refusal = ReleaseFloor.refusal(of: hello) ?? level.refusal(of: hello) {
+      throw MemberRefusal(.unsafe, refusal.detail)
+    }
     var member = GroupMember(node: new.node, directory: hello.directory, address: new.address)
     member.newestKind = hello.newestKind
     return member

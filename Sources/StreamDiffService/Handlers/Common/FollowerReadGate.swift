@@ -26,7 +26,7 @@ struct FollowerReadGate: Sendable {
       body(isAdmitted)
     }
     guard zones.servesReads, !replica.isStalled, canServe(read),
-      zones.network.controlLink(to: replica.raft.leader)?.hello.supportsRouting == true
+      zones.network.controlLink(to: replica.raft.leader) != nil
     else { return pending.finish(false) }
     // The node's own timeout does not fire while it waits for a hung disk.
     timeouts.add(

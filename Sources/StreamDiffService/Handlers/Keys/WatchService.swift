@@ -10,8 +10,6 @@ struct WatchService: Sendable {
   let keyValue: KeyValueService
   /// Low-priority threads. Watchers run here, so that they do not delay replication.
   let background: ReadPool
-  /// `nil` for a single server.
-  let network: PeerNetwork?
   let tuning: ServerTuning
 
   private var replica: Replica { keyValue.replica }
@@ -65,10 +63,7 @@ struct WatchService: Sendable {
     let watch = ReplicaWatch(replica, filter, pool: background)
     watch.reportsEveryIndex = false
     watch.reserve = { try await stream.reserveSpace(for: $0) }
-    if let interval = request.interval {
-      // A follower reports at the pace of its watch, and an older member would take it for silent.
-      watch.interval = { network?.membersWithoutFleets.isEmpty == false ? nil : interval }
-    }
+    watch.interval = request.interval
     let tagged = AsyncCondition<TagTarget?>(nil)
     try await watch.run(after: request.after == .zero || request.tag != nil ? nil : request.after) { update in
       anticipatePull(

@@ -5,7 +5,7 @@ import Testing
 struct GroupHealthTests {
   typealias Answer = (address: String, answer: GroupHealth.Answer)
 
-  /// The answer of a member of three. Like the former release, it advises removing each member that it has `lost`.
+  /// The answer of a member of three. It advises removing each member that it has `lost`.
   private static func member(
     _ node: UInt64, leader: UInt64 = 1, lost: [UInt64] = [],
     change: (inout GroupHealth.Report) -> Void = { _ in }
@@ -106,14 +106,13 @@ struct GroupHealthTests {
     #expect(health.level == .warning)
   }
 
-  @Test("a member's own alarm, a release without alarms and a missing leader are never healthy")
+  @Test("a member's own alarm and a missing leader are never healthy")
   func unhealthy() {
     let full = Alarm(.critical, "the disk is full", remedy: "Add disk space.")
     func levels(_ third: Answer) -> [HealthLevel]? {
       GroupHealth([Self.member(1), Self.member(2), third])?.rows.map(\.level)
     }
     #expect(levels(Self.member(3) { $0.alarms = [full] }) == [.ok, .ok, .critical])
-    #expect(levels(Self.member(3) { $0.alarms = nil }) == [.ok, .ok, .unknown])
     let followers = [Self.member(1, leader: 2), Self.member(2), Self.member(3)]
     #expect(GroupHealth(followers)?.level == .critical)
   }

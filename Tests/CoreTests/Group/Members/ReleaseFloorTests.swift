@@ -1,0 +1,40 @@
+import StreamDiffCore
+import Testing
+
+@Suite struct ReleaseFloorTests {
+  @Test("releases compare as numbers")
+  func order() throws {
+    let texts = ["0.8.12", "0.9.0 (5953f4fc)", "0.9.1", "0.10.0-rc1", "1.0.0"]
+    let releases = try texts.map { try #require(ReleaseNumber($0)) }
+    #expect(releases.reversed().sorted() == releases)
+    #expect(releases.map(\.description) == ["0.8.12", "0.9.0", "0.9.1", "0.10.0", "1.0.0"])
+    #expect(releases.map(ReleaseFloor.admits) == [false, true, true, true, true])
+    #expect(ReleaseFloor.oldest < ReleaseNumber.current)
+  }
+
+  @Test(
+    "a release has three numbers",
+    arguments: ["", "embedded", "0.9", "0..9", "0.9.0.1", "-1.0.0", "0.99999999999999999999.0"])
+  func malformed(text: String) { #expect(ReleaseNumber(text) == nil) }
+
+  @Test(
+    "a member is judged by its hello, then by its status, then by the entries that it reads",
+    arguments: [
+      ("0.10.0", "", true, true), ("0.11.0", "", true, true), ("0.8.0", "", true, false),
+      ("0.10.0", "0.1.0", true, true), ("", "0.9.0", true, true), ("", "0.8.0", true, false),
+      ("", "embedded", true, true), ("", "", false, false),
+    ])
+  func judgement(stated: String, reported: String, readsBatches: Bool, isAdmitted: Bool) {
+    var hello = PeerHello(
+      node: NodeID(2), directory: DirectoryID(high: 0, low: 2), process: 1, group: nil, peers: [], held: .none
+    )
+    hello.release = ReleaseNumber(stated)
+    if !readsBatches { hello.newestKind = 21 }
+    let refusal = ReleaseFloor.refusal(of: hello, reported: ReleaseNumber(reported))
+    #expect((refusal == nil) == isAdmitted)
+    guard let refusal else { return }
+    // Any other code would stop the refused member.
+    #expect(refusal.code == .foreign)
+    #expect(refusal.detail.hasPrefix("node 2 ") && refusal.detail.hasSuffix("upgrade it to 0.9.0 first"))
+  }
+}
