@@ -59,7 +59,7 @@ package struct PushMark: Hashable, Sendable {
 }
 
 extension StateTransaction {
-  /// Only for commands that release 0.2.0 does not know, because its members would keep the mark.
+  /// Only for commands that have always removed the mark, so that a stored log replays to the same state.
   /// - Returns: whether the keyspace was marked.
   package mutating func removePushMark(of keyspace: KeyspaceName) throws(StoreError) -> Bool {
     let name = PushMark.recordName(of: keyspace)
@@ -69,7 +69,7 @@ extension StateTransaction {
   }
 }
 
-/// The leaders in a state's past that set marks. They are those that record an `Epoch`: release 0.2.0 does neither.
+/// The leaders in a state's past that set marks. They are those that record an `Epoch`. A stored state may have had others.
 package struct MarkingLeaders: Sendable {
   private let epochs: [Epoch]
   /// Whether the leader that wrote the last applied entry sets marks.
