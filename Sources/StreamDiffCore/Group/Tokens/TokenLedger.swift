@@ -76,7 +76,7 @@ package struct TokenLedger: Sendable {
     for listing in verified where listing.rule.isListing && known.insert(listing).inserted {
       records.append(listing)
     }
-    // Release 0.6.0 reads only the file, so a revoked token must not have its grant there alone.
+    // The file may be copied without the records, so a revoked token must not have its grant there alone.
     let granted = Set(file.tokenRules.map(\.name))
     for record in records where record.rule.isRevocation && granted.contains(record.rule.name) {
       add(record.rule)
@@ -109,7 +109,7 @@ package struct TokenLedger: Sendable {
     records.append(TokenRecord(rule, dates: dates, signedBy: sign))
   }
 
-  /// Makes a record for each `deny` line of a token or a key. Release 0.6.0 revokes with nothing but that line.
+  /// Makes a record for each `deny` line of a token or a key. A stored file may revoke with nothing but that line.
   package mutating func signRevocations(by sign: ([UInt8]) -> [UInt8]) {
     let signed = Set(records.map(\.rule))
     for rule in file.tokenRules where rule.isRevocation && !signed.contains(rule) {
