@@ -86,8 +86,7 @@ final class VersionWriter: Sendable {
   /// Lists a new version in the head. Its objects must be durable.
   func publish(
     _ keyspaces: [RepositoryManifest.Keyspace], after latest: Latest, origin: RepositoryManifest.Origin,
-    message: String, tags: [RepositoryHead.Tag]? = nil, extending parent: UInt64? = nil,
-    warnsOfFirstTag: Bool = true
+    message: String, tags: [RepositoryHead.Tag]? = nil, extending parent: UInt64? = nil
   ) async throws -> RepositoryManifest {
     let now = UInt64(clamping: time(nil))
     if let last = latest.catalog.head.versions.last, VersionClock.isFuture(last.time, now: now) {
@@ -98,7 +97,6 @@ final class VersionWriter: Sendable {
     let (catalog, manifest) = try await latest.catalog.publish(
       keyspaces.sorted { $0.name < $1.name }, origin: origin, time: now, message: message, tags: tags,
       extending: parent)
-    if warnsOfFirstTag { warnOfFirstTag(in: catalog, after: latest.catalog) }
     remember(Latest(catalog: catalog, manifest: manifest))
     return manifest
   }
@@ -108,15 +106,7 @@ final class VersionWriter: Sendable {
     guard tags != catalog.head.tags else { return }
     let manifest: RepositoryManifest? = remembered?.manifest
     let next: Catalog = try await catalog.replaceTags(tags)
-    warnOfFirstTag(in: next, after: catalog)
     remember(Latest(catalog: next, manifest: manifest))
-  }
-
-  private func warnOfFirstTag(in next: Catalog, after previous: Catalog) {
-    guard previous.head.tags.isEmpty, !next.head.tags.isEmpty else { return }
-    warn(
-      "release 0.3.0 cannot read a repository that has tags: upgrade its readers, or run `streamdiff repo untag`"
-    )
   }
 
   /// Lets `change` replace the remembered head by one with the same latest version, as a prune does.
