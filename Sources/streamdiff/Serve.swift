@@ -35,7 +35,6 @@ struct Serve: AsyncParsableCommand {
 
   @OptionGroup(title: "Server") var flags: Flags
   @OptionGroup(title: "Server") var location: SetupOption
-  @OptionGroup(title: "Server") var packs: PacksOption
   @OptionGroup(title: "Monitoring") var monitoring: MonitoringOptions
   @OptionGroup(title: "TLS") var security: TLSOptions
   @OptionGroup(title: "Adaptation (pulls; limits also apply to pushes)") var tunables: TunableOptions
@@ -344,8 +343,6 @@ struct Serve: AsyncParsableCommand {
       replica.rootInterval = flags.rootInterval.duration
       replica.scrubPeriod = flags.scrubPeriod.duration
       replica.sessions = SessionExpiryPolicy(lifetime: flags.sessionLifetime.duration)
-      replica.minimumLayout = packs.requestedLayout ?? .database
-      replica.newLayout = packs.newLayout
       replica.diskFloor = flags.diskFloor?.bytes
       replica.prefillsLog = try Self.prefillsLog()
       let logKeep = flags.logKeep.map { [Setting(name: Tunable.logKeep.rawValue, value: "\($0)")] } ?? []
@@ -367,7 +364,6 @@ struct Serve: AsyncParsableCommand {
         try server.probe(logger: logger)
         return Output.print(InPlaceUpgrade.probeAnswer + StreamDiff.version)
       }
-      packs.logEffect(on: replica.directory, logger: logger)
       let upgrade = InPlaceUpgrade()
       Tracing.start(service: "streamdiff", version: StreamDiff.version) { logger.warning("\($0)") }
       var configuration = ServiceGroupConfiguration(

@@ -23,7 +23,7 @@ struct LostPieceTests {
     /// Reads that have met the lost piece.
     var damagedReads = (head: 0, older: 0)
 
-    init(seed: Seed, layout: PieceLayout) throws {
+    init(seed: Seed) throws {
       let disk = VirtualDisk(seed: seed.number)
       random = SeededRandom(seed: seed.number)
       var configuration = ReplicaConfiguration(directory: "data", on: disk)
@@ -33,7 +33,7 @@ struct LostPieceTests {
       configuration.scrubPeriod = .seconds(10)
       configuration.openState = { (path, _) throws(StorageError) in
         try StateStore.open(
-          on: PackedEngine(over: disk.engine(path), on: disk, packBytes: 8 << 10, layout: layout))
+          on: PackedEngine(over: disk.engine(path), on: disk, packBytes: 8 << 10))
       }
       (self.disk, server) = (disk, try SteppedServer(configuration))
       try server.apply(.featureLevel(.versions))
@@ -160,8 +160,8 @@ struct LostPieceTests {
   }
 
   /// The seed determines the commands, with or without damage.
-  private static func history(seed: Seed, layout: PieceLayout, rots: Bool) throws -> Site {
-    var site = try Site(seed: seed, layout: layout)
+  private static func history(seed: Seed, rots: Bool) throws -> Site {
+    var site = try Site(seed: seed)
     var (random, damage) = (SeededRandom(seed: ~seed.number), SeededRandom(seed: seed.number &+ 1))
     func someFiles() -> Set<Int> { Set((0...random.below(3)).map { _ in random.below(Site.files) }) }
     try site.push(Set(0..<Site.files))
@@ -191,8 +191,8 @@ struct LostPieceTests {
     for seed in Seed.chosen(count: 50) {
       do {
         let (damaged, whole) = (
-          try Self.history(seed: seed, layout: seed.number % 2 == 0 ? .packsWithHistory : .packs, rots: true),
-          try Self.history(seed: seed, layout: .packs, rots: false)
+          try Self.history(seed: seed, rots: true),
+          try Self.history(seed: seed, rots: false)
         )
         guard damaged.roots == whole.roots else { throw Broken("damage has changed a root") }
         #expect(damaged.damagedReads.head > 0 && damaged.damagedReads.older > 0)

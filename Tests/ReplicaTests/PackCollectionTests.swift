@@ -18,9 +18,7 @@ struct PackCollectionTests {
     }
     defer { try? FileManager.default.removeItem(atPath: directory) }
     var configuration = ReplicaConfiguration(directory: directory)
-    (configuration.minimumLayout, configuration.prefillsLog, configuration.diskFloor) = (
-      .packs, false, 1 << 20
-    )
+    (configuration.prefillsLog, configuration.diskFloor) = (false, 1 << 20)
     configuration.limits.segmentBytes = 4 << 20
     configuration.openState = { (path, _) throws(StorageError) in
       let database = try Database(opening: path, .init(writeBufferBytes: 32 << 20, cacheBytes: 8 << 20))

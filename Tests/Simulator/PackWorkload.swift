@@ -23,10 +23,8 @@ struct PackWorkload {
     try StateStore.open(on: engine(over: disk.engine(path), on: disk))
   }
 
-  static func engine(
-    over base: any StateEngine, on disk: VirtualDisk, layout: PieceLayout = .packsWithHistory
-  ) throws(StorageError) -> PackedEngine {
-    try PackedEngine(over: base, on: disk, packBytes: 8 << 10, layout: layout)
+  static func engine(over base: any StateEngine, on disk: VirtualDisk) throws(StorageError) -> PackedEngine {
+    try PackedEngine(over: base, on: disk, packBytes: 8 << 10)
   }
 
   /// - Returns: `nil` if another command is to be proposed. Places may be old, also from an earlier process.

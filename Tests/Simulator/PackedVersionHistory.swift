@@ -28,7 +28,8 @@ package struct PackedVersionHistory {
   private let disk: VirtualDisk
   private var site: VersionedSite
   private var random: SeededRandom
-  private var layout: PieceLayout
+  /// If not, the state has format 4, whose history is not in packs.
+  private var packsHistory: Bool
   private var views: [StateView] = []
   /// Whether the flushed state may name a rotten piece.
   private var mayBeDamaged = false
@@ -39,7 +40,7 @@ package struct PackedVersionHistory {
     disk = VirtualDisk(seed: seed.number)
     site = try VersionedSite(seed: ~seed.number)
     random = SeededRandom(seed: seed.number)
-    layout = seed.number % 4 == 3 ? .packs : .packsWithHistory
+    packsHistory = seed.number % 4 != 3
     try disk.createDirectory(Self.directory)
   }
 
@@ -59,8 +60,8 @@ package struct PackedVersionHistory {
         if records.contains(where: \.isOld) { count(.powerCut) }
         disk.losePower()
       }
-      if layout == .packs, life == 1 {
-        layout = .packsWithHistory
+      if !packsHistory, life == 1 {
+        packsHistory = true
         count(.raisedFormat)
       }
     }
@@ -70,8 +71,14 @@ package struct PackedVersionHistory {
   private mutating func count(_ event: Event) { counts[event, default: 0] += 1 }
 
   private mutating func recover() throws -> StateStore {
-    let engine = try PackedEngine(
-      over: disk.engine(Self.directory), on: disk, packBytes: 12 << 10, layout: layout)
+    let base = try disk.engine(Self.directory)
+    if !packsHistory {
+      let batch = base.makeBatch()
+      let (formatKey, format): ([UInt8], [UInt8]) = ([4, 0], [4, 0, 0, 0])
+      formatKey.withUnsafeBytes { key in format.withUnsafeBytes { batch.put(key, $0) } }
+      try base.write(batch, .stateFormat)
+    }
+    let engine = try PackedEngine(over: base, on: disk, packBytes: 12 << 10, keepsFormat: !packsHistory)
     let store = try StateStore.open(on: engine)
     if mayBeDamaged { try healDurably(store) }
     try check(store.view())
@@ -89,7 +96,7 @@ package struct PackedVersionHistory {
     case 8: try damage(store)
     default: try apply(to: store)
     }
-    guard layout == .packsWithHistory || !records.contains(where: \.isOld) else {
+    guard packsHistory || !records.contains(where: \.isOld) else {
       throw Broken("a state of the former format has an old piece in a pack")
     }
   }

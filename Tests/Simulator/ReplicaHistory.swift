@@ -69,6 +69,8 @@ package struct ReplicaHistory {
     configuration.limits.replayBytes = .random(in: 0...2000, using: &random)
     configuration.limits.queuedApplyBytes = .random(in: 1...4000, using: &random)
     configuration.scrubPeriod = .seconds(1)
+    // The model has to know every entry, so the history proposes each level itself.
+    configuration.baselineLevel = .base
     if usesPacks {
       PackWorkload.configure(&configuration, on: disk)
       configuration.limits.unflushedBytes *= 10

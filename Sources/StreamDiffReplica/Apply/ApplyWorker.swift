@@ -155,10 +155,6 @@ final class ApplyWorker {
     for (entry, outcome) in zip(entries, outcomes) {
       if case .verdict(let root) = entry.command { roots.decided(root) }
       if case .version(let command) = entry.command {
-        // After a downgrade, a replay of this entry would number the version v1.
-        if case .published(let version, isNew: true) = outcome, version.isAdopted, version.number > .first {
-          flush.hurry()
-        }
         onVersionCommand?(command, outcome, entry.completion != nil)
         if entry.completion != nil { status.ownVersionCommand.current?(command, entry.id.index) }
       }

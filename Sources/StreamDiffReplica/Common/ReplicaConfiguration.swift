@@ -33,8 +33,8 @@ public struct ReplicaConfiguration: Sendable {
     @Sendable (_ directory: String, _ bounds: LogBounds) throws(StorageError) -> StateStore = {
       (directory, bounds) throws(StorageError) in
       var options: StateStore.Options = StateStore.Options()
-      let parent: String = String(directory[..<(directory.lastIndex(of: "/") ?? directory.startIndex)])
-      options.layout = try DataDirectory.layout(in: parent, PosixFileSystem())
+      // `FormatUpgrade` raises the directory first.
+      options.keepsFormat = true
       return try StateStore.open(directory, options: options, for: bounds)
     }
   /// Removes a state that another one has replaced.
@@ -45,10 +45,8 @@ public struct ReplicaConfiguration: Sendable {
   public var diskFloor: UInt64?
   /// Whether an idle replica writes zeros to its next log segments, which makes their syncs quicker.
   package var prefillsLog = true
-  /// A directory with a lower layout is raised to this one.
-  package var minimumLayout: PieceLayout = .database
-  /// The layout of a new directory. A server sets it.
-  package var newLayout: PieceLayout = .database
+  /// The feature level that this replica commits by itself when it leads. All members must support it.
+  package var baselineLevel: FeatureLevel = .baseline
   /// Whether this replica begins each of its terms with an `Epoch`, whose id it draws from `seed`. A server sets it.
   package var recordsEpochs = false
   /// Memory for patches between roots, in bytes; 0 turns them off. A server sets it.

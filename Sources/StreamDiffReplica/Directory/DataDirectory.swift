@@ -7,34 +7,20 @@ public import StreamDiffStorage
 ///     format   "streamdiff data N\n": the version of everything below. 2 is the first with a group's members, and 3 the first
 ///              whose log may name another state than the first. 4 is the first with a feature level, 5 with control records,
 ///              6 with versions, 7 with deadlines, 8 with moved tags, 9 with packs, 10 with history in packs, and 11 with
-///              rollouts in batches. The number rises when a directory first needs it, and never falls
+///              rollouts in batches. A start raises it to the newest (`FormatUpgrade`)
 ///     layout   only if new pieces go to packs: "packs\n"
 ///     history-layout   from format 11 on: "packs\n" if history may be in packs, else "database\n"
 ///     mode     from format 4 on: "group\n" for a member of a group, else "alone\n". Before, only members had format 2 or 3
 ///     identity, members, incomplete, withdrawn   see DirectoryIdentity
 ///     wal/     the log and its packs, see WriteAheadLog
 ///     state/   the state, see StateStore; state-N/ after copies of other members' states have taken its place N times
-///     snapshots/   see SnapshotDirectory; earlier releases ignore it
-///     patches/   a cache, see SavedSteps; earlier releases ignore it
-///     last-backup   optional, see BackupMonitor; earlier releases ignore it
-///     repository-backups   optional, see RepositoryRecords; earlier releases ignore it
-///     rollout-reports, rollout-copies, rollout-orders   optional, see ReportFile; earlier releases ignore them
+///     snapshots/   see SnapshotDirectory
+///     patches/   a cache, see SavedSteps
+///     last-backup   optional, see BackupMonitor
+///     repository-backups   optional, see RepositoryRecords
+///     rollout-reports, rollout-copies, rollout-orders   optional, see ReportFile
 ///     tunables.conf   optional, written by the operator, even before the first start
 public struct DataDirectory: Sendable {
-  /// The format of a new directory, and of a group of one that was never formed. Earlier releases read it.
-  private static let aloneFormat = 1
-  private static let groupFormat = 2
-  private static let copyFormat = 3
-  private static let dropFormat = 4
-  private static let controlFormat = 5
-  private static let versionsFormat = 6
-  private static let deadlinesFormat = 7
-  private static let channelsFormat = 8
-  static let packsFormat: Int = 9
-  static let packedHistoryFormat: Int = 10
-  static let batchesFormat: Int = 11
-  private static let newestFormat = batchesFormat
-  private static let modeName = "mode"
   private static let formatPrefix = "streamdiff data "
   public static let tunablesName = "tunables.conf"
 
@@ -42,8 +28,6 @@ public struct DataDirectory: Sendable {
   private static let preparations: Set = ["LOCK", "format.new", tunablesName, Volume.lostAndFound]
 
   package let path: String
-  /// Whether it was created by this value.
-  package let isNew: Bool
   /// `nil` in an inspected directory that was never served.
   private let lock: (any FileLock)?
 
@@ -87,8 +71,10 @@ public struct DataDirectory: Sendable {
     // Checked first, so that no lock file is left in a foreign directory.
     _ = try Self.format(of: path, fileSystem)
     lock = try fileSystem.lock(path + "/LOCK")
-    isNew = try Self.format(of: path, fileSystem) == nil
-    if isNew { try Self.set(Self.aloneFormat, path, fileSystem) }
+    guard try Self.format(of: path, fileSystem) == nil else { return }
+    // Only the first format is valid without further files.
+    try fileSystem.replaceFile(path + "/format", with: Self.formatText(Self.firstFormat))
+    try Self.raiseFormat(of: path, fileSystem)
   }
 
   /// Opens a directory for inspection and changes nothing.
@@ -96,7 +82,6 @@ public struct DataDirectory: Sendable {
   public init(inspecting path: String) throws(StorageError) {
     let files = PosixFileSystem()
     self.path = Self.withoutSlash(path)
-    isNew = false
     _ = try files.list(self.path)
     _ = try Self.format(of: self.path, files)
     lock = try files.lockExisting(self.path + "/LOCK")
@@ -150,74 +135,7 @@ public struct DataDirectory: Sendable {
     }
   }
 
-  /// Whether the directory is, or was about to become, that of a group's member.
-  package func isGroups(_ fileSystem: any FileSystem) throws(StorageError) -> Bool {
-    let format = try Self.format(of: path, fileSystem) ?? 0
-    guard format >= Self.dropFormat else { return format >= Self.groupFormat }
-    let file = path + "/" + Self.modeName
-    let mode = try fileSystem.readFile(file, limit: 4096)
-    guard mode == Self.mode(isGroups: true) || mode == Self.mode(isGroups: false) else {
-      throw StorageError(
-        .damaged, path: file,
-        "this file must contain \"group\" or \"alone\", because \(path)/format says \(format): put it back")
-    }
-    return mode == Self.mode(isGroups: true)
-  }
-
-  private static func mode(isGroups: Bool) -> [UInt8] { Array((isGroups ? "group\n" : "alone\n").utf8) }
-
-  /// Notes that a group's members will be in the log. Earlier releases refuse the directory by name from then on.
-  func prepareForGroup(_ fileSystem: any FileSystem) throws(StorageError) {
-    guard try !isGroups(fileSystem) else { return }
-    if try Self.format(of: path, fileSystem) ?? 0 >= Self.dropFormat {
-      try fileSystem.replaceFile(path + "/" + Self.modeName, with: Self.mode(isGroups: true))
-    } else {
-      try Self.raise(to: Self.groupFormat, path, fileSystem)
-    }
-  }
-
-  /// Notes that the log may name another state than the first, or that one is to take its place.
-  static func allowCopies(in path: String, _ fileSystem: any FileSystem) throws(StorageError) {
-    try raise(to: copyFormat, path, fileSystem)
-  }
-
-  static func allow(_ layout: PieceLayout, in path: String, _ fileSystem: any FileSystem) throws(StorageError)
-  {
-    if let format = layout.directoryFormat { try raise(to: format, path, fileSystem) }
-    if layout == .packsWithHistory, try !packsHistory(in: path, fileSystem) {
-      try noteHistoryLayout(isPacked: true, in: path, fileSystem)
-    }
-  }
-
-  /// Notes that the log and the state may use a feature level. Releases without it refuse the directory from then on.
-  static func allow(_ level: FeatureLevel, in path: String, _ fileSystem: any FileSystem) throws(StorageError)
-  {
-    switch level {
-    case .base: return
-    case .drop: try raise(to: dropFormat, path, fileSystem)
-    case .control: try raise(to: controlFormat, path, fileSystem)
-    case .versions: try raise(to: versionsFormat, path, fileSystem)
-    case .deadlines: try raise(to: deadlinesFormat, path, fileSystem)
-    case .channels: try raise(to: channelsFormat, path, fileSystem)
-    case .batches: try raise(to: batchesFormat, path, fileSystem)
-    }
-  }
-
-  private static func raise(to next: Int, _ path: String, _ fileSystem: any FileSystem) throws(StorageError) {
-    let current = try format(of: path, fileSystem) ?? 0
-    guard current < next else { return }
-    if current < dropFormat, next >= dropFormat {
-      try fileSystem.replaceFile(path + "/" + modeName, with: mode(isGroups: current >= groupFormat))
-    }
-    if current < batchesFormat, next >= batchesFormat {
-      try noteHistoryLayout(isPacked: current == packedHistoryFormat, in: path, fileSystem)
-    }
-    try set(next, path, fileSystem)
-  }
-
-  private static func set(_ format: Int, _ path: String, _ fileSystem: any FileSystem) throws(StorageError) {
-    try fileSystem.replaceFile(path + "/format", with: Array("\(formatPrefix)\(format)\n".utf8))
-  }
+  static func formatText(_ format: Int) -> [UInt8] { Array("\(formatPrefix)\(format)\n".utf8) }
 
   /// - Returns: `nil` in a new directory.
   /// - Throws: `.foreign`, or why this release cannot use the format.
@@ -250,7 +168,7 @@ public struct DataDirectory: Sendable {
         "data format \(version) is newer than \(newestFormat), which this release knows: use the one that wrote it"
       )
     }
-    guard version >= 1 else { throw StorageError(.damaged, path: file, "data format \(version)") }
+    guard version >= firstFormat else { throw StorageError(.damaged, path: file, "data format \(version)") }
     return version
   }
 }
@@ -279,19 +197,12 @@ extension DataDirectory {
     return lock
   }
 
-  package static func beginRestore(
-    in path: String, withDeadlines: Bool, layout: PieceLayout, _ fileSystem: any FileSystem
-  )
-    throws(StorageError)
-  {
-    // `dropFormat` is the first in which a single server's log may name another state than the first.
-    let format = layout.directoryFormat ?? (withDeadlines ? deadlinesFormat : dropFormat)
-    try fileSystem.replaceFile(path + "/" + restoreMarker, with: Array("\(formatPrefix)\(format)\n".utf8))
-    if layout > .database { try notePacks(in: path, fileSystem) }
+  package static func beginRestore(in path: String, _ fileSystem: any FileSystem) throws(StorageError) {
+    try fileSystem.replaceFile(path + "/" + restoreMarker, with: formatText(newestFormat))
   }
 
   package static func finishRestore(in path: String, _ fileSystem: any FileSystem) throws(StorageError) {
-    try fileSystem.replaceFile(path + "/" + modeName, with: mode(isGroups: false))
+    try writeFormatCompanions(in: path, fileSystem)
     try fileSystem.renameDurably(path + "/" + restoreMarker, to: path + "/format")
   }
 }

@@ -10,14 +10,14 @@ public import StreamDiffStorage
 ///                  u32 LE; for who has lost the state, which has them too
 ///     addresses    only there if the group has moved: the new addresses (AddressOverride.encode)
 ///     left         only there if the replica has given up groups (`LostGroup`): for each a line with its id, and a line
-///                  "ID HOST:PORT" with the replica's address in it. Release 0.7.0 neither reads nor writes the second
+///                  "ID HOST:PORT" with the replica's address in it. The second line is optional
 ///     incomplete   only there if entries are missing that the directory has promised to keep: why
 ///     withdrawn    only there while a member waits for a repair: "state NUMBER CAUSE\n" (`WithdrawalCause`). The log says
-///                  only that it does; earlier releases ignore the file. It becomes `withdrawn.last` afterwards
-///     damage-found empty; see `DamageMark`. Earlier releases ignore it. It becomes `damage-found.last` afterwards
-///     scrub        how far the background scrub has come (`ScrubCheckpoint`). Earlier releases ignore it
+///                  only that it does. It becomes `withdrawn.last` afterwards
+///     damage-found empty; see `DamageMark`. It becomes `damage-found.last` afterwards
+///     scrub        how far the background scrub has come (`ScrubCheckpoint`)
 ///
-/// Directories of earlier releases have none.
+/// A directory may have none of them.
 extension DataDirectory {
 
   static let identityName = "identity"
@@ -133,11 +133,11 @@ extension DataDirectory {
     }
   }
 
-  /// Checks the files `mode`, `identity` and `incomplete`.
+  /// Checks the files `mode`, `layout`, `history-layout`, `identity` and `incomplete`.
   /// - Throws: `.damaged`, naming the file, also for a directory that lacks what it has promised.
   public func checkIdentity(_ fileSystem: any FileSystem) throws(StorageError) {
     _ = try isGroups(fileSystem)
-    _ = try Self.usesPacks(in: path, fileSystem)
+    _ = try Self.missingLayouts(in: path, fileSystem)
     _ = try knownID(fileSystem)
     _ = try addressOverride(fileSystem)
     guard let reason = try missingPromise(fileSystem) else { return }
@@ -157,13 +157,8 @@ struct DirectoryNotes: Sendable {
   let path: String
   let fileSystem: any FileSystem
 
-  /// Call it before the log first names a state that needs a copy: earlier releases do not know that.
+  /// Call it before the log first names a state that needs a copy.
   func allowCopies() throws(StorageError) { try DataDirectory.allowCopies(in: path, fileSystem) }
-
-  /// Call it before an entry that sets this level is logged.
-  func allow(_ level: FeatureLevel) throws(StorageError) {
-    try DataDirectory.allow(level, in: path, fileSystem)
-  }
 
   /// Without a note, the next start has to find the cause (`WithdrawalReview`). A wrong note must not stay.
   func note(_ cause: WithdrawalCause, ofState number: UInt64) {

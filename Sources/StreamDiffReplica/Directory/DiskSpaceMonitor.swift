@@ -144,5 +144,6 @@ extension SteppedReplica {
   package func checkSpace() throws(ReplicaError) {
     disk.sample()
     if disk.accepted < .replication, let refusal = disk.refusal { throw refusal }
+    if let refusal = format.refusal { throw refusal }
   }
 }

@@ -16,7 +16,7 @@ package enum GroupFounding {
     _ members: GroupMembers, to directory: DataDirectory, _ fileSystem: any FileSystem,
     segmentBytes: Int = WriteAheadLog.defaultSegmentBytes
   ) throws(StorageError) {
-    // First, so that no earlier release meets the entry.
+    // First, because only the directory of a member may have this entry.
     try directory.prepareForGroup(fileSystem)
     let log = try WriteAheadLog(
       opening: directory.logPath, fileSystem: fileSystem, segmentBytes: segmentBytes, preparesSpares: false)

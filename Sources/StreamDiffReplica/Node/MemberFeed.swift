@@ -46,8 +46,7 @@ final class MemberFeed {
   /// Finds out what a member would receive instead of all the log that it lacks, if that is much.
   private func estimate(for member: NodeID, from first: LogIndex, in log: WriteAheadLog) {
     let logBytes = log.retainedBytes(from: first)
-    guard logBytes > cheapBytes[member, default: firstCheapBytes], links.newestKind >= Command.kindOfVerdicts
-    else { return }
+    guard logBytes > cheapBytes[member, default: firstCheapBytes] else { return }
     cheapBytes[member] = 2 * logBytes
     var (parts, next): ([LogSection], LogIndex) = ([], first)
     while next <= log.lastIndex, let part = log.section(from: next, maximumBytes: Self.sectionBytes) {

@@ -74,8 +74,10 @@ final class Node {
   /// `nil` in a group of one.
   private let members: MemberFeed?
   private let directory: DirectoryNotes
+  private let format: FormatUpgrade
+  private var levels: LevelProposer
 
-  /// The first entry of this leader's term; `nil` while it does not lead.
+  /// The entry that the state must have before this leader serves, usually the first of its term; `nil` while it does not lead.
   private var termStart: LogIndex?
   /// Whether the disk had no space for the last append. Deletions cannot pass those entries.
   private var hasRefusedEntries = false
@@ -84,14 +86,14 @@ final class Node {
   init(
     log: NodeLog, raft: RaftCore, feed: StateFeed, clock: GroupClock, disk: DiskSpaceMonitor,
     status: ReplicaStatus, members: MemberFeed?, directory: DirectoryNotes, holds: LogHolds,
-    history: LogHistory,
+    history: LogHistory, format: FormatUpgrade, levels: LevelProposer,
     followerReads: FollowerReads, now: Duration
   ) {
     maintenance = LogMaintenance(
       of: log.disk, holds: holds, history: history, disk: disk, status: status, now: now)
     (self.log, self.raft, self.feed, self.clock) = (log, raft, feed, clock)
     (self.disk, self.status, self.members) = (disk, status, members)
-    self.directory = directory
+    (self.directory, self.format, self.levels) = (directory, format, levels)
     self.feed.traces = status.traces
     self.followerReads = followerReads
   }
@@ -110,6 +112,7 @@ final class Node {
   func step(_ events: consuming Events, now: Duration) -> Duration? {
     guard !hasEnded else { return nil }
     do {
+      format.retry(now: now)
       if let progress = events.progress { note(progress, now) }
       if let withdrawal = events.withdrawal { try withdraw(withdrawal) }
       if members != nil, let withdrawal = damage.withdrawal(&raft, status, now: now) {
@@ -135,6 +138,7 @@ final class Node {
       if try maintenance.endPacks(isRequested: events.endsPacks) {
         try maintenance.trim(flushed: .zero, raft, members)
       }
+      if clock.isRunning { _ = proposeBaseline(now) }
       propose(&events.proposals, now)
       ask(&events.reads)
       followerReads.ask(
@@ -150,7 +154,9 @@ final class Node {
       return nil
     }
     if events.isLast { end() }
-    let upkeep = Self.earlier(maintenance.spareTime, damage.nextRetry)
+    let level = clock.isRunning ? levels.nextAttempt(in: raft.status.term, now: now) : nil
+    let upgrade = Self.earlier(format.nextAttempt, level)
+    let upkeep = Self.earlier(upgrade, Self.earlier(maintenance.spareTime, damage.nextRetry))
     return Self.earlier(upkeep, Self.earlier(raft.deadline, followerReads.deadline))
   }
 
@@ -165,6 +171,11 @@ final class Node {
     raft.applied(through: progress.settled)
     reads.reached(progress.settled)
     if let termStart, !clock.isRunning, progress.settled >= termStart {
+      // Nobody can refuse the entry of a single server, so its first client can find the level in place.
+      if members == nil, let level = proposeBaseline(now) {
+        self.termStart = level
+        return
+      }
       clock.start(from: progress.clock, at: now)
       publish(now)
     }
@@ -208,11 +219,14 @@ final class Node {
     // A state that takes no more entries needs all of them for ever.
     let isOverfull = status.halt != nil && log.disk.retainedBytes > status.keptLogBytes
     let accepted = isOverfull ? SpaceDemand.upkeep : disk.accepted
-    raft.hasRoom = accepted == .newData
-    raft.takesDeletions = accepted == .replication || accepted == .deletion && !hasRefusedEntries
+    // A leader does not count on a member without room when it logs a level by itself.
+    let takesLevels = format.isComplete
+    raft.hasRoom = accepted == .newData && takesLevels
+    let takesAll = takesLevels && accepted >= .replication
+    raft.takesDeletions = !raft.hasRoom && (takesAll || accepted >= .deletion && !hasRefusedEntries)
     for (var message, sender) in messages {
       if case .append(var append) = message, !append.entries.isEmpty {
-        hasRefusedEntries = append.limit(to: accepted)
+        hasRefusedEntries = append.limit(to: accepted, takesLevels: takesLevels)
         message = .append(append)
       }
       if case .readIndexAnswer(let answer) = message { followerReads.receive(answer) }
@@ -251,11 +265,23 @@ final class Node {
       proposals.removeAll(where: \.changesMembers)
     }
     guard !proposals.isEmpty else { return }
+    if !raft.holdsWrites, let level = levels.entry(before: proposals, in: raft.status.term) {
+      proposals.insert(level, at: 0)
+    }
     guard let first = raft.propose(encoded: proposals.map(\.payload)) else {
       return Self.refuse(&proposals, status.noLeader)
     }
     feed.add(proposals, at: first)
     proposals = []
+  }
+
+  /// - Returns: the index of the entry, if one was due.
+  private func proposeBaseline(_ now: Duration) -> LogIndex? {
+    guard !raft.holdsWrites, let level = levels.baselineEntry(in: raft.status.term, now: now),
+      let entry = raft.propose(encoded: [level.payload])
+    else { return nil }
+    feed.add([level], at: entry)
+    return entry.index
   }
 
   private func ask(_ new: inout [ReadCompletion]) {
@@ -288,9 +314,6 @@ final class Node {
       if ready.needsPersist {
         hasWritten = true
         members?.links.speak(for: raft.repeater(now: now))
-        for entry in ready.entries {
-          if let level = Command.level(in: entry.encoded.head) { try directory.allow(level) }
-        }
         try log.write(ready, committed: feed.committed)
         members?.links.speak(for: nil)
         maintenance.wrote(ready)
@@ -412,18 +435,5 @@ final class Node {
     events.reads = []
     events.followerReads = []
     events.transfer.take()?.completion(reason)
-  }
-}
-
-extension Append {
-  /// Cuts the entries before the first one that a disk below its floor does not accept.
-  /// - Returns: whether entries were removed.
-  fileprivate mutating func limit(to accepted: SpaceDemand) -> Bool {
-    guard accepted < .replication else { return false }
-    let first = entries.firstIndex { entry in
-      ((try? Command(decoding: entry.encoded))?.spaceDemand ?? .newData) > accepted
-    }
-    if let first { entries.removeSubrange(first...) }
-    return first != nil
   }
 }

@@ -20,6 +20,8 @@ package enum IndexSkip {
       opening: directory.logPath, fileSystem: configuration.fileSystem, preparesSpares: false)
     defer { log.close() }
     guard try endsWithNewGroup(log) else { return nil }
+    // The second state has the newest format.
+    try DataDirectory.raiseFormat(of: directory.path, configuration.fileSystem)
     let base = EntryID(draw(log.lastIndex), term: log.lastTerm)
     let next = StateRecord(number: log.state.number + 1, base: base)
     let store = try cloneState(beside: log, to: directory.statePath(next.number), directory, configuration)
@@ -27,7 +29,6 @@ package enum IndexSkip {
     try replay(log, into: store, through: log.lastIndex)
     try store.commit(try store.transaction(), appliedIndex: base.index, term: base.term)
     try store.close()
-    try DataDirectory.allowCopies(in: directory.path, configuration.fileSystem)
     try log.begin(with: next)
     return base.index
   }

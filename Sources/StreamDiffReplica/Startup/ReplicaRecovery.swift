@@ -42,19 +42,20 @@ struct ReplicaRecovery {
             + "group's state: some member has lost what it promised. Keep all directories, and find out which replicas hold what "
             + "is missing")
       }
-      try DataDirectory.allowCopies(in: directory.path, configuration.fileSystem)
+      // The copy has the newest format, and may have a level whose entry this log never had.
+      try DataDirectory.raiseFormat(of: directory.path, configuration.fileSystem)
       try log.begin(with: copy)
     }
     let reviewed = try Self.reviewWithdrawal(log, directory, configuration, logger)
-    let (store, isComplete) = try Self.openRaising(beside: log, directory, configuration, logger)
-    withdrawal = isComplete ? reviewed : .unknown
+    let (store, isStandIn) = try Self.openStateOrStandIn(beside: log, directory, configuration, logger)
+    let canReplay = try Self.checkPacks(
+      of: log, after: store.recoveredIndex, directory, configuration, logger)
+    withdrawal = isStandIn || !canReplay ? .unknown : reviewed
     let notes = DirectoryNotes(path: directory.path, fileSystem: configuration.fileSystem)
     let noted = withdrawal == nil ? notes.withdrawal : nil
     suspectsDamage = copy == nil && noted?.cause == .unreadable
     if noted != nil { notes.forgetWithdrawal() }
     if let stuck = configuration.dropsBeforeReplay { try StuckKeyspace.drop(stuck, from: store, log) }
-    // A repair can bring a level whose entry this log never had.
-    try DataDirectory.allow(store.featureLevel, in: directory.path, configuration.fileSystem)
     Self.report(log.tornTail, store.replaced, logger)
     do { try directory.removeStates(besides: log.state, configuration) } catch {
       logger.warning("a former state was not removed: \(error)")
@@ -81,37 +82,6 @@ struct ReplicaRecovery {
     logger.warning(
       "no other member can repair this replica, so it serves again; `streamdiff status` names its damage")
     return nil
-  }
-
-  /// Opens the state in the configured layout. It raises the directory's format only after a trial, so that the former release
-  /// can still open a directory that this one refuses.
-  /// - Returns: also whether the state and the log have everything that the replica needs to serve.
-  private static func openRaising(
-    beside log: WriteAheadLog, _ directory: DataDirectory, _ configuration: ReplicaConfiguration,
-    _ logger: Logger
-  ) throws(StorageError) -> (store: StateStore, isComplete: Bool) {
-    var isComplete = true
-    func open() throws(StorageError) -> StateStore {
-      let (store, isStandIn) = try openStateOrStandIn(beside: log, directory, configuration, logger)
-      let canReplay = try checkPacks(of: log, after: store.recoveredIndex, directory, configuration, logger)
-      if isStandIn || !canReplay { isComplete = false }
-      return store
-    }
-    let files = configuration.fileSystem
-    let layout = configuration.minimumLayout
-    if !directory.isNew, layout > .database, try DataDirectory.layout(in: directory.path, files) < layout {
-      let trial = try open()
-      defer { try? trial.close() }
-      _ = try GroupFounding.identity(of: directory, trial, log, configuration)
-      report(nil, trial.replaced, logger)
-      logger.notice(
-        layout == .packs
-          ? "turning packs on in \(directory.path); release 0.3.0 cannot open it afterwards"
-          : "raising \(directory.path) to data format 10; release 0.4.0 cannot open it afterwards")
-    }
-    try directory.raise(to: layout, files)
-    let store = try open()
-    return (store, isComplete)
   }
 
   /// Opens the state that belongs to the log.

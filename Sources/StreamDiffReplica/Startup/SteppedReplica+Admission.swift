@@ -1,25 +1,19 @@
-package import StreamDiffCore
+import StreamDiffCore
 import StreamDiffStorage
 
 /// Which commands the members' releases and disks allow a leader to propose.
 extension SteppedReplica {
   func admit(_ command: Command, _ now: Duration) throws(ReplicaError) {
     if let reason = status.failure ?? status.withdrawal ?? status.halt { throw reason }
-    if case .members(let next) = command, next.version > 0, !Self.allRead(Command.kindOfChangedMembers, links)
-    {
-      throw ReplicaError(.unavailable, "a member runs a release that does not know that members change")
-    }
-    if case .featureLevel(let level) = command, let reason = obstacle(to: level) {
-      throw ReplicaError(.unavailable, reason)
-    }
-    if command.requiredLevel > .base, command.requiredLevel > store.featureLevel {
-      throw ReplicaError(
-        .unavailable, "the group has not committed feature level \(command.requiredLevel.rawValue)")
-    }
+    let level = if case .featureLevel(let level) = command { level } else { command.requiredLevel }
+    let raisesLevel = level > .base && level > store.featureLevel
+    if raisesLevel, let refusal = format.refusal ?? refusalByMembers(of: level) { throw refusal }
     guard let refusal = refusalOfData(now: now) else { return }
-    switch command.spaceDemand {
+    // The node logs the level first, and the disks have to take that entry too.
+    let levelDemand: SpaceDemand = raisesLevel ? Command.featureLevel(level).spaceDemand : .upkeep
+    switch max(command.spaceDemand, levelDemand) {
     case .upkeep: return
-    case .deletion where command.isRefresh ? takesRefreshes(now) : takesDeletions(now): return
+    case .deletion where takesDeletions(now): return
     case .deletion, .replication, .newData: throw refusal
     }
   }
@@ -28,28 +22,23 @@ extension SteppedReplica {
     disk.accepted >= .deletion && status.outlook(now: now).takesDeletions
   }
 
-  /// A full member of an earlier release would refuse a refresh, and with it the deletions behind it.
-  private func takesRefreshes(_ now: Duration) -> Bool {
-    takesDeletions(now) && Self.allRead(Command.kindOfRefreshes, links)
-  }
-
   /// Why the group cannot even change a key's deadline; `nil` if it can.
   func refusalOfRefreshes(now: Duration) -> ReplicaError? {
-    refusalOfData(now: now).flatMap { takesRefreshes(now) ? nil : $0 }
+    refusalOfData(now: now).flatMap { takesDeletions(now) ? nil : $0 }
   }
 
-  /// Why the group cannot commit a feature level, naming the members to upgrade; `nil` if it can.
-  package func obstacle(to level: FeatureLevel) -> String? {
-    guard let links, let members = status.members?.members else { return nil }
-    let older = members.filter {
+  /// Names the members that are not known to support a level above the baseline; `nil` if there are none.
+  private func refusalByMembers(of level: FeatureLevel) -> ReplicaError? {
+    guard level > baselineLevel, let links, let members = status.members?.members else { return nil }
+    let lacking = members.filter {
       $0.node != status.raft.id && !level.isSupported(newestKind: links.newestKind(of: $0.node))
     }
-    guard !older.isEmpty else { return nil }
+    guard !lacking.isEmpty else { return nil }
     let missing = links.missing
-    let names = older.map {
+    let names = lacking.map {
       "node \($0.node.rawValue) (\(missing.contains($0.node) ? "unreachable" : $0.address))"
     }
-    return "this needs feature level \(level.rawValue) on all members: upgrade and start, or remove, "
-      + names.joined(separator: ", ")
+    let remedy = "upgrade and start, or remove, " + names.joined(separator: ", ")
+    return ReplicaError(.unavailable, "this needs feature level \(level.rawValue) on all members: \(remedy)")
   }
 }

@@ -69,6 +69,8 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
   private let clock: GroupClock
   private let unapplied: UnappliedChanges
   let disk: DiskSpaceMonitor
+  let format: FormatUpgrade
+  let baselineLevel: FeatureLevel
   package let status: ReplicaStatus
   package let store: StateStore
   let logPacks: LogPacks
@@ -107,6 +109,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
     let applied = store.recoveredIndex
     let (id, members) = try GroupFounding.identity(of: directory, store, log, configuration)
     let history = try GroupFounding.history(of: id, members, after: applied, in: log)
+    let format = try FormatUpgrade(of: directory, store, configuration.fileSystem, logger: logger, now: now)
     let links = members.flatMap { links(id, $0) }
     let raft = RaftCore(
       id: id, members: history, timers: configuration.timers,
@@ -133,6 +136,7 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
     copyPath = directory.statePath(log.state.number + 1)
     (self.status, self.disk, self.inbox, self.applying) = (status, disk, inbox, applying)
     (self.clock, self.unapplied) = (clock, unapplied)
+    (self.format, baselineLevel) = (format, configuration.baselineLevel)
     flush = FlushWorker(
       store: store, node: inbox, threshold: limits.unflushedBytes, disk: disk, status: status
     ) { call(.flush) }
@@ -167,7 +171,6 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
       interval: configuration.rootInterval,
       clock: clock, status: status, links: links, node: inbox, now: now, news: rootNews, marked: marked,
       propose: { (command) throws(ReplicaError) in
-        guard Self.canMark(links) else { return }
         try inbox.append(Proposal(command: command, payload: command.encodeSharing(), completion: { _ in }))
       })
     scrub = ScrubWorker(
@@ -188,7 +191,9 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
       feed: StateFeed(applying, applied: applied, limits: limits), clock: clock, disk: disk, status: status,
       members: links.map { MemberFeed($0, reader: lagReader, cheapLogBytes: limits.cheapLogBytes) },
       directory: DirectoryNotes(path: directory.path, fileSystem: configuration.fileSystem),
-      holds: logHolds, history: logHistory,
+      holds: logHolds, history: logHistory, format: format,
+      levels: LevelProposer(
+        baseline: configuration.baselineLevel, store: store, format: format, disk: disk, status: status),
       followerReads: FollowerReads(timers: configuration.timers, seed: configuration.seed),
       now: now)
     apply.onSnapshotMark = {
@@ -290,18 +295,6 @@ package final class SteppedReplica: @unchecked Sendable {  // each part is used 
   /// Takes what was found at a member whose control connection has ended.
   package func reconnected(to member: NodeID, _ result: Reconnection) {
     inbox.reconnected(to: member, result)
-  }
-
-  /// Whether all members would give the first version of a restored keyspace the same number.
-  package var canContinueNumbers: Bool { Self.allRead(Command.kindOfContinuedNumbers, links) }
-
-  /// Whether all members can read marks and verdicts.
-  package var canMark: Bool { Self.canMark(links) }
-  private static func canMark(_ links: (any PeerLinks)?) -> Bool { allRead(Command.kindOfVerdicts, links) }
-
-  /// Whether all members can read a kind of entry.
-  static func allRead(_ kind: UInt8, _ links: (any PeerLinks)?) -> Bool {
-    links.map { $0.newestKind >= kind } ?? true
   }
 
   /// Takes what another member has found.

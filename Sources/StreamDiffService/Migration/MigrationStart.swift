@@ -42,8 +42,6 @@ struct MigrationStart {
         status.notes += notes
         return status
       }
-      // A member of an earlier release could neither read such a plan nor open such an address.
-      if plan.hasOptions || store.address.database != 0 { try await keyspace.replica.require(.deadlines) }
       if let record {
         notes += try await change(record, to: plan, newAddress, store)
       } else {
@@ -208,7 +206,6 @@ struct MigrationStart {
   }
 
   private func begin(_ plan: MigrationPlan) async throws {
-    try await keyspace.replica.require(.control)
     var random = SystemRandomNumberGenerator()
     let record = MigrationRecord(id: MigrationID(using: &random), plan: plan, home: host.environment.home)
     try await host.paused(keyspace.name) {

@@ -30,16 +30,12 @@ struct MirrorAttachment: Sendable {
     identity = state.identity
     report.isVersioned = isAtomic || host.replica.store.isVersioned(keyspace)
     state = try await host.undoingExpiry(in: state, of: keyspace, copying: origin)
-    // A refused mirror must neither raise the feature level nor make the target read-only.
+    // A refused mirror must not make the target read-only.
     _ = try acceptedLoss(of: state, copying: origin)
-    if origin.deadlines != nil { try await host.replica.require(.deadlines) }
-    if isAtomic { try await host.replica.require(.versions) }
-    if start.channel != nil { try await host.replica.require(.channels) }
     // The first draft creates a versioned keyspace, which readers see only once it is published.
     if !isAtomic || host.replica.store.keyspace(named: keyspace) != nil {
       try await host.commit(.createKeyspace(keyspace, kind))
     }
-    try await host.replica.require(.control)
     if state.hasOwnWriters(before: origin) { try await host.guardMoves(in: keyspace) }
     // The session opens first, so that it cannot undo its revocation by a detach.
     fence = try await host.commit(.openSession(SessionOpening(session)))
@@ -116,7 +112,6 @@ struct MirrorAttachment: Sendable {
       record.upstream = origin.upstream
       return record
     }
-    if origin.deadlines != nil { try await host.replica.require(.deadlines) }
   }
 
   /// Stores the source's epoch. Call it before a round first changes the keyspace or the position, and no earlier: a first copy

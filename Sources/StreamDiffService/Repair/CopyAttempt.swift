@@ -113,7 +113,7 @@ package struct CopyAttempt: Sendable {
   private func salvage() async throws -> StateCopy {
     let copy = try await pool.run {
       try StateStore.remove(path)
-      return try StateCopy(in: path, beginningWith: nil, layout: former.layout)
+      return try StateCopy(in: path, beginningWith: nil)
     }
     let salvage = try await pool.run { try StateSalvage(from: former, into: copy) }
     while let count = try await pool.run({ try salvage.step() }) {

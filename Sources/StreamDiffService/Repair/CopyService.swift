@@ -47,10 +47,6 @@ struct CopyService: Sendable {
     // A leader that cannot commit anything, since too many members wait for a copy, does not serve: but it has one.
     if replica.outlook.canCommit || replica.raft.role != .leader { try await replica.waitForLeader() }
     if let reason = replica.health.readRefusal { throw reason }
-    guard replica.canMark else {
-      throw GRPCStatus(
-        .failedPrecondition, "a member of this group runs a release that cannot compare whole states")
-    }
     var target = RepairTarget(now: replica.now)
     let mark = Mutex<Result<LogIndex, ReplicaError>?>(nil)
     while true {

@@ -1,4 +1,4 @@
-package import StreamDiffCore
+import StreamDiffCore
 import StreamDiffReplica
 import StreamDiffStorage
 import StreamDiffSync
@@ -18,12 +18,5 @@ extension Replica {
   func placing(_ append: Append) -> (@Sendable () async -> Append)? {
     guard append.entries.contains(where: { parts.mayPlace(bytes: $0.encoded.count) }) else { return nil }
     return { [parts] in (try? await Self.packWriters.run { parts.placingPieces(of: append) }) ?? append }
-  }
-
-  /// - Returns: `nil` unless the data directory exists and can be read.
-  package static func layout(in directory: String) -> PieceLayout? {
-    let files = PosixFileSystem()
-    guard (try? files.names(in: directory))?.contains("format") == true else { return nil }
-    return try? DataDirectory.layout(in: directory, files)
   }
 }

@@ -53,9 +53,8 @@ extension Replica {
         throw VersionFailure(refusal: .version(name, reason))
       }
     }
-    try await require(.versions)
     var message = ""
-    if let last = RestoredVersions(in: store.controls)[name], last.isKnown, canContinueNumbers {
+    if let last = RestoredVersions(in: store.controls)[name], last.isKnown {
       message = last.adoptionMessage(atMilliseconds: time)
     }
     let note = VersionNote(session: opening.session, time: time, writer: opening.writer, message: message)
@@ -73,7 +72,7 @@ extension Replica {
         try store.storedVersions(of: keyspace.name)?.checkReplacing(batch.operations, in: keyspace, records)
       }
       // Other members may have to copy the pieces that this one leaves in their packs.
-      let copiesPacked = !store.isOnlyCopy || store.layout < .packsWithHistory
+      let copiesPacked = !store.isOnlyCopy || !store.packsHistory
       return try batch.splitByReplacedBytes { try records.valueBytes(of: $0, countsPacked: copiesPacked) }
     }
     var range: Range<Int> = 0..<0
@@ -86,7 +85,6 @@ extension Replica {
   }
 
   func publish(_ publication: Publication, in name: KeyspaceName) async throws -> PublishedVersion {
-    if publication.movesTag { try await require(.channels) }
     switch try await propose(.publish(publication), in: name) {
     case .published(let version, let isNew): return (version, isNew)
     case .refused(let refusal): throw VersionFailure(refusal: refusal)
@@ -152,8 +150,6 @@ extension Replica {
     -> StateMachine.Outcome
   {
     try await requireLeadership()
-    // Only a push raises the level.
-    guard store.featureLevel >= .versions else { return .refused(.version(name, .notVersioned)) }
     return try await propose(.version(VersionCommand(name, action))).outcome
   }
 

@@ -236,9 +236,6 @@ public final class Replica: Sendable {
   /// What is known of the members' roots. Tasks wait here for more.
   public var agreement: AsyncCondition<RootAgreement> { status.agreement }
 
-  /// Whether all members know marks.
-  public var canMark: Bool { parts.canMark }
-
   /// What an operator has to decide; `nil` if there is nothing.
   public var alarm: String? {
     let alarms = [status.alarm, repairAlarm.withLock { $0 }].compactMap(\.self)
@@ -249,11 +246,6 @@ public final class Replica: Sendable {
   public var withdrawal: ReplicaError? { status.withdrawal }
 
   // MARK: Maintenance
-
-  /// Why the group cannot have a feature level; `nil` if it can.
-  func obstacle(to level: FeatureLevel) -> String? { parts.obstacle(to: level) }
-
-  var canContinueNumbers: Bool { parts.canContinueNumbers }
 
   /// Compacts this replica's state. `completion` gets why that failed.
   func compact(completion: @escaping @Sendable (ReplicaError?) -> Void) {

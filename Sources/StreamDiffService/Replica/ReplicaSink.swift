@@ -118,7 +118,6 @@ public final class ReplicaSink: SyncSink {
       return SinkOpening(content: content)
     }
     try sender.check(is: .sender, of: keyspace, kind: kind)
-    if sender.carriesDeadlines || keyspace.isHidden { try await replica.require(.deadlines) }
     // A push that lost its connection does not resume across a drop.
     if sender.resumes, let record = try replica.store.session(session),
       let refusal = replica.store.drops.refusal(ofPushTo: sender.governingKeyspace, since: record.used.index)
@@ -180,7 +179,6 @@ public final class ReplicaSink: SyncSink {
       $0.failure != nil || $0.waiting.isEmpty && $0.gathered.isEmpty && !$0.isProposing ? () : nil
     }
     if let failure = state.withLock({ $0.failure }) { throw failure }
-    if keyspace.isHidden { try await replica.require(.deadlines) }
     try await marker.willSeal(fence: state.withLock { $0.fence })
     let applied = try await replica.propose(.seal(keyspace))
     guard let view = applied.view else { preconditionFailure("a seal was applied without its view") }
@@ -247,7 +245,6 @@ public final class ReplicaSink: SyncSink {
       let bytes = runs.reduce(0) { $0 + $1.bytes }
       do {
         let (batch, places) = await next.placing?.value ?? (batch(of: runs), nil)
-        if batch.usesDeadlines { try await replica.require(.deadlines) }
         let isDraft = state.withLock { $0.writesDraft }
         let proposal = BulkProposal(on: replica, patcher: patches.patcher) {
           [self] part, places, completion in

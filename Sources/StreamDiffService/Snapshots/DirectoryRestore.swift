@@ -37,28 +37,28 @@ public enum DirectoryRestore {
 
   /// - Parameter open: may block.
   package static func run(
-    into directory: String, withVersions: Bool, layout: PieceLayout = .database, meter: ScanMeter,
+    into directory: String, withVersions: Bool, meter: ScanMeter,
     from open: @escaping @Sendable () throws -> ExportReader
   ) async throws(ClientFailure) -> ExportSummary {
     let reader: ExportReader
     do { reader = try await FileThreads.run(open) } catch { throw ClientFailure(error) }
     var summary = ExportSummary(reader)
     let result = try await run(
-      reader, into: directory, withVersions: withVersions, layout: layout, meter: meter)
+      reader, into: directory, withVersions: withVersions, meter: meter)
     (summary.dueKeys, summary.restoredVersions) = (result.dueKeys, result.versions)
     summary.omissions = reader.gaps.affectingRestore(withVersions: withVersions).warnings(about: "the export")
     return summary
   }
 
   package static func run(
-    _ source: some RestoreSource, into path: String, withVersions: Bool, layout: PieceLayout = .database,
+    _ source: some RestoreSource, into path: String, withVersions: Bool,
     meter: ScanMeter
   ) async throws(ClientFailure) -> Result {
     if withVersions, source.histories.isEmpty, let name = source.versionedKeyspaces.first {
       throw ClientFailure(
         .refused,
-        "this backup holds no tags and only the newest version of keyspace \(name), because release 0.3.0 was its "
-          + "client or its server: restore it without --versions")
+        "this backup holds no tags and only the newest version of keyspace \(name): restore it without --versions"
+      )
     }
     let files = PosixFileSystem()
     let existed = access(path, F_OK) == 0
@@ -68,8 +68,7 @@ public enum DirectoryRestore {
       lock = try await FileThreads.run { () throws in try DataDirectory.lockForRestore(path, files) }
       try await FileThreads.run { () throws in
         try clear(path)
-        try DataDirectory.beginRestore(
-          in: path, withDeadlines: source.manifest.deadlineCount > 0, layout: layout, files)
+        try DataDirectory.beginRestore(in: path, files)
       }
       var random = SystemRandomNumberGenerator()
       let base = EntryID(source.manifest.index.afterGap(using: &random), term: Term(1))
@@ -77,7 +76,7 @@ public enum DirectoryRestore {
       let histories = source.histories.filter { $0.key != .reserved }
       let result = try await writeState(
         source, histories: withVersions ? histories : [:], at: base,
-        to: DataDirectory.statePath(stateNumber, in: path), layout: layout, meter)
+        to: DataDirectory.statePath(stateNumber, in: path), meter)
       try await FileThreads.run { () throws in
         let log = try WriteAheadLog(
           opening: path + "/wal", fileSystem: files, segmentBytes: segmentBytes, preparesSpares: false)
@@ -101,11 +100,10 @@ public enum DirectoryRestore {
   }
 
   private static func clear(_ path: String) throws(StorageError) {
-    for name in [
-      "format", "mode", "mode.new", DataDirectory.restoreMarker + ".new", DataDirectory.layoutName,
-      DataDirectory.layoutName + ".new",
-    ] {
+    for name in ["format", DataDirectory.restoreMarker + ".new"] { unlink(path + "/" + name) }
+    for name in DataDirectory.formatCompanions {
       unlink(path + "/" + name)
+      unlink(path + "/" + name + ".new")
     }
     try StateStore.remove(path + "/wal")
     try StateStore.remove(DataDirectory.statePath(stateNumber, in: path))
@@ -113,7 +111,7 @@ public enum DirectoryRestore {
 
   private static func writeState(
     _ source: some RestoreSource, histories: [KeyspaceName: TaggedHistory], at base: EntryID, to path: String,
-    layout: PieceLayout, _ meter: ScanMeter
+    _ meter: ScanMeter
   ) async throws -> Result {
     meter.expect(UInt64(clamping: source.manifest.storedBytes))
     let store = try await FileThreads.run { () throws in
@@ -121,13 +119,17 @@ public enum DirectoryRestore {
       var options = StateStore.Options()
       (options.writeBufferBytes, options.cacheBytes) = (writeBufferBytes, cacheBytes)
       options.isBulkLoad = true
-      options.layout = layout
       let store = try StateStore.open(path, options: options)
       try store.startCompaction()
       return store
     }
     var result = Result()
     do {
+      try await FileThreads.run { () throws in
+        let transaction = try store.transaction()
+        transaction.featureLevel = .baseline
+        try store.commit(transaction, appliedIndex: base.index, term: base.term)
+      }
       for keyspace in source.manifest.keyspaces {
         let history: TaggedHistory? = histories[keyspace.name]
         result.dueKeys += try await write(
@@ -141,11 +143,9 @@ public enum DirectoryRestore {
         let transaction = try store.transaction()
         let unversioned = source.lastVersions.filter { histories[$0.key] == nil }
         if !unversioned.isEmpty {
-          transaction.featureLevel = max(transaction.featureLevel, .control)
           transaction.controls[RestoredVersions.key] = RestoredVersions(unversioned).encode()
         }
-        if transaction.featureLevel >= .control { transaction.controls[RestoreRecord.key] = record.encode() }
-        // Without keyspaces, nothing else sets the applied index.
+        transaction.controls[RestoreRecord.key] = record.encode()
         try store.commit(transaction, appliedIndex: base.index, term: base.term)
         let view = try store.refreshedView()
         guard try view.addingDeadlines(to: view.manifestKeyspaces()) == source.manifest.keyspaces else {
@@ -172,7 +172,7 @@ public enum DirectoryRestore {
     let restore = try await FileThreads.run { () throws in
       try KeyspaceRestore(keyspace, isVersioned: isVersioned, in: store, at: base)
     }
-    let hasPieces: Bool = store.usesPacks && keyspace.kind == .directory
+    let hasPieces: Bool = keyspace.kind == .directory
     if hasPieces, !source.isInKeyOrder {
       try await packConcurrently(keyspace, of: source, with: restore, meter)
     } else {

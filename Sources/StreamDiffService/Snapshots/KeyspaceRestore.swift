@@ -3,11 +3,8 @@ import StreamDiffStorage
 
 /// Writes one keyspace of a backup into a new state. Calls block.
 struct KeyspaceRestore: Sendable {
-  /// Small enough for the allocator to reuse a batch's memory.
-  private static let batchBytes = 1 << 20
-
-  /// With packs, each batch takes a sync.
-  private var batchBytes: Int { store.usesPacks ? 4 * Self.batchBytes : Self.batchBytes }
+  /// Large enough to repay the sync of a pack that each batch takes.
+  private static let batchBytes = 4 << 20
 
   private let store: StateStore
   private let base: EntryID
@@ -28,7 +25,6 @@ struct KeyspaceRestore: Sendable {
       try transaction.setWriter(mark.record, of: PushMark.recordName(of: keyspace.name))
     }
     if keyspace.deadlines != nil {
-      transaction.featureLevel = .deadlines
       index = DeadlineIndex(
         of: keyspace.name,
         deadlines: try transaction.createKeyspace(keyspace.name.deadlines, kind: .plain),
@@ -80,10 +76,9 @@ struct KeyspaceRestore: Sendable {
     with put: (_ key: Span<UInt8>, _ value: Span<UInt8>, Digest, StateStoreTransaction) throws -> Void
   ) throws {
     var transaction = try store.transaction()
-    let batchBytes: Int = batchBytes
     try batch { key, value, digest in
       try put(key, value, digest, transaction)
-      guard transaction.byteCount >= batchBytes else { return }
+      guard transaction.byteCount >= Self.batchBytes else { return }
       try store.commit(transaction, appliedIndex: base.index, term: base.term)
       transaction = try store.transaction()
     }

@@ -75,7 +75,7 @@ public enum StateInspection {
     }
     var engine: any StateEngine = database
     // Either the packs or the record of the format may be lost.
-    if !packs.isEmpty || PieceLayout(stateFormat: try? StateStore.readFormat(of: database)) > .database {
+    if !packs.isEmpty || (try? StateStore.hasPackedFormat(database)) == true {
       engine = try PackedEngine(over: database, on: files.fileSystem, isWritable: false)
     }
     try run(on: engine, &summary, findings: findings, meter: meter, visitor: visitor)

@@ -45,7 +45,7 @@ extension StateStore {
   /// replaced them nor the revert reads them. Blocks.
   /// - Throws: `.damaged`, naming the file.
   package func checkSavedValues(of version: VersionNumber, in name: KeyspaceName) throws {
-    guard layout == .packsWithHistory else { return }
+    guard packsHistory else { return }
     let view = try view()
     guard let versioned = try view.versioned(name), versioned.keyspace.kind == .directory,
       versioned.state.retained.contains(version)

@@ -85,6 +85,6 @@ extension StoredVersions {
 
   /// Whether a transaction shares the piece's place instead of reading it.
   private func staysInPlace(_ piece: StoredDigest) -> Bool {
-    piece.place != nil && (entries.reads as? PackedReads)?.engine.layout == .packsWithHistory
+    piece.place != nil && (entries.reads as? PackedReads)?.engine.packsHistory == true
   }
 }

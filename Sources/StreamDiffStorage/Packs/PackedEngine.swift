@@ -1,4 +1,4 @@
-package import StreamDiffCore
+import StreamDiffCore
 import Synchronization
 
 /// An engine whose pieces may lie in packs. The digest record of such a piece has a `PackPlace`, and the piece needs no
@@ -10,8 +10,6 @@ package final class PackedEngine: StateEngine {
   private static let uncertainNumbers: UInt32 = 1 << 16
 
   let base: any StateEngine
-  /// At least `.packs`.
-  let layout: PieceLayout
   let files: PackFiles
   let leases: PackLeases = PackLeases()
   let packBytes: UInt64
@@ -29,20 +27,21 @@ package final class PackedEngine: StateEngine {
   let writeFailure: Mutex<StorageError?> = Mutex(nil)
   let keyspaces: Mutex<PackedKeyspaces> = Mutex(PackedKeyspaces())
   private let minimumAppend: Int
+  private let storedFormat: Atomic<UInt32>
 
   /// - Parameters:
   ///   - fileSystem: has the packs, in the directory of `base`.
   ///   - packBytes: `nil` for a size that suits the disk.
-  ///   - layout: a state with a lower one is raised to it.
+  ///   - keepsFormat: whether a writable state stays in its format until `raiseFormat`.
   package init(
     over base: any StateEngine, on fileSystem: any FileSystem, isWritable: Bool = true,
-    packBytes: UInt64? = nil, layout: PieceLayout = .packs
+    packBytes: UInt64? = nil, keepsFormat: Bool = false
   ) throws(StorageError) {
     self.base = base
     // An inspection also reads a state whose record of the format is damaged.
-    let stored = PieceLayout(
-      stateFormat: isWritable ? try StateStore.readFormat(of: base) : try? StateStore.readFormat(of: base))
-    self.layout = max(stored, layout, .packs)
+    let stored: UInt32? =
+      isWritable ? try StateStore.readFormat(of: base) : try? StateStore.readFormat(of: base)
+    storedFormat = Atomic(max(stored ?? 0, isWritable ? StoreKey.currentFormat : StoreKey.packedFormat))
     files = try PackFiles(
       in: base.path, on: fileSystem, isWritable: isWritable, descriptors: isWritable ? 16 : 2)
     adopted = AdoptedPacks(files)
@@ -52,14 +51,26 @@ package final class PackedEngine: StateEngine {
     arrivals = PackWriter(files, packBytes: bytes, reserve: 2 * bytes)
     survivors = PackWriter(files, packBytes: bytes, reserve: 0)
     guard isWritable else { return }
-    if stored > .database { takeCensus() }
-    guard stored < self.layout else { return }
+    if usesPacks { takeCensus() }
+    if !keepsFormat { try raiseFormat() }
+  }
+
+  var format: UInt32 { storedFormat.load(ordering: .acquiring) }
+  /// Whether the format permits places. Otherwise the base takes all pieces.
+  var usesPacks: Bool { format >= StoreKey.packedFormat }
+  /// Whether the format permits places in histories. Otherwise the base takes a copy of each replaced piece.
+  var packsHistory: Bool { format >= StoreKey.packedHistoryFormat }
+
+  /// Gives the state the newest format. It rewrites no entry.
+  func raiseFormat() throws(StorageError) {
+    guard format < StoreKey.newestFormat else { return }
     // A crash keeps a prefix of the batches, so no state has a place without this format.
     let batch: any EngineBatch = base.makeBatch()
     for key in [StoreKey.format, SystemCopies.key(of: StoreKey.format)] {
-      batch.put(key, [UInt8](littleEndian: self.layout.formatOfState))
+      batch.put(key, [UInt8](littleEndian: StoreKey.newestFormat))
     }
     try base.writeFormat(batch)
+    storedFormat.store(StoreKey.newestFormat, ordering: .releasing)
   }
 
   package var path: String { base.path }
@@ -108,9 +119,10 @@ package final class PackedEngine: StateEngine {
 
   /// Whether a value goes to a pack, if its batch has enough of them.
   func takes(key: RawSpan, valueBytes: Int, in keyspace: KeyspaceRecord) -> Bool {
-    layout.packs(
-      key: key, valueBytes: valueBytes, in: keyspace.kind,
-      isHistory: HistoryKey.isValue(key) && isHistory(keyspace.id))
+    if HistoryKey.isValue(key), isHistory(keyspace.id) {
+      return packsHistory && valueBytes >= PackPolicy.minimumValueBytes
+    }
+    return usesPacks && PackPolicy.packs(key: key, valueBytes: valueBytes, in: keyspace.kind)
   }
 
   /// Appends pieces to a pack, and then calls `commit` with their start. That is `nil` if they are too few to repay a sync, or
@@ -135,18 +147,17 @@ package final class PackedEngine: StateEngine {
 }
 
 extension Database {
-  /// The database, with packs if its state has the format for them.
-  /// - Parameter layout: a state with a lower one is raised to it.
-  func engine(raisingTo layout: PieceLayout = .database) throws(StorageError) -> any StateEngine {
-    let stored = PieceLayout(stateFormat: try StateStore.readFormat(of: self))
-    guard max(stored, layout) > .database else { return self }
+  /// The database with its packs. A snapshot whose format has none needs no wrapper.
+  func engine(keepsFormat: Bool = false) throws(StorageError) -> any StateEngine {
+    if configuration.isSnapshot, try !StateStore.hasPackedFormat(self) { return self }
     return try PackedEngine(
-      over: self, on: PosixFileSystem(), isWritable: !configuration.isSnapshot, layout: layout)
+      over: self, on: PosixFileSystem(), isWritable: !configuration.isSnapshot, keepsFormat: keepsFormat)
   }
 }
 
 extension StateEngine {
   var packs: PackedEngine? { self as? PackedEngine }
+  var stateFormat: UInt32 { packs?.format ?? StoreKey.currentFormat }
   /// `nil` for an engine in memory.
   var database: Database? { packs?.base as? Database ?? self as? Database }
 }

@@ -46,25 +46,16 @@ public final class StateCopy: @unchecked Sendable {  // one thread at a time use
   /// - Parameters:
   ///   - directory: where the copy grows; its parent exists.
   ///   - former: the state to begin with if there is no copy yet; `nil` where nothing of it can be used.
-  ///   - usesPacks: also if `former` does not.
   ///   - isTrusted: as for `open`. A copy that is not trusted can begin with damaged packs.
   public convenience init(
-    in directory: String, beginningWith former: StateStore?, usesPacks: Bool = false, isTrusted: Bool = true
-  ) throws(StorageError) {
-    try self.init(
-      in: directory, beginningWith: former, layout: usesPacks ? .packs : .database, isTrusted: isTrusted)
-  }
-
-  /// - Parameter layout: the copy gets the higher of this and the layout of `former`.
-  package convenience init(
-    in directory: String, beginningWith former: StateStore?, layout: PieceLayout, isTrusted: Bool = true
+    in directory: String, beginningWith former: StateStore?, isTrusted: Bool = true
   ) throws(StorageError) {
     if try PosixFileSystem().names(in: directory).isEmpty, let former {
       try former.clone(to: directory, acceptsDamagedPacks: !isTrusted)
     }
     let configuration = Database.Configuration(writeBufferBytes: Self.unflushedBytes, cacheBytes: 16 << 20)
     let database: Database = try Database(opening: directory, configuration, .creating)
-    self.init(on: try database.engine(raisingTo: max(layout, former?.layout ?? .database)))
+    self.init(on: try database.engine())
   }
 
   /// - Parameter engine: has what the copy begins with.

@@ -24,8 +24,8 @@ public final class StateStore: Sendable {
     public var compresses = true
     /// Whether files are merged less often, since a restore does not read the state that it writes.
     package var isBulkLoad = false
-    /// Raises the state's format to that of this layout, which it then keeps.
-    package var layout: PieceLayout = .database
+    /// Whether the state stays in its format until `raiseFormat`.
+    package var keepsFormat = false
 
     public init() {}
   }
@@ -55,7 +55,6 @@ public final class StateStore: Sendable {
     var versioned: Set<KeyspaceName> = []
     /// The keyspaces that have a `DeadlineIndex`.
     var expiring: Set<KeyspaceName> = []
-    var layout: PieceLayout = .database
     let versionTrees = VersionTrees()
     let writtenKeys = WrittenKeys()
     var digestAudit: DigestAudit?
@@ -100,7 +99,6 @@ public final class StateStore: Sendable {
     (self.damagedTable, self.damagedLeaves, self.replaced) = (damagedTable, damagedLeaves, replaced)
     (recoveredIndex, recoveredTerm) = (state.applied, state.term)
     var state = state
-    state.layout = engine.packs?.layout ?? .database
     state.findVersioned()
     let isSnapshot = engine.database?.configuration.isSnapshot == true
     // A snapshot cannot tell a stray entry of a versioned keyspace from an orphan, and has the published roots.
@@ -111,8 +109,8 @@ public final class StateStore: Sendable {
     self.trees = Mutex(trees)
   }
 
-  package var layout: PieceLayout { published.withLock { $0.layout } }
-  package var usesPacks: Bool { layout > .database }
+  package var usesPacks: Bool { published.withLock { $0.engine?.packs?.usesPacks == true } }
+  package var packsHistory: Bool { published.withLock { $0.engine?.packs?.packsHistory == true } }
   public var appliedIndex: LogIndex { published.withLock { $0.applied } }
   public var appliedTerm: Term { published.withLock { $0.term } }
 
@@ -196,6 +194,11 @@ public final class StateStore: Sendable {
       try trees.withLock { (trees) throws(StorageError) in
         try checkUsable()
         trees.mark(transaction.overlay, in: batch)
+        // Under the lock, because `raiseFormat` may have run since the transaction began.
+        if transaction.needsCopies {
+          let format = [UInt8](littleEndian: transaction.engine.stateFormat)
+          batch.put(SystemCopies.key(of: StoreKey.format), format)
+        }
         // Last, so that it covers what the same batch wrote to those keyspaces.
         for id in transaction.removedKeyspaces { batch.deleteKeyspace(id) }
         if transaction.hasNewKeyspaces {
@@ -234,6 +237,20 @@ public final class StateStore: Sendable {
     if !deleted.isEmpty { garbage.withLock { $0.merge(deleted, uniquingKeysWith: +) } }
     let dropped = transaction.removedKeyspaces
     if !dropped.isEmpty { StateFiles(of: self)?.countGarbage(ofDropped: dropped) }
+  }
+
+  /// Gives the state the newest format, so that later transactions store pieces in packs. A failure is final, like that of
+  /// `commit`.
+  package func raiseFormat() throws(StorageError) {
+    guard let packs = try current().0.packs else { return }
+    do throws(StorageError) {
+      try trees.withLock { (_) throws(StorageError) in
+        try checkUsable()
+        try packs.raiseFormat()
+      }
+    } catch {
+      throw stopped(by: error)
+    }
   }
 
   /// Allows the engine to rewrite its files in the background. Call it after the replay: damaged files stop the

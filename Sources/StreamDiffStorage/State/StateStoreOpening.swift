@@ -66,7 +66,7 @@ extension StateStore {
       }
     }
     return try open(
-      on: try Database(opening: directory, configuration, opening).engine(raisingTo: options.layout),
+      on: try Database(opening: directory, configuration, opening).engine(keepsFormat: options.keepsFormat),
       damagedTable: damagedTable, replaced: replaced)
   }
 
@@ -199,6 +199,10 @@ extension StateStore {
       throw newerFormat(format, engine.path)
     default: throw StorageError(.damaged, path: engine.path, "the record of the state's format")
     }
+  }
+
+  static func hasPackedFormat(_ engine: any StateEngine) throws(StorageError) -> Bool {
+    try readFormat(of: engine) ?? 0 >= StoreKey.packedFormat
   }
 
   static func newerFormat(_ format: UInt32, _ path: String) -> StorageError {

@@ -67,7 +67,7 @@ public final class StateStoreTransaction: StateTransaction {
     open = (engine, engine.latest)
     batch = engine.makeBatch()
     committed = CommittedDigests(of: state)
-    packs = state.layout > .database ? engine.packs : nil
+    packs = engine.packs?.usesPacks == true ? engine.packs : nil
     pieces = packs == nil ? nil : PieceBuffer()
     shared = SharedPlaces(of: packs)
     (keyspaces, writers, needsCopies) = (state.keyspaces, state.writers, state.needsCopies)
@@ -96,7 +96,7 @@ public final class StateStoreTransaction: StateTransaction {
   /// Lets the next puts refer to the log's pack instead of writing their pieces again.
   /// - Parameter operations: the array from which the puts take their values.
   package func offer(_ places: PlacedPieces, in operations: EncodedOperations, of log: LogPacks) {
-    guard let packs = engine.packs, let use = packs.adopted.adopt(places, from: log) else { return }
+    guard let packs, let use = packs.adopted.adopt(places, from: log) else { return }
     adopted.append(use)
     offered = OfferedPieces(places, in: operations.bytes, pack: use.pack)
     packs.appendedBytes.add(places.pieces.reduce(0) { $0 + UInt64($1.length) }, ordering: .relaxed)
@@ -233,7 +233,7 @@ public final class StateStoreTransaction: StateTransaction {
   public func share(
     _ source: DigestRecord, in origin: KeyspaceRecord, as entry: DigestRecord, in keyspace: KeyspaceRecord
   ) throws(StorageError) -> Bool {
-    guard let packs, packs.layout == .packsWithHistory,
+    guard let packs, packs.packsHistory,
       packs.takes(key: entry.key.span.bytes, valueBytes: entry.valueBytes, in: keyspace),
       source.key.withBytes({ overlay.find($0, in: origin.id) }) == nil,
       let stored = try digestRecord(of: source.key.span, in: origin), stored.digest == source.digest,
@@ -396,10 +396,6 @@ public final class StateStoreTransaction: StateTransaction {
   }
 
   private func writeCopies() {
-    if needsCopies {
-      let format: UInt32 = (packs?.layout ?? .database).formatOfState
-      batch.put(SystemCopies.key(of: StoreKey.format), [UInt8](littleEndian: format))
-    }
     if needsCopies || sessions.tableChanged {
       let table = StoredSession.value(sessions.table)
       batch.put(StoreKey.sessionTable, table)

@@ -101,25 +101,6 @@ enum StoreKey {
   static func writer(_ name: KeyspaceName) -> [UInt8] { writers + Array(name.description.utf8) }
 }
 
-extension PieceLayout {
-  /// - Parameter stateFormat: `nil` in a new state.
-  init(stateFormat: UInt32?) {
-    switch stateFormat {
-    case StoreKey.packedFormat: self = .packs
-    case StoreKey.packedHistoryFormat: self = .packsWithHistory
-    default: self = .database
-    }
-  }
-
-  var formatOfState: UInt32 {
-    switch self {
-    case .database: StoreKey.currentFormat
-    case .packs: StoreKey.packedFormat
-    case .packsWithHistory: StoreKey.packedHistoryFormat
-    }
-  }
-}
-
 /// Builds store keys in memory that is reused.
 struct StoreKeyBuffer {
   private(set) var bytes: [UInt8]

@@ -22,7 +22,6 @@ extension Repo {
         valueName: "version|time"), transform: RepositoryHead.Selector.parse)
     var at: RepositoryHead.Selector?
     @OptionGroup var history: RestoreVersionsOption
-    @OptionGroup var packs: PacksOption
     @OptionGroup var output: JSONOption
 
     func validate() throws { guard !dataDir.isEmpty else { throw ValidationError("--data-dir is empty") } }
@@ -40,9 +39,7 @@ extension Repo {
       Allocator.reuseLargeBlocks()
       let meter = ScanMeter()
       let result = try await TerminalObserver(showsProgress: !output.json).show(.scan(meter)) {
-        try await DirectoryRestore.run(
-          source, into: dataDir, withVersions: history.versions, layout: packs.newLayout,
-          meter: meter)
+        try await DirectoryRestore.run(source, into: dataDir, withVersions: history.versions, meter: meter)
       }
       report(source, from: opened, result)
       RestoreNotice.warnOfRevocations(since: source.manifest)

@@ -127,7 +127,6 @@ extension Snapshot {
     @OptionGroup var export: ExportArgument
     @Option(help: ArgumentHelp("A directory that is missing or empty.", valueName: "dir")) var dataDir: String
     @OptionGroup var history: RestoreVersionsOption
-    @OptionGroup var packs: PacksOption
     @Flag(help: "Print the result as one JSON object.") var json = false
 
     func validate() throws { guard !dataDir.isEmpty else { throw ValidationError("--data-dir is empty") } }
@@ -136,9 +135,7 @@ extension Snapshot {
       Allocator.reuseLargeBlocks()
       let meter = ScanMeter()
       let summary = try await TerminalObserver(showsProgress: !json).show(.scan(meter)) {
-        try await DirectoryRestore.run(
-          into: dataDir, withVersions: history.versions, layout: packs.newLayout, meter: meter
-        ) {
+        try await DirectoryRestore.run(into: dataDir, withVersions: history.versions, meter: meter) {
           [file = export.file] in
           try ExportReader(argument: file)
         }

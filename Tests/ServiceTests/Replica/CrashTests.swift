@@ -61,11 +61,11 @@ import Testing
         let last = progress.acknowledged
         let copy = "\(directory.path)/image \(round)"
         // The state first: what the log has beyond it is replayed.
-        for part in ["state", "format", "wal"] {
+        for part in ["state", "format", "wal"] + DataDirectory.formatCompanions {
           let from = configuration.directory + "/" + part
-          if part == "format" {
+          if part != "state", part != "wal" {
             let bytes = try #require(try PosixFileSystem().readFile(from, limit: 100))
-            try PosixFileSystem().replaceFile(copy + "/format", with: bytes)
+            try PosixFileSystem().replaceFile(copy + "/" + part, with: bytes)
           } else {
             try Self.image(of: from, at: copy + "/" + part)
           }

@@ -43,8 +43,7 @@ package struct DamagedSite {
   package init(seed: Seed) throws {
     size = [1, 2, 3, 3][Int(seed.number / 2 % 4)]
     random = SeededRandom(seed: ~seed.number)
-    group = try GrowingGroup(
-      layout: seed.number % 2 == 0 ? .packsWithHistory : .packs, isFormed: size > 1, seed: seed.number)
+    group = try GrowingGroup(isFormed: size > 1, seed: seed.number)
   }
 
   package mutating func run(steps: Int = 30) throws {

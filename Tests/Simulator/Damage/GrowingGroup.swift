@@ -40,13 +40,12 @@ final class GrowingGroup {
 
   private(set) var members: [Member] = []
   var counts: [DamageEvent: Int] = [:]
-  private let layout: PieceLayout
   private var simulation: Simulation<Action>
   private var random: SeededRandom
   private var starts: UInt64 = 0
 
   /// - Parameter isFormed: if not, the server stays alone.
-  init(layout: PieceLayout, isFormed: Bool, seed: UInt64) throws {
+  init(isFormed: Bool, seed: UInt64) throws {
     var random = SeededRandom(seed: seed)
     let first = Member(number: 1, using: &random)
     if isFormed {
@@ -55,7 +54,7 @@ final class GrowingGroup {
       _ = try directory.id(first.disk) { first.entry.directory }
       try GroupFounding.write(group, to: directory, first.disk, segmentBytes: Self.segmentBytes)
     }
-    (self.layout, self.random, simulation, members) = (layout, random, Simulation(seed: seed), [first])
+    (self.random, simulation, members) = (random, Simulation(seed: seed), [first])
     try restart(first)
     simulation.add(.supervise, after: .zero)
   }
@@ -72,7 +71,7 @@ final class GrowingGroup {
     member.process?.kill()
     (member.process, member.repair) = (nil, nil)
     if losingPower { member.disk.losePower() } else { member.disk.kill() }
-    let (disk, layout) = (member.disk, layout)
+    let disk = member.disk
     var configuration = ReplicaConfiguration(directory: Self.directory, on: disk)
     (configuration.nodeID, configuration.seed) = (member.entry.node, random.next())
     configuration.limits.segmentBytes = Self.segmentBytes
@@ -82,7 +81,7 @@ final class GrowingGroup {
     configuration.returnsToService = returnsToService
     configuration.openState = { (path, _) throws(StorageError) in
       try StateStore.open(
-        on: PackedEngine(over: disk.engine(path), on: disk, packBytes: 8 << 10, layout: layout))
+        on: PackedEngine(over: disk.engine(path), on: disk, packBytes: 8 << 10))
     }
     member.clock.restart(at: simulation.now)
     let links = VirtualLinks(of: disk, clock: member.clock, speed: 1000)
@@ -225,7 +224,7 @@ final class GrowingGroup {
     let path = DataDirectory.statePath(number, in: Self.directory)
     disk.plantState(EngineImage(), in: path)
     let copy = StateCopy(
-      on: try PackedEngine(over: disk.engine(path), on: disk, packBytes: 8 << 10, layout: layout))
+      on: try PackedEngine(over: disk.engine(path), on: disk, packBytes: 8 << 10))
     do {
       let base = try VirtualGroup.bring(refresh.view, to: copy, isTrusted: true)
       return StateRecord(number: number, base: base, isUnjudged: true)

@@ -167,8 +167,8 @@ extension VirtualGroup {
   }
 
   private func copy(in path: String, of position: Int) throws -> StateCopy {
-    let (disk, layout) = (members[position].disk, packs?.layout(of: position) ?? .packs)
-    return StateCopy(on: try PackWorkload.engine(over: disk.engine(path), on: disk, layout: layout))
+    let disk = members[position].disk
+    return StateCopy(on: try PackWorkload.engine(over: disk.engine(path), on: disk))
   }
 
   /// Begins a copy with the member's records, and with links to its packs.

@@ -64,8 +64,6 @@ struct GroupPackWorkload {
 
   /// The only member whose packs get damaged. Its log may keep a damaged pack long after a repair.
   let victim: Int
-  /// The position of a member that copies its history out of the packs, if the group has that position.
-  let keepsFormat: Int
   var hasDamage = false
   var missing: MissingPack?
   /// Packs that came back, by path. A process that has started without one does not collect it.
@@ -80,9 +78,7 @@ struct GroupPackWorkload {
   let acknowledgedMoves = AsyncCondition<[Int]>([])
   var counts: [PackEvent: Int] = [:]
 
-  init(victim: Int, keepsFormat: Int) { (self.victim, self.keepsFormat) = (victim, keepsFormat) }
-
-  func layout(of position: Int) -> PieceLayout { position == keepsFormat ? .packs : .packsWithHistory }
+  init(victim: Int) { self.victim = victim }
 
   mutating func count(_ event: PackEvent) { counts[event, default: 0] += 1 }
 

@@ -10,9 +10,9 @@ final class OpenViews: Sendable {
   var packsAtOpening: [[String]] { packs.withLock { Array($0.values) } }
 
   /// Opens a state with packs, and watches its views.
-  func open(_ path: String, on disk: VirtualDisk, layout: PieceLayout) throws(StorageError) -> StateStore {
+  func open(_ path: String, on disk: VirtualDisk) throws(StorageError) -> StateStore {
     let watched = Engine(base: try disk.engine(path), disk: disk, views: self)
-    return try StateStore.open(on: PackWorkload.engine(over: watched, on: disk, layout: layout))
+    return try StateStore.open(on: PackWorkload.engine(over: watched, on: disk))
   }
 
   private final class Engine: StateEngine {

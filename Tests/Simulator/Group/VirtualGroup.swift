@@ -161,7 +161,7 @@ package struct VirtualGroup {
       }
     }
     if usesPacks {
-      packs = GroupPackWorkload(victim: random.below(replicas), keepsFormat: Int(seed.number % 6))
+      packs = GroupPackWorkload(victim: random.below(replicas))
       for action in GroupPackWorkload.Action.first { simulation.add(.packs(action), after: .seconds(1)) }
     }
     self.random = random
@@ -247,11 +247,11 @@ package struct VirtualGroup {
     configuration.seed = random.next()
     configuration.fileSystem = disk
     configuration.openState = { (path, _) throws(StorageError) in try StateStore.open(on: disk.engine(path)) }
-    if let layout = packs?.layout(of: position) {
+    if packs != nil {
       let views = OpenViews()
       members[position].views = views
       configuration.openState = { (path, _) throws(StorageError) in
-        try views.open(path, on: disk, layout: layout)
+        try views.open(path, on: disk)
       }
     }
     configuration.removeState = { path in disk.erase(path) }

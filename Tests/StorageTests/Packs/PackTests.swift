@@ -24,7 +24,7 @@ struct PackTests {
 
   private func open(turningOnPacks: Bool = true) throws -> StateStore {
     var options = StateStore.Options()
-    options.layout = turningOnPacks ? .packs : .database
+    options.keepsFormat = !turningOnPacks
     return try StateStore.open(path, options: options)
   }
 
@@ -202,7 +202,7 @@ struct PackTests {
     #expect(found?.path == pack)
     #expect(throws: StorageError.self) { try StateCopy(in: directory.path + "/linked", beginningWith: store) }
 
-    let copy = try StateCopy(in: directory.path + "/copy", beginningWith: nil, usesPacks: true)
+    let copy = try StateCopy(in: directory.path + "/copy", beginningWith: nil)
     let salvage = try StateSalvage(from: store, into: copy)
     while try salvage.step() != nil {}
     try copy.add(store.view().commonRecords(after: nil, maximumBytes: .max))

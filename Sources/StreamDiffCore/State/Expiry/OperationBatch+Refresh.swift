@@ -24,9 +24,6 @@ extension OperationBatch {
 }
 
 extension Command {
-  /// Whether the command changes a key's deadline and nothing else.
-  package var isRefresh: Bool { if case .operations(let batch) = self { batch.isRefresh } else { false } }
-
   /// The deadline that this command set, if it is that single write of the session.
   package func deadline(setBy session: SessionID, _ ordinal: Ordinal) -> KeyDeadline? {
     guard case .operations(let batch) = self, batch.session == session, batch.firstOrdinal == ordinal,

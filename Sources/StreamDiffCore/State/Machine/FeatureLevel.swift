@@ -1,11 +1,11 @@
 /// The features that a group may use. The level is part of the replicated state, and never falls.
 ///
-/// The leader commits a level when one of its features is first used, provided that all members support it. Until then an
-/// upgrade can be rolled back. From then on the group refuses members that run an older release.
+/// A leader commits `baseline` by itself. It commits a higher level right before the first command that requires it, provided that
+/// all members support it. From then on the group refuses members that do not.
 ///
-/// A new level needs a case here, at least one new kind of log entry, and a data directory format.
+/// A new level needs a case here and in `requiredLevel`, at least one new kind of log entry, and a data directory format.
 public enum FeatureLevel: UInt8, CaseIterable, Comparable, Sendable {
-  /// The features of release 0.1.0.
+  /// Keys, directories and sessions.
   case base = 0
   /// Keyspaces can be dropped.
   case drop = 1
@@ -20,24 +20,22 @@ public enum FeatureLevel: UInt8, CaseIterable, Comparable, Sendable {
   /// Channels can roll out in batches.
   case batches = 6
 
+  /// The highest level that every member supports, whichever release it runs.
+  package static let baseline: FeatureLevel = .batches
+
   public static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
 
   /// - Parameter newestKind: the newest kind of log entry that a release can read, as its hello reports it.
   public func isSupported(newestKind: UInt8) -> Bool {
     switch self {
     case .base: true
-    case .drop: newestKind >= Command.kindOfDrop
-    case .control: newestKind >= Command.kindOfControl
-    case .versions: newestKind >= Command.kindOfVersions
-    case .deadlines: newestKind >= Command.kindOfDeadlines
-    case .channels: newestKind >= Command.kindOfChannels
-    case .batches: newestKind >= Command.kindOfBatches
+    case .drop, .control, .versions, .deadlines, .channels, .batches: newestKind >= Command.kindOfBatches
     }
   }
 }
 
 extension Command {
-  /// The level that a group must commit before its leader proposes this command.
+  /// The level that a group must have when it applies this command.
   package var requiredLevel: FeatureLevel {
     switch self {
     case .operations(let batch) where batch.usesDeadlines, .draft(let batch) where batch.usesDeadlines:

@@ -16,7 +16,7 @@ package struct PackUsage: Hashable, Sendable {
 /// Decides which values go to packs, and which packs are worth rewriting.
 package struct PackPolicy: Hashable, Sendable {
   /// Smaller values compress and scan better together, in the blocks of a table.
-  static let minimumValueBytes: Int = 2048
+  package static let minimumValueBytes: Int = 2048
   /// Restarts, snapshots and surveys each end a pack early. More small packs than this are merged.
   private static let smallPacks: Int = 64
   /// A step keeps the keys of its pieces in memory.

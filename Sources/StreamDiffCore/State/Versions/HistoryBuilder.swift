@@ -11,7 +11,6 @@ package struct HistoryBuilder {
     var hasher = SHA256()
     var state = VersionState(since: index)
     (state.keep, state.retained) = (keep, versions.map(\.number))
-    transaction.featureLevel = max(transaction.featureLevel, .versions)
     let history: KeyspaceRecord = try transaction.createKeyspace(keyspace.name.history, kind: .plain)
     versioned = VersionedKeyspace(keyspace: keyspace, history: history, state: state)
     try versioned.save(to: &transaction, &hasher)

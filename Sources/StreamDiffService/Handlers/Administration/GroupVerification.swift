@@ -18,12 +18,8 @@ struct GroupVerification {
   /// What the leader knows of each member, as `status` reports it.
   let members: @Sendable () -> [StatusResponse.MemberStatus]
 
-  /// - Throws: `ReplicaError` where this replica does not lead, or some member's release knows no marks.
+  /// - Throws: `ReplicaError` where this replica does not lead.
   func run() async throws -> VerifyResponse {
-    guard replica.canMark else {
-      throw GRPCStatus(
-        .failedPrecondition, "a member of this group runs a release that cannot compare whole states")
-    }
     var mark = try await replica.propose(.mark).index
     let start = ContinuousClock.now
     var next = Self.firstRepetition

@@ -51,7 +51,6 @@ struct MaintenanceService: Sendable {
     }
     if request.isDryRun { return try await measure(keyspace) }
     if replica.stuckKeyspace == name { return try await drop(stuck: keyspace) }
-    try await replica.require(.drop)
     // The state refuses their next operations anyway, but an idle push would keep its view, and with it the disk space.
     let pushes = sessions.pushes(to: name)
     response.id = keyspace.id

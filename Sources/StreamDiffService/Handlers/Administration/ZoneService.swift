@@ -36,7 +36,6 @@ struct ZoneService: Sendable {
       guard drained.zones.insert(request.zone).inserted else { return }
       try table.checkDrain(of: request.zone)
     }
-    try await replica.require(.control)
     let update = ControlUpdate(key: DrainedZones.key, expected: record, value: drained.record)
     if case .refused(let refusal) = try await replica.propose(.control(update)).outcome {
       throw MemberRefusal(refusal == .controlChanged ? .unavailable : .unsafe, "\(refusal)")

@@ -59,7 +59,6 @@ extension VersionService {
       if let own = ownMove(in: try await self.history(of: name, tag: change.tag)) { return (own.to, true) }
       throw attempt.overtaken("move")
     }
-    // A request that is refused, or has nothing to do, must not raise the feature level.
     let planned: VersionRecord
     do { planned = try history.channel.destination(of: change) } catch {
       throw VersionFailure(refusal: .version(name, error))
@@ -71,7 +70,6 @@ extension VersionService {
     if stays, history.rollout?.holdsMachines != true { return (current, false) }
     let isRelease = !request.isRollback || request.isFix
     if target != nil, isRelease, !stays { try await checkWhole(planned.number, in: name) }
-    try await replica.require(batches == nil ? .channels : .batches)
     defer { if batches != nil || history.rollout != nil { onRolloutChange(name) } }
     let named: VersionNumber? = try await attempt.run {
       guard let batches else { return try await propose(change, after: history) }

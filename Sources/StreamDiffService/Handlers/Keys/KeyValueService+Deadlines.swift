@@ -16,7 +16,7 @@ extension KeyValueService {
     var deadline: KeyDeadline?
   }
 
-  /// Conflicts with every state. It uses up an ordinal without needing `FeatureLevel.deadlines`.
+  /// Conflicts with every state. It only uses up an ordinal.
   private static func conflictingOperation(on key: [UInt8]) -> Operation {
     var hash = SHA256()
     // No entry has this digest, because no key is empty.
@@ -43,30 +43,16 @@ extension KeyValueService {
     }
     try Self.check(key: request.key)
     try admitDeadlines(in: target.keyspace)
-    let propose: @Sendable () throws -> Void = { [self] in
-      try prepare(ttl, for: request.key, target, call) { [self] deadline, refreshed in
-        var operation = Operation(
-          key: request.key, expectation: request.expectation, value: request.value, deadline: deadline)
-        // A full disk takes the put only in the form of a refresh.
-        if let refreshed, refreshed == request.value, request.expectation == .any {
-          operation.expectation = Self.expectation(of: request.key, holding: refreshed)
-        }
-        try write(operation, to: target, call) { [self] in
-          try report($0, of: request.key, setting: deadline, target, call, to: completion)
-        }
+    try prepare(ttl, for: request.key, target, call) { [self] deadline, refreshed in
+      var operation = Operation(
+        key: request.key, expectation: request.expectation, value: request.value, deadline: deadline)
+      // A full disk takes the put only in the form of a refresh.
+      if let refreshed, refreshed == request.value, request.expectation == .any {
+        operation.expectation = Self.expectation(of: request.key, holding: refreshed)
       }
-    }
-    if replica.store.featureLevel >= .deadlines { return try propose() }
-    // Checks the size of the value.
-    _ = try EncodedOperations([Operation(key: request.key, change: .put(value: request.value))])
-    beforeFirstDeadline(of: request.key, target, call, propose) { [self] current in
-      if [.any, Self.expectation(of: request.key, holding: current)].contains(request.expectation) {
-        return false
+      try write(operation, to: target, call) { [self] in
+        try report($0, of: request.key, setting: deadline, target, call, to: completion)
       }
-      try write(Self.conflictingOperation(on: request.key), to: target, call) {
-        try completion(Self.outcome(of: $0, target.ordinal))
-      }
-      return true
     }
   }
 
@@ -82,27 +68,12 @@ extension KeyValueService {
     }
     try Self.check(key: request.key)
     try admitDeadlines(in: target.keyspace)
-    let propose: @Sendable () throws -> Void = { [self] in
-      try prepare(request.ttl, for: request.key, target, call) { [self] deadline, _ in
-        var deadlines = target
-        deadlines.keyspace = target.keyspace.deadlines
-        try write(Operation(settingDeadline: deadline, of: request.key), to: deadlines, call) { [self] in
-          try report($0, of: request.key, setting: deadline, target, call, to: completion)
-        }
+    try prepare(request.ttl, for: request.key, target, call) { [self] deadline, _ in
+      var deadlines = target
+      deadlines.keyspace = target.keyspace.deadlines
+      try write(Operation(settingDeadline: deadline, of: request.key), to: deadlines, call) { [self] in
+        try report($0, of: request.key, setting: deadline, target, call, to: completion)
       }
-    }
-    if replica.store.featureLevel >= .deadlines { return try propose() }
-    beforeFirstDeadline(of: request.key, target, call, propose) { [self] current in
-      if current != nil, request.ttl != nil { return false }
-      // The session must record a conflict exactly if the key is absent, since a retry is answered from it. A deletion
-      // from a keyspace that does not exist succeeds without an effect.
-      var (operation, place) = (Self.conflictingOperation(on: request.key), target)
-      if current != nil {
-        operation.expectation = .absent
-        place.keyspace = try Self.keyspace("unused-\(UInt64.random(in: 0 ... .max))")
-      }
-      try write(operation, to: place, call) { completion(try Self.outcome(of: $0, target.ordinal)) }
-      return true
     }
   }
 
@@ -126,7 +97,6 @@ extension KeyValueService {
           try report($0, of: request.key, setting: nil, target, call, to: completion)
         }
       }
-      if request.ttl != nil { try await requireDeadlines() }
       try prepare(request.ttl, for: request.key, target, call) { [self] deadline, _ in
         let operation = Operation(key: request.key, expectation: expected, value: value, deadline: deadline)
         try write(operation, to: target, call) { [self] in
@@ -166,29 +136,6 @@ extension KeyValueService {
   ) {
     Task {
       do { try await body() } catch { fail(call, target.method.rawValue, error) }
-    }
-  }
-
-  private func requireDeadlines() async throws {
-    // A full disk would accept the level, and then refuse the write.
-    if replica.store.featureLevel < .deadlines, let refusal = replica.refusalOfData { throw refusal }
-    try await replica.require(.deadlines)
-  }
-
-  /// Raises the feature level and proposes the write, unless that is refused or would set no deadline. The level
-  /// prevents a downgrade, so such a call must not raise it.
-  /// - Parameter answer: gets the key's value in a state without deadlines, and returns whether it has taken the call.
-  private func beforeFirstDeadline(
-    of key: [UInt8], _ target: WriteTarget, _ call: UnaryCall,
-    _ propose: @escaping @Sendable () throws -> Void,
-    unless answer: @escaping @Sendable ([UInt8]?) throws -> Bool
-  ) {
-    later(target, call) { [self] in
-      let value = try await currentEntry(of: key, in: target.keyspace, call).value
-      // The level never falls, so the view had no deadlines either.
-      if replica.store.featureLevel < .deadlines, try answer(value) { return }
-      try await requireDeadlines()
-      try propose()
     }
   }
 

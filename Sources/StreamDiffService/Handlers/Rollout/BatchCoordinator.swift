@@ -61,7 +61,7 @@ final class BatchCoordinator: Sendable {
     var scanned: (term: Term, time: ContinuousClock.Instant)?
     while true {
       try await Task.sleep(for: Self.leaderInterval)
-      guard let term, replica.store.featureLevel >= .batches else { continue }
+      guard let term else { continue }
       if let scanned, scanned.term == term, .now < scanned.time + Self.scanInterval { continue }
       guard (try? await replica.waitUntilCurrent()) != nil else { continue }
       scanned = (term, .now)

@@ -1,6 +1,6 @@
 import StreamDiffCore
 
-/// Keeps older clients out of archives, and keeps archives and ordinary directory keyspaces from turning into each other.
+/// Keeps clients without an `ArchiveClaim` out of archives, and keeps archives and ordinary directory keyspaces from turning into each other.
 extension SyncService {
   func checkArchive(
     _ content: any SyncContent, of kind: KeyspaceKind?, _ hello: Hello, _ transport: ServerSyncTransport
@@ -11,7 +11,5 @@ extension SyncService {
     // Such a client reads both kinds.
     if claim == .either, hello.role == .receiver || hello.isCompareOnly { return }
     try await pool.run { try ArchiveClaim.check(claim, hello, against: content) }
-    // An older member would not protect the archive if it became the leader.
-    if claim == .yes, hello.role == .sender, !hello.isCompareOnly { try await replica.require(.control) }
   }
 }

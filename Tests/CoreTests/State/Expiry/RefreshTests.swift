@@ -70,7 +70,7 @@ struct RefreshTests {
       put([2], expecting: [3]), put([2], expecting: [2], deadline: nil), put(large, expecting: large),
       command(Operation(key: [1], value: [2], deadline: .latest)),
     ]
-    #expect(refreshes.allSatisfy { $0.isRefresh && $0.spaceDemand == .deletion })
-    #expect(others.allSatisfy { !$0.isRefresh && $0.spaceDemand == .newData })
+    #expect(refreshes.allSatisfy { $0.spaceDemand == .deletion })
+    #expect(others.allSatisfy { $0.spaceDemand == .newData })
   }
 }

@@ -47,7 +47,7 @@ struct DropTests {
     #expect(DropHistory(decoding: history.encode() + [0]) == nil)
   }
 
-  @Test("the feature level never falls, and refuses release 0.1.0 only once it has risen")
+  @Test("the feature level never falls, and refuses a member without it only once it has risen")
   func featureLevel() throws {
     var state = SessionState()
     _ = try state.apply(.featureLevel(.drop))
