@@ -49,7 +49,7 @@ def restore(setup, *arguments, **options):
 
 def check_restored(lost, setup, **clock):
     assert [(setup / name).stat().st_mode & 0o777 for name in ("ca.key", "node.key", "data")] == [0o600, 0o600, 0o700]
-    # Release 0.6.0 reads only this file.
+    # The file must hold the revocation by itself.
     assert "deny = CN=token-leaked" in (setup / "roles.conf").read_text()
     with Server(setup / "data", environment={"STREAMDIFF_SETUP": setup, **clock}) as server:
         deploy = ("deploy", "site", setup.parent / "web", "--once", "--server", server.address)
