@@ -593,7 +593,7 @@ PACK_MUTATIONS = [
     ),
     (
         "packs: history: a state of the former format gets old pieces",
-        f"{PACKS}/PackedEngine.swift", "max(stored, layout, .packs)", "max(stored, layout, .packsWithHistory)", "PackedVersionTests",
+        f"{PACKS}/PackedEngine.swift", "return packsHistory && valueBytes", "return valueBytes", "PackedVersionTests",
     ),
 ]  # fmt: skip
 
