@@ -19,20 +19,4 @@ enum PercentEncoding {
     }
     return String(decoding: encoded, as: UTF8.self)
   }
-
-  /// - Returns: `nil` if a percent sign is not followed by two hexadecimal digits.
-  static func decode(_ text: some Sequence<UInt8>) -> [UInt8]? {
-    var decoded: [UInt8] = []
-    var rest = text.makeIterator()
-    func digit() -> UInt8? { rest.next()?.hexDigitValue }
-    while let byte = rest.next() {
-      if byte == UInt8(ascii: "%") {
-        guard let high = digit(), let low = digit() else { return nil }
-        decoded.append(high << 4 | low)
-      } else {
-        decoded.append(byte)
-      }
-    }
-    return decoded
-  }
 }

@@ -41,7 +41,7 @@ package struct RepositoryAddress: Hashable, Sendable, CustomStringConvertible {
     case "http", "https": location = .web(try Self.url(scheme: name, authority, path))
     case "file":
       guard authority.isEmpty || authority.elementsEqual("localhost".utf8), !path.isEmpty,
-        let decoded = PercentEncoding.decode(path), !decoded.contains(0)
+        let decoded = bytesOfPercentEncoding(path), !decoded.contains(0)
       else { throw Self.invalid("is not of the form file:///ABSOLUTE/PATH") }
       location = .directory(Self.trimmed(Array(PathText.string(decoded).utf8)[...], keepingRoot: true))
     default: throw Self.invalid("has the unknown scheme '\(name)'")

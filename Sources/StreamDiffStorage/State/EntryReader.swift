@@ -51,11 +51,9 @@ extension StorageError {
       return StorageError(
         mismatchAt: path, "a value in an old version of keyspace \(owner) is not what its digest says")
     }
-    let digits = Array("0123456789abcdef".utf8)
-    let hex = key.prefix(64).flatMap { [digits[Int($0 >> 4)], digits[Int($0 & 15)]] }
     return StorageError(
       mismatchAt: path,
-      "value of key \(String(decoding: hex, as: UTF8.self))\(key.count > 64 ? "…" : "") (hex) in keyspace "
+      "value of key \(hexadecimal(Array(key.prefix(64))))\(key.count > 64 ? "…" : "") (hex) in keyspace "
         + "\(keyspace.name) is not what its digest says; do not use it, restore it from another copy")
   }
 }

@@ -26,14 +26,8 @@ public struct Digest: Hashable, Comparable, Sendable, CustomStringConvertible {
 
   /// - Returns: `nil` unless the text is 64 hex digits, of either case.
   public init?(hex: some StringProtocol) {
-    var nibbles = [UInt8]()
-    for character in hex.utf8 {
-      guard let nibble = character.hexDigitValue else { return nil }
-      nibbles.append(nibble)
-      guard nibbles.count <= 2 * Self.byteCount else { return nil }
-    }
-    guard nibbles.count == 2 * Self.byteCount else { return nil }
-    self.init(bytes: (0..<Self.byteCount).map { nibbles[2 * $0] << 4 | nibbles[2 * $0 + 1] })
+    guard hex.utf8.count == 2 * Self.byteCount, let bytes = bytesOfHexadecimal(hex.utf8) else { return nil }
+    self.init(bytes: bytes)
   }
 
   public var bytes: [UInt8] { withBytes { span in unsafe span.withUnsafeBytes { unsafe Array($0) } } }

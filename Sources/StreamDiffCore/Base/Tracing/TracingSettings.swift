@@ -171,14 +171,7 @@ private struct Variable {
 
 extension StringProtocol {
   var percentDecoded: String? {
-    let parts = Array(utf8).split(separator: UInt8(ascii: "%"), omittingEmptySubsequences: false)
-    var bytes = Array(parts[0])
-    for part in parts.dropFirst() {
-      guard part.count >= 2, let byte = UInt8(String(decoding: part.prefix(2), as: UTF8.self), radix: 16)
-      else { return nil }
-      bytes += [byte] + part.dropFirst(2)
-    }
-    return String(validating: bytes, as: UTF8.self)
+    bytesOfPercentEncoding(utf8).flatMap { String(validating: $0, as: UTF8.self) }
   }
 
   var isHeaderValue: Bool { utf8.allSatisfy { (0x20...0x7e).contains($0) } }

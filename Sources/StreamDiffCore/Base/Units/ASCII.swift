@@ -23,6 +23,25 @@ package func hexadecimal(_ bytes: [UInt8]) -> String {
   return String(decoding: bytes.flatMap { [digits[Int($0 >> 4)], digits[Int($0 & 15)]] }, as: UTF8.self)
 }
 
+/// Reads two hexadecimal digits, of either case, for each byte.
+package func bytesOfHexadecimal(_ text: some Collection<UInt8>) -> [UInt8]? {
+  let digits: [UInt8] = text.compactMap(\.hexDigitValue)
+  guard digits.count == text.count, digits.count.isMultiple(of: 2) else { return nil }
+  return stride(from: 0, to: digits.count, by: 2).map { digits[$0] << 4 | digits[$0 + 1] }
+}
+
+/// Undoes percent-encoding (RFC 3986 §2.1).
+/// - Returns: `nil` if a percent sign is not followed by two hexadecimal digits.
+package func bytesOfPercentEncoding(_ text: some Collection<UInt8>) -> [UInt8]? {
+  let parts = text.split(separator: UInt8(ascii: "%"), omittingEmptySubsequences: false)
+  var bytes = Array(parts[0])
+  for part in parts.dropFirst() {
+    guard let byte = bytesOfHexadecimal(part.prefix(2))?.first else { return nil }
+    bytes += [byte] + part.dropFirst(2)
+  }
+  return bytes
+}
+
 extension BidirectionalCollection {
   /// Drops the matching elements at both ends.
   package func trimming(while matches: (Element) -> Bool) -> SubSequence {

@@ -49,8 +49,7 @@ extension EntityTag {
 
   /// The tag in the form of a Content-MD5 header; `nil` unless it has 32 hexadecimal digits.
   fileprivate var asContentMD5: String? {
-    let digits = unquoted.compactMap(\.hexDigitValue)
-    guard digits.count == 32, unquoted.count == 32 else { return nil }
-    return Base64.encode(stride(from: 0, to: 32, by: 2).map { UInt8(digits[$0] << 4 | digits[$0 + 1]) })
+    guard let bytes = bytesOfHexadecimal(unquoted.utf8), bytes.count == 16 else { return nil }
+    return Base64.encode(bytes)
   }
 }
