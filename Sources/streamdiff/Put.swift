@@ -2,6 +2,7 @@ import ArgumentParser
 import Glibc
 import StreamDiffCore
 import StreamDiffService
+import StreamDiffTransport
 
 struct Put: KeyspaceCommand {
   static let configuration = CommandConfiguration(
@@ -84,16 +85,8 @@ struct Put: KeyspaceCommand {
 
   /// Reads at least one byte more than the limit if there is one, so that the caller sees a value that is too large.
   private static func standardInput() throws(ClientFailure) -> [UInt8] {
-    var bytes: [UInt8] = []
-    var buffer = [UInt8](repeating: 0, count: 64 << 10)
-    while bytes.count <= Limits.valueBytes {
-      let count = read(STDIN_FILENO, &buffer, buffer.count)
-      if count == 0 { break }
-      if count < 0 {
-        if errno == EINTR { continue }
-        throw ClientFailure(.failed, "stdin: \(String(cString: strerror(errno)))")
-      }
-      bytes += buffer[..<count]
+    guard let bytes = readToEnd(STDIN_FILENO, limit: Limits.valueBytes) else {
+      throw ClientFailure(.failed, "stdin: \(String(cString: strerror(errno)))")
     }
     return bytes
   }

@@ -1,6 +1,7 @@
 import Glibc
 import StreamDiffCore
 import StreamDiffSync
+import StreamDiffTransport
 
 extension RepositoryKeys {
   /// Reads the keys that the options name.
@@ -99,13 +100,10 @@ private enum KeyFile {
     let descriptor = open(PathText.cString(path), O_RDONLY | O_CLOEXEC)
     guard descriptor >= 0 else { throw FileError.system("open the key file", path: shown) }
     defer { close(descriptor) }
-    var (text, buffer) = ([UInt8](), [UInt8](repeating: 0, count: maximumBytes))
-    while text.count <= maximumBytes {
-      let count = Glibc.read(descriptor, &buffer, maximumBytes)
-      if count == 0 { return Array(text.withoutByteOrderMark) }
-      guard count > 0 || errno == EINTR else { throw FileError.system("read the key file", path: shown) }
-      text += buffer.prefix(max(0, count))
+    guard let text = readToEnd(descriptor, limit: maximumBytes) else {
+      throw FileError.system("read the key file", path: shown)
     }
+    if text.count <= maximumBytes { return Array(text.withoutByteOrderMark) }
     throw RepositoryError(.refused, "\(shown) is no key file: it has over \(maximumBytes) bytes")
   }
 

@@ -24,14 +24,8 @@ package enum CredentialFile {
     guard fstat(descriptor, &status) == 0, status.st_mode & S_IFMT == S_IFREG else {
       throw TLSError("\(path) is not a regular file")
     }
-    var bytes: [UInt8] = []
-    var block = [UInt8](repeating: 0, count: 4096)
-    while bytes.count <= maximumBytes {
-      let count = block.withUnsafeMutableBytes { Glibc.read(descriptor, $0.baseAddress, $0.count) }
-      if count == 0 { return bytes }
-      guard count > 0 || errno == EINTR else { throw failure("read", path) }
-      bytes += block.prefix(max(count, 0))
-    }
+    guard let bytes = readToEnd(descriptor, limit: maximumBytes) else { throw failure("read", path) }
+    if bytes.count <= maximumBytes { return bytes }
     throw TLSError("\(path) is larger than \(ByteSize(UInt64(maximumBytes)))")
   }
 

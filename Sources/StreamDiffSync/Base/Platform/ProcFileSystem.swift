@@ -1,4 +1,5 @@
 import Glibc
+import StreamDiffTransport
 
 /// Reads what `/proc` says about processes.
 package enum ProcFileSystem {
@@ -34,10 +35,7 @@ package enum ProcFileSystem {
     let descriptor = open("/proc/\(process)/stat", O_RDONLY | O_CLOEXEC)
     guard descriptor >= 0 else { return [:] }
     defer { close(descriptor) }
-    var buffer = [UInt8](repeating: 0, count: 2048)
-    let line = buffer.withUnsafeMutableBytes {
-      Array($0.prefix(max(0, read(descriptor, $0.baseAddress, $0.count))))
-    }
+    let line: [UInt8] = readToEnd(descriptor, limit: 2048) ?? []
     // Field 2 is the command in parentheses, and can itself contain spaces and parentheses.
     guard let command = line.lastIndex(of: UInt8(ascii: ")")) else { return [:] }
     var statistics: [Field: String] = [:]
