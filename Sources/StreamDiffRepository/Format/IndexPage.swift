@@ -104,12 +104,7 @@ package final class IndexPage: Sendable {
   /// The position of the first key that is not below `key`.
   func position(from key: [UInt8]) -> Int {
     key.withUnsafeBytes { key in
-      var (low, high) = (0, count)
-      while low < high {
-        let middle = (low + high) / 2
-        if KeyOrder.precedes(self.key(at: middle), key) { low = middle + 1 } else { high = middle }
-      }
-      return low
+      (0..<count).partitioningIndex { !KeyOrder.precedes(self.key(at: $0), key) }
     }
   }
 

@@ -14,7 +14,7 @@ extension RPCLimits {
       _ = setrlimit(resource, &system)
     }
     let limit = Int(getdtablesize())
-    let inUse = Self.openDescriptors() + reserved
+    let inUse = (ProcFileSystem.numbers(in: "/proc/self/fd")?.count ?? 0) + reserved
     guard let budget = DescriptorBudget(limit: limit, inUse: inUse) else {
       throw ClientFailure(
         .refused,
@@ -29,13 +29,5 @@ extension RPCLimits {
     // The rest of that share is for sockets that have been accepted and not yet admitted or refused.
     limits.connections = min(connections, budget.sockets - limits.reservedConnections - share)
     return limits
-  }
-
-  private static func openDescriptors() -> Int {
-    guard let directory = opendir("/proc/self/fd") else { return 0 }
-    defer { closedir(directory) }
-    var count = 0
-    while readdir(directory) != nil { count += 1 }
-    return count
   }
 }

@@ -42,12 +42,8 @@ enum ProcessMetrics {
     // Since Linux 6.2 the directory's size is the count, which saves listing every connection.
     var directory = stat()
     if stat("/proc/self/fd", &directory) == 0, directory.st_size > 0 { return UInt64(directory.st_size) }
-    guard let listing = opendir("/proc/self/fd") else { return nil }
-    defer { closedir(listing) }
-    var entries = 0
-    while readdir(listing) != nil { entries += 1 }
-    // The listing includes ".", ".." and its own descriptor.
-    return UInt64(clamping: entries - 3)
+    // The listing includes its own descriptor.
+    return ProcFileSystem.numbers(in: "/proc/self/fd").map { UInt64(clamping: $0.count - 1) }
   }
 
   private static func limit(of resource: __rlimit_resource) -> UInt64? {

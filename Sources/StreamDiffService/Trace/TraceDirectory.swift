@@ -61,7 +61,8 @@ public final class TraceDirectory: Sendable {
     let peerName = String(peer.map { $0.isASCII && ($0.isLetter || $0.isNumber || $0 == ".") ? $0 : "_" })
     let (name, removed) = state.withLock { state in
       state.count += 1
-      let name = "\(Self.prefix)\(Self.milliseconds)-\(state.count)-\(peerName)\(Self.suffix)"
+      // Sorted by name, traces are sorted by age.
+      let name = "\(Self.prefix)\(UnixTime.milliseconds)-\(state.count)-\(peerName)\(Self.suffix)"
       return (name, state.retention.begin(name))
     }
     remove(removed)
@@ -109,13 +110,6 @@ public final class TraceDirectory: Sendable {
   }
 
   // MARK: Names
-
-  /// Time since 1970: sorted by name, traces are sorted by age.
-  private static var milliseconds: Int {
-    var time = timespec()
-    clock_gettime(CLOCK_REALTIME, &time)
-    return time.tv_sec * 1000 + time.tv_nsec / 1_000_000
-  }
 
   private static func isTrace(_ name: String) -> Bool {
     guard name.hasPrefix(prefix), name.hasSuffix(suffix) else { return false }

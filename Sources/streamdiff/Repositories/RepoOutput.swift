@@ -25,11 +25,8 @@ extension Repo {
 extension RepositoryAddress {
   /// Printable. `nil` unless the address is a directory that exists.
   var absolutePath: String? {
-    guard case .directory(let path) = location, let real = realpath(PathText.cString(path), nil) else {
-      return nil
-    }
-    defer { free(real) }
-    return printable(String(cString: real).utf8)
+    guard case .directory(let path) = location else { return nil }
+    return PathText.resolved(path).map { printable(PathText.bytes($0)) }
   }
 }
 

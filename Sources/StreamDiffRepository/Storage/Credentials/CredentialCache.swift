@@ -1,4 +1,4 @@
-import Glibc
+import CLinux
 import StreamDiffCore
 
 /// Holds issued credentials, and renews them before they expire. One task at a time asks the issuer.
@@ -32,11 +32,7 @@ package final class CredentialCache: Sendable {
     (self.now, self.issue) = (now, issue)
   }
 
-  package static func wallClock() -> Double {
-    var time = timespec()
-    clock_gettime(CLOCK_REALTIME, &time)
-    return Double(time.tv_sec) + Double(time.tv_nsec) / 1e9
-  }
+  package static func wallClock() -> Double { Double(streamdiff_wall_nanoseconds()) / 1e9 }
 
   /// Credentials stay in use until they expire, even if their renewal fails.
   package func current() async throws -> AWSCredentials {

@@ -1,3 +1,4 @@
+import CLinux
 import Glibc
 import StreamDiffCore
 
@@ -29,9 +30,7 @@ struct NameChanges: Sendable {
   /// Call it right after a file has gained or lost a name.
   /// - Parameter status: taken right before that.
   mutating func note(after status: stat) {
-    var now = timespec()
-    clock_gettime(CLOCK_REALTIME, &now)
-    let end = UInt64(truncatingIfNeeded: now.tv_sec &* 1_000_000_000 &+ now.tv_nsec)
+    let end = UInt64(truncatingIfNeeded: streamdiff_wall_nanoseconds())
     let stamp = FileStamp(status)
     guard var series = seen[stamp.identity] else {
       seen[stamp.identity] = Series(original: stamp, end: end)

@@ -1,3 +1,4 @@
+import CLinux
 import Glibc
 import StreamDiffCore
 
@@ -56,11 +57,7 @@ struct UnfinishedFile: Error, Sendable {
       ?? false
   }
 
-  static var now: UInt64 {
-    var time = timespec()
-    clock_gettime(CLOCK_REALTIME, &time)
-    return UInt64(time.tv_sec) * 1_000_000_000 + UInt64(time.tv_nsec)
-  }
+  static var now: UInt64 { UInt64(streamdiff_wall_nanoseconds()) }
 
   private static func verdict(
     on path: [UInt8], in tree: RootedDirectory, _ trace: ([UInt8]) -> WriterTraces.Trace
