@@ -1,6 +1,4 @@
 /// Restates a controller's reason in plain sentences.
-///
-/// Senders of every release report the terse wording, so it has phrases that only former releases use.
 package enum ReasonExplanation {
   /// Each `*` of a pattern matches some text, which `$1`, `$2` and so on insert. The first pattern that matches counts.
   private static let phrases: [(pattern: String, sentence: String)] = [
@@ -13,10 +11,6 @@ package enum ReasonExplanation {
     (
       "* to begin with: * expected in slow start",
       "Started with $1, because a new connection should carry about $2"
-    ),
-    (
-      "* for *: the peer is on this machine, or as near",
-      "Changed from $2 to $1, because the peer is on this machine or very close"
     ),
     (
       "* for *: the receiver is on this machine, and keeps up",

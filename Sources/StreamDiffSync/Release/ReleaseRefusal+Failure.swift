@@ -72,9 +72,6 @@ extension ReleaseRefusal {
     case .neverMoved: return "\(target) has no previous version"
     case .noGoodVersion:
       return "each earlier version of \(target) has failed, has the same content, or is forgotten"
-    case .noBatches(let obstacle):
-      return
-        "\(channel) has not moved, because the server cannot roll out in batches: \(printable(obstacle.utf8))"
     case .holding(let labels, let name):
       return
         "\(name) has not moved, because machines hold its version back, as after a restore (\(Self.names(labels))): "
@@ -99,7 +96,7 @@ extension ReleaseRefusal {
     case .movedMeanwhile, .older, .tooFewMachines: .showChannel(channel)
     case .withdrawn(let number, _): .approveVersion(number)
     case .alreadyRolledBack, .alreadyDropped, .unfinishedFix, .neverMoved, .noGoodVersion: .chooseVersion
-    case .canariesFailed, .contended, .noBatches, .holding, .noTurns, .tooManyTags: nil
+    case .canariesFailed, .contended, .holding, .noTurns, .tooManyTags: nil
     }
   }
 }

@@ -67,6 +67,13 @@ public struct ExportSummary: Sendable {
   }
 }
 
+extension ExportReader {
+  /// Refuses the export of a server that has ignored the request for the tagged versions.
+  fileprivate func requireHistories() throws(SyncProtocolError) {
+    guard versions.keys.allSatisfy({ histories[$0] != nil }) else { throw SyncProtocolError.serverTooOld }
+  }
+}
+
 extension ClientFailure {
   /// How a backup with `BackupGaps` ends.
   package static let incompleteBackup: ClientFailure = ClientFailure(
@@ -114,6 +121,7 @@ extension StreamDiffClient {
         let reader = try await downloadReadable(into: pending.file, path, observer)
         let summary = try await FileThreads.run { () throws in
           try reader.verifyChecksums()
+          try reader.requireHistories()
           var summary = ExportSummary(reader)
           let lost = try pending.inheritPermissions()
           if !lost.isEmpty {
@@ -155,6 +163,7 @@ extension StreamDiffClient {
       }
       return try await FileThreads.run { () throws in
         let (rest, reader) = try export.withLock { $0 }.finish()
+        try reader.requireHistories()
         observer.output(rest)
         return ExportSummary(reader)
       }
@@ -193,9 +202,7 @@ extension StreamDiffClient {
     let export = try await withSnapshot(at: index) {
       try await $0.download(request, into: spill.file, spill.path, observer)
     }
-    guard export.versions[keyspace] == nil || export.histories[keyspace] != nil else {
-      throw ClientFailure(SyncProtocolError.serverTooOld)
-    }
+    try export.requireHistories()
     return export
   }
 

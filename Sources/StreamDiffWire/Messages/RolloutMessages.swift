@@ -104,8 +104,6 @@ extension RolloutStatus {
     for pointer in Array(message.batches, count: message.n_batches) {
       if let progress = try BatchProgress(pointer) { batches.append(progress) }
     }
-    let obstacle = try ProtoCoding.string(message.batch_obstacle, "batch_obstacle")
-    batchObstacle = obstacle.isEmpty ? nil : obstacle
     unhealthy = Int(message.unhealthy)
     for name in Array(message.paced_channels, count: message.n_paced_channels) {
       pacedChannels.append(try ProtoCoding.string(name, "paced_channels"))
@@ -149,8 +147,6 @@ extension RolloutStatus {
     }
     message.n_batches = batches.count
     message.batches = arena.messages(batches, streamdiff__v1__batch_progress__init) { $1.fill(&$0, &$2) }
-    message.takes_batches = batchObstacle == nil ? 1 : 0
-    message.batch_obstacle = arena.string(batchObstacle ?? "")
     message.unhealthy = UInt32(clamping: unhealthy)
     message.n_paced_channels = pacedChannels.count
     message.paced_channels = arena.strings(pacedChannels)
@@ -163,6 +159,7 @@ extension RolloutStatus {
     message.shared_names = UInt32(clamping: sharedNames)
     message.expiring_certificates = UInt32(clamping: expiringCertificates)
     message.version_without_channel = versionWithoutChannel ?? 0
+    FormerRelease.announce(in: &message)
   }
 }
 

@@ -130,12 +130,12 @@ package struct PullRoute: Sendable {
       }
       fallback = rest
       return .receive
-    case .comparison(let reason, let hasOutline):
+    case .comparison(let reason):
       if call.takesPatches, !takesFirstCopy { fallback = reason ?? .unsupported }
       if call.isOnlyForPatches { return skipProbe() }
       if mayWrite || greeting.isAtDestination { return .fetch }
       guard destination.needsPlan else { return beginWriting(after: .outline) }
-      return .plan(hasOutline ? .outline : .comparison)
+      return .plan(.outline)
     }
   }
 

@@ -100,8 +100,7 @@ extension PullRoute {
     package enum Offer: Hashable, Sendable {
       /// - Parameter isContinued: whether they continue the download of an earlier call of this pull.
       case patches(isContinued: Bool, rest: Fallback?)
-      /// - Parameter hasOutline: `false` for a release that ignores the request of a pull.
-      case comparison(Fallback?, hasOutline: Bool)
+      case comparison(Fallback?)
     }
 
     package let target: ChangePlan.Target

@@ -11,7 +11,7 @@ extension DeploymentMachine {
 
   var rejection: DeploymentRecord.Rejection? { settings.rollsBack ? site.record.rejection : nil }
 
-  /// Also holds if the link was removed, or if a release without rollbacks has deployed the version again.
+  /// Also holds if the link was removed, or if DEST has the rejected version in another tree.
   var mustGoBack: Bool {
     guard let rejection else { return false }
     guard let current = site.current else { return true }

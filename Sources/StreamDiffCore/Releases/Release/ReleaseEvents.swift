@@ -172,8 +172,6 @@ package enum ReleaseRefusal: Hashable, Sendable {
   case unfinishedFix(UInt64)
   case neverMoved
   case noGoodVersion
-  /// The group cannot roll out in batches, for this reason.
-  case noBatches(String)
   /// These machines do not follow a restored server yet.
   case holding([String], on: VersionTag)
   /// These are all machines of the channel, and none has reported during the timeout.

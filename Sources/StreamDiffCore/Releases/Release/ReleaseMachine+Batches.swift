@@ -94,7 +94,6 @@ extension ReleaseMachine {
     if !holding.isEmpty, !position.isRolledBack, position.rollout == nil {
       return .holding(holding.map(\.label), on: channel)
     }
-    if let obstacle = reports?.batchObstacle { return .noBatches(obstacle) }
     return pacing.unpaced.count == followers(of: channel)?.count ? .noTurns(pacing.unpaced, on: channel) : nil
   }
 

@@ -227,7 +227,7 @@ final class PullSession: Sendable {
 
   private func offer(in hello: Hello, over base: PatchBase) throws -> PullRoute.Greeting.Offer {
     guard let response = hello.pullResponse, !response.patchSizes.isEmpty else {
-      return .comparison(hello.pullResponse?.fallback, hasOutline: hello.pullResponse != nil)
+      return .comparison(hello.pullResponse?.fallback)
     }
     guard route.withLock(\.wantsPatches) else {
       throw SyncProtocolError(.protocolViolation, "the server sent patches that were not requested")

@@ -96,7 +96,7 @@ import Testing
     var route = PullRoute(takesPatches: true, isSingleRound: true)
     route.step(.scanned(destination))
     #expect(route.wantsPatches == isNextTree)
-    route.step(.greeted(PullRoute.Greeting(ChangePlan.Target(root), .comparison(nil, hasOutline: true))))
+    route.step(.greeted(PullRoute.Greeting(ChangePlan.Target(root), .comparison(nil))))
     #expect(route.action == .fetch && route.fallback == nil)
   }
 }

@@ -55,7 +55,7 @@ import Testing
     #expect(try calls(.wholePatches) == "scan call(patches) receive plan(layers) judge write complete")
     #expect(try calls(.comparison) == "scan call(patches) plan(outline) judge fetch complete unknown_base")
     #expect(
-      try calls(.olderRelease) == "scan call(patches) plan(comparison) judge call fetch complete older_peer")
+      try calls(.withoutReason) == "scan call(patches) plan(outline) judge fetch complete older_peer")
     #expect(
       try calls(.partialPatches)
         == "scan call(patches) receive plan(comparison) judge write call fetch complete other_files")

@@ -3,7 +3,7 @@ import Testing
 
 /// Plays the source and the destination of a `PullRoute`, and checks each action against the rules of a pull.
 struct SimulatedPull {
-  enum Source: CaseIterable { case equal, wholePatches, partialPatches, comparison, olderRelease }
+  enum Source: CaseIterable { case equal, wholePatches, partialPatches, comparison, withoutReason }
   enum Fault: CaseIterable {
     case broken, sourceChanges, damagedBeginning, unsuitable, undecodable, outlineMissing, differs, outOfSpace
   }
@@ -143,8 +143,7 @@ struct SimulatedPull {
 
   private mutating func greeting(to call: PullRoute.Call) -> PullRoute.Greeting {
     greeted = version
-    var offer = PullRoute.Greeting.Offer.comparison(
-      source == .comparison ? .unknownBase : nil, hasOutline: source != .olderRelease)
+    var offer = PullRoute.Greeting.Offer.comparison(source == .comparison ? .unknownBase : nil)
     if call.takesPatches, source == .wholePatches || source == .partialPatches {
       let isContinued = exchange(&hasBrokenDownload, with: false)
       if !isContinued { downloads += 1 }
