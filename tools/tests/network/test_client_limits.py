@@ -57,7 +57,8 @@ def test_a_waiting_pull_gets_signs_of_life_and_the_slot_of_an_idle_one(narrow):
     run("put", "k", "v", server=narrow)
     sign = h2.message(h2.field(16, b""))
     body = h2.number(1, 2) + h2.number(2, 1) + h2.field(6, h2.EMPTY_ROOT) + h2.number(12, 4 << 20)
-    takes_signs = h2.field(6, body + h2.field(30, h2.number(3, 1) + h2.number(4, 1)))
+    request = b"".join(h2.number(flag, 1) for flag in (3, 4, 5, 12, 13, 14))
+    takes_signs = h2.field(6, body + h2.field(30, request))
     with HeldSlot(narrow) as slot, h2.Peer(narrow, timeout=60) as waiter:
         stream = waiter.open(h2.SYNC, h2.message(takes_signs), end=False)
 

@@ -9,7 +9,7 @@ from file_trees import read_tree
 from generated_archives import ar_archive, gnu_gzip, revised, source_text, tar_archive, zipped, zlib_gzip
 from local_files import write_tree
 from mirrors import mirror_command
-from streamdiff_tools import Server, run, run_json, status
+from streamdiff_tools import Server, observe, run, run_json, status, wait_until
 
 
 def bundles(release):
@@ -111,6 +111,29 @@ def test_a_repository_chains_them_and_keeps_them_in_a_prune(tmp_path):
     pulled = run_json("pull", write_tree(tmp_path / "dest", bundles(1)), "--repo", repo)
     assert pulled["patches"] == 2 and pulled["bytes_received"] < 30_000
     assert read_tree(tmp_path / "dest") == bundles(3)
+
+
+def test_a_server_keeps_one_encoding_of_a_plain_push(server, tmp_path):
+    old, new, limit = write_releases(tmp_path, jar)
+    # The first patch's job has ended when the server counts the second patch.
+    for count, tree in enumerate([old, new, write_tree(tmp_path / "last", jar(2) | {"note": b"1"})]):
+        run("push", tree, "--delta=never", server=server)
+        wait_until(lambda n=count: observe(server)["counters"]["patches_encoded"] == n, 60, f"{count} patches")
+    assert 0 < status(server)["counters"]["patch_cache_bytes"] < limit
+
+
+def test_a_release_stores_one_patch_and_a_machine_that_missed_15_gets_them(tmp_path):
+    repo = tmp_path / "repo"
+    run("repo", "init", repo)
+    members = {f"{n}.class": revised(n, 9_000, 0) for n in range(90)}
+    dest = write_tree(tmp_path / "dest", {"app.jar": zipped(members)})
+    run("push", dest, "--repo", repo)
+    for release in range(1, 16):
+        members |= {f"{n}.class": revised(n, 9_000, release) for n in range(release % 2, 90, 2)}
+        run("push", write_tree(tmp_path / "source", {"app.jar": zipped(members)}), "--repo", repo)
+    assert sum(content.startswith(b"SDRP") for content in read_tree(repo).values()) == 15
+    assert run_json("pull", dest, "--repo", repo)["patches"] == 15
+    assert read_tree(dest) == {"app.jar": zipped(members)}
 
 
 def test_half_written_and_damaged_archives_arrive_as_they_are(server, tmp_path):
