@@ -19,13 +19,14 @@ from streamdiff_tools import BINARY, ROOT, Failure, require
 KERNELS = {"pi4": SMALL_PAGES, "pi5": LARGE_PAGES}
 VECTORS = "usage/test_directory_vectors.py"
 FIXTURES = [
-    "releases/test_compatibility.py::test_released_server_opens_and_released_push_is_accepted",
+    "releases/test_compatibility.py::test_released_server_opens_and_accepts_writes",
+    "releases/test_compatibility.py::test_released_push_is_accepted",
     "releases/test_compatibility.py::test_released_group_opens_and_accepts_writes",
     "arm64/released_deployments.py",
     "releases/test_compatibility.py::test_released_files_continue",
     "releases/test_compatibility.py::test_released_host_continues",
     "storage/test_last_copy.py::test_the_only_voter_serves_again_after_release_0_5_0_has_withdrawn_it",
-    *(f"releases/test_format_{number}.py" for number in (5, 6, 7, 8, 11)),
+    "releases/test_format_raise.py::test_a_start_raises_a_recorded_directory_and_keeps_its_content",
     "releases/test_deployment_format.py",
     "releases/test_recorded_histories.py",
 ]

@@ -1,4 +1,4 @@
-"""Describes what scripts and gRPC clients depend on as sets of lines. A compatible version only adds lines."""
+"""Describes what scripts and gRPC clients depend on as sets of lines. `removals` judges the lost ones."""
 
 import json
 import re

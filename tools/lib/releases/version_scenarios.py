@@ -9,7 +9,7 @@ from local_files import write_tree
 from monitoring import HTTP_FLAGS
 from public_interface import Outputs
 from rotten_bits import rot
-from streamdiff_tools import Server, run, run_json
+from streamdiff_tools import Server, run
 
 
 def collect(outputs: Outputs, work: Path) -> None:
@@ -96,7 +96,7 @@ def _backups(outputs: Outputs, server: Server, work: Path) -> None:
 
 
 def _gaps(outputs: Outputs, work: Path) -> None:
-    """Backups that lack a tagged version. Release 0.6.0 verifies and restores them with exit code 0."""
+    """Backups that lack a tagged version."""
     repo, export = work / "gaps", work / "gaps.sdx"
     rotten = random.Random(1).randbytes(100_000)
     run("repo", "init", repo)
@@ -107,9 +107,8 @@ def _gaps(outputs: Outputs, work: Path) -> None:
         outputs.run("repo backup", repo, "--all", server=server, code=3)
         outputs.run("snapshot export", export, server=server, code=3)
     for kind, backup in (("repo", repo), ("snapshot", export)):
-        outputs.add(f"{kind} verify", run_json(kind, "verify", backup, codes=(0, 3)))
-        restore = (kind, "restore", backup, "--versions", "--data-dir", work / f"gaps-{kind}")
-        outputs.add(f"{kind} restore", run_json(*restore, codes=(0, 2)))
+        outputs.run(f"{kind} verify", backup, code=3)
+        outputs.run(f"{kind} restore", backup, "--versions", "--data-dir", work / f"gaps-{kind}", code=2)
 
 
 def _scrape(outputs: Outputs, server: Server) -> None:

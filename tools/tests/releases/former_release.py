@@ -1,6 +1,4 @@
-"""What an earlier release left behind still works: its data directory is opened, read and written, and a push as its
-client sent it, message by message, is taken.
-"""
+"""Records and continues a release's single server, and a push as the messages that its client has sent."""
 
 import json
 import pathlib
@@ -9,6 +7,7 @@ import tarfile
 
 import hpack
 
+from atomic_pushes import data_format
 from file_trees import extract_tar, read_entries
 from proxy_faults import Rewrite
 from raw_http2 import DATA, END_STREAM, HEADERS, PREFACE, SYNC, Peer
@@ -17,6 +16,7 @@ from tcp_proxy import Proxy
 
 FIXTURES = ROOT / "Tests/Fixtures"
 DIRECTORY, PUSH, EXPECTED = "data.tar.xz", "push.grpc", "expected.json"
+NEWEST_FORMAT = 11
 
 
 def entries(count, name):
@@ -122,11 +122,13 @@ def split(stream):
         stream = stream[end:]
 
 
-def old_directory(folder, expected, work):
+def old_directory(folder, work):
+    expected = json.loads((folder / EXPECTED).read_text())
     extract_tar(folder / DIRECTORY, work)
     report = run("check", "--data-dir", work / "data", "--json")
     require(json.loads(report.stdout)["sound"], f"check of the old directory: {report.stdout}")
     with Server(work / "data") as server:
+        require(data_format(server) == NEWEST_FORMAT, "the start did not raise the format")
         for name in ("default", "tree"):
             require(keyspace(server, name)["root"] == expected[name], f"{name} has another root than it had")
         content = dict(entries(300, "first"))
@@ -144,7 +146,8 @@ def old_directory(folder, expected, work):
         run("verify", work / "tree", "--keyspace", "tree", server=server)
 
 
-def old_client(folder, expected, work):
+def old_client(folder, work):
+    expected = json.loads((folder / EXPECTED).read_text())
     with Server(work / "new") as server, Peer(server) as peer:
         messages = list(split((folder / PUSH).read_bytes()))
         stream = peer.open(SYNC, messages[0], end=False)

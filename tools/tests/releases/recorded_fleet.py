@@ -1,6 +1,5 @@
 """A release's old versions in packs, its saved reports, and its DEST with a record, seals and a spare tree."""
 
-from atomic_pushes import data_format
 from deployed_machine import Machine
 from file_trees import read_tree
 from recorded_channel import files, pulled
@@ -41,7 +40,6 @@ def record_machine(work):
         machine.wait(lambda: [path.read_text() for path in spares(work)] == ["2"], "the spare tree")
         machine.kill()
         assert server.stop() == 0
-        assert data_format(server) >= 10
     packs = b"".join(path.read_bytes() for path in work.glob("data/state*/*.pack"))
     assert all(files(number)["large"][100:132] in packs for number in (1, 2, 3)), "each version must still be in a pack"
 

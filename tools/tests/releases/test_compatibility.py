@@ -1,7 +1,7 @@
-"""Each release's commands, JSON fields, metrics and protos still exist, and its groups' data directories still work.
+"""The stored data of every release still works, and the changelog names all that was removed since the newest one.
 
 To record a release, run this file as root in its checkout, or with its STREAMDIFF_BIN while Protos is unchanged:
-  tools/python tools/tests/releases/test_compatibility.py Tests/Fixtures/VERSION
+  tools/python tools/tests/releases/test_compatibility.py Tests/Fixtures/COMMIT
 """
 
 import contextlib
@@ -19,22 +19,28 @@ import output_scenarios
 import public_interface
 import recorded_channel
 import recorded_failures
+import recorded_first_copy
 import recorded_fleet
 import recorded_growth
 import recorded_halt
 import recorded_host
+import recorded_journal
+import recorded_kept_trees
 import recorded_mirror
 import recorded_patches
 import recorded_publisher
+import recorded_receipts
 import recorded_rekey
 import recorded_reports
 import recorded_rollout
+import removals
 import snapshots
 import verb_scenarios
 import version_scenarios
 from altered_state import Alteration
+from atomic_pushes import data_format
 from file_trees import extract_tar
-from former_release import FIXTURES, entries, same_tree, tree, write_lines
+from former_release import FIXTURES, NEWEST_FORMAT, entries, same_tree, tree, write_lines
 from migration_load import keyspace_entries
 from migration_workload import CUTOVER, migrate, status_when
 from mirrors import mirror_command
@@ -42,8 +48,8 @@ from recordings import ETCD_PORT, PORTS, recorded_ports, unpack
 from replica_group import Group
 from retries import eventually
 from stores import Etcd
-from streamdiff_tools import Server, run, run_json, scratch, status
-from versions import RELEASES, V0_4, V0_6, V0_7, repair
+from streamdiff_tools import ROOT, Server, run, run_json, scratch, status
+from versions import FORMER_COMMIT, FORMER_RELEASE, repair
 
 
 @functools.cache
@@ -67,7 +73,7 @@ def parts_of(*recordings):
     for recording in recordings:
         for release in releases_with(recording.ARCHIVE):
             for part in recording.PARTS:
-                is_main = release == MAIN_RELEASE.get(part, NEWEST)
+                is_main = release == MAIN_RELEASE.get(part, FORMER_COMMIT)
                 marks = [] if is_main else [pytest.mark.exhaustive]
                 archive = FIXTURES / release / recording.ARCHIVE
                 yield pytest.param(archive, part, id=f"{part.__name__}-{release}", marks=marks)
@@ -83,21 +89,21 @@ INTERFACES = {
 RECORDINGS = [
     *(recorded_channel, recorded_failures, recorded_fleet, recorded_growth, recorded_halt, recorded_mirror),
     *(recorded_patches, recorded_publisher, recorded_rekey, recorded_reports, recorded_rollout),
+    *(recorded_first_copy, recorded_journal, recorded_kept_trees, recorded_receipts),
 ]
-NEWEST = RELEASES[max(RELEASES)]
 # Without `--all`, a part runs for the newest release, or for the one named here. `None` marks a part whose formats
 # another test opens, from the fixture in the comment.
 MAIN_RELEASE = {
-    recorded_channel.shared_paths: RELEASES[V0_4],  # the only DEST without a record or seals
+    recorded_channel.shared_paths: "f445578c",  # the only DEST without a record or seals
     recorded_channel.packs_and_moved_tag: None,  # format-8, format-9
     recorded_channel.repository_tags: None,  # repository-tags
     recorded_failures.saved_rejection: None,  # deployment-failures-1
     recorded_fleet.history_in_packs: None,  # format-10
     recorded_fleet.saved_reports: None,  # reports-1
-    recorded_growth.grown_group: RELEASES[V0_7],  # the only group whose first host has no member.conf or key records
+    recorded_growth.grown_group: "640bea64",  # the only group whose first host has no member.conf or key records
     recorded_halt.rollback_ends_the_halt: None,  # the same archive, in fix_ends_the_halt
     recorded_halt.saved_halt: None,  # the bytes in DeploymentTests
-    recorded_host.setup_and_tokens: RELEASES[V0_6],  # the only setup without token records
+    recorded_host.setup_and_tokens: "c9b7befb",  # the only setup without token records
     recorded_mirror.mirror_attaches_again: None,  # the same archive, in failover_and_failback
     recorded_rekey.replaced_key: None,  # rekeyed-1
     recorded_rollout.rollout_finishes: None,  # format-11
@@ -127,33 +133,38 @@ def roots(group):
     return {keyspace["name"]: keyspace["root"] for keyspace in group.agreed(120)}
 
 
-def check_only_grows(work, *names):
-    missing = []
+def check_removals(work, *names):
+    excused = removals.announced((ROOT / "CHANGELOG.md").read_text(), FORMER_RELEASE)
+    lost = []
     for name in names:
-        recorded = [(FIXTURES / release / name).read_text().splitlines() for release in releases_with(name)]
-        assert all(recorded)
-        missing += [f"{name}: {line}" for line in sorted(set().union(*recorded) - INTERFACES[name](work))]
-    assert not missing, "removed or changed since a release:\n" + "\n".join(missing)
+        recorded = set((FIXTURES / FORMER_COMMIT / name).read_text().splitlines())
+        assert recorded
+        lost += removals.unannounced(name, recorded, INTERFACES[name](work), excused)
+    assert not lost, "restore these, or give each an upgrade step under `### Removed` in CHANGELOG.md:\n" + "\n".join(
+        lost
+    )
 
 
 @pytest.mark.quick
-def test_commands_and_protos_only_grow(tmp_path):
-    check_only_grows(tmp_path, "commands.txt", "protos.txt")
+def test_the_changelog_names_removed_commands_and_protos(tmp_path):
+    check_removals(tmp_path, "commands.txt", "protos.txt")
 
 
-def test_json_fields_and_metrics_only_grow(tmp_path):
-    check_only_grows(tmp_path, "json-fields.txt", "metrics.txt")
+def test_the_changelog_names_removed_json_fields_and_metrics(tmp_path):
+    check_removals(tmp_path, "json-fields.txt", "metrics.txt")
 
 
-@pytest.mark.main_rows("0.1.0", NEWEST)
-@pytest.mark.parametrize("release", releases_with(former_release.PUSH))
-def test_released_server_opens_and_released_push_is_accepted(release, tmp_path):
-    expected = json.loads((FIXTURES / release / former_release.EXPECTED).read_text())
-    former_release.old_directory(FIXTURES / release, expected, tmp_path)
-    former_release.old_client(FIXTURES / release, expected, tmp_path)
+def test_released_push_is_accepted(tmp_path):
+    former_release.old_client(FIXTURES / FORMER_COMMIT, tmp_path)
 
 
-@pytest.mark.main_rows(RELEASES[min(RELEASES)])  # the next test opens a group of the newest release
+@pytest.mark.main_rows("0.1.0", FORMER_COMMIT)
+@pytest.mark.parametrize("release", releases_with(former_release.EXPECTED))
+def test_released_server_opens_and_accepts_writes(release, tmp_path):
+    former_release.old_directory(FIXTURES / release, tmp_path)
+
+
+@pytest.mark.main_rows("dbcb328")  # the oldest; the next test opens a group of the newest release
 @pytest.mark.parametrize("release", releases_with("group.tar.xz"))
 def test_released_group_opens_and_accepts_writes(release, tmp_path):
     extract_tar(FIXTURES / release / "group.tar.xz", tmp_path)
@@ -164,6 +175,7 @@ def test_released_group_opens_and_accepts_writes(release, tmp_path):
     tree(tmp_path / "tree")
 
     with recorded_group(tmp_path) as group:
+        assert [data_format(member) for member in group.replicas] == [NEWEST_FORMAT] * 3
         assert roots(group) == json.loads((FIXTURES / release / "group-roots.json").read_text())
         run("verify", "--deep", server=group)
         for member in group.replicas:
@@ -183,7 +195,7 @@ def test_released_group_opens_and_accepts_writes(release, tmp_path):
         run("verify", tmp_path / "tree", "--keyspace", "tree", server=group)
 
 
-@pytest.mark.main_rows(NEWEST)
+@pytest.mark.main_rows(FORMER_COMMIT)
 @pytest.mark.parametrize("release", releases_with("deployment.tar.xz"))
 def test_released_snapshots_mirror_drain_and_migration_continue(release, tmp_path):
     extract_tar(FIXTURES / release / "deployment.tar.xz", tmp_path)
@@ -192,6 +204,7 @@ def test_released_snapshots_mirror_drain_and_migration_continue(release, tmp_pat
         assert run_json("check", "--data-dir", tmp_path / f"node-{number}")["sound"]
 
     with recorded_deployment(tmp_path) as (group, source, store):
+        assert [data_format(member) for member in group.replicas] == [NEWEST_FORMAT] * 3
         assert roots(group).items() >= recorded["roots"].items()
         continue_snapshots(group, recorded["snapshots"], tmp_path)
         continue_mirror(group, source, recorded["mirror"])
