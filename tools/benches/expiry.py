@@ -151,7 +151,7 @@ def main() -> int:
     with scratch() as directory, Group(directory, election=None) as group:
         work = pathlib.Path(directory)
         messages, service = stubs(work)
-        # The first deadline raises the feature level, which needs all members.
+        # Waits for a leader.
         eventually("put", "first", "value", "--ttl", "1ms", "--keyspace", "first", server=group)
         # A new leader waits for refreshes before it deletes that key.
         wait_for_deadlines(group, {}, "--keyspace", "first")

@@ -84,7 +84,7 @@ def written_when_idle(server: Server, seconds: float = 1) -> int:
 
 
 @contextlib.contextmanager
-def fresh_server(flags: list[str], binary: Path = BINARY) -> Iterator[tuple[Server, Path]]:
+def fresh_server(*flags: str, binary: Path = BINARY) -> Iterator[tuple[Server, Path]]:
     with scratch() as work, Server(Path(work, "data"), *flags, binary=binary) as server:
         os.environ["STREAMDIFF_CACHE_DIR"] = str(Path(work, "scans"))
         yield server, Path(work)
@@ -103,11 +103,8 @@ def fresh_daemon() -> Iterator[tuple[Rsync, Path]]:
 class Table:
     """Measures the rows and prints them."""
 
-    def __init__(
-        self, work: Path, runs: int, scale: float, has_sha: bool, flags: list[str], binaries: list[Path]
-    ) -> None:
+    def __init__(self, work: Path, runs: int, scale: float, has_sha: bool, binaries: list[Path]) -> None:
         self.binaries = binaries
-        self.flags = flags
         self.work = work
         self.runs = runs
         self.scale = scale
@@ -156,7 +153,7 @@ class Table:
 
         def ours(binary: Path) -> list[Cost]:
             warm(source)
-            with fresh_server(self.flags, binary) as (server, work):
+            with fresh_server(binary=binary) as (server, work):
                 time.sleep(1)  # an idle server fills its spare log segments once, whatever is pushed
                 before = written_when_idle(server)
                 pushed = transfer(server, "push", source)
@@ -202,7 +199,7 @@ class Table:
 
         def ours(binary: Path) -> list[Cost]:
             warm(tree)
-            with fresh_server(self.flags, binary) as (server, _):
+            with fresh_server(binary=binary) as (server, _):
                 cost = transfer(server, "push", tree)
                 run("compact", server=server, binary=binary)
                 stored[binary].append(disk_bytes(server.data_dir / "state"))
@@ -223,7 +220,7 @@ class Table:
         count, size = int(1000 * self.scale), 1_000_000
         source, numbers = write_random_files(self.work / "files", count, size), random.Random(3)
         paths = sorted(source.glob("*/*"))
-        with fresh_server([*self.flags, "--snapshot-profile", "off"]) as (server, work):
+        with fresh_server("--snapshot-profile", "off") as (server, work):
 
             def pull_seconds() -> float:
                 times = []
@@ -253,7 +250,7 @@ class Table:
         original = write_random_files(self.work / "original", 1, int(200e6 * self.scale))
 
         def ours(binary: Path) -> list[Cost]:
-            with fresh_server(self.flags, binary) as (server, work):
+            with fresh_server(binary=binary) as (server, work):
                 source = Path(shutil.copytree(original, work / "source"))
                 run("push", source, server=server, binary=binary)
                 run("pull", work / "copy", server=server, binary=binary)
@@ -291,7 +288,6 @@ def bench() -> None:
     parser.add_argument("--runs", type=int, default=3)
     parser.add_argument("--scale", type=float, default=1, help="multiplies the sizes; the targets apply to 1")
     parser.add_argument("--without-sha", action="store_true", help="switch off the SHA instructions of x86-64")
-    parser.add_argument("--no-packs", action="store_true", help="give all servers this flag")
     add_former_flag(parser)
     options, parts = parser.parse_args(), PARTS | EXTRA_PARTS
     require(set(options.parts) <= set(parts), f"no such part; choose from {', '.join(parts)}")
@@ -304,8 +300,7 @@ def bench() -> None:
     print("|---" * 8 + "|")
     with scratch() as work:
         has_sha = bool({"sha_ni", "sha2"} & set(features))
-        flags = ["--no-packs"] if options.no_packs else []
-        table = Table(Path(work), options.runs, options.scale, has_sha, flags, builds(options))
+        table = Table(Path(work), options.runs, options.scale, has_sha, builds(options))
         for part in options.parts or PARTS:
             parts[part](table)
     table.slowdowns.show()

@@ -13,6 +13,7 @@ from faulty_proxy import FaultyProxy
 from file_scheduling import LONG_FILES, FileScheduling
 from isolated_network import IsolatedNetwork
 from object_stores import Nginx, s3_server
+from old_layouts import refuse_packs
 from replica_group import Group
 from stock_files import generate
 from streamdiff_grpc import stubs
@@ -26,22 +27,26 @@ os.environ["STREAMDIFF_LOG_PREFILL"] = "off"
 
 
 @pytest.fixture
-def layout(request):
-    """The flags that choose the layout of a new data directory. The marker `no_packs` selects the former one."""
-    return ("--no-packs",) if request.node.get_closest_marker("no_packs") else ()
+def pieces_in():
+    """Where `server` stores the pieces of files. A test can make this a parameter, with the value "blobs"."""
+    return "packs"
 
 
 @pytest.fixture
-def server(tmp_path, layout):
+def server(tmp_path, pieces_in):
     """A running single server with an empty data directory."""
-    with Server(tmp_path / "data", *layout) as running:
+    running = Server(tmp_path / "data")
+    if pieces_in == "blobs":
+        refuse_packs(tmp_path, running)
+    with running:
         yield running
+    assert pieces_in == "packs" or not any(running.data_dir.glob("*/*.pack"))
 
 
 @pytest.fixture
-def group(tmp_path, layout):
+def group(tmp_path):
     """A running group of three that has elected a leader."""
-    with Group(tmp_path, arguments=layout) as running:
+    with Group(tmp_path) as running:
         running.leader()
         yield running
 

@@ -97,7 +97,7 @@ def _discussion(command: Command) -> Iterator[str]:
 
 
 def _table(title: str, arguments: Iterable[Argument]) -> str:
-    """Flags with the same help, such as --packs and --no-packs, share a row."""
+    """Flags with the same help, such as a flag and its negation, share a row."""
     rows = [
         (", ".join(f"`{_label(each)}`" for each in group), meaning)
         for meaning, group in itertools.groupby(arguments, _meaning)

@@ -18,7 +18,7 @@ PRODUCT = re.compile(r'BINARY\.(?:parent / |with_name\()"([\w-]+)"')
 # The arguments that select the part of a program that measures time. `test_program` runs the other parts.
 TIMED = {"drain": "--timed", "hostile_peers": "--only silent_crowd", "linklab": "--timed", "proxies": "--timed"}
 # Further runs of a program, each with these arguments added.
-VARIANTS = {"kill9": ["--tree", "--tree --no-packs"]}
+VARIANTS = {"kill9": ["--tree", "--tree --blobs"]}
 # Arguments that shorten a program. `tools/test --all` also runs it without them.
 FEWER_ROUNDS = {
     "bulk_memory": "--only files",

@@ -33,10 +33,6 @@ def format_of(export):
     return struct.unpack_from("<I", export.read_bytes(), 8)[0]
 
 
-def data_format(directory):
-    return int((directory / "format").read_text().split()[-1])
-
-
 def keys(work, writes=False):
     signature = ("--sign-key", work / "sign.key") if writes else ("--trust", work / "sign.key.pub")
     return (*signature, "--encrypt-key", work / "encrypt.key")
@@ -56,10 +52,9 @@ def test_a_restore_keeps_deadlines_and_reports_the_keys_that_are_due(work, kind)
     run(source[0], "verify", *source[1:])
     restore = (source[0], "restore", *source[1:], "--data-dir")
     assert "20 of 22 have passed: those keys expire as soon as" in run(*restore, work / "other").stdout
-    restored = run_json(*restore, work / "data", "--no-packs")
+    restored = run_json(*restore, work / "data")
     assert restored["due_keys"] == len(DUE)
     assert {each["name"]: each.get("deadlines") for each in restored["keyspaces"]} == {"default": 22, "plain": None}
-    assert data_format(work / "data") == 7
     run("check", "--data-dir", work / "data")
     with Server(work / "data") as server:
         wait_for_deadlines(server, LIVE)
@@ -67,13 +62,12 @@ def test_a_restore_keeps_deadlines_and_reports_the_keys_that_are_due(work, kind)
 
 def test_a_restored_server_grows_into_a_group_that_expires_keys(work):
     run("snapshot", "restore", work / "backup.sdx", "--data-dir", work / "first")
-    joining = ("--node-id", "2", "--join", "--no-packs")
+    joining = ("--node-id", "2", "--join")
     with Server(work / "first") as first, Server(work / "second", *joining) as second:
         run("member", "add", f"2={second.address}", "--promote", server=first)
         run("expire", "late", "1ms", server=first)
         wait_for_deadlines(second, {key: deadline for key, deadline in LIVE.items() if key != "late"})
         run("verify", "--group", server=first)
-    assert data_format(work / "second") == 7
 
 
 def test_an_export_has_format_2_only_while_a_key_has_a_deadline(server, tmp_path):
@@ -83,8 +77,7 @@ def test_an_export_has_format_2_only_while_a_key_has_a_deadline(server, tmp_path
     run("expire", "k", "never", server=server)
     assert "deadlines" not in run_json("snapshot", "export", file, server=server)["keyspaces"][0]
     assert format_of(file) == 1
-    assert "due_keys" not in run_json("snapshot", "restore", file, "--data-dir", tmp_path / "plain", "--no-packs")
-    assert data_format(tmp_path / "plain") == 4
+    assert "due_keys" not in run_json("snapshot", "restore", file, "--data-dir", tmp_path / "plain")
 
     file.write_bytes(run("snapshot", "export", "-", "--at", snapshot, server=server, text=False).stdout)
     assert format_of(file) == 2

@@ -55,18 +55,17 @@ def test_a_tag_does_not_move_to_a_damaged_version_but_rolls_back_to_it(server, t
     assert run("version", "tag", "v2", "stable", "--move", server=server).stderr == ""
 
 
-@pytest.mark.parametrize("layout", [(), ("--no-packs",)], ids=["packs", "blobs"])
-def test_rot_in_an_untagged_old_version_stops_no_backup(layout, tmp_path):
-    with Server(tmp_path / "data", *layout) as server:
-        _, new = two_versions(server, tmp_path)
-        rot(server, content("b"))
-        found = run("verify", "--deep", server=server, codes=(3,)).stdout
-        assert 'default "model"' in found and "in v1;" in found
-        export = run_json("snapshot", "export", tmp_path / "all.sdx", "--at", create(server), server=server)
-        assert "incomplete" not in export and not export["partial"]
-        run("verify", new, server=server)
-        run("verify", tmp_path / "all.sdx", server=server)
-        run(*Repository(tmp_path).backup, server=server)
+@pytest.mark.parametrize("pieces_in", ["packs", "blobs"])
+def test_rot_in_an_untagged_old_version_stops_no_backup(server, tmp_path):
+    _, new = two_versions(server, tmp_path)
+    rot(server, content("b"))
+    found = run("verify", "--deep", server=server, codes=(3,)).stdout
+    assert 'default "model"' in found and "in v1;" in found
+    export = run_json("snapshot", "export", tmp_path / "all.sdx", "--at", create(server), server=server)
+    assert "incomplete" not in export and not export["partial"]
+    run("verify", new, server=server)
+    run("verify", tmp_path / "all.sdx", server=server)
+    run(*Repository(tmp_path).backup, server=server)
 
 
 def test_an_export_that_needs_a_damaged_piece_saves_the_rest_and_replaces_no_file(server, tmp_path):

@@ -210,8 +210,8 @@ def test_a_hanging_snapshot_blocks_no_write_and_a_kill_leaves_none_of_it(path, t
         assert run("get", "k", "--at", good, server=server).stdout == "old"
 
 
-@pytest.mark.main_rows("*.pack", "SNAPSHOT")
-@pytest.mark.parametrize("pattern", ["*.pack", pytest.param("*.blob", marks=pytest.mark.no_packs), "SNAPSHOT"])
+@pytest.mark.main_rows("*.pack-packs", "SNAPSHOT-packs")
+@pytest.mark.parametrize(("pattern", "pieces_in"), [("*.pack", "packs"), ("*.blob", "blobs"), ("SNAPSHOT", "packs")])
 def test_a_damaged_snapshot_is_reported_and_spares_the_live_state(pattern, server, tmp_path):
     run("push", write_tree(tmp_path / "site", 4, 50_000), *WHOLE_CHUNKS, server=server)
     index = create(server)
@@ -230,7 +230,6 @@ def test_a_damaged_snapshot_is_reported_and_spares_the_live_state(pattern, serve
     assert folders(server) == []
 
 
-@pytest.mark.no_packs
 def test_tune_changes_the_policy_and_manual_snapshots_stay(server):
     manual = create(server)
     wait_until(lambda: "of 10000 entries" in status(server)["snapshots"]["waiting"], 30, "the reason")
@@ -239,7 +238,6 @@ def test_tune_changes_the_policy_and_manual_snapshots_stay(server):
     newest = wait_for_automatic(server)
     wait_until(lambda: kept(server, "automatic") == [newest], 30, "the older one to go", pause=0.25)
     assert kept(server) == [manual]
-    assert (server.data_dir / "format").read_text() == "streamdiff data 1\n"
 
 
 def test_automatic_snapshots_do_not_keep_deleted_data(tmp_path):

@@ -6,7 +6,7 @@ import tarfile
 
 import pytest
 
-from atomic_pushes import data_format, history, pulled, release, tree
+from atomic_pushes import history, pulled, release, tree
 from background_command import BackgroundCommand
 from mirrors import mirror_command
 from proxy_faults import Hold
@@ -66,10 +66,8 @@ def described(server):
     return [{field: each[field] for field in KEPT_FIELDS} for each in history(server)]
 
 
-@pytest.mark.main_rows("packs-Repository", "no_packs-Export")
 @each_kind
-@pytest.mark.parametrize(("flags", "number"), [((), 10), (("--no-packs",), 6)], ids=["packs", "no_packs"])
-def test_a_restore_has_the_tagged_versions_and_continues_their_history(server, tmp_path, kind, flags, number):
+def test_a_restore_has_the_tagged_versions_and_continues_their_history(server, tmp_path, kind):
     publish(server, tmp_path, site("a"), "--tag=stable", "--message=première")
     publish(server, tmp_path, site("b"))
     publish(server, tmp_path, site("c"), "--tag=beta")
@@ -86,12 +84,12 @@ def test_a_restore_has_the_tagged_versions_and_continues_their_history(server, t
 
     done = run(*backup.restore, "--data-dir", tmp_path / "newest")
     assert "canary (v4), beta (v3), lts (v1), stable (v1)" in done.stderr and "--versions" in done.stderr
-    result = run_json(*backup.restore, "--data-dir", tmp_path / "all", "--versions", *flags)
+    result = run_json(*backup.restore, "--data-dir", tmp_path / "all", "--versions")
     assert result["tags"] == {"default": {"stable": 1, "lts": 1, "beta": 3, "canary": 4}}
     *numbers, head = result["restored_versions"]["default"]
     assert numbers == [1, 3, 4] and head > 60_000
     with Server(tmp_path / "all") as restored:
-        assert data_format(restored) == number and described(restored)[:-1] == kept
+        assert described(restored)[:-1] == kept
         log = run_json("version", "log", server=restored)
         assert (log["keep"], log["own_numbers"]) == (7, None)
         assert pulled(restored, tmp_path) == site("d")

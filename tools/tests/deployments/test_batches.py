@@ -212,7 +212,7 @@ def test_a_restored_server_has_no_rollout(fleet, server, tmp_path):
     assert "1 of 1 machine runs" in fleet.publish("three").stdout
 
 
-def test_a_health_check_fails_a_start_but_only_marks_a_good_version(fleet, server, tmp_path):
+def test_a_health_check_fails_a_start_but_only_marks_a_good_version(fleet, tmp_path):
     machine = fleet.add("web", flags=("--exec-timeout=3s",))["web"]
     (tmp_path / "sick-web-v2").touch()
     assert "did not become healthy within 3s" in fleet.publish("two", code=1).stderr
@@ -225,7 +225,6 @@ def test_a_health_check_fails_a_start_but_only_marks_a_good_version(fleet, serve
     (tmp_path / "sick-web-v3").unlink()
     machine.wait_until(lambda: fleet.states() == {"web": "current"}, "the recovery", pause=0.5)
     assert [version for _, version in fleet.starts()] == [2, 1, 3] and "answer" not in machine.stderr.read_text()
-    assert (server.data_dir / "format").read_text() == "streamdiff data 10\n"
 
 
 def test_a_machine_without_exec_leaves_a_dropped_candidate_although_the_channel_fails_its_check(fleet, tmp_path):

@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from atomic_pushes import data_format, history, tree
+from atomic_pushes import history, tree
 from background_command import BackgroundCommand
 from broken_disk_shim import use_small_disks
 from channels import TagFollower, publish, release, tags
@@ -102,8 +102,7 @@ def test_a_follower_stops_at_a_server_that_was_put_back(tmp_path):
             assert follower.activated() == [2]
 
 
-@pytest.mark.no_packs
-def test_only_a_move_that_happens_raises_the_feature_level(server, tmp_path):
+def test_a_refused_move_leaves_the_tag(server, tmp_path):
     publish(server, tmp_path, 1, "--tag", "stable")
     publish(server, tmp_path, 2)
     assert "names v1 already" in move(server, "v1").stdout
@@ -114,9 +113,9 @@ def test_only_a_move_that_happens_raises_the_feature_level(server, tmp_path):
     empty = tree(tmp_path / "empty", {"other": b""})
     run("push", empty, "--tag", "stable", "--move", server=server, codes=(5,))
     run("push", tmp_path / "source", "--tag", "stable", "--move", "--dry-run", server=server)
-    assert data_format(server) == 6
+    assert tags(server) == {"stable": 1}
     assert not publish(server, tmp_path, 2, "--tag", "stable", "--move")["new_version"]
-    assert tags(server) == {"stable": 2} and data_format(server) == 8
+    assert tags(server) == {"stable": 2}
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,4 @@
-"""`streamdiff drop`, and the data format that comes with it.
-
-To record the fixture: tools/python tools/tests/keys/test_drop.py
-"""
+"""`streamdiff drop`."""
 
 import contextlib
 import json
@@ -10,8 +7,6 @@ import pty
 import random
 import signal
 import subprocess
-import tarfile
-from pathlib import Path
 
 import pytest
 
@@ -19,7 +14,7 @@ from altered_state import Alteration
 from background_command import held_command
 from file_trees import extract_tar
 from retries import eventually
-from streamdiff_tools import BINARY, ROOT, Server, freeze, keyspace, run, run_json, scratch, status
+from streamdiff_tools import BINARY, ROOT, Server, freeze, keyspace, run, run_json, status
 from versions import repair
 
 FIXTURE = ROOT / "Tests/Fixtures/format-4/data.tar.xz"
@@ -33,10 +28,6 @@ def create_and_drop(server, name):
     """Returns the id that the keyspace had."""
     run("put", "key", "value", "--keyspace", name, server=server)
     return run_json("drop", name, "--yes", server=server)["id"]
-
-
-def data_format(server):
-    return int((server.data_dir / "format").read_text().split()[-1])
 
 
 @contextlib.contextmanager
@@ -62,7 +53,6 @@ def answering(server, answer, exit_code):
 
 
 @pytest.mark.quick
-@pytest.mark.no_packs
 def test_drop_needs_a_name_and_consent(server):
     run("put", "key", "value", server=server)
     run("drop", "", "--yes", server=server, codes=(64,))
@@ -70,11 +60,9 @@ def test_drop_needs_a_name_and_consent(server):
     assert "--yes" in run("drop", "default", stdin="", server=server, codes=(5,)).stderr
     with answering(server, b"\n", exit_code=1):
         pass
-    assert data_format(server) == 1
     with answering(server, b"y\n", exit_code=0):
         assert names(server) == ["default"]
     assert names(server) == []
-    assert data_format(server) == 4
 
 
 def test_consent_does_not_extend_to_a_newer_keyspace(server):
@@ -112,7 +100,6 @@ def test_drop_ends_a_running_push(kind, reconnects, server, tmp_path):
     run("verify", source, server=server)
 
 
-@pytest.mark.no_packs
 def test_ids_are_not_reused_after_restarts_or_a_repair(group, tmp_path):
     run("put", "key", "value", server=group)
     run("put", "key", "value", "--keyspace", "old", server=group)
@@ -126,7 +113,6 @@ def test_ids_are_not_reused_after_restarts_or_a_repair(group, tmp_path):
     for member in group.replicas[1:]:
         member.stop()
     for member in group.replicas:
-        assert data_format(member) == 4
         assert run_json("check", "--data-dir", member.data_dir)["sound"]
         member.start()
     eventually("transfer-leader", 3, server=group)
@@ -138,32 +124,14 @@ def test_ids_are_not_reused_after_restarts_or_a_repair(group, tmp_path):
 def test_recorded_format_4_opens_alone_and_can_found_a_group(tmp_path):
     extract_tar(FIXTURE, tmp_path)
     assert run_json("check", "--data-dir", tmp_path / "data")["sound"]
-    joining = ("--join", "--node-id", "2", "--no-packs")
+    joining = ("--join", "--node-id", "2")
     with Server(tmp_path / "data") as server, Server(tmp_path / "new", *joining) as new:
         assert run("get", "key", server=server).stdout == "kept"
         assert names(server) == ["default"]
         run("member", "add", f"2={new.address}", server=server)
         assert create_and_drop(server, "next") == 4
         eventually("verify", "--group", server=server)
-        assert data_format(new) == 4
         assert server.stop() == 0
     assert (server.data_dir / "mode").read_text() == "group\n"
     (server.data_dir / "mode").unlink()
     assert "mode" in run("check", "--data-dir", server.data_dir, codes=(3,)).stdout
-
-
-def record():
-    """One drop is in the state, and one only in the log."""
-    with scratch() as work:
-        with Server(Path(work, "data"), "--no-packs") as server:
-            run("put", "key", "kept", server=server)
-            create_and_drop(server, "flushed")
-            server.stop()
-            create_and_drop(server.start(), "logged")
-        FIXTURE.parent.mkdir(exist_ok=True)
-        with tarfile.open(FIXTURE, "w:xz") as archive:
-            archive.add(server.data_dir, "data")
-
-
-if __name__ == "__main__":
-    record()

@@ -21,11 +21,6 @@ def deadline(key, server, *flags):
     return run_json("get", key, *flags, server=server).get("deadline_ms")
 
 
-def can_downgrade(tmp_path):
-    """Whether the directory of the `server` fixture is still without the format of deadlines."""
-    return int((tmp_path / "data/format").read_text().split()[-1]) < 7
-
-
 @pytest.fixture
 def stub(server, modules):
     with grpc.insecure_channel(server.address) as channel:
@@ -110,8 +105,7 @@ def test_a_bad_ttl_is_a_usage_error(server):
     assert run("scan", "--deadlines", server=server).stdout == '{"key":"k","value":"v"}\n'
 
 
-@pytest.mark.no_packs
-def test_calls_that_set_no_deadline_leave_a_downgrade_possible(server, stub, modules, tmp_path):
+def test_refused_calls_and_calls_without_effect_write_nothing(server, stub, modules, tmp_path):
     messages = modules[0]
     (tmp_path / "tree").mkdir()
     (tmp_path / "tree/k").write_text("v")
@@ -145,9 +139,7 @@ def test_calls_that_set_no_deadline_leave_a_downgrade_possible(server, stub, mod
     assert_nothing_is_written()
     # Such a call still uses up its ordinal.
     assert stub.Expire(messages.ExpireRequest(key=b"k", never=True, session=SESSION, ordinal=1)).found
-    assert can_downgrade(tmp_path)
     assert stub.Put(messages.PutRequest(key=b"other", ttl_ms=HOUR_MS, session=SESSION, ordinal=2)).deadline_ms
-    assert not can_downgrade(tmp_path)
     assert_nothing_is_written()
 
     refusal = run("push", "-", "--atomic", stdin='{"key":"k","value":"w"}\n', server=server, codes=(5,)).stderr
@@ -175,8 +167,7 @@ def test_a_repeated_call_is_applied_once(stub, modules):
     assert [stub.Get(messages.GetRequest(key=key)).deadline_ms for key in (b"k", b"later")] == [0, 0]
 
 
-@pytest.mark.no_packs
-def test_a_call_from_before_the_first_deadline_is_repeated_with_its_answer(server, stub, modules, tmp_path):
+def test_a_call_from_before_the_first_deadline_is_repeated_with_its_answer(server, stub, modules):
     messages = modules[0]
     run("put", "present", "v", server=server)
     requests = [
@@ -187,13 +178,11 @@ def test_a_call_from_before_the_first_deadline_is_repeated_with_its_answer(serve
     assert [keyspace["name"] for keyspace in status(server)["keyspaces"]] == ["default"]
     run("put", "absent", "v", server=server)
     assert [stub.Expire(request) for request in requests] == answers
-    assert can_downgrade(tmp_path)
     kept = run_json("expire", "present", "1h", server=server)["deadline_ms"]
     assert [stub.Expire(request) for request in requests] == answers
     assert deadline("present", server) == kept
 
 
-@pytest.mark.no_packs
 def test_a_full_disk_expires_keys_and_takes_no_new_deadline(server, tmp_path):
     def restart(*flags, **environment):
         server.stop()
@@ -210,7 +199,6 @@ def test_a_full_disk_expires_keys_and_takes_no_new_deadline(server, tmp_path):
     run("put", "kept", "v", server=server)
     restart(*full)
     assert_refusals()
-    assert can_downgrade(tmp_path)
 
     restart()
     run("put", "due", "v", "--ttl=1h", server=server)
@@ -254,26 +242,3 @@ def test_followers_forward_deadlines_and_return_them(group, modules):
                 assert stub.Get(messages.GetRequest(key=b"k"), timeout=60).deadline_ms == written
     group.agreed()
     assert {deadline("k", replica, "--consistency=local") for replica in group.replicas} == {written}
-
-
-def test_a_release_without_deadlines_gets_no_write(modules):
-    """A gRPC server that has only `Put`, and would ignore a TTL."""
-    messages = modules[0]
-    written = []
-
-    def put(request, _):
-        written.append(messages.PutRequest.FromString(request).key)
-        return messages.PutResponse(index=1).SerializeToString()
-
-    handlers = {"Put": grpc.unary_unary_rpc_method_handler(put)}
-    with ThreadPoolExecutor(2) as pool:
-        old = grpc.server(pool, [grpc.method_handlers_generic_handler("streamdiff.v1.KeyValue", handlers)])
-        address = f"--server=127.0.0.1:{old.add_insecure_port('127.0.0.1:0')}"
-        old.start()
-        try:
-            run("put", "lasting", "v", address)
-            for command in (["put", "k", "v", "--ttl=1h"], ["expire", "lasting", "1h"]):
-                assert "a release without keys that expire" in run(*command, address, codes=(5,)).stderr
-        finally:
-            old.stop(None).wait()
-    assert written == [b"lasting"]

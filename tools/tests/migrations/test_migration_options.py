@@ -6,16 +6,12 @@ import grpc
 import pytest
 import redis
 
-from atomic_pushes import data_format
 from expiring_keys import HOUR_MS, wait_until_past
 from load import Load
 from migration_workload import CUTOVER, ROLLBACK, await_first_copy, closed_gates, is_verified, migrate, status_when
 from stores import Etcd, Redis
 from streamdiff_grpc import entry_digest
 from streamdiff_tools import run, run_json, wait_until
-
-# The formats of a data directory at feature levels 2 and 4.
-CONTROL_FORMAT, DEADLINES_FORMAT = 5, 7
 
 
 @pytest.fixture
@@ -67,7 +63,6 @@ def load_applications(client):
     pipeline.execute()
 
 
-@pytest.mark.no_packs
 def test_a_dry_run_counts_keys_by_kind_and_names_the_remedies(server, store, client):
     def counts(*flags):
         status = migrate(server, *dry_run, *flags)
@@ -90,10 +85,9 @@ def test_a_dry_run_counts_keys_by_kind_and_names_the_remedies(server, store, cli
     assert "--exclude GLOB" not in notes
     rows = [line.split() for line in run("migrate", *dry_run, server=server).stdout.splitlines()]
     assert ["1", "zset", "unsupported", "rq:finished:default"] in rows
-    assert store.writes() == writes and data_format(server) < CONTROL_FORMAT
+    assert store.writes() == writes
 
 
-@pytest.mark.no_packs
 def test_a_repeated_start_adds_options_and_removes_none(server, store, client):
     client.set("plain", "value")
     client.set("session", "value", px=HOUR_MS)
@@ -105,7 +99,6 @@ def test_a_repeated_start_adds_options_and_removes_none(server, store, client):
     assert "skipped_keys" in closed_gates(status) and any("with --ttl" in note for note in status["notes"])
     for call in (("put", "new", "value", "--ttl=1h"), ("expire", "plain", "1h"), ("get", "session")):
         assert "with --ttl" in refusal(server, *call)
-    assert data_format(server) == CONTROL_FORMAT
 
     migrate(server, *start, "--ttl")
     status = migrate(server, *start, "--exclude=user:*:token")
@@ -123,7 +116,6 @@ def test_a_repeated_start_adds_options_and_removes_none(server, store, client):
     assert client.hget("user:1:token", "field") == b"value"
 
 
-@pytest.mark.no_packs
 def test_unusable_options_are_refused_before_anything_starts(server, store):
     start = ("migrate", "start", "--from", store.url)
     for flags, words in [
@@ -136,7 +128,7 @@ def test_unusable_options_are_refused_before_anything_starts(server, store):
     large = [f"--exclude={letter * 1000}" for letter in "abcde"]
     assert "more than 4096 bytes" in run(*start, *large, server=server, codes=None).stderr
     assert "--ttl needs Redis" in refusal(server, "migrate", "start", "--from=etcd://127.0.0.1:1", "--ttl", code=64)
-    assert store.writes() == 0 and data_format(server) < CONTROL_FORMAT
+    assert store.writes() == 0
 
 
 def test_deadlines_need_ttl_and_redis(server, store, tmp_path):
@@ -157,15 +149,12 @@ def test_deadlines_need_ttl_and_redis(server, store, tmp_path):
         assert etcd.dump() == {b"session": b"value", b"s1:token": b"value"}
 
 
-@pytest.mark.no_packs
 def test_databases_of_one_server_migrate_side_by_side(server, store, client):
     client.set("key", "zero")
     with redis.Redis("127.0.0.1", store.ports[0], db=2, protocol=2) as second:
         second.set("key", "two")
         migrate(server, "start", "--from", store.url)
-        assert data_format(server) == CONTROL_FORMAT
         migrate(server, "start", "--from", f"{store.url}/2", "--keyspace=two")
-        assert data_format(server) == DEADLINES_FORMAT
         assert "would share keys" in refusal(server, "migrate", "start", "--from", f"{store.url}/2", "--keyspace=more")
         assert "is another store" in refusal(server, "migrate", "start", "--from", f"{store.url}/3", "--keyspace=two")
         run("put", "key", "changed", "--keyspace=two", server=server)

@@ -5,7 +5,6 @@ import contextlib
 import pytest
 
 from atomic_pushes import (
-    data_format,
     entries,
     history,
     observed_roots,
@@ -28,8 +27,8 @@ COUNT, HELD_AFTER = 10, 350_000
 
 
 @pytest.fixture
-def target(tmp_path, layout):
-    with Server(tmp_path / "target", *layout) as running:
+def target(tmp_path):
+    with Server(tmp_path / "target") as running:
         yield running
 
 
@@ -69,11 +68,10 @@ def held_round(source, target, work, delta):
 
 
 @pytest.mark.quick
-@pytest.mark.no_packs
 def test_an_ordinary_target_stays_ordinary_until_atomic_is_given(server, target, tmp_path):
     first = push(server, tmp_path, {"a": "1"}, "--atomic")["root"]
     assert "--atomic" in run(*mirror_command(server, target), codes=(0,)).stderr
-    assert (keyspace(target)["root"], data_format(target)) == (first, 5)
+    assert keyspace(target)["root"] == first
     assert mirror(server, target, "--atomic")["version"] == 1
     for value in "23":
         last = push(server, tmp_path, {"a": value})["root"]

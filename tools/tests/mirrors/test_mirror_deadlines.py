@@ -24,8 +24,8 @@ STOP = "--stop-on-mass-deletion"
 
 
 @pytest.fixture
-def target(tmp_path, layout):
-    with Server(tmp_path / "target", *layout) as running:
+def target(tmp_path):
+    with Server(tmp_path / "target") as running:
         yield running
 
 
@@ -110,16 +110,14 @@ def test_each_kind_of_round_copies_deadlines(put, server, group):
     run("verify", "--group", server=group)
 
 
-@pytest.mark.no_packs
-def test_a_chain_follows_deadlines_and_raises_the_format_only_for_them(put, tmp_path, server, target):
+def test_a_chain_follows_deadlines(put, tmp_path, server, target):
     put(server, names("key", 50))
     generator = random.Random(1)
     with (
-        Server(tmp_path / "last", "--no-packs") as last,
+        Server(tmp_path / "last") as last,
         FollowingMirror(tmp_path, server, target) as near,
         FollowingMirror(tmp_path, target, last) as far,
     ):
-        assert [(each.data_dir / "format").read_text() for each in (target, last)] == ["streamdiff data 5\n"] * 2
         near.reach(expire(server, "key/1", "1h"))
         assert (near.rounds[-1]["mode"], near.rounds[-1]["entries_changed"]) == ("tail", 1)
         assert content(target) == content(server)

@@ -1,14 +1,9 @@
-"""A directory keyspace without versions says when a push has left it half changed.
-
-Running this file records the fixture again.
-"""
+"""A directory keyspace without versions says when a push has left it half changed."""
 
 import contextlib
 import os
 import signal
 import subprocess
-import tarfile
-from pathlib import Path
 
 import grpc
 import pytest
@@ -19,7 +14,7 @@ from mirrors import FollowingMirror, mirror_command
 from monitoring import HTTP_FLAGS, metrics, page_status
 from proxy_faults import Hold
 from stock_files import FilesClient, module
-from streamdiff_tools import BINARY, ROOT, Server, freeze, run, run_json, scratch, status, wait_until
+from streamdiff_tools import BINARY, ROOT, Server, freeze, run, run_json, status, wait_until
 from tcp_proxy import Proxy
 from test_disk_space import leave_free
 from unfinished_pushes import MOST_OF_A_RELEASE, described, held_push, interrupt_push, is_marked, write_release
@@ -296,23 +291,3 @@ def test_a_push_that_comes_back_late_still_resumes(site, new):
         push.send_signal(signal.SIGCONT)
         assert push.wait(60) == 0, push.stderr.read()
     assert not reports("verify", new, server=site)
-
-
-def record(work):
-    (work / "source").mkdir()
-    (work / "source/a").write_text("a\n")
-    with Server(work / "data", "--no-packs") as server:
-        push_with_unreadable_file(work / "source", server)
-        run("snapshot", "create", server=server)
-        run("snapshot", "export", work / "export", server=server)
-        server.stop()
-    FIXTURE.parent.mkdir(exist_ok=True)
-    with tarfile.open(FIXTURE, "w:xz") as archive:
-        for pattern in ("export", "data/format", "data/mode", "data/state", "data/snapshots", "data/wal/log-*"):
-            for path in sorted(work.glob(pattern)):
-                archive.add(path, path.relative_to(work))
-
-
-if __name__ == "__main__":
-    with scratch() as directory:
-        record(Path(directory))

@@ -1,15 +1,10 @@
-"""Recorded epochs, a mirror's history and an export's origin keep their meaning.
-
-Running this file records the fixture.
-"""
+"""Recorded epochs, a mirror's history and an export's origin keep their meaning."""
 
 import json
-import tarfile
-from pathlib import Path
 
 from file_trees import extract_tar
 from mirrors import mirror_command
-from streamdiff_tools import ROOT, Server, run, run_json, scratch
+from streamdiff_tools import ROOT, Server, run, run_json
 
 FIXTURE = ROOT / "Tests/Fixtures/histories/data.tar.xz"
 
@@ -26,27 +21,3 @@ def test_recorded_histories_still_protect_their_data(tmp_path):
         assert "kept" not in run_json("snapshot", "export", export, server=source)
         run("put", "key", "later", server=target)
         assert "another history" in run_json("snapshot", "export", export, server=target)["kept"]["reason"]
-
-
-def record(work):
-    with Server(work / "source", "--no-packs") as source, Server(work / "target", "--no-packs") as target:
-        run("put", "key", "mirrored", server=source)
-        run(*mirror_command(source, target))
-        run("mirror", "--detach", "--to", target.address)
-        run("put", "key", "after the detach", server=target)
-        export = run_json("snapshot", "export", work / "source.sdx", server=source)
-        (work / "export.json").write_text(json.dumps({"history": export["history"]}))
-        source.stop()
-        target.stop()
-    paths = [work / "source.sdx", work / "export.json"]
-    for pattern in ("format", "mode", "identity", "state", "wal/log-*"):
-        paths += sorted(work.glob(f"*/{pattern}"))
-    FIXTURE.parent.mkdir(exist_ok=True)
-    with tarfile.open(FIXTURE, "w:xz") as archive:
-        for path in paths:
-            archive.add(path, path.relative_to(work))
-
-
-if __name__ == "__main__":
-    with scratch() as directory:
-        record(Path(directory))

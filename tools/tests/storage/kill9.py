@@ -1,7 +1,7 @@
 """kill -9 of the server at random moments of a push and of puts: every acknowledged put is there afterwards,
 a torn tail is cut, a push again sends only what is missing, and the final root is right.
 
-usage: kill9.py [--kills N] [--entries N] [--tree] [--no-packs] [--seed S]   (tools/bench fire kill9: 100)
+usage: kill9.py [--kills N] [--entries N] [--tree] [--blobs] [--seed S]   (tools/bench fire kill9: 100)
 """
 
 import argparse
@@ -13,6 +13,7 @@ import threading
 import time
 
 sys.path += map(str, pathlib.Path(__file__).resolve().parents[2].glob("lib/*/"))
+from old_layouts import refuse_packs
 from proxy_faults import Hold
 from snapshots import write_tree
 from streamdiff_tools import BINARY, Server, keyspace, main, ndjson, require, require_data, run, run_json, scratch, wait_until
@@ -46,7 +47,7 @@ def law():
     parser.add_argument("--kills", type=int, default=6)
     parser.add_argument("--entries", type=int, default=100_000)
     parser.add_argument("--tree", action="store_true", help="pushes a directory, with 500 bytes for each of --entries")
-    parser.add_argument("--no-packs", action="store_true", help="the server stores pieces in RocksDB")
+    parser.add_argument("--blobs", action="store_true", help="the server cannot create packs, and stores pieces in RocksDB")
     parser.add_argument("--seed", type=int, default=1)
     options = parser.parse_args()
     moments = random.Random(options.seed)
@@ -61,7 +62,9 @@ def law():
         with Server(work / "reference") as server:
             whole = run_json("push", source, "--codec", "none", server=server)
             server.stop()
-        server = Server(work / "data", *(["--no-packs"] if options.no_packs else []))
+        server = Server(work / "data")
+        if options.blobs:
+            refuse_packs(work, server)
         server.start()
         acknowledged = []
         kept = []
@@ -107,7 +110,7 @@ def law():
                 run("verify", "--deep", server=server)  # a root covers digests, and says nothing of the packs
         require(server.stop() == 0, "the server did not stop cleanly")
         has_packs = any(server.data_dir.glob("state/*.pack"))
-        require(has_packs == (options.tree and not options.no_packs), f"the state has {'some' if has_packs else 'no'} packs")
+        require(has_packs == (options.tree and not options.blobs), f"the state has {'some' if has_packs else 'no'} packs")
         # And once more: what was shut down in order opens and reads the same.
         with Server(work / "data") as again:
             require_data(keyspace(again, name)["root"] == whole["root"], "the root changed over a restart")

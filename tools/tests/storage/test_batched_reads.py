@@ -9,6 +9,7 @@ import pytest
 
 from file_trees import read_tree
 from local_files import write_tree
+from old_layouts import refuse_packs
 from snapshots import WHOLE_CHUNKS
 from streamdiff_tools import BINARY, Server, run, run_json
 
@@ -32,7 +33,10 @@ def results(directory, call, suffix):
 
 def stored(tmp_path, files, suffix):
     """A data directory that has the files in a pack or in a blob file."""
-    with Server(tmp_path / "data", *(["--no-packs"] if suffix == ".blob" else [])) as server:
+    server = Server(tmp_path / "data")
+    if suffix == ".blob":
+        refuse_packs(tmp_path, server)
+    with server:
         run("push", write_tree(tmp_path / "source", files), *WHOLE_CHUNKS, server=server)
         run("compact", server=server)
     return tmp_path / "data"

@@ -1,5 +1,6 @@
-"""Blob files hold large values, and pieces without packs. Check, scrub, repair and compaction cover them."""
+"""Blob files hold large values. Check, scrub, repair and compaction cover them."""
 
+import base64
 import json
 import random
 
@@ -9,14 +10,14 @@ from memory import MIB, text
 from streamdiff_tools import run, run_json, wait_until
 from versions import repair
 
-pytestmark = pytest.mark.no_packs
 
-
-def tree(path, files=4, size=300_000):
-    path.mkdir()
-    for number in range(files):
-        (path / str(number)).write_bytes(random.Random(f"{path.name}{number}").randbytes(size))
-    return path
+def large_values(work):
+    """An NDJSON file of 60 values that do not compress."""
+    values = {f"key{number}": random.Random(number).randbytes(20_000) for number in range(60)}
+    lines = ({"key": key, "value_base64": base64.b64encode(value).decode()} for key, value in values.items())
+    source = work / "source.ndjson"
+    source.write_text("".join(json.dumps(line) + "\n" for line in lines))
+    return source
 
 
 def blob_of(server):
@@ -38,7 +39,7 @@ FAULTS = {
 
 
 def test_check_names_the_file_of_any_flipped_bit(server, tmp_path):
-    run("push", tree(tmp_path / "source"), server=server)
+    run("push", large_values(tmp_path), server=server)
     server.stop()
     blob = blob_of(server)
     # Each field of the file's header and of the first record's header, the key, the footer, and values.
@@ -53,7 +54,7 @@ def test_check_names_the_file_of_any_flipped_bit(server, tmp_path):
 @pytest.mark.main_rows("cut")
 @pytest.mark.parametrize("fault", ["cut", "missing"])
 def test_an_incomplete_state_is_refused_until_the_file_is_back(fault, server, tmp_path):
-    run("push", tree(tmp_path / "source"), server=server)
+    run("push", large_values(tmp_path), server=server)
     server.stop()
     blob = blob_of(server)
     content = blob.read_bytes()
@@ -69,7 +70,7 @@ def test_an_incomplete_state_is_refused_until_the_file_is_back(fault, server, tm
 @pytest.mark.main_rows("value")
 @pytest.mark.parametrize("fault", ["value", "header", "missing"])
 def test_a_group_repairs_a_blob_file(fault, group, tmp_path):
-    run("push", tree(tmp_path / "source"), server=group)
+    run("push", large_values(tmp_path), server=group)
     member = group.followers()[0]
     repair(group, member, lambda replica: FAULTS[fault](blob_of(replica)))
     if fault == "value":
@@ -80,14 +81,14 @@ def test_a_group_repairs_a_blob_file(fault, group, tmp_path):
 
 @pytest.mark.exhaustive
 def test_a_pull_survives_damage_on_the_follower_that_serves_it(group, tmp_path):
-    run("push", tree(tmp_path / "source"), server=group)
+    run("push", large_values(tmp_path), server=group)
     leader = group.leader()
     member = next(replica for replica in group.replicas if replica is not leader)
     group.agreed()
     run("compact", server=member)
     FAULTS["value"](blob_of(member))
-    run("pull", tmp_path / "copy", server=member)
-    run("verify", tmp_path / "copy", server=leader)
+    run("pull", tmp_path / "copy.ndjson", server=member)
+    run("verify", tmp_path / "copy.ndjson", server=leader)
 
 
 def test_compaction_leaves_blob_files_alone_and_they_are_compressed(server):

@@ -10,6 +10,7 @@ import shutil
 import pytest
 
 from broken_disk_shim import shim
+from old_layouts import refuse_packs
 from replica_group import Group
 from retries import eventually
 from streamdiff_tools import Server, run, run_json, status, wait_until
@@ -52,8 +53,8 @@ def leave_free(server, mebibytes):
     wait_until(is_noticed, 30, "the disk floor", pause=0.1)
 
 
-def group_on(small_disk, tmp_path, mebibytes, flags=()):
-    group = Group(tmp_path, arguments=flags)
+def group_on(small_disk, tmp_path, mebibytes):
+    group = Group(tmp_path)
     for member in group.replicas:
         member.data_dir = small_disk(mebibytes) / "data"
     return group
@@ -94,11 +95,15 @@ def test_compact_reclaims_overwritten_values_on_each_listed_replica(group, tmp_p
     run("verify", tmp_path / "second", server=group)
 
 
-@pytest.mark.main_rows("drop")
-@pytest.mark.parametrize("way_out", ["drop", "push", pytest.param("drop", marks=pytest.mark.no_packs, id="no_packs")])
-def test_a_group_that_filled_its_disks_recovers(way_out, layout, small_disk, tmp_path):
+@pytest.mark.main_rows("drop-packs")
+@pytest.mark.parametrize(("way_out", "pieces_in"), [("drop", "packs"), ("push", "packs"), ("drop", "blobs")])
+def test_a_group_that_filled_its_disks_recovers(way_out, pieces_in, small_disk, tmp_path):
     kept, large = tree(tmp_path / "kept", 6), tree(tmp_path / "large", 55)
-    with group_on(small_disk, tmp_path, 64, layout) as group:
+    group = group_on(small_disk, tmp_path, 64)
+    if pieces_in == "blobs":
+        for member in group.replicas:
+            refuse_packs(tmp_path, member)
+    with group:
         group.leader()
         run("push", kept, "--keyspace", "kept", server=group)
         run("push", large, server=group, codes=(4, 5))

@@ -48,8 +48,8 @@ def values(path, **seeds):
 
 
 @pytest.mark.main_rows("packs")
-@pytest.mark.parametrize("layout", [(), ("--no-packs",)], ids=["packs", "blobs"])
-def test_a_release_replaces_a_rotten_file_and_an_old_copy_heals_its_version(layout, server, tmp_path):
+@pytest.mark.parametrize("pieces_in", ["packs", "blobs"])
+def test_a_release_replaces_a_rotten_file_and_an_old_copy_heals_its_version(server, tmp_path):
     old, new = release(tmp_path, "old", kept="a", model="b"), release(tmp_path, "new", kept="a", model="c")
     publish(old, server)
     rot(server, content("b"))

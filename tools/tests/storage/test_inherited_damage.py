@@ -40,9 +40,9 @@ def two_releases(server, work):
 
 
 @pytest.mark.main_rows("compared-packs", "patched-packs", "unchanged-blobs")
-@pytest.mark.parametrize("layout", [(), ("--no-packs",)], ids=["packs", "blobs"])
+@pytest.mark.parametrize("pieces_in", ["packs", "blobs"])
 @pytest.mark.parametrize("route", ["compared", "patched", "unchanged"])
-def test_publish_heals_a_piece_that_it_does_not_change(route, layout, server, tmp_path):
+def test_publish_heals_a_piece_that_it_does_not_change(route, server, tmp_path):
     old, new = two_releases(server, tmp_path)
     source = old if route == "unchanged" else new
     flags = ["--base", old] if route == "patched" else []
@@ -57,11 +57,11 @@ def test_publish_heals_a_piece_that_it_does_not_change(route, layout, server, tm
 
 
 @pytest.mark.parametrize(
-    ("layout", "chunks"),
-    [((), WHOLE_CHUNKS), ((), SMALL_CHUNKS), (("--no-packs",), ())],
+    ("pieces_in", "chunks"),
+    [("packs", WHOLE_CHUNKS), ("packs", SMALL_CHUNKS), ("blobs", ())],
     ids=["packs", "blobs-beside-packs", "blobs"],
 )
-def test_publish_heals_damage_that_its_own_transfer_meets(layout, chunks, server, tmp_path):
+def test_publish_heals_damage_that_its_own_transfer_meets(chunks, server, tmp_path):
     library = content("a", 2_000_000)
     old = write_tree(tmp_path / "old", {"library": library})
     new = write_tree(tmp_path / "new", {"library": library, "copy": library})
@@ -72,8 +72,8 @@ def test_publish_heals_damage_that_its_own_transfer_meets(layout, chunks, server
     assert deployed(server, tmp_path / "machine") == read_tree(new)
 
 
-@pytest.mark.parametrize("layout", [("--no-packs",)], ids=["blobs"])
-def test_the_server_notes_damage_that_only_the_patch_of_a_pull_meets(layout, server, tmp_path):
+@pytest.mark.parametrize("pieces_in", ["blobs"])
+def test_the_server_notes_damage_that_only_the_patch_of_a_pull_meets(server, tmp_path):
     # The pull skips a version, so no saved patch serves it. Its comparison does not read the old library.
     for library in "abc":
         source = release(tmp_path, library, library=library, page="d")

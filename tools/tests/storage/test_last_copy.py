@@ -41,6 +41,7 @@ def wait_for_failed_repair(member):
 
 
 def small_release(work, name, seed):
+    """Too small for a pack, so a release that replaces the file has to read it."""
     return write_tree(work / name, {"model": content(seed, 70_000)})
 
 
@@ -55,13 +56,12 @@ def rot_beside_a_learner(server, work, *, push_codes):
         publish(small_release(work, "new", "c"), server, codes=push_codes)
 
 
-def test_an_empty_learner_is_no_second_copy(tmp_path):
-    with Server(tmp_path / "data", "--data-format=9") as server:
-        rot_beside_a_learner(server, tmp_path, push_codes=(0,))
-        assert other_value(server) == "value" and names_the_file(server)
-        assert pulled(server, tmp_path / "head") == read_tree(tmp_path / "new")
-        assert heal(tmp_path / "old", server)["healed"] == 1
-        assert WITHDRAWAL not in server.log_text()
+def test_an_empty_learner_is_no_second_copy(server, tmp_path):
+    rot_beside_a_learner(server, tmp_path, push_codes=(0,))
+    assert other_value(server) == "value" and names_the_file(server)
+    assert pulled(server, tmp_path / "head") == read_tree(tmp_path / "new")
+    assert heal(tmp_path / "old", server)["healed"] == 1
+    assert WITHDRAWAL not in server.log_text()
 
 
 @pytest.mark.parametrize("is_forced", [False, True], ids=["start", "forced"])

@@ -1,29 +1,24 @@
-"""Servers store pieces in packs, which kills, damage, full disks, snapshots and restores leave correct.
-
-Running this file records the fixture of data format 9.
-"""
+"""Servers store pieces in packs, which kills, damage, full disks, snapshots and restores leave correct."""
 
 import random
 import shutil
-import tarfile
 from pathlib import Path
 
 import pytest
 
 from background_command import BackgroundCommand
-from file_trees import extract_tar, read_tree
+from file_trees import read_tree
 from local_files import write_tree
+from old_layouts import refuse_packs
 from replica_group import Group
 from retries import eventually
 from snapshots import WHOLE_CHUNKS, create
-from streamdiff_tools import ROOT, Server, run, run_json, scratch, wait_until
+from streamdiff_tools import Server, run, run_json, wait_until
 from test_batched_reads import results, tracer
 from test_blob_files import FAULTS
-from test_disk_space import MIB, leave_free, state_bytes, tree, wait_for_size
+from test_disk_space import MIB, leave_free, tree, wait_for_size
 from test_tagged_backups import Export, Repository
 from versions import repair
-
-FIXTURE = ROOT / "Tests/Fixtures/format-9/data.tar.xz"
 
 
 def push(source, *flags, **options):
@@ -49,24 +44,6 @@ def written_bytes(server):
 def pulled(server, dest, *flags):
     run("pull", dest, *flags, server=server)
     return read_tree(dest)
-
-
-def test_a_directory_keeps_its_format_until_the_flag_and_then_keeps_packs(tmp_path):
-    data, trees = tmp_path / "data", {}
-    starts = [("created", ["--no-packs"], 1), ("kept", [], 1), ("with", ["--packs"], 9), ("after", ["--no-packs"], 9)]
-    for name, flags, number in starts:
-        with Server(data, *flags) as server:
-            assert ("--no-packs has no effect" in server.log_text()) == (name == "after")
-            assert server.log_text().count("turning packs on") == (number == 9)
-            trees[name] = tree(tmp_path / name, 2)
-            earlier = pack_bytes(server)
-            push(trees[name], "--keyspace", name, server=server)
-            assert (data / "format").read_text() == f"streamdiff data {number}\n"
-            assert (pack_bytes(server) - earlier > MIB) == (number == 9)
-            for each, source in trees.items():
-                assert pulled(server, tmp_path / f"{name}-{each}", "--keyspace", each) == read_tree(source)
-            server.stop()
-    run("check", "--data-dir", data)
 
 
 @pytest.mark.main_rows("atomic")
@@ -252,7 +229,7 @@ def test_a_member_with_packs_is_repaired_by_members_without(fault, tmp_path):
     group = Group(tmp_path, arguments=WHOLE_CHUNKS)
     member = group.replicas[2]
     for other in group.replicas[:2]:
-        other.arguments = (*other.arguments, "--no-packs")
+        refuse_packs(tmp_path, other)
     with group:
         eventually("push", source, *WHOLE_CHUNKS, server=group)
         repair(group, member, lambda replica: FAULTS[fault](packs(replica)[0]))
@@ -261,22 +238,6 @@ def test_a_member_with_packs_is_repaired_by_members_without(fault, tmp_path):
         member.stop()
         assert pack_bytes(member) > 2 * MIB and not packs(group.replicas[0])
         run("check", "--data-dir", member.data_dir)
-
-
-@pytest.mark.main_rows("flags1-Repository")
-@pytest.mark.parametrize("kind", [Export, Repository])
-@pytest.mark.parametrize("flags", [(), ("--no-packs",)])
-def test_a_restore_chooses_the_layout(kind, flags, server, tmp_path):
-    backup, trees = kind(tmp_path), [tree(tmp_path / name, 2) for name in ("old", "new")]
-    push(trees[0], "--atomic", "--tag", "old", server=server)
-    push(trees[1], "--atomic", "--delete-anyway", server=server)
-    run(*backup.backup, server=server)
-    run(*backup.restore, "--data-dir", tmp_path / "restored", "--versions", *flags)
-    with Server(tmp_path / "restored") as restored:
-        assert (pack_bytes(restored) > MIB) == (not flags) and state_bytes(restored) > 3 * MIB
-        assert ((restored.data_dir / "format").read_text() == "streamdiff data 10\n") == (not flags)
-        assert pulled(restored, tmp_path / "head") == read_tree(trees[1])
-        assert pulled(restored, tmp_path / "tagged", "--at", "old") == read_tree(trees[0])
 
 
 @pytest.mark.main_rows("Export")
@@ -301,43 +262,3 @@ def test_a_restore_that_fills_the_disk_leaves_nothing_behind(server, small_disk,
     restored = small_disk(20) / "restored"
     failed = run(*backup.restore, "--data-dir", restored, codes=(1, 5))
     assert "space" in failed.stderr and not restored.exists()
-
-
-def recorded_files(name):
-    """Snappy shrinks the pieces of one file and not those of the other. The archive shrinks both."""
-    numbers = random.Random(name)
-    return {
-        "text": b"".join(b"line %d of %s\n" % (number, name.encode()) for number in range(10_000)),
-        "letters": bytes(numbers.choices(b"0123456789abcdefghijklmnopqrstuv", k=150_000)),
-    }
-
-
-def test_recorded_format_9_opens(tmp_path):
-    extract_tar(FIXTURE, tmp_path)
-    data = tmp_path / "data"
-    assert (data / "format").read_text() == "streamdiff data 9\n" and list(data.glob("state/*.pack"))
-    report = run_json("check", "--data-dir", data)
-    assert report["state"]["applied"] < report["log"]["last"]
-    with Server(data) as server:
-        for name in ("flushed", "logged"):
-            assert pulled(server, tmp_path / name, "--keyspace", name) == recorded_files(name)
-        run("verify", "--deep", server=server)
-
-
-def record(work):
-    """One keyspace is in the state, and one in the log."""
-    for name, end in (("flushed", Server.stop), ("logged", Server.kill)):
-        with Server(work / "data", "--packs") as server:
-            push(write_tree(work / name, recorded_files(name)), "--keyspace", name, server=server)
-            end(server)
-    FIXTURE.parent.mkdir(exist_ok=True)
-    with tarfile.open(FIXTURE, "w:xz") as archive:
-        logs = (f"wal/{log.name}" for pattern in ("log-*", "*.pack") for log in work.glob(f"data/wal/{pattern}"))
-        for name in ("format", "mode", "layout", "identity", "state", *logs):
-            if (work / "data" / name).exists():
-                archive.add(work / "data" / name, f"data/{name}")
-
-
-if __name__ == "__main__":
-    with scratch() as directory:
-        record(Path(directory))

@@ -1,20 +1,37 @@
-"""A missing pack or a failing read costs nothing once it has passed, and a start that fails changes nothing."""
-
-import socket
+"""A missing pack or a failing read costs nothing once it has passed."""
 
 import pytest
 
 from atomic_pushes import data_format
-from file_trees import read_tree
+from file_trees import extract_tar, read_tree
+from old_layouts import postpone_raise, refuse_packs
 from retries import eventually
 from rotten_bits import rot
 from snapshots import WHOLE_CHUNKS, create
-from streamdiff_tools import Server, run, status, wait_until
+from streamdiff_tools import ROOT, Server, run, status, wait_until
 from test_healing import content, heal, publish, pulled, release
 from test_packs import packs
 from test_repair import break_calls
 
-FORMAT_9 = "--data-format=9"
+
+@pytest.fixture
+def copying_server(tmp_path, pieces_in):
+    """An empty server that reads each piece that a release replaces, to copy it.
+
+    That holds for a piece in a blob file, and for a piece in a pack while the directory has data format 9.
+    """
+    server = Server(tmp_path / "data")
+    if pieces_in == "blobs":
+        refuse_packs(tmp_path, server)
+        with server:
+            yield server
+        return
+    extract_tar(ROOT / "Tests/Fixtures/f445578c/channel.tar.xz", tmp_path)
+    postpone_raise(tmp_path, server)
+    with server:
+        run("drop", "default", "--yes", server=server)
+        yield server
+    assert data_format(server) == 9
 
 
 def publish_stable(server, work):
@@ -53,42 +70,43 @@ def test_a_push_while_a_pack_is_missing_keeps_the_old_version(server, tmp_path):
     run("check", "--data-dir", server.data_dir)  # reads the snapshot too
 
 
-@pytest.mark.main_rows("missing", "EIO-in-blobs")
-@pytest.mark.parametrize("fault", ["missing", "EIO", "EIO-in-blobs"])
-def test_a_push_that_has_to_read_an_absent_piece_is_refused(fault, tmp_path):
-    with Server(tmp_path / "data", "--no-packs" if "blobs" in fault else FORMAT_9) as server:
-        old, new = publish_stable(server, tmp_path)
-        if fault == "missing":
-            end_fault = take_packs(server, tmp_path)
-            server.start()
-        else:
-            switch = break_calls(server, tmp_path, "read", ".blob" if "blobs" in fault else ".pack")
-            end_fault = switch.unlink
-            server.start()
-            switch.touch()
-        refusal = publish(new, server, codes=(3,)).stderr
-        assert ("put it back" if fault == "missing" else "Input/output error") in refusal
-        run("put", "key", "value", "--keyspace", "other", server=server)
-        end_fault()
-        publish(new, server)
-        assert pulled(server, tmp_path / "stable", "--at", "stable") == read_tree(old)
+@pytest.mark.main_rows("missing-packs", "EIO-blobs")
+@pytest.mark.parametrize(("fault", "pieces_in"), [("missing", "packs"), ("EIO", "packs"), ("EIO", "blobs")])
+def test_a_push_that_has_to_read_an_absent_piece_is_refused(fault, pieces_in, copying_server, tmp_path):
+    server = copying_server
+    old, new = publish_stable(server, tmp_path)
+    if fault == "missing":
+        end_fault = take_packs(server, tmp_path)
+        server.start()
+    else:
+        switch = break_calls(server, tmp_path, "read", ".blob" if pieces_in == "blobs" else ".pack")
+        postpone_raise(tmp_path, server)  # `break_calls` has replaced the shim of the fixture
+        end_fault = switch.unlink
+        server.start()
+        switch.touch()
+    refusal = publish(new, server, codes=(3,)).stderr
+    assert ("put it back" if fault == "missing" else "Input/output error") in refusal
+    run("put", "key", "value", "--keyspace", "other", server=server)
+    end_fault()
+    publish(new, server)
+    assert pulled(server, tmp_path / "stable", "--at", "stable") == read_tree(old)
 
 
-def test_a_replay_waits_for_a_missing_pack_and_resumes(tmp_path):
-    with Server(tmp_path / "data", FORMAT_9) as server:
-        old, new = publish_stable(server, tmp_path)
-        server.start()
-        publish(new, server)
-        server.kill()
-        put_back = take_packs(server, tmp_path)
-        server.start()
-        reason = wait_until(lambda: status(server)["read_only"], 60, "the halt")
-        assert "put it back" in reason and "writes resume" in reason
-        put_back()
-        put = ("put", "key", "value", "--keyspace", "other")
-        wait_until(lambda: run(*put, server=server, codes=None).returncode == 0, 60, "a write", pause=0.2)
-        assert pulled(server, tmp_path / "stable", "--at", "stable") == read_tree(old)
-        assert pulled(server, tmp_path / "head") == read_tree(new)
+def test_a_replay_waits_for_a_missing_pack_and_resumes(copying_server, tmp_path):
+    server = copying_server
+    old, new = publish_stable(server, tmp_path)
+    server.start()
+    publish(new, server)
+    server.kill()
+    put_back = take_packs(server, tmp_path)
+    server.start()
+    reason = wait_until(lambda: status(server)["read_only"], 60, "the halt")
+    assert "put it back" in reason and "writes resume" in reason
+    put_back()
+    put = ("put", "key", "value", "--keyspace", "other")
+    wait_until(lambda: run(*put, server=server, codes=None).returncode == 0, 60, "a write", pause=0.2)
+    assert pulled(server, tmp_path / "stable", "--at", "stable") == read_tree(old)
+    assert pulled(server, tmp_path / "head") == read_tree(new)
 
 
 def test_a_rotten_piece_that_nothing_names_blocks_nothing(server, tmp_path):
@@ -123,19 +141,3 @@ def test_a_new_member_fills_after_a_repair_although_the_log_is_still_rotten(serv
         eventually("verify", "--group", server=server)
         run("verify", "--deep", server=new)
         assert status(server)["alarms"] == [] and status(server)["counters"]["copies_taken"] == 0
-
-
-@pytest.mark.parametrize("obstacle", ["--listen", "--http", "state"])
-def test_a_start_that_fails_keeps_the_format(obstacle, tmp_path):
-    with Server(tmp_path / "data", FORMAT_9) as server, socket.create_server(("127.0.0.1", 0)) as busy:
-        run("put", "key", "value", server=server)
-        serve = ("serve", "--data-dir", server.data_dir, "--data-format=10")
-        assert "another process" in run(*serve, "--listen", server.address, codes=(5,)).stderr
-        server.stop()
-        flags = {"--listen": "127.0.0.1:0", obstacle: f"127.0.0.1:{busy.getsockname()[1]}"}
-        if flags.pop("state", None):
-            (server.data_dir / "state/CURRENT").unlink()
-        code, cause = (3, "CURRENT") if obstacle == "state" else (1, "in use")
-        failure = run(*serve, *(f"{flag}={value}" for flag, value in flags.items()), codes=(code,)).stderr
-        assert cause in failure and "raising" not in failure
-        assert data_format(server) == 9

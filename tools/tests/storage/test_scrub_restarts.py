@@ -12,8 +12,9 @@ SIZE = 12 << 20
 
 
 @pytest.fixture
-def layout():
-    return HTTP_FLAGS
+def server(tmp_path):
+    with Server(tmp_path / "data", *HTTP_FLAGS) as running:
+        yield running
 
 
 def scrub_a_part(server):

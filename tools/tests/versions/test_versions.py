@@ -18,6 +18,7 @@ from certificates import Authority
 from file_trees import read_tree
 from local_files import write_tree
 from monitoring import metrics, page_status
+from old_layouts import refuse_packs
 from streamdiff_tools import ROOT, Server, keyspace, observe, run, run_json, status, wait_until
 from test_disk_space import MIB, leave_free, state_bytes, tree
 
@@ -483,8 +484,9 @@ def leave_above_floor(server, mebibytes):
 
 
 def test_a_revert_that_fills_the_disk_blocks_neither_keep_nor_discard(small_disk, tmp_path):
-    # In format 10, a revert copies no piece that is in a pack.
-    with Server(small_disk(256) / "data", "--http", "127.0.0.1:0", "--data-format=9") as server:
+    server = Server(small_disk(256) / "data", "--http", "127.0.0.1:0")
+    refuse_packs(tmp_path, server)  # a revert copies no piece that is in a pack
+    with server:
         publish(server, tree(tmp_path / "oldest", 1))
         for name in ("old", "head"):
             publish(server, tree(tmp_path / name, 30))
