@@ -83,7 +83,7 @@ struct MirrorDetachment {
     }
   }
 
-  /// Damage must not prevent a failover. A later mirror then takes the channels for those of an earlier release.
+  /// Damage must not prevent a failover. A later mirror then finds no receipts for the channels.
   private func guardMoves(detaching history: MirrorHistory) async {
     do { try await host.guardMoves(in: keyspace, detaching: history) } catch {
       host.logger.warning("cannot record the channels of keyspace \(keyspace) at its detach: \(error)")

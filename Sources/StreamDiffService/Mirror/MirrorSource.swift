@@ -21,6 +21,9 @@ struct MirrorSource: Sendable {
 
   /// Runs rounds until the call fails or is cancelled.
   func run(_ options: SenderOptions) async throws {
+    guard start.carriesDeadlines else {
+      throw SyncProtocolError(.refused, MirrorMessage.refusal(ofOutdated: "the `mirror` command"))
+    }
     let identity = try await replica.mirrorIdentity(on: pool)
     let channel = start.channel.map {
       MirroredChannel(tag: $0, keyspace: start.keyspace, pool: pool, currentView: currentView)
@@ -29,7 +32,7 @@ struct MirrorSource: Sendable {
     guard case .progress(let target) = try await stream.next() else { throw MirrorStream.outOfTurn }
     guard let attached = target.attached else {
       throw SyncProtocolError(
-        .refused, MirrorMessage.refusal(ofOutdated: "the target or the `mirror` command"))
+        .refused, MirrorMessage.refusal(ofOutdated: "the target"))
     }
     let position = start.compares ? .zero : target.index
     let feed = MirrorFeed()
@@ -242,7 +245,7 @@ struct MirrorSource: Sendable {
       view.controls.mirrorHistory(of: keyspace), record: view.controls.mirror(of: keyspace.name))
     if withPast {
       origin.past = MirrorPast(view.epochs, term: view.term)
-      origin.carriesDeadlines = start.carriesDeadlines
+      origin.carriesDeadlines = true
     }
     if let channel = start.channel {
       // A version has no deadlines, and its record has the root, so an idle round builds no tree.
@@ -252,12 +255,6 @@ struct MirrorSource: Sendable {
     }
     origin.root = try view.tree(of: keyspace).root
     origin.deadlines = try ReplicaContent(view, keyspace: keyspace.name).deadlineSummary
-    guard origin.deadlines == nil || start.carriesDeadlines else {
-      throw SyncProtocolError(
-        .refused,
-        "keyspace \(keyspace.name) has keys that expire, and the mirror does not carry deadlines: use `streamdiff mirror`"
-      )
-    }
     return origin
   }
 }

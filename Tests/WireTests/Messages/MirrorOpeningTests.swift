@@ -5,13 +5,16 @@ import Testing
 
 @Suite("What the ends of a mirror require of the first messages")
 struct MirrorOpeningTests {
-  @Test("an origin needs a root, and for a channel also its name and its provenance")
+  @Test(
+    "an origin needs a root and support for deadlines, and for a channel also its name and its provenance")
   func origin() throws {
     let stable = try #require(VersionTag("stable"))
     var origin = MirrorOrigin(
       MirrorIdentity(group: GroupID(high: 0, low: 1)), keyspaceID: 1, kind: .plain, index: LogIndex(5))
     #expect(!origin.isComplete(for: nil))
     origin.root = SHA256.digest([1])
+    #expect(!origin.isComplete(for: nil))
+    origin.carriesDeadlines = true
     #expect(origin.isComplete(for: nil))
     #expect(!origin.isComplete(for: stable), "the source has ignored the channel")
     origin.channel = stable

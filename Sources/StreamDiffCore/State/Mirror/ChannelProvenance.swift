@@ -10,11 +10,11 @@ package struct ChannelProvenance: Hashable, Sendable {
   }
 
   let receipt: ChannelReceipt
-  /// `false` if an earlier release has detached the source, which may then have received the channel without a record.
+  /// `false` if the source was detached without receipts, and may then have received the channel without a record.
   let isComplete: Bool
   /// Whether a client of the source has made the last move.
   let isOwn: Bool
-  /// The content to which a mirror has last moved the channel. It stands in for the stamp that an earlier release has not left.
+  /// The content to which a mirror has last moved the channel. It stands in for a stamp that the stored state lacks.
   let mirroredRoot: Digest?
   /// One for each retained version that the channel has withdrawn.
   private let rollbacks: [Rollback]

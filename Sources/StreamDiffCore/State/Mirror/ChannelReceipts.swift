@@ -127,7 +127,7 @@ package struct ChannelReceipts: Hashable, Sendable {
     if let history { detachedAt = history.detachedAt }
     for channel in channels where receipts[channel.name] == nil {
       guard receipts.count < Self.capacity else { return detachedAt = .zero }
-      // A mirror of an earlier release leaves no receipt.
+      // A stored keyspace may have been mirrored without a receipt.
       let source = channel.wasMovedByMirror ? history?.source : nil
       receipts[channel.name] = ChannelReceipt(
         .unknown, copies: source.map { [.init(group: $0, stamp: .unknown)] } ?? [])

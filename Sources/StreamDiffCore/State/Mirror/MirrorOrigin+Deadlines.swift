@@ -12,17 +12,14 @@ extension MirrorOrigin {
   /// Why a mirror cannot make the target's deadlines equal to the source's; `nil` if it can.
   /// - Parameter isVersioned: whether the target has versions, or would get them.
   package func deadlineRefusal(targetHasDeadlines: Bool, isVersioned: Bool) -> String? {
-    if isVersioned, deadlines != nil {
+    guard isVersioned else { return nil }
+    if deadlines != nil {
       return
         "the source has keys that expire, and a versioned target cannot: mirror without --atomic, into a keyspace "
         + "that has no versions"
     }
     guard targetHasDeadlines else { return nil }
-    if isVersioned { return "the target has keys that expire, so it cannot get versions: leave out --atomic" }
-    guard !carriesDeadlines else { return nil }
-    return
-      "the target has keys that expire, and the mirror does not carry deadlines: use `streamdiff mirror`, "
-      + "or drop the target keyspace"
+    return "the target has keys that expire, so it cannot get versions: leave out --atomic"
   }
 }
 

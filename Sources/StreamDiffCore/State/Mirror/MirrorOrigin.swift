@@ -47,7 +47,7 @@ package struct MirrorOrigin: Hashable, Sendable {
   /// The entries, or the files and links of a directory; `nil` unless the client counts deletions.
   package var count: Int?
   package var isVersioned = false
-  /// Whether the client relays deadlines. Set together with `past`.
+  /// Whether the source supports deadlines. Set together with `past`.
   package var carriesDeadlines = false
   package var deadlines: DeadlineSummary?
   /// With `count`, if the previous round had deadlines: the deletions since then, without those of keys that were due.
@@ -67,7 +67,7 @@ package struct MirrorOrigin: Hashable, Sendable {
   /// Whether the first origin of a call has all that a target needs to judge the source.
   /// - Parameter requested: the channel that the mirror follows.
   package func isComplete(for requested: VersionTag?) -> Bool {
-    guard root != nil, channel == requested else { return false }
+    guard root != nil, carriesDeadlines, channel == requested else { return false }
     return channel == nil || provenance != nil
   }
 

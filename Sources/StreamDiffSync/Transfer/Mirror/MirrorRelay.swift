@@ -28,14 +28,14 @@ final class MirrorRelay: Sendable {
   ) async throws {
     let source = try await MirrorCall("Send", on: from, side: "source", opening: [.start(start)])
     if case .origin(let origin) = source.greeting {
-      guard origin.isComplete(for: start.channel), origin.carriesDeadlines else {
+      guard origin.isComplete(for: start.channel) else {
         throw ClientFailure(.refused, MirrorMessage.refusal(ofOutdated: "the source"))
       }
       try deletions?.check(origin)
       hasVersionedSource.store(origin.isVersioned, ordering: .relaxed)
     }
-    var method = isAtomic ? MirrorCall.atomicMethod : "Receive"
-    if start.channel != nil { method = MirrorCall.channelMethod }
+    var method = isAtomic ? "ReceiveAtomically" : "Receive"
+    if start.channel != nil { method = "ReceiveChannel" }
     let target = try await MirrorCall(
       method, on: to, side: "target",
       opening: [.start(start), source.greeting])
@@ -110,9 +110,6 @@ final class MirrorRelay: Sendable {
 
 /// A call to one of the two groups. Its failures name the side.
 private final class MirrorCall: Sendable {
-  static let atomicMethod = "ReceiveAtomically"
-  static let channelMethod = "ReceiveChannel"
-
   let stream: ClientStream
   /// The server's first message.
   let greeting: MirrorMessage
