@@ -18,7 +18,7 @@ extension ReplicaError: ClientFailureConvertible {
 }
 
 extension Replica {
-  /// Refuses a write that would create a keyspace with a reserved name. One that an earlier release created stays usable.
+  /// Refuses a write that would create a keyspace with a reserved name. One that exists already stays usable.
   func checkCreation(of name: KeyspaceName) throws(GRPCStatus) {
     guard let reason = DisguisedRecord.refusal(of: name),
       store.keyspace(named: name.deadlinesOwner ?? name) == nil

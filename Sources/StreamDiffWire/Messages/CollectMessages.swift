@@ -34,7 +34,7 @@ package struct CollectRequest: WireMessage {
       $0.n_sources = scope.sources.count
       $0.sources = $1.array(copying: scope.sources)
       $0.order_digest = scope.orderDigest
-      $0.with_copies = 1
+      FormerRelease.announce(in: &$0)
     }
   }
 }

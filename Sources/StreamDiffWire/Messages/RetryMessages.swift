@@ -53,7 +53,6 @@ package struct RetryResponse: WireMessage {
       var outcome = RetrySelection.Outcome()
       outcome.asked = try RetrySelection.Machines(message.asked)
       outcome.singlePulls = try RetrySelection.Machines(message.single_pulls)
-      outcome.oldFollowers = try RetrySelection.Machines(message.old_followers)
       outcome.offline = Int(message.offline)
       outcome.unknownNames = try machineNames(message.unknown, count: message.n_unknown)
       return outcome
@@ -64,7 +63,6 @@ package struct RetryResponse: WireMessage {
     ProtoCoding.encode(into: &buffer, Streamdiff__V1__RetryResponse(), streamdiff__v1__retry_response__init) {
       $0.asked = outcome.asked.encoded(in: &$1)
       $0.single_pulls = outcome.singlePulls.encoded(in: &$1)
-      $0.old_followers = outcome.oldFollowers.encoded(in: &$1)
       $0.offline = UInt32(clamping: outcome.offline)
       $0.n_unknown = outcome.unknownNames.count
       $0.unknown = $1.strings(outcome.unknownNames)

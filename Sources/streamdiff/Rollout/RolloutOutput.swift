@@ -280,17 +280,13 @@ extension RetrySelection.Outcome {
     if singlePulls.count > 0 {
       lines.append("a single pull cannot retry, so run it again on \(singlePulls.text)")
     }
-    if oldFollowers.count > 0 {
-      lines.append(
-        "the follower does not take retries, so upgrade and restart StreamDiff on \(oldFollowers.text)")
-    }
     return lines
   }
 
   func json(of keyspace: KeyspaceName) -> JSON {
     .object([
       ("keyspace", .string(keyspace.description)), ("asked", asked.json), ("offline", .number(offline)),
-      ("single_pulls", singlePulls.json), ("old_followers", oldFollowers.json),
+      ("single_pulls", singlePulls.json),
       ("unknown", .array(unknownNames.map { .string($0) })),
     ])
   }

@@ -3767,7 +3767,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__retry_response__machines__descr
   (ProtobufCMessageInit) streamdiff__v1__retry_response__machines__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__retry_response__field_descriptors[5] =
+static const ProtobufCFieldDescriptor streamdiff__v1__retry_response__field_descriptors[4] =
 {
   {
     "asked",
@@ -3788,18 +3788,6 @@ static const ProtobufCFieldDescriptor streamdiff__v1__retry_response__field_desc
     PROTOBUF_C_TYPE_MESSAGE,
     0,   /* quantifier_offset */
     offsetof(Streamdiff__V1__RetryResponse, single_pulls),
-    &streamdiff__v1__retry_response__machines__descriptor,
-    NULL,
-    0,             /* flags */
-    0,NULL,NULL    /* reserved1,reserved2, etc */
-  },
-  {
-    "old_followers",
-    3,
-    PROTOBUF_C_LABEL_NONE,
-    PROTOBUF_C_TYPE_MESSAGE,
-    0,   /* quantifier_offset */
-    offsetof(Streamdiff__V1__RetryResponse, old_followers),
     &streamdiff__v1__retry_response__machines__descriptor,
     NULL,
     0,             /* flags */
@@ -3832,15 +3820,15 @@ static const ProtobufCFieldDescriptor streamdiff__v1__retry_response__field_desc
 };
 static const unsigned streamdiff__v1__retry_response__field_indices_by_name[] = {
   0,   /* field[0] = asked */
-  3,   /* field[3] = offline */
-  2,   /* field[2] = old_followers */
+  2,   /* field[2] = offline */
   1,   /* field[1] = single_pulls */
-  4,   /* field[4] = unknown */
+  3,   /* field[3] = unknown */
 };
-static const ProtobufCIntRange streamdiff__v1__retry_response__number_ranges[1 + 1] =
+static const ProtobufCIntRange streamdiff__v1__retry_response__number_ranges[2 + 1] =
 {
   { 1, 0 },
-  { 0, 5 }
+  { 4, 2 },
+  { 0, 4 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__retry_response__descriptor =
 {
@@ -3850,10 +3838,10 @@ const ProtobufCMessageDescriptor streamdiff__v1__retry_response__descriptor =
   "Streamdiff__V1__RetryResponse",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__RetryResponse),
-  5,
+  4,
   streamdiff__v1__retry_response__field_descriptors,
   streamdiff__v1__retry_response__field_indices_by_name,
-  1,  streamdiff__v1__retry_response__number_ranges,
+  2,  streamdiff__v1__retry_response__number_ranges,
   (ProtobufCMessageInit) streamdiff__v1__retry_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };

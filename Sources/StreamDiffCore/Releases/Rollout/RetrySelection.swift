@@ -17,14 +17,13 @@ package struct RetrySelection: Hashable, Sendable {
   package struct Outcome: Hashable, Sendable {
     package var asked: Machines = Machines()
     package var singlePulls: Machines = Machines()
-    package var oldFollowers: Machines = Machines()
     package var offline: Int = 0
     package var unknownNames: [String] = []
 
     package init() {}
 
     /// Whether every name has selected a machine, and every selected machine was asked.
-    package var isComplete: Bool { unknownNames.isEmpty && singlePulls.count + oldFollowers.count == 0 }
+    package var isComplete: Bool { unknownNames.isEmpty && singlePulls.count == 0 }
   }
 
   /// Names or labels; empty for all.
@@ -52,8 +51,6 @@ package struct RetrySelection: Hashable, Sendable {
       if held.report.takesRetries {
         outcome.asked.add(held.report)
         if !held.isLiveFollower { outcome.offline += 1 }
-      } else if held.report.isOfFollower {
-        outcome.oldFollowers.add(held.report)
       } else {
         outcome.singlePulls.add(held.report)
       }

@@ -129,11 +129,9 @@ package struct RolloutStatus: Hashable, Sendable {
   package var heldTime: Duration = .zero
   /// The rollouts in batches, by channel.
   package var batches: [BatchProgress] = []
-  /// Why the group cannot roll out in batches.
-  package var batchObstacle: String?
   /// The connected machines whose health check fails.
   package var unhealthy: Int = 0
-  /// The channels on which several connected machines take turns.
+  /// The channels on which several connected machines take turns and have a health check.
   package var pacedChannels: [String] = []
 
   package init() {}
@@ -168,7 +166,7 @@ package struct RolloutStatus: Hashable, Sendable {
       if held.report.hasEnded, held.isSilent { ended += 1 }
       if held.isNameShared { sharedNames += 1 }
       if held.isLiveFollower, held.report.isHealthy == false { unhealthy += 1 }
-      if held.isLiveFollower, held.report.turn != nil {
+      if held.isLiveFollower, held.report.turn != nil, held.report.isHealthy != nil {
         takingTurns[held.report.channel, default: 0] += 1
       }
       for index in batches.indices { batches[index].count(held) }

@@ -40,7 +40,6 @@ package struct TurnReport: Hashable, Sendable {
 
   /// Where the machine would be if its health changed before it learns of the phase.
   var otherPlace: UInt64 { place ^ Self.healthyBit }
-  var wasHealthy: Bool { place & Self.healthyBit != 0 }
   /// Identifies the machine whatever its health.
   var key: UInt64 { place & ~Self.healthyBit }
 }

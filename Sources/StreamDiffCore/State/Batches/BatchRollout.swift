@@ -110,7 +110,7 @@ package struct BatchRollout: Hashable, Sendable {
   package var isInProgress: Bool { holdsMachines && !isHalted }
   /// Whether the waiting machines stay where they are. Only a return can resume without an operator.
   package var isHalted: Bool { phase == .halted || hasHaltedReturn }
-  /// A return halts by a batch without places, which every release can store, and which admits no machine.
+  /// A return halts by a batch without places, which admits no machine.
   package var hasHaltedReturn: Bool { phase == .returning && cursor.batch > 0 && cursor.places == nil }
   /// Whether a release has used the move of a rollback, because a return had halted. Only a release names a next channel.
   package var isFix: Bool { isRollback && policy.nextChannel != nil }

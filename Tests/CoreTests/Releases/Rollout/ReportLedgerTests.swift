@@ -296,7 +296,7 @@ private typealias Simulated = SimulatedReportGroup
       answer(to: Simulated.report(process: 2, sequence: 2, hasFailed: true), at: 3) == (failsAgain ? 1 : nil))
   }
 
-  @Test("Single pulls and old followers are named, and keep their failures")
+  @Test("Machines that take no retries are named, and keep their failures")
   mutating func unable() {
     for name in ["once", "old"] {
       var report = Simulated.report(name, hasFailed: true)
@@ -306,8 +306,7 @@ private typealias Simulated = SimulatedReportGroup
     }
     group.store(Simulated.report("healthy"), at: 1)
     let outcome = group.retry(at: 2, id: 1)
-    #expect(
-      [outcome.asked, outcome.singlePulls, outcome.oldFollowers].map(\.names) == [["m"], ["once"], ["old"]])
+    #expect([outcome.asked, outcome.singlePulls].map { $0.names.sorted() } == [["m"], ["old", "once"]])
     #expect(!outcome.isComplete)
     #expect(group.status(at: 2).counts[.failed] == 2)
   }

@@ -92,7 +92,7 @@ struct  Streamdiff__V1__MirrorStart
    */
   protobuf_c_boolean counts;
   /*
-   * the client supports keys that expire
+   * the client supports keys that expire. Required, except by Detach
    */
   protobuf_c_boolean carries_deadlines;
   /*
@@ -158,7 +158,7 @@ struct  Streamdiff__V1__MirrorOrigin
    */
   Streamdiff__V1__MirrorCount *guarded;
   /*
-   * that of the start. Sent with `past`.
+   * always set together with `past`.
    */
   protobuf_c_boolean carries_deadlines;
   /*

@@ -549,11 +549,11 @@ struct  Streamdiff__V1__RolloutSummary
   size_t n_batches;
   Streamdiff__V1__BatchProgress **batches;
   /*
-   * set unless there is a `batch_obstacle`
+   * always set
    */
   protobuf_c_boolean takes_batches;
   /*
-   * only from 0.9.0: why the group cannot roll out in batches yet
+   * only 0.9.0 sets it, in place of `takes_batches`
    */
   char *batch_obstacle;
   /*
@@ -561,7 +561,7 @@ struct  Streamdiff__V1__RolloutSummary
    */
   uint32_t unhealthy;
   /*
-   * The channels on which several connected machines take turns; at most 1,000.
+   * The channels on which several connected machines take turns and have a health check; at most 1,000.
    */
   size_t n_paced_channels;
   char **paced_channels;
@@ -898,13 +898,9 @@ struct  Streamdiff__V1__RetryResponse
   ProtobufCMessage base;
   Streamdiff__V1__RetryResponse__Machines *asked;
   /*
-   * they cannot retry, because they have ended
+   * they cannot retry, because they do not set MachineReport.takes_retries
    */
   Streamdiff__V1__RetryResponse__Machines *single_pulls;
-  /*
-   * they follow, but do not set MachineReport.takes_retries
-   */
-  Streamdiff__V1__RetryResponse__Machines *old_followers;
   /*
    * those of `asked` that are not reporting, and retry when they return
    */
@@ -917,7 +913,7 @@ struct  Streamdiff__V1__RetryResponse
 };
 #define STREAMDIFF__V1__RETRY_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__retry_response__descriptor) \
-    , NULL, NULL, NULL, 0, 0,NULL }
+    , NULL, NULL, 0, 0,NULL }
 
 
 /*
