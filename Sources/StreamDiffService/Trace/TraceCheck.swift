@@ -31,7 +31,7 @@ public struct TraceCheck: Sendable {
     }
   }
 
-  private mutating func receive(_ bytes: UnsafeRawBufferPointer, _ number: Int, isComplete: Bool) {
+  private mutating func receive(_ bytes: [UInt8], _ number: Int, isComplete: Bool) {
     do {
       let line: TraceLine
       do {
@@ -53,40 +53,22 @@ public struct TraceCheck: Sendable {
 
   /// - Parameter body: called with a line without its line feed, and whether it had one; returns whether to go on.
   private static func forEachLine(
-    of path: String, _ body: (UnsafeRawBufferPointer, Bool) -> Bool
+    of path: String, _ body: ([UInt8], Bool) -> Bool
   ) throws(ClientFailure) {
     func failure() -> ClientFailure { ClientFailure(.failed, "\(path): \(String(cString: strerror(errno)))") }
-    let descriptor = open(path, O_RDONLY | O_CLOEXEC)
-    guard descriptor >= 0 else { throw failure() }
-    let file = OpenFile(owning: descriptor)
-    // Of a line that is too long, `body` gets enough to see that.
-    var buffer = [UInt8](repeating: 0, count: 2 * TraceLine.maximumBytes)
-    var have = 0
-    func lend(_ range: Range<Int>, _ isComplete: Bool) -> Bool {
-      buffer.withUnsafeBytes { body(UnsafeRawBufferPointer(rebasing: $0[range]), isComplete) }
+    guard let file = fopen(path, "re") else { throw failure() }
+    defer { fclose(file) }
+    var line: [UInt8] = []
+    // `getline` has no limit, and `fgets` cannot tell a NUL from the end of the line.
+    while let byte = UInt8(exactly: getc_unlocked(file)) {
+      let isEnd: Bool = byte == UInt8(ascii: "\n")
+      if !isEnd { line.append(byte) }
+      guard isEnd || line.count > TraceLine.maximumBytes else { continue }
+      guard body(line, true) else { return }
+      line.removeAll(keepingCapacity: true)
     }
-    while true {
-      let count = buffer.withUnsafeMutableBytes {
-        read(file.descriptor, $0.baseAddress! + have, $0.count - have)
-      }
-      guard count >= 0 else {
-        if errno == EINTR { continue }
-        throw failure()
-      }
-      have += count
-      var start = 0
-      while let end = buffer[start..<have].firstIndex(of: UInt8(ascii: "\n")) {
-        guard lend(start..<end, true) else { return }
-        start = end + 1
-      }
-      let isTooLong = have - start > TraceLine.maximumBytes
-      if count == 0 || isTooLong {
-        if start < have { _ = lend(start..<have, isTooLong) }
-        return
-      }
-      buffer.withUnsafeMutableBytes { _ = memmove($0.baseAddress!, $0.baseAddress! + start, have - start) }
-      have -= start
-    }
+    guard ferror(file) == 0 else { throw failure() }
+    if !line.isEmpty { _ = body(line, false) }
   }
 }
 
