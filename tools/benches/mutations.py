@@ -679,7 +679,7 @@ ROUTE_RULES = [
     ("a rename is excused for other content", "Clearance", "guard !holds(for: other) else", "guard target == nil else"),
     ("earlier rounds do not count", "Clearance", "removals.formUnion(gone)", ""),
     ("trust covers files that no pull wrote", "Clearance", "_ = try Clearance(judging: foreign)", ""),
-    ("a comparison writes before its verdict", "PullRoute", "if mayWrite || greeting.isAtDestination {", "if hasOutline {"),
+    ("a comparison writes before its verdict", "PullRoute", "if mayWrite || greeting.isAtDestination {", "if !call.isOnlyForPatches {"),
     ("a partial patch is its own plan", "PullRoute", "isWhole ? .layers : .comparison", ".layers"),
     ("patches pass with another root's verdict", "PullRoute", "decoded != nil, target?.matches(found) != true", "decoded != nil, target == nil"),
     ("trust outlasts its version", "PullRoute", "needsRenewal(for: found) == true", "needsRenewal(for: found) == true, !mayWrite"),

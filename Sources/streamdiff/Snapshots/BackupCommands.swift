@@ -52,16 +52,7 @@ extension Snapshot {
       -> ExportSummary
     {
       guard let at else {
-        return try await connection.connect(reading.consistency).closing { client in
-          let summary = try await body(client)
-          for name in summary.versions.keys.sorted() where summary.histories[name] == nil {
-            guard let log = try? await client.versions(of: name).log(), let tags = TagList(log) else {
-              continue
-            }
-            Output.complain(tags.warning(ofOmissionIn: name))
-          }
-          return summary
-        }
+        return try await connection.connect(reading.consistency).closing { try await body($0) }
       }
       return try await connection.client().closing { client in
         try await client.withSnapshot(at: LogIndex(at.resolve(with: client))) { try await body($0) }
