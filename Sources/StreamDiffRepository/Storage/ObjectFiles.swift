@@ -1,3 +1,4 @@
+import CLinux
 import Glibc
 import StreamDiffCore
 package import StreamDiffSync
