@@ -210,7 +210,8 @@ public struct ClientFailure: Error, Hashable, Sendable, CustomStringConvertible 
     case .unavailable: self.init(.unreachable, detail, isTransient: true)
     case .deadlineExceeded: self.init(.unreachable, detail, isTransient: true, reason: .silent)
     case .dataLoss: self.init(.verification, detail, isTransient: true)
-    case .unimplemented: self.init(.refused, "\(SyncProtocolError.serverTooOld.detail) (\(detail))")
+    case .unimplemented:
+      self.init(.refused, "\(SyncProtocolError.serverTooOld.detail), or check the address (\(detail))")
     case .permissionDenied, .unauthenticated, .resourceExhausted, .failedPrecondition:
       self.init(.refused, detail)
     default: self.init(.failed, detail)
