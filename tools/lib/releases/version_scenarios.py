@@ -27,6 +27,9 @@ def collect(outputs: Outputs, work: Path) -> None:
 
 def _versions(outputs: Outputs, server: Server, site: Path, work: Path) -> None:
     outputs.run("push", site, "--atomic", "--tag=stable", "--message=first", server=server)
+    # These two have a warning only in the server's first 30 s.
+    outputs.run("rollout status", server=server)
+    outputs.run("rollout wait", "stable", "--count=1", "--timeout=0s", server=server, code=1)
     outputs.run("pull", work / "app", "--atomic", server=server)
     (site / "docs/old").unlink()
     write_tree(site, {"page": b"first" * 1000 + b"second", "new": b"new"})
