@@ -3,7 +3,6 @@
 import grpc
 import pytest
 
-from file_trees import read_tree
 from local_files import write_tree
 from stock_files import module
 from streamdiff_tools import run, run_json
@@ -85,7 +84,7 @@ def test_a_session_ends_at_the_hello_of_an_unsupported_server(server, tmp_path):
             refused("push", second, server=old)
             refused("pull", tmp_path / "copy", "--path", "a", server=old)
     run("verify", first, server=server)
-    assert read_tree(tmp_path / "copy") == {}
+    assert not (tmp_path / "copy").exists()
 
 
 def test_a_follower_stops_if_the_watch_ignores_its_tag(server, tmp_path):
