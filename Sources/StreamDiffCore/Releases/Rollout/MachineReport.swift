@@ -136,6 +136,10 @@ package struct MachineReport: Hashable, Sendable {
   /// The failure of `--check` or `--exec`, which outlasts the process.
   package var commandFailure: Failure? { failure.flatMap { [.check, .exec].contains($0.stage) ? $0 : nil } }
 
+  /// `false` only if the report shows that the machine has neither `--exec` nor `--health`, so that a switch stops nothing.
+  var mayHaveService: Bool {
+    isExecuted || isHealthy != nil || isChanging || failure != nil || running == nil
+  }
   /// Whether `--exec` or the first health check has failed on the live tree, and is not running again.
   var hasFailedStart: Bool { failure?.stage == .exec && !isExecuted && !isChanging }
   /// Whether the service has started on the live tree. It may have become unhealthy since.

@@ -131,7 +131,7 @@ package struct RolloutStatus: Hashable, Sendable {
   package var batches: [BatchProgress] = []
   /// The connected machines whose health check fails.
   package var unhealthy: Int = 0
-  /// The channels on which several connected machines take turns and have a health check.
+  /// The channels on which several connected machines take turns, and may run a service.
   package var pacedChannels: [String] = []
 
   package init() {}
@@ -166,7 +166,7 @@ package struct RolloutStatus: Hashable, Sendable {
       if held.report.hasEnded, held.isSilent { ended += 1 }
       if held.isNameShared { sharedNames += 1 }
       if held.isLiveFollower, held.report.isHealthy == false { unhealthy += 1 }
-      if held.isLiveFollower, held.report.turn != nil, held.report.isHealthy != nil {
+      if held.isLiveFollower, held.report.turn != nil, held.report.mayHaveService {
         takingTurns[held.report.channel, default: 0] += 1
       }
       for index in batches.indices { batches[index].count(held) }

@@ -561,7 +561,7 @@ struct  Streamdiff__V1__RolloutSummary
    */
   uint32_t unhealthy;
   /*
-   * The channels on which several connected machines take turns and have a health check; at most 1,000.
+   * The channels on which several connected machines take turns, and may run a service; at most 1,000.
    */
   size_t n_paced_channels;
   char **paced_channels;
