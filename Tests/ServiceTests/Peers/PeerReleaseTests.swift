@@ -8,7 +8,8 @@ import Testing
 struct PeerReleaseTests {
   private static let group = GroupMembers(
     group: GroupID(high: 1, low: 1),
-    members: [1, 2, 3].map { GroupMember(node: NodeID($0), directory: directory($0), address: "") })
+    members: [1, 2, 3].map { GroupMember(node: NodeID($0), directory: directory($0), address: "host\($0):1") }
+  )
 
   /// The release in the status of `formerPeer`; `nil` while it has no status.
   private let version = Shared<String?>(nil)

@@ -12,7 +12,12 @@ import Testing
 private struct SendingEnd: SyncTransport {
   let stream: ServerStream
 
-  func send(_ message: SyncMessage) async throws { try await stream.send(message.encode()) }
+  func send(_ message: SyncMessage) async throws {
+    guard case .hello(var hello) = message else { return try await stream.send(message.encode()) }
+    hello.takesPaths = true
+    try await stream.send(SyncMessage.hello(hello).encode())
+  }
+
   func receive() async throws -> SyncMessage? {
     try await stream.next().map { try SyncMessage(decoding: $0) }
   }

@@ -65,7 +65,7 @@ def plain_block(fields):
 EMPTY_ROOT = bytes.fromhex("6e340b9cffb37a989ca544e6bb780a2c78901d3fb33738768511a30617afa01d")  # SHA-256(0x00)
 
 
-def hello(role, keyspace="default", kind=0, session=b"", root=b"", credit=4 << 20, salt=7):
+def hello(role, keyspace="default", kind=0, session=b"", root=b"", credit=4 << 20, salt=7, is_server=False):
     body = number(1, role) + number(2, 1) + field(3, keyspace.encode())
     if kind:
         body += number(4, kind)
@@ -76,6 +76,8 @@ def hello(role, keyspace="default", kind=0, session=b"", root=b"", credit=4 << 2
     body += varint(10 << 3 | 1) + struct.pack("<Q", salt)
     if role == 2:
         body += number(12, credit)
+    if is_server:
+        body += number(33, 1)  # takes_paths
     return field(6, body)
 
 
@@ -276,7 +278,7 @@ class StillServer:
 
     def say_hello(self):
         self.h2.send_headers(self.stream, [(":status", "200"), ("content-type", "application/grpc")])
-        self.h2.send_data(self.stream, message(hello(2, root=EMPTY_ROOT, credit=64 << 20)))
+        self.h2.send_data(self.stream, message(hello(2, root=EMPTY_ROOT, credit=64 << 20, is_server=True)))
         self.link.sendall(self.h2.data_to_send())
 
     def take(self, count):
