@@ -157,7 +157,7 @@ extension Database {
 
 extension StateEngine {
   var packs: PackedEngine? { self as? PackedEngine }
-  var stateFormat: UInt32 { packs?.format ?? StoreKey.currentFormat }
+  var formatNumber: UInt32 { packs?.format ?? StoreKey.currentFormat }
   /// `nil` for an engine in memory.
   var database: Database? { packs?.base as? Database ?? self as? Database }
 }

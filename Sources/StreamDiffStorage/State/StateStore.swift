@@ -196,7 +196,7 @@ public final class StateStore: Sendable {
         trees.mark(transaction.overlay, in: batch)
         // Under the lock, because `raiseFormat` may have run since the transaction began.
         if transaction.needsCopies {
-          let format = [UInt8](littleEndian: transaction.engine.stateFormat)
+          let format = [UInt8](littleEndian: transaction.engine.formatNumber)
           batch.put(SystemCopies.key(of: StoreKey.format), format)
         }
         // Last, so that it covers what the same batch wrote to those keyspaces.
