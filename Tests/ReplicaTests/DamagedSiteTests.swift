@@ -17,7 +17,7 @@ struct DamagedSiteTests {
         return
       }
     }
-    let common: [DamageEvent] = [.returnedPack, .pushDuringFault, .resumedApply, .healing, .joinedDamaged]
+    let common: [DamageEvent] = [.returnedPack, .pushDuringFault, .healing, .joinedDamaged]
     let expected = seeds.count >= 200 ? DamageEvent.allCases : seeds.count >= 8 ? common : [.settled]
     #expect(expected.allSatisfy { counts[$0] != nil }, "\(counts)")
   }

@@ -580,7 +580,7 @@ PACK_MUTATIONS = [
     (
         "packs: damage: a missing pack or a failed read counts as a loss",
         "Sources/StreamDiffStorage/State/StateStoreTransaction.swift", "guard cause.provesLoss else", "guard cause.code == .damaged else",
-        "DamagedSiteTests",
+        "PackedVersionTests",
     ),
     (
         "packs: damage: the last copy withdraws",

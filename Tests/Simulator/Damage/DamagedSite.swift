@@ -8,8 +8,6 @@ package enum DamageEvent: String, CaseIterable, Sendable {
   case returnedPack = "a pack that returned"
   case failingReads = "a time in which reads of packs failed"
   case pushDuringFault = "a version published while its predecessor could not be read"
-  case refusedPush = "a push refused because it would have to read an absent piece"
-  case resumedApply = "an apply that waited for a piece, and resumed"
   case rot = "a rotten bit on one member"
   case sharedRot = "a rotten bit in the same piece on all members"
   case healing = "a piece healed"
@@ -133,16 +131,13 @@ package struct DamagedSite {
     let operations = try EncodedOperations(changes)
     guard let keyspace = store.keyspace(named: Self.name) else { throw Broken("the keyspace is gone") }
     let isUnreadable = head.first.map { (try? store.view().get($0.key, in: keyspace)) == nil } ?? false
-    // Without the check, the fault has begun just after it.
+    // A replaced piece stays in its pack, so a push succeeds whether its fault begins before the check or after it.
     do {
       if random.oneIn(2), let versions = try store.storedVersions(of: Self.name) {
         try versions.checkReplacing(
           operations, in: keyspace, ReplacedRecords(of: operations, in: keyspace, versions.entries))
       }
-    } catch {
-      guard error.code == .damaged, !error.provesLoss else { throw Broken("a push is refused: \(error)") }
-      return group.count(.refusedPush)
-    }
+    } catch { throw Broken("a push is refused: \(error)") }
     let batch = OperationBatch(
       keyspace: Self.name, kind: .directory, session: note.session, firstOrdinal: session.lastOrdinal + 1,
       fence: session.fence, operations: operations)

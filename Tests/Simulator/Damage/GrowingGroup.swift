@@ -195,8 +195,7 @@ final class GrowingGroup {
     }
     guard member.state.needsCopy else {
       guard repair.reopening != nil else { return }
-      count(.resumedApply)
-      return try restart(member)
+      throw Broken("an apply of node \(member.entry.node.rawValue) waits for a piece")
     }
     if let copy = try copyState(to: member) {
       count(repair.cause == .unreadable ? .repair : .copyForNewMember)

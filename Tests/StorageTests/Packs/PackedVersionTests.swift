@@ -1,4 +1,6 @@
 import Simulator
+import StreamDiffCore
+import StreamDiffStorage
 import Testing
 
 @Suite("Histories of a state with old versions in packs")
@@ -21,5 +23,18 @@ struct PackedVersionTests {
     if seeds.count >= 40 {
       #expect(PackedVersionEvent.allCases.allSatisfy { counts[$0] != nil }, "\(counts)")
     }
+  }
+
+  @Test("a piece whose pack is missing is not recorded as lost, because the pack may return")
+  func passingFault() throws {
+    let directory = TemporaryDirectory()
+    defer { withExtendedLifetime(directory) {} }
+    let store = try StateStore.open(directory.path + "/state")
+    let transaction = try store.transaction()
+    let keyspace = try transaction.createKeyspace(.default, kind: .directory)
+    let piece = DigestRecord(key: pieceKey(0), digest: SHA256.digest([1]), valueBytes: 1)
+    let fault = StorageError(.damaged, path: "1.pack", "the file is missing")
+    #expect(throws: StorageError.self) { try transaction.putLost(piece, in: keyspace, cause: fault) }
+    #expect(try transaction.valueBytes(of: piece.key, in: keyspace) == nil)
   }
 }
