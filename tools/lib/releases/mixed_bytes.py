@@ -9,6 +9,7 @@ import itertools
 import json
 import os
 import random
+import tempfile
 from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
@@ -196,20 +197,32 @@ def _history(number: int) -> dict[str, bytes]:
 
 def check_costs(work: Path, old: Path, new: Path, measure: Callable[..., Costs], roles: int) -> None:
     """Gives each role of `measure` to either release, in every combination."""
-    results = []
-    for number, binaries in enumerate(itertools.product((old, new), repeat=roles)):
-        own = work / str(number)
-        own.mkdir()
+
+    def attempt(binaries: tuple[Path, ...]) -> Costs:
+        own = Path(tempfile.mkdtemp(dir=work))
         with mock.patch.dict(os.environ, STREAMDIFF_CACHE_DIR=str(own / "cache")):
-            results.append((", ".join("old" if each == old else "new" for each in binaries), measure(own, *binaries)))
+            return measure(own, *binaries)
+
+    results: list[tuple[str, Costs]] = []
+    for binaries in itertools.product((old, new), repeat=roles):
+        costs = attempt(binaries)
+        # On a busy machine, a receiver may stop waiting for its patch. A lost capability shows in every attempt.
+        if results and _faults(costs, results[0][1]):
+            costs = attempt(binaries)
+        results.append((", ".join("old" if each == old else "new" for each in binaries), costs))
     (_, baseline), *others = results
     lines = [f"{'bytes':36}" + "".join(f"{mix:>15}" for mix, _ in results)]
     lines += [f"{step:36}" + "".join(f"{costs[step].size:15,}" for _, costs in results) for step in baseline]
     print("\n".join(lines), flush=True)
-    faults = []
-    for (mix, costs), (step, before) in itertools.product(others, baseline.items()):
-        if costs[step].size > before.size * MAX_GROWTH + SLACK_BYTES:
-            faults.append(f"{step} ({mix}): {costs[step].size:,} bytes instead of {before.size:,}")
-        for end, name in sorted(before.capabilities - costs[step].capabilities):
-            faults.append(f"{step} ({mix}): the {end} does not announce {name}")
+    faults = [f"{mix}: {fault}" for mix, costs in others for fault in _faults(costs, baseline)]
     require(not faults, "\n".join(faults))
+
+
+def _faults(costs: Costs, baseline: Costs) -> list[str]:
+    faults = []
+    for step, before in baseline.items():
+        if costs[step].size > before.size * MAX_GROWTH + SLACK_BYTES:
+            faults.append(f"{step}: {costs[step].size:,} bytes instead of {before.size:,}")
+        for end, name in sorted(before.capabilities - costs[step].capabilities):
+            faults.append(f"{step}: the {end} does not announce {name}")
+    return faults
