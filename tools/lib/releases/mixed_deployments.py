@@ -99,7 +99,7 @@ def check_kept_trees(work: Path, old: Path, new: Path) -> None:
 
 
 def check_first_copies(work: Path, server_binary: Path, client_binary: Path) -> None:
-    """New machines of one release get their files from the other's server in one session each."""
+    """New machines of one release share one first copy from the other's server, in one session each."""
     files = {f"page{number}": b"".join(b"%d %d\n" % (number, line) for line in range(50_000)) for number in range(5)}
     with Server(work / "data", binary=server_binary) as server:
         run("publish", write_tree(work / "source", files), "app", server=server, binary=server_binary)
@@ -109,4 +109,4 @@ def check_first_copies(work: Path, server_binary: Path, client_binary: Path) -> 
             require(read_tree(dest / "current") == files, f"machine {number} has other files")
             require("patch_fallback" not in done.stdout and not done.stderr, f"{done.stdout}{done.stderr}")
         counters = status(server)["counters"]
-        require((counters["requests_ok_pull"], counters["patches_encoded"]) == (4, 0), f"the counters are {counters}")
+        require((counters["requests_ok_pull"], counters["patches_encoded"]) == (4, 1), f"the counters are {counters}")
