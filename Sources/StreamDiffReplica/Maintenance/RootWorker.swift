@@ -151,7 +151,10 @@ final class RootWorker {
       switch agreement.standing {
       case .unknown: break
       case .whole: node.judgedWhole()
-      case .differs(let root): withdraw(root)
+      case .differs(let root):
+        // The verdict may have overtaken this follower's report, without which `verify --group` cannot name it.
+        if !clock.isRunning { speak(now) }
+        withdraw(root)
       }
     }
     status.setAgreement(agreement)
