@@ -8,6 +8,8 @@ package struct SQLiteLog: Sendable {
   package static let headerBytes: Int = 32
   package static let frameHeaderBytes: Int = 24
   package static let smallestPage: Int = 512
+  /// What SQLite appends to a database's name for its write-ahead log, and for its rollback journal.
+  package static let suffixes: [String] = ["-wal", "-journal"]
   package static let databaseHeader: [UInt8] = Array("SQLite format 3".utf8) + [0]
   /// A rollback journal starts with these bytes only while the database may hold a part of its transaction.
   package static let hotJournalHeader: [UInt8] = [0xd9, 0xd5, 0x05, 0xf9, 0x20, 0xa1, 0x63, 0xd7]

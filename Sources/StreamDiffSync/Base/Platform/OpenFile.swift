@@ -152,3 +152,13 @@ package var fileSizeLimit: UInt {
   getrlimit(__rlimit_resource_t(RLIMIT_FSIZE.rawValue), &limit)
   return limit.rlim_cur
 }
+
+extension OpenFile {
+  /// - Returns: fewer than `count` bytes only at the end of the file.
+  func bytes(at offset: UInt64, count: Int) throws -> [UInt8] {
+    var bytes = [UInt8](repeating: 0, count: count)
+    let length = try bytes.withUnsafeMutableBytes { try read(into: $0, at: offset, path: "") }
+    bytes.removeLast(count - length)
+    return bytes
+  }
+}

@@ -5,7 +5,7 @@ import StreamDiffCore
 ///
 /// SQLite finds a database's journal by its path. With two paths, two processes keep separate journals for one file.
 struct FilesInUse {
-  static let journals: [String] = ["-wal", "-journal"]
+  static let journals: [String] = SQLiteLog.suffixes
   private static let extensions: [String] = [".db", ".sqlite", ".sqlite3"]
   private static let header: [UInt8] = Array("SQLite format 3\0".utf8)
 

@@ -10,7 +10,6 @@ enum LostAndFound {
   {
     let name = "\(directory)/\(Volume.lostAndFound)/"
     guard await FileThreads.run({ PathText.exists(name) }) else { return false }
-    return try await client.entries(after: path, limit: 1, in: keyspace).first?.key
-      != DirectoryKey.record(path)
+    return try await !client.hasEntry(path, in: keyspace)
   }
 }

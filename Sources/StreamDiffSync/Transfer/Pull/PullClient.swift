@@ -47,6 +47,11 @@ protocol PullClient: TransferClient, ComparedReceiver {
 }
 
 extension PullClient {
+  /// Whether a directory keyspace has this path.
+  func hasEntry(_ path: [UInt8], in keyspace: KeyspaceName) async throws -> Bool {
+    try await entries(after: path, limit: 1, in: keyspace).first?.key == DirectoryKey.record(path)
+  }
+
   /// The path of the only entry of a directory keyspace.
   /// - Throws: `.refused` unless the keyspace holds exactly one regular file.
   func onlyFile(in keyspace: KeyspaceName) async throws -> [UInt8] {

@@ -345,14 +345,21 @@ struct PullTransfer {
       along: route, into: sink, rules, replacing: options.deployed, options: sync, assuming: assumption,
       from: client)
     do {
+      var logRefusal: ClientFailure?
+      if let logs = sink.directory?.stayingLogs, !logs.isEmpty {
+        try await assumption.confirm()
+        logRefusal = try await logs.refusal(ofPulling: keyspace, from: client)
+      }
       if options.isDryRun {
         var result = try await preview(sink.before, sink.kind, rules, client)
+        result.refusal = logRefusal ?? result.refusal
         if result.refusal == nil {
           result.refusal = try await sink.refusal { _ = try await download(session, assumption, meter) }
         }
         await sink.close(keepingPartialFiles: true)
         return result
       }
+      if let logRefusal { throw logRefusal }
       let oldFileMode = await sink.fileMode()
       let outcome = try await download(session, assumption, meter)
       try await sink.complete(dest, observer: observer)

@@ -64,7 +64,7 @@ extension PagedArray {
 
 /// The paths at which a scan has met an exclusion.
 struct ExcludedPaths: Sendable {
-  private var paths: PagedArray<[UInt8]>
+  private(set) var paths: PagedArray<[UInt8]>
 
   init(_ paths: [[UInt8]]) { self.paths = PagedArray(paths.sorted { KeyOrder.precedes($0, $1) }) }
 

@@ -120,13 +120,3 @@ struct SourceSurvey {
     (try? tree.file(entry.path).bytes(at: 0, count: Int(bytes))) ?? []
   }
 }
-
-extension OpenFile {
-  /// - Returns: fewer than `count` bytes only at the end of the file.
-  func bytes(at offset: UInt64, count: Int) throws -> [UInt8] {
-    var bytes = [UInt8](repeating: 0, count: count)
-    let length = try bytes.withUnsafeMutableBytes { try read(into: $0, at: offset, path: "") }
-    bytes.removeLast(count - length)
-    return bytes
-  }
-}

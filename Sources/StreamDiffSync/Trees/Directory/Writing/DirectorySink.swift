@@ -19,6 +19,7 @@ public final class DirectorySink: SyncSink {
   /// `close`.
   private let useless: Mutex<[[UInt8]]>
 
+  let stayingLogs: [StayingLog]
   let hasInheritedPartialFiles: Bool
   /// The sizes of the files that an earlier pull has begun, and how much of them it has written.
   let inheritedBytes: (total: Int, present: Int)
@@ -64,6 +65,7 @@ public final class DirectorySink: SyncSink {
     unread = scan.unread
     before = ComparedContent(scan.content, files: scan.content.files)
     let tree = RootedDirectory(root: lock.root, at: location)
+    stayingLogs = StayingLog.find(in: tree, scan, rules)
     let writer = DirectoryWriter(tree, scan, rules, partialFiles, suspects, seed: seed)
     assembled = writer.staged.originals.assembled
     spareNames = writer.staged.originals.spareNames
