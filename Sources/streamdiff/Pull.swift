@@ -147,7 +147,6 @@ struct Pull: KeyspaceCommand {
   func run(on connection: Connection) async throws {
     let check = flags.exclusions.makeChangeCheck()
     let patterns = try flags.exclusions.sent(selecting: flags.paths).texts
-    MisplacedPatterns.warn(of: patterns, in: dest, subdirectory: deployment.atomic ? "current" : "")
     tunables.warnWithoutEffect()
     do {
       var runner = PullRunner(

@@ -201,7 +201,6 @@ struct Push: KeyspaceCommand {
   func run(on connection: Connection) async throws {
     let check = flags.follow ? flags.exclusions.makeChangeCheck() : nil
     let patterns = try patterns()
-    MisplacedPatterns.warn(of: patterns, in: source)
     tunables.warnWithoutEffect()
     do {
       if flags.repair { return try await repair(excluding: patterns, observer: observer, on: connection) }

@@ -107,9 +107,12 @@ struct Verify: NamedCommand {
 
   private func compare(_ path: LocationArgument, on connection: Connection) async throws {
     let exclusions = try exclusions.sent(selecting: paths)
-    MisplacedPatterns.warn(of: exclusions.texts, in: path)
     do {
       let location = try store.location(path, server)
+      // A comparison loses nothing by such a pattern.
+      if let problem = await PatternCheck.problem(with: exclusions, in: location) {
+        Output.complain("warning: \(problem)")
+      }
       let list = { @Sendable (found: [VerifyResult.Difference]) in
         if !server.json {
           Output.write(found.flatMap { "\($0.kind.rawValue)  \(PathText.listed($0.key))\n".utf8 })

@@ -1,7 +1,13 @@
 import StreamDiffCore
 
-/// Keeps the warnings of the machine's report up to date.
+/// Looks for local files that are at risk, and keeps the warnings of the machine's report up to date.
 extension PullRound {
+  /// A follower checks in each round, because the files that a pattern was meant for may appear later. A rollback always passes.
+  func checkPatterns() async throws {
+    guard !machine.isReturning else { return }
+    try await PatternCheck.run(try options.exclusions(), in: driver.destination, isDeployment: atomic != nil)
+  }
+
   /// A follower may not reach its first pruning for a long time, for example after a failed version.
   func surveyAtStart() async {
     guard machine.settings.follows, machine.warnings.found == nil, let trees = atomic?.trees else { return }

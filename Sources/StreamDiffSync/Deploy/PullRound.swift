@@ -172,6 +172,7 @@ struct PullRound: Sendable {
 
   /// The whole work of a pull that writes in place, or of a dry run.
   private mutating func pullDirectly() async throws -> Event {
+    try await checkPatterns()
     if let trees = atomic?.trees {
       pulled = try await building(trees) { try await $0.preview() }
     } else {
@@ -209,6 +210,7 @@ struct PullRound: Sendable {
     }
     switch (action, seal) {
     case (.build(let forbidsLoss), _):
+      try await checkPatterns()
       if forbidsLoss {
         options.deletionTally = DeletionTally(stops: true, forbidsLoss: true, warn: driver.observer.warn)
       }

@@ -54,8 +54,6 @@ package enum PatternFile {
     notify(
       patterns.isEmpty
         ? "\(name) has no patterns, so it excludes nothing" : "using \(count) from \(name)\(risk)")
-    MisplacedPatterns.warnings(about: patterns, in: directory, named: "the pattern", includesOwnName: true)
-      .forEach(notify)
     for pattern in patterns {
       guard let doubt = Braces.doubt(about: pattern) else { continue }
       notify("warning: the pattern '\(printable(pattern.utf8))' may match nothing: \(doubt)")

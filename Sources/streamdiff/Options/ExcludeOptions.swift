@@ -16,6 +16,10 @@ struct ExcludeOptions: ParsableArguments {
 
   /// Reads the files. Call it only once, because a file may be a pipe.
   func patterns() throws(ValidationError) -> [String] {
+    for pattern in exclude {
+      guard let fault = ExcludeFile.misleadingCharacter(in: pattern) else { continue }
+      throw ValidationError("--exclude '\(printable(pattern.utf8.prefix(80)))': \(fault)")
+    }
     var patterns: [String] = []
     for path in excludeFrom {
       let name = "--exclude-from \(printable(PathText.bytes(path)))"

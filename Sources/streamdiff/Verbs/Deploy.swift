@@ -199,7 +199,6 @@ struct Deploy: AsyncParsableCommand {
         return pull
       }
     }
-    MisplacedPatterns.warn(of: patterns, in: runner.dest, subdirectory: "current")
     do {
       if !PathText.exists(dest) { try CredentialFile.createParents(of: dest) }
       try await runner.run(to: .path(dest))

@@ -90,7 +90,6 @@ struct Publish: ReleaseCommand {
     files.isDryRun = dryRun
     files.cache.readsEverything = checksum
     do { _ = try files.pushOptions(options) } catch { throw ValidationError(error.detail) }
-    MisplacedPatterns.warn(of: files.exclude, in: LocationArgument(argument: source))
     files.settings = try tunables.settings()
     if base != nil, tunables.given.contains(Setting(name: Tunable.delta.rawValue, value: "never")) {
       Output.complain("--base has no effect with --delta never")

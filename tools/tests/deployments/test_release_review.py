@@ -421,11 +421,17 @@ def test_a_release_that_has_lost_its_ignore_file_is_refused(project):
 
 def test_ignore_rules_without_an_effect_are_named(served):
     served.build(
-        PAGES | {".streamdiffignore": b"source/a.db\n/source/b.db\n.*\n!docs/.*", "docs/.streamdiffignore": b"*"}
+        PAGES | {".streamdiffignore": b".*\n!docs/.*", "docs/.streamdiffignore": b"*"}
     )
     message = served.publish("--dry-run").stderr
-    assert "Did you mean '/a.db'?" in message and "Did you mean '/b.db'?" in message and "excludes itself" in message
+    assert "excludes itself" in message
     assert served.findings() == {"nested_ignore_file": ["docs/.streamdiffignore"]}
+
+
+@pytest.mark.parametrize("rule", [b"source/private.csv", b"/source/private.csv"])
+def test_an_ignore_rule_that_begins_with_the_source_ships_nothing(served, rule):
+    served.build(PAGES | {".streamdiffignore": rule, "private.csv": b"customers"})
+    assert "Write '/private.csv'" in served.publish(code=5).stderr
 
 
 def test_an_ignore_file_outside_the_source_gets_a_warning(served, tmp_path, monkeypatch):

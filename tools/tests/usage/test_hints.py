@@ -45,18 +45,6 @@ def test_a_dry_run_labels_the_present_root(server, site):
     assert "0 changed" in pushed and "\nroot " in pushed and root not in pushed
 
 
-def test_a_pattern_that_begins_with_the_tree_gets_a_warning(server, site):
-    for command, tree, pattern in [
-        ("push", "site", "site/logs"),
-        ("push", "./site/", site / "logs"),
-        ("pull", "site", "site/logs"),
-        ("verify", site, site / "logs"),
-    ]:
-        assert "Did you mean '/logs'?" in run(command, tree, "--exclude", pattern, server=server).stderr
-    write_tree(site, {"site/logs": b""})
-    assert "warning" not in run("push", "site", "--exclude", "site/logs", "--exclude", "/logs", server=server).stderr
-
-
 def test_an_excluded_file_is_removed_by_a_push_without_the_pattern(tmp_path, server, site):
     run("push", site, "--atomic", server=server)
     (site / "index.html").rename(tmp_path / "saved")

@@ -9,6 +9,7 @@ package enum ExcludeFile {
   private static let filterRules = [
     "include", "exclude", "merge", "dir-merge", "hide", "show", "protect", "risk", "syntax:",
   ]
+  private static let literalAdvice: String = "begin a name like this with a backslash"
   private static let quotes = Set("\"'`“”‘’„".unicodeScalars)
 
   package static func patterns(in bytes: [UInt8]) throws(ConfigurationText.Problem) -> [String] {
@@ -21,10 +22,7 @@ package enum ExcludeFile {
       guard pattern.unicodeScalars.first?.properties.isWhitespace == false else {
         throw .init(line: number, detail: "write the pattern directly after the !")
       }
-      let visible = maskingReturns(pattern)
-      if let fault = ConfigurationText.invisibleCharacter(in: visible) ?? foreignRule(visible)
-        ?? misleadingCharacter(in: visible)
-      {
+      if let fault = foreignRule(maskingReturns(pattern)) ?? misleadingCharacter(in: pattern) {
         throw .init(line: number, detail: "'\(printable(pattern.utf8.prefix(80)))': \(fault)")
       }
       do {
@@ -68,25 +66,30 @@ package enum ExcludeFile {
     let word = String(scalars.prefix { !$0.properties.isWhitespace })
     let hasArgument = word.unicodeScalars.count < scalars.count
     let hasModifiers = word.unicodeScalars.dropFirst().allSatisfy("/!,Csrpx".unicodeScalars.contains)
-    let literal = "begin a name like this with a backslash"
     if scalars.first == "+" && hasModifiers && hasArgument {
-      return "write exceptions as !PATTERN, after the patterns that they override, or \(literal)"
+      return "write exceptions as !PATTERN, after the patterns that they override, or \(literalAdvice)"
     }
     let isRule =
       scalars.first == "-" && hasModifiers || [".", ":"].contains(word) || filterRules.contains(word)
     if isRule && hasArgument || word.hasPrefix("--exclude") {
-      return "options and filter rules are not supported; write only the pattern, or \(literal)"
-    }
-    if scalars.count > 1, [scalars.first, scalars.last].allSatisfy({ $0.map(quotes.contains) == true }) {
-      return "remove the quotes, or \(literal)"
+      return "options and filter rules are not supported; write only the pattern, or \(literalAdvice)"
     }
     return pattern.hasSuffix("/***") ? "write DIR/ for a directory with its contents" : nil
   }
 
-  private static func misleadingCharacter(in pattern: String) -> String? {
+  /// Finds what copying or another program has left in a pattern, such as quotes, a carriage return or a comment. The same
+  /// rule holds for the value of a flag.
+  /// - Returns: the remedy.
+  package static func misleadingCharacter(in pattern: String) -> String? {
+    let visible = maskingReturns(pattern)
+    if let fault = ConfigurationText.invisibleCharacter(in: visible) { return fault }
+    let scalars = visible.unicodeScalars
+    if scalars.count > 1, [scalars.first, scalars.last].allSatisfy({ $0.map(quotes.contains) == true }) {
+      return "remove the quotes, or \(literalAdvice)"
+    }
     var previous: Unicode.Scalar?
     var isEscaped = false
-    for (position, scalar) in pattern.unicodeScalars.enumerated() {
+    for (position, scalar) in scalars.enumerated() {
       defer { previous = scalar }
       if exchange(&isEscaped, with: false) {
         let isPlain = scalar.properties.isAlphabetic || ("0"..."9").contains(scalar) || scalar == "_"

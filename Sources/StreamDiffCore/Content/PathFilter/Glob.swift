@@ -37,6 +37,8 @@ public struct Glob: Hashable, Sendable {
   }
 
   let tokens: [Token]
+  /// The pattern's characters outside ASCII. Swift finds the composed and the decomposed form of a character equal.
+  let letters: Set<Character>
   /// Whether the pattern must match the complete path instead of a single name.
   public let isAnchored: Bool
   public let matchesDirectoriesOnly: Bool
@@ -50,6 +52,21 @@ public struct Glob: Hashable, Sendable {
     try parser.parse()
     (tokens, isAnchored) = (parser.tokens, parser.isAnchored)
     matchesDirectoriesOnly = parser.endsInSlash
+    letters = Set(pattern.filter { !$0.isASCII })
+  }
+
+  /// Whether the pattern matches `text` once its letters have the same Unicode form as in the pattern. macOS often stores "é"
+  /// as "e" and an accent, whereas a keyboard gives one scalar.
+  func matchesOtherForm(of text: ArraySlice<UInt32>) -> Bool {
+    guard !letters.isEmpty else { return false }
+    let scalars = text.compactMap { Unicode.Scalar($0) }
+    guard scalars.count == text.count else { return false }
+    var respelled: [UInt32] = []
+    for character in String(String.UnicodeScalarView(scalars)) {
+      let letter = letters.firstIndex(of: character).map { letters[$0] } ?? character
+      respelled += letter.unicodeScalars.map(\.value)
+    }
+    return respelled[...] != text && matches(respelled[...])
   }
 
   /// Whether the pattern matches all of `text`. `CompiledGlob` gives the same answers faster.

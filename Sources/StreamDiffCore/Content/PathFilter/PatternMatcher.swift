@@ -9,6 +9,8 @@ final class PatternMatcher: Sendable, Equatable {
 
   let rules: [Rule]
   private let compiled: [CompiledGlob?]
+  /// Whether any pattern has a character outside ASCII.
+  private let hasLetters: Bool
   /// For each ASCII character, the positions of the rules that may match a name which ends with it. One more list has all rules.
   private let candidates: [[Int]]
   /// The last directory that was found to be included. Callers visit a directory's entries together, so it is tested once.
@@ -17,6 +19,7 @@ final class PatternMatcher: Sendable, Equatable {
   init(_ rules: [Rule]) {
     self.rules = rules
     compiled = rules.map { CompiledGlob($0.glob) }
+    hasLetters = rules.contains { !$0.glob.letters.isEmpty }
     let ends = rules.map(\.glob.tokens.last)
     candidates =
       (0..<CompiledGlob.asciiCount).map { last in
@@ -41,10 +44,13 @@ final class PatternMatcher: Sendable, Equatable {
 
   private func excludes(_ name: Range<Int>, of characters: [UInt32], isDirectory: Bool) -> Bool {
     let last = min(name.last.map { characters[$0] } ?? .max, CompiledGlob.asciiCount)
+    let hasOtherForms = hasLetters && characters.contains { $0 >= CompiledGlob.asciiCount }
     for position in candidates[Int(last)].reversed()
     where isDirectory || !rules[position].glob.matchesDirectoriesOnly {
       let text = rules[position].glob.isAnchored ? 0..<name.upperBound : name
-      if compiled[position]?.matches(characters, in: text) ?? rules[position].glob.matches(characters[text]) {
+      let isMatch =
+        compiled[position]?.matches(characters, in: text) ?? rules[position].glob.matches(characters[text])
+      if isMatch || hasOtherForms && rules[position].glob.matchesOtherForm(of: characters[text]) {
         return !rules[position].isException
       }
     }

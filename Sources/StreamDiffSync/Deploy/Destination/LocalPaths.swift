@@ -81,19 +81,6 @@ struct LocalPaths: Sendable {
 }
 
 extension RootedDirectory {
-  /// Lists a directory without a system call for each entry, if the file system reports types.
-  /// - Returns: paths, which end in "/" for directories.
-  func entries(in directory: [UInt8]) throws(FileError) -> [(path: [UInt8], inode: UInt64)] {
-    let (parent, name) = try parent(of: directory)
-    return try Self.list(parent, name: name, followsLink: false, path: display(directory)) {
-      name, type, inode in
-      let path = directory + name
-      let isDirectory =
-        type == DT_UNKNOWN ? ((try? status(of: path))?.st_mode ?? 0) & S_IFMT == S_IFDIR : type == DT_DIR
-      return (isDirectory ? path + [UInt8(ascii: "/")] : path, inode)
-    }
-  }
-
   /// Visits all entries but directories, and the directories that cannot be listed. It follows no link.
   /// - Parameters:
   ///   - isSkipped: leaves out an entry, or a directory with its contents.

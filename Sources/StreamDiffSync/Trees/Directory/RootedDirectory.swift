@@ -117,6 +117,19 @@ final class RootedDirectory {
       in: parent, name: name, followsLink: followsLinks, path: display(directory))
   }
 
+  /// Lists a directory without a system call for each entry, if the file system reports types.
+  /// - Returns: paths, which end in "/" for directories.
+  func entries(in directory: [UInt8]) throws(FileError) -> [(path: [UInt8], inode: UInt64)] {
+    let (parent, name) = try parent(of: directory)
+    return try Self.list(parent, name: name, followsLink: false, path: display(directory)) {
+      name, type, inode in
+      let path = directory + name
+      let isDirectory =
+        type == DT_UNKNOWN ? ((try? status(of: path))?.st_mode ?? 0) & S_IFMT == S_IFDIR : type == DT_DIR
+      return (isDirectory ? path + [UInt8(ascii: "/")] : path, inode)
+    }
+  }
+
   /// Lists the names in the directory `name` of `parent`, "." and ".." excepted.
   ///
   /// - Parameter path: for messages.
