@@ -29,6 +29,9 @@ struct Push: KeyspaceCommand {
       changes nothing and exits with 5; renamed files do not count. Files of SOURCE that cannot be read, or that keep \
       changing, are listed, and all others are sent; the push then deletes nothing, and exits with 1.
 
+      The producer of a pipe can die halfway, so a push from "-" deletes only with --delete. Without --delete or \
+      --no-delete, it lists the keys that it has kept, and exits with 2 if there are any.
+
       --atomic makes the keyspace versioned, permanently: readers see the previous version until the push publishes \
       the next one, later pushes are atomic too, and put and delete are refused. A push that fails, or cannot read a \
       file, publishes nothing. While the previous version stays retained, a file is not counted as deleted if one of \
@@ -105,6 +108,8 @@ struct Push: KeyspaceCommand {
     @Flag(help: "Read every file, even if the scan cache shows it unchanged.") var checksum = false
     @Flag(help: "Only heal damaged content on the server from SOURCE. Publishes and deletes nothing.")
     var repair: Bool = false
+    @Flag(help: "Delete what standard input lacks. Other sources need no flag.")
+    var delete: Bool = false
     @Flag(help: "Keep what only the keyspace has.") var noDelete = false
     @Flag(help: "Allow deletion of more than half of the keyspace.") var deleteAnyway = false
     @Flag(help: "Read a Redis replica that has lost its primary, or a Redis that is evicting keys.")
@@ -160,8 +165,9 @@ struct Push: KeyspaceCommand {
     if let name = flags.fromKeyspace, KeyspaceName(name) == nil {
       throw ValidationError("'\(name)' is not a keyspace name")
     }
-    guard !(flags.noDelete && flags.deleteAnyway) else {
-      throw ValidationError("--no-delete and --delete-anyway contradict each other")
+    if flags.noDelete, flags.delete || flags.deleteAnyway {
+      let other = flags.delete ? "--delete" : "--delete-anyway"
+      throw ValidationError("--no-delete and \(other) contradict each other")
     }
     if let trace = flags.trace, PathIdentity.isWithin(trace, source.rocksDBDirectory ?? source.text) {
       throw ValidationError("--trace \(trace) is inside SOURCE, \(source.text): choose another path")
@@ -216,7 +222,7 @@ struct Push: KeyspaceCommand {
       if !flags.dryRun, repository.repo == nil { tunables.warn(ofIgnoredIn: result) }
       if let refusal = result.refusal { throw refusal }
       if !result.isComplete { throw Exit.failed }
-      if result.unsupported.count > 0 { throw Exit.partial }
+      if result.unsupported.count > 0 || !result.kept.isEmpty { throw Exit.partial }
     } catch {
       throw Exit.because(of: error, on: connection)
     }
@@ -226,6 +232,7 @@ struct Push: KeyspaceCommand {
     var options = PushOptions(exclude: patterns, isDryRun: flags.dryRun)
     if flags.verbose { options.onChange = { Output.print($0.line(isJSON: server.json)) } }
     options.deletions = flags.noDelete ? .none : flags.deleteAnyway ? .allowed : .guarded
+    options.deletesFromPipe = flags.delete
     options.format = flags.input.format
     (options.copiesLinks, options.secrets) = (flags.input.copyLinks, secrets(of: connection))
     options.cache.readsEverything = flags.checksum
@@ -275,6 +282,7 @@ struct Push: KeyspaceCommand {
 
   func report(_ result: PushResult) {
     complain(of: result.unread)
+    complain(ofKept: result.kept)
     result.unsupported.complain()
     if server.json {
       return Output.print(result.json(isDryRun: flags.dryRun).text)
@@ -300,6 +308,16 @@ struct Push: KeyspaceCommand {
     guard result.stillDiffers else { return }
     Output.complain("others keep changing the same entries; after three rounds these still differ:")
     for name in result.differing { Output.note("  \(printable(name))\n") }
+  }
+
+  private func complain(ofKept keys: [[UInt8]]) {
+    guard !keys.isEmpty else { return }
+    Output.complain(
+      "the input lacks \(keys.count) of the keyspace's keys. They stay, because a pipe may end early; give --delete to "
+        + "delete them, or --no-delete to keep them:")
+    for key in keys.prefix(PlanSummary.listed) { Output.note("  \(printable(key))\n") }
+    let more = keys.count - PlanSummary.listed
+    if more > 0 { Output.note("  and \(more) more\n") }
   }
 
   private func complain(of unread: [UnreadEntry]) {

@@ -148,7 +148,7 @@ def resume_bytes(old: Entries, new: Entries, compares: bool) -> int:
     with scratch() as work, Server(Path(work) / "source") as source, Server(Path(work) / "target") as target:
         for entries in (old, new):
             lines = "".join(json.dumps({"key": key, "value": value}) + "\n" for key, value in entries.items())
-            run("push", "-", stdin=lines, server=source)
+            run("push", "-", "--delete", stdin=lines, server=source)
             with Proxy(source.address) as near, Proxy(target.address) as far:
                 run(*mirror_command(near, far))
             if compares:

@@ -77,6 +77,10 @@ extension PushResult {
             + unsupported.json)
       ),
     ]
+    if !kept.isEmpty {
+      let listed = kept.prefix(SkippedEntry.maximumListed).map { JSON.object(JSON.key($0)) }
+      members += [("entries_kept", .number(kept.count)), ("kept", .array(listed))]
+    }
     if isDryRun { members.append(("keys", .array(changes.map(\.json)))) }
     members.append(("patched", .bool(isPatched)))
     if let patchFallback { members.append(("patch_fallback", .string(patchFallback))) }

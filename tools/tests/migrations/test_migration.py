@@ -45,7 +45,7 @@ def move_in(server, store):
 
 def push(server, entries, code=0):
     lines = "".join(json.dumps({"key": key.decode(), "value": value.decode()}) + "\n" for key, value in entries.items())
-    return run("push", "-", stdin=lines, server=server, codes=(code,))
+    return run("push", "-", "--delete", stdin=lines, server=server, codes=(code,))
 
 
 def pull(server, name="default"):

@@ -34,7 +34,7 @@ def move_in(server, store):
 
 def push(server, entries):
     lines = "".join(json.dumps({"key": key.decode(), "value": value.decode()}) + "\n" for key, value in entries.items())
-    run("push", "-", stdin=lines, server=server)
+    run("push", "-", "--delete", stdin=lines, server=server)
 
 
 def pull(server, *arguments):

@@ -34,7 +34,7 @@ def push_records(server, records):
 
 def push_values(server, values, *flags):
     entries = lines({"key": str(n), "value": value} for n, value in enumerate(values))
-    run("push", "-", *flags, stdin=entries, server=server)
+    run("push", "-", "--delete", *flags, stdin=entries, server=server)
 
 
 def assert_refused(server, dest, *flags, words):

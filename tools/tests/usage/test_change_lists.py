@@ -69,7 +69,7 @@ def test_a_refused_transfer_lists_nothing_and_its_dry_run_everything(tmp_path, s
 def test_lines_are_listed_by_their_keys(tmp_path, server):
     def push(entries, *flags):
         lines = "".join(json.dumps({"key": key, "value": value}) + "\n" for key, value in entries.items())
-        return run("push", "-", *flags, stdin=lines, server=server)
+        return run("push", "-", "--delete", *flags, stdin=lines, server=server)
 
     push({"a": "1", "b": "2", "c/": "3", "d": "4"})
     run("pull", tmp_path / "lines", server=server)

@@ -19,7 +19,7 @@ def site(tmp_path, server, monkeypatch):
 @pytest.mark.parametrize(
     ("typed", "hint"),
     [
-        ("push x --delete", "deletes by default"),
+        ("push x --delete --no-delete", "contradict"),
         ("pull x --delete", "deletes by default"),
         ("push x site", "--keyspace"),
         ("push site example.com:7400", "--server example.com:7400"),

@@ -99,6 +99,14 @@ struct PushAttempt {
     return true
   }
 
+  /// The keys that only the receiver has.
+  func extraKeys(_ client: any PushClient) async throws -> [[UInt8]] {
+    var check = preview
+    check.options.rules.deletions = .allowed
+    check.options.publish = nil
+    return try await check.run(client).result.changes.filter(\.isDeletion).map(\.path)
+  }
+
   private func remainingDifferences(_ client: any PushClient) async throws -> ComparisonResult<PlanSummary> {
     var question = Comparison(previewing: options)
     question.rules.liftGuard()

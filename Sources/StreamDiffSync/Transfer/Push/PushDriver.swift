@@ -289,6 +289,9 @@ struct PushDriver {
         await purpose.release?.review.finish(attempt.local, changing: plan, after: former, in: versions)
       }
     }
+    if transfer.withholdsDeletions, result.summary.root != attempt.local.tree.root {
+      result.kept = try await attempt.extraKeys(client)
+    }
     transfer.complete(&result, from: attempt.local, onlyCompares: isRepeated, after: previous, client)
     if format != .archive { transfer.warnings.bytecode.warn(observer) }
     await transfer.warnOfHistory(after: result.version, client)

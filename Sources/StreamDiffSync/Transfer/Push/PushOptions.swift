@@ -4,6 +4,9 @@ public import StreamDiffCore
 public struct PushOptions: Sendable {
   /// What happens to entries that only the keyspace has.
   public var deletions: SyncOptions.Deletions
+  /// Lets a guarded push from standard input delete. Its producer may have died halfway, so by default such a push
+  /// keeps what it lacks, and lists that in `PushResult.kept`.
+  package var deletesFromPipe: Bool = false
   /// Glob patterns of paths that are neither read, sent nor deleted.
   public var exclude: [String]
   /// Reports what would change, and changes nothing.
@@ -86,6 +89,8 @@ public struct PushResult: Sendable {
   public internal(set) var summary: TransferSummary
   /// Files and links, or lines, that the push deleted.
   public internal(set) var deleted: Int
+  /// The keys that a pipe lacked, and that the push would have deleted with `PushOptions.deletesFromPipe`.
+  package internal(set) var kept: [[UInt8]] = []
   /// The server's log index at each comparison, and the one at which the result holds.
   public internal(set) var comparedAt: [LogIndex]
   public internal(set) var index: LogIndex

@@ -19,6 +19,8 @@ struct PushTransfer {
   let options: PushOptions
   let observer: any TransferObserver
   let warnings: SourceWarnings
+  /// Whether the push deletes nothing only because its source is a pipe.
+  let withholdsDeletions: Bool
   private let follow: FollowState?
   private let isRelease: Bool
   /// The time of all scans so far, without their waits for the link.
@@ -30,6 +32,9 @@ struct PushTransfer {
   ) {
     self.source = source
     self.keyspace = keyspace
+    withholdsDeletions = options.deletions == .guarded && !options.deletesFromPipe && source.isStream
+    var options = options
+    if withholdsDeletions { options.deletions = .none }
     self.options = options
     self.observer = observer
     follow = purpose.follow
