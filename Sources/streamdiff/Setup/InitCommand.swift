@@ -50,6 +50,8 @@ struct InitCommand: AsyncParsableCommand {
   @OptionGroup var location: SetupOption
   @Flag(help: "Replace the server's certificate and key, adding any hosts. Tokens stay valid.") var renew =
     false
+  @Flag(help: "Create a CA although the data directory has data. No earlier token works afterwards.")
+  var newCa: Bool = false
   @Flag(help: "Set up a further member, with the line from `streamdiff invite --member`.") var join = false
   @Option(
     help: ArgumentHelp("With --join: read the line from this file.", valueName: "file"), completion: .file())
@@ -72,6 +74,9 @@ struct InitCommand: AsyncParsableCommand {
   func validate() throws {
     let modes = [renew, join, restore].count(where: \.self)
     guard modes <= 1 else { throw ValidationError("give only one of --renew, --join and --restore") }
+    if newCa, modes > 0 {
+      throw ValidationError("--renew, --join and --restore keep the CA: leave out --new-ca")
+    }
     guard modes == 1 || !hosts.isEmpty else {
       throw ValidationError(
         "name the host by which other machines reach this one, as in `streamdiff init deploy.example.com`")
@@ -118,7 +123,8 @@ struct InitCommand: AsyncParsableCommand {
       let installer = ServerInstaller(
         in: location.directories[0], address: addresses[0], listen: listen,
         dataDirectory: dataDirectory)
-      let installed = try await installer.install(otherHosts: addresses.dropFirst().map(\.host))
+      let installed = try await installer.install(
+        otherHosts: addresses.dropFirst().map(\.host), replacesAuthority: newCa)
       warnOfBareAddress(addresses[0])
       try await start(installer) { report(installed, of: installer, isRunning: $0) }
     } catch {

@@ -77,7 +77,8 @@ struct ServerInstaller {
   private var files: [String] { setup.files + [unitPath].compactMap(\.self) }
 
   /// Creates all files or none.
-  func install(otherHosts: [String]) async throws -> Installed {
+  /// - Parameter replacesAuthority: whether existing data may get a new CA.
+  func install(otherHosts: [String], replacesAuthority: Bool) async throws -> Installed {
     SystemTools.useStandardUmask()
     guard !PathText.exists(setup.path) else {
       throw ClientFailure.unchanged(
@@ -87,11 +88,11 @@ struct ServerInstaller {
     try checkAbsent(files + (usesSystemd ? [Self.ownUnitPath] : []))
     try checkSettings()
     try await checkService()
-    if setup.hasData {
-      Output.complain(
-        "warning: making a new CA for the existing data in \(setup.dataDirectory), so no earlier token will work. To keep "
-          + "those, put the former setup's files into \(setup.directory) instead, and run `streamdiff init --restore`"
-      )
+    if setup.hasData, !replacesAuthority {
+      let restore = shellCommandLine(["streamdiff", "init", "--restore", "--setup", setup.directory])
+      throw ClientFailure.unchanged(
+        "\(setup.dataDirectory) has data, and no earlier token would work with a new CA: put the former setup's files into "
+          + "\(setup.directory) and run `\(restore)`, or add --new-ca if there are none")
     }
     let user = try await serverUser()
     try await prepareDataDirectory(for: user)

@@ -154,11 +154,14 @@ def test_a_setup_of_format_1_is_restored_with_its_tokens(lost, tmp_path):
             command("status", f"--token-file={tmp_path}/{name}.token", "--server", server.address, code=code, **clock)
 
 
-def test_init_warns_of_what_would_strand_the_machines(lost, tmp_path):
+def test_init_refuses_or_warns_of_what_would_strand_the_machines(lost, tmp_path):
     plain = command("init", "deploy.example.com", "--setup", tmp_path / "plain").stderr
     assert "warning" not in plain and plain.count(f"copy of {tmp_path}/plain/ca.key") == 1
-    risky = command("init", "192.0.2.1", "--setup", tmp_path / "risky", "--data-dir", lost.work / "disk/data").stderr
-    assert "new CA for the existing data" in risky and "member announce" in risky
+    risky = ["init", "192.0.2.1", "--setup", tmp_path / "risky", "--data-dir", lost.work / "disk/data"]
+    refusal = command(*risky, code=5).stderr
+    assert f"`streamdiff init --restore --setup {tmp_path}/risky`" in refusal and "--new-ca" in refusal
+    assert not (tmp_path / "risky").exists()
+    assert "member announce" in command(*risky, "--new-ca").stderr
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
