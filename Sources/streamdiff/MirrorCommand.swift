@@ -25,9 +25,9 @@ struct MirrorCommand: AsyncParsableCommand {
       With --atomic, the target becomes versioned and publishes each round as one version. It keeps its own history. \
       --atomic --at CHANNEL is the same as NAME:CHANNEL.
 
-      The mirror stops with exit code 5 if it would undo writes or moves that the source never received: those of a detached \
-      target, of a former source, or of a source that was rolled back or replaced. It also stops at a loop, and if a \
-      comparison would delete more than half of the target. `status` on the target shows the lag.
+      The mirror stops with exit code 5 if it would undo writes or moves that the source never received: those of a target with \
+      other content, of a detached target, of a former source, or of a source that was rolled back or replaced. It also stops \
+      at a loop, and if a comparison would delete more than half of the target. `status` on the target shows the lag.
 
       \(Exit.table)
       """)

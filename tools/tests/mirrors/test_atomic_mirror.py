@@ -84,8 +84,9 @@ def test_an_ordinary_target_stays_ordinary_until_atomic_is_given(server, target,
 def test_a_refused_first_copy_leaves_the_target_ordinary(server, target, tmp_path):
     push(server, tmp_path, {"a": "1"})
     push(target, tmp_path, {"b": "1", "c": "1"})
-    assert "--delete-anyway" in run(*mirror_command(server, target, "--atomic"), codes=(5,)).stderr
-    run("put", "d", "1", server=target)
+    for flags, remedy in [([], "--accept-loss"), (["--accept-loss"], "--delete-anyway")]:
+        assert remedy in run(*mirror_command(server, target, "--atomic", *flags), codes=(5,)).stderr
+        run("put", "d", "1", server=target)
 
 
 @pytest.mark.exhaustive

@@ -172,7 +172,8 @@ def test_refusals_leave_the_target_writable(server, target, tmp_path):
     assert "version" in refusal(5, *AT)
     publish(server, tmp_path, "one", "canary")
     assert "has no tag stable" in refusal(1, *AT)
-    assert "--delete-anyway" in refusal(5, "--atomic", "--at=canary")
+    assert "--accept-loss" in refusal(5, "--atomic", "--at=canary")
+    assert "--delete-anyway" in refusal(5, "--atomic", "--at=canary", "--accept-loss")
     run("push", write_tree(own, {"a": b"3", "b": b"2"}), server=target)
 
 

@@ -107,7 +107,8 @@ def test_resume_sends_the_net_effect(server, target):
     entries = {f"key/{number}": f"value {number}" for number in range(1000)}
     push(server, entries)
     push(target, entries | {"key/1": "other", "extra": "x"})
-    first = mirror(server, target)
+    assert "other content" in refusal(server, target)
+    first = mirror(server, target, "--accept-loss")
     assert (first["mode"], first["entries_changed"], first["root"]) == ("merkle", 2, root(server))
     for value in "abc":
         put(server, "key/2", value)
@@ -216,11 +217,11 @@ def test_refused_first_copy_leaves_the_target_alone(tmp_path, server, target):
     large = {"large": random.Random(1).randbytes(300_000)}
     run("push", tree(tmp_path / "tree", large), server=server)
     put(target, "key")
-    assert "plain" in refusal(server, target)
+    assert "plain" in refusal(server, target, "--accept-loss")
     run("drop", "default", "--yes", server=target)
     run("push", tree(tmp_path / "tree", large | {"a": b"a", "b": b"b"}), server=target)
     before = root(target)
-    assert "2 of the 3 files" in refusal(server, target)
+    assert "2 of the 3 files" in refusal(server, target, "--accept-loss")
     assert root(target) == before
     run("drop", "default", "--yes", server=target)
 

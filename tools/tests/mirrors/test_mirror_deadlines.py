@@ -90,7 +90,7 @@ def test_each_kind_of_round_copies_deadlines(put, server, group):
     put(server, ["plain", "stale"])
     for key, flags in [("set", []), ("plain", []), ("moved", ["--ttl", "2h"]), ("stale", ["--ttl", "2h"])]:
         run("put", key, "v", *flags, server=target)
-    first = mirror(server, target)
+    first = mirror(server, target, "--accept-loss")
     assert (first["mode"], first["entries_changed"], first["expiring_keys"]) == ("merkle", 5, 4)
     assert content(target) == content(server)
 
@@ -211,7 +211,7 @@ def test_versions_and_deadlines_are_refused_together(put, tmp_path, server, targ
     put(target, ["key"], value="still writable")
 
     expire(server, "key", "never")
-    with FollowingMirror(tmp_path, server, target, "--atomic") as process:
+    with FollowingMirror(tmp_path, server, target, "--atomic", "--accept-loss") as process:
         put(server, ["session"], ttl=HOUR_MS)
         code, message = process.ending()
     assert code == 5 and "versioned target cannot" in message

@@ -218,11 +218,13 @@ def test_other_sources_and_dropped_keyspaces_have_no_history(tmp_path, server, t
     fail_over(server, target)
     with Server(tmp_path / "third") as third:
         write(third, OLD | {"a": "third"})
-        mirror(third, target)
+        assert "other content" in run(*mirror_command(third, target), codes=(5,)).stderr
+        mirror(third, target, "--accept-loss")
     detach(target)
     run("drop", "default", "--yes", server=target)
     write(target, {"a": "unrelated"})
-    mirror(server, target)
+    assert "other content" in run(*mirror_command(server, target), codes=(5,)).stderr
+    mirror(server, target, "--accept-loss")
     assert content(target) == OLD
 
 

@@ -149,9 +149,9 @@ def test_the_deletion_guard_holds_for_a_patch(server, target, tmp_path):
         push(each, tmp_path, {f"{n}": noise(n, 100) for n in range(10)})
     before = keyspace(target)["root"]
     run("push", write_tree(tmp_path / "small", {"0": noise(0, 100)}), "--delete-anyway", server=server)
-    refusal = run(*mirror_command(server, target), codes=(5,)).stderr
+    refusal = run(*mirror_command(server, target, "--accept-loss"), codes=(5,)).stderr
     assert "9 of the 10 files" in refusal and "--delete-anyway" in refusal
     assert keyspace(target)["root"] == before
-    run(*mirror_command(server, target, "--delete-anyway"))
+    run(*mirror_command(server, target, "--accept-loss", "--delete-anyway"))
     assert keyspace(target)["root"] == keyspace(server)["root"]
     assert counter(target, "mirror_patches_decoded") == 2

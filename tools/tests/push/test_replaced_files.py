@@ -274,7 +274,7 @@ def test_a_guarded_mirror_counts_only_shared_content(place, shared, server, tmp_
     keyspace = place.flags[2:]
     run("push", tree(tmp_path / "old", old), *keyspace, server=server)
     place.push(new, "--atomic")
-    run(*mirror_command(shared, server, "--atomic", *keyspace), codes=(code,))
+    run(*mirror_command(shared, server, "--atomic", "--accept-loss", *keyspace), codes=(code,))
     run("verify", tmp_path / "old" if code else place.source, *keyspace, server=server)
 
 

@@ -42,7 +42,9 @@ package struct MirrorTargetState: Sendable {
     if channel?.isKnown(to: origin, of: identity) ?? (root == origin.content || wasReceived(by: origin)) {
       return nil
     }
-    guard let history else { return lossOfFormerSource(copying: origin) }
+    guard let history else {
+      return lossOfFormerSource(copying: origin) ?? lossOfOtherContent(copying: origin)
+    }
     guard let detachedRoot = history.detachedRoot else {
       return
         "the target was a mirror of group \(history.source), and has no record of its content at the detach, "
@@ -70,7 +72,7 @@ package struct MirrorTargetState: Sendable {
         "the target mirrored group \(history.source) up to index \(history.index.rawValue), and the source only "
         + "up to index \(theirs.index.rawValue)"
     }
-    return lossOfFormerSource(copying: origin) ?? Self.loss(ofUnchangedCopy: history, copying: origin)
+    return lossOfFormerSource(copying: origin) ?? loss(ofUnchangedCopy: history, copying: origin)
   }
 
   /// Whether a mirror from `origin` takes the keyspace from writers whose moves need `ChannelReceipts.guardMoves`.
@@ -130,14 +132,23 @@ package struct MirrorTargetState: Sendable {
       + "never received"
   }
 
+  /// Checks a target whose content has not come from the source, nor gone to it.
+  private func lossOfOtherContent(copying origin: MirrorOrigin) -> String? {
+    if isFormerSource(of: origin) || root == KeyspacePosition.empty.root || root == origin.content {
+      return nil
+    }
+    return "the target has other content, which did not come from this source"
+  }
+
   private func isFormerSource(of origin: MirrorOrigin) -> Bool {
     origin.handovers.contains { identity.matches($0.group) } || epochs.contains(origin.history?.anchor?.epoch)
   }
 
   /// Checks a new source for a former target that has no writes of its own.
-  private static func loss(ofUnchangedCopy history: MirrorHistory, copying origin: MirrorOrigin) -> String? {
+  private func loss(ofUnchangedCopy history: MirrorHistory, copying origin: MirrorOrigin) -> String? {
     let isRelated = history.sources.contains { origin.identity.matches($0) || origin.upstream.contains($0) }
-    guard !isRelated, origin.index.followsRestore else { return nil }
+    if isRelated { return nil }
+    guard origin.index.followsRestore else { return lossOfOtherContent(copying: origin) }
     return "the source was restored from a backup, and may lack writes that the target received from group "
       + "\(history.source)"
   }

@@ -87,11 +87,15 @@ import Testing
     forced.past = MirrorPast(epochs([(1, 1)]), term: Term(2))
     let second = MirrorHistory.receiving(promoted, by: record(of: promoted, at: 0), stored: nil)
     let descendant = origin(3, at: 9, history: MirrorHistory(decoding: second.encode()))
+    var empty = target(2, holding: "")
+    empty.root = KeyspacePosition.empty.root
     return [
       Case("forced source that cannot show its end", unchanged, forced, "forced"),
       Case("planned failback after two handovers", target(1, holding: "copied"), descendant, nil),
       Case("unsent writes after two handovers", target(1, holding: "unsent"), descendant, "has writes"),
-      Case("unrelated groups", target(2, holding: "own"), origin(1, at: 60), nil),
+      Case("unrelated groups", target(2, holding: "own"), origin(1, at: 60), "other content"),
+      Case("unrelated groups with equal content", target(2, holding: "newer"), origin(1, at: 60), nil),
+      Case("empty target", empty, origin(1, at: 60), nil),
       Case("restart without writes", unchanged, origin(1, at: 60), nil),
       Case("restart after writes", written, origin(1, at: 60), "was written"),
       Case("another source after writes", written, origin(3, at: 60), "was written"),
@@ -109,7 +113,7 @@ import Testing
       Case(
         "rolled back and passed", unchanged, origin(1, at: 60, epochs: [(1, 1), (7, 30)]), "another history"),
       Case("restarted source", unchanged, origin(1, at: 60, epochs: [(1, 1), (7, 51)]), nil),
-      Case("another source without writes", unchanged, origin(3, at: 60), nil),
+      Case("another source without writes", unchanged, origin(3, at: 60), "other content"),
       Case("restored source", unchanged, origin(3, at: 1 << 52), "restored"),
       Case(
         "forced source with all writes", unchanged, origin(3, at: 1 << 52, epochs: [(1, 1), (7, 51)]), nil),
@@ -125,7 +129,7 @@ import Testing
         "failback along a chain", target(5, holding: "unsent"),
         origin(2, at: 9, history: detached(upstream: [5])),
         "has writes"),
-      Case("promoted source, unrelated target", target(3, holding: "own"), promoted, nil),
+      Case("promoted source, unrelated target", target(3, holding: "own"), promoted, "other content"),
     ]
   }
 
