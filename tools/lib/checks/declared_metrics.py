@@ -48,6 +48,16 @@ COMPOSED = {
             "Remove the cause. The member keeps trying to repair itself.",
         ),
     ],
+    "problem(of: node)": [
+        Alarm(
+            "warning",
+            "node … runs a release before …, which cannot share a group with …",
+            "Upgrade it to the former release first, and then to this one.",
+        )
+    ],
+    "serverTooOld": [
+        Alarm("unknown", "the server needs StreamDiff … or later: upgrade it", "Its health is unknown until then.")
+    ],
     "replica.stuckKeyspace": [
         Alarm(
             "critical",
