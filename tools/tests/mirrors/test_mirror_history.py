@@ -5,6 +5,7 @@ import json
 import random
 import re
 import shutil
+import subprocess
 
 import pytest
 
@@ -13,7 +14,7 @@ from altered_state import Alteration
 from mirrors import FollowingMirror, mirror_command
 from proxy_faults import Hold
 from retries import eventually
-from streamdiff_tools import Server, keyspace, observe, run, run_json, status, wait_until
+from streamdiff_tools import BINARY, Server, keyspace, observe, run, run_json, status, wait_until
 from tcp_proxy import Proxy
 from versions import repair
 
@@ -224,8 +225,10 @@ def test_other_sources_and_dropped_keyspaces_have_no_history(tmp_path, server, t
     run("drop", "default", "--yes", server=target)
     write(target, {"a": "unrelated"})
     assert "other content" in run(*mirror_command(server, target), codes=(5,)).stderr
-    mirror(server, target, "--accept-loss")
+    printed = run(*mirror_command(server, target, "--accept-loss")).stderr.split("`")[1].split()
     assert content(target) == OLD
+    subprocess.run([BINARY, *printed[1:]], cwd=tmp_path, check=True)
+    assert json.loads((tmp_path / printed[2]).read_text()) == {"key": "a", "value": "unrelated"}
 
 
 def test_unfinished_first_copy_is_reported_and_cannot_fail_back(tmp_path, server, target):

@@ -247,9 +247,11 @@ private struct MirrorTransfer {
     guard attached.snapshot > .zero else { return }
     snapshot = snapshot ?? attached.snapshot
     let index = attached.snapshot.rawValue
-    let place = "--at \(index)\(start.channel.map { ":\($0)" } ?? "") --keyspace \(start.keyspace)"
+    let place = "\(index)\(start.channel.map { ":\($0)" } ?? "")"
+    let flags = ["--at", place, "--keyspace", "\(start.keyspace)", "--server", "\(target.address)"]
+    let command = shellCommandLine(["streamdiff", "pull", "snapshot-\(index)"] + flags)
     options.onWarning(
-      "snapshot \(index) of the target was taken before overwriting it, and `pull \(place)` reads it there: "
+      "snapshot \(index) keeps the target's former content, and `\(command)` copies it. The reason: "
         + printable(attached.loss.utf8))
   }
 }
