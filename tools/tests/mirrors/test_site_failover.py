@@ -70,7 +70,7 @@ def test_no_mirror_undoes_a_withdrawal(server, west, tmp_path, side, move):
     target.stop()
     target.start()
     assert f"has {'removed' if move == 'removal' else 'moved'} channel stable" in mirror(source, target, code=5)
-    assert ":stable --keyspace app`" in mirror(source, target, "app", "--accept-loss")
+    assert f":stable --keyspace app --server {target.address}`" in mirror(source, target, "app", "--accept-loss")
     assert page(target) == "bad"
 
 
