@@ -114,7 +114,7 @@ def transfer_costs(work: Path, client: Path, serving: Path) -> Costs:
             del files["number"]
             _require_files(own / "partial", files)
     announced = {name for cost in costs.values() for _, name in cost.capabilities}
-    require(announced == set(SESSION_FIELDS.values()), f"nobody announced {set(SESSION_FIELDS.values()) - announced}")
+    require(announced == set(SESSION_FIELDS.values()), f"no hello had {set(SESSION_FIELDS.values()) - announced}")
     return costs
 
 
