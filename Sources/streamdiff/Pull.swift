@@ -76,6 +76,8 @@ struct Pull: KeyspaceCommand {
     @Flag(help: "Read every file of DEST, even if the scan cache shows it unchanged.") var checksum = false
     @Flag(help: "Keep what only DEST has.") var noDelete = false
     @Flag(help: "Allow deletion of more than half of DEST.") var deleteAnyway = false
+    @Flag(help: "Pull even if the source was restored to an older state, or holds an unfinished push.")
+    var acceptLoss = false
     @Flag(help: "Write to a Redis that lacks the space. If it evicts keys, the exit code is still 1.")
     var allowEviction = false
     @Flag(help: "Only list what would be written and deleted.") var dryRun = false
@@ -84,8 +86,8 @@ struct Pull: KeyspaceCommand {
     @Flag(help: "With --follow, wait for the first push.") var waitForKeyspace = false
     @Option(
       help: ArgumentHelp(
-        "How long to wait for another pull that writes to DEST (default: not at all). With --follow, how long a round "
-          + "waits for a running directory push (default: 60s).",
+        "How long to wait for another pull that writes to DEST (default: not at all), and for a running "
+          + "directory push (default: 60s). With --follow, only the latter.",
         valueName: "60s|5m"))
     var wait: TimeSpan?
     @OptionGroup var massDeletion: MassDeletionOptions
@@ -132,6 +134,10 @@ struct Pull: KeyspaceCommand {
       throw ValidationError("--wait-for-keyspace needs --follow")
     }
     guard flags.follow || !deployment.unattended else { throw ValidationError("--unattended needs --follow") }
+    guard !(flags.acceptLoss && deployment.unattended) else {
+      throw ValidationError(
+        "--accept-loss cannot be used with --unattended: give it to one pull without --follow")
+    }
     guard flags.trace == nil else {
       throw ValidationError(
         "--trace: in a pull the server decides; use its `serve --trace DIR`")
@@ -185,6 +191,7 @@ struct Pull: KeyspaceCommand {
     var options = PullOptions(exclude: patterns, isDryRun: flags.dryRun)
     options.paths = flags.paths
     options.deletions = flags.noDelete ? .none : flags.deleteAnyway ? .allowed : .guarded
+    options.acceptsLoss = flags.acceptLoss
     options.format = flags.output.format
     options.keyField = flags.output.key
     options.cache.readsEverything = flags.checksum
@@ -192,7 +199,8 @@ struct Pull: KeyspaceCommand {
     options.requestedSettings = tunables.given
     options.stopsOnMassDeletion = flags.massDeletion.stopOnMassDeletion
     if let wait = flags.wait?.duration {
-      if flags.follow { options.wait = wait } else { options.lockWait = wait }
+      options.wait = wait
+      if !flags.follow { options.lockWait = wait }
     }
     options.inputs = inputs
     return options

@@ -1,58 +1,6 @@
 import Glibc
 public import StreamDiffCore
 
-/// The choices of a pull. The defaults are those of `streamdiff pull`.
-public struct PullOptions: Sendable {
-  /// What happens to entries that only the destination has.
-  public var deletions: SyncOptions.Deletions
-  /// Glob patterns of paths that are neither fetched nor deleted.
-  public var exclude: [String]
-  /// Limits the pull to these files and directories of the keyspace, which keep their paths in the destination. Empty for all.
-  public var paths: [String] = []
-  /// Lists what would change, and changes nothing.
-  public var isDryRun: Bool
-  public var format = DestinationFormat.automatic
-  /// The field by which the records of `.values` were pushed; `nil` infers it from the keyspace.
-  public var keyField: String?
-  public var cache = ScanCache.standard
-  /// Makes `follow` fail before the guarded deletions of the last hour exceed half of the destination. Otherwise it warns.
-  public var stopsOnMassDeletion = false
-  /// How long a round of `follow` waits for a running directory push.
-  public var wait: Duration = PushWait.defaultLimit
-  /// How long a single pull waits for another one that writes to the destination. It then reads the keyspace, or the tag,
-  /// as it is at that time. With zero it is refused at once. `follow` ignores this.
-  public var lockWait: Duration = .zero
-  /// Set for an atomic pull, which keeps trees in the destination and switches its link `current`.
-  public var deployment: DeploymentOptions?
-  /// Called from any thread for each file, link or line that the pull has written or deleted. The pull waits for it.
-  package var onChange: (@Sendable (PullResult.Change) -> Void)?
-  package var requestedSettings: [Setting] = []
-  /// Gets the server's reports, and twice a second the bytes that have arrived.
-  package var trace: AdaptationTrace?
-  /// Shared by the rounds of a continuous pull. It counts only guarded deletions.
-  var deletionTally: DeletionTally?
-  /// Shared by the rounds of a continuous pull.
-  var deadlineWarning: FirstWarning?
-  /// Set while a pull with `lockWait` runs.
-  var claim: DestinationClaim?
-  /// Opens every session of the pull.
-  var handshake = Handshake()
-  /// What the pull must not delete. `inputKeeper` adds to `exclude` and `updatedInputs` for them.
-  package var inputs: [PullInput] = []
-  let inputKeeper = InputKeeper()
-  var updatedInputs: Set<[UInt8]> = []
-  /// Set for the tree that will replace a deployment's current one.
-  var deployed: (any ReplacedTree)?
-  /// Whether this pull is a round of a follower.
-  var follows: Bool = false
-
-  public init(deletions: SyncOptions.Deletions = .guarded, exclude: [String] = [], isDryRun: Bool = false) {
-    self.deletions = deletions
-    self.exclude = exclude
-    self.isDryRun = isDryRun
-  }
-}
-
 /// The result of a pull, or of its dry run.
 public struct PullResult: Sendable {
   public struct Change: Sendable {
