@@ -273,7 +273,7 @@ final class UnappliedChanges: Sendable {
       // Reads by tag, and of old versions, are unknown. The head's entries are not.
       case .tag, .untag, .move, .batches, .keep:
         keys.withLock { $0[command.keyspace, default: []].formUnion([]) }
-      case .enable, .begin, .revert, .discard, .step: return
+      case .enable, .begin, .revert, .discard, .step, .amend: return
       }
     case .migration(let step):
       // The owner may have changed, so no value of the keyspace is known.

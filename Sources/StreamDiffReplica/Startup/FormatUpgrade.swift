@@ -3,7 +3,7 @@ import StreamDiffCore
 import StreamDiffStorage
 import Synchronization
 
-/// Raises a replica's directory, and then its state, to the newest format. It rewrites no data.
+/// Raises a replica's directory, and then its state, to the baseline format. It rewrites no data.
 ///
 /// On a full disk the replica starts in the format that it has. Until a retry succeeds, it logs no feature level, takes no copy of
 /// a state, and stores pieces as that format permits.
@@ -38,7 +38,7 @@ final class FormatUpgrade: Sendable {
 
   var isComplete: Bool { postponement.withLock { $0 == nil } }
 
-  /// The error for a request that needs the newest format; `nil` once the directory has it.
+  /// The error for a request that needs that format; `nil` once the directory has it.
   var refusal: ReplicaError? {
     postponement.withLock { $0 }.map { ReplicaError(.readOnly, "read-only: \(goal): \($0.cause)") }
   }
@@ -57,11 +57,11 @@ final class FormatUpgrade: Sendable {
     }
   }
 
-  private var goal: String { "cannot raise \(path) to data format \(DataDirectory.newestFormat) yet" }
+  private var goal: String { "cannot raise \(path) to data format \(DataDirectory.baselineFormat) yet" }
 
   private func raise() throws(StorageError) {
     if let former = try DataDirectory.raiseFormat(of: path, fileSystem) {
-      logger.notice("raised \(path) from data format \(former) to \(DataDirectory.newestFormat)")
+      logger.notice("raised \(path) from data format \(former) to \(DataDirectory.baselineFormat)")
     }
     try store.raiseFormat()
   }

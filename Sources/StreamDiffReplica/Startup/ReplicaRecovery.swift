@@ -42,12 +42,13 @@ struct ReplicaRecovery {
             + "group's state: some member has lost what it promised. Keep all directories, and find out which replicas hold what "
             + "is missing")
       }
-      // The copy has the newest format, and may have a level whose entry this log never had.
+      // The copy has packs, and may have a level whose entry this log never had.
       try DataDirectory.raiseFormat(of: directory.path, configuration.fileSystem)
       try log.begin(with: copy)
     }
     let reviewed = try Self.reviewWithdrawal(log, directory, configuration, logger)
     let (store, isStandIn) = try Self.openStateOrStandIn(beside: log, directory, configuration, logger)
+    try DataDirectory.allow(store.featureLevel, in: directory.path, configuration.fileSystem)
     let canReplay = try Self.checkPacks(
       of: log, after: store.recoveredIndex, directory, configuration, logger)
     withdrawal = isStandIn || !canReplay ? .unknown : reviewed

@@ -1,4 +1,4 @@
-import StreamDiffCore
+package import StreamDiffCore
 import StreamDiffStorage
 
 /// Which commands the members' releases and disks allow a leader to propose.
@@ -16,6 +16,11 @@ extension SteppedReplica {
     case .deletion where takesDeletions(now): return
     case .deletion, .replication, .newData: throw refusal
     }
+  }
+
+  /// Whether the group has a level, or all of its members support it.
+  package func mayUse(_ level: FeatureLevel) -> Bool {
+    level <= store.featureLevel || refusalByMembers(of: level) == nil
   }
 
   private func takesDeletions(_ now: Duration) -> Bool {

@@ -82,6 +82,7 @@ enum MethodRoles {
     },
     "/streamdiff.v1.Versions/Untag": versionAction { "untag \($0.tag)" },
     "/streamdiff.v1.Versions/Keep": versionAction { "keep \($0.keep)" },
+    "/streamdiff.v1.Versions/Amend": keyed(.operator) { try AmendRequest(decoding: $0).keyspace },
 
     "/streamdiff.v1.Rollout/Report": keyed(.reader) { try ReportRequest(decoding: $0).keyspace },
     "/streamdiff.v1.Rollout/Status": keyed(.reader) { try RolloutRequest(decoding: $0).keyspace },

@@ -21,7 +21,7 @@ extension Replica {
   typealias PublishedVersion = (version: VersionRecord, isNew: Bool)
 
   /// Threads for the reads that these calls need.
-  private static let historyReads = ReadPool(threads: 2, queued: 0)
+  static let historyReads = ReadPool(threads: 2, queued: 0)
 
   /// Makes a session the writer of a draft. On the way it makes the keyspace versioned, waits for the leader's jobs, and
   /// discards an abandoned draft that has other content.
@@ -150,6 +150,7 @@ extension Replica {
     -> StateMachine.Outcome
   {
     try await requireLeadership()
+    try await prepareLedger(for: action, in: name)
     return try await propose(.version(VersionCommand(name, action))).outcome
   }
 

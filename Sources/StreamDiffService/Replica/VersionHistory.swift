@@ -16,6 +16,7 @@ struct VersionHistory: Sendable {
   let moves: [TagMove]
   /// Those of all channels.
   let rollouts: [BatchRollout]
+  let ledger: ReleaseLedger
   private let tag: VersionTag?
   /// That tag and its renewal, or else those of the newest version, with the indexes of their last moves.
   private let tags: [(name: VersionTag, moved: LogIndex?)]
@@ -34,6 +35,7 @@ struct VersionHistory: Sendable {
     layerBytes = try view.layerBytes(of: name)
     moves = try tag.map { try view.moves(of: $0, in: name) } ?? []
     rollouts = try view.rollouts(of: name)
+    ledger = try view.ledger(of: name)
     self.tag = tag
     var names = tag.map { [$0] } ?? records.last?.tags ?? []
     if let tag, let version = records.version(.tag(tag)) {
@@ -72,6 +74,7 @@ struct VersionHistory: Sendable {
     log.index = index
     log.moves = moves.reversed().map(VersionLog.Move.init)
     log.rollout = rollout
+    log.wasStableRemoved = ledger.wasStableRemoved
     log.ownNumbers = ownNumbers
     if state.hasUnpublishedChanges {
       log.draft = VersionLog.Draft(

@@ -17,6 +17,26 @@ extension StateView {
     return try stored.source.moves(of: tag, in: versioned.history)
   }
 
+  /// Empty if the keyspace has no versions.
+  package func ledger(of name: KeyspaceName) throws(StorageError) -> ReleaseLedger {
+    guard let versioned = try versioned(name) else { return ReleaseLedger() }
+    return try stored.source.ledger(in: versioned.history)
+  }
+
+  /// The ledger for a backup, which has no moves. See `EntrySource.completeLedger`.
+  package func completeLedger(of name: KeyspaceName) throws(StorageError) -> ReleaseLedger {
+    guard let versioned = try versioned(name) else { return ReleaseLedger() }
+    return try stored.source.completeLedger(in: versioned.history)
+  }
+
+  /// See `EntrySource.gainsFromLedger`.
+  package func gainsFromLedger(_ action: VersionCommand.Action, in name: KeyspaceName) throws(StorageError)
+    -> Bool
+  {
+    guard let versioned = try versioned(name) else { return false }
+    return try stored.source.gainsFromLedger(action, in: versioned.history)
+  }
+
   /// The rollouts in batches, by channel.
   package func rollouts(of name: KeyspaceName) throws(StorageError) -> [BatchRollout] {
     guard let versioned = try versioned(name) else { return [] }

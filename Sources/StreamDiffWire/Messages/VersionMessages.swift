@@ -121,6 +121,61 @@ package struct VersionChangeResponse: WireMessage {
   }
 }
 
+package struct AmendRequest: WireMessage {
+  package var keyspace: String
+  package var ledger: ReleaseLedger
+
+  package init(keyspace: String, ledger: ReleaseLedger) {
+    self.keyspace = keyspace
+    self.ledger = ledger
+  }
+
+  package init(decoding bytes: ByteBuffer) throws(WireError) {
+    self = try ProtoCoding.decode(bytes, streamdiff__v1__amend_request__unpack) { message throws(WireError) in
+      Self(
+        keyspace: try ProtoCoding.string(message.keyspace, "keyspace"),
+        ledger: try ReleaseLedger(field: [UInt8](message.ledger)))
+    }
+  }
+
+  package func encode(into buffer: inout ByteBuffer) {
+    ProtoCoding.encode(into: &buffer, Streamdiff__V1__AmendRequest(), streamdiff__v1__amend_request__init) {
+      $0.keyspace = $1.string(keyspace)
+      $0.ledger = $1.bytes(ledger.field)
+    }
+  }
+}
+
+package struct AmendResponse: WireMessage {
+  package var isStored: Bool
+
+  package init(isStored: Bool) { self.isStored = isStored }
+
+  package init(decoding bytes: ByteBuffer) throws(WireError) {
+    self = try ProtoCoding.decode(bytes, streamdiff__v1__amend_response__unpack) {
+      message throws(WireError) in
+      Self(isStored: message.stored != 0)
+    }
+  }
+
+  package func encode(into buffer: inout ByteBuffer) {
+    ProtoCoding.encode(into: &buffer, Streamdiff__V1__AmendResponse(), streamdiff__v1__amend_response__init) {
+      message, _ in message.stored = isStored ? 1 : 0
+    }
+  }
+}
+
+extension ReleaseLedger {
+  fileprivate init(field bytes: [UInt8]) throws(WireError) {
+    guard let ledger = bytes.isEmpty ? ReleaseLedger() : ReleaseLedger(decoding: bytes) else {
+      throw WireError(.malformed, "the ledger is invalid")
+    }
+    self = ledger
+  }
+
+  fileprivate var field: [UInt8] { isEmpty ? [] : encode() }
+}
+
 package struct DiffRequest: WireMessage {
   package var keyspace: String
   package var from: String
@@ -226,6 +281,8 @@ extension VersionLog {
       moves.append(move)
     }
     rollout = try BatchRollout(message.rollout)
+    wasStableRemoved = message.stable_removed != 0
+    ledger = try ReleaseLedger(field: [UInt8](message.ledger))
     guard let fields = message.lineage?.pointee else { return }
     let named = try ProtoCoding.index(fields.named_index, "named_index")
     lineage = Lineage(
@@ -248,6 +305,8 @@ extension VersionLog {
       }
     }
     message.rollout = rollout?.encoded(in: &arena)
+    message.stable_removed = wasStableRemoved ? 1 : 0
+    message.ledger = arena.bytes(ledger.field)
     message.job = arena.string(job ?? "")
     message.own_numbers = arena.string(ownNumbers ?? "")
     message.index = index.rawValue

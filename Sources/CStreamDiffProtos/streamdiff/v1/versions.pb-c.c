@@ -7,6 +7,96 @@
 #endif
 
 #include "streamdiff/v1/versions.pb-c.h"
+void   streamdiff__v1__amend_request__init
+                     (Streamdiff__V1__AmendRequest         *message)
+{
+  static const Streamdiff__V1__AmendRequest init_value = STREAMDIFF__V1__AMEND_REQUEST__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__amend_request__get_packed_size
+                     (const Streamdiff__V1__AmendRequest *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__amend_request__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__amend_request__pack
+                     (const Streamdiff__V1__AmendRequest *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__amend_request__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__amend_request__pack_to_buffer
+                     (const Streamdiff__V1__AmendRequest *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__amend_request__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__AmendRequest *
+       streamdiff__v1__amend_request__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__AmendRequest *)
+     protobuf_c_message_unpack (&streamdiff__v1__amend_request__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__amend_request__free_unpacked
+                     (Streamdiff__V1__AmendRequest *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__amend_request__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
+void   streamdiff__v1__amend_response__init
+                     (Streamdiff__V1__AmendResponse         *message)
+{
+  static const Streamdiff__V1__AmendResponse init_value = STREAMDIFF__V1__AMEND_RESPONSE__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__amend_response__get_packed_size
+                     (const Streamdiff__V1__AmendResponse *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__amend_response__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__amend_response__pack
+                     (const Streamdiff__V1__AmendResponse *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__amend_response__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__amend_response__pack_to_buffer
+                     (const Streamdiff__V1__AmendResponse *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__amend_response__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__AmendResponse *
+       streamdiff__v1__amend_response__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__AmendResponse *)
+     protobuf_c_message_unpack (&streamdiff__v1__amend_response__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__amend_response__free_unpacked
+                     (Streamdiff__V1__AmendResponse *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__amend_response__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 void   streamdiff__v1__version_request__init
                      (Streamdiff__V1__VersionRequest         *message)
 {
@@ -457,6 +547,95 @@ void   streamdiff__v1__version_difference__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__version_difference__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+static const ProtobufCFieldDescriptor streamdiff__v1__amend_request__field_descriptors[2] =
+{
+  {
+    "keyspace",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__AmendRequest, keyspace),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "ledger",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__AmendRequest, ledger),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__amend_request__field_indices_by_name[] = {
+  0,   /* field[0] = keyspace */
+  1,   /* field[1] = ledger */
+};
+static const ProtobufCIntRange streamdiff__v1__amend_request__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 2 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__amend_request__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.AmendRequest",
+  "AmendRequest",
+  "Streamdiff__V1__AmendRequest",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__AmendRequest),
+  2,
+  streamdiff__v1__amend_request__field_descriptors,
+  streamdiff__v1__amend_request__field_indices_by_name,
+  1,  streamdiff__v1__amend_request__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__amend_request__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__amend_response__field_descriptors[1] =
+{
+  {
+    "stored",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__AmendResponse, stored),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__amend_response__field_indices_by_name[] = {
+  0,   /* field[0] = stored */
+};
+static const ProtobufCIntRange streamdiff__v1__amend_response__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 1 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__amend_response__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.AmendResponse",
+  "AmendResponse",
+  "Streamdiff__V1__AmendResponse",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__AmendResponse),
+  1,
+  streamdiff__v1__amend_response__field_descriptors,
+  streamdiff__v1__amend_response__field_indices_by_name,
+  1,  streamdiff__v1__amend_response__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__amend_response__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
 static const ProtobufCFieldDescriptor streamdiff__v1__version_request__field_descriptors[15] =
 {
   {
@@ -677,7 +856,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__version_request__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__version_request__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__version_log__field_descriptors[11] =
+static const ProtobufCFieldDescriptor streamdiff__v1__version_log__field_descriptors[13] =
 {
   {
     "versions",
@@ -811,6 +990,30 @@ static const ProtobufCFieldDescriptor streamdiff__v1__version_log__field_descrip
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "stable_removed",
+    12,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__VersionLog, stable_removed),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "ledger",
+    13,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__VersionLog, ledger),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__version_log__field_indices_by_name[] = {
   10,   /* field[10] = bakes_fixes */
@@ -819,16 +1022,18 @@ static const unsigned streamdiff__v1__version_log__field_indices_by_name[] = {
   4,   /* field[4] = job */
   2,   /* field[2] = keep */
   1,   /* field[1] = kind */
+  12,   /* field[12] = ledger */
   8,   /* field[8] = lineage */
   7,   /* field[7] = moves */
   6,   /* field[6] = own_numbers */
   9,   /* field[9] = rollout */
+  11,   /* field[11] = stable_removed */
   0,   /* field[0] = versions */
 };
 static const ProtobufCIntRange streamdiff__v1__version_log__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 11 }
+  { 0, 13 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__version_log__descriptor =
 {
@@ -838,7 +1043,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__version_log__descriptor =
   "Streamdiff__V1__VersionLog",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__VersionLog),
-  11,
+  13,
   streamdiff__v1__version_log__field_descriptors,
   streamdiff__v1__version_log__field_indices_by_name,
   1,  streamdiff__v1__version_log__number_ranges,
@@ -1610,7 +1815,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__version_difference__descriptor 
   (ProtobufCMessageInit) streamdiff__v1__version_difference__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCMethodDescriptor streamdiff__v1__versions__method_descriptors[10] =
+static const ProtobufCMethodDescriptor streamdiff__v1__versions__method_descriptors[11] =
 {
   { "Log", &streamdiff__v1__version_request__descriptor, &streamdiff__v1__version_log__descriptor },
   { "Diff", &streamdiff__v1__diff_request__descriptor, &streamdiff__v1__diff_response__descriptor },
@@ -1622,8 +1827,10 @@ static const ProtobufCMethodDescriptor streamdiff__v1__versions__method_descript
   { "Untag", &streamdiff__v1__version_request__descriptor, &streamdiff__v1__version_change__descriptor },
   { "Discard", &streamdiff__v1__version_request__descriptor, &streamdiff__v1__version_change__descriptor },
   { "Keep", &streamdiff__v1__version_request__descriptor, &streamdiff__v1__version_change__descriptor },
+  { "Amend", &streamdiff__v1__amend_request__descriptor, &streamdiff__v1__amend_response__descriptor },
 };
 const unsigned streamdiff__v1__versions__method_indices_by_name[] = {
+  10,        /* Amend */
   1,        /* Diff */
   8,        /* Discard */
   9,        /* Keep */
@@ -1642,7 +1849,7 @@ const ProtobufCServiceDescriptor streamdiff__v1__versions__descriptor =
   "Versions",
   "Streamdiff__V1__Versions",
   "streamdiff.v1",
-  10,
+  11,
   streamdiff__v1__versions__method_descriptors,
   streamdiff__v1__versions__method_indices_by_name
 };
@@ -1725,6 +1932,14 @@ void streamdiff__v1__versions__keep(ProtobufCService *service,
 {
   assert(service->descriptor == &streamdiff__v1__versions__descriptor);
   service->invoke(service, 9, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+}
+void streamdiff__v1__versions__amend(ProtobufCService *service,
+                                     const Streamdiff__V1__AmendRequest *input,
+                                     Streamdiff__V1__AmendResponse_Closure closure,
+                                     void *closure_data)
+{
+  assert(service->descriptor == &streamdiff__v1__versions__descriptor);
+  service->invoke(service, 10, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__versions__init (Streamdiff__V1__Versions_Service *service,
                                      Streamdiff__V1__Versions_ServiceDestroy destroy)

@@ -84,7 +84,7 @@ extension PatchHistory {
   package static func follows(_ action: VersionCommand.Action) -> Bool {
     switch action {
     case .publish, .finish, .tag, .untag, .move, .batches, .keep, .revert: true
-    case .enable, .begin, .discard, .step: false
+    case .enable, .begin, .discard, .step, .amend: false
     }
   }
 

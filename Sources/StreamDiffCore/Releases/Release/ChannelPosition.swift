@@ -9,11 +9,17 @@ package struct ChannelPosition: Sendable {
   package let moves: [VersionLog.Move]
   let index: LogIndex
   let rollout: BatchRollout?
+  /// That of the whole keyspace.
+  package let ledger: ReleaseLedger
 
   /// - Parameter log: the history with the moves of `channel`; `nil` if the keyspace has none.
   package init(of channel: VersionTag, in log: VersionLog?) {
     self.channel = channel
-    versions = log?.versions ?? []
+    let ledger: ReleaseLedger = log?.ledger ?? ReleaseLedger()
+    var versions: [VersionLog.Version] = log?.versions ?? []
+    for index in versions.indices { versions[index].keptBack = ledger.keptBack(by: versions[index].root) }
+    self.ledger = ledger
+    self.versions = versions
     moves = log?.moves ?? []
     index = log?.index ?? .zero
     rollout = log?.rollout
@@ -80,7 +86,13 @@ package struct ChannelPosition: Sendable {
 
   /// The move that has taken this content off the channel; `nil` if none has, or the channel has named it since.
   func withdrawal(of root: Digest) -> VersionLog.Move? {
-    drop(of: root) ?? withdrawal(ofAny: versions.filter { $0.root == root }.map(\.number))
+    drop(of: root) ?? rollback(of: root)
+  }
+
+  /// As `withdrawal(of:)`, without the candidates that the server has dropped.
+  package func rollback(of root: Digest) -> VersionLog.Move? {
+    if current?.root != root, let move = ledger.withdrawal(of: root, from: channel) { return move }
+    return withdrawal(ofAny: versions.filter { $0.root == root }.map(\.number))
   }
 
   /// What the channel has done to a version, such as "withdrawn from stable"; `nil` if nothing speaks against it.

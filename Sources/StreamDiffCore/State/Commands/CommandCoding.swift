@@ -28,6 +28,7 @@
 ///                         and logs refreshes on a full disk
 ///     21 channel:         as 18, for exactly the commands that move a tag
 ///     22 batches:         as 18, for exactly the commands that carry a `BatchChange`
+///     23 ledger:          as 18, for exactly the commands that amend a `ReleaseLedger`
 ///
 /// `RaftPayload` encodes kinds 0, 8 and 11. In the others, name is length u8 | bytes, operations are encoded by
 /// `OperationEncoding`, and times are `LogTime` in milliseconds.
@@ -48,9 +49,11 @@ extension Command {
     case withDeadlines
     case channel = 21
     case batches
+    case ledger
 
     init(_ command: VersionCommand) {
       switch command.requiredLevel {
+      case .ledger: self = .ledger
       case .batches: self = .batches
       case .channels: self = .channel
       default: self = .version
@@ -59,9 +62,10 @@ extension Command {
   }
 
   /// The newest kind of command that this program can read. It can read all earlier ones.
-  public static let newestKind = kindOfBatches
+  public static let newestKind = kindOfLedger
 
   static let kindOfBatches: UInt8 = Kind.batches.rawValue
+  static let kindOfLedger: UInt8 = Kind.ledger.rawValue
 
   /// The level that a payload sets; `nil` for all other commands.
   package static func level(in payload: [UInt8]) -> FeatureLevel? {
@@ -187,7 +191,7 @@ extension Command {
       let batch = try reader.batch(bytes, version: version)
       guard batch.session != nil else { throw CommandError(.malformed, "a draft without a session") }
       self = .draft(batch)
-    case .version, .channel, .batches:
+    case .version, .channel, .batches, .ledger:
       let rest = try reader.take(bytes.count - reader.position, of: bytes)
       guard let command = VersionCommand(decoding: payload[rest]), Kind(command) == kind else {
         throw CommandError(.malformed, "invalid version command")

@@ -19,6 +19,8 @@ public enum FeatureLevel: UInt8, CaseIterable, Comparable, Sendable {
   case channels = 5
   /// Channels can roll out in batches.
   case batches = 6
+  /// Keyspaces have a `ReleaseLedger`, and retain the versions of `stable` before others.
+  case ledger = 7
 
   /// The highest level that every member supports, whichever release it runs.
   package static let baseline: FeatureLevel = .batches
@@ -30,6 +32,7 @@ public enum FeatureLevel: UInt8, CaseIterable, Comparable, Sendable {
     switch self {
     case .base: true
     case .drop, .control, .versions, .deadlines, .channels, .batches: newestKind >= Command.kindOfBatches
+    case .ledger: newestKind >= Command.kindOfLedger
     }
   }
 }

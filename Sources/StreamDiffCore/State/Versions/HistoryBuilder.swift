@@ -3,10 +3,13 @@ package struct HistoryBuilder {
   private var versioned: VersionedKeyspace
 
   /// Makes the keyspace versioned. Until `add` has filled their layers, all versions read like the newest.
-  /// - Parameter versions: the oldest first.
+  /// - Parameters:
+  ///   - versions: the oldest first.
+  ///   - ledger: raises the state to `FeatureLevel.ledger`, unless it is empty.
   package init<T: StateTransaction>(
-    _ versions: [VersionRecord], keep: Int, of keyspace: KeyspaceRecord, at index: LogIndex,
-    in transaction: inout T
+    _ versions: [VersionRecord], keep: Int, ledger: ReleaseLedger = ReleaseLedger(),
+    of keyspace: KeyspaceRecord,
+    at index: LogIndex, in transaction: inout T
   ) throws(T.StoreError) {
     var hasher = SHA256()
     var state = VersionState(since: index)
@@ -15,6 +18,9 @@ package struct HistoryBuilder {
     versioned = VersionedKeyspace(keyspace: keyspace, history: history, state: state)
     try versioned.save(to: &transaction, &hasher)
     for version in versions { try versioned.save(version, to: &transaction, &hasher) }
+    guard !ledger.isEmpty else { return }
+    transaction.featureLevel = max(transaction.featureLevel, .ledger)
+    try versioned.amendLedger(by: ledger, in: &transaction, &hasher)
   }
 
   /// Records what keys hold in a version. It needs every key in which the version differs from the next one.

@@ -22,6 +22,14 @@ extension StateMachine {
       from: versions.version(.tag(change.tag))?.number, to: target.number, index: index, note: change.note,
       isRollback: change.target == nil)
     try versioned.record(move, of: change.tag, from: versions, to: moved, in: &transaction, &hasher)
+    let isRollback = move.isRollback || move.isSkippingRollback
+    if isRollback, let candidate = channel.rollout?.candidate, let root = candidate.root, root != target.root
+    {
+      var drop = VersionLog.Move(move)
+      drop.from = candidate.version
+      let withdrawal = ReleaseLedger.Withdrawal(of: root, from: change.tag, by: drop)
+      try versioned.changeLedger(in: &transaction, &hasher) { $0.add(withdrawal) }
+    }
     if let paced = channel.pacedRollout(after: move, of: change.tag, to: target, policy: policy) {
       try versioned.save(paced, at: index, to: &transaction, &hasher)
     }
@@ -44,5 +52,6 @@ extension VersionedKeyspace {
     let moves: [TagMove] = (try transaction.moves(of: tag, in: history) + [move]).suffix(
       VersionLimits.movesPerTag)
     try transaction.set(HistoryKey.moves(of: tag), to: moves.encode(), in: history, &hasher)
+    try changeLedger(in: &transaction, &hasher) { $0.record(moves, of: tag, among: moved) }
   }
 }

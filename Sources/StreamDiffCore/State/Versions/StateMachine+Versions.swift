@@ -33,6 +33,9 @@ extension StateMachine {
     case .untag(let tag): return try set(tag, on: nil, moves: true, in: &versioned, &transaction)
     case .move(let change): return try move(change, in: &versioned, at: index, &transaction)
     case .batches(let change): return try apply(batches: change, to: &versioned, at: index, &transaction)
+    case .amend(let amendment):
+      try versioned.amendLedger(by: amendment.ledger, in: &transaction, &hasher)
+      return .none
     case .keep(let count):
       guard 1...VersionLimits.versions ~= count else { return versioned.refused(.keepOutOfRange(count)) }
       versioned.state.keep = count
@@ -105,6 +108,13 @@ extension StateMachine {
       try transaction.set(HistoryKey.moves(of: tag), to: nil, in: versioned.history, &hasher)
     }
     if moves { try versioned.removeRollout(of: tag, from: &transaction, &hasher) }
+    try versioned.changeLedger(in: &transaction, &hasher) { ledger in
+      if selector != nil {
+        ledger.clearWithdrawal(of: subject.root, from: tag)
+      } else if tag == .stable {
+        ledger.wasStableRemoved = true
+      }
+    }
     for (old, new) in zip(before, versions) where old != new {
       try versioned.save(new, to: &transaction, &hasher)
     }

@@ -83,6 +83,7 @@ package enum UndoRecord: Hashable, Sendable {
 ///     5 | layer                           the total size of the layer's keys and old values, u64 LE; absent if 0
 ///     6 | tag                             the latest `TagMove`s of a tag; absent if it has never moved
 ///     7 | tag                             the `BatchRollout` of a channel
+///     8                                   `ReleaseLedger`; absent if it is empty
 ///
 /// These keys obey `Limits.keyBytes` like all others, so the longest user keys do not fit behind a prefix. Such a key is
 /// split into a stem and a tail. The stem keeps its place in the layer's order, and its tails are in order too.
@@ -94,6 +95,7 @@ package enum HistoryKey {
   package static let valuesEnd: [UInt8] = [5]
   static let rollouts: [UInt8] = [7]
   static let rolloutsEnd: [UInt8] = [8]
+  static let ledger: [UInt8] = [8]
   static let prefixBytes = 9
   package static let stemBytes = Limits.keyBytes - prefixBytes
 

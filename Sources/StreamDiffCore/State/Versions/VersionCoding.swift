@@ -126,6 +126,7 @@ extension VersionCommand {
   ///     11 move     tag text | optional selector text | condition text ("", "none" or a version) | note
   ///     12 publish  as 3, and the tag moves
   ///     13 batches  `BatchChange`
+  ///     14 amend    length u32 | `ReleaseLedger`
   func encode() -> [UInt8] {
     var writer = VersionFields()
     writer.add(keyspace.description)
@@ -165,6 +166,9 @@ extension VersionCommand {
     case .batches(let change):
       writer.bytes.append(13)
       writer.add(change)
+    case .amend(let amendment):
+      writer.bytes.append(14)
+      writer.bytes.append(amendment.ledger.encode(), prefix: .u32)
     case .keep(let count):
       writer.bytes.append(6)
       writer.add(UInt64(truncatingIfNeeded: count))
@@ -397,6 +401,7 @@ extension LittleEndianReader {
       publication.movesTag = true
       return .publish(publication)
     case 13: return batchChange().map { .batches($0) }
+    case 14: return field(.u32).flatMap { ReleaseLedger(decoding: $0) }.map { .amend(LedgerAmendment($0)) }
     default: return nil
     }
   }

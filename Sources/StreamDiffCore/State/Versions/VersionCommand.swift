@@ -14,6 +14,8 @@ public struct VersionCommand: Hashable, Sendable {
     case move(TagChange)
     /// Starts or advances a rollout in batches.
     case batches(BatchChange)
+    /// Adds to the keyspace's `ReleaseLedger`.
+    case amend(LedgerAmendment)
     /// Sets how many of the newest versions are retained.
     case keep(Int)
     /// Starts a job that publishes the content of an old version again.
@@ -61,6 +63,7 @@ public struct VersionCommand: Hashable, Sendable {
 
   var requiredLevel: FeatureLevel {
     switch action {
+    case .amend: .ledger
     case .batches: .batches
     case .move: .channels
     case .publish(let publication): publication.movesTag ? .channels : .versions
@@ -72,7 +75,7 @@ public struct VersionCommand: Hashable, Sendable {
     switch action {
     case .enable, .begin, .revert, .step(.revert, _): .newData
     case .publish, .tag, .untag, .move, .batches, .keep, .discard, .step(.discard, _), .step(.forget, _),
-      .finish:
+      .finish, .amend:
       .deletion
     }
   }

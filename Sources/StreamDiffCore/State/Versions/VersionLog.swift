@@ -24,6 +24,8 @@ public struct VersionLog: Hashable, Sendable {
     package var isUnusable: Bool = false
     /// The tags whose last move has left this version.
     package var formerTags: [String] = []
+    /// The patterns with which `publish` has left files out. Only the versions of a `ChannelPosition` have them.
+    package var keptBack: [String] = []
 
     package init(number: UInt64, root: Digest) {
       self.number = number
@@ -87,6 +89,10 @@ public struct VersionLog: Hashable, Sendable {
   package var moves: [Move] = []
   /// The rollout of the tag that the request has named.
   package var rollout: BatchRollout?
+  /// Empty unless the request has named a tag and no version.
+  package var ledger: ReleaseLedger = ReleaseLedger()
+  /// Whether `stable` was ever removed. It may exist again.
+  package var wasStableRemoved: Bool = false
   /// Only if the request has asked for it.
   package var lineage: Lineage?
   /// The applied index at which the log was read.
@@ -94,8 +100,14 @@ public struct VersionLog: Hashable, Sendable {
 
   package init() {}
 
-  /// The version that reads show by default.
+  /// The newest version.
   public var head: Version? { versions.first }
+
+  /// What a reader gets that names no version.
+  package var defaultVersion: DefaultVersion {
+    let hasStable = versions.contains { $0.tags.contains(VersionTag.stable.description) }
+    return DefaultVersion(hasStable: hasStable, wasStableRemoved: wasStableRemoved)
+  }
 
   /// Whether the newest version stays retained when a push publishes another.
   /// - Parameter movedTag: the tag that the push moves, which stops retaining the version that it left before.

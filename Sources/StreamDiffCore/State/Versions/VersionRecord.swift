@@ -131,10 +131,16 @@ extension [VersionRecord] {
     return isFull ? .tooManyTags : nil
   }
 
-  /// The versions to forget. Tagged versions stay, and so do the newest `keep`, as far as `VersionLimits.versions` allows.
-  package func expired(keeping keep: Int) -> [VersionNumber] {
-    let untagged = filter { !$0.isHeldByTag }.map(\.number)
-    let old = dropLast(keep).count { !$0.isHeldByTag }
+  /// The versions to forget. Tagged versions stay, and so do `keep` versions, as far as `VersionLimits.versions` allows.
+  ///
+  /// Those are the newest two, because their jobs may be about to move a channel, then the newest of `released`, and then the
+  /// newest others.
+  package func expired(keeping keep: Int, preferring released: Set<VersionNumber> = []) -> [VersionNumber] {
+    let older = dropLast(2)
+    let others: [VersionRecord] = older.filter { !released.contains($0.number) }
+    let ranked: [VersionRecord] = others + older.filter { released.contains($0.number) } + suffix(2)
+    let untagged = ranked.filter { !$0.isHeldByTag }.map(\.number)
+    let old = ranked.dropLast(keep).count { !$0.isHeldByTag }
     return [VersionNumber](untagged.prefix(Swift.max(old, count - VersionLimits.versions)))
   }
 }

@@ -52,7 +52,12 @@ struct VersionedKeyspace {
     throws(T.StoreError)
   {
     let candidates = try candidates(&transaction)
-    for number in versions.expired(keeping: state.keep) where !candidates.contains(number) {
+    var released: Set<VersionNumber> = []
+    if transaction.featureLevel >= .ledger {
+      released = try transaction.released(among: versions, in: history)
+    }
+    let expired: [VersionNumber] = versions.expired(keeping: state.keep, preferring: released)
+    for number in expired where !candidates.contains(number) {
       if case .revert(number, _) = state.job?.goal { continue }
       try transaction.remove(HistoryKey.version(number), from: history)
       state.retained.removeAll { $0 == number }

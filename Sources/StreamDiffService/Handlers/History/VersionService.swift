@@ -40,6 +40,7 @@ struct VersionService: Sendable {
       "/\(Self.name)/Untag": handler(untag),
       "/\(Self.name)/Discard": handler(discard),
       "/\(Self.name)/Keep": handler(keep),
+      "/\(Self.name)/Amend": .largeUnary { call in call.respondLater { try await amend(call) } },
     ])
   }
 
@@ -83,8 +84,11 @@ struct VersionService: Sendable {
     throws
     -> VersionLogResponse
   {
-    guard !request.version.isEmpty || request.wantsLineage else { return VersionLogResponse(log) }
     var log = log
+    guard !request.version.isEmpty || request.wantsLineage else {
+      if !request.tag.isEmpty { log.ledger = history.ledger }
+      return VersionLogResponse(log)
+    }
     let version = try request.version.isEmpty ? history.records.last : history.version(named: request.version)
     log.versions.removeAll { $0.number != version?.number.rawValue }
     if request.tag.isEmpty {
@@ -254,6 +258,20 @@ struct VersionService: Sendable {
     }
     try await untilForgotten(in: history.keyspace.name)
     return (nil, isRepeated || history.state.keep != request.keep)
+  }
+
+  private func amend(_ call: UnaryCall) async throws -> AmendResponse {
+    let request = try AmendRequest(decoding: call.request)
+    let name = try KeyValueService.keyspace(request.keyspace)
+    if SnapshotRead.isRequested(by: call.metadata) { throw SnapshotRead.writeRefusal }
+    do {
+      try await replica.waitForLeader()
+      return AmendResponse(isStored: try await replica.amendLedger(of: name, by: request.ledger))
+    } catch let failure as VersionFailure {
+      throw Self.error(for: failure.refusal)
+    } catch {
+      throw RPCError(mapping: replica.noting(error))
+    }
   }
 
   func attempt(_ request: VersionRequest, _ history: VersionHistory) -> VersionAttempt {

@@ -16,6 +16,8 @@ PROTOBUF_C__BEGIN_DECLS
 
 #include "streamdiff/v1/common.pb-c.h"
 
+typedef struct Streamdiff__V1__AmendRequest Streamdiff__V1__AmendRequest;
+typedef struct Streamdiff__V1__AmendResponse Streamdiff__V1__AmendResponse;
 typedef struct Streamdiff__V1__VersionRequest Streamdiff__V1__VersionRequest;
 typedef struct Streamdiff__V1__VersionLog Streamdiff__V1__VersionLog;
 typedef struct Streamdiff__V1__Lineage Streamdiff__V1__Lineage;
@@ -39,6 +41,33 @@ typedef enum _Streamdiff__V1__VersionDifference__Kind {
 } Streamdiff__V1__VersionDifference__Kind;
 
 /* --- messages --- */
+
+struct  Streamdiff__V1__AmendRequest
+{
+  ProtobufCMessage base;
+  char *keyspace;
+  /*
+   * as VersionLog.ledger
+   */
+  ProtobufCBinaryData ledger;
+};
+#define STREAMDIFF__V1__AMEND_REQUEST__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__amend_request__descriptor) \
+    , (char *)protobuf_c_empty_string, {0,NULL} }
+
+
+struct  Streamdiff__V1__AmendResponse
+{
+  ProtobufCMessage base;
+  /*
+   * false while a member of the group runs a release that keeps no ledger
+   */
+  protobuf_c_boolean stored;
+};
+#define STREAMDIFF__V1__AMEND_RESPONSE__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__amend_response__descriptor) \
+    , 0 }
+
 
 struct  Streamdiff__V1__VersionRequest
 {
@@ -137,10 +166,19 @@ struct  Streamdiff__V1__VersionLog
    * `rollout` is a release that has moved first, and the leader times its bake
    */
   protobuf_c_boolean bakes_fixes;
+  /*
+   * the tag "stable" was removed once; it may exist again
+   */
+  protobuf_c_boolean stable_removed;
+  /*
+   * What was rolled back from channels, and the patterns that versions were published with, in the encoding of ReleaseLedger.
+   * Only from Log with a `tag` and without a `version`; absent if it is empty.
+   */
+  ProtobufCBinaryData ledger;
 };
 #define STREAMDIFF__V1__VERSION_LOG__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__version_log__descriptor) \
-    , 0,NULL, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, NULL, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0,NULL, NULL, NULL, 0 }
+    , 0,NULL, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, NULL, (char *)protobuf_c_empty_string, 0, (char *)protobuf_c_empty_string, 0,NULL, NULL, NULL, 0, 0, {0,NULL} }
 
 
 /*
@@ -336,6 +374,44 @@ struct  Streamdiff__V1__VersionDifference
     , {0,NULL}, STREAMDIFF__V1__VERSION_DIFFERENCE__KIND__UNSPECIFIED }
 
 
+/* Streamdiff__V1__AmendRequest methods */
+void   streamdiff__v1__amend_request__init
+                     (Streamdiff__V1__AmendRequest         *message);
+size_t streamdiff__v1__amend_request__get_packed_size
+                     (const Streamdiff__V1__AmendRequest   *message);
+size_t streamdiff__v1__amend_request__pack
+                     (const Streamdiff__V1__AmendRequest   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__amend_request__pack_to_buffer
+                     (const Streamdiff__V1__AmendRequest   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__AmendRequest *
+       streamdiff__v1__amend_request__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__amend_request__free_unpacked
+                     (Streamdiff__V1__AmendRequest *message,
+                      ProtobufCAllocator *allocator);
+/* Streamdiff__V1__AmendResponse methods */
+void   streamdiff__v1__amend_response__init
+                     (Streamdiff__V1__AmendResponse         *message);
+size_t streamdiff__v1__amend_response__get_packed_size
+                     (const Streamdiff__V1__AmendResponse   *message);
+size_t streamdiff__v1__amend_response__pack
+                     (const Streamdiff__V1__AmendResponse   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__amend_response__pack_to_buffer
+                     (const Streamdiff__V1__AmendResponse   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__AmendResponse *
+       streamdiff__v1__amend_response__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__amend_response__free_unpacked
+                     (Streamdiff__V1__AmendResponse *message,
+                      ProtobufCAllocator *allocator);
 /* Streamdiff__V1__VersionRequest methods */
 void   streamdiff__v1__version_request__init
                      (Streamdiff__V1__VersionRequest         *message);
@@ -528,6 +604,12 @@ void   streamdiff__v1__version_difference__free_unpacked
                       ProtobufCAllocator *allocator);
 /* --- per-message closures --- */
 
+typedef void (*Streamdiff__V1__AmendRequest_Closure)
+                 (const Streamdiff__V1__AmendRequest *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__AmendResponse_Closure)
+                 (const Streamdiff__V1__AmendResponse *message,
+                  void *closure_data);
 typedef void (*Streamdiff__V1__VersionRequest_Closure)
                  (const Streamdiff__V1__VersionRequest *message,
                   void *closure_data);
@@ -605,6 +687,10 @@ struct Streamdiff__V1__Versions_Service
                const Streamdiff__V1__VersionRequest *input,
                Streamdiff__V1__VersionChange_Closure closure,
                void *closure_data);
+  void (*amend)(Streamdiff__V1__Versions_Service *service,
+                const Streamdiff__V1__AmendRequest *input,
+                Streamdiff__V1__AmendResponse_Closure closure,
+                void *closure_data);
 };
 typedef void (*Streamdiff__V1__Versions_ServiceDestroy)(Streamdiff__V1__Versions_Service *);
 void streamdiff__v1__versions__init (Streamdiff__V1__Versions_Service *service,
@@ -622,7 +708,8 @@ void streamdiff__v1__versions__init (Streamdiff__V1__Versions_Service *service,
       function_prefix__ ## move_in_batches,\
       function_prefix__ ## untag,\
       function_prefix__ ## discard,\
-      function_prefix__ ## keep  }
+      function_prefix__ ## keep,\
+      function_prefix__ ## amend  }
 void streamdiff__v1__versions__log(ProtobufCService *service,
                                    const Streamdiff__V1__VersionRequest *input,
                                    Streamdiff__V1__VersionLog_Closure closure,
@@ -663,9 +750,15 @@ void streamdiff__v1__versions__keep(ProtobufCService *service,
                                     const Streamdiff__V1__VersionRequest *input,
                                     Streamdiff__V1__VersionChange_Closure closure,
                                     void *closure_data);
+void streamdiff__v1__versions__amend(ProtobufCService *service,
+                                     const Streamdiff__V1__AmendRequest *input,
+                                     Streamdiff__V1__AmendResponse_Closure closure,
+                                     void *closure_data);
 
 /* --- descriptors --- */
 
+extern const ProtobufCMessageDescriptor streamdiff__v1__amend_request__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__amend_response__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__version_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__version_log__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__lineage__descriptor;

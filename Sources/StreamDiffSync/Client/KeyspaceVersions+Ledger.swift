@@ -1,0 +1,29 @@
+package import StreamDiffCore
+import StreamDiffTransport
+import StreamDiffWire
+
+extension KeyspaceVersions {
+  /// The keyspace's ledger; empty if the server keeps none. `position(of:)` brings it too.
+  package func ledger() async throws(ClientFailure) -> ReleaseLedger {
+    try await position(of: .stable).ledger
+  }
+
+  /// Merges a ledger into that of the keyspace. A repetition changes nothing.
+  /// - Returns: `false` if a member runs a release that keeps no ledger.
+  @discardableResult
+  package func amend(by amendment: ReleaseLedger) async throws(ClientFailure) -> Bool {
+    guard !amendment.isEmpty else { return true }
+    let request = AmendRequest(keyspace: keyspace.description, ledger: amendment)
+    do {
+      let bytes = try await client.connection.run { rpc in
+        try await rpc.unary(
+          StreamDiffClient.path("Versions/Amend"), request.encode(), timeout: StreamDiffClient.readTimeout)
+      }
+      return try AmendResponse(decoding: bytes).isStored
+    } catch let error as RPCError where error.status.code == .unimplemented {
+      return false
+    } catch {
+      throw Self.failure(error)
+    }
+  }
+}
