@@ -11,9 +11,10 @@ public struct ReleaseOptions: Sendable {
   public var timeout: Duration
   /// The rollout is incomplete if fewer machines run the version.
   public var expectedMachines: Int = 0
-  /// Lets a version lack more than half of the files that the channel has, or hold a Git LFS pointer or an outdated SQLite
-  /// database in place of real content, or add the files that a lost `.streamdiffignore` has kept back.
+  /// Lets a version lack more than half of the files that the channel has.
   public var deletesAnyway: Bool = false
+  /// The dangers for which the release does not throw `.refused`.
+  public var allowed: Set<Danger> = []
   /// How many machines switch at a time. A published or promoted version reaches the channel only after the last batch.
   public var batchSize: BatchSize?
   /// How long each batch must stay healthy. Without `batchSize`, all machines are one batch. A rollback takes no bake.

@@ -9,6 +9,10 @@ public struct PushOptions: Sendable {
   package var deletesFromPipe: Bool = false
   /// Glob patterns of paths that are neither read, sent nor deleted.
   public var exclude: [String]
+  /// The dangers for which the push neither throws `.refused` nor holds a file back.
+  public var allowed: Set<Danger> = []
+  /// The user's own patterns among `exclude`, which the version of a release remembers.
+  package var keptBack: [String] = []
   /// Reports what would change, and changes nothing.
   public var isDryRun: Bool
   /// Overwrites what other clients write during the push without comparing it first.
@@ -91,6 +95,8 @@ public struct PushResult: Sendable {
   public internal(set) var deleted: Int
   /// The keys that a pipe lacked, and that the push would have deleted with `PushOptions.deletesFromPipe`.
   package internal(set) var kept: [[UInt8]] = []
+  /// See `PushOptions.keptBack`.
+  package internal(set) var keptBack: [String] = []
   /// The server's log index at each comparison, and the one at which the result holds.
   public internal(set) var comparedAt: [LogIndex]
   public internal(set) var index: LogIndex

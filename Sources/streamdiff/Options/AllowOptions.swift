@@ -1,0 +1,23 @@
+import ArgumentParser
+import StreamDiffCore
+
+/// `--allow`, which turns single refusals off.
+struct AllowOptions: ParsableArguments {
+  @Option(
+    parsing: .singleValue,
+    help: ArgumentHelp("Accept the dangers that a refusal has named. Repeatable.", valueName: "name,…"))
+  var allow: [String] = []
+
+  /// - Parameter known: the dangers that the command looks for.
+  func dangers(among known: [Danger]) throws(ValidationError) -> Set<Danger> {
+    var dangers: Set<Danger> = []
+    for name in allow.flatMap({ $0.split(separator: ",", omittingEmptySubsequences: false) }) {
+      guard let danger = Danger(rawValue: String(name)), known.contains(danger) else {
+        let names = known.map(\.rawValue).joined(separator: ", ")
+        throw ValidationError("--allow '\(printable(name.utf8.prefix(80)))': this command takes \(names)")
+      }
+      dangers.insert(danger)
+    }
+    return dangers
+  }
+}
