@@ -1379,7 +1379,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__machine_report__turn__descripto
   (ProtobufCMessageInit) streamdiff__v1__machine_report__turn__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCEnumValue streamdiff__v1__machine_report__warning__kind__enum_values_by_number[6] =
+static const ProtobufCEnumValue streamdiff__v1__machine_report__warning__kind__enum_values_by_number[7] =
 {
   { "LEFT_BEHIND", "STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__LEFT_BEHIND", 0 },
   { "PENDING_DELETION", "STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__PENDING_DELETION", 1 },
@@ -1387,17 +1387,19 @@ static const ProtobufCEnumValue streamdiff__v1__machine_report__warning__kind__e
   { "EXCLUDED_DATABASE", "STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__EXCLUDED_DATABASE", 3 },
   { "EDITED_TREE", "STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__EDITED_TREE", 4 },
   { "HIDDEN_FILES", "STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__HIDDEN_FILES", 5 },
+  { "LOW_SPACE", "STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__LOW_SPACE", 6 },
 };
 static const ProtobufCIntRange streamdiff__v1__machine_report__warning__kind__value_ranges[] = {
-{0, 0},{0, 6}
+{0, 0},{0, 7}
 };
-static const ProtobufCEnumValueIndex streamdiff__v1__machine_report__warning__kind__enum_values_by_name[6] =
+static const ProtobufCEnumValueIndex streamdiff__v1__machine_report__warning__kind__enum_values_by_name[7] =
 {
   { "DELETED", 2 },
   { "EDITED_TREE", 4 },
   { "EXCLUDED_DATABASE", 3 },
   { "HIDDEN_FILES", 5 },
   { "LEFT_BEHIND", 0 },
+  { "LOW_SPACE", 6 },
   { "PENDING_DELETION", 1 },
 };
 const ProtobufCEnumDescriptor streamdiff__v1__machine_report__warning__kind__descriptor =
@@ -1407,9 +1409,9 @@ const ProtobufCEnumDescriptor streamdiff__v1__machine_report__warning__kind__des
   "Kind",
   "Streamdiff__V1__MachineReport__Warning__Kind",
   "streamdiff.v1",
-  6,
+  7,
   streamdiff__v1__machine_report__warning__kind__enum_values_by_number,
-  6,
+  7,
   streamdiff__v1__machine_report__warning__kind__enum_values_by_name,
   1,
   streamdiff__v1__machine_report__warning__kind__value_ranges,

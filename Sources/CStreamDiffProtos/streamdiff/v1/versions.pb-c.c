@@ -1140,7 +1140,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__lineage__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__lineage__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__tag_move__field_descriptors[6] =
+static const ProtobufCFieldDescriptor streamdiff__v1__tag_move__field_descriptors[7] =
 {
   {
     "from",
@@ -1214,9 +1214,22 @@ static const ProtobufCFieldDescriptor streamdiff__v1__tag_move__field_descriptor
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "index",
+    7,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__TagMove, index),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__tag_move__field_indices_by_name[] = {
   0,   /* field[0] = from */
+  6,   /* field[6] = index */
   4,   /* field[4] = message */
   5,   /* field[5] = rollback */
   2,   /* field[2] = time */
@@ -1226,7 +1239,7 @@ static const unsigned streamdiff__v1__tag_move__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__tag_move__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 6 }
+  { 0, 7 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__tag_move__descriptor =
 {
@@ -1236,7 +1249,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__tag_move__descriptor =
   "Streamdiff__V1__TagMove",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__TagMove),
-  6,
+  7,
   streamdiff__v1__tag_move__field_descriptors,
   streamdiff__v1__tag_move__field_indices_by_name,
   1,  streamdiff__v1__tag_move__number_ranges,

@@ -78,11 +78,11 @@ typedef enum _Streamdiff__V1__MachineReport__Turn__Service {
 } Streamdiff__V1__MachineReport__Turn__Service;
 typedef enum _Streamdiff__V1__MachineReport__Warning__Kind {
   /*
-   * a former tree has files that no version has, and `deploy` keeps them
+   * a former tree has files that no version has, and the machine keeps them
    */
   STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__LEFT_BEHIND = 0,
   /*
-   * the same for `pull --atomic`, which deletes them with their tree
+   * only from release 0.9.0, whose `pull --atomic` deletes such files with their tree
    */
   STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__PENDING_DELETION = 1,
   /*
@@ -100,7 +100,11 @@ typedef enum _Streamdiff__V1__MachineReport__Warning__Kind {
   /*
    * the version has new or changed files at a shared path, which never arrive
    */
-  STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__HIDDEN_FILES = 5
+  STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__HIDDEN_FILES = 5,
+  /*
+   * the application's files that the machine has set aside may soon leave no room for a release
+   */
+  STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND__LOW_SPACE = 6
     PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__MACHINE_REPORT__WARNING__KIND)
 } Streamdiff__V1__MachineReport__Warning__Kind;
 typedef enum _Streamdiff__V1__MachineReport__Failure__Stage {

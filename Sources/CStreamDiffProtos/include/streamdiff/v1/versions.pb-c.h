@@ -230,10 +230,14 @@ struct  Streamdiff__V1__TagMove
   char *writer;
   char *message;
   protobuf_c_boolean rollback;
+  /*
+   * the log entry of the move
+   */
+  uint64_t index;
 };
 #define STREAMDIFF__V1__TAG_MOVE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__tag_move__descriptor) \
-    , 0, 0, 0, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0 }
+    , 0, 0, 0, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string, 0, 0 }
 
 
 struct  Streamdiff__V1__Version
