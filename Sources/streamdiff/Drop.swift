@@ -1,5 +1,4 @@
 import ArgumentParser
-import Glibc
 import StreamDiffCore
 import StreamDiffService
 
@@ -11,16 +10,15 @@ struct Drop: ClientCommand {
       Example:
         streamdiff drop old-builds --yes
 
-      Shows the size of the keyspace and asks before it removes anything. Running pushes to the keyspace end. Works below \
-      the disk floor, and every member reclaims the disk space by itself.
+      Shows the size of the keyspace and the machines that follow it, and asks before it removes anything. Running \
+      pushes to the keyspace end. Works below the disk floor, and every member reclaims the disk space by itself.
 
       \(Exit.table)
       """)
 
   @OptionGroup var server: ServerOptions
   @Argument(help: "The keyspace to remove.", transform: Self.keyspace(named:)) var keyspace: KeyspaceName
-  @Flag(name: .shortAndLong, help: "Do not ask. Required if standard input is not a terminal.") var yes =
-    false
+  @OptionGroup var consent: RemovalConsent
 
   func run(on connection: Connection) async throws {
     do {
@@ -35,7 +33,9 @@ struct Drop: ClientCommand {
             "warning: without this keyspace, members may refuse tokens until you run `streamdiff invite --check`"
           )
         }
-        if !yes { try confirm(description) }
+        let selection = ChannelSelection(keyspace: keyspace, channel: nil)
+        let followers = await RemovalConsent.followers(of: selection, in: client.rollout(of: keyspace))
+        try consent.require(to: "drop \(description)", consequence: followers)
         let index = try await client.drop(plan)
         guard server.json else { return Output.print("dropped \(description)") }
         Output.print(
@@ -57,16 +57,6 @@ struct Drop: ClientCommand {
       throw ValidationError("a keyspace name is 1 to 128 of A-Z a-z 0-9 . _ -")
     }
     return name
-  }
-
-  private func confirm(_ description: String) throws(ClientFailure) {
-    guard isatty(STDIN_FILENO) == 1 else {
-      throw ClientFailure(
-        .refused, "\(description) was not dropped: there is no terminal to ask at; pass --yes")
-    }
-    Output.note("Drop \(description)? This cannot be undone. [y/N] ")
-    let answer = (readLine() ?? "").lowercased().filter { !$0.isWhitespace }
-    guard answer == "y" || answer == "yes" else { throw ClientFailure(.failed, "nothing was dropped") }
   }
 
   private func describe(_ plan: DropPlan, _ log: VersionLog?, _ status: ServerStatus.Keyspace?) -> String {

@@ -15,8 +15,8 @@ struct Health: AsyncParsableCommand {
         streamdiff health --json | jq -r '.members[].version'
 
       With NAME, it lists what needs a person, with the remedies: failed, unhealthy, held or silent machines, a halted rollout, \
-      machines on a dropped version, a mirror that is far behind, or an incomplete list of machines. It finds its token as \
-      `publish` does. After a server's start, it waits up to 30s for the machines to report again.
+      machines on a dropped version, a removed channel stable, a mirror that is far behind, or an incomplete list of machines. \
+      It finds its token as `publish` does. After a server's start, it waits up to 30s for the machines to report again.
 
       Without NAME, it finds the members through any of them, asks each one directly, and lists all alarms with their remedies. \
       That needs no quorum, and any role may run it.

@@ -27,6 +27,8 @@ public final class Replica: Sendable {
   let parts: SteppedReplica
   let watches: WatchHub
   let patches: RootPatchKeeper
+  /// Takes the events that leave no record in the state, from the call that has caused them.
+  let onRemoval: SharedClosure<@Sendable (FleetEvent) -> Void> = SharedClosure()
   let fileCounter = FileCounter()
   let space: SpaceMeter = SpaceMeter()
   /// `nil` for a single server, whose commits cross no link.

@@ -23,6 +23,12 @@ extension StateView {
     return try stored.source.ledger(in: versioned.history)
   }
 
+  /// Whether `stable` was removed, and has not been created again.
+  package func lacksStable(_ name: KeyspaceName) throws(StorageError) -> Bool {
+    guard try ledger(of: name).wasStableRemoved else { return false }
+    return try versions(of: name)?.version(.tag(.stable)) == nil
+  }
+
   /// The ledger for a backup, which has no moves. See `EntrySource.completeLedger`.
   package func completeLedger(of name: KeyspaceName) throws(StorageError) -> ReleaseLedger {
     guard let versioned = try versioned(name) else { return ReleaseLedger() }
@@ -35,6 +41,14 @@ extension StateView {
   {
     guard let versioned = try versioned(name) else { return false }
     return try stored.source.gainsFromLedger(action, in: versioned.history)
+  }
+
+  /// See `EntrySource.shortensHistory`.
+  package func shortensHistory(_ action: VersionCommand.Action, of name: KeyspaceName) throws(StorageError)
+    -> Bool
+  {
+    guard let versioned = try versioned(name) else { return false }
+    return try stored.source.shortensHistory(action, in: versioned.history)
   }
 
   /// The rollouts in batches, by channel.

@@ -3,6 +3,9 @@ import StreamDiffTransport
 import StreamDiffWire
 
 extension KeyspaceVersions {
+  /// The machines that follow these versions.
+  package var rollout: KeyspaceRollout { client.rollout(of: keyspace) }
+
   /// The keyspace's ledger; empty if the server keeps none. `position(of:)` brings it too.
   package func ledger() async throws(ClientFailure) -> ReleaseLedger {
     try await position(of: .stable).ledger

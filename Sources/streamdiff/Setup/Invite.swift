@@ -32,7 +32,8 @@ struct Invite: AsyncParsableCommand {
     help: ArgumentHelp("The keyspace. A token covers all of its channels.", valueName: "name"),
     transform: ChannelReference.parse)
   var target: ChannelReference?
-  @Flag(help: "For a pipeline: also allow publish and rollback of NAME.") var publish = false
+  @Flag(help: "For a pipeline: also allow publish, rollback and the removal of previews in NAME.")
+  var publish = false
   @Flag(name: .customLong("operator"), help: "For a person: allow everything, in all keyspaces.")
   var isOperator = false
   @Option(help: ArgumentHelp("What to call the token in lists, logs and history.", valueName: "label"))

@@ -52,7 +52,7 @@ extension VersionLog {
 
   var summary: String {
     "\(versions.count) version\(versions.count == 1 ? "" : "s"), \(readable(bytes: retainedBytes)) of history, "
-      + "keeping the newest \(keep) and all tagged ones"
+      + "keeping \(keep) and all tagged ones"
   }
 }
 

@@ -177,7 +177,8 @@ struct Versions: AsyncParsableCommand {
       "untag",
       "Remove tags or channels.",
       "A tag's version, and its previous one, are forgotten unless `keep` or another tag retains them. Several tags need "
-        + "NAME. Works below the disk floor.",
+        + "NAME. For stable, it names the machines that follow, and asks first; a token from `invite --publish` cannot "
+        + "remove it. Works below the disk floor.",
       example: "untag site pr-41 pr-42", forms: ["<name> <tag> ...", "<tag>"])
 
     @OptionGroup var server: ServerOptions
@@ -185,6 +186,7 @@ struct Versions: AsyncParsableCommand {
     @OptionGroup var named: NameOption
     @Argument(help: Versions.nameHelp) var first: String
     @Argument(help: ArgumentHelp("The tags or channels.", valueName: "tag")) var others: [String] = []
+    @OptionGroup var consent: RemovalConsent
 
     var nameOperand: String? { others.isEmpty ? nil : first }
     private var names: [String] { others.isEmpty ? [first] : others }
@@ -201,9 +203,21 @@ struct Versions: AsyncParsableCommand {
             .with(.listVersions)
         }
       }
-      for name in Set(names).sorted() { log = try await versions.untag(name) }
+      let stable = VersionTag.stable.description
+      if names.contains(stable) { try await confirmRemovalOfStable(versions) }
+      // The server may refuse `stable`, so it goes first.
+      let others: [String] = Set(names).subtracting([stable]).sorted()
+      for name in names.contains(stable) ? [stable] + others : others { log = try await versions.untag(name) }
       let removed = "the tag\(names.count > 1 ? "s" : "") \(names.joined(separator: ", "))"
       print(log.json, or: "removed \(removed) from \(keyspace.name); \(log.summary)")
+    }
+
+    private func confirmRemovalOfStable(_ versions: KeyspaceVersions) async throws {
+      // Fails if there is no such channel.
+      _ = try await versions.log(ofTag: VersionTag.stable.description)
+      let channel = ChannelSelection(keyspace: keyspace.name, channel: .stable)
+      let followers = await RemovalConsent.followers(of: channel, in: versions.rollout)
+      try consent.require(to: "remove the channel \(channel.name)", consequence: followers)
     }
   }
 
@@ -230,14 +244,15 @@ struct Versions: AsyncParsableCommand {
     static let configuration = command(
       "keep",
       "Set how many versions are retained, and forget the older ones.",
-      "Tagged versions stay too. Forgetting cannot be undone. Works below the disk floor.",
+      "Versions that stable never named are forgotten first, and tagged ones stay. Forgetting cannot be undone, so a token "
+        + "from `invite --publish` cannot lower the number. Works below the disk floor.",
       example: "keep site 5", forms: ["[<name>] <count>"])
 
     @OptionGroup var server: ServerOptions
     @OptionGroup var keyspace: KeyspaceOptions
     @OptionGroup var named: NameOption
     @Argument(help: Versions.nameHelp) var first: String
-    @Argument(help: ArgumentHelp("How many of the newest versions to retain.", valueName: "count"))
+    @Argument(help: ArgumentHelp("How many versions to retain.", valueName: "count"))
     var second: Int?
 
     var nameOperand: String? { second == nil ? nil : first }

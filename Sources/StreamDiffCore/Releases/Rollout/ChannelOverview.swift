@@ -60,7 +60,8 @@ package struct ChannelOverview: Sendable {
     _ log: VersionLog, moves: [String: [VersionLog.Move]], _ reports: RolloutStatus,
     only selected: VersionTag?, mirrorLag: Duration? = nil, lagLimit: Duration = FleetVerdict.defaultLagLimit
   ) {
-    verdict = FleetVerdict(reports, mirrorLag: mirrorLag, lagLimit: lagLimit)
+    let lacksStable = log.defaultVersion == .removed && (selected ?? .stable) == .stable
+    verdict = FleetVerdict(reports, lacksStable: lacksStable, mirrorLag: mirrorLag, lagLimit: lagLimit)
     let known = Self.knownChannels(in: log, reports)
     let tags = Self.candidates(in: log, reports).filter { tag in
       if let selected { return tag == selected.description }

@@ -5,6 +5,8 @@ package struct FleetEvent: Hashable, Sendable {
     /// A release in batches has started. Its channel moves last, which is a `release`.
     case rollout
     case drop, halt, resume
+    /// `stable` was removed, or the keyspace was dropped.
+    case removal
     case attention, healthy
   }
 
@@ -47,6 +49,15 @@ package struct FleetEvent: Hashable, Sendable {
     self.init(.attention, in: keyspace, "\(keyspace) \(verb) attention: \(parts.joined(separator: "; "))")
     isWarning = true
     problems = Array(all.prefix(FleetVerdict.listedProblems))
+  }
+
+  /// - Parameter channel: `nil` if the whole keyspace was dropped.
+  package init(removalOf channel: VersionTag?, in keyspace: KeyspaceName, by writer: String) {
+    let change = channel.map { "\(keyspace):\($0) was removed" } ?? "keyspace \(keyspace) was dropped"
+    self.init(.removal, in: keyspace, change + Self.origin(writer, ""))
+    self.channel = channel
+    isWarning = true
+    note = VersionNote(session: SessionID(high: 0, low: 0), time: 0, writer: writer)
   }
 
   /// - Parameter versionMessage: that of the version to which the move leads.

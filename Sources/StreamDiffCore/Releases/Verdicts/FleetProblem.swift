@@ -2,7 +2,7 @@
 package struct FleetProblem: Hashable, Sendable {
   /// The most urgent first.
   package enum Kind: String, CaseIterable, Sendable {
-    case halted, failed, unhealthy, held
+    case removed, halted, failed, unhealthy, held
     case droppedVersion = "dropped_version"
     case silent
     case mirrorLag = "mirror_lag"

@@ -16,8 +16,13 @@ package struct FleetVerdict: Hashable, Sendable {
   /// Whether a machine counts by an old report, because its server has only just started. It may yet turn out to be silent.
   package let isProvisional: Bool
 
-  /// - Parameter status: of one channel, or of all. `listsAllButCurrent` must hold for it.
-  package init(_ status: RolloutStatus, mirrorLag: Duration? = nil, lagLimit: Duration = defaultLagLimit) {
+  /// - Parameters:
+  ///   - status: of one channel, or of all. `listsAllButCurrent` must hold for it.
+  ///   - lacksStable: whether `stable` was removed, and has not been created again.
+  package init(
+    _ status: RolloutStatus, lacksStable: Bool = false, mirrorLag: Duration? = nil,
+    lagLimit: Duration = defaultLagLimit
+  ) {
     self.mirrorLag = mirrorLag
     isProvisional = status.machines.contains { status.presence(of: $0.held) == .reconnecting }
     for rollout in status.batches.map(\.rollout) where rollout.needsPerson {
@@ -25,6 +30,12 @@ package struct FleetVerdict: Hashable, Sendable {
         FleetProblem(
           kind: .halted, channel: rollout.channel.description, summary: "\(rollout.subject) has halted",
           detail: rollout.haltCause))
+    }
+    if lacksStable {
+      problems.append(
+        FleetProblem(
+          kind: .removed, channel: VersionTag.stable.description, summary: "the channel was removed",
+          detail: "its machines get no releases, and a reader must name a version"))
     }
     addMachines(of: status)
     if let mirrorLag, mirrorLag > lagLimit {
@@ -47,6 +58,7 @@ package struct FleetVerdict: Hashable, Sendable {
   package var waysOut: [WayOut] {
     problems.compactMap { problem in
       switch problem.kind {
+      case .removed: WayOut("To create it again", .publish(.stable, batch: nil, bake: .zero))
       case .mirrorLag: WayOut("To catch up", .restartMirror)
       case .incompleteList: WayOut("To check the servers", .checkGroup)
       default: nil

@@ -69,19 +69,6 @@ extension EntrySource {
     if hasPreview { return true }
     return try !completeLedger(in: history).isEmpty
   }
-
-  /// The retained versions that `stable` has named. Those from before its recorded moves count too, if moves are missing.
-  func released(among versions: [VersionRecord], in history: KeyspaceRecord) throws(StoreError)
-    -> Set<VersionNumber>
-  {
-    guard let current = versions.version(.tag(.stable)) else { return [] }
-    let moves: [TagMove] = try moves(of: .stable, in: history)
-    var named = Set([current.number] + moves.map(\.to) + moves.compactMap(\.from))
-    if moves.count == VersionLimits.movesPerTag, let oldest = named.min() {
-      named.formUnion(versions.map(\.number).filter { $0 < oldest })
-    }
-    return named
-  }
 }
 
 extension TagChange {

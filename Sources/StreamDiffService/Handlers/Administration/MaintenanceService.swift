@@ -22,10 +22,13 @@ struct MaintenanceService: Sendable {
   // MARK: Drop
 
   @Sendable private func dropKeyspace(_ call: UnaryCall) {
-    call.respondLater { try await drop(DropKeyspaceRequest(decoding: call.request)) }
+    call.respondLater {
+      let writer = WriterText.client(claiming: call.peer, verifiedAs: call.caller.identity)
+      return try await drop(DropKeyspaceRequest(decoding: call.request), by: writer)
+    }
   }
 
-  private func drop(_ request: DropKeyspaceRequest) async throws -> DropKeyspaceResponse {
+  private func drop(_ request: DropKeyspaceRequest, by writer: String) async throws -> DropKeyspaceResponse {
     guard !request.keyspace.isEmpty, let name = KeyspaceName(request.keyspace) else {
       throw GRPCStatus(.invalidArgument, "name the keyspace to drop: 1 to 128 of A-Z a-z 0-9 . _ -")
     }
@@ -58,6 +61,7 @@ struct MaintenanceService: Sendable {
     if case .refused(let refusal) = applied.outcome { throw SyncProtocolError(refusal) }
     response.index = applied.index
     for push in pushes { push.end(SyncProtocolError(StateMachine.Refusal.dropped(name))) }
+    replica.onRemoval.current?(FleetEvent(removalOf: nil, in: name, by: writer))
     return response
   }
 

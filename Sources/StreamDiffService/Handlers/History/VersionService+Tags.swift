@@ -139,9 +139,25 @@ extension VersionService {
     } else {
       try await removeMarks(of: tag, in: history)
       try await attempt.run { try await replica.changeVersions(of: history.keyspace.name, .untag(tag)) }
+      if tag == .stable {
+        replica.onRemoval.current?(FleetEvent(removalOf: tag, in: history.keyspace.name, by: request.writer))
+      }
     }
     try await untilForgotten(in: history.keyspace.name)
     return (version?.number, true)
+  }
+
+  /// Refuses a token that is limited to single keyspaces, as `invite --publish` issues it, if an action would cost the way back.
+  func checkToken(of caller: Caller, for action: VersionCommand.Action, in name: KeyspaceName) async throws {
+    guard let token = caller.identity.flatMap({ TokenName($0.description) }),
+      !caller.rights.allows(Permission(.operator)),
+      try await pool.run({ try replica.view().shortensHistory(action, of: name) })
+    else { return }
+    let change = action == .untag(.stable) ? "remove its channel stable" : "shorten its history"
+    throw GRPCStatus(
+      .permissionDenied,
+      "permission denied: \(token) may publish \(name), but not \(change): use a token from `streamdiff invite --operator`"
+    )
   }
 
   private static func tag(_ text: String) throws(GRPCStatus) -> VersionTag {

@@ -11,6 +11,8 @@ struct VersionService: Sendable {
   /// The version that a change concerns, and whether it had anything to do.
   typealias Outcome = (version: VersionNumber?, hasChanged: Bool)
   private typealias Change = @Sendable (VersionRequest, VersionHistory) async throws -> Outcome
+  /// The action of a request that may make the keyspace forget versions.
+  private typealias Loss = @Sendable (VersionRequest) -> VersionCommand.Action?
 
   private static let name = "streamdiff.v1.Versions"
   private static let reportPeriod = Duration.seconds(1)
@@ -34,12 +36,12 @@ struct VersionService: Sendable {
       "/\(Self.name)/Diff": .stream(diff),
       "/\(Self.name)/Revert": handler(revert),
       "/\(Self.name)/Tag": handler(tag),
-      "/\(Self.name)/Move": handler { try await move($0, $1, to: VersionSelector(requested: $0.version)) },
-      "/\(Self.name)/Rollback": handler(warnsOfDamage: true) { try await move($0, $1, to: nil) },
+      "/\(Self.name)/Move": handler({ try await move($0, $1, to: VersionSelector(requested: $0.version)) }),
+      "/\(Self.name)/Rollback": handler(warnsOfDamage: true, { try await move($0, $1, to: nil) }),
       "/\(Self.name)/MoveInBatches": handler(moveInBatches),
-      "/\(Self.name)/Untag": handler(untag),
+      "/\(Self.name)/Untag": handler(loss: { VersionTag($0.tag).map { .untag($0) } }, untag),
       "/\(Self.name)/Discard": handler(discard),
-      "/\(Self.name)/Keep": handler(keep),
+      "/\(Self.name)/Keep": handler(loss: { .keep(Int($0.keep)) }, keep),
       "/\(Self.name)/Amend": .largeUnary { call in call.respondLater { try await amend(call) } },
     ])
   }
@@ -287,9 +289,11 @@ struct VersionService: Sendable {
     }
   }
 
-  private func handler(warnsOfDamage: Bool = false, _ change: @escaping Change) -> RPCHandler {
+  private func handler(warnsOfDamage: Bool = false, loss: Loss? = nil, _ change: @escaping Change)
+    -> RPCHandler
+  {
     .stream { stream in
-      do { try await run(change, for: stream, warnsOfDamage: warnsOfDamage) } catch let failure
+      do { try await run(change, for: stream, warnsOfDamage: warnsOfDamage, loss: loss) } catch let failure
         as VersionFailure
       {
         throw Self.error(for: failure.refusal)
@@ -299,7 +303,9 @@ struct VersionService: Sendable {
     }
   }
 
-  private func run(_ change: @escaping Change, for stream: ServerStream, warnsOfDamage: Bool) async throws {
+  private func run(_ change: @escaping Change, for stream: ServerStream, warnsOfDamage: Bool, loss: Loss?)
+    async throws
+  {
     var request = try VersionRequest(decoding: await stream.request())
     if request.writer.isEmpty { request.writer = stream.peer }
     request.writer = WriterText.client(claiming: request.writer, verifiedAs: stream.caller.identity)
@@ -309,6 +315,7 @@ struct VersionService: Sendable {
     try await replica.waitUntilCurrent()
     let tag = VersionTag(request.tag)
     let before = try await history(of: name, tag: tag)
+    if let action = loss?(request) { try await checkToken(of: stream.caller, for: action, in: name) }
     let outcome = try await withThrowingTaskGroup(of: Outcome.self) { [request] group in
       defer { group.cancelAll() }
       group.addTask { try await change(request, before) }

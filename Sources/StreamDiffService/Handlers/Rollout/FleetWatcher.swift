@@ -33,6 +33,7 @@ final class FleetWatcher: Sendable {
       default: break
       }
     }
+    replica.onRemoval.set { [weak self] event in self?.announce(event) }
     return Task {
       async let _ = watchChannels()
       try await watchVerdicts()
@@ -136,6 +137,11 @@ final class FleetWatcher: Sendable {
   private func judge(_ fleets: [RolloutSurvey.Fleet], _ announcers: inout [KeyspaceName: VerdictAnnouncer]) {
     let problems = Dictionary(uniqueKeysWithValues: fleets.map { ($0.keyspace, $0.verdict.problems) })
     for keyspace in Set(problems.keys).union(announcers.keys).sorted() {
+      // A keyspace that was dropped has not become healthy.
+      guard replica.store.keyspace(named: keyspace) != nil else {
+        announcers[keyspace] = nil
+        continue
+      }
       var announcer = announcers[keyspace] ?? VerdictAnnouncer()
       if let news = announcer.observe(problems[keyspace] ?? [], now: survey.store.now) {
         announce(FleetEvent(news, in: keyspace))

@@ -89,7 +89,7 @@ final class RolloutSurvey: Sendable {
     return status
   }
 
-  /// Each keyspace that has reports or a rollout, or is a mirror's target, by this replica's own state.
+  /// Each keyspace that has reports or a rollout, has lost `stable`, or is a mirror's target, by this replica's own state.
   /// - Parameter asksMembers: `false` if there are no reports, which spares the calls between the members.
   func overview(asksMembers: Bool) async throws -> [Fleet] {
     guard asksMembers else {
@@ -101,16 +101,22 @@ final class RolloutSurvey: Sendable {
   private func overview(from findings: Findings) async throws -> [Fleet] {
     let lags = MirrorStatus.lags(in: replica)
     var keyspaces = Set(findings.answers.flatMap { Array($0.reports.keys) + $0.copies.keys }).union(lags.keys)
-    let withRollouts = try await pool.run { [replica] in
+    let (withRollouts, withoutStable) = try await pool.run { [replica] in
       let view = try replica.view()
-      return replica.store.versionedNames.filter { (try? view.rollouts(of: $0).isEmpty) == false }
+      let names = replica.store.versionedNames
+      return (
+        names.filter { (try? view.rollouts(of: $0).isEmpty) == false },
+        Set(names.filter { (try? view.lacksStable($0)) == true })
+      )
     }
     keyspaces.formUnion(withRollouts)
+    keyspaces.formUnion(withoutStable)
     var overview: [Fleet] = []
     for keyspace in keyspaces.sorted() {
       guard let status = try await status(of: keyspace, from: findings, RolloutQuery()) else { continue }
-      overview.append(
-        Fleet(keyspace: keyspace, status: status, verdict: FleetVerdict(status, mirrorLag: lags[keyspace])))
+      let verdict = FleetVerdict(
+        status, lacksStable: withoutStable.contains(keyspace), mirrorLag: lags[keyspace])
+      overview.append(Fleet(keyspace: keyspace, status: status, verdict: verdict))
     }
     return overview
   }
