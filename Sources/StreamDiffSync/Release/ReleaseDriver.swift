@@ -20,6 +20,8 @@ package struct ReleaseDriver {
   private var checksRole: Bool
   /// The first push, which scans while the machine reads the channels.
   private var scanning: ReleasePush?
+  /// The patterns of the pushed version, until the server has them.
+  private var amendment: ReleaseLedger = ReleaseLedger()
   private var pushEnd: ContinuousClock.Instant?
   /// Whether a move has preceded the next `watch`.
   private var hasMoved: Bool = false
@@ -54,9 +56,10 @@ package struct ReleaseDriver {
     options.message = options.message.map { VersionNote.fitting(message: $0, warn: observer.warn) }
     self.options = options
     self.observer = observer
-    review = SourceReview(allowsLoss: options.deletesAnyway, observer: observer)
+    review = SourceReview(allowing: options.allowed, observer: observer)
     machine = ReleaseMachine(
-      goal, on: channel, guardsDeletions: !options.deletesAnyway, batches: options.batches,
+      goal, on: channel, guardsDeletions: !options.deletesAnyway,
+      allowsWithdrawn: options.allowed.contains(.withdrawn), batches: options.batches,
       expectedMachines: options.expectedMachines, hasReports: server != nil)
     checksRole = source.map { !$0.isDryRun } ?? (goal.canaries != nil)
     record.isOnServer = server != nil
@@ -191,8 +194,12 @@ package struct ReleaseDriver {
     try await channels.client.open()
     async let role: Void = checksRole ? channels.checkRole(toMove: target) : ()
     async let reports: RolloutStatus? = withReports ? channels.reports(listsAll: listsAll) : nil
+    let amendment = amendment
+    async let isAmended: Bool = channels.versions.amend(by: amendment)
     let positions = try await channels.positions(of: names, mayBeNew: machine.goal.pushes)
     try await role
+    _ = try await isAmended
+    self.amendment = ReleaseLedger()
     do { return .read(positions, reports: try await reports) } catch {
       try Task.checkCancellation()
       let failure = ClientFailure(error)
@@ -220,7 +227,11 @@ package struct ReleaseDriver {
       throw ClientFailure(.failed, "nothing was published, because not all of the source has arrived")
     }
     guard !isDryRun, let version = result.version else { return .pushed(nil) }
-    return .pushed(VersionLog.Version(number: version.number, root: result.summary.root))
+    let root: Digest = result.summary.root
+    if machine.ledger.keptBack(by: root) != result.keptBack {
+      amendment.setKeptBack(result.keptBack, by: root)
+    }
+    return .pushed(VersionLog.Version(number: version.number, root: root))
   }
 
   private mutating func wait(for stage: ReleaseMachine.Stage, _ goal: RolloutGate.Goal) async throws

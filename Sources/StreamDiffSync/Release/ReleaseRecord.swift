@@ -62,13 +62,3 @@ package struct ReleaseRecord: Sendable {
     return warnings
   }
 }
-
-extension VersionLog.Move {
-  /// Such as "by ci@runner (Checkout fails)".
-  var attribution: String {
-    // A repository does not record who has moved a tag.
-    guard !writer.isEmpty || time > 0 else { return "by its last move" }
-    let reason = message.isEmpty ? "" : " (\(printable(message.utf8)))"
-    return "by \(printable(writer.utf8))\(reason)"
-  }
-}

@@ -278,6 +278,7 @@ extension VersionLog {
       (move.time, move.isRollback) = (fields.time, fields.rollback != 0)
       move.writer = try ProtoCoding.string(fields.writer, "writer")
       move.message = try ProtoCoding.string(fields.message, "message")
+      move.index = try ProtoCoding.index(fields.index, "index")
       moves.append(move)
     }
     rollout = try BatchRollout(message.rollout)
@@ -313,6 +314,7 @@ extension VersionLog {
     message.n_moves = moves.count
     message.moves = arena.messages(moves, streamdiff__v1__tag_move__init) {
       ($0.from, $0.to, $0.time, $0.rollback) = ($1.from ?? 0, $1.to, $1.time, $1.isRollback ? 1 : 0)
+      $0.index = $1.index.rawValue
       $0.writer = $2.string($1.writer)
       $0.message = $2.string($1.message)
     }

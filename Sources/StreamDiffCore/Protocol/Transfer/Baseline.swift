@@ -16,6 +16,10 @@ package struct Baseline: Hashable, Sendable {
   package var rootsOfOtherChannels: Set<Digest> = []
   /// The roots of `version`, of all later ones, and of those with a tag.
   package var currentRoots: Set<Digest> = []
+  /// The content that the release must refuse, by its root.
+  package var withdrawals: [Digest: ReleaseLedger.Withdrawal] = [:]
+  /// Whether the deletion guard has nothing to protect: the channel is new, and the keyspace has no `stable` to resemble.
+  package var losesNoFile: Bool = false
 
   package init(
     version: VersionLog.Version?, isNewest: Bool, substitutes: [VersionLog.Version],
@@ -41,6 +45,8 @@ package struct Baseline: Hashable, Sendable {
     baseline.admittedRoots = admittedRoots
     baseline.rootsOfOtherChannels = rootsOfOtherChannels
     baseline.currentRoots = currentRoots
+    baseline.withdrawals = withdrawals
+    baseline.losesNoFile = losesNoFile
     return baseline
   }
 }

@@ -90,9 +90,22 @@ package struct ChannelPosition: Sendable {
   }
 
   /// As `withdrawal(of:)`, without the candidates that the server has dropped.
-  package func rollback(of root: Digest) -> VersionLog.Move? {
+  private func rollback(of root: Digest) -> VersionLog.Move? {
     if current?.root != root, let move = ledger.withdrawal(of: root, from: channel) { return move }
     return withdrawal(ofAny: versions.filter { $0.root == root }.map(\.number))
+  }
+
+  /// All content that the channel must not get again by accident.
+  /// - Parameter retryingFailed: leaves out a candidate that the server has dropped.
+  func withdrawals(retryingFailed: Bool) -> [ReleaseLedger.Withdrawal] {
+    var roots: [Digest] = ledger.withdrawals.filter { $0.channel == channel }.map(\.root)
+    if moves.contains(where: \.withdraws) { roots += versions.map(\.root) }
+    if let candidate = rollout?.content.root { roots.append(candidate) }
+    let skipsDrop = retryingFailed && rollout?.halt?.cause != .rollback
+    return Set(roots).subtracting([current?.root].compactMap(\.self)).compactMap { root in
+      let move = skipsDrop ? rollback(of: root) : withdrawal(of: root)
+      return move.map { ReleaseLedger.Withdrawal(of: root, from: channel, by: $0) }
+    }
   }
 
   /// What the channel has done to a version, such as "withdrawn from stable"; `nil` if nothing speaks against it.
@@ -100,7 +113,9 @@ package struct ChannelPosition: Sendable {
     if rollout?.isDropped == true, rollout?.content.version == version.number {
       return "dropped from \(channel)"
     }
-    return withdrawal(ofAny: [version.number]).map { _ in "withdrawn from \(channel)" }
+    let isRecorded =
+      version.root != current?.root && ledger.withdrawal(of: version.root, from: channel) != nil
+    return isRecorded || withdrawal(ofAny: [version.number]) != nil ? "withdrawn from \(channel)" : nil
   }
 
   /// As `withdrawal(of:)`, for the version that a backup has on this channel. The keyspace may have forgotten it since.

@@ -122,6 +122,8 @@ extension ReleaseMachine {
     package internal(set) var change: Change
     /// What the channel named before.
     package let previous: UInt64?
+    /// Whether the channel has only moved to another number for the same content, so that there is nothing to undo.
+    var keepsContent: Bool = false
     /// The earlier rollback from this content.
     package internal(set) var withdrawal: VersionLog.Move?
     /// The last good version, if no tag could be set to retain it.

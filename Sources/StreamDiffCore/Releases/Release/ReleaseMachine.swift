@@ -37,6 +37,8 @@ package struct ReleaseMachine: Sendable {
   package private(set) var undo: RollbackTarget?
 
   let guardsDeletions: Bool
+  /// Whether `publish` may release content that was withdrawn.
+  let allowsWithdrawn: Bool
   /// `false` for a repository, whose machines tell nobody what they run.
   let hasReports: Bool
   /// `nil` if all machines switch at once.
@@ -69,7 +71,8 @@ package struct ReleaseMachine: Sendable {
   private var pushes: Int = 0
 
   package init(
-    _ goal: Goal, on target: VersionTag, guardsDeletions: Bool = true, batches: BatchPolicy? = nil,
+    _ goal: Goal, on target: VersionTag, guardsDeletions: Bool = true, allowsWithdrawn: Bool = false,
+    batches: BatchPolicy? = nil,
     expectedMachines: Int = 0, hasReports: Bool = true
   ) {
     let needsReports = batches != nil || goal.pushes && goal.canaries != nil
@@ -79,6 +82,7 @@ package struct ReleaseMachine: Sendable {
     self.goal = goal
     self.target = target
     self.guardsDeletions = guardsDeletions
+    self.allowsWithdrawn = allowsWithdrawn
     self.batches = batches
     self.expectedMachines = expectedMachines
     channel = goal.canaries ?? target
@@ -88,6 +92,9 @@ package struct ReleaseMachine: Sendable {
 
   /// What `target` named when the job began.
   package var initialVersion: UInt64? { start[target]?.version }
+
+  /// The keyspace's ledger when the job began.
+  package var ledger: ReleaseLedger { start[target]?.ledger ?? ReleaseLedger() }
 
   /// Takes the result of `action`.
   package mutating func step(_ event: Event) { action = next(after: event) }
@@ -188,11 +195,23 @@ package struct ReleaseMachine: Sendable {
     baseline.rootsOfOtherChannels = Set(others.map(\.root))
     let recent = position.versions.filter { $0.number >= position.version ?? 0 || !$0.tags.isEmpty }
     baseline.currentRoots = Set(recent.map(\.root))
+    baseline.withdrawals = refusedContent
+    // A new `stable` takes over the readers of the newest version, and those can lose files.
+    let isFirstPreview = position.current == nil && target != .stable && position.find(.tag(.stable)) == nil
+    baseline.losesNoFile = isFirstPreview && !position.hasNoVersions
     if exceededLimit(movingTo: TagTable.nextVersion) != nil {
       let retained = substitutes + position.versions.prefix(1)
       baseline.admittedRoots = Set(retained.filter { exceededLimit(movingTo: $0.number) == nil }.map(\.root))
     }
     return .push(baseline)
+  }
+
+  /// What has been withdrawn from the channels that the job moves.
+  private var refusedContent: [Digest: ReleaseLedger.Withdrawal] {
+    guard !allowsWithdrawn else { return [:] }
+    let positions = [target, goal.canaries].compactMap(\.self).map(position)
+    let withdrawals = positions.flatMap { $0.withdrawals(retryingFailed: batches != nil) }
+    return Dictionary(withdrawals.map { ($0.root, $0) }) { first, _ in first }
   }
 
   /// The limit on tags that keeps the job's remaining channels from moving to a version. A repository has its own limits.
@@ -224,6 +243,7 @@ package struct ReleaseMachine: Sendable {
     var stage = Stage(channel: channel, version: version, change: .moved, previous: position.version)
     if pacing?.movesFirst == false { stage.change = .rollingOut }
     if position.rollout?.phase == .advancing { stage.ended = position.rollout }
+    stage.keepsContent = position.current?.root == version.root
     stage.unretained = plan?.unretained
     stage.rollback = rollback
     // The push may have made the server forget the withdrawn version.
@@ -269,7 +289,7 @@ package struct ReleaseMachine: Sendable {
     // After another job's move, a rollback would withdraw that job's version.
     let position = position(of: target)
     let isOwnVersion = stage.change == .moved && position.version == stage.version.number && !hasChannelMoved
-    if isOwnVersion, !position.isRolledBack, position.rollout == nil {
+    if isOwnVersion, !stage.keepsContent, !position.isRolledBack, position.rollout == nil {
       undo = position.rollbackTarget(by: FleetCensus(of: position, in: gate?.status ?? reports))
     }
     return .finish(.done)

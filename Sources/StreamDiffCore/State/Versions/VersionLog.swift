@@ -62,6 +62,8 @@ public struct VersionLog: Hashable, Sendable {
     package var writer = ""
     package var message = ""
     package var isRollback = false
+    /// The log entry of the move; zero if it is unknown. Equality ignores it, because not every member of a group may send it.
+    package var index: LogIndex = .zero
 
     package init(from: UInt64?, to: UInt64) {
       self.from = from
@@ -72,13 +74,24 @@ public struct VersionLog: Hashable, Sendable {
       self.init(from: move.from?.rawValue, to: move.to.rawValue)
       (time, writer, message) = (move.note.time / 1000, move.note.writer, move.note.message)
       isRollback = move.isRollback || move.isSkippingRollback
+      index = move.index
+    }
+
+    package static func == (left: Self, right: Self) -> Bool {
+      (left.from, left.to, left.time, left.writer, left.message, left.isRollback)
+        == (right.from, right.to, right.time, right.writer, right.message, right.isRollback)
+    }
+
+    package func hash(into hasher: inout Hasher) {
+      hasher.combine(to)
+      hasher.combine(time)
     }
   }
 
   /// The newest first. It is empty until the first push has finished.
   public package(set) var versions: [Version] = []
   public package(set) var kind = KeyspaceKind.plain
-  /// How many of the newest versions are retained. Tagged versions are retained too.
+  /// How many versions are retained, those of `stable` before others. Tagged versions are retained too.
   public package(set) var keep = 0
   public package(set) var draft: Draft?
   /// What the leader is working on, such as a revert, in words.
