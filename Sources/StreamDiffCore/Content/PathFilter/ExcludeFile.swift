@@ -22,7 +22,7 @@ package enum ExcludeFile {
       guard pattern.unicodeScalars.first?.properties.isWhitespace == false else {
         throw .init(line: number, detail: "write the pattern directly after the !")
       }
-      if let fault = foreignRule(maskingReturns(pattern)) ?? misleadingCharacter(in: pattern) {
+      if let fault = foreignRule(maskingReturns(pattern)) ?? misleadingCharacter(in: pattern, isLine: true) {
         throw .init(line: number, detail: "'\(printable(pattern.utf8.prefix(80)))': \(fault)")
       }
       do {
@@ -79,8 +79,9 @@ package enum ExcludeFile {
 
   /// Finds what copying or another program has left in a pattern, such as quotes, a carriage return or a comment. The same
   /// rule holds for the value of a flag.
+  /// - Parameter isLine: whether the pattern comes from a file.
   /// - Returns: the remedy.
-  package static func misleadingCharacter(in pattern: String) -> String? {
+  package static func misleadingCharacter(in pattern: String, isLine: Bool = false) -> String? {
     let visible = maskingReturns(pattern)
     if let fault = ConfigurationText.invisibleCharacter(in: visible) { return fault }
     let scalars = visible.unicodeScalars
@@ -99,7 +100,8 @@ package enum ExcludeFile {
       switch scalar {
       case "\\": isEscaped = true
       case "#" where previous == " ":
-        return "put the comment on a line of its own, or write \\# for a # in a name"
+        let remedy = isLine ? "put the comment on a line of its own" : "remove the comment"
+        return "\(remedy), or write \\# for a # in a name"
       case " ": break
       case _ where scalar.properties.isWhitespace || scalar.properties.generalCategory == .control:
         return "remove \(ConfigurationText.name(of: scalar)), or put a backslash before it if a name has it"
