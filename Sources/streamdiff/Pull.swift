@@ -8,7 +8,7 @@ import StreamDiffTransport
 struct Pull: KeyspaceCommand {
   static let configuration = CommandConfiguration(
     commandName: "pull",
-    abstract: "Make a directory, a file, etcd or Redis equal to a keyspace.",
+    abstract: "Copy a keyspace to a directory, a file, etcd or Redis.",
     discussion: """
       Examples:
         streamdiff pull ./copy --keyspace site
@@ -16,8 +16,11 @@ struct Pull: KeyspaceCommand {
         streamdiff pull users.ndjson --keyspace users
         streamdiff pull ./copy --repo https://cdn.example.com/site --trust key.pub
 
-      Only what differs is fetched, and each file has its old or its new content, whatever happens. A pull that would \
-      delete more than half of DEST changes nothing and exits with 5.
+      Only what differs is fetched, and each file has its old or its new content, whatever happens. In a directory, a pull \
+      deletes only unedited files that an earlier pull wrote; --delete also deletes the others.
+
+      A pull that has no record of earlier pulls into DEST lists the files that the keyspace lacks, and exits with 2. \
+      --delete or --no-delete says what to do with them.
 
       After an interruption, run the same command again: it continues partial files. A DEST that does not exist is \
       created: a directory, or a file of NDJSON in key order. If DEST is a link to a file, that file is written; "-" \
@@ -26,6 +29,9 @@ struct Pull: KeyspaceCommand {
       A pull that would delete more than half of the files or lines in DEST, or anything because the keyspace is \
       empty, changes nothing and exits with 5. Entries that DEST cannot hold, or that are incomplete in the \
       keyspace, are skipped and listed; all others are pulled, and the exit code is 2.
+
+      A pull waits for a running push. It exits with 5 if a push has not finished, or if the source was restored to an \
+      older state; --accept-loss pulls all the same.
 
       One pull at a time writes to DEST; another exits with 5. With --wait TIME it waits for its turn instead, and then \
       pulls what is current, so several workers can share one DEST.
@@ -69,12 +75,14 @@ struct Pull: KeyspaceCommand {
     @OptionGroup var keyspace: KeyspaceOptions
     @Option(
       help: ArgumentHelp(
-        "Read a version (v12 or a tag) or a snapshot (its index, or @latest); with --repo, a version, a tag or a time. With --follow, a tag.",
+        "Read a version (v12, a tag or @newest) or a snapshot (its index, or @latest); with --repo, a version, a tag or a time. "
+          + "With --follow, a tag or @newest. Default: stable, if the keyspace has it.",
         valueName: "version"), completion: SnapshotSelector.defaultCompletionKind)
     var at: String?
     @OptionGroup var output: DestinationFormatOptions
     @Flag(help: "Read every file of DEST, even if the scan cache shows it unchanged.") var checksum = false
-    @Flag(help: "Keep what only DEST has.") var noDelete = false
+    @Flag(help: "Also delete files that no pull wrote, or that were edited.") var delete = false
+    @Flag(help: "Delete nothing, not even what an earlier pull wrote.") var noDelete = false
     @Flag(help: "Allow deletion of more than half of DEST.") var deleteAnyway = false
     @Flag(help: "Pull even if the source was restored to an older state, or holds an unfinished push.")
     var acceptLoss = false
@@ -121,8 +129,9 @@ struct Pull: KeyspaceCommand {
       throw ValidationError(
         "--follow cannot be used with --dry-run or standard output; see `streamdiff watch`")
     }
-    if flags.follow, flags.at != nil, flags.tag == nil {
-      throw ValidationError("--follow cannot be used with --at, unless that names a tag: only a tag can move")
+    if flags.follow, flags.at != nil, flags.tag == nil, flags.at != VersionChoice.newestName {
+      throw ValidationError(
+        "--follow cannot be used with --at, unless that names a tag or @newest: only those can move")
     }
     try flags.massDeletion.validate(
       follows: flags.follow || deployment.atomic, deletesAnyway: flags.deleteAnyway)
@@ -142,8 +151,13 @@ struct Pull: KeyspaceCommand {
       throw ValidationError(
         "--trace: in a pull the server decides; use its `serve --trace DIR`")
     }
-    guard !(flags.noDelete && flags.deleteAnyway) else {
-      throw ValidationError("--no-delete and --delete-anyway contradict each other")
+    if flags.noDelete, flags.delete || flags.deleteAnyway {
+      let other = flags.delete ? "--delete" : "--delete-anyway"
+      throw ValidationError("--no-delete and \(other) contradict each other")
+    }
+    guard !(flags.delete && deployment.atomic) else {
+      throw ValidationError(
+        "--delete has no effect with --atomic, whose new tree holds only the keyspace's files")
     }
     try validateReports()
     try validateRepository()
@@ -191,6 +205,7 @@ struct Pull: KeyspaceCommand {
     var options = PullOptions(exclude: patterns, isDryRun: flags.dryRun)
     options.paths = flags.paths
     options.deletions = flags.noDelete ? .none : flags.deleteAnyway ? .allowed : .guarded
+    options.deletesOtherFiles = flags.delete
     options.acceptsLoss = flags.acceptLoss
     options.format = flags.output.format
     options.keyField = flags.output.key

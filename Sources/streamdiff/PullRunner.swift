@@ -64,7 +64,7 @@ struct PullRunner: Sendable {
     let once = { @Sendable [options, observer] in try await pull(to: location, options, observer) }
     let result = isCancelled ? try await SignalHandler.ending(on: signals, once).get() : try await once()
     if let refusal = result.refusal { throw refusal }
-    if result.skippedCount > 0 { throw Exit.partial }
+    if result.skippedCount > 0 || !result.unknownFiles.isEmpty { throw Exit.partial }
     if result.deployed?.activationFailure != nil { throw Exit.failed }
   }
 
@@ -109,9 +109,14 @@ struct PullRunner: Sendable {
       print("compared\(result.patches > 0 ? " the other files" : ""), because \(reason)")
     }
     if result.deleted > 0 { print("\(options.isDryRun ? "would delete" : "deleted") \(result.deleted)") }
+    if result.kept > 0 {
+      let files = EntryCount(result.kept, areFiles: true)
+      print("\(options.isDryRun ? "would keep" : "kept") \(files) that the keyspace lacks")
+    }
     if deploys { print(DeploymentOutput.text(result.deployed)) }
     guard result.skippedCount > 0 else { return }
-    Output.complain("skipped \(result.skippedCount)\(deploys ? "" : ", and pulled all others"):")
+    let rest = deploys || options.isDryRun ? "" : ", and pulled all others"
+    Output.complain("\(options.isDryRun ? "would skip" : "skipped") \(result.skippedCount)\(rest):")
     for entry in result.skipped { Output.note("  \(printable(entry.path)): \(entry.reason)\n") }
     let more = result.skippedCount - result.skipped.count
     if more > 0 { Output.note("  and \(more) more\n") }

@@ -11,6 +11,12 @@ public struct PullRules: Sendable {
 
   /// The destination is only compared, so nothing in it may change.
   var isDryRun = false
+  /// Whether the pull is a round of a follower.
+  var follows: Bool = false
+  /// Set if the pull records what it writes into a directory.
+  var records: PullRecordStore?
+  /// Deletes and replaces files even if the record does not list them.
+  var deletesOtherFiles: Bool = false
   var deletionTally: DeletionTally?
   /// Set if the pull keeps the files that are edited while it runs.
   var attempts: PullAttempts?
@@ -34,6 +40,12 @@ public struct PullRules: Sendable {
 
   /// What the scan of the destination leaves out.
   var scanExclusions: Exclusions { sparesLostAndFound ? exclusions.sparingLostAndFound : exclusions }
+
+  /// Whether files stay because no pull wrote them, or somebody has edited them.
+  var keepsForeignFiles: Bool { records != nil && !deletesOtherFiles }
+
+  /// Whether the guard applies to a copy of so many keys. A follower's last key is no mass deletion.
+  func guards(keys count: Int) -> Bool { isGuarded && !(follows && count == 1) }
 
   /// What a sink says when it refuses removals that the plan before the pull did not have.
   static let lateRefusal: String = "the keyspace has changed meanwhile; nothing is deleted now"
@@ -103,6 +115,8 @@ public struct PullSummary: Sendable {
   public let withoutMode: Int
   /// Removed entries whose content has a new name.
   var renamed = 0
+  /// Files that stay although the keyspace lacks them.
+  var kept: KeptSummary = KeptSummary()
   /// Files that lack some permissions of the files that they replaced, with what they lack.
   var altered = SkippedEntries()
 
@@ -119,10 +133,19 @@ public struct PullSummary: Sendable {
   }
 }
 
+/// The files and links that stay in a directory although the keyspace lacks them.
+struct KeptSummary: Sendable {
+  var count: Int = 0
+  /// Those that an earlier pull may have written without a record, in key order.
+  var unknown: [[UInt8]] = []
+}
+
 /// A sink's content for a comparison. Its values cannot be read.
 public struct ComparedContent: SyncSource {
   private let content: any SyncContent
   public let countedEntries: Int
+  /// Set for a directory that a pull writes in place.
+  var keptFiles: KeptFiles?
 
   init(_ content: any SyncContent, files: Int) { (self.content, countedEntries) = (content, files) }
 
@@ -136,11 +159,11 @@ public struct ComparedContent: SyncSource {
   /// The bytes of all files, or of all keys and values.
   var bytes: UInt64 { (content as? DirectoryContent)?.fileBytes ?? UInt64(tree.bytes) }
 
-  func record(of path: [UInt8]) -> DirectoryRecord? { (content as? DirectoryContent)?.entry(path)?.record }
+  func entry(_ path: [UInt8]) -> DirectoryEntry? { (content as? DirectoryContent)?.entry(path) }
 
-  func contentIDs(of path: [UInt8]) -> [ContentID] {
-    (content as? DirectoryContent)?.entry(path)?.contentIDs ?? []
-  }
+  func record(of path: [UInt8]) -> DirectoryRecord? { entry(path)?.record }
+
+  func contentIDs(of path: [UInt8]) -> [ContentID] { entry(path)?.contentIDs ?? [] }
 
   /// The content of a destination that does not exist.
   public static var nothing: ComparedContent { ComparedContent(DirectoryContent([]), files: 0) }

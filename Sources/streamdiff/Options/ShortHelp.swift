@@ -128,7 +128,7 @@ extension Pull: ShortHelpCommand {
   static let commonOptions = [
     "--keyspace", "--at", "--dry-run", "--verbose", "--follow", "--atomic", "--check", "--exec",
     "--unattended",
-    "--exclude", "--no-delete", "--server", "--login", "--tls-cert", "--tls-key", "--tls-ca", "--repo",
+    "--exclude", "--delete", "--server", "--login", "--tls-cert", "--tls-key", "--tls-ca", "--repo",
     "--json",
   ]
 }

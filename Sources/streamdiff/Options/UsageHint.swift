@@ -66,9 +66,6 @@ enum UsageHint {
     guard message.hasPrefix("Unknown option '"), quoted.count > 1 else { return nil }
     let option = quoted[1]
     let unknown = "Unknown option '\(option)'."
-    if option == "--delete", first == "pull" {
-      return "\(unknown) A pull deletes by default; --no-delete turns that off."
-    }
     if option == "--repo", let advice = ChannelRepository.alternative(to: first) {
       return "\(unknown) This command needs a server. \(advice)"
     }

@@ -104,14 +104,19 @@ extension PullResult {
   func json(adding others: [(String, JSON)]) -> JSON {
     var members = summary.members
     members.append(("entries_deleted", .number(deleted)))
+    members.append(("entries_kept", .number(kept)))
+    if !unknownFiles.isEmpty {
+      let listed = unknownFiles.prefix(SkippedEntry.maximumListed).map { JSON.object(JSON.key($0)) }
+      members.append(("kept", .array(listed)))
+    }
+    let entries = skipped.map { JSON.skipped($0.path, $0.reason) }
+    members += [("entries_skipped", .number(skippedCount)), ("skipped", .array(entries))]
     members.append(("unfinished_push", .bool(hasUnfinishedPush)))
     members.append(("version", version.map { .number($0) } ?? .null))
     if isDryRun {
       members.append(("keys", .array(changes.map(\.json))))
       if let refusal { members.append(("refused", .string(refusal.detail))) }
     } else {
-      let entries = skipped.map { JSON.skipped($0.path, $0.reason) }
-      members += [("entries_skipped", .number(skippedCount)), ("skipped", .array(entries))]
       members.append(("patches", .number(patches)))
       if let patchFailure { members.append(("patch_failure", .string(patchFailure))) }
       if let patchFallback { members.append(("patch_fallback", .string(patchFallback))) }

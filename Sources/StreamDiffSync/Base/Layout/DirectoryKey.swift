@@ -150,8 +150,16 @@ public struct DirectoryKey: Hashable, Sendable {
 /// Names that hold renamed content while its old name is taken and its new one is not yet free. An interrupted transfer may
 /// leave such a file. It is an ordinary file to the next transfer, which renames or deletes it.
 enum SpareName {
-  static func random() -> [UInt8] {
-    Array("streamdiff-moved-\(String(UInt64.random(in: 1 << 63 ... .max), radix: 16))".utf8)
+  private static let prefix: [UInt8] = Array("streamdiff-moved-".utf8)
+  private static let digits: Int = 16
+
+  static func random() -> [UInt8] { prefix + String(UInt64.random(in: 1 << 63 ... .max), radix: 16).utf8 }
+
+  /// Whether the file or directory at `path` has such a name.
+  static func isName(of path: [UInt8]) -> Bool {
+    let name = DirectoryKey.name(of: DirectoryKey.isDirectory(path) ? Array(path.dropLast()) : path)
+    guard name.count == prefix.count + digits, name.starts(with: prefix) else { return false }
+    return UInt64(String(decoding: name.suffix(digits), as: UTF8.self), radix: 16) != nil
   }
 }
 

@@ -59,7 +59,8 @@ struct ExternalPull {
   }
 
   private func refusal(deleting count: Int, of total: Int) -> ClientFailure? {
-    guard options.deletions == .guarded else { return nil }
+    // A follower's last key is no mass deletion.
+    guard options.deletions == .guarded, !(options.follows && total == 1) else { return nil }
     do { try DeletionGuard.check(count, of: total, .entries) } catch {
       return ClientFailure(error)
     }

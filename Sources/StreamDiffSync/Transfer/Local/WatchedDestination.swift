@@ -8,7 +8,7 @@ package final class WatchedDestination: Sendable {
   /// The pause after the destination could not be read.
   private static let retryInterval = Duration.seconds(1)
 
-  private static let remedy = "--exclude keeps a path as it is, and --no-delete keeps new files"
+  private static let remedy = "--exclude keeps a path as it is"
 
   /// What the scans between two rounds have found.
   private struct Edits {
@@ -56,8 +56,8 @@ package final class WatchedDestination: Sendable {
       )
     }
     let what =
-      options.deletions == .none
-      ? "any local changes of the keyspace's files" : "local changes in the destination"
+      options.deletesOtherFiles
+      ? "local changes in the destination" : "any local changes of the keyspace's files"
     warn("this round also undid \(what); \(Self.remedy)")
   }
 
@@ -123,7 +123,7 @@ package struct EditPolicy: Sendable {
   func canMatch(isArchive: Bool) -> Bool { hasMatched || !isArchive && pulled?.hasWritten == false }
 
   package mutating func roundEnded(leaving root: Digest, hasWritten: Bool, now: Duration) {
-    // With --no-delete, a round accepts new files as they are.
+    // Without --delete, a round accepts new files as they are.
     if root == cause?.root { (cause, streak) = (nil, 0) }
     pulled = (root, hasWritten, now)
   }

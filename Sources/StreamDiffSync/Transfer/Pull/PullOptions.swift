@@ -1,4 +1,4 @@
-public import StreamDiffCore
+package import StreamDiffCore
 
 /// The choices of a pull. The defaults are those of `streamdiff pull`.
 public struct PullOptions: Sendable {
@@ -46,6 +46,8 @@ public struct PullOptions: Sendable {
   /// What the pull must not delete. `inputKeeper` adds to `exclude` and `updatedInputs` for them.
   package var inputs: [PullInput] = []
   let inputKeeper = InputKeeper()
+  /// Shared by the rounds of a continuous pull.
+  let unsavedRecord: PullRecordStore.Memory = PullRecordStore.Memory()
   var updatedInputs: Set<[UInt8]> = []
   /// Set for the tree that will replace a deployment's current one.
   var deployed: (any ReplacedTree)?

@@ -25,6 +25,12 @@ struct PullPlan: Differences {
 
   /// In key order.
   private(set) var changes: [Change] = []
+  /// The entries of a directory that stay although the keyspace lacks them.
+  private var kept: Set<[UInt8]> = []
+  /// How many of those are files or links, and how many records, pages and pieces all have. The guard ignores them.
+  private var keptCounts: (files: Int, records: Int) = (0, 0)
+  /// What `measure` has found that the pull cannot write.
+  private(set) var skipped: SkippedEntries = SkippedEntries()
   /// Number of changes that add an entry to DEST.
   private var added = 0
   /// Whether the keyspace has a file or link that DEST lacks. Not known with `Detail.local`.
@@ -110,7 +116,9 @@ struct PullPlan: Differences {
       let bytes = kind == .directory ? record?.encode().count ?? 0 : 0
       let expectation: Expectation = change.action == .delete ? .absent : .any
       add([PlannedOperation(key: change.key, change: .put(valueBytes: bytes), expectation: expectation)])
-      if change.action == .delete, kind == .directory { try countContent(ofRecord: change.key) }
+      if change.action == .delete, kind == .directory, deletedPath != nil {
+        try countContent(ofRecord: change.key)
+      }
     }
   }
 
@@ -148,7 +156,8 @@ struct PullPlan: Differences {
   }
 
   var expectedChanges: ExpectedChanges {
-    let leaving = Set(changes.map(\.path))
+    // A kept file can still supply its content to a new name.
+    let leaving = kept.union(changes.lazy.map(\.path))
     guard let renames, renames.isComplete else { return ExpectedChanges(leaving: leaving, expendable: []) }
     return ExpectedChanges(leaving: leaving, expendable: leaving.subtracting(renames.sharedFiles))
   }
@@ -166,6 +175,10 @@ struct PullPlan: Differences {
       }
       if before.differsOnlyInSetIDBits(operation) { continue }
       let isCounted = kind == .plain || path.last != UInt8(ascii: "/")
+      if isExtra, before.keptFiles?.keeps(path) == true {
+        keep(path, isFile: isCounted)
+        continue
+      }
       if isExtra {
         deletedPath = path
         extraBytes += operation.bytes
@@ -178,7 +191,37 @@ struct PullPlan: Differences {
     }
   }
 
-  /// Removes the deletions from the plan, for `--no-delete`.
+  private mutating func keep(_ path: [UInt8], isFile: Bool) {
+    deletedPath = nil
+    guard kept.insert(path).inserted else { return }
+    if isFile { keptCounts.files += 1 }
+    keptCounts.records += before.entry(path)?.recordCount ?? 0
+  }
+
+  var keptSummary: KeptSummary {
+    before.keptFiles?.summary(keeping: Array(kept)) { _ in true } ?? KeptSummary()
+  }
+
+  /// Whether DEST may be the wrong directory: no record covers it, the keyspace lacks most of its files, and has none of
+  /// the others with the same content.
+  var findsUnrelatedDirectory: Bool {
+    let files = before.countedEntries
+    return before.keptFiles?.isRecorded == false && 2 * keptCounts.files > files
+      && keptCounts.files + changes.count - added == files
+  }
+
+  /// Why a pull would skip an entry of the keyspace.
+  private func obstacle(to record: DirectoryRecord, at path: [UInt8], _ files: KeptFiles?) -> String? {
+    if let reason = files?.obstacle(to: record, at: path, holding: before.entry(path)) { return reason }
+    guard !kept.isEmpty else { return nil }
+    if kept.contains(path + [UInt8(ascii: "/")]) { return WritableTree.Obstacle.directory.reason }
+    let isBelowFile = path.indices.contains {
+      path[$0] == UInt8(ascii: "/") && kept.contains(Array(path[..<$0]))
+    }
+    return isBelowFile ? "its directory is skipped" : nil
+  }
+
+  /// Removes the deletions of lines from the plan, for `--no-delete`.
   mutating func keepOthers() { changes.removeAll(where: \.isDeletion) }
 
   /// Finds the bytes of files, or of keys and values, that DEST would hold. For a directory it reads the records that differ,
@@ -193,8 +236,17 @@ struct PullPlan: Differences {
     var bytes = changes.reduce(before.bytes) { $0 - (before.record(of: $1.path)?.size ?? 0) }
     var unchanged: Set<[UInt8]> = []
     var links = OutsideLinks(without: exclusions)
+    var keptFiles = before.keptFiles
+    if rules.isGuarded, findsUnrelatedDirectory { keptFiles?.protectForeignFiles() }
+    var obstacles: [[UInt8]: String] = [:]
+    let plan = self
     try await client.forEachRecord(of: changes.filter { !$0.isDeletion }.map(\.path), in: keyspace) {
       path, record in
+      if let reason = plan.obstacle(to: record, at: path, keptFiles) {
+        obstacles[path] = reason
+        bytes &+= before.record(of: path)?.size ?? 0
+        return
+      }
       bytes &+= record.size
       let old = before.record(of: path)?.restorable(withPrivileges: rules.restoresPrivileged)
       let new = record.restorable(withPrivileges: rules.restoresPrivileged)
@@ -202,7 +254,12 @@ struct PullPlan: Differences {
       links.add(path, stored: new, local: old)
     }
     unchanged.formUnion(links.equal)
-    changes.removeAll { unchanged.contains($0.path) }
+    for change in changes {
+      guard let reason = obstacles[change.path] else { continue }
+      skipped.add(change.path, reason)
+      if before.entry(change.path) == nil { added -= 1 }
+    }
+    changes.removeAll { unchanged.contains($0.path) || obstacles[$0.path] != nil }
     return bytes
   }
 
@@ -226,8 +283,8 @@ struct PullPlan: Differences {
     var change = round.plan
     change.target = target
     change.isTargetEmpty = position.content.entries == 0
-    change.heldFiles = before.countedEntries
-    change.heldRecords = before.tree.count
+    change.heldFiles = before.countedEntries - keptCounts.files
+    change.heldRecords = before.tree.count - keptCounts.records
     return change
   }
 

@@ -292,6 +292,7 @@ final class PullSession: Sendable {
       // If no file is replaced before all are written, the patches still apply after a kill.
       if work.withLock(\.decoded)?.fitsBesideOldFiles == true { changes.expendable = [] }
       sink.directory?.expect(changes)
+      if rules.isGuarded, plan.findsUnrelatedDirectory { sink.directory?.protectForeignFiles() }
       if plan.onlyAddsFiles { progress.expectOnlyAdditions() }
     }
     step(.planned(plan.target, isEqual: plan.isEqual))
@@ -303,7 +304,7 @@ final class PullSession: Sendable {
     }
     var verdict = Clearance.unlimited
     do {
-      if rules.isGuarded {
+      if sink.kind == .plain ? rules.guards(keys: sink.before.tree.count) : rules.isGuarded {
         verdict = try await plan.judge(after: route.withLock(\.clearance), replacing: deployed)
       }
     } catch let refusal as SyncLocalError {

@@ -14,6 +14,11 @@ public struct PullResult: Sendable {
   public internal(set) var deleted: Int
   /// How many of the deleted files and links have a new name.
   package internal(set) var renamed = 0
+  /// Number of files and links that stay in a directory although the keyspace lacks them.
+  public internal(set) var kept: Int = 0
+  /// Those of them that an earlier pull may have written, because no record of the directory exists. `deletesOtherFiles`
+  /// deletes them. Later pulls keep them without listing them.
+  public internal(set) var unknownFiles: [[UInt8]] = []
   public internal(set) var skipped: [SkippedEntry] = []
   public internal(set) var skippedCount = 0
   /// Whether `skipped` lists files, which a later pull may be able to write. Skipped keys of a store stay unsupported.
@@ -46,6 +51,13 @@ public struct PullResult: Sendable {
 
   /// Whether every entry arrived. If not, `skipped` or `refusal` gives the reason.
   public var isComplete: Bool { skippedCount == 0 && refusal == nil }
+
+  fileprivate func keeping(_ files: KeptSummary) -> PullResult {
+    var result = self
+    result.kept = files.count
+    result.unknownFiles = files.unknown
+    return result
+  }
 
   /// Adds what the server's hello says about the content that a pull into files has read.
   fileprivate func described(by server: Hello?) -> PullResult {
@@ -206,8 +218,13 @@ struct PullTransfer {
     rules.cache = options.cache
     rules.claim = options.claim
     rules.dropsCutLine = true
-    let undoesEdits = options.follows || options.deployment != nil || options.cache.isOfDeployment
-    if !undoesEdits { rules.attempts = PullAttempts() }
+    rules.follows = options.follows
+    guard options.deployment == nil, !options.cache.isOfDeployment else { return rules }
+    if options.format != .file {
+      rules.records = PullRecordStore(directory: options.stateDirectory, memory: options.unsavedRecord)
+      rules.deletesOtherFiles = options.deletesOtherFiles && !rules.keepsOthers
+    }
+    if !options.follows || rules.keepsForeignFiles { rules.attempts = PullAttempts() }
     return rules
   }
 
@@ -234,6 +251,17 @@ struct PullTransfer {
     observer.warn("the server does not apply all requested settings: \(printable(rejected.utf8))")
   }
 
+  private func warn(ofUnknown files: [[UInt8]], isRecordable: Bool) {
+    guard !files.isEmpty else { return }
+    let place = options.stateDirectory.map { " in \(PathText.display($0))" } ?? ""
+    let cause =
+      isRecordable ? "" : " (it cannot save one\(place): set XDG_STATE_HOME to a writable directory)"
+    let heading =
+      "the pull has no record of \(dest.name)\(cause), so it cannot tell whose these files are. The keyspace lacks "
+      + "them, and they stay; --delete deletes them, and --no-delete keeps them without this list:"
+    observer.warn(([heading] + PathListing.lines(for: files)).joined(separator: "\n  "))
+  }
+
   /// Finds what a pull would do, for `--dry-run`.
   private func preview(
     _ before: ComparedContent, _ kind: KeyspaceKind, _ rules: PullRules, _ client: any PullClient
@@ -253,14 +281,16 @@ struct PullTransfer {
     }
     if rules.keepsOthers { plan.keepOthers() }
     let bytes = try await plan.measure(rules, in: keyspace, from: client)
+    let kept = plan.keptSummary
+    let isEqual = plan.isEqual || kept.count > 0 && plan.changes.isEmpty && plan.skipped.count == 0
     let summary = TransferSummary(
-      mode: plan.isEqual ? .equal : before.tree.count == 0 ? .full : .merkle, entriesTotal: plan.entries,
+      mode: isEqual ? .equal : before.tree.count == 0 ? .full : .merkle, entriesTotal: plan.entries,
       entriesChanged: plan.changes.count, conflicts: 0, bytesLogical: bytes,
       root: plan.position.content.root, countsFiles: kind == .directory)
     return PullResult(
-      summary: summary, deleted: plan.deleted, renamed: plan.renamed, isDryRun: true, changes: plan.changes,
-      refusal: refusal
-    ).described(by: plan.server)
+      summary: summary, deleted: plan.deleted, renamed: plan.renamed, skipped: plan.skipped.listed,
+      skippedCount: plan.skipped.count, isDryRun: true, changes: plan.changes, refusal: refusal
+    ).keeping(kept).described(by: plan.server)
   }
 
   private func fetch(
@@ -305,6 +335,7 @@ struct PullTransfer {
           result.refusal = try await sink.refusal { _ = try await download(session, assumption, meter) }
         }
         await sink.close(keepingPartialFiles: true)
+        warn(ofUnknown: result.unknownFiles, isRecordable: true)
         return result
       }
       if let logRefusal { throw logRefusal }
@@ -313,6 +344,10 @@ struct PullTransfer {
       try await sink.complete(dest, observer: observer)
       let there = try await sink.summary
       await sink.directory?.remember(meter.peer, without: rules.exclusions)
+      do { try await sink.directory?.finishRecord() } catch {
+        observer.warn("later pulls may keep files that this one wrote: \(ClientFailure(error).detail)")
+      }
+      warn(ofUnknown: there.kept.unknown, isRecordable: sink.directory?.savesRecord == true)
       observer.warn(ofRights: there.setIDFiles)
       if let old = oldFileMode, let new = await sink.fileMode(), new != old {
         observer.warn(
@@ -330,7 +365,7 @@ struct PullTransfer {
           "\(dest.name) is on a file system that does not store all modes: \(there.withoutMode) differ")
       }
       await sink.close()
-      let isEqual = outcome.isEqual && there.changed == 0
+      let isEqual = there.changed == 0 && (outcome.isEqual || there.kept.count > 0 && there.skippedCount == 0)
       let summary = TransferSummary(
         mode: isEqual ? .equal : sink.before.tree.count == 0 ? .full : .merkle, entriesTotal: there.entries,
         entriesChanged: there.changed, conflicts: 0, bytesLogical: there.bytes,
@@ -340,7 +375,7 @@ struct PullTransfer {
         summary: summary, deleted: there.deleted, renamed: there.renamed, skipped: there.skipped,
         skippedCount: there.skippedCount, hasSkippedFiles: there.skippedCount > 0, patches: outcome.patches,
         patchFailure: outcome.patchFailure, patchFallback: outcome.patchFallback
-      ).described(by: meter.peer)
+      ).keeping(there.kept).described(by: meter.peer)
     } catch {
       // The next pull continues partial files, for example when the server is reachable again.
       let kind = ClientFailure(error).kind

@@ -15,7 +15,6 @@ extension [StayingLog] {
     let logs = ReleaseFinding.list(Swift.Array(names.prefix(ReleaseFinding.maximumPaths)), of: names.count)
     return ClientFailure(
       .refused,
-      "nothing was changed, because SQLite would apply \(logs) to the pulled database: stop the application, move "
-        + "that log away, and pull again")
+      "nothing was changed, because SQLite would apply \(logs) to the pulled database: \(StayingLog.remedy)")
   }
 }

@@ -5,8 +5,11 @@ extension DeletionTally {
   ///
   /// A round can end in the middle of a push, which adds the new name of a renamed file before it deletes the old one. Files
   /// therefore do not count if as many other files keep their content. If more keep it, the content is merely common.
-  func count(removing removed: [DirectoryEntry], leaving staying: PendingContent) throws(SyncLocalError) {
-    let (before, files) = (staying.content.files, staying.files)
+  /// - Parameter kept: how many files stay although `staying` has lost them.
+  func count(removing removed: [DirectoryEntry], keeping kept: Int, leaving staying: PendingContent)
+    throws(SyncLocalError)
+  {
+    let (before, files) = (staying.content.files - kept, staying.files)
     guard files < before else { return }
     var names: [DirectoryRecord.Content: Int] = [:]
     for entry in removed where entry.kind != .directory { names[entry.record.content, default: 0] += 1 }

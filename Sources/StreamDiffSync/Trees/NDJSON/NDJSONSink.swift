@@ -329,7 +329,7 @@ public final class NDJSONSink: SyncSink {
   }
 
   private func check(_ state: State) throws {
-    if rules.isGuarded {
+    if rules.guards(keys: before.tree.count) {
       try DeletionGuard.check(state.deletions, of: before.tree.count, .entries, state: PullRules.lateRefusal)
     }
     try rules.lines.check(state.fileEntries)

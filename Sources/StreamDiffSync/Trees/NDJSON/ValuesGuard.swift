@@ -137,6 +137,7 @@ struct ValuesGuard: Sendable {
   }
 
   private func checkLoss(of lines: Int, among total: Int) throws(SyncLocalError) {
+    if rules.follows, total == 1 { return }
     try DeletionGuard.check(lines, of: total, .lines)
   }
 

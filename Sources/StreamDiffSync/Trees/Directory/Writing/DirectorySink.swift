@@ -7,8 +7,6 @@ import Synchronization
 /// An acknowledgement says that operations were accepted; `seal` makes all of them durable and visible. A pull that
 /// breaks off saves no state of the session: the next one compares again with the content of the directory.
 public final class DirectorySink: SyncSink {
-  static let busyReason = "another process keeps writing to it; --exclude leaves it out"
-
   private let location: TreeLocation
   private let lock: DestinationLock
   private let borrowed: BorrowedModes?
@@ -20,6 +18,8 @@ public final class DirectorySink: SyncSink {
   private let useless: Mutex<[[UInt8]]>
 
   let stayingLogs: [StayingLog]
+  /// Whether later pulls can learn what this one writes.
+  let savesRecord: Bool
   let hasInheritedPartialFiles: Bool
   /// The sizes of the files that an earlier pull has begun, and how much of them it has written.
   let inheritedBytes: (total: Int, present: Int)
@@ -63,10 +63,14 @@ public final class DirectorySink: SyncSink {
     next = rules.cache.next
     attempts = rules.attempts
     unread = scan.unread
-    before = ComparedContent(scan.content, files: scan.content.files)
     let tree = RootedDirectory(root: lock.root, at: location)
-    stayingLogs = StayingLog.find(in: tree, scan, rules)
-    let writer = DirectoryWriter(tree, scan, rules, partialFiles, suspects, seed: seed)
+    let record = rules.records?.open(for: location.path, lock.root, rules)
+    savesRecord = record?.isSaved == true
+    let writer = DirectoryWriter(tree, scan, rules, partialFiles, suspects, record, seed: seed)
+    var before = ComparedContent(scan.content, files: scan.content.files)
+    if rules.records != nil || rules.keepsOthers { before.keptFiles = writer.keptFiles }
+    self.before = before
+    stayingLogs = StayingLog.find(in: tree, scan, writer.keptFiles, rules)
     assembled = writer.staged.originals.assembled
     spareNames = writer.staged.originals.spareNames
     self.writer = Mutex(writer)
@@ -162,6 +166,9 @@ public final class DirectorySink: SyncSink {
       writer?.staged.expendable = changes.expendable
     }
   }
+
+  /// Keeps the sink from replacing any file that it does not know to be a pull's.
+  func protectForeignFiles() { writer.withLock { $0?.keptFiles.protectForeignFiles() } }
 
   /// Lets the sink make the removals that the guard has passed, in any round.
   func admit(_ clearance: Clearance) { writer.withLock { $0?.removalGuard.clearance = clearance } }
@@ -267,6 +274,21 @@ public final class DirectorySink: SyncSink {
     cache.save(content.applying(untouched).stamping(written))
   }
 
+  /// Records what the pull has written, after its last session.
+  /// - Throws: why the record lacks some of that.
+  func finishRecord() async throws {
+    try await FileThreads.run { () throws in
+      try self.writer.withLock { writer in
+        guard let writer, let record = writer.staged.record.take() else { return }
+        let shared = writer.reported.content
+        let changes = writer.keptFiles.changes(
+          at: record.touched, shared: shared, kept: writer.kept, skipped: writer.skipped)
+        record.finish(with: changes, root: shared.tree.root)
+        if let failure = record.failure { throw failure }
+      }
+    }
+  }
+
   /// Records the keyspace's root and paths for the next pull, if this one has reached the root in the source's hello.
   func remember(_ source: Hello?, without exclusions: Exclusions) async {
     guard let cache, let source, let root = source.root else { return }
@@ -287,7 +309,9 @@ public final class DirectorySink: SyncSink {
   /// The entries that the last complete pull did not find in the keyspace, and the former state of an archive's directories
   /// that have changed since. Blocks.
   func departures() -> (added: [DirectoryEntry], former: [DirectoryEntry])? {
-    cache?.appliedPaths.departures(of: scanned)
+    if let known = cache?.appliedPaths.departures(of: scanned) { return known }
+    let added = before.keptFiles?.additions ?? []
+    return added.isEmpty || added.count == scanned.entries.count ? nil : (added, [])
   }
 
   /// The content when the sink was opened, with its values. Unlike `content`, it changes nothing on disk.
@@ -303,11 +327,15 @@ public final class DirectorySink: SyncSink {
       try self.withWriter { writer in
         let content = writer.completeContent()
         var skipped = writer.skipped
+        func isExtra(_ path: [UInt8]) -> Bool {
+          writer.reported[path] == nil && !writer.skipped.contains(path)
+        }
         for entry in self.unread
         where !writer.changedFiles.contains(entry.path)
           && content.entry(entry.path + [UInt8(ascii: "/")]) == nil
         {
-          skipped.add(entry.path, entry.error.code == .changed ? Self.busyReason : entry.error.detail)
+          if writer.keptFiles.isForeign(entry.path), isExtra(entry.path) { continue }
+          skipped.add(entry.path, entry.error.code == .changed ? KeptFiles.busyReason : entry.error.detail)
         }
         skipped.add(writer.metadata.unrestored)
         for spare in writer.staged.spares.values {
@@ -318,6 +346,7 @@ public final class DirectorySink: SyncSink {
           bytes: content.fileBytes, root: content.tree.root,
           skipped: skipped, setIDFiles: writer.setIDFiles, withoutMode: writer.metadata.withoutMode.count)
         summary.renamed = min(summary.deleted, writer.removalGuard.renamedFiles)
+        summary.kept = writer.keptFiles.summary(keeping: writer.kept.keys.filter(isExtra), isExtra: isExtra)
         summary.altered = writer.metadata.altered
         return summary
       }

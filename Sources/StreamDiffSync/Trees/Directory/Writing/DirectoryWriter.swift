@@ -15,16 +15,11 @@ final class DirectoryWriter {
   private let disk: WritableTree
   let metadata: MetadataWriter
   private let rules: PullRules
-  /// Files that another process kept writing during the scan. It would lose its writes if they were replaced.
-  private let busy: Set<[UInt8]>
-  /// Entries that this user may not read: neither `reported` nor `kept` has them.
-  private let unread: Set<[UInt8]>
-  /// Directories that hold something excluded are not removed.
-  private let excluded: ExcludedPaths
+  var keptFiles: KeptFiles
   /// The content that the peer compares with its own.
   private(set) var reported: PendingContent
-  /// Entries that stay although the peer lacks them, or has others: they are not in `reported`.
-  private var kept: [[UInt8]: DirectoryEntry] = [:]
+  /// Entries that stay although the peer lacks them, or has others: they are not in `reported`. Neither has unread ones.
+  private(set) var kept: [[UInt8]: DirectoryEntry] = [:]
   private(set) var skipped = SkippedEntries()
   /// Records that the peer sent for skipped paths.
   private var skippedContent = OrphanedPieces()
@@ -60,7 +55,7 @@ final class DirectoryWriter {
   /// - Parameter seed: makes temporary names of two runs differ.
   init(
     _ tree: RootedDirectory, _ scan: DirectoryScan, _ rules: PullRules, _ partialFiles: [PartialFile],
-    _ suspects: SuspectFiles, seed: UInt64
+    _ suspects: SuspectFiles, _ record: PullRecord?, seed: UInt64
   ) {
     self.tree = tree
     self.rules = rules
@@ -68,10 +63,9 @@ final class DirectoryWriter {
     disk = WritableTree(
       tree, mayBeUnsynced: scan.content.entries.isEmpty || !scan.partialFiles.isEmpty,
       syncsOnlyData: rules.cache.isOfDeployment)
-    disk.edits = rules.attempts.map { EditGuard(tree, scan, after: $0) }
+    disk.edits = rules.attempts.map { EditGuard(tree, scan, after: $0, undoesEdits: rules.follows) }
     disk.didChangeNames = rules.cache.next?.noteNameChange
-    (excluded, unread) = (scan.excluded, Set(scan.unread.map(\.path)))
-    busy = Set(scan.unread.filter { $0.error.code == .changed }.map(\.path))
+    keptFiles = KeptFiles(scan, rules, record)
     let content = scan.content
     removalGuard = RemovalGuard(content, isGuarded: rules.isGuarded, tally: rules.deletionTally)
     self.partialFiles = PartialFiles(disk, partialFiles, seed: seed)
@@ -80,6 +74,8 @@ final class DirectoryWriter {
     originals.copiesMovedFiles = rules.cache.isOfDeployment
     staged = StagedChanges(disk, self.partialFiles, originals)
     staged.onChange = rules.onChange
+    staged.record = record
+    staged.checksLogs = !rules.cache.isOfDeployment
     reported = PendingContent(content)
   }
 
@@ -195,9 +191,8 @@ final class DirectoryWriter {
     staged.cancelExpectation(of: staged.withdraw(key.path)?.entry.contentKey, at: key.path)
     staged.releasePredecessors(of: key.path)
     reported[key.path] = nil
-    guard !key.path.isEmpty, !rules.keepsOthers, !excluded.hasPath(below: key.path),
-      !rules.inputs.contains(key.path)
-    else {
+    staged.record?.noteAbsence(of: key.path)
+    guard !keptFiles.keeps(key.path, holding: entry) else {
       kept[key.path] = entry
       return
     }
@@ -264,20 +259,17 @@ final class DirectoryWriter {
   }
 
   /// - Returns: why the path cannot exist beside the other entries; nil where it can.
-  private func contradiction(of path: [UInt8]) -> String? {
+  private func contradiction(of record: DirectoryRecord, at path: [UInt8]) -> String? {
     if path.isEmpty { return nil }
-    if busy.contains(path) { return DirectorySink.busyReason }
     let parent = DirectoryKey.directory(of: path)
     if !parent.isEmpty, reported[parent] == nil {
       return skipped.contains(parent)
         ? "its directory is skipped" : "its directory has no record in the keyspace"
     }
+    if let reason = keptFiles.obstacle(to: record, at: path, holding: onDisk(path)) { return reason }
     guard DirectoryKey.isDirectory(path) else { return nil }
     let file = Array(path.dropLast())
-    if excluded.contains(file) { return "an excluded file has this name" }
-    if kept[file] != nil || busy.contains(file) || rules.keepsOthers && unread.contains(file) {
-      return "a file that stays has this name"
-    }
+    if kept[file] != nil { return KeptFiles.fileInTheWay }
     return reported[file] == nil ? nil : "the keyspace has a file of this name too"
   }
 
@@ -293,7 +285,7 @@ final class DirectoryWriter {
     if let only = rules.singleFile, path != only {
       throw FileError(.refused, "the keyspace no longer holds just \(printable(only)); pull again")
     }
-    if let reason = contradiction(of: path) { return try skip(path, reason) }
+    if let reason = contradiction(of: record, at: path) { return try skip(path, reason) }
     if record.content != .directory, try updateInPlace(path, record) { return }
     switch record.content {
     case .directory:
@@ -365,7 +357,7 @@ final class DirectoryWriter {
     let path = assembly.path
     try attempt(path) {
       guard let file = try finishOrRefetch(assembly), let target = assembly.target else { return }
-      let replaces = onDisk(path) != nil || unread.contains(path) || refetched.contains(path)
+      let replaces = onDisk(path) != nil || keptFiles.isUnread(path) || refetched.contains(path)
       try metadata.finish(file: assembly, replaces: replaces)
       current = nil
       partialFiles.remove(assembly.partialFiles.filter { $0.temporary != target.temporary })
@@ -403,8 +395,8 @@ final class DirectoryWriter {
     try handleSetbacks()
     partialFiles.removeAll()
     partialFiles.placed.removeAll()
-    try removalGuard.check(staged, changed: changedFiles, deleted: deletedFiles, in: reported)
-    var commit = RoundCommit(staged, postponed: postponed)
+    try removalGuard.check(staged, changed: changedFiles, deleted: deletedFiles, kept: kept, in: reported)
+    var commit = RoundCommit(staged, postponed: postponed, leadingTo: reported)
     try commit.run()
     tree.forget()
     postponed.removeAll()

@@ -2,18 +2,21 @@ import Glibc
 import StreamDiffCore
 import Synchronization
 
-/// Keeps a single pull from destroying what another process has written since the scan.
+/// Keeps a pull from destroying what another process has written since the scan.
 ///
 /// One `stat` settles the usual case. If only a file's times or inode number differ, its bytes decide, so that neither
 /// `touch` nor a file system with unstable inode numbers holds a pull back.
 struct EditGuard {
+  /// Whether the keyspace's version replaces an edited file all the same, as it does for a follower.
+  let undoesEdits: Bool
   private let tree: RootedDirectory
   private let scanned: DirectoryContent
   /// Entries that the scan could not read. Nothing tells whether they have changed.
   private let unread: Set<[UInt8]>
   private let editedBeforeScan: Set<[UInt8]>
 
-  init(_ tree: RootedDirectory, _ scan: DirectoryScan, after attempts: PullAttempts) {
+  init(_ tree: RootedDirectory, _ scan: DirectoryScan, after attempts: PullAttempts, undoesEdits: Bool) {
+    self.undoesEdits = undoesEdits
     self.tree = tree
     scanned = scan.content
     unread = Set(scan.unread.map(\.path))
@@ -40,7 +43,7 @@ struct EditGuard {
 
   private func refusal(of path: [UInt8], _ verb: String) -> FileError {
     FileError(
-      .changed, path: tree.display(path), "was \(verb) during the pull; the next pull will not keep it")
+      .changed, path: tree.display(path), "was \(verb) during the pull, and the next one may not keep it")
   }
 
   private func isUnread(_ path: [UInt8]) -> Bool {

@@ -20,9 +20,11 @@ struct RemovalGuard {
   /// - Parameters:
   ///   - changed: the paths of all files and links that the pull has changed.
   ///   - deleted: those that earlier rounds have removed.
+  ///   - kept: the entries that stay although `reported` lacks them.
   /// - Throws: `.tooManyDeletions`. None of the removals may then be made.
   mutating func check(
-    _ staged: StagedChanges, changed: Set<[UInt8]>, deleted: Set<[UInt8]>, in reported: PendingContent
+    _ staged: StagedChanges, changed: Set<[UInt8]>, deleted: Set<[UInt8]>, kept: [[UInt8]: DirectoryEntry],
+    in reported: PendingContent
   ) throws {
     let removed = staged.removals.values.filter { !Self.becomesDirectory($0.path, in: reported) }
     guard !removed.isEmpty else { return }
@@ -44,7 +46,9 @@ struct RemovalGuard {
         throw SyncLocalError(error, state: PullRules.lateRefusal)
       }
     }
-    if clearance?.isTrusted != true { try tally?.count(removing: removed, leaving: reported) }
+    guard let tally, clearance?.isTrusted != true else { return }
+    let keptFiles = kept.keys.count { !DirectoryKey.isDirectory($0) && reported.content.entry($0) != nil }
+    try tally.count(removing: removed, keeping: keptFiles, leaving: reported)
   }
 
   private static func becomesDirectory(_ path: [UInt8], in reported: PendingContent) -> Bool {

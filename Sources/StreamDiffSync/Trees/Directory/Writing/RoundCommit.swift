@@ -13,6 +13,8 @@ struct RoundCommit {
   private let staged: StagedChanges
   /// Paths that the next round writes.
   private let postponed: Set<[UInt8]>
+  /// The keyspace's entries that the directory has afterwards.
+  private let result: PendingContent
   /// The changes to try next, last first.
   private var ready: [[UInt8]] = []
   /// By content key, the changes that would destroy needed content.
@@ -23,9 +25,10 @@ struct RoundCommit {
   /// New paths that take over the inode of an original, with its stamp.
   private var linked: [(path: [UInt8], stamp: FileStamp)] = []
 
-  init(_ staged: StagedChanges, postponed: Set<[UInt8]>) {
+  init(_ staged: StagedChanges, postponed: Set<[UInt8]>, leadingTo result: PendingContent) {
     self.staged = staged
     self.postponed = postponed
+    self.result = result
   }
 
   mutating func run() throws {
@@ -114,7 +117,7 @@ struct RoundCommit {
     let path = entry.path
     let setbacks = staged.setbacks.count
     let predecessors = staged.predecessors[path] ?? []
-    if let obstacle = try staged.name(path) {
+    if let obstacle = try staged.name(path, in: result) {
       let name = if case .sameName(let other) = obstacle { other } else { Array(DirectoryKey.name(of: path)) }
       guard let removal = staged.removal(named: name, beside: path) else {
         return staged.skip(path, obstacle.reason)

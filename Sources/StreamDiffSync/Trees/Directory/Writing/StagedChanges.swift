@@ -49,6 +49,10 @@ final class StagedChanges {
   /// The caller removes them when it has handled them.
   var setbacks: [Setback] = []
   var onChange: (@Sendable (_ path: [UInt8], _ isDeletion: Bool) -> Void)?
+  /// Learns of each entry before it has its name, so that a killed pull leaves none that counts as foreign.
+  var record: PullRecord?
+  /// Whether a database must not get its name beside a `StayingLog`.
+  var checksLogs: Bool = false
   private var spareDirectories: Set<[UInt8]> = []
   private var batch: [[UInt8]] = []
   private var batchBytes: UInt64 = 0
@@ -145,6 +149,7 @@ final class StagedChanges {
       cancelExpectation(of: earlier.entry.contentKey, at: path)
     }
     files[path] = file
+    record?.announce(file.entry)
     guard case .temporary = file.source, mayGoEarly(file) else { return }
     batch.append(path)
     batchBytes += file.entry.file?.size ?? 0
@@ -235,9 +240,14 @@ final class StagedChanges {
 
   /// Gives a synced file its name. Skips the path when only this file cannot be renamed.
   ///
+  /// - Parameter result: what the round leads to. Before that is known, a database waits for any log.
   /// - Returns: what has the name, and keeps the file from getting it.
-  func name(_ path: [UInt8]) throws(FileError) -> WritableTree.Obstacle? {
+  func name(_ path: [UInt8], in result: PendingContent? = nil) throws(FileError) -> WritableTree.Obstacle? {
     guard let file = files[path], case .temporary(let number) = file.source else { return nil }
+    record?.flush()
+    for log in checksLogs ? StayingLog.paths(beside: file.entry, in: disk.tree) : [] {
+      guard let result, isLeaving(log) || result[log] != nil else { return .log(log) }
+    }
     do throws(FileError) {
       if let obstacle = try disk.rename(TemporaryName.make(number), to: path, replacing: file.old) {
         return obstacle
@@ -261,6 +271,7 @@ final class StagedChanges {
   /// - Returns: what has the name and stays.
   func makeDirectory(_ path: [UInt8], isNew: Bool) throws(FileError) -> WritableTree.Obstacle? {
     guard !path.isEmpty else { return nil }
+    if isNew { record?.announce(DirectoryEntry(path: path, mode: 0, content: .directory)) }
     let file = removals[Array(path.dropLast())]
     if let file, !expendable.contains(file.path) { try setAside(file) }
     return try disk.makeDirectory(path, isNew: isNew, replacing: file)

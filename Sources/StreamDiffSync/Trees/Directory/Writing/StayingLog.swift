@@ -5,6 +5,10 @@ import StreamDiffCore
 ///
 /// SQLite finds a log by its name alone. It would apply this one to the pulled database, and so undo or corrupt it.
 struct StayingLog: Sendable {
+  static let remedy: String = "stop the application, move that log away, and pull again"
+  /// The size of a database is a multiple of this.
+  private static let smallestPageBytes: UInt64 = 512
+
   /// The path of its database in the keyspace.
   let database: [UInt8]
   /// The log's own path in the keyspace, if the pull would take a file of that name.
@@ -13,7 +17,9 @@ struct StayingLog: Sendable {
   let name: String
 
   /// Finds the logs of the databases that a pull may write. Blocks.
-  static func find(in tree: RootedDirectory, _ scan: DirectoryScan, _ rules: PullRules) -> [StayingLog] {
+  static func find(in tree: RootedDirectory, _ scan: DirectoryScan, _ kept: KeptFiles, _ rules: PullRules)
+    -> [StayingLog]
+  {
     // A deployment builds each tree without the logs of the former one.
     if rules.cache.isOfDeployment { return [] }
     if let file = tree.singleFile {
@@ -27,9 +33,15 @@ struct StayingLog: Sendable {
       return StayingLog(
         database: database, replaceablePath: isReplaceable ? path : nil, name: tree.display(path))
     }
-    var logs = scan.excluded.paths.compactMap { log(at: $0, isReplaceable: false) }
-    if rules.keepsOthers { logs += scan.content.entries.compactMap { log(at: $0.path, isReplaceable: true) } }
-    return logs
+    return scan.excluded.paths.compactMap { log(at: $0, isReplaceable: false) }
+      + kept.candidates.compactMap { log(at: $0, isReplaceable: true) }
+  }
+
+  /// The logs with data that lie beside the path of a new file now. Few files have a size that needs a look. Blocks.
+  static func paths(beside entry: DirectoryEntry, in tree: RootedDirectory) -> [[UInt8]] {
+    guard let size = entry.file?.size, size > 0, size.isMultiple(of: smallestPageBytes) else { return [] }
+    let database = tree.singleFile?.localName ?? entry.path
+    return SQLiteLog.suffixes.map { database + $0.utf8 }.filter { holdsData($0, in: tree) }
   }
 
   /// A file that cannot be read counts as a log, unless it is too short for one.

@@ -10,12 +10,15 @@ final class WritableTree {
     case directory
     /// A name that exists, and that the file system takes for the same.
     case sameName([UInt8])
+    /// The path of a log that SQLite would apply to the new file.
+    case log([UInt8])
 
     var reason: String {
       switch self {
       case .directory: "a directory that stays has this name"
       case .sameName(let other):
         "to the file system its name is the same as \(printable(other)), which exists"
+      case .log(let path): "SQLite would apply \(printable(path)) to it: \(StayingLog.remedy)"
       }
     }
   }
@@ -23,7 +26,7 @@ final class WritableTree {
   let tree: RootedDirectory
   /// Directories that were made writable. The caller removes them when it has set their modes again.
   var opened: Set<[UInt8]> = []
-  /// `nil` for a pull that undoes local edits.
+  /// `nil` for a pull that undoes all local changes.
   var edits: EditGuard?
   /// Is called right after an old file has gained or lost a name, with the status that it had right before.
   var didChangeNames: ((stat) -> Void)?
@@ -34,6 +37,10 @@ final class WritableTree {
   private var background: BackgroundSync?
   /// The kernel reports a lost write only once, so a later sync that succeeds proves nothing.
   private var syncFailure: FileError?
+  /// The group of a destination that has the set-group-id bit.
+  private lazy var sharedGroup: gid_t? = (try? tree.status(of: [])).flatMap {
+    $0.st_mode & S_ISGID != 0 ? $0.st_gid : nil
+  }
 
   /// - Parameters:
   ///   - mayBeUnsynced: the directory itself, or earlier changes in it, may not be durable yet.
@@ -118,7 +125,7 @@ final class WritableTree {
       if status == 0 { return nil }
       if let other = try sameName(as: name, in: parent, of: path) { return .sameName(other) }
     }
-    try edits?.check(path, holds: old)
+    if old == nil || edits?.undoesEdits == false { try edits?.check(path, holds: old) }
     let status = withCString(temporary) { temporary in
       changingNames(of: name, in: parent) { renameat(parent.descriptor, temporary, parent.descriptor, $0) }
     }
@@ -170,7 +177,10 @@ final class WritableTree {
   func makeDirectory(_ path: [UInt8], isNew: Bool, replacing old: DirectoryEntry? = nil) throws(FileError)
     -> Obstacle?
   {
-    if isNew { setMark() }
+    if isNew {
+      setMark()
+      lendGroup(to: path)
+    }
     var obstacle: Obstacle?
     try openingParent(of: path) { () throws(FileError) in
       let (parent, name) = try self.parent(of: path)
@@ -198,6 +208,7 @@ final class WritableTree {
     beside path: [UInt8], named temporary: [UInt8],
     _ create: (_ parent: Int32, _ name: UnsafePointer<CChar>) -> Int32
   ) throws(FileError) -> Int32 {
+    lendGroup(to: path)
     var result: Int32 = -1
     try openingParent(of: path) { () throws(FileError) in
       let (parent, _) = try self.parent(of: path)
@@ -246,6 +257,18 @@ final class WritableTree {
     if DirectoryKey.isDirectory(path) { tree.forget() }
   }
 
+  /// Lends the set-group-id bit to the directory of `path`, which has the keyspace's mode, so that a new entry gets
+  /// `sharedGroup`.
+  private func lendGroup(to path: [UInt8]) {
+    guard let sharedGroup else { return }
+    let directory = DirectoryKey.directory(of: path)
+    guard !directory.isEmpty, !opened.contains(directory), let parent = try? tree.parent(of: path).directory,
+      let status = try? parent.status(path: ""), status.st_gid == sharedGroup, status.st_mode & S_ISGID == 0
+    else { return }
+    setMark()
+    if fchmod(parent.descriptor, status.st_mode & 0o7777 | S_ISGID) == 0 { opened.insert(directory) }
+  }
+
   /// Runs `body`. Where it fails because the directory of `path` may not be written, changes its mode and runs it
   /// again.
   private func openingParent(
@@ -256,7 +279,8 @@ final class WritableTree {
     } catch {
       let trimmed = DirectoryKey.isDirectory(path) ? path.dropLast() : path[...]
       guard error.errorNumber == EACCES, let slash = trimmed.lastIndex(of: UInt8(ascii: "/")),
-        let (parent, _) = try? tree.parent(of: path), fchmod(parent.descriptor, 0o700) == 0
+        let (parent, _) = try? tree.parent(of: path),
+        fchmod(parent.descriptor, sharedGroup == nil ? 0o700 : 0o700 | S_ISGID) == 0
       else { throw error }
       opened.insert(Array(path[...slash]))
       try body()
