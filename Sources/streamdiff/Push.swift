@@ -45,7 +45,17 @@ struct Push: KeyspaceCommand {
       to, as a snapshot of the Hugging Face cache needs. Dead links, loops and links to this command's credentials \
       then count as unreadable. Any other file that you can read may be sent, so use it only on a SOURCE that you trust.
 
-      If SOURCE holds a token, a credential of this command, or a private key beside its CA file, the push warns and sends it.
+      A file that is open for writing, and a SQLite database with changes in its log, are listed and not sent; the exit \
+      code is 2, and --atomic publishes nothing. Without --atomic, an open file that has only grown is sent. --allow \
+      open-files and --allow databases send them as they are.
+
+      The push exits with 5 before any change for these dangers, unless --allow names them:
+        ignored        a file that SOURCE/.streamdiffignore names; give
+                       that file to --exclude-from to obey it
+        credentials    this command's token or keys, or a private key
+                       beside its CA file
+        git            .git, for a repository that is not encrypted
+        repeated-keys  records with the same --key
 
       A new keyspace remembers --archive, so later pushes need not repeat it.
 
@@ -112,6 +122,7 @@ struct Push: KeyspaceCommand {
     var delete: Bool = false
     @Flag(help: "Keep what only the keyspace has.") var noDelete = false
     @Flag(help: "Allow deletion of more than half of the keyspace.") var deleteAnyway = false
+    @OptionGroup var allowed: AllowOptions
     @Flag(help: "Read a Redis replica that has lost its primary, or a Redis that is evicting keys.")
     var allowStale = false
     @Flag(help: "Overwrite what others write meanwhile without comparing it first.") var force = false
@@ -173,6 +184,7 @@ struct Push: KeyspaceCommand {
       throw ValidationError("--trace \(trace) is inside SOURCE, \(source.text): choose another path")
     }
     _ = try tunables.settings()
+    _ = try flags.allowed.dangers(among: Danger.ofPush)
     try validateRepository()
   }
 
@@ -221,8 +233,8 @@ struct Push: KeyspaceCommand {
       report(result)
       if !flags.dryRun, repository.repo == nil { tunables.warn(ofIgnoredIn: result) }
       if let refusal = result.refusal { throw refusal }
-      if !result.isComplete { throw Exit.failed }
-      if result.unsupported.count > 0 || !result.kept.isEmpty { throw Exit.partial }
+      if result.hasFailed { throw Exit.failed }
+      if result.unsupported.count > 0 || !result.kept.isEmpty || !result.held.isEmpty { throw Exit.partial }
     } catch {
       throw Exit.because(of: error, on: connection)
     }
@@ -233,6 +245,7 @@ struct Push: KeyspaceCommand {
     if flags.verbose { options.onChange = { Output.print($0.line(isJSON: server.json)) } }
     options.deletions = flags.noDelete ? .none : flags.deleteAnyway ? .allowed : .guarded
     options.deletesFromPipe = flags.delete
+    options.allowed = try flags.allowed.dangers(among: Danger.ofPush)
     options.format = flags.input.format
     (options.copiesLinks, options.secrets) = (flags.input.copyLinks, secrets(of: connection))
     options.cache.readsEverything = flags.checksum
@@ -244,7 +257,7 @@ struct Push: KeyspaceCommand {
     options.settings = try tunables.settings()
     versions.apply(to: &options)
     if repository.repo != nil { options.isAtomic = true }
-    options.warnsOfGit = repository.repo != nil
+    options.refusesGit = repository.repo != nil && repository.keys.reading.encryptKey == nil
     if flags.follow { options.deletionTally = flags.massDeletion.makeTally() }
     return options
   }
@@ -283,6 +296,7 @@ struct Push: KeyspaceCommand {
   func report(_ result: PushResult) {
     complain(of: result.unread)
     complain(ofKept: result.kept)
+    complain(ofHeld: result.held)
     result.unsupported.complain()
     if server.json {
       return Output.print(result.json(isDryRun: flags.dryRun).text)
@@ -317,6 +331,18 @@ struct Push: KeyspaceCommand {
         + "delete them, or --no-delete to keep them:")
     for key in keys.prefix(PlanSummary.listed) { Output.note("  \(printable(key))\n") }
     let more = keys.count - PlanSummary.listed
+    if more > 0 { Output.note("  and \(more) more\n") }
+  }
+
+  private func complain(ofHeld files: [HeldFile]) {
+    guard !files.isEmpty else { return }
+    Output.complain(
+      "these files are not sent, because their copies might be incomplete, and the keyspace keeps what it has of them; "
+        + "\(HeldFile.remedy(for: files)):")
+    for file in files.prefix(PlanSummary.listed) {
+      Output.note("  \(printable(file.path)): \(file.reason)\n")
+    }
+    let more = files.count - PlanSummary.listed
     if more > 0 { Output.note("  and \(more) more\n") }
   }
 

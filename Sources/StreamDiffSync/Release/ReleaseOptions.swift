@@ -108,6 +108,7 @@ public struct ReleaseSource: Sendable {
     var options = PushOptions(deletions: release.deletesAnyway ? .allowed : .guarded, isDryRun: isDryRun)
     options.isAtomic = true
     options.message = release.message
+    options.allowed = release.allowed
     options.refusesDamage = true
     guard backup == nil else { return options }
     if PathText.isFile(path) {
@@ -118,7 +119,8 @@ public struct ReleaseSource: Sendable {
       }
       options.format = .file
     } else {
-      let ignored = try PatternFile.ignored(in: path, notify: notify)
+      let ignored = try PatternFile.ignored(in: path, notify: notify) ?? []
+      options.keptBack = IgnoreExceptions.remembered(of: ignored + exclude)
       // No exception overrides a later pattern.
       options.exclude = ignored + exclude + [".git"] + OwnDirectories(in: path, cache: cache).patterns
       if isArchive { options.format = .archive }
@@ -130,8 +132,6 @@ public struct ReleaseSource: Sendable {
     options.secrets = secrets
     options.settings = settings
     options.trace = trace
-    options.refusesSecrets = true
-    options.refusesUnfinishedFiles = true
     options.deletesExcluded = true
     _ = try options.exclusions(for: .path(path))
     try options.checkKeptBase(of: .path(path))

@@ -11,13 +11,16 @@ final class ReleasePush: Sendable {
     review: SourceReview, observer: any TransferObserver
   ) {
     let server = source.backup == nil ? channels.pushClient as? StreamDiffClient : nil
-    let ignoreFile = FormerIgnoreFile(for: source.path, of: channels.keyspace, asking: server)
-    let release = PendingRelease(on: channel, reviewedBy: review, ignoreFile: ignoreFile)
+    let records = EarlyRecords(of: channels.keyspace, asking: server)
+    if !PathText.isFile(source.path) { records.request([WalkSurvey.ignoreFile]) }
+    if !PathText.isFile("\(source.path)/index.html") { records.request([SourceFacts.indexPage]) }
+    let release = PendingRelease(on: channel, reviewedBy: review, records: records)
     self.release = release
     task = Task {
-      defer { ignoreFile.abandon() }
+      defer { records.abandon() }
       var pushing = try source.pushOptions(options, notify: observer.warn)
-      pushing.cache.secrets = channels.secretSearch()
+      // A scan that searches also notices private keys.
+      pushing.cache.secrets = channels.secretSearch() ?? SecretSearch(for: [])
       return try await channels.pushClient.push(
         source.location, to: channels.keyspace, options: pushing, for: .release(release),
         observer: observer)
@@ -36,6 +39,6 @@ final class ReleasePush: Sendable {
   /// Ends the push of a release that has failed before it. The error does not wait for files that are still being read.
   func abandon() {
     task.cancel()
-    release.ignoreFile.abandon()
+    release.records.abandon()
   }
 }

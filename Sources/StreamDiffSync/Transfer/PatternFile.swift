@@ -3,8 +3,6 @@ import StreamDiffCore
 
 /// Reads an `ExcludeFile` from disk: the argument of `--exclude-from`, or the ignore file of a release's source.
 package enum PatternFile {
-  private static let ignoreFile: String = SourceFacts.ignoreFile
-
   /// - Parameter name: what a message calls the file.
   package static func patterns(at path: String, named name: String) throws(ClientFailure) -> [String] {
     func failure() -> ClientFailure {
@@ -23,18 +21,20 @@ package enum PatternFile {
     }
   }
 
+  static func ignoreFile(in directory: String) -> String {
+    directory + (directory.hasSuffix("/") ? "" : "/") + SourceFacts.ignoreFile
+  }
+
   /// The patterns of a directory's ignore file.
+  /// - Returns: `nil` if it has none.
   /// - Throws: `.refused` for one that cannot be used, because the release would hold what it was to leave out.
-  static func ignored(in directory: String, notify: (String) -> Void) throws(ClientFailure) -> [String] {
-    let path = directory.hasSuffix("/") ? directory + ignoreFile : "\(directory)/\(ignoreFile)"
+  static func ignored(in directory: String, notify: (String) -> Void = { _ in }) throws(ClientFailure)
+    -> [String]?
+  {
+    let path = ignoreFile(in: directory)
     let name = printable(PathText.bytes(path))
     var status = stat()
-    guard lstat(PathText.cString(path), &status) == 0 else {
-      if PathText.isFile(ignoreFile), PathText.exists(directory) {
-        notify("warning: ./\(ignoreFile) is not used: put it in SOURCE, or give --exclude-from \(ignoreFile)")
-      }
-      return []
-    }
+    guard lstat(PathText.cString(path), &status) == 0 else { return nil }
     guard PathText.isFile(path) else {
       throw ClientFailure(
         .refused, "\(name) does not lead to a regular file: replace it by one, or remove it")
@@ -48,12 +48,9 @@ package enum PatternFile {
       )
     }
     let count = patterns.count == 1 ? "1 pattern" : "\(patterns.count) patterns"
-    let risk =
-      exclusions?.contains(ignoreFile.utf8) == true
-      ? "; it excludes itself, so no later release can notice its loss" : ""
     notify(
       patterns.isEmpty
-        ? "\(name) has no patterns, so it excludes nothing" : "using \(count) from \(name)\(risk)")
+        ? "\(name) has no patterns, so it excludes nothing" : "using \(count) from \(name)")
     for pattern in patterns {
       guard let doubt = Braces.doubt(about: pattern) else { continue }
       notify("warning: the pattern '\(printable(pattern.utf8))' may match nothing: \(doubt)")

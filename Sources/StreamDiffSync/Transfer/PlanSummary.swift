@@ -90,8 +90,6 @@ package final class PlanSummary: Differences {
   /// Whether the plan changes a file of which the receiver has another version.
   func replaces(_ path: [UInt8]) -> Bool { state.withLock { $0.replaced.contains(Self.hash(path)) } }
 
-  func deletes(_ path: [UInt8]) -> Bool { state.withLock { $0.deleted.contains(Self.hash(path)) } }
-
   /// The planned bytes of a file; 0 unless the receiver has another version of it.
   func replacedBytes(of path: [UInt8]) -> UInt64 {
     let hash = Self.hash(path)

@@ -17,9 +17,26 @@ struct Publish: ReleaseCommand {
       fails, falls silent or times out. The channel then keeps the version, and `streamdiff rollback` moves it back. With --batch or --bake, the channel moves \
       last, and a failure takes the machines back. The server goes on if you end the command.
 
-      A SOURCE that holds this command's token or key, or the key of its CA, is refused, and so is one that would delete \
-      more than half of the files, replace a file by a Git LFS pointer, lack the commits in a SQLite -wal file, or add what a lost .streamdiffignore has kept back. --via \
-      promotes only if every canary runs the version, there is at least one, and the channel has not moved meanwhile. If the channel is rolled back during the upload, it stays there, and the exit code \
+      A SOURCE that holds a token, this command's key or the key of its CA is refused with exit code 5, and so is one that \
+      would delete more than half of the files. So are these dangers, unless --allow names them:
+        secrets         a new .env, private key or similar file
+        kept-back       a new file that the channel's version excluded
+        ignored         a new file that an ignore file elsewhere names
+        withdrawn       content that was rolled back from the channel
+        empty           all files have become empty
+        no-index        index.html is gone, empty or a dead link
+        unreadable      others can no longer read most files
+        writable        everybody may write most files
+        not-executable  a program has lost its execute bit
+        shrunk          the main file has lost nearly all its bytes
+        lfs-pointers    a Git LFS pointer in place of content
+        links           a new link that leads nowhere on the machines
+        databases       a SQLite database with changes in its log
+        open-files      a file that is open for writing
+
+      The line !PATH in .streamdiffignore accepts one secret, or one file that was kept back.
+
+      --via promotes only if every canary runs the version, there is at least one, and the channel has not moved meanwhile. If the channel is rolled back during the upload, it stays there, and the exit code \
       is 5. `streamdiff push --help-hidden` describes patterns and patches.
 
       With --repo, the first version creates the repository. Its machines send no reports, so the command does not wait for \
@@ -40,7 +57,8 @@ struct Publish: ReleaseCommand {
   @OptionGroup var waiting: WaitOptions
   @OptionGroup var exclusions: ExcludeOptions
   @Flag(help: "Only list what would change.") var dryRun = false
-  @Flag(help: "Allow the loss of more than half of the files, or of content.") var deleteAnyway = false
+  @Flag(help: "Allow the loss of more than half of the files.") var deleteAnyway = false
+  @OptionGroup var allowed: AllowOptions
   @Flag(help: "Send what symbolic links lead to.") var copyLinks = false
   @Flag(help: "Keep the copy of SOURCE for the next patch, however large it is.") var keepBase = false
   @Flag(help: "Keep no copy of SOURCE for the next patch, and remove those of all channels.") var noKeepBase:
@@ -69,6 +87,7 @@ struct Publish: ReleaseCommand {
       throw ValidationError("--trace \(trace) is inside SOURCE, \(source): choose another path")
     }
     _ = try tunables.settings()
+    _ = try allowed.dangers(among: Danger.ofRelease)
     guard let via else { return }
     guard via != target.channel else {
       throw ValidationError("--via needs another channel than \(target.channel), such as canary")
@@ -79,8 +98,9 @@ struct Publish: ReleaseCommand {
   }
 
   func run() async throws {
-    let options = try waiting.options(
+    var options = try waiting.options(
       message: message, deletesAnyway: deleteAnyway, batches: batches, bake: bake)
+    options.allowed = try allowed.dangers(among: Danger.ofRelease)
     var files = ReleaseSource(source, exclude: try exclusions.patterns())
     files.copiesLinks = copyLinks
     files.isArchive = archive
@@ -94,7 +114,7 @@ struct Publish: ReleaseCommand {
     if base != nil, tunables.given.contains(Setting(name: Tunable.delta.rawValue, value: "never")) {
       Output.complain("--base has no effect with --delta never")
     }
-    try await TraceFile.writing(to: trace) { trace in
+    try await TraceFile.writing(to: trace) { [options] trace in
       files.trace = trace
       try await release(.publish(via: via), of: files, options, tunables: tunables)
     }

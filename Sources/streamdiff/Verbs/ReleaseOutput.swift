@@ -217,7 +217,8 @@ struct ReleaseOutput: Sendable {
         .string(String(validating: $0, as: UTF8.self) ?? printable($0))
       }
       return .object([
-        ("kind", .string(finding.kind.rawValue)), ("refused", .bool(finding.isRefused)),
+        ("kind", .string(finding.kind.rawValue)), ("refused", .bool(true)),
+        ("allow", .string(finding.kind.danger.rawValue)),
         ("paths", .array(paths)), ("count", .number(finding.count)), ("message", .string(finding.message)),
       ])
     }
@@ -226,7 +227,7 @@ struct ReleaseOutput: Sendable {
 
   /// - Returns: `nil` unless the review has refused the source.
   private func refusal(in record: ReleaseRecord) -> JSON? {
-    guard let failure = record.failure, record.findings.contains(where: \.isRefused) else { return nil }
+    guard let failure = record.failure, !record.findings.isEmpty else { return nil }
     return .object([
       ("keyspace", .string("\(target.keyspace)")), ("channel", .string("\(target.channel)")),
       ("version", .null),

@@ -1,4 +1,4 @@
-/// A credential in the source of a push. `push` sends it after a warning, as a backup must, and `publish` refuses it.
+/// A credential in the source of a push. `publish` refuses it, and so does `push` unless its user allows that for a backup.
 package struct ExposedCredential: Equatable, Sendable {
   package enum Kind: Equatable, Sendable {
     /// A credential of the command, with its flag or a description such as "the TLS key".
@@ -18,16 +18,17 @@ package struct ExposedCredential: Equatable, Sendable {
   package init(path: [UInt8], kind: Kind) { (self.path, self.kind) = (path, kind) }
 
   /// - Parameter canBeExcluded: false if the file is the entire source.
-  package func warning(canBeExcluded: Bool) -> String {
-    let fact = "warning: \(printable(path)) is \(what), and the push gives it to every reader of the keyspace"
-    return canBeExcluded
-      ? "\(fact): if that is a mistake, replace the key and add --exclude \(shellQuoted(pattern))" : fact
-  }
-
-  /// - Parameter canBeExcluded: false if the file is the entire source.
-  package func refusal(canBeExcluded: Bool) -> String {
-    let fact = "\(printable(path)) is \(what), and every machine would get it, so nothing was published"
-    return canBeExcluded ? "\(fact): move it out of SOURCE, or add --exclude \(shellQuoted(pattern))" : fact
+  package static func refusal(of files: [ExposedCredential], canBeExcluded: Bool, isRelease: Bool) -> String {
+    let facts = files.map { "\(printable($0.path)) is \($0.what)" }.joined(separator: ", ")
+    let pronoun = files.count == 1 ? "it" : "them"
+    var text =
+      isRelease
+      ? "\(facts), and every machine would get \(pronoun), so nothing was published"
+      : "\(facts), and every reader of the keyspace would get \(pronoun), so nothing was pushed; --allow credentials "
+        + "sends \(pronoun)"
+    guard canBeExcluded else { return text }
+    text += isRelease ? ": move \(pronoun) out of SOURCE, or add" : ". To leave \(pronoun) out, add"
+    return text + files.map { " --exclude \(shellQuoted($0.pattern))" }.joined()
   }
 
   /// The refusal of a file that has the credential somewhere in its bytes.
@@ -61,14 +62,18 @@ package struct ExposedCredential: Equatable, Sendable {
     let hidden: [Unicode.GeneralCategory] = [.control, .format, .privateUse]
     var text = ""
     for character in Glob.characters(of: path) {
-      guard let scalar = Unicode.Scalar(character), !hidden.contains(scalar.properties.generalCategory) else {
+      guard let scalar = Unicode.Scalar(character), !hidden.contains(scalar.properties.generalCategory),
+        scalar == " " || !scalar.properties.isWhitespace
+      else {
         text += "?"
         continue
       }
-      if "*?[]{}\\".unicodeScalars.contains(scalar) { text += "\\" }
+      // A file of patterns would take a "#" after a space for a comment, and drop a final space.
+      let beginsComment = scalar == "#" && text.unicodeScalars.last == " "
+      if beginsComment || "*?[]{}\\".unicodeScalars.contains(scalar) { text += "\\" }
       text.unicodeScalars.append(scalar)
     }
-    return text
+    return text.unicodeScalars.last == " " ? String(text.unicodeScalars.dropLast()) + "\\ " : text
   }
 }
 

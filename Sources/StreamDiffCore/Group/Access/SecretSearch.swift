@@ -80,6 +80,7 @@ package final class SecretSearch: Sendable {
 
   /// The first of the secrets that `bytes` hold.
   package func find(in bytes: RawSpan) -> ExposedCredential.Kind? {
+    guard !patterns.isEmpty else { return nil }
     var best = patterns.count
     var start = 0
     while let (position, word) = nextCandidate(in: bytes, from: start) {

@@ -38,6 +38,8 @@ public enum Danger: String, CaseIterable, Sendable {
   package static let ofRelease: [Danger] = allCases.filter {
     ![.credentials, .git, .repeatedKeys].contains($0)
   }
+  /// The dangers of losing what machines have. They do not apply to a channel that replaces nothing.
+  package static let ofLoss: Set<Danger> = [.empty, .noIndex, .unreadable, .notExecutable, .shrunk]
   package static let ofPush: [Danger] = [.ignored, .credentials, .git, .openFiles, .databases, .repeatedKeys]
 
   /// The flag that accepts these dangers, such as "--allow empty,no-index".

@@ -1,231 +1,240 @@
-/// Looks for the signs of a broken build in the change from a channel's version to the source of a release.
+/// Looks for secrets and for the signs of a broken build in the change from a channel's version to the source of a release.
 ///
-/// The deletion guard counts the files that a release deletes. The review judges those that stay or are new.
+/// The deletion guard counts the files that a release deletes. The review judges those that stay or are new. It passes what
+/// the former version has shipped already, except for writable files and incomplete databases.
 package struct ReleaseReview: Sendable {
-  package struct File: Hashable, Sendable {
-    /// 0 for a link.
-    package let size: UInt64
-    package let mode: UInt16
-
-    package init(size: UInt64, mode: UInt16) {
-      self.size = size
-      self.mode = mode
-    }
-
-    package var isPrivate: Bool { mode & 0o004 == 0 }
-  }
-
-  /// A file or link of the source, beside what the former version has under its name or its old name.
-  package struct Change: Hashable, Sendable {
-    /// `nil` for a new file.
-    package let before: File?
-    package let after: File
-    package let hasSameContent: Bool
-
-    package init(before: File?, after: File, hasSameContent: Bool) {
-      self.before = before
-      self.after = after
-      self.hasSameContent = hasSameContent
-    }
-  }
-
   private static let shrinkFactor: UInt64 = 100
+  /// A smaller file may shrink to anything but nothing.
+  private static let shrinkingBytes: UInt64 = 1_000_000
 
   private let facts: SourceFacts
-  private let former: VersionLog.Version?
+  private let former: FormerFacts?
   private let isUnchanged: Bool
-  private let changes: [[UInt8]: Change]
-  private let allowsLoss: Bool
 
-  /// - Parameters:
-  ///   - former: `nil` for the first release.
-  ///   - changes: by path. A path of `facts` that it lacks counts as new, unless `root` is that of `former`.
-  ///   - allowsLoss: turns refusals into warnings.
-  package init(
-    of facts: SourceFacts, root: Digest, after former: VersionLog.Version?, changes: [[UInt8]: Change],
-    allowsLoss: Bool
-  ) {
+  /// - Parameter former: `nil` for the first release.
+  package init(of facts: SourceFacts, root: Digest, after former: FormerFacts?) {
     self.facts = facts
     self.former = former
-    isUnchanged = root == former?.root
-    self.changes = changes
-    self.allowsLoss = allowsLoss
+    isUnchanged = root == former?.version.root
   }
 
   /// Whether a source is small enough for `findings` to need the sizes of its changed files. The loss of most bytes
-  /// goes unnoticed only if other files grow by nearly as much.
+  /// goes unnoticed only if other files grow by a third as much.
   /// - Parameter bytes: the size of the source's keys and values.
   package static func mayHaveShrunk(to bytes: Int, from former: VersionLog.Version) -> Bool {
-    bytes < former.bytes - former.bytes / 20
+    bytes < former.bytes - former.bytes / 3
   }
 
-  /// The refusals come first.
-  package var findings: [ReleaseFinding] {
-    var all: [ReleaseFinding?] = [lostCommits, tornDatabases]
-    if !isUnchanged { all += [lostIgnoreFile, replacedContent, newPointers, shrunkFiles, noContent] }
-    all += [doubtfulDatabases, shippedLogs]
-    if !isUnchanged { all += [lostPermissions, inwardLinks, nestedIgnoreFiles, newSecrets] }
-    let found = all.compactMap(\.self)
-    return found.filter(\.isRefused) + found.filter { !$0.isRefused }
+  package func findings(allowing allowed: Set<Danger>) -> [ReleaseFinding] {
+    var all: [ReleaseFinding?] = []
+    if !isUnchanged {
+      all += [newSecrets, keptBack] + misplacedRules
+      all += [noContent, lostIndexPage, lostReadPermission, lostExecutePermission, shrunkFile]
+      all += [replacedContent, newPointers, inwardLinks, outwardLinks, openFiles, shippedLogs]
+    }
+    all += [lostCommits, doubtfulDatabases, tornDatabases, writableFiles]
+    return all.compactMap(\.self).filter { !allowed.contains($0.kind.danger) }
   }
 
-  private func hasNewContent(_ path: [UInt8]) -> Bool {
-    !isUnchanged && changes[path]?.hasSameContent != true
+  private func before(_ path: [UInt8]) -> FormerFacts.File? { former?.files[path] }
+  private func hasNewContent(_ path: [UInt8]) -> Bool { before(path)?.hasSameContent != true }
+
+  /// A command that changes the modes of the whole source.
+  private func chmod(_ change: String) -> String {
+    let source = facts.source.hasPrefix("-") ? "./" + facts.source : facts.source
+    return "`chmod -R \(change) \(shellQuoted(source))`"
+  }
+
+  // MARK: What the machines must not get
+
+  private var newSecrets: ReleaseFinding? {
+    let paths = facts.secrets.filter { before($0)?.isSecret != true }
+    var finding = ReleaseFinding(.newSecret, paths: paths) { "every machine would get the secrets in \($0)" }
+    finding?.exceptions = paths.map(IgnoreExceptions.line)
+    return finding
+  }
+
+  private var keptBack: ReleaseFinding? {
+    guard let name = former?.version.name else { return nil }
+    let paths = facts.keptBack.paths.filter { before($0) == nil }
+    var finding = ReleaseFinding(.keptBack, paths: paths) {
+      "\(name) kept back \($0) by a pattern that this release lacks: restore its \(SourceFacts.ignoreFile), which a CI "
+        + "artifact without hidden files drops, or repeat its --exclude"
+    }
+    finding?.exceptions = paths.map { path in
+      let directory = FileModes.directories(above: path).first { facts.keptBack.rules.contains($0) }
+      return IgnoreExceptions.line(for: directory ?? path)
+    }
+    return finding
+  }
+
+  private var misplacedRules: [ReleaseFinding?] {
+    facts.misplacedRules.map { rules in
+      ReleaseFinding(.misplacedIgnoreFile, paths: rules.paths.filter { before($0) == nil }) {
+        "\(rules.file) names \($0), but only the ignore file at the top of SOURCE is used: move the patterns there"
+      }
+    }
+  }
+
+  private var writableFiles: ReleaseFinding? {
+    guard 2 * facts.modes.writableFiles.count > facts.modes.files else { return nil }
+    return ReleaseFinding(.writableFiles, paths: facts.modes.writableFiles) {
+      "every user of a machine could change most files (\($0)): run \(chmod("go-w"))"
+    }
+  }
+
+  // MARK: Missing content
+
+  private var emptiedFiles: [[UInt8]] {
+    guard facts.isHollow, let former else { return [] }
+    return former.files.filter { $0.value.size > 0 }.keys.sorted { KeyOrder.precedes($0, $1) }
+  }
+
+  private var noContent: ReleaseFinding? {
+    ReleaseFinding(.noContent, paths: emptiedFiles) {
+      "all files have become empty (\($0)): check that the build has finished"
+    }
+  }
+
+  private var lostIndexPage: ReleaseFinding? {
+    guard let former else { return nil }
+    let problem: String
+    switch (facts.indexPage, former.indexPage) {
+    case (.missing, .present), (.missing, .elsewhere): problem = "is gone"
+    case (.empty, .present), (.empty, .elsewhere): problem = "is empty"
+    case (.deadLink, .present), (.deadLink, .elsewhere), (.elsewhere, .present): problem = "is a dead link"
+    default: return nil
+    }
+    return ReleaseFinding(.lostIndexPage, paths: [SourceFacts.indexPage]) {
+      "the top \($0) of \(former.version.name) \(problem): check that SOURCE is the site's own directory, and that the "
+        + "build has succeeded"
+    }
+  }
+
+  private var shrunkFile: ReleaseFinding? {
+    guard let former, !facts.isHollow else { return nil }
+    let half = UInt64(max(0, former.version.bytes) / 2)
+    guard let (path, file) = former.files.first(where: { $0.value.size > half }) else { return nil }
+    let limit = file.size < Self.shrinkingBytes ? 0 : file.size / Self.shrinkFactor
+    let hasOwnFinding = facts.pointers.contains(path) || path == SourceFacts.indexPage && file.newSize == 0
+    guard file.newSize <= limit, !hasOwnFinding else { return nil }
+    let sizes = "from \(readable(bytes: file.size)) to \(readable(bytes: file.newSize))"
+    return ReleaseFinding(.shrunkFile, paths: [path]) {
+      "\($0) held most of the bytes of \(former.version.name), and has shrunk \(sizes): check that the build has finished"
+    }
+  }
+
+  private var openFiles: ReleaseFinding? {
+    ReleaseFinding(.openFile, paths: facts.openFiles.filter(hasNewContent)) {
+      "a program is still writing \($0): wait until it has finished, or --exclude logs and databases"
+    }
+  }
+
+  // MARK: What the machines cannot use
+
+  private var lostReadPermission: ReleaseFinding? {
+    let known = facts.modes.privateSample.filter { before($0) != nil }
+    let lost = known.filter { before($0)?.isPrivate == false }
+    let estimate = facts.modes.privateFiles.count * lost.count / max(1, known.count)
+    let remedy = "run \(chmod("a+rX")), or build with umask 022"
+    if 2 * estimate > facts.modes.files {
+      let examples = Array(lost.prefix(ReleaseFinding.maximumPaths))
+      return ReleaseFinding(.lostReadPermission, paths: examples, count: estimate) {
+        "other users, such as a web server's, can no longer read most files, among them \($0): \(remedy)"
+      }
+    }
+    let page = facts.privateSuspects.first { $0 == SourceFacts.indexPage && before($0)?.isPrivate == false }
+    return ReleaseFinding(.lostReadPermission, paths: page.map { [$0] } ?? []) {
+      "other users, such as a web server's, can no longer read \($0): \(remedy)"
+    }
+  }
+
+  private var lostExecutePermission: ReleaseFinding? {
+    ReleaseFinding(.lostExecutePermission, paths: facts.programs.filter { before($0)?.isExecutable == true })
+    {
+      "the machines can no longer execute \($0): restore the bit with chmod +x. A zip file or a CI artifact drops it, "
+        + "and tar keeps it"
+    }
+  }
+
+  private var inwardLinks: ReleaseFinding? {
+    ReleaseFinding(.inwardLink, paths: facts.inwardLinks.filter(hasNewContent)) {
+      "an absolute link into SOURCE leads elsewhere on the machines: make \($0) relative, as with ln -sr"
+    }
+  }
+
+  private var outwardLinks: ReleaseFinding? {
+    ReleaseFinding(.outwardLink, paths: facts.outwardLinks.filter(hasNewContent)) {
+      "the machines would lack what \($0) leads to, which is outside SOURCE: add --copy-links to include it"
+    }
   }
 
   // MARK: Git LFS
 
   private static let pointerRemedy: String = "run `git lfs pull`, or let the CI job check out with LFS"
 
-  /// A former file of a pointer's size may have been a pointer too.
-  private func replacesContent(_ pointer: [UInt8]) -> Bool {
-    guard let size = changes[pointer]?.before?.size else { return false }
-    return size > 0 && !SourceFacts.pointerSizes.contains(size)
+  /// A former file of a pointer's size counts as a pointer.
+  private func wasPointer(_ path: [UInt8]) -> Bool {
+    before(path).map { SourceFacts.pointerSizes.contains($0.size) } == true
   }
 
+  private func hadContent(_ path: [UInt8]) -> Bool { before(path)?.size ?? 0 > 0 }
+
   private var replacedContent: ReleaseFinding? {
-    let paths = facts.pointers.filter(replacesContent)
-    guard !paths.isEmpty else { return nil }
-    return ReleaseFinding(.pointerReplacesContent, paths: paths, isRefused: !allowsLoss) {
+    ReleaseFinding(
+      .pointerReplacesContent, paths: facts.pointers.filter { hadContent($0) && !wasPointer($0) }
+    ) {
       "a Git LFS pointer replaces the real content of \($0): \(Self.pointerRemedy)"
     }
   }
 
   private var newPointers: ReleaseFinding? {
-    let paths = facts.pointers.filter { hasNewContent($0) && !replacesContent($0) }
-    guard !paths.isEmpty else { return nil }
-    return ReleaseFinding(.newPointer, paths: paths) {
-      "the machines get a Git LFS pointer instead of the content of \($0): \(Self.pointerRemedy)"
+    ReleaseFinding(.newPointer, paths: facts.pointers.filter { !hadContent($0) }) {
+      "the machines would get a Git LFS pointer instead of the content of \($0): \(Self.pointerRemedy)"
     }
   }
 
   // MARK: SQLite
 
   /// SQLite applies a log to any database of that name, so a checkpoint would damage one that has replaced the log's own.
-  private static func remedy(for databases: [SourceFacts.Database]) -> String {
-    guard databases.contains(where: \.mayBeReplaced) else {
-      return "run `PRAGMA wal_checkpoint(TRUNCATE)` first, or publish a copy from `VACUUM INTO`"
+  private func finding(_ kind: ReleaseFinding.Kind, on databases: [SourceFacts.Database], _ place: String)
+    -> ReleaseFinding?
+  {
+    var remedy = "run `PRAGMA wal_checkpoint(TRUNCATE)` first, or publish a copy from `VACUUM INTO`"
+    if databases.contains(where: \.mayBeReplaced) {
+      remedy =
+        "the database has changed after that log. If you have replaced it, remove the -wal and -shm files before "
+        + "anything opens it, or the old rows come back; otherwise publish a copy from `VACUUM INTO`"
     }
-    return
-      "the database has changed after that log. If you have replaced it, remove the -wal and -shm files before "
-      + "anything opens it, or the old rows come back; otherwise publish a copy from `VACUUM INTO`"
-  }
-
-  /// New commits leave the database as it is, so a log that may be newer than the former version counts as a change.
-  private func hasChanged(_ database: SourceFacts.Database) -> Bool {
-    hasNewContent(database.path) || database.logTime >= former?.created ?? 0
-  }
-
-  private func isRefusable(_ database: SourceFacts.Database) -> Bool {
-    database.lacksCommits && !database.isLogExcluded
+    return ReleaseFinding(kind, paths: databases.map(\.path)) {
+      "the latest commits to \($0) \(place): \(remedy)"
+    }
   }
 
   private var lostCommits: ReleaseFinding? {
-    var databases = facts.databases.filter(isRefusable)
-    if allowsLoss { databases = databases.filter(hasChanged) }
-    guard !databases.isEmpty else { return nil }
-    return ReleaseFinding(.databaseLacksCommits, paths: databases.map(\.path), isRefused: !allowsLoss) {
-      "the latest commits to \($0) are only in a SQLite -wal file that is left out: \(Self.remedy(for: databases))"
-    }
-  }
-
-  private var tornDatabases: ReleaseFinding? {
-    guard !facts.tornDatabases.isEmpty, !(allowsLoss && isUnchanged) else { return nil }
-    return ReleaseFinding(.databaseInTransaction, paths: facts.tornDatabases, isRefused: !allowsLoss) {
-      "a transaction on \($0) is unfinished, as its SQLite -journal file shows: let the writer finish, or run "
-        + "`PRAGMA integrity_check`, which rolls back the transaction of a dead one"
-    }
-  }
-
-  private var shippedLogs: ReleaseFinding? {
-    let databases = facts.databasesWithLogs.filter { hasNewContent(WriteAheadFile.log(of: $0.path)) }
-    guard !databases.isEmpty else { return nil }
-    return ReleaseFinding(.databaseHasLog, paths: databases.map(\.path)) {
-      "the latest commits to \($0) are in a SQLite -wal file, which readers with `immutable=1` ignore: "
-        + Self.remedy(for: databases)
-    }
+    let databases = facts.databases.filter { $0.flaw == .lacksCommits && !$0.hasLog }
+    return finding(.databaseLacksCommits, on: databases, "are only in a SQLite -wal file that is left out")
   }
 
   private var doubtfulDatabases: ReleaseFinding? {
-    let databases = facts.databases.filter { !isRefusable($0) && hasChanged($0) }
-    guard !databases.isEmpty else { return nil }
-    return ReleaseFinding(.databaseMayLackCommits, paths: databases.map(\.path)) {
-      "the latest commits to \($0) may be only in a SQLite -wal file that is left out: \(Self.remedy(for: databases))"
-    }
+    let databases = facts.databases.filter { $0.flaw == .mayLackCommits && !$0.hasLog }
+    return finding(
+      .databaseMayLackCommits, on: databases, "may be only in a SQLite -wal file that is left out")
   }
 
-  // MARK: Missing content
-
-  private var shrunkFiles: ReleaseFinding? {
-    guard let former else { return nil }
-    let pointers = Set(facts.pointers)
-    var largest: (path: [UInt8], before: UInt64, after: UInt64)?
-    for (path, change) in changes where !pointers.contains(path) {
-      guard let before = change.before?.size, before > largest?.before ?? UInt64(max(0, former.bytes) / 2),
-        change.after.size <= before / Self.shrinkFactor
-      else { continue }
-      largest = (path, before, change.after.size)
+  private var shippedLogs: ReleaseFinding? {
+    let databases = facts.databases.filter {
+      $0.flaw == .lacksCommits && $0.hasLog && hasNewContent(WriteAheadFile.log(of: $0.path))
     }
-    guard let largest else { return nil }
-    let sizes = "from \(readable(bytes: largest.before)) to \(readable(bytes: largest.after))"
-    return ReleaseFinding(.shrunkFile, paths: [largest.path]) {
-      "\($0) held most of the bytes of \(former.name), and has shrunk \(sizes): check that the build has finished"
-    }
+    return finding(
+      .databaseHasLog, on: databases, "are in a SQLite -wal file, which readers with `immutable=1` ignore")
   }
 
-  private var noContent: ReleaseFinding? {
-    guard facts.isHollow else { return nil }
-    return ReleaseFinding(.noContent, paths: []) { _ in
-      "SOURCE has only empty files or dead links: check that the build has finished"
-    }
-  }
-
-  // MARK: What the machines cannot use, or should not get
-
-  private var lostPermissions: ReleaseFinding? {
-    let known = facts.privateSample.filter { changes[$0]?.before != nil }
-    let lost = known.filter { changes[$0]?.before?.isPrivate == false }
-    guard !lost.isEmpty else { return nil }
-    let estimate = facts.privateFiles.count * lost.count / known.count
-    guard 2 * estimate > facts.files else { return nil }
-    let examples = Array(lost.prefix(ReleaseFinding.maximumPaths))
-    let names = ReleaseFinding.list(examples.map { printable($0) }, of: examples.count)
-    let source = facts.source.hasPrefix("-") ? "./" + facts.source : facts.source
-    return ReleaseFinding(.lostReadPermission, paths: examples, count: estimate) { _ in
-      "other users, such as a web server's, can no longer read most files, among them \(names): "
-        + "run `chmod -R a+rX \(shellQuoted(source))`, or build with umask 022"
-    }
-  }
-
-  private var inwardLinks: ReleaseFinding? {
-    let paths = facts.inwardLinks.filter(hasNewContent)
-    guard !paths.isEmpty else { return nil }
-    return ReleaseFinding(.inwardLink, paths: paths) {
-      "an absolute link into SOURCE leads elsewhere on the machines: make \($0) relative, as with `ln -sr`"
-    }
-  }
-
-  private var lostIgnoreFile: ReleaseFinding? {
-    guard let lost = facts.lostIgnoreFile, lost.count > 0, let former else { return nil }
-    return ReleaseFinding(.lostIgnoreFile, paths: lost.paths, count: lost.count, isRefused: !allowsLoss) {
-      "SOURCE lacks the \(SourceFacts.ignoreFile) of \(former.name), which kept back \($0): put that file back, "
-        + "and let the CI system's artifact include hidden files"
-    }
-  }
-
-  private var nestedIgnoreFiles: ReleaseFinding? {
-    guard !facts.nestedIgnoreFiles.isEmpty else { return nil }
-    return ReleaseFinding(.nestedIgnoreFile, paths: facts.nestedIgnoreFiles) {
-      "only the ignore file at the top of SOURCE is used, and not \($0): move the patterns there"
-    }
-  }
-
-  private var newSecrets: ReleaseFinding? {
-    let paths = facts.secrets.filter { changes[$0]?.before == nil }
-    guard !paths.isEmpty else { return nil }
-    return ReleaseFinding(.newSecret, paths: paths) {
-      "the release includes \($0), which may hold secrets: if that is a mistake, list such files in "
-        + ".streamdiffignore, and replace any secret that was published"
+  private var tornDatabases: ReleaseFinding? {
+    let paths = facts.databases.filter { $0.flaw == .inTransaction }.map(\.path)
+    return ReleaseFinding(.databaseInTransaction, paths: paths) {
+      "a transaction on \($0) is unfinished, as its SQLite -journal file shows: let the writer finish, or run "
+        + "`PRAGMA integrity_check`, which rolls back the transaction of a dead one"
     }
   }
 }

@@ -2,87 +2,106 @@
 ///
 /// Names and sizes select the few files whose content is read, so the facts cost no pass over the data.
 package struct SourceFacts: Sendable {
-  /// A SQLite database with a write-ahead log that may hold commits.
+  /// A SQLite database whose file may not be a whole copy of it.
   package struct Database: Sendable {
+    package enum Flaw: Sendable {
+      /// Its write-ahead log holds commits that the file lacks.
+      case lacksCommits
+      /// Its write-ahead log could not be judged.
+      case mayLackCommits
+      /// It has a hot journal, so the file may hold half a transaction.
+      case inTransaction
+    }
+
     package let path: [UInt8]
-    /// Whether the log is known to hold commits that the database lacks. Otherwise it could not be judged.
-    package let lacksCommits: Bool
-    package let isLogExcluded: Bool
-    /// When the log was last written, in Unix seconds.
-    package let logTime: UInt64
+    package let flaw: Flaw
+    /// Whether the source includes the write-ahead log.
+    package var hasLog: Bool = false
     /// Whether the log may belong to an earlier database of that name.
     package var mayBeReplaced: Bool = false
 
-    package init(path: [UInt8], lacksCommits: Bool, isLogExcluded: Bool, logTime: UInt64) {
+    package init(path: [UInt8], flaw: Flaw) {
       self.path = path
-      self.lacksCommits = lacksCommits
-      self.isLogExcluded = isLogExcluded
-      self.logTime = logTime
+      self.flaw = flaw
     }
   }
 
-  /// The former version's ignore file is missing.
-  package struct LostIgnoreFile: Sendable {
-    /// The first of the new files that it would have excluded.
-    package let paths: [[UInt8]]
-    package let count: Int
+  /// The files that the former version's patterns exclude.
+  package struct KeptBack: Sendable {
+    package var paths: [[UInt8]] = []
+    package var rules: Exclusions = .none
+  }
 
-    package init(paths: [[UInt8]], count: Int) {
+  /// An ignore file that `publish` does not use, because it is not at the top of the source.
+  package struct MisplacedRules: Sendable {
+    /// Printable.
+    package let file: String
+    /// The files of the source that it names.
+    package let paths: [[UInt8]]
+
+    package init(file: String, paths: [[UInt8]]) {
+      self.file = file
       self.paths = paths
-      self.count = count
     }
+  }
+
+  /// What a web server finds at the top of a tree.
+  package enum IndexPage: Sendable {
+    case present, missing, empty, deadLink
+    /// A link leaves the tree, so only the machine knows.
+    case elsewhere
   }
 
   package static let ignoreFile: String = ".streamdiffignore"
-
+  package static let indexPage: [UInt8] = Array("index.html".utf8)
   /// The sizes of a Git LFS pointer without extensions, with either line ending.
   package static let pointerSizes: ClosedRange<UInt64> = 124...142
-  /// The number of private files whose former modes stand for those of all.
-  private static let sampleSize: Int = 32
+  package static let programHeaderBytes: Int = 4
+
   private static let pointerHeaders: [String] = [
     "version https://git-lfs.github.com/spec/v1", "version https://hawser.github.com/spec/v1",
   ]
-  /// These endings mark a settings file as an example without values.
-  private static let exampleSuffixes: [String] = [".example", ".sample", ".template", ".dist", ".defaults"]
-  private static let keySuffixes: [String] = ["key", ".pem", ".p12", ".pfx"]
+  private static let programDirectories: [[UInt8]] = ["bin/", "sbin/", "cgi-bin/"].map { Array($0.utf8) }
+  private static let programExtensions: [[UInt8]] = ["sh", "py", "cgi"].map { Array($0.utf8) }
 
   /// The path of the source, for a command in a message.
   package let source: String
-  /// The number of regular files.
-  package var files: Int = 0
-  /// Whether the source has files or links, and all of them are empty or dead.
+  package var isSingleFile: Bool = false
+  package var modes: FileModes = FileModes()
+  /// Whether the source has files or links, and none of them leads to content.
   package var isHollow: Bool = false
+  package var indexPage: IndexPage = .present
   package var pointers: [[UInt8]] = []
-  /// Those whose log the version lacks.
   package var databases: [Database] = []
-  /// Those whose log the version includes.
-  package var databasesWithLogs: [Database] = []
-  /// The SQLite databases that may hold half a transaction, because they have a hot journal.
-  package var tornDatabases: [[UInt8]] = []
-  /// The `.env` files and private keys.
+  /// The known secrets that no line `!PATH` names.
   package var secrets: [[UInt8]] = []
+  package var keptBack: KeptBack = KeptBack()
+  package var misplacedRules: [MisplacedRules] = []
+  /// The files that begin like programs, and have no execute bit.
+  package var programs: [[UInt8]] = []
   /// The absolute links that lead into the source.
   package var inwardLinks: [[UInt8]] = []
-  /// The files that others may not read.
-  package var privateFiles: [[UInt8]] = []
-
-  /// The ignore files below the top directory.
-  package var nestedIgnoreFiles: [[UInt8]] = []
-  package var lostIgnoreFile: LostIgnoreFile?
+  /// The relative links that lead to something outside the source.
+  package var outwardLinks: [[UInt8]] = []
+  package var openFiles: [[UInt8]] = []
 
   package init(source: String) { self.source = source }
 
-  /// The paths that give a finding if they are new.
-  package var suspects: [[UInt8]] {
-    let logs = databasesWithLogs.map { WriteAheadFile.log(of: $0.path) }
-    return pointers + secrets + inwardLinks + databases.map(\.path) + logs
+  /// The private files whose former modes matter.
+  package var privateSuspects: [[UInt8]] {
+    modes.privateSample + modes.privateFiles.filter { $0 == Self.indexPage }
   }
 
-  /// Evenly spaced private files; none unless most files are private.
-  package var privateSample: [[UInt8]] {
-    guard 2 * privateFiles.count > files else { return [] }
-    let count = min(Self.sampleSize, privateFiles.count)
-    return (0..<count).map { privateFiles[$0 * privateFiles.count / count] }
+  /// The paths whose state in the former version decides a finding.
+  package func suspects(allowing allowed: Set<Danger>) -> [[UInt8]] {
+    let logs = databases.filter(\.hasLog).map { WriteAheadFile.log(of: $0.path) }
+    let all: [(danger: Danger, paths: [[UInt8]])] = [
+      (.secrets, secrets), (.ignored, misplacedRules.flatMap(\.paths)), (.lfsPointers, pointers),
+      (.unreadable, privateSuspects + privateSuspects.flatMap(FileModes.directories)),
+      (.notExecutable, programs), (.links, inwardLinks + outwardLinks), (.databases, logs),
+      (.openFiles, openFiles),
+    ]
+    return all.filter { !allowed.contains($0.danger) }.flatMap(\.paths)
   }
 
   // MARK: Recognizing files
@@ -95,25 +114,42 @@ package struct SourceFacts: Sendable {
     return lines[1].starts(with: "oid sha256:".utf8) && lines[2].starts(with: "size ".utf8)
   }
 
-  /// Whether a name is `.env`, or a variant such as `.env.production`.
-  package static func isSettingsFile(named name: ArraySlice<UInt8>) -> Bool {
-    guard name.starts(with: ".env".utf8) else { return false }
-    if name.count == ".env".utf8.count { return true }
-    return name.starts(with: ".env.".utf8) && !exampleSuffixes.contains { ends(name, with: $0) }
+  /// Whether a file lies where programs do, at the top or in a directory such as `bin`, and has the name of one.
+  package static func mayBeProgram(at path: [UInt8]) -> Bool {
+    let name = path.fileName
+    let directory = path[..<name.startIndex]
+    guard directory.isEmpty || programDirectories.contains(where: { directory.suffix($0.count) == $0[...] })
+    else { return false }
+    guard let dot = name.lastIndex(of: UInt8(ascii: ".")) else { return true }
+    return programExtensions.contains { $0[...] == name[(dot + 1)...] }
   }
 
-  /// Whether a file is worth reading for `isPrivateKey`.
-  package static func mayBePrivateKey(named name: ArraySlice<UInt8>, size: UInt64) -> Bool {
-    guard size <= UInt64(PrivateKeyFile.maximumBytes) else { return false }
-    return name.starts(with: "id_".utf8) || keySuffixes.contains { ends(name, with: $0) }
+  package static func isProgram(header: [UInt8]) -> Bool {
+    header.starts(with: "#!".utf8) || header.starts(with: "\u{7f}ELF".utf8)
+  }
+}
+
+/// What the version that a release replaces has at the paths that the `SourceFacts` single out.
+package struct FormerFacts: Sendable {
+  /// A file or link, under the name that it has in the source.
+  package struct File: Sendable {
+    /// 0 for a link.
+    package let size: UInt64
+    /// The size in the source.
+    package var newSize: UInt64 = 0
+    package var hasSameContent: Bool = false
+    package var isPrivate: Bool = false
+    package var isExecutable: Bool = false
+    package var isSecret: Bool = false
+
+    package init(size: UInt64) { self.size = size }
   }
 
-  package static func isPrivateKey(_ content: [UInt8], named name: ArraySlice<UInt8>) -> Bool {
-    // Public keys and presentations end in `.key` too, so only the content counts for those.
-    PrivateKeyFile.holdsKey(content, named: ends(name, with: ".key") ? [] : Array(name))
-  }
+  package let version: VersionLog.Version
+  /// A path that it lacks counts as new.
+  package var files: [[UInt8]: File] = [:]
+  /// Only asked for if the source's page is broken.
+  package var indexPage: SourceFacts.IndexPage = .missing
 
-  private static func ends(_ name: ArraySlice<UInt8>, with suffix: String) -> Bool {
-    name.suffix(suffix.utf8.count).elementsEqual(suffix.utf8)
-  }
+  package init(of version: VersionLog.Version) { self.version = version }
 }

@@ -12,7 +12,7 @@ indirect enum LocalSource {
   /// - Parameter keyspace: the keyspace to take from an export.
   /// - Parameter isComplete: throws for the first entry that cannot be read. Otherwise `unread` lists such entries.
   /// - Parameter isBase: whether the content only serves as the base of a patch. See `ScanOptions.isSource`.
-  /// - Parameter credentials: warns of the credentials in the content, before `willRead`.
+  /// - Parameter credentials: refuses the credentials in the content, before `willRead`.
   /// - Parameter didWalk: see `ScanOptions.didWalk`.
   /// - Parameter willRead: see `ScanOptions`.
   static func scan(
@@ -43,7 +43,7 @@ indirect enum LocalSource {
       return try await observer.show(.scan(meter, as: activity)) {
         var file = EntryFile(path: path, exclusions: exclusions, meter: meter, bounds: SortBounds())
         if case .records(let key) = format { file.format = .records(field: Array(key.utf8)) }
-        return try await entries(of: file, observer)
+        return .entries(NDJSONSource(try await file.read()))
       }
     case .tree(let location):
       var options = ScanOptions(
@@ -67,19 +67,6 @@ indirect enum LocalSource {
     }
   }
 
-  private static func entries(of file: EntryFile, _ observer: any TransferObserver) async throws
-    -> LocalSource
-  {
-    let content = try await file.read()
-    let repeated = content.lines - content.entries.tree.count
-    if case .records(let field) = file.format, repeated > 0 {
-      observer.warn(
-        "\(printable(field)) is not unique: \(repeated) of \(content.lines) records are replaced by later ones with the same key"
-      )
-    }
-    return .entries(NDJSONSource(content))
-  }
-
   var kind: KeyspaceKind {
     switch self {
     case .directory: .directory
@@ -100,7 +87,7 @@ indirect enum LocalSource {
     }
   }
 
-  func warnOfOmissions(_ observer: any TransferObserver) {
+  func warnOfOmissions(_ observer: any TransferObserver, namesLinks: Bool = true) {
     if case .export(let source) = self { source.warnings.forEach(observer.warn) }
     if case .export(let source) = self, source.pushState.isUnfinished {
       observer.warn("the source was saved during an unfinished push, so its files may be from two versions")
@@ -117,7 +104,7 @@ indirect enum LocalSource {
         "\(printable(first))\(listed.count > 1 ? " and \(listed.count - 1) more" : ""): only --archive transfers ACLs; "
           + "the pushed mode omits every right that the ACL withholds from some user")
     }
-    warn(ofOutwardLinksIn: source.content, observer)
+    if namesLinks { warn(ofOutwardLinksIn: source.content, observer) }
     if source.partialFiles > 0 {
       observer.warn("skipped: \(source.partialFiles) partial files of an interrupted pull")
     }

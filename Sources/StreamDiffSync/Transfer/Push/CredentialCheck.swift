@@ -1,7 +1,8 @@
 import Glibc
 import StreamDiffCore
 
-/// Warns of the files of a source that are tokens, the command's credentials, or private keys beside one of its CA files.
+/// Refuses the files of a source that are the command's credentials, or private keys beside one of its CA files. A release
+/// also refuses any other token.
 ///
 /// Like `LinkResolver`, it knows them by their inodes, so no linked directory or hard link hides one. Each call looks them up
 /// anew, because keys are issued and renewed while a push follows its source. All functions block.
@@ -14,11 +15,8 @@ struct CredentialCheck: Sendable {
   }
 
   let inputs: [PullInput]
-  /// The paths that have had their warning.
-  let reported: AsyncCondition<Set<[UInt8]>>
-  let observer: any TransferObserver
-  /// Whether to throw instead of warning.
-  let refuses: Bool
+  let client: any PushClient
+  let isRelease: Bool
 
   /// - Parameter tree: `nil` for a file of NDJSON.
   func check(_ found: [FoundEntry], in tree: TreeLocation?) throws(ClientFailure) {
@@ -26,9 +24,13 @@ struct CredentialCheck: Sendable {
     guard found.contains(where: { $0.kind == .file }) else { return }
     var own: [FileStamp.Identity: String] = [:]
     var neighbors: [FileStamp.Identity: [Neighbor]] = [:]
+    var ownSizes: Set<UInt64> = []
     var listed: Set<String> = []
     for input in inputs {
-      if input.isSecret, let stamp = Self.stamp(ofFile: input.path) { own[stamp.identity] = input.name }
+      if input.isSecret, let stamp = Self.stamp(ofFile: input.path) {
+        own[stamp.identity] = input.name
+        ownSizes.insert(stamp.size)
+      }
       guard input.isAuthority else { continue }
       for directory in Self.directories(of: input.path) where listed.insert(directory).inserted {
         for (identity, neighbor) in Self.neighbors(of: input.path, in: directory) {
@@ -36,23 +38,38 @@ struct CredentialCheck: Sendable {
         }
       }
     }
+    var exposed: [ExposedCredential] = []
+    var mayBeCopies: [FoundEntry] = []
     for entry in found where entry.kind == .file {
-      let kind: ExposedCredential.Kind
-      if let tree, holdsToken(entry, in: tree) {
-        kind = .token
+      if isRelease, let tree, holdsToken(entry, in: tree) {
+        exposed.append(ExposedCredential(path: entry.path, kind: .token))
       } else if let name = own[entry.stamp.identity] {
-        kind = .own(name)
+        exposed.append(ExposedCredential(path: entry.path, kind: .own(name)))
       } else if let key = neighbors[entry.stamp.identity]?.first(where: Self.holdsKey) {
-        kind = .besideAuthority(printable(PathText.bytes(key.authority)))
-      } else {
-        continue
+        let authority = printable(PathText.bytes(key.authority))
+        exposed.append(ExposedCredential(path: entry.path, kind: .besideAuthority(authority)))
+      } else if !isRelease, ownSizes.contains(entry.bytes) || Self.hasNameOfSecret(entry) {
+        mayBeCopies.append(entry)
       }
-      let exposed = ExposedCredential(path: entry.path, kind: kind)
-      if refuses { throw ClientFailure(.refused, exposed.refusal(canBeExcluded: isDirectory)) }
-      let isNew: Bool = reported.withLock { $0.insert(entry.path).inserted }
-      guard isNew else { continue }
-      observer.warn(exposed.warning(canBeExcluded: isDirectory))
     }
+    if let tree { exposed += copies(among: mayBeCopies, in: tree) }
+    guard !exposed.isEmpty else { return }
+    throw ClientFailure(
+      .refused, ExposedCredential.refusal(of: exposed, canBeExcluded: isDirectory, isRelease: isRelease))
+  }
+
+  /// The scan of a release searches all files. A push searches only these, so that a new token leaves its scan cache valid.
+  private func copies(among entries: [FoundEntry], in tree: TreeLocation) -> [ExposedCredential] {
+    guard !entries.isEmpty, let search = client.secretSearch() else { return [] }
+    return entries.compactMap { entry in
+      let content = Self.content(of: entry, in: tree)
+      return search.find(in: content.span.bytes).map { ExposedCredential(path: entry.path, kind: $0) }
+    }
+  }
+
+  private static func hasNameOfSecret(_ entry: FoundEntry) -> Bool {
+    PrivateKeyFile.mayHoldToken(at: entry.path, size: entry.bytes)
+      || SecretFile.sign(of: entry.path, size: entry.bytes) != nil
   }
 
   /// Checks a source that is a file of NDJSON.
@@ -96,15 +113,15 @@ struct CredentialCheck: Sendable {
     PrivateKeyFile.holdsKey(content(of: neighbor.path), named: neighbor.name)
   }
 
-  /// A push that only warns reads fewer files, so that it keeps the full benefit of its scan cache.
   private func holdsToken(_ entry: FoundEntry, in tree: TreeLocation) -> Bool {
     let size = entry.stamp.size
     let isCandidate =
-      PrivateKeyFile.mayHoldToken(at: entry.path, size: size)
-      || refuses && PrivateKeyFile.hasSizeOfToken(size)
-    return isCandidate
-      && AccessToken.appears(
-        in: Self.content(of: "\(tree.path)/\(PathText.string(tree.file?.localName ?? entry.path))"))
+      PrivateKeyFile.mayHoldToken(at: entry.path, size: size) || PrivateKeyFile.hasSizeOfToken(size)
+    return isCandidate && AccessToken.appears(in: Self.content(of: entry, in: tree))
+  }
+
+  private static func content(of entry: FoundEntry, in tree: TreeLocation) -> [UInt8] {
+    content(of: "\(tree.path)/\(PathText.string(tree.file?.localName ?? entry.path))")
   }
 
   /// - Returns: nothing for a file that cannot be read, since that is not sent either.

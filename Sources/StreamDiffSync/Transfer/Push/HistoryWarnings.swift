@@ -14,19 +14,31 @@ package struct HistoryWarnings: Sendable {
 
   /// - Parameter log: is called only if there may be something to tell.
   package mutating func warnings(
-    after version: PublishedVersion, now: ContinuousClock.Instant, log: () async -> VersionLog?
+    after version: PublishedVersion, taggedAs tag: VersionTag? = nil, now: ContinuousClock.Instant,
+    log: () async -> VersionLog?
   ) async -> [String] {
-    let missed = channelWarnings(after: version)
+    let missed = await channelWarnings(after: version, taggedAs: tag, log: log)
     return missed + (await retentionWarnings(after: version, now: now, log: log))
   }
 
-  private mutating func channelWarnings(after version: PublishedVersion) -> [String] {
+  private mutating func channelWarnings(
+    after version: PublishedVersion, taggedAs tag: VersionTag?, log: () async -> VersionLog?
+  ) async -> [String] {
     let names = version.missedChannels.map(\.description)
-    guard !names.isEmpty, !exchange(&hasNamedChannels, with: true) else { return [] }
-    return [
-      "v\(version.number) is on no channel, so machines that follow \(names.joined(separator: " or ")) do not get it: "
-        + "push with --tag \(names.count == 1 ? names[0] : "CHANNEL") --move"
-    ]
+    guard !names.isEmpty || tag != nil && tag != .stable, !exchange(&hasNamedChannels, with: true) else {
+      return []
+    }
+    let reading = "only --at \(VersionChoice.newestName) reads it"
+    guard names.isEmpty else {
+      let readers = version.missedChannels.contains(.stable) ? ", and \(reading)" : ""
+      return [
+        "v\(version.number) is on no channel, so machines that follow \(names.joined(separator: " or ")) do not get it\(readers): "
+          + "push with --tag \(names.count == 1 ? names[0] : "CHANNEL") --move"
+      ]
+    }
+    let stable = await log()?.versions.first { $0.tags.contains(VersionTag.stable.description) }
+    guard let tag, let stable, stable.number != version.number else { return [] }
+    return ["stable still names \(stable.name), so a reader gets v\(version.number) only with --at \(tag)"]
   }
 
   private mutating func retentionWarnings(

@@ -13,6 +13,8 @@ struct PushAttempt {
   private let meter: SyncMeter
   /// `nil` before the first `run`.
   private var session: SenderOptions?
+  /// The files that `local` lacks, and of which the receiver keeps its copies.
+  private(set) var held: [HeldFile] = []
 
   init(
     _ local: LocalSource, options: SenderOptions, observer: any TransferObserver,
@@ -41,6 +43,22 @@ struct PushAttempt {
   /// An attempt with the same source and options that has not begun.
   func restarted() -> PushAttempt {
     PushAttempt(local, options: options, observer: observer, onChange: onChange)
+  }
+
+  /// Takes files out of the source, and keeps the session from deleting the receiver's copies.
+  mutating func hold(_ files: [HeldFile]) {
+    guard case .directory(let source) = local else { return }
+    held = held.filter { source.content.entry($0.path) == nil } + files
+    guard !files.isEmpty else { return }
+    local = .directory(source.removing(Set(files.map(\.path))))
+    let patterns = options.rules.exclusions.texts + files.map { ExposedCredential.pattern(for: $0.path) }
+    if let exclusions = try? Exclusions(patterns), !files.contains(where: \.mayBeRenamed) {
+      options.rules.exclusions = exclusions
+    } else {
+      options.rules.sparesOthers = true
+    }
+    session?.rules.exclusions = options.rules.exclusions
+    session?.rules.sparesOthers = options.rules.sparesOthers
   }
 
   /// Sends the source. A further call continues the same session.
@@ -110,7 +128,7 @@ struct PushAttempt {
   private func remainingDifferences(_ client: any PushClient) async throws -> ComparisonResult<PlanSummary> {
     var question = Comparison(previewing: options)
     question.rules.liftGuard()
-    question.rules.sparesOthers = !local.unread.isEmpty
+    if !local.unread.isEmpty { question.rules.sparesOthers = true }
     return try await observer.show(.unmeasured(.comparing)) { [kind = local.kind] in
       try await local.compare(with: client, question, into: PlanSummary(kind))
     }
@@ -136,7 +154,7 @@ extension SenderOptions {
   func sparing(_ unread: [UnreadEntry]) throws(ClientFailure) -> SenderOptions {
     if publish?.needsVersions == true, !unread.isEmpty { throw ClientFailure(unpublished: unread) }
     var options = self
-    options.rules.sparesOthers = !unread.isEmpty
+    if !unread.isEmpty { options.rules.sparesOthers = true }
     options.publish?.isIncomplete = !unread.isEmpty
     return options
   }
@@ -156,6 +174,6 @@ extension PushResult {
     self.init(
       summary: summary, deleted: log.deleted, comparedAt: log.comparedAt, index: outcome.position.index,
       unread: local.unread)
-    plan = log
+    receiverBytes = outcome.position.content.bytes
   }
 }

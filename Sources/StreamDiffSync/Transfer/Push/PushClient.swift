@@ -20,6 +20,8 @@ package protocol PushClient: TransferClient, ComparedReceiver {
   /// Tells whether a keyspace can take a directory that is still being scanned; `nil` if none ever can.
   var acceptsEarlyPush: (@Sendable (KeyspaceName) async throws -> Bool)? { get }
 
+  /// Finds this client's credentials in a file.
+  func secretSearch() -> SecretSearch?
   /// Fails early if the destination cannot be reached. A push calls it after each scan.
   func open() async throws(ClientFailure)
   /// Like `open`, and also fails if the destination refuses this client. It may take a round trip more.
@@ -61,6 +63,7 @@ extension StreamDiffClient: PushClient {
       PullInput("the TLS CA", tls?.files.caPath, isAuthority: true),
     ].compactMap(\.self)
   }
+  package func secretSearch() -> SecretSearch? { tls?.secretSearch() }
   package var sendsPatches: Bool { true }
   package var baseFallback: String { "gives no patch, so the push compares" }
   package var acceptsEarlyPush: (@Sendable (KeyspaceName) async throws -> Bool)? { isEmptyDirectory }
@@ -111,6 +114,8 @@ extension StreamDiffClient: PushClient {
 }
 
 extension PushClient {
+  package func secretSearch() -> SecretSearch? { nil }
+
   package func checkAccess() async throws(ClientFailure) { try await open() }
 
   package func healKnownDamage(in keyspace: KeyspaceName, from source: any SyncSource)

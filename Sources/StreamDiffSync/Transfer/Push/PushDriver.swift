@@ -25,7 +25,6 @@ struct PushDriver {
   private var attempt: PushAttempt?
   private var progress: Progress = Progress()
   private var lastError: (any Error)?
-  private var writerWarnings: Set<String> = []
 
   /// What the push has found since its last `plan`.
   private struct Progress {
@@ -109,12 +108,13 @@ struct PushDriver {
       guard try await attempt.renew(client) else { return .failed(.fatal) }
       await endEarlySession()
       try await transfer.requireFinished(&attempt, scannedFrom: scanStart, mayOverlap: !attempt.mayHaveDraft)
-      return try await checkWriters(of: attempt)
+      return try await checkWriters(of: &attempt)
     case .plan(let needsNewSession):
       if needsNewSession { attempt = attempt.restarted() }
       return try await plan(&attempt)
     case .judge(let reference):
-      let verdict = try await versions.compare(attempt, with: reference)
+      let verdict = try await versions.compare(
+        attempt, with: reference, isGuarded: baseline?.losesNoFile != true)
       progress.judged = verdict.result
       if !progress.verdicts.isEmpty {
         progress.judged?.refusal = verdict.result.refusal?.preceded(
@@ -168,7 +168,7 @@ struct PushDriver {
     do {
       try await transfer.requireFinished(&scanned, scannedFrom: scanStart, mayOverlap: !scanned.mayHaveDraft)
     } catch {
-      let refusal = await purpose.release?.review.refusal(ofOpen: local)
+      let refusal = await purpose.release?.review.refusal(ofOpen: local, options)
       throw refusal ?? error
     }
     if let chosen = try await chosen {
@@ -176,8 +176,8 @@ struct PushDriver {
       scanned.options.base = try? chosen.base.get()
       scanned.options.hasOwnLayout = chosen.hasOwnLayout
     }
-    attempt = scanned
-    return try await checkWriters(of: scanned)
+    defer { attempt = scanned }
+    return try await checkWriters(of: &scanned)
   }
 
   private mutating func endEarlySession() async {
@@ -186,51 +186,61 @@ struct PushDriver {
     await session.value
   }
 
-  private mutating func checkWriters(of attempt: PushAttempt) async throws -> PushMachine.Event {
-    if purpose.follow == nil { return await checkRecentWrites(of: attempt) }
-    guard !isRepeated,
-      try await transfer.waitsForWriter(of: attempt.local, scannedFrom: scanStart, previous, client)
-    else { return .done }
-    scanStart = UnfinishedFile.now
-    return .foundUnfinishedFile
-  }
-
-  /// Has finished files read once more, and warns of those whose writers go on.
-  private mutating func checkRecentWrites(of attempt: PushAttempt) async -> PushMachine.Event {
-    guard !options.refusesUnfinishedFiles, !options.isDryRun, case .directory(let source) = attempt.local
-    else { return .done }
-    let writes = await FileThreads.run { [scanStart] in RecentWrites(in: source, scannedFrom: scanStart) }
-    if machine.action != .renew, !writes.rewritten.isEmpty {
+  /// Has finished files read once more, and holds those back whose copies would be incomplete. A release refuses them instead.
+  private mutating func checkWriters(of attempt: inout PushAttempt) async throws -> PushMachine.Event {
+    guard purpose.release == nil, !isRepeated, case .directory(let source) = attempt.local else {
+      return .done
+    }
+    if try await transfer.waitsForWriter(of: attempt.local, scannedFrom: scanStart, previous, client) {
+      scanStart = UnfinishedFile.now
+      return .foundUnfinishedFile
+    }
+    let isSingle = purpose.follow == nil
+    let writes = await FileThreads.run { RecentWrites(in: source, examinesNewest: isSingle) }
+    if isSingle, machine.action != .renew, !writes.rewritten.isEmpty {
       writes.rewritten.forEach(source.noteChange)
       return .foundChangedFile
     }
-    if let warning = writes.warning, writerWarnings.insert(warning).inserted { observer.warn(warning) }
+    let files = IncompleteFiles(source: source, keyspace: transfer.keyspace, options: options, client: client)
+    attempt.hold(try await files.find(unfinished: writes.unfinished))
     return .done
   }
 
   private mutating func plan(_ attempt: inout PushAttempt) async throws -> PushMachine.Event {
     progress = Progress()
     if !attempt.hasBegun {
+      if baseline?.losesNoFile == true, attempt.options.rules.deletions == .guarded {
+        attempt.options.rules.deletions = .allowed
+      }
       try await transfer.limitDeletions(of: &attempt, onlyCompares: isRepeated, client)
     }
-    if baseline != nil {
+    if let baseline {
       release = ReleaseVersions(
         versions: try client.channelVersions(of: transfer.keyspace), options: options, observer: observer,
         client: client)
       guard options.isDryRun || attempt.local.unread.isEmpty else {
         throw ClientFailure(unpublished: attempt.local.unread)
       }
-      if baseline?.admittedRoots?.contains(attempt.local.tree.root) == false {
+      if baseline.admittedRoots?.contains(attempt.local.tree.root) == false {
         progress.reviewRefusal = ClientFailure(
           .refused, "nothing was published, because \(TagTable.Limit.heldVersions.problem)")
       } else if let pending = purpose.release {
         progress.reviewRefusal = try await pending.review.run(
-          attempt, after: baseline?.reviewed, in: versions, ignoreFile: pending.ignoreFile)
+          attempt, after: baseline, in: versions, early: pending.records)
+        if let refusal = progress.reviewRefusal, !options.isDryRun {
+          throw await refusal.following(guardRefusal(of: attempt))
+        }
       }
       if let refusal = progress.reviewRefusal, !options.isDryRun { throw refusal }
     }
     let isDirectory = if case .directory = attempt.local { true } else { false }
     return .planned(source: attempt.local.tree.root, isDirectory: isDirectory, baseline)
+  }
+
+  /// What the deletion guard says about a release that the review has refused, so that one message names all that is needed.
+  private func guardRefusal(of attempt: PushAttempt) async -> ClientFailure? {
+    guard options.deletions == .guarded, let version = baseline?.version else { return nil }
+    return try? await versions.compare(attempt, with: .version(version)).result.refusal
   }
 
   // MARK: Sending
@@ -278,22 +288,21 @@ struct PushDriver {
       result.summary.entriesChanged = judged.summary.entriesChanged
       result.deleted = judged.deleted
     }
-    if let refusal = progress.reviewRefusal { result.refusal = refusal }
+    if let refusal = progress.reviewRefusal { result.refusal = refusal.following(result.refusal) }
+    result.held = attempt.held
+    result.keptBack = options.keptBack
     if release != nil {
       // The publisher moves the channel next, even to content that has needed no seal.
       result.version?.missedChannels = []
       try await attempt.options.beforeSeal?()
-      if let former = baseline?.reviewed,
-        let plan = (progress.verdicts[.version(former)]?.result ?? result).plan
-      {
-        await purpose.release?.review.finish(attempt.local, changing: plan, after: former, in: versions)
-      }
     }
     if transfer.withholdsDeletions, result.summary.root != attempt.local.tree.root {
       result.kept = try await attempt.extraKeys(client)
+      result.summary.entriesTotal += result.kept.count
+      if sends { result.summary.bytesLogical = UInt64(result.receiverBytes) }
     }
     transfer.complete(&result, from: attempt.local, onlyCompares: isRepeated, after: previous, client)
-    if format != .archive { transfer.warnings.bytecode.warn(observer) }
+    if format != .archive { transfer.bytecode.warn(observer) }
     await transfer.warnOfHistory(after: result.version, client)
     start.finish(&result.summary)
     guard sends else { return result }
@@ -333,5 +342,12 @@ struct PushDriver {
       .verification,
       "nothing was published, because the version would have damage that could not be healed\(reason): "
         + ClientFailure(lastError).detail)
+  }
+}
+
+extension ClientFailure {
+  /// Puts another refusal of the same source first.
+  fileprivate func following(_ other: ClientFailure?) -> ClientFailure {
+    other.map { $0.adding(hint: "\n" + detail) } ?? self
   }
 }

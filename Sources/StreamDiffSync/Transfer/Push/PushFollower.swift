@@ -81,7 +81,8 @@ package struct PushFollower: Sendable {
 extension PushResult {
   fileprivate func isNews(after last: PushResult) -> Bool {
     summary.root != last.summary.root || summary.entriesChanged + deleted > 0 || version?.isNew == true
-      || unread.map(\.path) != last.unread.map(\.path) || stillDiffers != last.stillDiffers
+      || unread.map(\.path) != last.unread.map(\.path) || held.map(\.path) != last.held.map(\.path)
+      || stillDiffers != last.stillDiffers
   }
 }
 

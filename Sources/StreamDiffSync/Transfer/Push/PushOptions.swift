@@ -27,16 +27,12 @@ public struct PushOptions: Sendable {
   public var copiesLinks = false
   /// The credentials and CA files that the client does not know of, for `copiesLinks` and `CredentialCheck`.
   package var secrets: [PullInput] = []
-  /// Fails before anything is sent if the source holds a credential, instead of warning.
-  package var refusesSecrets = false
-  /// Fails if a file of the source is open for writing, or keeps changing.
-  package var refusesUnfinishedFiles = false
   /// Fails if the version would have damage that the server knows of and that cannot be healed, instead of warning.
   package var refusesDamage: Bool = false
   /// Applies `exclude` only to the source, so that the keyspace loses the matching paths that an earlier push has sent.
   package var deletesExcluded = false
-  /// Whether to warn if the source includes `.git`, because anybody may be able to read the destination.
-  package var warnsOfGit: Bool = false
+  /// Fails if the source includes `.git`, because anybody may be able to read the destination.
+  package var refusesGit: Bool = false
   public var cache = ScanCache.standard
   /// Makes the keyspace versioned, so that readers see none or all of this push and of every later one.
   public var isAtomic = false
@@ -105,14 +101,16 @@ public struct PushResult: Sendable {
   public internal(set) var stillDiffers = false
   /// Entries of SOURCE that could not be read, or kept changing. The keyspace keeps what it has of them, and what SOURCE lacks.
   public internal(set) var unread: [UnreadEntry] = []
+  /// Files that are open for writing, and SQLite databases with changes in their logs.
+  public internal(set) var held: [HeldFile] = []
   /// Why the push would stop before its first deletion; only in a dry run.
   public internal(set) var refusal: ClientFailure?
   /// `nil` in a dry run, and if the keyspace is not versioned.
   public internal(set) var version: PublishedVersion?
   /// Planned changes in key order; only in a dry run.
   public internal(set) var changes: [PullResult.Change] = []
-  /// What its session has planned.
-  var plan: PlanSummary?
+  /// The size of the receiver's keys and values at the end.
+  var receiverBytes: Int = 0
   /// Whether the changes were sent as a patch, against `PushOptions.base` or the source of the last push.
   public internal(set) var isPatched = false
   /// Why the push compared although it had `PushOptions.base`, or why it sent 1 MB of changes without a patch.
@@ -129,6 +127,9 @@ public struct PushResult: Sendable {
   var updateCopy: (@Sendable () async -> KeptBase.Report?)?
   package internal(set) var unsupported = UnsupportedKeys()
 
-  /// Whether the whole source arrived. If not, `unread`, `differing` or `refusal` gives the reason.
-  public var isComplete: Bool { !stillDiffers && unread.isEmpty && refusal == nil }
+  /// Whether the whole source arrived. If not, `unread`, `held`, `differing` or `refusal` gives the reason.
+  public var isComplete: Bool { !hasFailed && held.isEmpty }
+
+  /// Whether anything is missing besides the files that the push has held back.
+  package var hasFailed: Bool { stillDiffers || !unread.isEmpty || refusal != nil }
 }

@@ -18,13 +18,13 @@ package struct PendingRelease: Sendable {
   let channel: VersionTag
   /// Reviews the source before anything is stored.
   let review: SourceReview
-  let ignoreFile: FormerIgnoreFile
+  let records: EarlyRecords
   private let known: AsyncCondition<Baseline?> = AsyncCondition(nil)
 
-  init(on channel: VersionTag, reviewedBy review: SourceReview, ignoreFile: FormerIgnoreFile) {
+  init(on channel: VersionTag, reviewedBy review: SourceReview, records: EarlyRecords) {
     self.channel = channel
     self.review = review
-    self.ignoreFile = ignoreFile
+    self.records = records
   }
 
   func provide(_ baseline: Baseline) { known.update { $0 = baseline } }
@@ -36,7 +36,7 @@ package struct PendingRelease: Sendable {
 /// What the rounds of `push --follow` share.
 package final class FollowState: Sendable {
   let tree: WatchedTree
-  let warnings: SourceWarnings = SourceWarnings()
+  let bytecode: BytecodeCheck = BytecodeCheck()
   private let last: Mutex<PushedRound?> = Mutex(nil)
 
   init(watching tree: WatchedTree) { self.tree = tree }

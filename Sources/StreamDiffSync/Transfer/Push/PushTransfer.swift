@@ -1,14 +1,6 @@
 import StreamDiffCore
 import StreamDiffWire
 
-/// Keeps the scans of a push from repeating a warning about the files of its source.
-struct SourceWarnings: Sendable {
-  /// The paths of the credentials that have had their warning.
-  let credentials = AsyncCondition<Set<[UInt8]>>([])
-  let bytecode = BytecodeCheck()
-  let databases: DatabaseCheck = DatabaseCheck()
-}
-
 /// The steps of a push that deal with its source: the scan, the checks before a session, and the warnings after it.
 struct PushTransfer {
   /// How often a directory is scanned whose path keeps being switched to another.
@@ -18,11 +10,12 @@ struct PushTransfer {
   let keyspace: KeyspaceName
   let options: PushOptions
   let observer: any TransferObserver
-  let warnings: SourceWarnings
+  let bytecode: BytecodeCheck
   /// Whether the push deletes nothing only because its source is a pipe.
   let withholdsDeletions: Bool
   private let follow: FollowState?
-  private let isRelease: Bool
+  private let release: PendingRelease?
+  private var isRelease: Bool { release != nil }
   /// The time of all scans so far, without their waits for the link.
   let scanTime: AsyncCondition<Duration> = AsyncCondition(.zero)
 
@@ -38,8 +31,8 @@ struct PushTransfer {
     self.options = options
     self.observer = observer
     follow = purpose.follow
-    isRelease = purpose.release != nil
-    warnings = follow?.warnings ?? SourceWarnings()
+    release = purpose.release
+    bytecode = follow?.bytecode ?? BytecodeCheck()
   }
 
   func scan(
@@ -47,9 +40,11 @@ struct PushTransfer {
   )
     async throws -> LocalSource
   {
-    let credentials = CredentialCheck(
-      inputs: options.secrets + client.secrets, reported: warnings.credentials, observer: observer,
-      refuses: options.refusesSecrets)
+    var credentials: CredentialCheck?
+    if isRelease || !options.allowed.contains(.credentials) {
+      credentials = CredentialCheck(
+        inputs: options.secrets + client.secrets, client: client, isRelease: isRelease)
+    }
     let start = ContinuousClock.now
     let local = try await ClientFailure.readingSource {
       try await scan(
@@ -57,6 +52,15 @@ struct PushTransfer {
         beside: early)
     }
     scanTime.withLock { $0 += start.duration(to: .now) - (early?.scanWait ?? .zero) }
+    if case .records(let field) = format, case .entries(let records) = local, records.repeatedKeys > 0,
+      !options.allowed.contains(.repeatedKeys)
+    {
+      throw ClientFailure(
+        .refused,
+        "nothing was pushed, because \(printable(field.utf8)) is not unique: later records with the same key would replace "
+          + "\(records.repeatedKeys) of the \(records.repeatedKeys + records.tree.count). Give --key a unique field, or add "
+          + "\(Danger.repeatedKeys.flag) to keep the last record of each key")
+    }
     return local
   }
 
@@ -74,30 +78,20 @@ struct PushTransfer {
     try await early?.waitForConnection()
     try await client.open()
     if format == .automatic, local.omitsAttributes, try await client.isArchive(keyspace) { return nil }
-    local.warnOfOmissions(observer)
-    if options.warnsOfGit { warnOfGit(in: local) }
+    // The review of a release judges its links.
+    local.warnOfOmissions(observer, namesLinks: !isRelease)
     return PushAttempt(local, options: session, observer: observer, onChange: options.onChange, early: early)
-  }
-
-  private func warnOfGit(in local: LocalSource) {
-    guard case .directory(let directory) = local else { return }
-    let name = Array(".git".utf8)
-    let isIncluded = directory.content.entries.contains {
-      $0.path.split(separator: UInt8(ascii: "/")).contains(name[...])
-    }
-    guard isIncluded, warnings.credentials.withLock({ $0.insert(name).inserted }) else { return }
-    observer.warn(
-      "warning: the push includes .git, so every reader of the repository gets its history and credentials: "
-        + "add --exclude .git, or use `streamdiff publish`, which leaves it out")
   }
 
   /// - Parameter mayOverlap: false if a draft may be complete already, so that the session's hello would publish it.
   func requireFinished(_ attempt: inout PushAttempt, scannedFrom start: UInt64, mayOverlap: Bool)
     async throws
   {
-    guard options.refusesUnfinishedFiles, case .directory(let directory) = attempt.local else { return }
+    guard isRelease, case .directory(let directory) = attempt.local else { return }
     try await attempt.options.beforeSeal?()
-    let check = try await WriterCheck(of: directory, scannedFrom: start, observer: observer)
+    let check = try await WriterCheck(
+      of: directory, scannedFrom: start, allowsOpenFiles: options.allowed.contains(.openFiles),
+      observer: observer)
     if mayOverlap { attempt.options.beforeSeal = check.confirm } else { try await check.confirm() }
   }
 
@@ -107,6 +101,7 @@ struct PushTransfer {
     of local: LocalSource, scannedFrom start: UInt64, _ previous: PushedRound?, _ client: any PushClient
   ) async throws -> Bool {
     guard let tree = follow?.tree, case .directory(let directory) = local,
+      !options.allowed.contains(.openFiles),
       options.isAtomic || previous == nil || previous?.version != nil,
       let file = await tree.unfinishedFile(in: directory, scannedFrom: start)
     else { return false }
@@ -124,7 +119,9 @@ struct PushTransfer {
   func warnOfHistory(after version: PublishedVersion?, _ client: any PushClient) async {
     guard let version else { return }
     var history = options.history.withLock { $0 }
-    let warnings = await history.warnings(after: version, now: .now) { await client.versionLog(of: keyspace) }
+    let warnings = await history.warnings(after: version, taggedAs: options.tag, now: .now) {
+      await client.versionLog(of: keyspace)
+    }
     options.history.update { [history] in $0 = history }
     warnings.forEach(observer.warn)
   }
@@ -204,7 +201,7 @@ struct PushTransfer {
 
   private func scan(
     as format: SourceFormat, excluding exclusions: Exclusions, copying links: CopiedLinks?,
-    checking credentials: CredentialCheck, beside early: EarlyPush?
+    checking credentials: CredentialCheck?, beside early: EarlyPush?
   ) async throws -> LocalSource {
     var cache = options.cache
     cache.watched = follow?.tree
@@ -226,7 +223,7 @@ struct PushTransfer {
         let local = try await LocalSource.scan(
           opened, keyspace: options.exportedKeyspace ?? keyspace, as: format, excluding: exclusions,
           cache: cache, isComplete: false, observer: observer, credentials: credentials,
-          didWalk: checkOfNames(as: format), willRead: { early?.scanBegins($0) })
+          didWalk: checkOfNames(as: format, beside: early), willRead: { early?.scanBegins($0) })
         if !opened.isSuperseded { return local }
       } catch is FileError where opened.isSuperseded {}
       early?.abandon()
@@ -238,16 +235,22 @@ struct PushTransfer {
   }
 
   /// What is checked before any content is read.
-  private func checkOfNames(as format: SourceFormat) -> @Sendable ([FoundEntry], TreeLocation) throws -> Void
+  private func checkOfNames(as format: SourceFormat, beside early: EarlyPush?)
+    -> @Sendable ([FoundEntry], TreeLocation) throws -> Void
   {
-    { [warnings, observer, isRelease, follows = follow != nil] found, location in
-      if format != .archive { warnings.bytecode.examine(found, in: location) }
-      guard isRelease else {
-        if let warning = warnings.databases.examine(found, in: location, follows: follows) {
-          observer.warn(warning)
+    { [bytecode, options, release] found, location in
+      if format != .archive { bytecode.examine(found, in: location) }
+      guard let release else {
+        try PrivateFileCheck(options: options).check(found, in: location)
+        // Only the ordinary session can hold a database back.
+        if let early,
+          found.contains(where: { $0.bytes > 0 && FileNaming.database(ofJournal: $0.path) != nil })
+        {
+          early.abandon()
         }
         return
       }
+      if try release.review.survey(found, in: location, options, asking: release.records) { early?.abandon() }
       guard let file = found.first(where: { $0.bytes > PieceList.largestFileBytes }) else { return }
       throw ClientFailure(
         .refused,
@@ -262,6 +265,7 @@ struct PushTransfer {
     session.rules.deletionTally = options.deletionTally
     if isRelease { session.rules.succession = options.format == .file ? .releaseOfOneFile : .release }
     session.overwrites = options.overwrites
+    session.keptBack = options.keptBack
     session.writer = WriterQueue.name
     if !options.deletesExcluded { session.rules.exclusions = exclusions }
     session.tuning = SessionTuning.ofClient(options.settings)

@@ -12,9 +12,13 @@ struct WriterCheck: Sendable {
 
   /// Takes the first look.
   /// - Parameter start: when the scan began, in Unix nanoseconds.
-  init(of source: DirectorySource, scannedFrom start: UInt64, observer: any TransferObserver) async throws {
+  init(
+    of source: DirectorySource, scannedFrom start: UInt64, allowsOpenFiles: Bool,
+    observer: any TransferObserver
+  ) async throws {
     let (began, now) = (ContinuousClock.now, UnfinishedFile.now)
-    let (lastChange, doubt) = try await Self.look(at: source, scannedFrom: start)
+    let (lastChange, doubt) = try await Self.look(
+      at: source, scannedFrom: start, allowsOpenFiles: allowsOpenFiles)
     // The look has seen the first files at its start, so its own time is no quiet time.
     let quiet = UnfinishedFile.remainingQuietTime(of: source, after: lastChange, at: now)
     let end = began + max(quiet, doubt?.remaining ?? .zero)
@@ -31,7 +35,7 @@ struct WriterCheck: Sendable {
     }
     secondLook = Task {
       try await Task.sleep(until: end)
-      _ = try await Self.look(at: source, scannedFrom: start)
+      _ = try await Self.look(at: source, scannedFrom: start, allowsOpenFiles: allowsOpenFiles)
     }
   }
 
@@ -42,20 +46,23 @@ struct WriterCheck: Sendable {
   }
 
   /// - Returns: the time of the last change of a directory, in Unix nanoseconds.
-  private static func look(at source: DirectorySource, scannedFrom start: UInt64) async throws -> (
-    lastChange: UInt64, UnfinishedFile.Doubt?
-  ) {
-    let (file, doubt) = await UnfinishedFile.find(in: source, scannedFrom: start)
+  private static func look(at source: DirectorySource, scannedFrom start: UInt64, allowsOpenFiles: Bool)
+    async throws -> (
+      lastChange: UInt64, UnfinishedFile.Doubt?
+    )
+  {
+    let (file, doubt) =
+      allowsOpenFiles ? (nil, nil) : await UnfinishedFile.find(in: source, scannedFrom: start)
     if let file {
       throw ClientFailure(
-        .failed,
+        .refused,
         "nothing was published, because a program is still writing \(printable(file.path)): wait until it has "
-          + "finished, or --exclude the file if it is a log or a database")
+          + "finished, --exclude the file if it is a log or a database, or add \(Danger.openFiles.flag)")
     }
     let names = await FileThreads.run { ChangedNames(in: source, scannedFrom: start) }
     guard let path = names.example else { return (names.newestChange, doubt) }
     throw ClientFailure(
-      .failed,
+      .refused,
       "nothing was published, because a program is still creating or removing files in SOURCE, such as "
         + "\(printable(path)): wait until the build has finished, or --exclude such files if they are temporary"
     )

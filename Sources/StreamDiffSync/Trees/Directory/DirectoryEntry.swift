@@ -20,6 +20,8 @@ struct DirectoryEntry: Sendable {
     var mode: UInt16
     var accessListBits: UInt16?
     var showsMappedWrites: Bool = false
+    var wasOpenForWriting: Bool = false
+    var isPrivateKey: Bool = false
   }
 
   private var storage: Storage
@@ -65,6 +67,18 @@ struct DirectoryEntry: Sendable {
   var showsMappedWrites: Bool {
     get { storage.fields.showsMappedWrites }
     set { ownStorage().fields.showsMappedWrites = newValue }
+  }
+
+  /// Whether the scan of a source has read the file while it was open for writing. No cache keeps such an entry.
+  var wasOpenForWriting: Bool {
+    get { storage.fields.wasOpenForWriting }
+    set { ownStorage().fields.wasOpenForWriting = newValue }
+  }
+
+  /// Whether a scan that searches for secrets has found the file to be a key. No cache keeps such an entry.
+  var isPrivateKey: Bool {
+    get { storage.fields.isPrivateKey }
+    set { ownStorage().fields.isPrivateKey = newValue }
   }
 
   /// Set if the entry has an ACL, which only an archive keeps: the bits of its mode on disk that `mode` omits, because

@@ -17,6 +17,7 @@ final class RootedDirectory {
   let name: String
   let singleFile: TreeLocation.SingleFile?
   let secrets: SecretSearch?
+  let asksForWriters: Bool
   private let links: LinkResolver?
   /// Open directories, each in the one before.
   private var chain: [(name: ArraySlice<UInt8>, directory: OpenFile)] = []
@@ -28,6 +29,7 @@ final class RootedDirectory {
     name = location.path
     singleFile = location.file
     secrets = location.secrets
+    asksForWriters = location.asksForWriters
     links = location.copiedLinks.map(LinkResolver.init)
   }
 

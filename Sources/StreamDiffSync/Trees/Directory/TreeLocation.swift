@@ -26,6 +26,8 @@ struct TreeLocation: Sendable {
   private(set) var copiedLinks: CopiedLinks?
   /// What a scan of this location must not find in a file.
   var secrets: SecretSearch?
+  /// Whether a scan of this location asks for each file that it reads whether it is open for writing.
+  var asksForWriters: Bool = false
   /// The directory to which `path` led when it was pinned. Without it, each use resolves `path` again.
   private var pin: OpenFile?
 

@@ -4,6 +4,8 @@ public import StreamDiffCore
 /// may change after `scan` has returned.
 public struct NDJSONSource: SyncSource {
   private let entries: SortedEntries
+  /// The number of lines that a later line with the same key replaces.
+  let repeatedKeys: Int
 
   /// - Throws: a `FileError` that names the line and column of the first error.
   package static func scan(
@@ -13,7 +15,10 @@ public struct NDJSONSource: SyncSource {
     NDJSONSource(try await EntryFile(path: path, exclusions: exclusions, meter: meter, bounds: bounds).read())
   }
 
-  init(_ content: EntryFile.Content) { entries = content.entries }
+  init(_ content: EntryFile.Content) {
+    entries = content.entries
+    repeatedKeys = content.lines - content.entries.tree.count
+  }
 
   public var tree: MerkleTree { entries.tree }
 

@@ -7,9 +7,9 @@ struct DatabaseFile {
   private let path: String
   private let file: OpenFile
   /// Whether it is in WAL mode, in which a commit does not change the file itself.
-  let usesLog: Bool
+  private let usesLog: Bool
 
-  static func mayHaveSize(_ bytes: UInt64) -> Bool {
+  fileprivate static func mayHaveSize(_ bytes: UInt64) -> Bool {
     bytes > 0 && bytes.isMultiple(of: UInt64(SQLiteLog.smallestPage))
   }
 
@@ -24,23 +24,45 @@ struct DatabaseFile {
     usesLog = header[SQLiteLog.versionOffset] == 2
   }
 
-  var hasHotJournal: Bool {
+  private var hasHotJournal: Bool {
     let header = try? OpenFile(regularFileAt: path + "-journal")?.bytes(
       at: 0, count: SQLiteLog.hotJournalHeader.count)
     return header == SQLiteLog.hotJournalHeader
   }
 
   /// - Parameter name: its path in the source.
-  /// - Returns: `nil` unless it has a log that may hold commits which it lacks.
-  func withPendingLog(named name: [UInt8], isLogExcluded: Bool) -> SourceFacts.Database? {
+  /// - Returns: `nil` if the file is a whole copy of the database.
+  fileprivate func flawed(named name: [UInt8]) -> SourceFacts.Database? {
+    if hasHotJournal { return SourceFacts.Database(path: name, flaw: .inTransaction) }
     guard let log = DatabaseLog(at: path + "-wal") else { return nil }
     let lacksCommits = log.hasCommits(missingFrom: file)
     guard lacksCommits != false else { return nil }
     var database = SourceFacts.Database(
-      path: name, lacksCommits: lacksCommits == true, isLogExcluded: isLogExcluded, logTime: log.modified)
+      path: name, flaw: lacksCommits == true ? .lacksCommits : .mayLackCommits)
     let changed = (try? file.status(path: path)).map { FileStamp($0).changed } ?? 0
     database.mayBeReplaced = !usesLog || changed > log.changed
     return database
+  }
+}
+
+extension DirectorySource {
+  /// The SQLite databases whose files lack commits, or hold half a transaction. Blocks.
+  func incompleteDatabases() -> [SourceFacts.Database] {
+    // The log of any other database is in the source, or is excluded from it.
+    let mayLieElsewhere = location.file != nil || location.copiedLinks != nil
+    var databases: [SourceFacts.Database] = []
+    for entry in content.entries {
+      guard let size = entry.file?.size, DatabaseFile.mayHaveSize(size) else { continue }
+      let sideFiles = SQLiteLog.suffixes.lazy.map { entry.path + $0.utf8 }
+      guard
+        mayLieElsewhere || sideFiles.contains(where: { excluded.contains($0) || content.entry($0) != nil })
+      else { continue }
+      let path = location.file == nil ? "\(location.path)/\(PathText.string(entry.path))" : location.shownPath
+      guard var database = DatabaseFile(at: path)?.flawed(named: entry.path) else { continue }
+      database.hasLog = content.entry(WriteAheadFile.log(of: entry.path)) != nil
+      databases.append(database)
+    }
+    return databases
   }
 }
 

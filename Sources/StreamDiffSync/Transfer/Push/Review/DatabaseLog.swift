@@ -19,8 +19,6 @@ struct DatabaseLog {
     stamp = FileStamp(status)
   }
 
-  /// In Unix seconds.
-  var modified: UInt64 { stamp.modified / 1_000_000_000 }
   /// Its status change, in Unix nanoseconds.
   var changed: UInt64 { stamp.changed }
 

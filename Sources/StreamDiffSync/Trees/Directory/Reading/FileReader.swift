@@ -15,6 +15,12 @@ struct OpenedEntry: Sendable {
 
 /// Reads the entries of a directory tree for a scan. Not thread-safe.
 struct FileReader: ~Copyable {
+  /// The private keys that are read, and not yet complete.
+  private final class Keys {
+    var paths: Set<[UInt8]> = []
+  }
+
+  private let keys = Keys()
   private let tree: RootedDirectory
   private let written: WrittenFiles
   private var trust = StampTrust()
@@ -50,7 +56,8 @@ struct FileReader: ~Copyable {
       let current = FoundEntry(path, status, isArchive: found.attributes != nil)
       if tree.secrets == nil { confirmed = written.confirm(file, current.stamp) }
       entry = DirectoryEntry(current, content: .file(confirmed ?? FileContent(pieces: [])))
-      entry.isCacheable = level != .none
+      entry.wasOpenForWriting = tree.asksForWriters && file.isOpenForWriting
+      entry.isCacheable = level != .none && !entry.wasOpenForWriting
       entry.showsMappedWrites = level == .allWrites
       if found.attributes == nil {
         let list = try file.accessList(path: tree.display(path))
@@ -81,11 +88,16 @@ struct FileReader: ~Copyable {
   /// How far `refuseSecrets` must see beyond a piece before that may be sent.
   var lookahead: Int { tree.secrets == nil ? 0 : SecretSearch.reach }
 
+  /// Also notes a file that is somebody else's private key, for the review of a release.
   /// - Throws: an error that ends the scan, if this part of a file has one of the location's secrets.
   func refuseSecrets(in part: UnsafeMutableRawBufferPointer, of opened: OpenedEntry) throws(FileError) {
-    guard let secrets = tree.secrets, let kind = secrets.find(in: UnsafeRawBufferPointer(part).bytes) else {
-      return
+    guard let secrets = tree.secrets else { return }
+    if opened.bytes <= UInt64(SecretFile.maximumBytes), part.first.map(SecretFile.mayBeginKey) == true,
+      SecretFile.isKey(Array(part))
+    {
+      keys.paths.insert(opened.entry.path)
     }
+    guard let kind = secrets.find(in: UnsafeRawBufferPointer(part).bytes) else { return }
     let exposed = ExposedCredential(path: opened.entry.path, kind: kind)
     var error = FileError(.refused, exposed.refusalOfContent(canBeExcluded: tree.singleFile == nil))
     error.isExposure = true
@@ -119,6 +131,10 @@ struct FileReader: ~Copyable {
     guard !pieces.isEmpty else { return entry }
     var entry = entry
     entry.content = .file(try content(pieces, of: entry.path))
+    if !keys.paths.isEmpty, keys.paths.remove(entry.path) != nil {
+      entry.isPrivateKey = true
+      entry.isCacheable = false
+    }
     return entry
   }
 

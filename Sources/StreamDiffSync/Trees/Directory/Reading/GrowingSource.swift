@@ -102,7 +102,8 @@ extension GrowingSource.Cursor {
     throws
   {
     let file: FileContent? = scanned.file
-    guard planned.count == file?.order.count ?? 0,
+    // The ordinary session decides about a file that is still being written.
+    guard !scanned.wasOpenForWriting, planned.count == file?.order.count ?? 0,
       (file?.pieces ?? []).allSatisfy({ planned.contains($0.digest) })
     else { throw SyncLocalError(.sourceChanged, "\(printable(scanned.path)) changed while it was sent") }
     for page in file?.pagesInKeyOrder ?? [] {
