@@ -554,7 +554,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_start__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__mirror_start__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__mirror_origin__field_descriptors[18] =
+static const ProtobufCFieldDescriptor streamdiff__v1__mirror_origin__field_descriptors[20] =
 {
   {
     "groups",
@@ -772,6 +772,30 @@ static const ProtobufCFieldDescriptor streamdiff__v1__mirror_origin__field_descr
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "message",
+    19,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorOrigin, message),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "move_message",
+    20,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorOrigin, move_message),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__mirror_origin__field_indices_by_name[] = {
   1,   /* field[1] = aliases */
@@ -788,6 +812,8 @@ static const unsigned streamdiff__v1__mirror_origin__field_indices_by_name[] = {
   4,   /* field[4] = index */
   2,   /* field[2] = keyspace_id */
   3,   /* field[3] = kind */
+  18,   /* field[18] = message */
+  19,   /* field[19] = move_message */
   8,   /* field[8] = past */
   17,   /* field[17] = provenance */
   6,   /* field[6] = root */
@@ -796,7 +822,7 @@ static const unsigned streamdiff__v1__mirror_origin__field_indices_by_name[] = {
 static const ProtobufCIntRange streamdiff__v1__mirror_origin__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 18 }
+  { 0, 20 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__mirror_origin__descriptor =
 {
@@ -806,7 +832,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_origin__descriptor =
   "Streamdiff__V1__MirrorOrigin",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MirrorOrigin),
-  18,
+  20,
   streamdiff__v1__mirror_origin__field_descriptors,
   streamdiff__v1__mirror_origin__field_indices_by_name,
   1,  streamdiff__v1__mirror_origin__number_ranges,
@@ -1122,7 +1148,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_progress__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__mirror_progress__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__mirror_attached__field_descriptors[7] =
+static const ProtobufCFieldDescriptor streamdiff__v1__mirror_attached__field_descriptors[8] =
 {
   {
     "loss",
@@ -1208,6 +1234,18 @@ static const ProtobufCFieldDescriptor streamdiff__v1__mirror_attached__field_des
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "unrelated",
+    8,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__MirrorAttached, unrelated),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__mirror_attached__field_indices_by_name[] = {
   6,   /* field[6] = clock */
@@ -1216,12 +1254,13 @@ static const unsigned streamdiff__v1__mirror_attached__field_indices_by_name[] =
   0,   /* field[0] = loss */
   1,   /* field[1] = snapshot */
   4,   /* field[4] = takes_deadlines */
+  7,   /* field[7] = unrelated */
   3,   /* field[3] = versioned */
 };
 static const ProtobufCIntRange streamdiff__v1__mirror_attached__number_ranges[1 + 1] =
 {
   { 1, 0 },
-  { 0, 7 }
+  { 0, 8 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__mirror_attached__descriptor =
 {
@@ -1231,7 +1270,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__mirror_attached__descriptor =
   "Streamdiff__V1__MirrorAttached",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__MirrorAttached),
-  7,
+  8,
   streamdiff__v1__mirror_attached__field_descriptors,
   streamdiff__v1__mirror_attached__field_indices_by_name,
   1,  streamdiff__v1__mirror_attached__number_ranges,

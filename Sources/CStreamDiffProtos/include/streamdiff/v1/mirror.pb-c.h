@@ -177,10 +177,18 @@ struct  Streamdiff__V1__MirrorOrigin
    * opaque: the last move of `channel`, and the moves of other groups that it has received
    */
   ProtobufCBinaryData provenance;
+  /*
+   * that of the version with `root`, which the target gives to its own version
+   */
+  char *message;
+  /*
+   * that of the last move of `channel`, which the target gives to its own move
+   */
+  char *move_message;
 };
 #define STREAMDIFF__V1__MIRROR_ORIGIN__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__mirror_origin__descriptor) \
-    , {0,NULL}, {0,NULL}, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, 0, {0,NULL}, {0,NULL}, {0,NULL}, {0,NULL}, NULL, 0, NULL, 0, NULL, NULL, (char *)protobuf_c_empty_string, {0,NULL} }
+    , {0,NULL}, {0,NULL}, 0, STREAMDIFF__V1__KEYSPACE_KIND__KIND_UNSPECIFIED, 0, 0, {0,NULL}, {0,NULL}, {0,NULL}, {0,NULL}, NULL, 0, NULL, 0, NULL, NULL, (char *)protobuf_c_empty_string, {0,NULL}, (char *)protobuf_c_empty_string, (char *)protobuf_c_empty_string }
 
 
 struct  Streamdiff__V1__MirrorDeadlines
@@ -229,7 +237,7 @@ struct  Streamdiff__V1__MirrorProgress
    */
   uint64_t bytes_reused;
   /*
-   * only in the first progress of a call
+   * in the first progress of a call. From Detach: the `snapshot` of an attach that it has undone
    */
   Streamdiff__V1__MirrorAttached *attached;
   /*
@@ -301,10 +309,14 @@ struct  Streamdiff__V1__MirrorAttached
    * the time on the target's leader, in Unix milliseconds
    */
   uint64_t clock;
+  /*
+   * with a loss: the target's content is not from this source, so the deletion guard is off
+   */
+  protobuf_c_boolean unrelated;
 };
 #define STREAMDIFF__V1__MIRROR_ATTACHED__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__mirror_attached__descriptor) \
-    , (char *)protobuf_c_empty_string, 0, NULL, 0, 0, 0, 0 }
+    , (char *)protobuf_c_empty_string, 0, NULL, 0, 0, 0, 0, 0 }
 
 
 /* Streamdiff__V1__MirrorMessage methods */
