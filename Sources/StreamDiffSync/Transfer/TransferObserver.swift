@@ -68,17 +68,21 @@ extension TransferObserver {
 }
 
 /// The library's observer, which leaves the terminal and signals to the application.
-struct WarningObserver: TransferObserver {
+package struct WarningObserver: TransferObserver {
   let onWarning: @Sendable (String) -> Void
 
-  func warn(_ message: String) { onWarning(message) }
-  func output(_ bytes: [UInt8]) { preconditionFailure("the library treats every path as a file") }
+  package init(onWarning: @escaping @Sendable (String) -> Void) { self.onWarning = onWarning }
 
-  func show<Value>(_ phase: TransferPhase, during body: () async throws -> Value) async throws -> Value {
+  package func warn(_ message: String) { onWarning(message) }
+  package func output(_ bytes: [UInt8]) { preconditionFailure("the library treats every path as a file") }
+
+  package func show<Value>(_ phase: TransferPhase, during body: () async throws -> Value) async throws
+    -> Value
+  {
     try await body()
   }
 
-  func guarding<Value>(
+  package func guarding<Value>(
     _ cleanUp: @escaping @Sendable () async -> Void, during body: () async throws -> Value
   ) async throws -> Value {
     try await body()
