@@ -61,14 +61,16 @@ struct Get: NamedCommand {
         return try await read(key, from: backup.open(keyspace.name, observer: server.observer).version)
       }
       let view = snapshot.completed(by: selection)
-      try await view.withClient(connection, of: keyspace.name, reading.consistency) { client in
+      try await view.withClient(
+        connection, of: keyspace.name, reading.consistency, expectsVersions: selection != nil
+      ) { client in
         let entry = try await client.get(key, in: keyspace.name)
         // A file or a proof takes further calls, and a push must not change the version between them.
-        guard view.at == nil, entry.version != nil, entry.kind == .directory || proof || root != nil
+        guard !client.isPinned, entry.version != nil, entry.kind == .directory || proof || root != nil
         else {
           return try await read(key, entry, from: client)
         }
-        try await client.withVersion(nil, of: keyspace.name) { pinned in
+        try await client.withVersion(VersionChoice.newestName, of: keyspace.name) { pinned in
           try await read(key, pinned.get(key, in: keyspace.name), from: pinned)
         }
       }

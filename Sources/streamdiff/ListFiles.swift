@@ -14,8 +14,7 @@ struct ListFiles: NamedCommand {
         streamdiff ls --keyspaces
 
       Prints the mode, the size in bytes and the path, all from one consistent view. An archive also has owners and \
-      modification times. Directories end in "/", and bytes that are not printable appear as \\xNN. --in lists the \
-      version of a channel, `stable` by default, and --keyspace the newest content.
+      modification times. Directories end in "/", and bytes that are not printable appear as \\xNN.
 
       \(Exit.table)
       The exit code is 1 if the path does not exist.
@@ -53,9 +52,11 @@ struct ListFiles: NamedCommand {
         let version = try await backup.open(keyspace.name, observer: server.observer).version
         return try await printFiles { try await version.list(listed, isRecursive: recursive, $0) }
       }
+      if keyspaces {
+        return try await connection.connect(reading.consistency).closing { try await listKeyspaces($0) }
+      }
       let view = snapshot.completed(by: selection)
       try await view.withClient(connection, of: keyspace.name, reading.consistency) { client in
-        if keyspaces { return try await listKeyspaces(client) }
         do {
           try await printFiles {
             try await client.list(listed, isRecursive: recursive, in: keyspace.name, $0)
@@ -76,9 +77,7 @@ struct ListFiles: NamedCommand {
       listed.contains(where: { $0.name == path })
     else { return failure }
     return ClientFailure(
-      failure.kind,
-      "\(failure.detail); to list the keyspace \(name), use --keyspace \(name), or --in \(name) for its release"
-    )
+      failure.kind, "\(failure.detail); to list the keyspace \(name), use --keyspace \(name)")
   }
 
   private func printFiles(of list: (([FileInfo], FileView) -> Void) async throws -> Void) async throws {

@@ -66,7 +66,7 @@ struct Put: KeyspaceCommand {
       return .applied(at: change.index, deadline: change.deadline)
     }
     // Even a put that fails its condition would create the keyspace.
-    if ifValue != nil, try await client.get(key, in: keyspace.name).kind == nil {
+    if ifValue != nil, try await client.newest.get(key, in: keyspace.name).kind == nil {
       throw server.conflict("there is no keyspace \(keyspace.name)")
     }
     do {

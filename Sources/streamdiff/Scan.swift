@@ -2,7 +2,7 @@ import ArgumentParser
 import StreamDiffCore
 import StreamDiffService
 
-struct Scan: KeyspaceCommand {
+struct Scan: NamedCommand {
   static let configuration = CommandConfiguration(
     commandName: "scan",
     abstract: "List entries in key order, from one consistent view.",
@@ -11,7 +11,7 @@ struct Scan: KeyspaceCommand {
         streamdiff scan user/
         streamdiff scan > all.ndjson
         streamdiff scan user/ --keys-only --limit 10
-        streamdiff scan css/ --keyspace site
+        streamdiff scan css/ --in site
 
       Prints one line per entry, in the format that `push` reads: {"key":…,"value":…}, or key_base64 and \
       value_base64 for bytes that are not UTF-8. In a directory keyspace it prints paths; directories end in "/".
@@ -21,6 +21,7 @@ struct Scan: KeyspaceCommand {
 
   @OptionGroup var server: ServerOptions
   @OptionGroup var keyspace: KeyspaceOptions
+  @OptionGroup var named: NameOption
   @OptionGroup var reading: ConsistencyOptions
   @OptionGroup var snapshot: SnapshotReadOptions
   @Argument(help: "Only keys that begin with this.") var prefix = ""
@@ -29,15 +30,19 @@ struct Scan: KeyspaceCommand {
   var deadlines = false
   @Option(help: ArgumentHelp("Stop after this many entries or paths.", valueName: "count")) var limit: Int?
 
+  var selection: ChannelSelection? { named.target }
+
   func validate() throws {
-    try snapshot.validate(with: nil)
+    try snapshot.validate(with: selection)
     if let limit, limit < 1 { throw ValidationError("--limit must be at least 1") }
   }
 
   func run(on connection: Connection) async throws {
     do {
       let prefix = try keyBytes(prefix)
-      try await snapshot.withClient(connection, of: keyspace.name, reading.consistency) { client in
+      try await snapshot.completed(by: selection).withClient(
+        connection, of: keyspace.name, reading.consistency, expectsVersions: selection != nil
+      ) { client in
         let kind = try await client.get(prefix.isEmpty ? [0] : prefix, in: keyspace.name).kind
         let isDirectory = kind == .directory
         var lines = Lines(
@@ -57,7 +62,7 @@ struct Scan: KeyspaceCommand {
         if !exists { Output.complain("warning: there is no keyspace \(keyspace.name)") }
       }
     } catch {
-      throw Exit.because(of: error, on: connection)
+      throw exit(after: error, on: connection)
     }
   }
 

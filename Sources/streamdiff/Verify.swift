@@ -109,9 +109,8 @@ struct Verify: NamedCommand {
     let exclusions = try exclusions.sent(selecting: paths)
     do {
       let location = try store.location(path, server)
-      // A comparison loses nothing by such a pattern.
       if let problem = await PatternCheck.problem(with: exclusions, in: location) {
-        Output.complain("warning: \(problem)")
+        throw ClientFailure(.refused, problem)
       }
       let list = { @Sendable (found: [VerifyResult.Difference]) in
         if !server.json {

@@ -18,6 +18,8 @@ struct Watch: KeyspaceCommand {
       changed key once with its latest value and "collapsed":true. It exits with 1 if the keyspace is dropped, or if the \
       servers no longer have the changes or have another history: then run `scan --json`, and watch after its index and history.
 
+      In a keyspace with the channel stable, it prints what each release or rollback changes there.
+
       Several lines can have the same index. To resume later, save the index and the history of a --progress line.
 
       \(Exit.table)
@@ -44,20 +46,28 @@ struct Watch: KeyspaceCommand {
       "Also print {\"index\":…,\"progress\":true,\"history\":…} at the start, after changes and every second."
   )
   var progress = false
+  @Option(
+    help: ArgumentHelp(
+      "Watch this channel instead of stable, or @newest for every version.", valueName: "channel"))
+  var at: String?
   @Flag(help: "Leave out the values.") var keysOnly = false
   @Argument(help: "Only keys that begin with this.") var prefix = ""
 
   func validate() throws {
     guard history == nil || after != nil else { throw ValidationError("--history needs --after") }
+    if let at, at != VersionChoice.newestName, VersionTag(at) == nil {
+      throw ValidationError("--at takes a channel, or \(VersionChoice.newestName)")
+    }
   }
 
   func run(on connection: Connection) async throws {
     do {
       let prefix = try keyBytes(prefix)
       try await connection.connect(.local).closing { client in
-        var kind = try await client.get([0], in: keyspace.name).kind
+        var kind = try await client.newest.get([0], in: keyspace.name).kind
         try await client.watch(
-          prefix: prefix, in: keyspace.name, after: after.map { LogIndex($0) }, history: history,
+          VersionChoice(at) ?? .unnamed, prefix: prefix, in: keyspace.name, after: after.map { LogIndex($0) },
+          history: history,
           keysOnly: keysOnly || kind == .directory, warn: Output.complain
         ) { update in
           kind = update.kind ?? kind

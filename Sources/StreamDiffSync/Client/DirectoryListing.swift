@@ -16,6 +16,22 @@ public enum DirectoryListing {
     _ path: [UInt8], in keyspace: KeyspaceName, from client: StreamDiffClient,
     _ emit: ([UInt8]) throws -> Void
   ) async throws -> Bool {
+    try await withDefaultVersion(of: keyspace, client) {
+      try await read(entry: path, in: keyspace, from: $0, emit)
+    }
+  }
+
+  /// Gives `body` the isolation of this type's functions, so that it can pass on closures that are not sendable.
+  private static func withDefaultVersion(
+    of keyspace: KeyspaceName, _ client: StreamDiffClient, _ body: (StreamDiffClient) async throws -> Bool
+  ) async throws -> Bool {
+    try await client.read(.unnamed, of: keyspace, expectsVersions: false) { try await body($0) }
+  }
+
+  private static func read(
+    entry path: [UInt8], in keyspace: KeyspaceName, from client: StreamDiffClient,
+    _ emit: ([UInt8]) throws -> Void
+  ) async throws -> Bool {
     let name = path.last == UInt8(ascii: "/") ? Array(path.dropLast()) : path
     let isFound = try await read(name, in: keyspace, from: client, emit: emit) {
       try await client.get(DirectoryKey.record(name), in: keyspace).value

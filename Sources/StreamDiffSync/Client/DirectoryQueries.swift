@@ -5,7 +5,7 @@ import StreamDiffWire
 extension StreamDiffClient {
   /// Whether the keyspace was created by `push --archive`.
   public func isArchive(_ keyspace: KeyspaceName) async throws(ClientFailure) -> Bool {
-    let top = try await get(DirectoryKey.top, in: keyspace)
+    let top = try await fetch(DirectoryKey.top, in: keyspace)
     let isArchive = top.kind == .directory && top.value != nil
     connection.version?.followed?.wasArchive.withLock { $0 = top.kind == .directory ? isArchive : nil }
     return isArchive
@@ -23,7 +23,7 @@ extension StreamDiffClient {
         }
         guard index < paths.count else { continue }
         group.addTask {
-          (paths[index], try await self.get(DirectoryKey.record(paths[index]), in: keyspace).value)
+          (paths[index], try await self.fetch(DirectoryKey.record(paths[index]), in: keyspace).value)
         }
       }
     }
@@ -52,7 +52,7 @@ extension StreamDiffClient {
         var entries: [(key: [UInt8], value: [UInt8])] = []
         while let page = try await stream.next(), entries.count <= limit {
           let response = try ScanResponse(decoding: page)
-          try checkVersion(response.version)
+          try await connection.checkVersion(response.version)
           entries += response.entries.map { (key: $0.key, value: $0.value) }
         }
         return entries

@@ -78,8 +78,7 @@ final class FailoverConnection: Sendable {
   let addressBook: AddressBook?
   private let race: ConnectionRace
   let dialer: Dialer
-  /// The version that all calls read.
-  let version: VersionPin?
+  let scope: ReadScope
   private let isPatient: Bool
   private let notify: @Sendable (ClientNotice) -> Void
   /// Shared with the connections that read a version on this one's socket.
@@ -104,16 +103,20 @@ final class FailoverConnection: Sendable {
     }
     self.dialer = dialer
     self.addressBook = addressBook
-    version = nil
+    scope = .open
     for server in servers { try dialer.check(server) }
   }
 
   /// Makes calls that read a version, on the socket of `owner`. Only the owner closes it.
-  init(reading version: VersionPin, on owner: FailoverConnection) {
+  init(_ scope: ReadScope, on owner: FailoverConnection) {
     (servers, isPatient, notify) = (owner.servers, owner.isPatient, owner.notify)
     (race, dialer, state) = (owner.race, owner.dialer, owner.state)
     addressBook = owner.addressBook
-    self.version = version
+    self.scope = scope
+  }
+
+  convenience init(reading version: VersionPin, on owner: FailoverConnection) {
+    self.init(.pinned(version), on: owner)
   }
 
   /// Socket bytes of all connections so far.
@@ -161,14 +164,6 @@ final class FailoverConnection: Sendable {
     }
   }
 
-  /// Adds a field to the metadata of `pin`.
-  func extendPin(by field: HeaderField) {
-    state.withLock { state in
-      state.pin = state.pin.map { ($0.0, Metadata(fields: $0.1.fields + [field])) }
-      updateMetadata(state)
-    }
-  }
-
   /// Makes later calls read the present state again.
   func unpin() {
     state.withLock { state in
@@ -190,7 +185,7 @@ final class FailoverConnection: Sendable {
   }
 
   func close() async {
-    guard version == nil else { return }
+    guard case .open = scope else { return }
     race.abandon()
     let rpc = state.withLock { $0.leave() }
     await rpc?.leave()
@@ -241,6 +236,7 @@ final class FailoverConnection: Sendable {
     defer { if hasBypassed { race.abandon() } }
     while true {
       var attempt: Attempt?
+      let pin = version
       do {
         let connected = try await connect(to: server, after: last)
         if connected.server != server {
@@ -253,8 +249,11 @@ final class FailoverConnection: Sendable {
         if connected.isNew, redirected?.to != server, isFallback(server) {
           addressBook?.startProbing(with: dialer)
         }
-        return try await body(version.map { connected.rpc.adding($0.fields) } ?? connected.rpc)
+        guess?.callBegins()
+        guard let pin else { return try await body(connected.rpc) }
+        return try await body(connected.rpc.adding(pin.fields(inSnapshot: snapshot != nil)))
       } catch var error {
+        if pin == nil, case RPCError.status = error { guess?.unpinnedCallFailed() }
         if let rpc = attempt?.rpc, rpc.isRefused || rpc.isUnconfirmed && ServerFailure(error) == .broken {
           leave(rpc)
           state.withLock { $0.awaitsAcceptance = true }

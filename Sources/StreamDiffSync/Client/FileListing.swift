@@ -40,7 +40,7 @@ extension StreamDiffClient {
       while let bytes = next {
         let page = try ListResponse(decoding: bytes)
         try checkSnapshot(of: page.view.index)
-        try checkVersion(page.view.version)
+        try await connection.checkVersion(page.view.version)
         hasBegun = true
         try visit(page.files, page.view)
         next = try await IdleTimeout.run(on: stream) { try await stream.next() }

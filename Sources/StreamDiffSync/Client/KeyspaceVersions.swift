@@ -3,7 +3,7 @@ public import StreamDiffCore
 import StreamDiffTransport
 import StreamDiffWire
 
-/// The history of a keyspace that atomic pushes write. A version is named by `v12` or by a tag.
+/// The history of a keyspace that atomic pushes write. A version is named by `v12`, a tag or `@newest`.
 ///
 /// Methods throw `.failed` for a missing keyspace, version or tag, and `.refused` for a keyspace that is not versioned.
 public struct KeyspaceVersions: Sendable {
@@ -30,8 +30,8 @@ public struct KeyspaceVersions: Sendable {
   public nonisolated(nonsending) func diff(
     from: String, to: String? = nil, _ visit: (VersionDiff) throws -> Void
   ) async throws(ClientFailure) {
-    var request = DiffRequest(
-      keyspace: keyspace.description, from: try Self.nonEmpty(from), to: try to.map(Self.nonEmpty) ?? "")
+    var request = DiffRequest(keyspace: keyspace.description, from: try await serverName(of: from), to: "")
+    if let to { request.to = try await serverName(of: to) }
     request.isLocal = client.readsLocally
     do {
       var (stream, next) = try await openDiff(request)
@@ -72,7 +72,7 @@ public struct KeyspaceVersions: Sendable {
     -> (version: VersionLog.Version, isNew: Bool)
   {
     var request = VersionRequest(keyspace: keyspace.description)
-    request.version = try Self.nonEmpty(version)
+    request.version = try await serverName(of: version)
     request.ifRoot = ifRoot
     request.message = message
     request.writer = WriterName.current
@@ -85,7 +85,7 @@ public struct KeyspaceVersions: Sendable {
   @discardableResult
   public func tag(_ version: String, as name: String) async throws(ClientFailure) -> VersionLog.Version {
     var request = VersionRequest(keyspace: keyspace.description)
-    request.version = try Self.nonEmpty(version)
+    request.version = try await serverName(of: version)
     request.tag = name
     return try await change("Tag", request).subject()
   }
@@ -121,7 +121,7 @@ public struct KeyspaceVersions: Sendable {
     async throws(ClientFailure) -> MovedTag
   {
     var request = VersionRequest(keyspace: keyspace.description)
-    request.version = try version.map(Self.nonEmpty) ?? ""
+    if let version { request.version = try await serverName(of: version) }
     (request.tag, request.ifVersion, request.message) = (tag, condition.text, message)
     return try await move(request)
   }
@@ -193,11 +193,6 @@ public struct KeyspaceVersions: Sendable {
     var request = VersionRequest(keyspace: keyspace.description)
     request.keep = UInt32(clamping: count)
     return try await change("Keep", request).log
-  }
-
-  /// - Parameter name: `nil` for the newest version.
-  func resolve(_ name: String?) async throws(ClientFailure) -> VersionLog.Version {
-    try subject(of: await log(of: name.map(Self.nonEmpty) ?? ""))
   }
 
   /// The version that a request for one version has found.
@@ -310,7 +305,7 @@ public struct KeyspaceVersions: Sendable {
   }
 
   /// An empty name, as from an unset shell variable, must not select the newest version.
-  private static func nonEmpty(_ name: String) throws(ClientFailure) -> String {
+  static func nonEmpty(_ name: String) throws(ClientFailure) -> String {
     guard name.isEmpty else { return name }
     throw ClientFailure(.refused, "the version's name is empty: give one such as v12, or a tag")
   }
@@ -344,59 +339,9 @@ extension VersionChangeResponse {
   }
 }
 
-/// The version that all reads of a connection ask for.
-struct VersionPin: Sendable {
-  let keyspace: KeyspaceName
-  let version: VersionLog.Version
-  /// `nil` unless the pull of a tag reads the version.
-  var followed: Followed?
-
-  /// What that pull knows already. Each question that it saves is one that a whole fleet would ask at once.
-  struct Followed: Sendable {
-    let kind: KeyspaceKind
-    let history: FollowedHistory
-    /// The server's latest answer to `isArchive`, which outlives the round.
-    let wasArchive: AsyncCondition<Bool?>
-  }
-
-  var fields: [HeaderField] {
-    [HeaderField(VersionMetadata.name, version.name), HeaderField(VersionMetadata.root, "\(version.root)")]
-  }
-}
-
 extension StreamDiffClient {
   /// The history of a keyspace that atomic pushes write.
   public func versions(of keyspace: KeyspaceName = .default) -> KeyspaceVersions {
     KeyspaceVersions(client: self, keyspace: keyspace)
-  }
-
-  /// Runs `body` with a client whose reads of `keyspace` all show one version, whichever member serves them.
-  ///
-  /// A tag is resolved once. If the version is forgotten meanwhile, later reads fail.
-  /// - Parameter name: `v12`, a tag, or `nil` for the version that is the newest now.
-  public nonisolated(nonsending) func withVersion<Value>(
-    _ name: String?, of keyspace: KeyspaceName = .default,
-    _ body: nonisolated(nonsending) (StreamDiffClient) async throws -> Value
-  ) async throws -> Value {
-    guard connection.snapshot == nil else {
-      throw ClientFailure(.refused, "a snapshot shows only the version that was the newest at its index")
-    }
-    return try await reader(of: versions(of: keyspace).resolve(name), in: keyspace).closing(
-      addsHint: false, after: body)
-  }
-
-  /// A client that reads one version over this client's connection. The caller closes it.
-  func reader(of version: VersionLog.Version, in keyspace: KeyspaceName, followed: VersionPin.Followed? = nil)
-    -> StreamDiffClient
-  {
-    let pin = VersionPin(keyspace: keyspace, version: version, followed: followed)
-    return StreamDiffClient(
-      over: FailoverConnection(reading: pin, on: reads.connection), readsLocally: readsLocally)
-  }
-
-  /// Refuses an answer from a server that has ignored the version.
-  func checkVersion(_ served: UInt64?) throws(ClientFailure) {
-    guard let wanted = connection.version?.version.number, wanted != served else { return }
-    throw ClientFailure(SyncProtocolError.serverTooOld)
   }
 }

@@ -12,15 +12,28 @@ final class ReadRouter: Sendable {
   private static let refreshInterval = Duration.seconds(5)
   private static let lookupTimeout = Duration.seconds(2)
 
+  private final class Choice: Sendable {
+    let lastLookup = Mutex<ContinuousClock.Instant?>(nil)
+    let member = Mutex<NodeID?>(nil)
+  }
+
   /// With a zone this is a second connection, so that writes stay connected to the leader.
   let connection: FailoverConnection
   let zone: ZoneName?
-  private let lastLookup = Mutex<ContinuousClock.Instant?>(nil)
-  private let chosen = Mutex<NodeID?>(nil)
+  private let choice: Choice
 
   init(_ connection: FailoverConnection, zone: ZoneName? = nil) {
     self.connection = connection
     self.zone = zone
+    choice = Choice()
+  }
+
+  /// Routes the reads of a version as `owner` does, on its socket.
+  init(_ scope: ReadScope, of owner: ReadRouter) {
+    connection = FailoverConnection(scope, on: owner.connection)
+    // The round of a follower stays with the member that has named its version.
+    zone = connection.version?.followed == nil ? owner.zone : nil
+    choice = owner.choice
   }
 
   /// The connection for the next read. A client with a zone first looks up the weights if they are old.
@@ -40,7 +53,7 @@ final class ReadRouter: Sendable {
 
   /// Points the connection at a member in the client's zone, or at one of the servers that the caller listed.
   func follow(_ status: StatusResponse) {
-    lastLookup.withLock { $0 = .now }
+    choice.lastLookup.withLock { $0 = .now }
     // A single server names no group.
     guard GroupID(status.group) != nil else { return }
     var addresses: [NodeID: ServerAddress] = [:]
@@ -50,7 +63,7 @@ final class ReadRouter: Sendable {
         RoutingTable.Entry(node: $0.nodeID, votes: $0.role != "learner", weight: $0.weight)
       })
     let listed = Set(addresses.filter { connection.servers.contains($0.value) }.keys)
-    let reader = chosen.withLock { chosen in
+    let reader = choice.member.withLock { chosen in
       var random = SystemRandomNumberGenerator()
       chosen = table.reader(in: zone, orAmong: listed, keeping: chosen, using: &random)
       return chosen
@@ -60,7 +73,7 @@ final class ReadRouter: Sendable {
   }
 
   private func beginLookup() -> Bool {
-    lastLookup.withLock { last in
+    choice.lastLookup.withLock { last in
       if let last, last.duration(to: .now) < Self.refreshInterval { return false }
       last = .now
       return true

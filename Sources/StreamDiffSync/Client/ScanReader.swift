@@ -22,6 +22,7 @@ struct ScanReader {
     guard
       let origin = next.map({ (index: $0.index, root: $0.root, history: $0.history, version: $0.version) })
     else { return }
+    try await connection.checkVersion(origin.version)
     var resumedAfter = request.after
     while var page = next {
       page.index = origin.index

@@ -82,9 +82,16 @@ extension StreamDiffClient {
   public func prove(
     _ key: [UInt8], in keyspace: KeyspaceName = .default, root: Digest? = nil
   ) async throws(ClientFailure) -> ProvenEntry? {
+    try await readDefault(of: keyspace) { try await $0.fetchProof(of: key, in: keyspace, root: root) }
+  }
+
+  private func fetchProof(of key: [UInt8], in keyspace: KeyspaceName, root: Digest?)
+    async throws(ClientFailure)
+    -> ProvenEntry?
+  {
     let request = GetRequest(keyspace: keyspace.description, key: key, isLocal: readsLocally)
     let response: ProveResponse = try await call("Snapshots/Prove", request, timeout: Self.rootsTimeout)
-    try checkVersion(response.version)
+    try await connection.checkVersion(response.version)
     let root = root ?? response.root
     guard response.root == root else {
       throw ClientFailure(
@@ -106,7 +113,7 @@ extension StreamDiffClient {
       .refused, "the server answered at index \(index.rawValue) instead of snapshot \(wanted.rawValue)")
   }
 
-  private func acquire(_ index: LogIndex) async throws(ClientFailure) -> SnapshotRequest {
+  func acquire(_ index: LogIndex) async throws(ClientFailure) -> SnapshotRequest {
     do {
       let elsewhere: [GRPCStatusCode?] = [.notFound, .dataLoss]
       let bytes = try await connection.run(

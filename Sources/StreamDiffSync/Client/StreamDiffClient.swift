@@ -2,6 +2,7 @@ import NIOCore
 public import StreamDiffCore
 public import StreamDiffTransport
 import StreamDiffWire
+import Synchronization
 
 /// Calls a server, or the next one of a list where that does not respond, or the leader that a replica names. Every method
 /// throws `ClientFailure`.
@@ -18,6 +19,9 @@ public final class StreamDiffClient: Sendable {
   let writes = WriteSessions()
   /// Whether `get` and `scan` read the state of the replica that is asked, which may lag behind its leader.
   let readsLocally: Bool
+  /// The keyspaces in which reads have found versions.
+  let versionedKeyspaces: Mutex<Set<KeyspaceName>> = Mutex([])
+  private let ownsPool: Bool
 
   /// Makes a client that has not connected yet.
   package init(
@@ -34,6 +38,7 @@ public final class StreamDiffClient: Sendable {
     reads =
       zone == nil || readsLocally ? ReadRouter(connection) : ReadRouter(try connection.sibling(), zone: zone)
     pool = ReadPool(threads: 2, queued: 64)
+    ownsPool = true
     tls = dialer.tls
     self.readsLocally = readsLocally
   }
@@ -44,7 +49,18 @@ public final class StreamDiffClient: Sendable {
     reads = ReadRouter(connection, zone: readsLocally ? nil : zone)
     tls = connection.dialer.tls
     pool = ReadPool(threads: 2, queued: 64)
+    ownsPool = true
     self.readsLocally = readsLocally
+  }
+
+  /// Makes a client that reads with the connection and the threads of `owner`, which closes them.
+  init(_ scope: ReadScope, of owner: StreamDiffClient, readsLocally: Bool = false) {
+    reads = ReadRouter(scope, of: owner.reads)
+    connection = reads.connection
+    tls = owner.tls
+    pool = owner.pool
+    ownsPool = false
+    self.readsLocally = readsLocally || owner.readsLocally
   }
 
   /// Connects to the first server that can be reached.
@@ -130,7 +146,7 @@ public final class StreamDiffClient: Sendable {
 
   public func close() async {
     for connection in connections { await connection.close() }
-    await FileThreads.run { self.pool.stop() }
+    if ownsPool { await FileThreads.run { self.pool.stop() } }
   }
 
   // MARK: Single keys
@@ -148,11 +164,17 @@ public final class StreamDiffClient: Sendable {
     public let deadline: KeyDeadline?
   }
 
+  /// Reads a key. Like every read, it shows the channel `stable` of a keyspace that has it.
   public func get(_ key: [UInt8], in keyspace: KeyspaceName = .default) async throws(ClientFailure) -> Entry {
+    try await readDefault(of: keyspace) { try await $0.fetch(key, in: keyspace) }
+  }
+
+  /// Reads a key in the version that this client is pinned to, or else in the newest.
+  func fetch(_ key: [UInt8], in keyspace: KeyspaceName) async throws(ClientFailure) -> Entry {
     let request = GetRequest(keyspace: keyspace.description, key: key, isLocal: readsLocally)
     let response: GetResponse = try await call("KeyValue/Get", request, over: reads.routed())
     try checkSnapshot(of: response.index)
-    try checkVersion(response.version)
+    try await connection.checkVersion(response.version)
     return Entry(
       value: response.value, kind: response.kind, index: response.index, version: response.version,
       deadline: response.deadline)
@@ -179,9 +201,11 @@ public final class StreamDiffClient: Sendable {
     prefix: [UInt8], keysOnly: Bool = false, in keyspace: KeyspaceName = .default,
     _ visit: (Page) throws -> Void
   ) async throws(ClientFailure) {
-    try await scan(prefix: prefix, keysOnly: keysOnly, limit: nil, in: keyspace) { page in
-      try visit(page)
-      return true
+    try await readDefault(of: keyspace) { reader in
+      try await reader.scan(prefix: prefix, keysOnly: keysOnly, limit: nil, in: keyspace) { page in
+        try visit(page)
+        return true
+      }
     }
   }
 
@@ -200,7 +224,6 @@ public final class StreamDiffClient: Sendable {
     do {
       try await reader.run { response in
         try checkSnapshot(of: response.index)
-        try checkVersion(response.version)
         let entries = response.entries.map { (key: $0.key, value: $0.value) }
         var deadlines: [[UInt8]: KeyDeadline] = [:]
         for entry in response.entries where entry.deadline != nil { deadlines[entry.key] = entry.deadline }
@@ -265,7 +288,7 @@ public final class StreamDiffClient: Sendable {
       ) { rpc in
         try await options.handshake.checkConnection?(rpc)
         var client = SyncClient(rpc, pool: pool)
-        client.pinnedVersion = connection.version?.version.number
+        client.checkVersion = { try await connection.checkVersion($0) }
         return try await run(client)
       }
     } catch {
@@ -289,7 +312,7 @@ public final class StreamDiffClient: Sendable {
   public func kind(of keyspace: KeyspaceName) async throws(ClientFailure) -> KeyspaceKind {
     if let pin = connection.version, pin.keyspace == keyspace, let kind = pin.followed?.kind { return kind }
     if let snapshot = connection.snapshot {
-      if let kind = try await get([0], in: keyspace).kind { return kind }
+      if let kind = try await fetch([0], in: keyspace).kind { return kind }
       throw ClientFailure(.failed, "there is no keyspace \(keyspace) in snapshot \(snapshot.index.rawValue)")
     }
     var request = StatusRequest(skipRoots: true, fromLeader: true)
@@ -298,9 +321,10 @@ public final class StreamDiffClient: Sendable {
     if !readsLocally { reads.follow(response) }
     guard let kind = response.keyspaces.first(where: { $0.name == keyspace.description })?.kind else {
       // The status omits keyspaces that the caller may not read. A read tells the two cases apart.
-      if tls != nil { _ = try await get([0], in: keyspace) }
+      if tls != nil { _ = try await fetch([0], in: keyspace) }
       throw ClientFailure(missing: keyspace)
     }
+    try await connection.guess?.awaitEarlyLog()
     return kind
   }
 

@@ -11,8 +11,8 @@ public struct SyncClient: ComparedReceiver {
   private static let path = "/streamdiff.v1.StreamDiff/Sync"
   private let client: RPCClient
   private let pool: ReadPool
-  /// The version that the connection's metadata asks for.
-  var pinnedVersion: UInt64?
+  /// Refuses a server that serves another version than the caller has to get.
+  var checkVersion: (@Sendable (UInt64?) async throws -> Void)?
 
   /// - Parameter pool: reads the source, off the event loops.
   public init(_ client: RPCClient, pool: ReadPool) { (self.client, self.pool) = (client, pool) }
@@ -101,7 +101,7 @@ public struct SyncClient: ComparedReceiver {
     let stream = try await client.open(Self.path, metadata: claim.added(to: StreamHeartbeat.metadata))
     let meter = options.meter
     var transport = ClientSyncTransport(stream, meter: meter)
-    transport.pinnedVersion = pinnedVersion
+    transport.checkVersion = checkVersion
     let heartbeat = StreamHeartbeat.begin(on: stream)
     defer { heartbeat.cancel() }
     do {

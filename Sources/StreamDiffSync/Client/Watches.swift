@@ -11,6 +11,9 @@ extension StreamDiffClient {
   ///
   /// The first update has no events and gives the starting index. From then on the watch reconnects for as long as it takes,
   /// and resumes without a gap. A watcher that resumes or reads slowly gets collapsed updates.
+  ///
+  /// In a keyspace with the channel `stable`, it reports what each move of that channel changes; for a directory, only the
+  /// records of the paths. `newest.watch` reports each new version instead.
   /// - Parameter index: the index of a scan or of an earlier update; `nil` starts now.
   /// - Throws: the reason `.historyLost` if the caller has to scan again, or `.keyspaceDropped`.
   public nonisolated(nonsending) func watch(
@@ -28,23 +31,8 @@ extension StreamDiffClient {
     keysOnly: Bool = false, _ visit: nonisolated(nonsending) (WatchUpdate) async throws -> Void
   ) async throws(ClientFailure) {
     try await watch(
-      prefix: prefix, in: keyspace, after: index, history: history, keysOnly: keysOnly, warn: { _ in }, visit)
-  }
-
-  /// - Parameter warn: called once when the server is lost, and once when the watch continues.
-  package nonisolated(nonsending) func watch(
-    prefix: [UInt8], in keyspace: KeyspaceName, after index: LogIndex?, history: HistoryID?, keysOnly: Bool,
-    warn: (String) -> Void, _ visit: nonisolated(nonsending) (WatchUpdate) async throws -> Void
-  ) async throws(ClientFailure) {
-    // Zero means "now" on the wire. The first entry of a log never changes a key.
-    var request = WatchRequest(
-      keyspace: keyspace.description, prefix: prefix, after: index.map { max($0, LogIndex(1)) } ?? .zero,
-      keysOnly: keysOnly)
-    if index != nil {
-      request.group = history?.group
-      request.epoch = history?.epoch
-    }
-    try await watch(request, warn: warn, visit)
+      hasChosenVersion ? .newest : .unnamed, prefix: prefix, in: keyspace, after: index, history: history,
+      keysOnly: keysOnly, warn: { _ in }, visit)
   }
 
   /// - Parameter spread: the watch reconnects at a random moment within this time after it has lost its server.

@@ -139,8 +139,8 @@ package struct ServerSyncTransport: SyncTransport {
 public struct ClientSyncTransport: SyncTransport {
   private let stream: ClientStream
   private let meter: SyncMeter
-  /// Refuses a server that serves anything but this version.
-  var pinnedVersion: UInt64?
+  /// Gets the version in the server's hello, before the session does.
+  var checkVersion: (@Sendable (UInt64?) async throws -> Void)?
 
   /// - Parameter meter: counts messages received.
   public init(_ stream: ClientStream, meter: SyncMeter) { (self.stream, self.meter) = (stream, meter) }
@@ -151,14 +151,14 @@ public struct ClientSyncTransport: SyncTransport {
     guard let bytes = try await StreamHeartbeat.next(of: stream, splitting: true) else { return nil }
     meter.messages.add(1)
     let message = try SyncMessage(arriving: bytes)
-    if case .hello(let hello) = message { try check(hello) }
+    if case .hello(let hello) = message { try await check(hello) }
     return message
   }
 
   /// A server without `takesPaths` would also ignore archives, versions and the conditions of a push.
-  private func check(_ server: Hello) throws(SyncProtocolError) {
+  private func check(_ server: Hello) async throws {
     guard server.takesPaths else { throw SyncProtocolError.serverTooOld }
-    if let pinnedVersion, server.servedVersion != pinnedVersion { throw SyncProtocolError.serverTooOld }
+    try await checkVersion?(server.servedVersion)
   }
 
   public func finish() async throws -> Bool {

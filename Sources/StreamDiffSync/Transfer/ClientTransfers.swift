@@ -28,9 +28,15 @@ extension StreamDiffClient {
     _ path: String, against keyspace: KeyspaceName = .default, format: SourceFormat = .automatic,
     copyingLinks: Bool, onWarning: @escaping @Sendable (String) -> Void = { _ in }
   ) async throws(ClientFailure) -> VerifyResult {
-    try await verify(
-      .path(path), against: keyspace, format: format, copyingLinks: copyingLinks,
-      observer: WarningObserver(onWarning: onWarning), onFound: { _ in })
+    do {
+      return try await read(.unnamed, of: keyspace) { reader in
+        try await reader.verify(
+          .path(path), against: keyspace, format: format, copyingLinks: copyingLinks,
+          observer: WarningObserver(onWarning: onWarning), onFound: { _ in })
+      }
+    } catch {
+      throw ClientFailure(error)
+    }
   }
 
   /// - Parameter localExclusions: replaces `exclusions` for `location`.

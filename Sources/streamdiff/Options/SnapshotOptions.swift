@@ -92,77 +92,67 @@ enum SnapshotSelector: ExpressibleByArgument {
 struct SnapshotReadOptions: ParsableArguments {
   @Option(
     help: ArgumentHelp(
-      "Read a version (v12 or a tag; see `version log`), a snapshot (its index, or @latest; see `snapshot list`), or a channel in one (@latest:stable).",
-      valueName: "version|index"), completion: SnapshotSelector.defaultCompletionKind)
+      "Read a version (v12, a tag or @newest; default: stable, if the keyspace has it), a snapshot (its index, or @latest), or a version in one (@latest:canary).",
+      valueName: "version|index"), completion: .list([VersionChoice.newestName, SnapshotSelector.latestName]))
   var at: String?
 
   private var parts: [String] {
     at?.split(separator: ":", maxSplits: 1, omittingEmptySubsequences: false).map(String.init) ?? []
   }
   private var snapshot: SnapshotSelector? { parts.first.flatMap { SnapshotSelector(argument: $0) } }
-  /// The channel to read in the snapshot.
-  private var channel: VersionTag? { parts.count > 1 ? VersionTag(parts[1]) : nil }
+  /// The version to read, in the snapshot if there is one; `nil` if the text names none.
+  private var choice: VersionChoice? { VersionChoice(snapshot == nil ? at : parts.dropFirst().first) }
 
   /// Checks `--at` for a server. Only a snapshot can stand beside the channel of a NAME.
   func validate(with name: ChannelSelection?) throws {
-    guard let at else { return }
-    guard snapshot == nil ? VersionSelector(at) != nil : parts.count == 1 || channel != nil else {
+    guard let choice else {
       throw ValidationError(
-        "--at takes a version such as v12, a tag, the index of a snapshot, or @latest, or a snapshot's channel as in @latest:stable"
+        "--at takes a version such as v12, a tag, @newest, the index of a snapshot, or @latest, or a snapshot's channel as in @latest:stable"
       )
     }
-    if name?.channel != nil, snapshot == nil || channel != nil {
-      throw ValidationError("give either NAME:CHANNEL or --at")
-    }
+    if name?.channel != nil, choice != .unnamed { throw ValidationError("give either NAME:CHANNEL or --at") }
   }
 
-  /// Without `--at`, a NAME stands for the version of its channel, as for `deploy`.
+  /// Adds the channel of a NAME.
   func completed(by name: ChannelSelection?) -> SnapshotReadOptions {
     var options = SnapshotReadOptions()
-    options.at = at ?? name.map { "\($0.channel ?? .stable)" }
-    if let at, let channel = name?.channel { options.at = "\(at):\(channel)" }
+    options.at = at
+    if let channel = name?.channel { options.at = at.map { "\($0):\(channel)" } ?? "\(channel)" }
     return options
   }
 
   /// Runs `body` with a client that reads the chosen version or snapshot, and closes it.
   func withClient<Value>(
     _ connection: Connection, of keyspace: KeyspaceName, _ consistency: Consistency = .linearizable,
-    _ body: (StreamDiffClient) async throws -> Value
+    expectsVersions: Bool = true, _ body: (StreamDiffClient) async throws -> Value
   ) async throws -> Value {
     // A snapshot is read over a connection of its own.
     let client = snapshot != nil ? try connection.client() : try await connection.connect(consistency)
-    return try await client.closing { try await read(keyspace, with: $0) { try await body($0) } }
+    return try await client.closing {
+      try await read(keyspace, with: $0, expectsVersions: expectsVersions) { try await body($0) }
+    }
   }
 
-  /// Runs `body` with `client`, or with a client that reads the chosen version or snapshot.
+  /// Runs `body` with a client that reads the chosen version or snapshot, as `StreamDiffClient.read` does.
   nonisolated(nonsending) func read<Value>(
-    _ keyspace: KeyspaceName, with client: StreamDiffClient,
+    _ keyspace: KeyspaceName, with client: StreamDiffClient, expectsVersions: Bool = true,
     _ body: nonisolated(nonsending) (StreamDiffClient) async throws -> Value
   ) async throws -> Value {
-    guard let at else { return try await body(client) }
+    guard let choice else { throw ValidationError("--at: \(VersionSelector.fault(of: at ?? ""))") }
     guard let index = try await snapshot?.resolve(with: client) else {
-      if case .number? = VersionSelector(at),
-        let note = try? await client.versions(of: keyspace).log().ownNumbers
-      {
+      if case .named(.number) = choice, let note = try? await client.versions(of: keyspace).log().ownNumbers {
         Output.complain(printable(note.utf8))
       }
-      return try await client.withVersion(at, of: keyspace) { try await body($0) }
+      return try await client.read(choice, of: keyspace, expectsVersions: expectsVersions, body)
     }
     var isOpen = false
     do {
       return try await client.withSnapshot(at: LogIndex(index)) { reader in
         isOpen = true
-        if let channel {
-          try await reader.select(channel, of: keyspace)
-        } else if let mismatch = await reader.channelMismatch(in: keyspace) {
-          Output.complain(
-            mismatch.warning(about: "snapshot \(index)", remedy: "for that version, use --at \(index):stable")
-          )
-        }
-        return try await body(reader)
+        return try await reader.read(choice, of: keyspace, expectsVersions: expectsVersions, body)
       }
     } catch let failure as ClientFailure
-      where !isOpen && failure.kind == .failed && UInt64(at) != nil
+      where !isOpen && failure.kind == .failed && at.flatMap({ UInt64($0) }) != nil
     {
       let log = try? await client.versions(of: keyspace).log()
       guard log?.versions.contains(where: { $0.number == index }) == true else { throw failure }
