@@ -13,17 +13,19 @@ struct MirrorCommand: AsyncParsableCommand {
         streamdiff mirror --detach site --token-file west.token
         streamdiff mirror --from a1,a2,a3 --to b1,b2,b3 --keyspace users --follow
 
-      With NAME, the target's channel follows the source's releases and rollbacks, so that machines can deploy from it. That needs \
-      a token that may publish, or the role operator. Without flags for the target, it takes STREAMDIFF_TOKEN or your login.
+      For a published keyspace, every channel of the target follows the source's releases and rollbacks, so that machines can \
+      deploy from it. That needs a token that may publish, or the role operator. NAME:CHANNEL takes only one channel. A channel \
+      that the source removes is removed too, if the mirror has created it and it is not stable. For keys, it copies the keys.
 
       Only what differs is sent, deletions and deadlines included. The target stores its position, so the same command resumes from \
       any machine. The target keyspace refuses other writers and `drop`, and expires no key by itself, until --detach.
 
-      --keyspace copies the newest content instead. A mirror does not take it from a remote or from STREAMDIFF_KEYSPACE, and \
-      then uses STREAMDIFF_TOKEN only if the target has no other credentials and the token lists its address.
+      With NAME and without flags for the target, it takes STREAMDIFF_TOKEN or your login. With --keyspace, it uses \
+      STREAMDIFF_TOKEN only if the target has no other credentials and the token lists its address, and copies no tags of a \
+      keyspace that has never had stable. A mirror does not take its keyspace from a remote or from STREAMDIFF_KEYSPACE.
 
-      With --atomic, the target becomes versioned and publishes each round as one version. It keeps its own history. \
-      --atomic --at CHANNEL is the same as NAME:CHANNEL.
+      --at @newest copies only the newest content, even if it was rolled back. With --atomic, the target becomes versioned and \
+      publishes each round as one version. It keeps its own history.
 
       The mirror stops with exit code 5 if it would undo writes or moves that the source never received: those of a target with \
       other content, of a detached target, of a former source, or of a source that was rolled back or replaced. It also stops \
@@ -32,7 +34,10 @@ struct MirrorCommand: AsyncParsableCommand {
       \(Exit.table)
       """)
 
-  @Argument(help: ChannelReference.help, transform: ChannelReference.parse) var target: ChannelReference?
+  @Argument(
+    help: ArgumentHelp(
+      "The keyspace, and a channel if only that one is to be copied.", valueName: "name[:channel]"),
+    transform: ChannelSelection.parse) var target: ChannelSelection?
   @OptionGroup var ends: MirrorEnds
   @Option(
     name: .customLong("keyspace"),
@@ -43,7 +48,7 @@ struct MirrorCommand: AsyncParsableCommand {
     false
   @Option(
     help: ArgumentHelp(
-      "With --atomic, copy what this channel names, and move the same channel on the target.",
+      "Copy only this channel, or @newest for the newest content.",
       valueName: "channel"))
   var at: [String] = []
   @Flag(help: "Make the target writable and stop its mirror. Does not contact the source.") var detach = false
@@ -64,7 +69,7 @@ struct MirrorCommand: AsyncParsableCommand {
 
   func validate() throws {
     try keyspace.validate()
-    guard target == nil || givenKeyspace == nil && at.isEmpty else {
+    guard target == nil || givenKeyspace == nil, target?.channel == nil || at.isEmpty else {
       throw ValidationError("give either NAME[:CHANNEL], or --keyspace and --at")
     }
     try keyspace.requireFlagIfConfigured(
@@ -81,14 +86,17 @@ struct MirrorCommand: AsyncParsableCommand {
   private func validateChannel() throws {
     guard let name = at.first else { return }
     guard !detach else { throw ValidationError("--detach copies nothing: leave out --at") }
-    guard at.count == 1 else { throw ValidationError("a mirror follows one channel: give --at once") }
-    guard atomic else { throw ValidationError("--at needs --atomic, which makes the target versioned") }
-    guard channel != nil else {
-      throw ValidationError("--at takes a channel, such as stable. \(VersionTag.fault(of: name))")
+    guard at.count == 1 else { throw ValidationError("give --at once, or omit it to copy all channels") }
+    guard name == VersionChoice.newestName || VersionTag(name) != nil else {
+      throw ValidationError("--at takes a channel, such as stable, or @newest. \(VersionTag.fault(of: name))")
     }
   }
 
-  private var channel: VersionTag? { target?.channel ?? at.first.flatMap { VersionTag($0) } }
+  private var scope: MirrorPlan.Scope {
+    if let channel = target?.channel ?? at.first.flatMap({ VersionTag($0) }) { return .channel(channel) }
+    if at.first == VersionChoice.newestName { return .newest }
+    return target == nil ? .unnamed : .everything
+  }
 
   func run() async throws {
     tunables.warnWithoutEffect()
@@ -109,8 +117,8 @@ struct MirrorCommand: AsyncParsableCommand {
   private func copy(from source: StreamDiffClient, to target: StreamDiffClient) async throws {
     var options = MirrorOptions(follows: follow, deletesAnyway: deleteAnyway)
     options.acceptsLoss = acceptLoss
-    options.isAtomic = atomic || self.target != nil
-    options.channel = channel
+    options.isAtomic = atomic
+    options.scope = scope
     options.stopsOnMassDeletion = massDeletion.stopOnMassDeletion
     options.requestedSettings = tunables.given
     options.onWarning = { Output.complain($0) }
@@ -144,30 +152,37 @@ struct MirrorCommand: AsyncParsableCommand {
         \(round.expiringKeys > 0 ? ", \(round.expiringKeys) with deadlines" : "")
         sent \(readable(bytes: round.bytesSent)), received \(readable(bytes: round.bytesReceived)) in \
         \(fixed(round.seconds, digits: 2)) s
-        root \(round.root)\(round.version.map { ", version v\($0)" } ?? "")\(channelLine(of: round))
+        root \(round.root)\(round.version.map { ", version v\($0)" } ?? "")\(([round] + round.others).map(channelLine).joined())
         """)
     }
-    let channelName: JSON = channel.map { .string($0.description) } ?? .null
+    func channel(of round: MirrorResult) -> [(String, JSON)] {
+      [
+        ("version", round.version.map { .number($0) } ?? .null),
+        ("channel", round.channel.map { .string($0.description) } ?? .null),
+        ("moved", .bool(round.hasMovedChannel)),
+      ]
+    }
     let mode = round.entriesChanged == 0 ? "equal" : round.compared ? "merkle" : "tail"
     Output.print(
-      JSON.object([
-        ("keyspace", .string(keyspace.keyspace)), ("mode", .string(mode)),
-        ("source_index", .number(round.sourceIndex.rawValue)),
-        ("entries_total", .number(round.entriesTotal)), ("entries_changed", .number(round.entriesChanged)),
-        ("expiring_keys", .number(round.expiringKeys)),
-        ("files_total", round.files.map { .number($0.total) } ?? .null),
-        ("files_changed", round.files.map { .number($0.changed) } ?? .null),
-        ("bytes_logical", .number(round.bytesLogical)), ("bytes_sent", .number(round.bytesSent)),
-        ("bytes_received", .number(round.bytesReceived)), ("bytes_reused", .number(round.bytesReused)),
-        ("seconds", .decimal(round.seconds)), ("root", .string(round.root.description)),
-        ("snapshot", round.snapshot.map { .number($0.rawValue) } ?? .null),
-        ("version", round.version.map { .number($0) } ?? .null),
-        ("channel", channelName), ("moved", .bool(round.hasMovedChannel)),
-      ]).text)
+      JSON.object(
+        [
+          ("keyspace", .string(keyspace.keyspace)), ("mode", .string(mode)),
+          ("source_index", .number(round.sourceIndex.rawValue)),
+          ("entries_total", .number(round.entriesTotal)), ("entries_changed", .number(round.entriesChanged)),
+          ("expiring_keys", .number(round.expiringKeys)),
+          ("files_total", round.files.map { .number($0.total) } ?? .null),
+          ("files_changed", round.files.map { .number($0.changed) } ?? .null),
+          ("bytes_logical", .number(round.bytesLogical)), ("bytes_sent", .number(round.bytesSent)),
+          ("bytes_received", .number(round.bytesReceived)), ("bytes_reused", .number(round.bytesReused)),
+          ("seconds", .decimal(round.seconds)), ("root", .string(round.root.description)),
+          ("snapshot", round.snapshot.map { .number($0.rawValue) } ?? .null),
+          ("other_channels", .array(round.others.map { .object(channel(of: $0)) })),
+        ] + channel(of: round)
+      ).text)
   }
 
   private func channelLine(of round: MirrorResult) -> String {
-    guard let channel, let version = round.version else { return "" }
+    guard let channel = round.channel, let version = round.version else { return "" }
     let verb = round.hasMovedChannel ? "now names" : "already names"
     return "\nchannel \(channel) of the target \(verb) v\(version)"
   }

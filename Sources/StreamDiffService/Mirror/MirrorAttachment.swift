@@ -28,6 +28,10 @@ struct MirrorAttachment: Sendable {
     var state = try await host.state(of: start.keyspace, channel: start.channel)
     try host.replica.checkCreation(of: start.keyspace)
     identity = state.identity
+    // No flag gets past this, so it precedes the refusals that name one.
+    if let existing = host.replica.store.keyspace(named: start.keyspace), existing.kind != origin.kind {
+      throw SyncProtocolError(StateMachine.Refusal.wrongKind(start.keyspace, is: existing.kind))
+    }
     report.isVersioned = isAtomic || host.replica.store.isVersioned(keyspace)
     state = try await host.undoingExpiry(in: state, of: keyspace, copying: origin)
     // A refused mirror must not make the target read-only.
@@ -65,10 +69,13 @@ struct MirrorAttachment: Sendable {
       state = try await host.undoingExpiry(in: state, of: keyspace, copying: origin)
       guard let loss = try acceptedLoss(of: state, copying: origin) else { return }
       report.loss = loss
+      report.isUnrelated = loss == MirrorTargetState.otherContent
       do { report.snapshot = try await host.snapshot() } catch {
         throw SyncProtocolError(
           .refused, "--accept-loss needs a snapshot of the target, which failed: \(ClientFailure(error))")
       }
+      let pending = MirrorHost.PendingLoss(session: session, snapshot: report.snapshot, previous: previous)
+      host.pendingLosses.withLock { [keyspace] in $0[keyspace] = pending }
     } catch {
       // If this fails too, the next attach finds a mirror that has copied nothing, and makes the same checks.
       _ = try? await host.changeRecord(of: keyspace) { [session] in $0?.session == session ? previous : $0 }
@@ -118,7 +125,26 @@ struct MirrorAttachment: Sendable {
   /// that the deletion guard refuses must leave the former history.
   func willReceive(_ origin: MirrorOrigin) async throws {
     let history = MirrorHistory.receiving(origin, by: try record(), stored: host.history(of: keyspace))
+    if host.takePendingLoss(of: keyspace, by: session) != nil {
+      try await withdrawReleases(replacedBy: origin)
+    }
     try await host.store(history, of: keyspace)
+  }
+
+  /// Keeps `rollback` and `publish` from bringing back what `--accept-loss` discards.
+  private func withdrawReleases(replacedBy origin: MirrorOrigin) async throws {
+    guard let channel else { return }
+    let note = VersionNote(
+      session: session, time: UnixTime.milliseconds,
+      writer: VersionNote.mirrorPrefix + "\(origin.identity.group)",
+      message: "discarded by --accept-loss")
+    let ledger = try await host.pool.run {
+      let view = try host.replica.view()
+      guard let versions = try view.versions(of: keyspace) else { return ReleaseLedger() }
+      return origin.discardedReleases(
+        among: versions, after: try view.moves(of: channel, in: keyspace), of: identity, by: note)
+    }
+    if !ledger.isEmpty { _ = try await host.replica.amendLedger(of: keyspace, by: ledger) }
   }
 
   /// Ends a round that has left the channel, at this stamp, equal to the source's.
@@ -163,9 +189,9 @@ extension MirrorMessage.Start {
     }
     guard record.client == client else {
       var reason = "another mirror process has taken over keyspace \(keyspace)"
-      if let channel {
+      if channel != nil {
         reason +=
-          ": a keyspace has one mirror at a time, so channel \(channel) moves only if that one has --at \(channel)"
+          ": a keyspace has one mirror at a time, and `mirror \(keyspace)` follows all of its channels"
       }
       throw SyncProtocolError(.refused, reason)
     }

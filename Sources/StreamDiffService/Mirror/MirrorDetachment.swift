@@ -27,6 +27,9 @@ struct MirrorDetachment {
       return MirrorMessage.Progress(index: .zero)
     }
     if request.resumes, record.position.index == .zero {
+      if isAllowed(record), let loss = host.takePendingLoss(of: keyspace, by: record.session) {
+        return try await undo(loss)
+      }
       try await undoAttach()
       return MirrorMessage.Progress(index: .zero)
     }
@@ -34,6 +37,20 @@ struct MirrorDetachment {
       if let progress = try await detach() { return progress }
     }
     throw MirrorHost.contention
+  }
+
+  /// Returns the target to its state before `--accept-loss`, so that the next mirror is checked again, and needs no snapshot.
+  private func undo(_ loss: MirrorHost.PendingLoss) async throws -> MirrorMessage.Progress {
+    var progress = MirrorMessage.Progress(index: .zero)
+    let last = try await host.changeRecord(of: keyspace) { $0?.session == loss.session ? loss.previous : $0 }
+    guard last?.session == loss.session else { return progress }
+    try await host.commit(SnapshotMark.delete(loss.snapshot).command)
+    host.logger.notice(
+      "the copy to keyspace \(keyspace) was refused, so snapshot \(loss.snapshot.rawValue) is deleted",
+      metadata: ["client": "\(peer)"])
+    progress.attached = MirrorMessage.Attached()
+    progress.attached?.snapshot = loss.snapshot
+    return progress
   }
 
   /// Releases the target of a first copy that the deletion guard refused, unless a mirror has written the keyspace.

@@ -6,6 +6,13 @@ import StreamDiffWire
 
 /// The leader of a mirror's target group. It reads and changes the control records of mirrors.
 struct MirrorHost: Sendable {
+  /// An attach with an accepted loss that has not changed the keyspace yet, and so can still be undone.
+  struct PendingLoss: Sendable {
+    let session: SessionID
+    let snapshot: LogIndex
+    let previous: MirrorRecord?
+  }
+
   /// Attempts of a compare-and-set. A running mirror changes its record in every round.
   static let attempts = 100
   static let contention = GRPCStatus(.unavailable, "\(StateMachine.Refusal.controlChanged)")
@@ -13,8 +20,14 @@ struct MirrorHost: Sendable {
   let replica: Replica
   let pool: ReadPool
   let logger: Logger
+  /// Only this leader knows them. After an election, a refused mirror keeps its snapshot.
+  let pendingLosses: AsyncCondition<[KeyspaceName: PendingLoss]>
   /// Takes a manual snapshot.
   let snapshot: @Sendable () async throws -> LogIndex
+
+  func takePendingLoss(of keyspace: KeyspaceName, by session: SessionID) -> PendingLoss? {
+    pendingLosses.withLock { $0[keyspace]?.session == session ? $0.removeValue(forKey: keyspace) : nil }
+  }
 
   /// The keyspace with every write that was acknowledged before the call.
   /// - Parameter channel: the one that the mirror follows.

@@ -51,12 +51,14 @@ struct MirrorPublisher: Sendable {
 
   /// Ends a round whose content equals the source's. Call `beginUnlessPublished` first.
   /// - Returns: the version that has this content.
-  func publish(_ content: KeyspacePosition, at position: MirrorPosition) async throws -> VersionNumber {
+  func publish(_ content: KeyspacePosition, of origin: MirrorOrigin, at position: MirrorPosition) async throws
+    -> VersionNumber
+  {
     if !writer.isOpen, let head = try await versions()?.head {
       try await attachment.commit(position, fence: max(writer.fence, attachment.fence))
       return head
     }
-    let note = try makeNote(at: position, session: attachment.session)
+    let note = try makeNote(origin.versionMessage, at: position, session: attachment.session)
     return try await writer.publish(content, note: note, mirrorPosition: position).version.number
   }
 
@@ -71,7 +73,8 @@ struct MirrorPublisher: Sendable {
       return (try view.versions(of: keyspace) ?? [], try view.targetChannel(channel, of: keyspace)?.stamp)
     }
     if let earlier = origin.missedRollback(among: retained) {
-      _ = try await move(channel, from: retained.version(.tag(channel))?.number, to: earlier, at: position)
+      _ = try await move(
+        channel, from: retained.version(.tag(channel))?.number, to: earlier, at: position, message: "")
       return try await move(channel, to: origin, at: position)
     }
     guard let version = origin.channelVersion(among: retained) else { return nil }
@@ -83,7 +86,9 @@ struct MirrorPublisher: Sendable {
       try await attachment.didReceive(origin, at: stamp)
       return (version, false)
     }
-    if let moved = try await move(channel, from: current, to: version, at: position) {
+    if let moved = try await move(
+      channel, from: current, to: version, at: position, message: origin.moveMessage)
+    {
       try await attachment.didReceive(origin, at: ChannelStamp(version: moved.to.rawValue, move: moved.index))
     }
     return (version, true)
@@ -92,14 +97,14 @@ struct MirrorPublisher: Sendable {
   /// - Returns: the recorded move, unless a client has removed the channel at once.
   private func move(
     _ channel: VersionTag, from current: VersionNumber?, to version: VersionRecord,
-    at position: MirrorPosition
+    at position: MirrorPosition, message: String
   )
     async throws -> TagMove?
   {
     let (replica, keyspace) = (writer.replica, writer.keyspace)
     let condition: TagChange.Condition = current.map { .version($0) } ?? .absent
     // A second move with the same session would count as a retry.
-    let note = try makeNote(at: position, session: .random())
+    let note = try makeNote(message, at: position, session: .random())
     do {
       _ = try await replica.move(
         TagChange(channel, to: .number(version.number), if: condition, note: note), in: keyspace)
@@ -120,10 +125,12 @@ struct MirrorPublisher: Sendable {
     }.value
   }
 
-  private func makeNote(at position: MirrorPosition, session: SessionID) throws -> VersionNote {
+  private func makeNote(_ message: String, at position: MirrorPosition, session: SessionID) throws
+    -> VersionNote
+  {
     VersionNote(
       session: session, time: UnixTime.milliseconds, writer: writerText(for: try attachment.record()),
-      message: "source index \(position.index.rawValue)")
+      message: message.isEmpty ? "source index \(position.index.rawValue)" : message)
   }
 
   private func versions() async throws -> VersionState? {

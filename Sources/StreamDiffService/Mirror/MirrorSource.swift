@@ -53,7 +53,7 @@ struct MirrorSource: Sendable {
       group.addTask {
         try await sendRounds(
           after: position, feed, series, MirrorIdentity(group: identity.group),
-          MirrorClock(target: attached.clock))
+          MirrorClock(target: attached.clock), replacesTarget: attached.isUnrelated)
       }
       try await group.next()
     }
@@ -74,6 +74,7 @@ struct MirrorSource: Sendable {
     to target: MirrorMessage.Progress
   ) async throws {
     var isGuarded = start.compares || target.index == .zero
+    if target.attached?.isUnrelated == true { isGuarded = false }
     var base: StateView?
     var copied: MirroredChannel.Reading?
     while true {
@@ -83,6 +84,7 @@ struct MirrorSource: Sendable {
       var origin = try origin(of: reading.view, identity, withPast: base == nil)
       origin.compares = copied.take() != nil
       origin.provenance = reading.provenance
+      origin.moveMessage = reading.moves.first?.message ?? ""
       if start.counts { origin.count = try await channel.userEntries(in: reading, by: replica.fileCounter) }
       // A rollback is no accident, and stopping at it would leave the site on the withdrawn version.
       if start.counts, reading.moves.first?.withdraws == true { origin.deletedCount = 0 }
@@ -109,9 +111,10 @@ struct MirrorSource: Sendable {
     }
   }
 
+  /// - Parameter replacesTarget: whether the first round runs without the deletion guard.
   private func sendRounds(
     after position: LogIndex, _ feed: MirrorFeed, _ series: SessionSeries, _ identity: MirrorIdentity,
-    _ clock: MirrorClock
+    _ clock: MirrorClock, replacesTarget: Bool
   ) async throws {
     // If the watch has to start anew, the first view must not precede that start.
     try await feed.reach(replica.store.appliedIndex)
@@ -122,7 +125,8 @@ struct MirrorSource: Sendable {
       let wasPushing = try await isCountingDuringPush()
       let view = try await currentView()
       counter.isDuringPush = try await isCountingDuringPush() || wasPushing
-      let round = try await feed.takeRound(after: base?.index ?? position, through: view.index)
+      var round = try await feed.takeRound(after: base?.index ?? position, through: view.index)
+      if replacesTarget, base == nil { round = .overflow }
       if view.mayHaveDeadlines(start.keyspace) { feed.beginWatchingDeadlines() }
       try await send(round, from: base, to: view, identity, series, &counter, clock)
       base = view
@@ -247,10 +251,12 @@ struct MirrorSource: Sendable {
       origin.past = MirrorPast(view.epochs, term: view.term)
       origin.carriesDeadlines = true
     }
+    let version = try view.version(of: keyspace.name)
+    origin.versionMessage = version?.note.message ?? ""
     if let channel = start.channel {
       // A version has no deadlines, and its record has the root, so an idle round builds no tree.
       origin.channel = channel
-      origin.root = try view.version(of: keyspace.name)?.root
+      origin.root = version?.root
       return origin
     }
     origin.root = try view.tree(of: keyspace).root

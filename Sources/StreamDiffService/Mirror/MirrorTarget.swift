@@ -124,7 +124,7 @@ final class MirrorTarget: Sendable {
       if round.sourcePushState.isUnfinished { return .init(index: try attachment.record().position.index) }
       try await publisher.beginUnlessPublished()
       try await addRoundToHistory()
-      progress.version = try await publisher.publish(content, at: round.position).rawValue
+      progress.version = try await publisher.publish(content, of: round.origin, at: round.position).rawValue
     } else {
       if deadlines.withLock({ $0 }) != round.origin.deadlines {
         progress.changed += try await receiveDeadlines(for: round, options, pool: pool)

@@ -66,6 +66,7 @@ package enum MirrorMessage: WireMessage {
     package var isVersioned = false
     package var dueKeys = 0
     package var clock: KeyDeadline?
+    package var isUnrelated = false
 
     package init() {}
   }
@@ -180,6 +181,10 @@ extension MirrorOrigin {
     carriesDeadlines = message.carries_deadlines != 0
     deletedCount = try decodeCount(message.deleted)
     channel = try decodeChannel(ProtoCoding.string(message.channel, "channel"))
+    versionMessage = VersionNote.fitting(message: try ProtoCoding.string(message.message, "message")) { _ in }
+    moveMessage = VersionNote.fitting(message: try ProtoCoding.string(message.move_message, "move_message")) {
+      _ in
+    }
     guard let summary = message.deadlines?.pointee else { return }
     guard let root = try ProtoCoding.digest(summary.root, "deadlines") else {
       throw WireError(.malformed, "the deadlines of an origin have no root")
@@ -216,6 +221,8 @@ extension MirrorOrigin {
     message.carries_deadlines = carriesDeadlines ? 1 : 0
     message.deleted = encodeCount(deletedCount, &arena)
     message.channel = arena.string(channel?.description ?? "")
+    message.message = arena.string(versionMessage)
+    message.move_message = arena.string(moveMessage)
     guard let deadlines else { return }
     message.deadlines = arena.message(streamdiff__v1__mirror_deadlines__init) { message, arena in
       message.root = arena.bytes(deadlines.root.bytes)
@@ -276,12 +283,14 @@ extension MirrorMessage.Attached {
     count = try decodeCount(message.count)
     dueKeys = try ProtoCoding.count(message.due, "due")
     clock = KeyDeadline(unixMilliseconds: message.clock)
+    isUnrelated = message.unrelated != 0
   }
 
   fileprivate func fill(_ message: inout Streamdiff__V1__MirrorAttached, _ arena: inout MessageArena) {
     message.loss = arena.string(loss)
     message.snapshot = snapshot.rawValue
     message.takes_deadlines = 1
+    message.unrelated = isUnrelated ? 1 : 0
     message.due = UInt64(dueKeys)
     message.clock = clock?.unixMilliseconds ?? 0
     message.versioned = isVersioned ? 1 : 0

@@ -122,6 +122,10 @@ package struct ChannelReceipts: Hashable, Sendable {
   package mutating func guardMoves(
     of channels: [MirrorTargetChannel], detaching history: MirrorHistory? = nil
   ) {
+    // A channel that has gone since its delivery was removed by the mirror, so its return undoes nothing.
+    for name in current where name != .stable && !channels.contains(where: { $0.name == name }) {
+      receipts[name] = nil
+    }
     isGuarded = true
     current = []
     if let history { detachedAt = history.detachedAt }

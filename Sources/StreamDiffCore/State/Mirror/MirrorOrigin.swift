@@ -56,6 +56,10 @@ package struct MirrorOrigin: Hashable, Sendable {
   package var channel: VersionTag?
   /// Set when the source names its channel.
   package var provenance: ChannelProvenance?
+  /// The message of the version that has `root`.
+  package var versionMessage: String = ""
+  /// The message of the channel's last move.
+  package var moveMessage: String = ""
 
   package init(_ identity: MirrorIdentity, keyspaceID: UInt32, kind: KeyspaceKind, index: LogIndex) {
     self.identity = identity

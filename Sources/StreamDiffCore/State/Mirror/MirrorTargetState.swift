@@ -1,5 +1,9 @@
 /// Decides whether a mirror would erase writes of its target that the source does not have.
 package struct MirrorTargetState: Sendable {
+  /// The loss of a target that has nothing to do with the source.
+  package static let otherContent: String =
+    "the target has other content, which did not come from this source"
+
   package let identity: MirrorIdentity
   package let epochs: EpochHistory
   package var record: MirrorRecord?
@@ -78,7 +82,7 @@ package struct MirrorTargetState: Sendable {
   /// Whether a mirror from `origin` takes the keyspace from writers whose moves need `ChannelReceipts.guardMoves`.
   package func hasOwnWriters(before origin: MirrorOrigin) -> Bool {
     guard record == nil else { return false }
-    return history != nil || isFormerSource(of: origin)
+    return history != nil || channel != nil || isFormerSource(of: origin)
   }
 
   /// A mirror of one channel attaches the whole keyspace. That must not let the next mirror overwrite the other channels.
@@ -137,7 +141,7 @@ package struct MirrorTargetState: Sendable {
     if isFormerSource(of: origin) || root == KeyspacePosition.empty.root || root == origin.content {
       return nil
     }
-    return "the target has other content, which did not come from this source"
+    return Self.otherContent
   }
 
   private func isFormerSource(of origin: MirrorOrigin) -> Bool {

@@ -17,9 +17,10 @@ struct MirrorService: Sendable {
   let governor: SendGovernor
   let snapshots: SnapshotService
   let logger: Logger
+  let pendingLosses: AsyncCondition<[KeyspaceName: MirrorHost.PendingLoss]> = AsyncCondition([:])
 
   private var host: MirrorHost {
-    MirrorHost(replica: replica, pool: pool, logger: logger) { [snapshots] in
+    MirrorHost(replica: replica, pool: pool, logger: logger, pendingLosses: pendingLosses) { [snapshots] in
       try await snapshots.create().snapshots[0].manifest.index
     }
   }
@@ -39,7 +40,7 @@ struct MirrorService: Sendable {
     .byOpening { message in
       guard message.readableBytes > 0 else { return nil }
       let start = try MirrorMessage.Start(opening: message)
-      let action = start.channel.map { "mirror --at \($0) --keyspace \(start.keyspace)" }
+      let action = start.channel.map { "mirror \(ChannelReference($0, of: start.keyspace))" }
       return ([Permission(role, in: .keyspace(start.keyspace))], role == .operator ? action : nil)
     }
   }

@@ -16,7 +16,7 @@ final class MirrorRelay: Sendable {
   private let target: MirrorCall
   private let meter: SyncMeter
   private let isComparing = Atomic(false)
-  private let hasVersionedSource = Atomic(false)
+  private let lastOrigin = Mutex<MirrorOrigin?>(nil)
   /// Why the source's messages stopped.
   private let failure = Mutex<(any Error)?>(nil)
 
@@ -32,7 +32,7 @@ final class MirrorRelay: Sendable {
         throw ClientFailure(.refused, MirrorMessage.refusal(ofOutdated: "the source"))
       }
       try deletions?.check(origin)
-      hasVersionedSource.store(origin.isVersioned, ordering: .relaxed)
+      lastOrigin.withLock { $0 = origin }
     }
     var method = isAtomic ? "ReceiveAtomically" : "Receive"
     if start.channel != nil { method = "ReceiveChannel" }
@@ -52,7 +52,7 @@ final class MirrorRelay: Sendable {
   }
 
   /// As of the source's last round.
-  var isSourceVersioned: Bool { hasVersionedSource.load(ordering: .relaxed) }
+  var origin: MirrorOrigin? { lastOrigin.withLock { $0 } }
 
   /// Relays until `onRound` returns a value.
   /// - Parameter onRound: gets no content for a round that a versioned target has not published.
@@ -96,7 +96,7 @@ final class MirrorRelay: Sendable {
         meter.plainBytes.add(bytes.readableBytes)
         if case .origin(let origin) = message {
           isComparing.store(origin.compares, ordering: .relaxed)
-          hasVersionedSource.store(origin.isVersioned, ordering: .relaxed)
+          lastOrigin.withLock { $0 = origin }
           try deletions?.check(origin)
         }
         try await target.send(bytes)
@@ -166,6 +166,10 @@ private final class MirrorCall: Sendable {
     if rpc?.trailers[MirrorMessage.guardTrailer.name] != nil {
       return ClientFailure(
         .refused, "target: \(failure.detail); --delete-anyway allows it", reason: .tooManyDeletions)
+    }
+    if failure.isNotVersioned, side == "source" {
+      return ClientFailure(
+        .refused, "source: the keyspace has no channels: `mirror NAME` without one copies its content")
     }
     return ClientFailure(failure.kind, "\(side): \(failure.detail)", isTransient: failure.isResumable)
   }
