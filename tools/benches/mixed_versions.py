@@ -19,6 +19,7 @@ import mixed_backups
 import mixed_bytes
 import mixed_deployments
 import mixed_features
+import mixed_ledger
 import mixed_members
 import mixed_migrations
 import mixed_mirrors
@@ -171,6 +172,9 @@ CHECKS: dict[str, tuple[Any, ...]] = {
     "verbs and marks: new server": (mixed_verbs.check_marks, NEW, OLD, NEW),
     "verbs and shared reports: old leader": (mixed_verbs.check_group, NEW, OLD),
     "verbs and shared reports: new leader": (mixed_verbs.check_group, OLD, NEW),
+    "ledger: old server, then upgraded": (mixed_ledger.check_old_server, OLD, NEW),
+    "ledger: old client": (mixed_ledger.check_old_client, OLD, NEW),
+    "ledger: a mixed group does without it": (mixed_ledger.check_group, OLD, NEW),
     "tokens: old setup": (mixed_verbs.check_tokens, OLD, NEW),
     "tokens: new setup": (mixed_verbs.check_tokens, NEW, OLD),
     "tokens: revocations in a mixed group": (mixed_verbs.check_revocations, OLD),
@@ -192,6 +196,7 @@ CHECKS: dict[str, tuple[Any, ...]] = {
     "repository: a repack": (mixed_repositories.check_repacked, OLD, NEW),
     "repository: old readers behind a cache": (mixed_repositories.check_old_readers, OLD),
     "repository: a hotfix beside an old prune": (mixed_repositories.check_old_prune, OLD),
+    "repository: the ledger beside old writers": (mixed_repositories.check_ledger, OLD),
 }
 
 

@@ -100,7 +100,7 @@ def check_verbs(work: Path, serving: Path, client: Path) -> None:
 
 
 def check_marks(work: Path, serving: Path, old: Path, new: Path) -> None:
-    """The new client keeps the last good version on either server, and its mark outlives a change of release."""
+    """The new client keeps the last good version on either server, and its mark outlives a restart or an upgrade."""
     with Server(work / "data", binary=serving) as server, Fleet(work, server, old, new) as fleet:
         fleet.publish(old, 1)
         fleet.follow("stable")
@@ -111,7 +111,7 @@ def check_marks(work: Path, serving: Path, old: Path, new: Path) -> None:
         fleet.require_release("stable", 1)
         run("rollback", "default", server=server, binary=old, codes=(5,))
 
-        fleet.publish(new, BROKEN, code=1)
+        fleet.publish(new, BROKEN, "--allow=withdrawn", code=1)
         fleet.publish(new, 5)
         fleet.publish(old, 6)
         fleet.ask(new, "rollback", "default")
@@ -119,10 +119,11 @@ def check_marks(work: Path, serving: Path, old: Path, new: Path) -> None:
         require(fleet.ask(new, "promote", "default:stable", "wide")["promoted"], "stable was not promoted")
         fleet.ask(new, "status", "default")
 
+        # After a rollback on the new release, only that one opens the directory.
         server.stop()
-        server.binary = new if serving == old else old
+        server.binary = new
         server.start()
-        fleet.ask(serving, "version", "untag", "stable")
+        fleet.ask(serving, "version", "untag", "stable", *(["--yes"] if serving == new else []))
         tags = [tag for each in fleet.ask(old, "version", "log")["versions"] for tag in each["tags"]]
         require(tags == ["wide"], f"removing the channel has left {tags}")
 

@@ -45,7 +45,7 @@ def test_a_follower_goes_forward_and_back_with_patches(server, tmp_path):
         assert moves(server) == [(3, 1), (1, 3)]
         assert "\x1b" not in run("version", "moves", "stable", server=server).stdout
 
-        run("version", "untag", "stable", server=server)
+        run("version", "untag", "stable", "--yes", server=server)
         follower.wait_for_message("waiting for tag stable", 2)
         assert [(each["version"], each["former_tags"]) for each in history(server)] == [
             (2, ["canary"]),
@@ -142,7 +142,7 @@ def test_a_move_whose_reply_is_lost_is_applied_once(server, tmp_path):
     assert moves(server)[:3] == [(2, 1), (1, 2), (3, 1)]
 
     def untag():
-        run("version", "untag", "stable", server=server)
+        run("version", "untag", "stable", "--yes", server=server)
 
     losing_first_reply(server, untag, "tag", "v3", "stable", "--move", codes=(4,))
     assert tags(server) == {}

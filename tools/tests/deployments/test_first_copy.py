@@ -155,7 +155,7 @@ def test_withdrawing_a_secret_removes_its_first_copy(tmp_path, server):
     encode(tmp_path, server)
     assert len(patch_files(server)) == 1
     publish(tmp_path, server, {"clean": b"no secret"})
-    run("version", "untag", "app", "stable", server=server)
+    run("version", "untag", "app", "stable", "--yes", server=server)
     run("version", "keep", "app", 1, server=server)
     wait_until(lambda: not patch_files(server), 30, "the removal of the patch")
 

@@ -82,7 +82,7 @@ def test_a_halted_return_resumes_and_the_repeated_job_keeps_its_bake(fleet, tmp_
     job.wait_until(lambda: batches()["machines"]["baking"] == 2, "the bake")
     (tmp_path / "refuse-v1").touch()
     assert "halted" in command("rollback", "site", "--to=v1", "--batch=1", code=1).stdout
-    job = fleet.start("publish", fleet.site, "site", "--batch=1", "--bake=1h")
+    job = fleet.start("publish", fleet.site, "site", "--batch=1", "--bake=1h", "--allow=withdrawn")
     job.wait_until(lambda: "for it to resume" in job.stderr.read_text(), "the wait")
     (tmp_path / "refuse-v1").unlink()
     job.wait_until(lambda: batches()["phase"] == "advancing" and batches()["machines"]["baking"] == 1, "the bake")

@@ -39,7 +39,7 @@ def test_a_rollback_skips_failed_versions_that_would_have_displaced_the_good_one
     assert fleet.live("web") == "one"
     assert ask("version", "moves", "stable")["moves"][0]["rollback"]
     assert "already rolled back" in command("version", "rollback", "stable", "--keyspace=site", code=5).stderr
-    ask("version", "untag", "stable")
+    ask("version", "untag", "stable", "--yes")
     assert retained() == [4]
 
 
@@ -70,7 +70,8 @@ def test_a_rollback_wins_over_a_job_that_is_uploading(fleet, server):
     assert [(each["version"], each["moved"]) for each in job.lines()] == [(3, False)]
     assert (stable(), retained()) == (1, [3, 2, 1])
     (fleet.site / "video").unlink()
-    warning = fleet.publish("two").stderr
+    assert "Checkout fails" in fleet.publish("two", code=5).stderr
+    warning = fleet.publish("two", "--allow=withdrawn").stderr
     assert "was withdrawn from stable by" in warning and "Checkout fails" in warning and stable() == 4
 
 

@@ -72,8 +72,9 @@ def test_the_guard_judges_what_the_channel_would_lose(fleet, tmp_path, newest):
     command("publish", other, "site:preview" if newest == "preview" else "site", "--delete-anyway")
     if newest == "withdrawn":
         command("rollback", "site")
-    assert "2 of the 2 files" in command("publish", other, "site", code=5).stderr
-    assert "style.css" in command("publish", other, "site", "--dry-run", code=5).stdout
+    again = ("publish", other, "site", "--allow=withdrawn,no-index")
+    assert "2 of the 2 files" in command(*again, code=5).stderr
+    assert "style.css" in command(*again, "--dry-run", code=5).stdout
     assert stable() == 1
     assert "v3 to stable: 1 file changed," in fleet.publish("two").stdout
     command("verify", fleet.site, "--keyspace=site", "--at=stable")

@@ -71,7 +71,7 @@ def test_the_last_16_steps_survive_a_restart_and_a_kill(server, tmp_path):
 WITHDRAWALS = {
     "revert": ["version", "revert", "v3"],
     "tag rollback": ["version", "rollback", "stable"],
-    "untag": ["version", "untag", "stable"],
+    "untag": ["version", "untag", "stable", "--yes"],
     "keep": ["version", "keep", 2],
     "drop": ["drop", "default", "--yes"],
 }

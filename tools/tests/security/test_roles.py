@@ -70,6 +70,7 @@ ALLOWED = {
     "Versions/MoveInBatches": OPERATORS,
     "Versions/Untag": OPERATORS,
     "Versions/Keep": OPERATORS,
+    "Versions/Amend": OPERATORS,
     "Rollout/Report": READERS | {"scoped"},  # an empty request is invalid
     "Rollout/Status": READERS,
     "Rollout/Forget": OPERATORS,
@@ -227,7 +228,7 @@ def test_commands_exit_with_5_without_their_role(secured, authority, tmp_path):
     command("writer", "push", source, "--keyspace=docs")
     command("reader", "pull", copy, "--keyspace=docs")
     (copy / "extra").write_text("the guard compares before this is deleted")
-    command("scoped", "pull", copy, "--keyspace=docs")
+    command("scoped", "pull", copy, "--delete", "--keyspace=docs")
     assert (copy / "file").read_bytes() == content
     command("reader", "verify", copy, "--keyspace=docs")
     (source / "file").write_text("changed")

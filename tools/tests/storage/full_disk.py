@@ -221,9 +221,9 @@ def directories(work, can_mount):
         finally:
             subprocess.run(["umount", shown], check=True)
     form = (data / "format").read_text()
-    (data / "format").write_text("streamdiff data 12\n")
+    (data / "format").write_text("streamdiff data 13\n")
     for done in (serve(data), run("check", "--data-dir", data, codes=None)):
-        refused(done, 5, str(data / "format"), "12 is newer")
+        refused(done, 5, str(data / "format"), "13 is newer")
     (data / "format").write_text(form)
     with Server(data) as server:
         require_data(run("get", "k", server=server).stdout == "v", "the value is gone")

@@ -18,7 +18,7 @@ def losing_first_reply(server, meanwhile, *command, codes=(0,)):
     lost = []
 
     def lose(method, context):
-        if not lost and not method.endswith("/Log"):
+        if not lost and not method.endswith(("/Log", "/Status")):
             lost.append(meanwhile())
             context.abort(grpc.StatusCode.UNAVAILABLE, "the connection broke")
 
@@ -83,9 +83,9 @@ def test_tags_and_retention_keep_what_others_did_meanwhile(server, tmp_path):
         return lambda: run("version", *command, server=server)
 
     losing_first_reply(server, lambda: None, "tag", "v2", "stable")
-    losing_first_reply(server, lambda: None, "untag", "stable")
+    losing_first_reply(server, lambda: None, "untag", "stable", "--yes")
     losing_first_reply(server, lambda: None, "keep", "5")
-    losing_first_reply(server, version("untag", "stable"), "tag", "v2", "stable", codes=(4,))
+    losing_first_reply(server, version("untag", "stable", "--yes"), "tag", "v2", "stable", codes=(4,))
     losing_first_reply(server, version("tag", "v3", "first"), "untag", "first", codes=(4,))
     losing_first_reply(server, version("keep", "20"), "keep", "4", codes=(4,))
     assert tags(server) == {"first": 3} and run_json("version", "log", server=server)["keep"] == 20
