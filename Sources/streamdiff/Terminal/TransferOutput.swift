@@ -69,11 +69,12 @@ extension PushResult {
     members += [
       ("entries_deleted", .number(deleted)), ("index", .number(index.rawValue)),
       ("compared_at", .array(comparedAt.map { .number($0.rawValue) })),
-      ("entries_skipped", .number(unread.count + unsupported.count)),
+      ("entries_skipped", .number(unread.count + held.count + unsupported.count)),
       (
         "skipped",
         .array(
           unread.prefix(SkippedEntry.maximumListed).map { JSON.skipped($0.path, $0.error.detail) }
+            + held.prefix(SkippedEntry.maximumListed).map { JSON.skipped($0.path, $0.reason) }
             + unsupported.json)
       ),
     ]
