@@ -151,7 +151,7 @@ class Updates:
     def pull(self, flags: Sequence[str], needs_patch: bool = True) -> tuple[Cost, Cost]:
         """Each pull gets a new copy, so it has no scan cache and reads every file, as rsync does."""
         copy = fresh_copy(self.old, self.work / "copy")
-        own, summary = self.ours("pull", copy, *flags)
+        own, summary = self.ours("pull", copy, "--delete", *flags)
         require(summary["patches"] > 0 or not needs_patch, f"the pull used no patch: {summary}")
         timed(None, "diff", "-r", self.new, copy)
         return own, self.theirs(self.remote, f"{fresh_copy(self.old, copy)}/")
@@ -257,7 +257,7 @@ def repository_bytes(work: Path, versions: Versions) -> tuple[int, int]:
     pushed = transfer(BINARY, "push", new, "--base", old, "--repo", repository.url, *repository.writing)
     # The reader must not find the writer's indexes.
     reader = ("env", f"STREAMDIFF_CACHE_DIR={work / 'reader'}", BINARY)
-    pulled = transfer(*reader, "pull", fresh_copy(old, work / "copy"), *repository.reading)
+    pulled = transfer(*reader, "pull", fresh_copy(old, work / "copy"), "--delete", *repository.reading)
     require(pulled["root"] == pushed["root"], f"the reader has another root than the writer: {pulled}")
     shutil.rmtree(repository.directory)
     return pushed["bytes_received"], pulled["bytes_received"]
@@ -363,7 +363,7 @@ def measure_model(name: str, work: Path, times: list[list[str]]) -> list[str]:
 
         run_json("push", old, "--atomic", server=server)
         before = stored()
-        seconds = [hop("push", new, "--base", old), hop("pull", fresh_copy(old, work / "copy"))]
+        seconds = [hop("push", new, "--base", old), hop("pull", fresh_copy(old, work / "copy"), "--delete")]
         timed(None, "diff", "-r", new, work / "copy")
         times.append([title, *seconds, megabytes(stored() - before)])
     shutil.rmtree(work / "state")

@@ -4,7 +4,8 @@ import StreamDiffService
 extension EntryPoints {
   /// Parsers of entry files, and of the other side's directory keyspaces.
   static let adapters = [
-    ndjsonLine, directoryKey, directoryRecord, pieceList, recordLine, scanCache, accessList, pathText,
+    ndjsonLine, directoryKey, directoryRecord, pieceList, recordLine, scanCache, pullRecord, accessList,
+    pathText,
   ]
 
   // MARK: NDJSON

@@ -40,6 +40,21 @@ extension EntryPoints {
     seen.note(count: scan.count)
   }
 
+  /// The changes in the record of a pull.
+  static let pullRecord = EntryPoint(
+    "pull-record", maximumBytes: 400,
+    seeds: { [([7, 15, 0, 23, 7, 0, 0, 0, 31, 1] as [UInt64]).flatMap { [UInt8](littleEndian: $0) }] }
+  ) { input, seen in
+    func changes(in bytes: [UInt8]) -> Set<ArraySlice<UInt8>> {
+      Set(stride(from: 0, to: bytes.count, by: 16).map { bytes[$0..<$0 + 16] })
+    }
+    let shortest = RecordedFiles(decoding: input[...]).encode()
+    try require(shortest.count <= input.count, "a rewritten record has grown")
+    let again = RecordedFiles(decoding: shortest[...]).encode()
+    try require(changes(in: again) == changes(in: shortest), "a rewritten record says something else")
+    seen.note(count: shortest.count / 16)
+  }
+
   static let accessList = EntryPoint(
     "access-list", maximumBytes: 200,
     seeds: {

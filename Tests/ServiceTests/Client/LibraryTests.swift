@@ -141,14 +141,37 @@ import Testing
     try write(["a", "x", "y", "z"], in: copy)
     try await withClient { client in
       _ = try await client.push(source)
-      let pull = await expectFailure(ClientFailure.self) { try await client.pull(to: copy) }
+      var deleting = PullOptions()
+      deleting.deletesOtherFiles = true
+      let pull = await expectFailure(ClientFailure.self) {
+        try await client.pull(to: copy, options: deleting)
+      }
       #expect(pull?.reason == .tooManyDeletions)
       #expect(try names(in: copy) == ["a", "x", "y", "z"])
       _ = try await client.push(copy)
       let push = await expectFailure(ClientFailure.self) { try await client.push(source) }
       #expect(push?.reason == .tooManyDeletions)
       #expect(try await client.push(source, options: PushOptions(deletions: .allowed)).deleted == 3)
-      #expect(try await client.pull(to: copy, options: PullOptions(deletions: .allowed)).deleted == 3)
+      deleting.deletions = .allowed
+      #expect(try await client.pull(to: copy, options: deleting).deleted == 3)
+    }
+  }
+
+  @Test("a pull deletes only what an earlier one wrote, and names the other files until it has a record")
+  func keptFiles() async throws {
+    try write(["a", "b", "old"], in: source)
+    try write(["a", "mine"], in: copy)
+    var options = PullOptions()
+    options.stateDirectory = directory.path + "/state"
+    try await withClient { client in
+      _ = try await client.push(source)
+      let first = try await client.pull(to: copy, options: options)
+      #expect(first.kept == 1 && first.unknownFiles == [Array("mine".utf8)])
+      try FileManager.default.removeItem(atPath: source + "/old")
+      _ = try await client.push(source)
+      let second = try await client.pull(to: copy, options: options)
+      #expect(second.deleted == 1 && second.kept == 1 && second.unknownFiles.isEmpty)
+      #expect(try names(in: copy) == ["a", "b", "mine"])
     }
   }
 

@@ -111,12 +111,12 @@ def measure_routes(work: Path, versions: Versions, flags: tuple[str, ...]) -> Ro
     copy = exact_copy(old, work / "copy")
     with Lab(*LINK) as lab:
         with seeded_server(lab, work, old, flags) as transfer:
-            push, pull = transfer("push", new), transfer("pull", copy)
+            push, pull = transfer("push", new), transfer("pull", copy, "--delete")
         require_same_content(new, copy)
         with seeded_server(lab, work, old, flags) as transfer:
             push_with_base = transfer("push", new, "--base", old)
             # This pull changes the copy only if the server rebuilt something else from the patch.
-            transfer("pull", copy)
+            transfer("pull", copy, "--delete")
         require_same_content(new, copy)
     shutil.rmtree(copy)
     return Routes(push, push_with_base, pull)

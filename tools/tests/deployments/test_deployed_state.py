@@ -96,8 +96,9 @@ def test_a_pull_into_a_parent_directory_does_not_delete_a_deployment(site, serve
     run("pull", parent / "app", "--atomic", "--shared=uploads", "--keyspace=small", server=server)
     (parent / "app/current/uploads/photo").write_bytes(b"mine")
     for preview in (["--dry-run"], []):
-        assert "app/ holds the trees" in run("pull", parent, *preview, server=server, codes=(5,)).stderr
-    run("pull", parent, "--exclude=/app", server=server)
+        refused = run("pull", parent, "--delete", *preview, server=server, codes=(5,))
+        assert "app/ holds the trees" in refused.stderr
+    run("pull", parent, "--delete", "--exclude=/app", server=server)
     assert (parent / "app/current/uploads/photo").read_bytes() == b"mine"
 
 

@@ -142,5 +142,5 @@ def test_half_written_and_damaged_archives_arrive_as_they_are(server, tmp_path):
     new = dict(zip(bundles(2), damaged, strict=True))
     run("push", write_tree(tmp_path / "old", bundles(1)), server=server)
     assert run_json("push", write_tree(tmp_path / "new", new), "--base", tmp_path / "old", server=server)["patched"]
-    assert run_json("pull", tmp_path / "old", server=server)["patches"] == 1
+    assert run_json("pull", tmp_path / "old", "--delete", server=server)["patches"] == 1
     assert read_tree(tmp_path / "old") == new

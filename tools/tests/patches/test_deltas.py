@@ -53,7 +53,7 @@ def update(server, tmp_path):
         # From another path, the second push would be a patch.
         run("push", write(tmp_path / "source", old), server=server)
         push = run_json("push", write(tmp_path / "source", new), *flags, server=via)
-        pull = run_json("pull", destination, *flags, server=via)
+        pull = run_json("pull", destination, "--delete", *flags, server=via)
         assert read_tree(destination) == new
         assert push["root"] == pull["root"]
         return push, pull
@@ -102,12 +102,12 @@ def test_a_renamed_file_counts_as_a_deletion_unless_it_is_similar(server, tmp_pa
     unrelated = write(tmp_path / "unrelated", {"b": noise(50_000, seed=2)})
     run("push", old, server=server)
     for command, tree in ("push", unrelated), ("pull", unrelated):
-        assert "more than half" in run(command, tree, server=server, codes=(5,)).stderr
+        assert "more than half" in run(command, tree, "--delete", server=server, codes=(5,)).stderr
     run("verify", old, server=server)
     assert read_tree(unrelated) == {"b": noise(50_000, seed=2)}
     run("push", new, server=server)
     run("verify", new, server=server)
-    run("pull", old, server=server)
+    run("pull", old, "--delete", server=server)
     assert read_tree(old) == changed
 
 

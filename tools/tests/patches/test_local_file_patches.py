@@ -78,24 +78,27 @@ def dest(origin, tmp_path):
 
 @pytest.mark.main_rows("server-excluded", "server-kept", "repository-deleted")
 @pytest.mark.quick
-@pytest.mark.parametrize("flags", [[], ["--no-delete"], ["--exclude", "*.log"]], ids=["deleted", "kept", "excluded"])
+@pytest.mark.parametrize(
+    "flags", [["--delete"], ["--no-delete"], ["--delete", "--exclude", "*.log"]], ids=["deleted", "kept", "excluded"]
+)
 def test_local_files_keep_patches_on(origin, dest, flags):
+    kept = {} if flags == ["--delete"] else LOCAL
     for number in (2, 3):
         write_tree(dest, LOCAL)
         origin.push(release(number))
         result = origin.pull_like_a_comparison(dest, *flags, patches=1)
         assert result.get("requests", 3) == 3, "a reader of a repository needs no index"
-        assert read_tree(dest).items() >= (release(number) | (LOCAL if flags else {})).items()
+        assert read_tree(dest).items() >= (release(number) | kept).items()
     write_tree(dest, LOCAL)
     assert origin.pull_like_a_comparison(dest, *flags, patches=0).get("requests", 2) == 2
-    assert flags or read_tree(dest) == release(3)
+    assert kept or read_tree(dest) == release(3)
 
 
 @pytest.mark.main_rows("server")
 def test_local_files_may_be_in_the_way_or_have_new_content(origin, dest):
     write_tree(dest, {"only-2": b"a file in place of a directory", "new/below": b"the reverse", "spare": b"copy"})
     origin.push(release(2) | {"new": b"copy"})
-    origin.pull_like_a_comparison(dest, patches=1)
+    origin.pull_like_a_comparison(dest, "--delete", patches=1)
     assert read_tree(dest) == release(2) | {"new": b"copy"}
 
 
@@ -105,9 +108,9 @@ def test_the_guard_counts_local_files_before_the_first_write(origin, dest):
     before, changed = read_entries(dest), dest.stat().st_mtime_ns
     for files, deleted in ((release(1), 20), (release(2), 21)):
         origin.push(files)
-        assert f"{deleted} of the 33 files" in run("pull", dest, *origin.reading, codes=(5,)).stderr
+        assert f"{deleted} of the 33 files" in run("pull", dest, "--delete", *origin.reading, codes=(5,)).stderr
         assert read_entries(dest) == before and dest.stat().st_mtime_ns == changed
-    origin.pull_like_a_comparison(dest, "--delete-anyway", patches=1)
+    origin.pull_like_a_comparison(dest, "--delete", "--delete-anyway", patches=1)
 
 
 @pytest.mark.main_rows("server")
@@ -116,7 +119,8 @@ def test_no_patch_writes_an_excluded_path(origin, dest):
     for number, more in ((2, {"d0/app.log": b"of the keyspace", "d1/new.log": b"new"}), (3, {})):
         origin.push(release(number) | more)
         # A server encodes no patch for so little. A repository's patch serves until it needs an excluded file.
-        origin.pull_like_a_comparison(dest, "--exclude", "*.log", patches=int(origin.is_repository and number == 2))
+        patches = int(origin.is_repository and number == 2)
+        origin.pull_like_a_comparison(dest, "--delete", "--exclude", "*.log", patches=patches)
         assert read_tree(dest) == release(number) | LOCAL
 
 
@@ -130,7 +134,7 @@ def test_another_state_than_the_last_pull_left_is_patched_and_compared(origin, d
     elif fault != "edited":
         paths.write_bytes(paths.read_bytes()[:-6] + (b"damage" if fault == "damaged list" else b""))
     origin.push(release(2))
-    origin.pull_like_a_comparison(dest, patches=1)
+    origin.pull_like_a_comparison(dest, "--delete", patches=1)
     write_tree(dest, LOCAL)
     origin.push(release(3))
     origin.pull(dest, patches=1)
@@ -163,7 +167,7 @@ def test_an_archive_gets_the_times_of_its_directories_back(origin, tmp_path):
     origin.pull(dest, *flags, patches=0)
     write_tree(dest, LOCAL | {"d2/stray": b"stray"})
     origin.push_from(write_tree(source, release(2)), *flags)
-    origin.pull(dest, *flags, "--exclude", "app.log", patches=1)
+    origin.pull(dest, *flags, "--delete", "--exclude", "app.log", patches=1)
     assert read_tree(dest) == read_tree(source) | {"d0/app.log": b"log"}
     assert (dest / "d0").stat().st_mtime_ns == (source / "d0").stat().st_mtime_ns
 

@@ -115,7 +115,7 @@ def test_changes_to_files_that_the_patch_does_not_use_keep_the_shared_patch(keys
     assert keyspace.pull(dest=other).summary["patches"] == 1
     write_tree(keyspace.dest, {"tokens": b"edited", "model/notes": b"added"})
     (keyspace.dest / "model/weights").chmod(0o600)
-    pulled = keyspace.pull()
+    pulled = keyspace.pull("--delete")
     assert (pulled.summary["patches"], pulled.summary["entries_deleted"]) == (1, 1)
     assert pulled.carried < SMALL
     assert keyspace.counter("patches_encoded") - before == 1
@@ -137,7 +137,7 @@ def test_a_partial_patch_leaves_names_that_are_taken_to_the_comparison(keyspace)
     keyspace.update(old, new)
     shutil.rmtree(keyspace.dest / "lost")
     write_tree(keyspace.dest, {"a/local": b"in a directory", "b": b"a file", "gone/local": b"5"})
-    pulled = keyspace.pull()
+    pulled = keyspace.pull("--delete")
     assert (pulled.summary["patches"], pulled.summary["entries_skipped"]) == (1, 0)
     assert pulled.carried < SMALL
     run("verify", keyspace.dest, *keyspace.flags, server=keyspace.server)
@@ -345,11 +345,11 @@ def test_any_mix_of_mishaps_costs_the_patch_and_the_disturbed_files(keyspace, se
     )
     selection = flags
     is_atomic = chance.random() < 0.4
-    flags += ("--atomic",) * is_atomic
+    flags += ("--atomic",) if is_atomic else ("--delete",)
     tree = keyspace.dest / "current" if is_atomic else keyspace.dest
     keyspace.update(old, new, *flags)
     # A file that is renamed into the selection is new to it, also in an undisturbed pull.
-    clean = keyspace.pull(*selection, dest=write_tree(keyspace.work / "clean", old))
+    clean = keyspace.pull(*selection, "--delete", dest=write_tree(keyspace.work / "clean", old))
     assert clean.summary["patches"] == 1
 
     allowed = 50_000

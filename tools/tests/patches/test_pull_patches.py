@@ -129,13 +129,13 @@ def test_options_take_a_patch_or_compare(server, trees, tmp_path):
     assert planned["entries_changed"] == 3 and read_tree(dest) == before
     pull(dest, server, "--no-delete", "--rate-max", "1MiB/s", patches=1)
     assert read_tree(dest) == before | second
-    pull(copies[0], server, "--exclude", "/d1/1", patches=0)
+    pull(copies[0], server, "--delete", "--exclude", "/d1/1", patches=0)
     assert read_tree(copies[0]) == second | {"d1/1": before["d1/1"]}
-    pull(copies[3], server, "--delta", "never", patches=0)
+    pull(copies[3], server, "--delete", "--delta", "never", patches=0)
 
     edit(source / "d0/3")
     run("push", source, server=server)
-    pull(copies[1], server, "--at", snapshot, patches=1)
+    pull(copies[1], server, "--delete", "--at", snapshot, patches=1)
     assert read_tree(copies[1]) == second
     with BackgroundCommand(tmp_path, "pull", copies[2], "--follow", server=server) as follow:
         follow.wait_until(lambda: observe(server)["counters"]["patch_hits"] == 3, "a patch for the first round")
@@ -302,7 +302,7 @@ def test_a_stale_scan_cache_leads_to_a_comparison(server, tmp_path, small_disk, 
         mapped[:1] = b"2"
         if (dest / "file").stat().st_ctime_ns != stamp:
             pytest.skip("this kernel notes every write to a mapped page")
-    result = run_json("pull", dest, "--delete-anyway", server=server)
+    result = run_json("pull", dest, "--delete", "--delete-anyway", server=server)
     assert result["patches"] == 0 and result["patch_failure"]
     assert read_tree(dest) == read_tree(source)
 

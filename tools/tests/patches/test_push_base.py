@@ -120,7 +120,7 @@ def test_the_verified_patch_serves_pulls(server, tmp_path, trees, flags):
     old, new = trees
     run("push", old, *flags, server=server)
     assert run_json("push", new, "--base", old, *flags, server=server)["patched"]
-    assert run_json("pull", old, server=server)["patches"] == 1
+    assert run_json("pull", old, "--delete", server=server)["patches"] == 1
     assert read_entries(old) == read_entries(new)
     totals = observe(server)["counters"]
     assert [totals[name] for name in ("push_patches_decoded", "patch_hits", "patches_encoded")] == [1, 1, 0]

@@ -44,7 +44,7 @@ def test_a_file_that_is_renamed_over_a_stray_one_is_neither_refused_nor_fetched(
     push(server, tmp_path / "old", old, "--atomic")
     run("pull", tmp_path / "dest", server=server)
     push(server, tmp_path / "new", new)
-    pulled = run_json("pull", write_tree(tmp_path / "dest", held), server=server)
+    pulled = run_json("pull", write_tree(tmp_path / "dest", held), "--delete", server=server)
     assert (pulled["patches"], pulled["entries_deleted"]) == (1, 1) and pulled["bytes_received"] < 50_000
     assert read_tree(tmp_path / "dest") == new
 

@@ -56,8 +56,9 @@ def guards(server, work):
         dest = write(old, work / f"{name}-dest", kind)
         where = f"{kind}: {kept} of {there} kept, {len(new)} come, {flags}"
         before = state(dest)
+        deleting = [] if "--no-delete" in flags else ["--delete"]
         for dry in (["--dry-run"], []):
-            done = run("pull", dest, "--keyspace", name, *flags, *dry, server=server, codes=None)
+            done = run("pull", dest, "--keyspace", name, *deleting, *flags, *dry, server=server, codes=None)
             require(done.returncode == code, f"{where} {dry}: exit {done.returncode}: {done.stderr}")
             if code == 5:
                 require(
@@ -79,7 +80,9 @@ def combinations(server, work):
     done = 0
     for kind in ("directory", "plain"):
         run("push", write(NEW, work / f"new-{kind}", kind), "--keyspace", f"all-{kind}", server=server)
-        for delete, exclude in itertools.product(([], ["--no-delete"], ["--delete-anyway"]), ([], EXCLUDE)):
+        for delete, exclude in itertools.product(
+            (["--delete"], ["--no-delete"], ["--delete", "--delete-anyway"]), ([], EXCLUDE)
+        ):
             flags = [*delete, *exclude]
             where = f"{kind} {' '.join(flags)}"
             dest = write(OLD, work / f"dest-{done}", kind)
@@ -118,7 +121,9 @@ def combinations(server, work):
     (work / "new-directory/cache/large").write_bytes(os.urandom(4 << 20))
     run("push", work / "new-directory", "--keyspace", "large", server=server)
     for dest in (work / "without", write(OLD, work / "without-old", "directory")):
-        result = json.loads(run("pull", dest, "--keyspace", "large", "--json", *EXCLUDE, server=server).stdout)
+        result = json.loads(
+            run("pull", dest, "--keyspace", "large", "--delete", "--json", *EXCLUDE, server=server).stdout
+        )
         require(result["bytes_received"] < 1 << 20, f"{result['bytes_received']} bytes came of what is excluded")
     for pattern in ("", "[", "a\\", "x" * 2000):
         require("exclude" in run("pull", dest, "--exclude", pattern, codes=(64,)).stderr, f"{pattern!r} is taken")
@@ -164,7 +169,7 @@ def broken_keyspace(server, work):
     ])  # fmt: skip
     dest = work / "broken"
     for folder in (dest, dest, write({"lacking": "mine", "x": "gone"}, work / "broken-old", "directory")):
-        done = run("pull", folder, "--keyspace", "broken", "--json", server=server, codes=(2,))
+        done = run("pull", folder, "--keyspace", "broken", "--delete", "--json", server=server, codes=(2,))
         result = json.loads(done.stdout)
         names = {each["path"] for each in result["skipped"]}
         require(names == {"lacking", "whole/", "whole/f", "no/record"}, f"skipped {result['skipped']}")

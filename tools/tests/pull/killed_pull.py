@@ -93,7 +93,7 @@ def make(root, choice, version, files):
 def pull_and_kill(server, keyspace, dest, seconds, until=lambda: False):
     """Kills it after a time, or when `until` says so. Returns whether it was killed, and its peak anonymous memory in bytes."""
     pull = subprocess.Popen(
-        [str(BINARY), "pull", str(dest), "--keyspace", keyspace, "--server", server.address],
+        [str(BINARY), "pull", str(dest), "--keyspace", keyspace, "--delete", "--server", server.address],
         stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
     end = time.monotonic() + seconds
     peak = 0
@@ -133,7 +133,7 @@ def trees(server, work, options, choice):
             for name in sorted(name for name, node in new.items() if node[0] == "directory"):
                 (dest / name).mkdir(0o700, parents=True)
         begun = time.monotonic()
-        pulled = run_json("pull", dest, "--keyspace", "tree", server=server)
+        pulled = run_json("pull", dest, "--keyspace", "tree", "--delete", server=server)
         whole[start] = time.monotonic() - begun
         beside[start] = pulled["bytes_received"] - sum(missing(new, old if start == "old" else {}).values())
         require_data(read(dest) == new, f"an undisturbed pull over {start} content gives another tree")
@@ -160,7 +160,7 @@ def trees(server, work, options, choice):
             require_data(name in there or name not in new, f"{where}: {name} is gone")
         lacks = missing(new, there)
         rest = sum(max(0, size - parts.get(name, 0)) for name, size in lacks.items())
-        again = run_json("pull", dest, "--keyspace", "tree", server=server)
+        again = run_json("pull", dest, "--keyspace", "tree", "--delete", server=server)
         require_data(read(dest) == new, f"{where}: the next pull leaves another tree")
         require(not leftovers(dest), f"{where}: left over: {leftovers(dest)}")
         require(again["bytes_received"] <= rest + beside[start] + SLACK,

@@ -112,7 +112,7 @@ def test_each_kind_of_edit_stays_until_the_next_pull(server: Server, tmp_path: P
         # The new name of the edited file needs a comparison after the patch.
         assert result["patches"] == 1 or "another round" in result["patch_failure"]
     assert read_tree(dest / "top") == {name: NEW[name] for name in NEW if name != "folder"} | edits
-    assert run_json("pull", dest, *source, *pulling)["root"] != result["root"]
+    assert run_json("pull", dest, *source, *pulling, "--delete")["root"] != result["root"]
     assert read_tree(dest / "top") == NEW
 
 
@@ -132,7 +132,8 @@ def test_edits_survive_a_reconnection_and_new_directories(server: Server, tmp_pa
     new = {"a": b"new", "large": NOISE, "model": OLD["model"] + b"more", "x/file": b"1", "y/file": b"2", "z": b"3"}
     push(tmp_path, STABLE | new, "--server", server.address)
     edits = {name: b"my " + name.encode() for name in ("a", "model", "x", "y")}
-    with held_command(tmp_path, "pull", dest, "--json", server=server, after=200_000, replies=True) as (pull, hold):
+    command = ("pull", dest, "--delete", "--json")
+    with held_command(tmp_path, *command, server=server, after=200_000, replies=True) as (pull, hold):
         pull.wait_until(lambda: any(map(is_partial, dest.iterdir())), "the first write")
         write_tree(dest, edits)
         (dest / "z").unlink()
@@ -153,7 +154,8 @@ def test_an_edit_survives_the_second_scan_after_a_full_disk(server: Server, tmp_
     prefix.append(f"BREAK_ERRNO={errno.ENOSPC}")
     hold = Hold(30_000, replies=True)
     with Proxy(server.address, hold) as proxy:
-        with BackgroundCommand(tmp_path, "pull", dest, "--json", "--delta=always", server=proxy, prefix=prefix) as pull:
+        command = ("pull", dest, "--delete", "--json", "--delta=always")
+        with BackgroundCommand(tmp_path, *command, server=proxy, prefix=prefix) as pull:
             pull.wait_until(lambda: hold.is_holding, "the patch")
             write_tree(dest, {"extra": b"mine"})
             hold.resume()

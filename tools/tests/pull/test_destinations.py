@@ -34,9 +34,11 @@ def test_a_growing_log_stays_and_the_rest_arrives(trees, server):
     with log.open("ab") as output, subprocess.Popen([sys.executable, "-c", script], stdout=output) as writer:
         try:
             wait_until(lambda: log.stat().st_size > 8 << 30, 60, "the first line")
-            result = run_json("pull", dest, server=server, codes=(2,))
+            kept = run_json("pull", dest, server=server)
+            result = run_json("pull", dest, "--delete", server=server, codes=(2,))
         finally:
             writer.kill()
+    assert (kept["entries_changed"], kept["entries_kept"]) == (1, 1)
     assert [each["path"] for each in result["skipped"]] == ["log"]
     assert (dest / "app").read_bytes() == b"version 2"
     log.unlink()
@@ -48,9 +50,9 @@ def test_directories_that_their_owner_cannot_list(trees, server):
     write_tree(dest, {f"a/b/extra{n}": b"" for n in range(9)})
     for path in (dest / "a/b", dest / "a", dest):
         path.chmod(0o100)
-    run_unprivileged("pull", dest, server=server, code=5)
+    run_unprivileged("pull", dest, "--delete", server=server, code=5)
     assert [path.stat().st_mode & 0o777 for path in (dest / "a/b", dest / "a", dest)] == [0o100] * 3
-    run_unprivileged("pull", dest, "--delete-anyway", server=server)
+    run_unprivileged("pull", dest, "--delete", "--delete-anyway", server=server)
     assert dest.stat().st_mode & 0o777 == 0o100
     dest.chmod(0o700)
     run("verify", dest, server=server)

@@ -81,7 +81,7 @@ def test_a_replaced_file_keeps_its_owner_and_acl(server, tmp_path, flags):
     (dest / "setuid").chmod(0o4640)
     os.setxattr(dest, DEFAULT, acl(7, 7, 0, 7, 0))
     run("push", source, *flags, server=server)
-    assert "setuid: " in run("pull", dest, server=server).stderr
+    assert "setuid: " in run("pull", dest, "--delete", server=server).stderr
     assert all((dest / name).read_bytes() == (source / name).read_bytes() for name in names)
     assert [permissions(dest / name) for name in names] == before
     # A new file inherits the default ACL, with the keyspace's mode as its limit.
@@ -118,6 +118,6 @@ def test_a_moved_file_brings_no_owner_or_acl_into_another_directory(server, tmp_
     os.setxattr(dest / "public/report", ACCESS, acl(6, 4, 4, 4, 4))
     source = write_tree(tmp_path / "source", {"bob/conf": b"template", "private/report": b"report"})
     run("push", source, server=server)
-    run("pull", dest, server=server)
+    run("pull", dest, "--delete", server=server)
     for name in ("bob/conf", "private/report"):
         assert permissions(dest / name) == permissions(source / name)

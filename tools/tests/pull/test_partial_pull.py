@@ -36,12 +36,12 @@ def test_a_part_keeps_its_path_and_nothing_outside_it_changes(tmp_path, server, 
 
     local = {"top": b"edited", "a/b0": b"edited", "a/bc/mine": b"mine", "mine/file": b"mine"}
     write_tree(dest, local | {"a/b/extra": b"extra", "a/b/one": b"edited"})
-    planned = run_json("pull", dest, "--path", "a/b", "--dry-run", server=server)["keys"]
+    planned = run_json("pull", dest, "--path", "a/b", "--delete", "--dry-run", server=server)["keys"]
     assert planned == [{"key": "a/b/extra", "how": "delete"}, {"key": "a/b/one", "how": "write"}]
     assert run("verify", dest, "--path", "a/b", server=server, codes=(3,)).stdout == (
         "extra  a/b/extra\ndiffers  a/b/one\n"
     )
-    run("pull", dest, "--path", "a/b", "--delete-anyway", server=server)
+    run("pull", dest, "--path", "a/b", "--delete", "--delete-anyway", server=server)
     assert read_tree(dest) == PART | local
     assert run("verify", dest, "--path", "a/b", server=server).stdout.startswith("equal: 3 files")
 
@@ -94,7 +94,7 @@ def test_a_link_or_file_above_the_part_is_neither_followed_nor_replaced(tmp_path
 def test_the_guard_counts_within_the_part(tmp_path, server, source):
     contents = PART | {f"a/b/mine-{n}": b"%d." % n for n in range(4)} | {f"other/{n}": b"" for n in range(100)}
     dest = write_tree(tmp_path / "dest", contents)
-    assert "4 of the 7 files" in run("pull", dest, "--path", "a/b", server=server, codes=(5,)).stderr
+    assert "4 of the 7 files" in run("pull", dest, "--path", "a/b", "--delete", server=server, codes=(5,)).stderr
     assert read_tree(dest) == contents
 
 
@@ -222,13 +222,13 @@ def test_lost_and_found_stays_unless_the_keyspace_has_one(tmp_path, server, sour
     (dest / "lost+found").mkdir(parents=True)
     run("pull", dest, server=server)
     write_tree(dest, {"lost+found/#12": b"recovered", "a/lost+found/extra": b"extra"})
-    assert run_json("pull", dest, server=server)["entries_deleted"] == 1
+    assert run_json("pull", dest, "--delete", server=server)["entries_deleted"] == 1
     assert run_json("pull", dest, server=server)["mode"] == "equal"
     assert read_tree(dest) == PART | OTHERS | {"lost+found/#12": b"recovered"}
     run("verify", dest, server=server)
 
     run("push", write_tree(source, {"lost+found/#13": b"pushed"}), server=server)
-    run("pull", dest, server=server)
+    run("pull", dest, "--delete", server=server)
     assert read_tree(dest) == read_tree(source)
 
 

@@ -32,10 +32,10 @@ def dest(tmp_path):
 def pull_keeping(dest, *flags, **options):
     """Pulls, and checks that only the stale file has gone. Returns the warnings."""
     expected = read_tree(dest)
-    planned = run_json("pull", dest, *flags, "--dry-run", **options)
+    planned = run_json("pull", dest, "--delete", *flags, "--dry-run", **options)
     assert planned["entries_deleted"] == 1 and read_tree(dest) == expected
     del expected["stale"]
-    warnings = run("pull", dest, *flags, **options).stderr
+    warnings = run("pull", dest, "--delete", *flags, **options).stderr
     assert read_tree(dest) == expected
     return warnings
 
@@ -94,7 +94,7 @@ def test_links_on_the_way_to_an_input_stay(server, source, dest, tmp_path, flags
 def test_an_input_that_the_keyspace_has_is_updated_but_not_replaced_by_a_directory(server, source, dest):
     flags = ["--exclude-from", write_tree(dest, {"patterns": b"*.log\n"}) / "patterns"]
     run("push", write_tree(source, {"patterns": b"*.tmp\n"}), server=server)
-    assert "keeps" not in run("pull", dest, *flags, server=server).stderr
+    assert "keeps" not in run("pull", dest, "--delete", *flags, server=server).stderr
     assert read_tree(dest) == read_tree(source)
     (source / "patterns").unlink()
     run("push", write_tree(source, {"patterns/a": b"a"}), server=server)
@@ -104,7 +104,8 @@ def test_an_input_that_the_keyspace_has_is_updated_but_not_replaced_by_a_directo
 def test_a_follower_keeps_an_input_that_the_keyspace_loses(server, source, dest, tmp_path):
     patterns = {"patterns": b"*.log\n"}
     run("push", write_tree(source, patterns), server=server)
-    with following(tmp_path, server, "pull", dest, "--exclude-from", write_tree(dest, patterns) / "patterns") as pull:
+    flags = ("--delete", "--exclude-from", write_tree(dest, patterns) / "patterns")
+    with following(tmp_path, server, "pull", dest, *flags) as pull:
         (source / "patterns").unlink()
         for text in (b"first", b"second"):
             root = run_json("push", write_tree(source, {"new": text}), server=server)["root"]

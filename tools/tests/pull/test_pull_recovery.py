@@ -66,7 +66,7 @@ def test_a_pull_repairs_a_file_that_the_cache_is_wrong_about(server, tmp_path, r
     content = bytes(mapped) + (b"more" if name == "file" else b"")
     run("push", write_tree(tmp_path / "source", {name: content, "other": b"other"}), server=server)
     rot(dest, mapped)
-    run("pull", dest, server=server)
+    run("pull", dest, "--delete", server=server)
     assert (dest / name).read_bytes() == content
     run("verify", dest, server=server)
 
@@ -85,7 +85,7 @@ def test_follow_retries_a_skipped_file(server, tmp_path):
     dest = write_tree(tmp_path / "dest", {"same": b"same"})
     (dest / "file").mkdir()
     os.mkfifo(dest / "file/pipe")
-    with BackgroundCommand(tmp_path, "pull", dest, "--follow", "--json", server=server) as follower:
+    with BackgroundCommand(tmp_path, "pull", dest, "--delete", "--follow", "--json", server=server) as follower:
         follower.wait_until(follower.lines, "the first round")
         assert follower.lines()[0]["entries_skipped"] > 0
         (dest / "file/pipe").unlink()

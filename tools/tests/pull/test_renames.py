@@ -74,7 +74,7 @@ def test_a_new_name_accounts_for_one_deletion_only(server, tmp_path):
     run("push", old, server=server)
     run("push", new, "--keyspace", "new", server=server)
     assert "8 of the 9" in run("push", new, server=server, codes=(5,)).stderr
-    assert "8 of the 9" in run("pull", old, "--keyspace", "new", server=server, codes=(5,)).stderr
+    assert "8 of the 9" in run("pull", old, "--delete", "--keyspace", "new", server=server, codes=(5,)).stderr
     assert len(read(old)) == 9
     run("verify", old, server=server)
 
@@ -106,7 +106,7 @@ def test_a_copy_gets_its_own_inode_and_a_moved_file_its_new_mode(server, tmp_pat
         (source / name).chmod(0o710)
     mode = (tmp_path / "backup").stat().st_mode
     run("push", source, server=server)
-    run("pull", dest, server=server)
+    run("pull", dest, "--delete", server=server)
     run("verify", dest, server=server)
     assert {path.stat().st_nlink for path in dest.iterdir()} == {1}
     assert (tmp_path / "backup").stat().st_mode == mode
@@ -138,12 +138,13 @@ def test_old_names_stay_until_the_new_ones_can_be_written(server, tmp_path):
         (dest / name).mkdir()
         os.mkfifo(dest / name / "pipe")
     run("push", write_tree(tmp_path / "source", new), server=server)
-    reasons = {each["path"]: each["reason"] for each in run_json("pull", dest, server=server, codes=(2,))["skipped"]}
+    skipped = run_json("pull", dest, "--delete", server=server, codes=(2,))["skipped"]
+    reasons = {each["path"]: each["reason"] for each in skipped}
     assert read(dest) == old
     assert "log.1" in reasons["log"] and "final" in reasons["report"]
     for name in ("log.2", "final"):
         (dest / name / "pipe").unlink()
-    run("pull", dest, server=server)
+    run("pull", dest, "--delete", server=server)
     assert read(dest) == new
 
 
@@ -154,7 +155,7 @@ def test_a_log_that_grew_stays_until_its_new_name_can_be_written(server, tmp_pat
     run("push", write_tree(tmp_path / "source", new), server=server)
     (dest / name).mkdir()
     os.mkfifo(dest / name / "pipe")
-    skipped = {entry["path"] for entry in run_json("pull", dest, server=server, codes=(2,))["skipped"]}
+    skipped = {entry["path"] for entry in run_json("pull", dest, "--delete", server=server, codes=(2,))["skipped"]}
     assert {"app.log", name} <= skipped
     assert read(dest) == old
     shutil.rmtree(dest / name)
@@ -171,7 +172,7 @@ def test_a_large_rotation_overwrites_nothing_early(server, tmp_path):
     (dest / "z").mkdir()
     os.mkfifo(dest / "z/pipe")
     run("push", source, server=server)
-    run("pull", dest, server=server, codes=(2,))
+    run("pull", dest, "--delete", server=server, codes=(2,))
     pulled = read(dest)
     assert [pulled[name][:5] for name in "abc"] == [b"old a", b"new b", b"new c"]
 
@@ -183,8 +184,12 @@ def test_a_pull_that_is_killed_between_two_names(server, tmp_path, call):
     old = {name: name.encode() for name in moves}
     new = {moves[name]: content for name, content in old.items()} | {"log": b"new"}
     run("push", write_tree(tmp_path / "source", new), server=server)
+    before = f"{own_status(server)['name']}-before"
+    run("push", write_tree(tmp_path / "old", old), "--keyspace", before, server=server)
     for number in itertools.count(1):
         dest = rewrite(tmp_path / "dest", old)
+        # The pull finds these files equal, and so takes them for its own.
+        run("pull", dest, "--keyspace", before, server=server)
         trace = ["strace", "-f", "-o", "/dev/null", f"--trace={call}", f"--inject={call}:signal=KILL:when={number}"]
         done = subprocess.run([*trace, BINARY, "pull", dest, "--server", server.address], capture_output=True)
         if done.returncode == 0:

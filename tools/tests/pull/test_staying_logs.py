@@ -11,6 +11,7 @@ import pytest
 from file_trees import read_tree
 from shared_server import own_keyspace
 from streamdiff_tools import run
+from test_concurrent_edits import expect_skipped, pull_held_at_sync, release
 
 server = own_keyspace
 
@@ -57,6 +58,7 @@ def dest(tmp_path, source):
         ("-wal", ["--exclude=*-wal", "--exclude=*-shm"]),
         ("-wal", ["--path=notes.db"]),
         ("-journal", ["--no-delete"]),
+        ("-journal", []),
     ],
 )
 def test_a_pull_that_would_keep_the_log_changes_nothing(server, source, dest, suffix, flags):
@@ -89,14 +91,30 @@ def test_a_single_file_is_not_restored_beside_its_log(server, source, dest, has_
 def test_a_log_that_the_pull_deletes_or_replaces_is_no_obstacle(server, source, dest):
     run("push", source, server=server)
     crash(dest / "notes.db", "-wal")
-    run("pull", dest, "--delete-anyway", server=server)
+    run("pull", dest, "--delete", "--delete-anyway", server=server)
     assert count_rows(dest / "notes.db") == ROWS
 
     crash(dest / "notes.db", "-wal")
     crash(source / "notes.db", "-wal")
-    run("push", source, server=server)
-    run("pull", dest, "--no-delete", server=server)
-    assert read_tree(dest) == read_tree(source)
+    run("push", source, "--allow=databases", server=server)
+    unrecorded = shutil.copytree(dest, dest.with_name("unrecorded"))
+    run("pull", unrecorded, "--no-delete", server=server)
+    assert read_tree(unrecorded) == read_tree(source)
+
+
+@pytest.mark.parametrize("flags", [[], ["--file"]], ids=["directory", "file"])
+def test_a_log_that_appears_during_the_pull_keeps_its_database(server, source, dest, tmp_path, flags):
+    name = "notes.db" if flags else ""
+    log = crash(shutil.copy(source / "notes.db", tmp_path / "other.db"), "-wal")
+    old = (dest / "notes.db").read_bytes()
+    with closing(sqlite3.connect(source / "notes.db")) as database, database:
+        database.execute("delete from notes where id = 1")
+    run("push", source / name, *flags, server=server)
+    with pull_held_at_sync(tmp_path, dest / name, *flags, "--server", server.address) as pull:
+        log.rename(dest / "notes.db-wal")
+        release(tmp_path)
+        assert "notes.db-wal" in expect_skipped(pull, "notes.db")["skipped"][0]["reason"]
+    assert (dest / "notes.db").read_bytes() == old
 
 
 def test_other_files_with_such_names_are_no_obstacle(server, source, dest):

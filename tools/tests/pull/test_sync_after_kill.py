@@ -69,7 +69,7 @@ def test_a_deletion_is_synced_again_until_a_sync_succeeds(server: Server, tmp_pa
     files = {"a": b"1", "b": b"2"}
     run("push", write_tree(tmp_path / "source", files), server=server)
     dest = write_tree(tmp_path / "dest", files | {"extra": b"3"})
-    pull = ("pull", dest, "--server", server.address)
+    pull = ("pull", dest, "--delete", "--server", server.address)
     library = shim(tmp_path)
     for call in ("fsync", "syncfs"):
         with BackgroundCommand(

@@ -270,7 +270,7 @@ def unreadable(server, work):
     # The first pull already fills the directory that its owner could not list.
     for skipped in (["extra"], ["extra"]):
         done = subprocess.run(
-            [str(BINARY), "pull", dest, "--keyspace", "unreadable", "--server", server.address, "--json"],
+            [str(BINARY), "pull", dest, "--keyspace", "unreadable", "--delete", "--server", server.address, "--json"],
             capture_output=True,
             text=True,
             timeout=60,

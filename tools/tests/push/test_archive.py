@@ -125,7 +125,7 @@ def test_random_changes_on_both_sides_converge(source, server, tmp_path):
                 path.write_bytes(rng.choice([b"same", b"z" * 50_000]))
                 os.utime(path, (5, 5))
         for command, path in (("push", source), ("pull", dest)):
-            run(command, path, "--archive", "--delta", "always", "--delete-anyway", server=server)
+            run(command, path, "--archive", "--delta", "always", "--delete", "--delete-anyway", server=server)
         assert differences(source, dest) == differences(dest, source) == []
 
 
@@ -163,7 +163,7 @@ def test_hard_links_stay_inside_the_pulled_paths(source, server, tmp_path):
     (dest / "bin").mkdir(parents=True)
     os.link(outside, dest / "bin/su")
     os.link(outside, dest / "bin/gzip")
-    run("pull", dest, "--archive", "--exclude", "gzip", server=server)
+    run("pull", dest, "--archive", "--delete", "--exclude", "gzip", server=server)
     assert differences(source, dest, "--exclude=gzip") == []
     assert (outside.stat().st_uid, outside.stat().st_nlink, outside.read_bytes()) == (0, 2, b"su")
     assert run_json("pull", dest, "--archive", "--exclude", "gzip", server=server)["entries_changed"] == 0

@@ -202,12 +202,12 @@ def test_changed_patterns_end_a_follower(tmp_path, server, source, verb):
 def test_a_pull_warns_of_edits_that_it_undoes_with_a_change(tmp_path, server, source):
     copy = shutil.copytree(source, tmp_path / "copy")
     run("push", source, server=server)
-    with following(tmp_path, server, "pull", copy) as pull:
+    with following(tmp_path, server, "pull", copy, "--delete") as pull:
         with stopped(pull):
             (copy / "local").write_text("local")
             run("push", write_tree(source, {"new": b"new"}), server=server)
         await_message(pull, "undid local changes")
-        assert "--no-delete" in pull.stderr.read_text() and not (copy / "local").exists()
+        assert "--exclude" in pull.stderr.read_text() and not (copy / "local").exists()
         for text in ["first", "second"]:
             root = run_json("push", write_tree(source, {"new": text.encode()}), server=server)["root"]
             pull.wait_until(lambda root=root: pull.lines()[-1]["root"] == root, text)
@@ -287,7 +287,7 @@ def test_local_edits_give_no_result_and_do_not_end_a_pull(tmp_path, server, sour
     copy, outside = tmp_path / "copy", tmp_path / "outside"
     old = random.Random(1).randbytes(500_000)
     run("push", write_tree(source, {"large": old}), server=server)
-    with following(tmp_path, server, "pull", copy) as pull:
+    with following(tmp_path, server, "pull", copy, "--delete") as pull:
         (copy / "a/0").unlink()
         await_message(pull, "undid local changes of 1 file")
         # The deletion guard refuses to remove so many.
@@ -355,7 +355,7 @@ def test_one_file_and_refusals(tmp_path, server, source):
 
 def test_pull_undoes_local_edits(tmp_path, server, source):
     copy = tmp_path / "copy"
-    flags = ["--follow", "--json", "--wait-for-keyspace", "--exclude", "*.log"]
+    flags = ["--follow", "--delete", "--json", "--wait-for-keyspace", "--exclude", "*.log"]
     with BackgroundCommand(tmp_path, "pull", copy, *flags, server=server) as pull:
         await_message(pull, "waiting for the first push")
         assert not copy.exists()

@@ -58,7 +58,7 @@ def test_an_edited_copy_fetches_only_the_blocks_that_it_lacks(repo, dest):
     repo.pull(dest)
     repo.forget_indexes()
     write_tree(dest, {"d0/f0": b"edited", "extra": b"local"})
-    result = repo.pull(dest)
+    result = repo.pull(dest, "--delete")
     assert (result["patches"], result["entries_deleted"]) == (0, 1)
     assert result["bytes_received"] < 2_000_000 and result["requests"] <= 6
     assert read_tree(dest) == files
@@ -155,7 +155,7 @@ def test_a_damaged_or_missing_object_never_makes_a_wrong_file(repo, dest, tmp_pa
             shutil.rmtree(dest, ignore_errors=True)
             if start:
                 shutil.copytree(tmp_path / "old", dest)
-            done = run("pull", dest, *repo.reading, codes=(0, 3))
+            done = run("pull", dest, "--delete", *repo.reading, codes=(0, 3))
             outcomes.append("fallback" if "patch did not apply" in done.stderr else done.returncode)
             found = read_tree(dest) if dest.exists() else {}
             assert all(data in (start.get(name), release(2).get(name)) for name, data in found.items()), fault
@@ -244,7 +244,8 @@ def test_follow_outlasts_outages_older_heads_and_prunes(repo, dest):
 
 
 def test_follow_waits_for_the_first_version_and_undoes_local_edits(repo, dest):
-    with BackgroundCommand(dest.parent, "pull", dest, *repo.reading, *FOLLOW, "--wait-for-keyspace") as follower:
+    flags = (*FOLLOW, "--delete", "--wait-for-keyspace")
+    with BackgroundCommand(dest.parent, "pull", dest, *repo.reading, *flags) as follower:
         follower.wait_until(lambda: "no version yet" in follower.stderr.read_text(), "the warning")
         repo.push(release(1))
         follower.wait_until(follower.lines, "the first round")

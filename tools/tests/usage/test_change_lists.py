@@ -62,7 +62,7 @@ def test_a_refused_transfer_lists_nothing_and_its_dry_run_everything(tmp_path, s
     other = write_tree(tmp_path / "other", {"a": b"a", "b": b"b"})
     assert len(listed(run("push", other, "--dry-run", server=server, codes=(5,)), "would ")) == 14
     assert listed(run("push", other, "--verbose", server=server, codes=(5,))) == []
-    assert listed(run("pull", other, "--verbose", server=server, codes=(5,))) == []
+    assert listed(run("pull", other, "--delete", "--verbose", server=server, codes=(5,))) == []
 
 
 @pytest.mark.quick

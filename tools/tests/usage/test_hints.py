@@ -20,7 +20,8 @@ def site(tmp_path, server, monkeypatch):
     ("typed", "hint"),
     [
         ("push x --delete --no-delete", "contradict"),
-        ("pull x --delete", "deletes by default"),
+        ("pull x --delete --no-delete", "contradict"),
+        ("pull x --delete --atomic", "no effect"),
         ("push x site", "--keyspace"),
         ("push site example.com:7400", "--server example.com:7400"),
         ("pull [::1]:7400 site", "--server [::1]:7400"),

@@ -33,7 +33,7 @@ def test_a_pull_keeps_what_the_pattern_was_meant_for(tmp_path, server, pattern):
     www = write_tree(tmp_path / "www", PAGES | UPLOAD)
     before = read_tree(www)
     meant = correction("pull", "www", "--exclude", pattern.format(directory=tmp_path), server=server)
-    run("pull", "www", "--exclude", meant, server=server)
+    run("pull", "www", "--delete", "--exclude", meant, server=server)
     assert read_tree(www) == before
 
 
@@ -58,16 +58,17 @@ def test_a_follower_checks_again_when_the_files_appear(tmp_path, server):
     assert (tmp_path / "www/uploads/photo.jpg").exists()
 
 
-def test_a_push_sends_nothing_and_a_comparison_only_warns(server, site):
+def test_a_push_sends_nothing_and_a_comparison_is_refused(server, site):
     run("push", "site", server=server)
     write_tree(site, UPLOAD)
     assert correction("push", "./site/", "--exclude", site / "uploads", server=server) == "/uploads"
     assert "uploads" not in run("ls", server=server).stdout
-    assert "Write '/uploads'" in run("verify", "site", "--exclude=site/uploads", server=server, codes=(3,)).stderr
+    assert correction("verify", "site", "--exclude=site/uploads", server=server) == "/uploads"
 
 
 @pytest.mark.parametrize(
-    ("pattern", "remedy"), [('"uploads"', "quotes"), ("uploads\r", "U+000D"), ("uploads # of users", "comment")]
+    ("pattern", "remedy"),
+    [('"uploads"', "quotes"), ("uploads\r", "U+000D"), ("uploads # of users", "remove the comment")],
 )
 def test_a_flag_follows_the_rules_of_a_file_of_patterns(server, pattern, remedy):
     for command in ("push", "pull"):
@@ -79,5 +80,5 @@ def test_a_pattern_matches_the_other_unicode_form_on_both_sides(tmp_path, server
     run("push", "site", server=server)
     www = write_tree(tmp_path / "www", PAGES | {"cafe\u0301/local": b"the only copy"})
     before = read_tree(www)
-    run("pull", "www", "--exclude=caf\u00e9", server=server)
+    run("pull", "www", "--delete", "--exclude=caf\u00e9", server=server)
     assert read_tree(www) == before

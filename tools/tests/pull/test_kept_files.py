@@ -1,0 +1,259 @@
+"""A pull into a directory deletes only the unedited files that an earlier pull wrote there."""
+
+import json
+import random
+import shutil
+import struct
+from pathlib import Path
+
+import pytest
+
+from background_command import BackgroundCommand
+from file_trees import is_partial, read_tree
+from local_files import write_tree
+from shared_server import own_keyspace
+from streamdiff_tools import run, run_json
+from test_sync_after_kill import kill_after_rename
+
+server = own_keyspace
+
+PAGES = {f"site/{number}.html": random.Random(number).randbytes(3000).hex().encode() for number in range(8)}
+OWN = {".env": b"secret", "site/uploads/photo.jpg": b"photo"}
+# The changes of a record in format 1.
+RECORDED = bytes.fromhex(
+    "970a62294cbd63af0100000000000000"  # the entire directory is recorded
+    "57b8adbd07999108a75bba3e185c8acb"  # d/
+    "ff642a749d7e01a477fa346855d819bb"  # d/file
+    "a7d304d6ad9b4bbf1f30cc9dc5ff815e"  # link
+    "1f6cb486ad70b02406f596d89052b4d5"  # left, which the keyspace has lost
+    "4fb640172130bea397adb5791bb40701"  # forgotten
+    "4fb640172130bea30000000000000000"  # and its removal
+    "00000000000000000000000000000000"  # the end of that pull
+    "00000000000000002f00c212ea3d375a"  # announced, by a pull that was killed
+)
+
+
+@pytest.fixture(autouse=True)
+def records(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    return tmp_path / "state/streamdiff/pulls"
+
+
+class Site:
+    def __init__(self, work, *place):
+        self.work = work
+        self.place = place
+        self.dest = work / "dest"
+
+    def push(self, files, *flags):
+        shutil.rmtree(self.work / "source", ignore_errors=True)
+        run("push", write_tree(self.work / "source", files), "--delete-anyway", *flags, *self.place)
+
+    def pull(self, *flags, code=0):
+        return run_json("pull", self.dest, *flags, *self.place, codes=(code,))
+
+    def follow(self):
+        return BackgroundCommand(self.work, "pull", self.dest, "--follow", "--json", *self.place)
+
+    def files(self):
+        return read_tree(self.dest, is_partial)
+
+
+@pytest.fixture
+def site(server, tmp_path):
+    return Site(tmp_path, "--server", server.address)
+
+
+def counts(result):
+    return result["entries_deleted"], result["entries_kept"], result["entries_skipped"]
+
+
+@pytest.mark.quick
+@pytest.mark.main_rows("server", "path", "repository")
+@pytest.mark.parametrize("way", ["server", "path", "exclude", "repository", "archive", "no-cache"])
+def test_only_unedited_files_of_earlier_pulls_are_deleted(site, tmp_path, monkeypatch, way):
+    pushing = {"repository": [], "archive": ["--archive", "--atomic"]}.get(way, ["--atomic"])
+    flags = {"path": ["--path=site"], "exclude": ["--exclude=.env"]}.get(way, [])
+    if way == "repository":
+        run("repo", "init", tmp_path / "repository")
+        site = Site(tmp_path, "--repo", tmp_path / "repository")
+    if way == "no-cache":
+        monkeypatch.setenv("STREAMDIFF_CACHE_DIR", "")
+    old = {"site/edited": b"old", "site/old/page": b"page", "site/uploads/readme": b"readme"}
+    site.push(PAGES | old, *pushing)
+    site.pull(*flags)
+    own = OWN | {"site/edited": b"my edit"}
+    write_tree(site.dest, own)
+    site.push(PAGES, *pushing)
+    kept = len(own) - bool(flags)
+    assert counts(site.pull(*flags, "--dry-run")) == counts(site.pull(*flags)) == (2, kept, 0)
+    assert site.files() == PAGES | own and not (site.dest / "site/old").exists()
+    assert site.pull(*flags)["mode"] == "equal"
+
+    new = PAGES | {"site/1.html": PAGES["site/1.html"] + b"more"}
+    site.push(new, *pushing)
+    result = site.pull(*flags)
+    assert (result["patches"], counts(result)) == (1, (0, kept, 0))
+    assert site.files() == new | own
+    assert counts(site.pull(*flags, "--delete")) == (kept, 0, 0)
+
+
+def test_a_pull_without_a_record_lists_the_extra_files_once(site):
+    site.push(PAGES)
+    history = {f".git/objects/{number}": b"%d" % number for number in range(30)}
+    write_tree(site.dest, PAGES | OWN | history | {"site/0.html": b"outdated"})
+    for flags in (["--dry-run"], ["--delete-anyway"]):
+        said = run("pull", site.dest, *flags, *site.place, codes=(2,)).stderr
+        assert all(text in said for text in (*OWN, "30 files in .git/", "--delete ", "--no-delete "))
+    assert counts(site.pull()) == (0, 32, 0)
+    assert site.files() == PAGES | OWN | history
+
+
+def test_files_in_the_way_stay_and_edits_of_pulled_files_are_undone(site):
+    site.push(PAGES | {"folder/page": b"page"})
+    site.pull()
+    own = {"file": b"my file", "name": b"my name", "folder/upload": b"my upload", "same": b"same"}
+    write_tree(site.dest, own | {"site/0.html": b"edited"})
+    new = PAGES | {"file": b"new", "name/page": b"new", "folder": b"new", "same": b"same"}
+    site.push(new)
+    for flags in (["--dry-run"], [], ["--no-delete"]):
+        skipped = {entry["path"] for entry in site.pull(*flags, code=2)["skipped"]}
+        assert skipped - {"name/"} == {"file", "folder", "name/page"}
+    assert site.files() == PAGES | own
+    site.pull("--delete")
+    assert site.files() == new
+
+
+def test_an_unrelated_directory_loses_no_file_to_one_of_the_same_name(site):
+    site.push(PAGES | {"README": b"of the site"})
+    own = OWN | {"README": b"mine"}
+    write_tree(site.dest, own)
+    for _ in range(2):
+        assert [entry["path"] for entry in site.pull(code=2)["skipped"]] == ["README"]
+        assert site.files() == PAGES | own
+
+
+def test_kept_files_do_not_weaken_the_guard(site):
+    site.push(PAGES)
+    site.pull()
+    write_tree(site.dest, {f"uploads/{number}": b"%d" % number for number in range(20)})
+    site.push({"other": b"other"})
+    assert "8 of the 8 files" in run("pull", site.dest, *site.place, codes=(5,)).stderr
+    assert counts(site.pull("--delete-anyway")) == (8, 20, 0)
+
+
+def test_a_file_that_the_user_puts_back_stays(site):
+    site.push(PAGES | {"left": b"left", "gone": b"gone"})
+    site.pull()
+    site.push(PAGES | {"left": b"left"})
+    site.pull()
+    write_tree(site.dest, {"gone": b"gone"})
+    site.push(PAGES)
+    assert counts(site.pull("--no-delete")) == (0, 2, 0)
+    assert counts(site.pull()) == (1, 1, 0)
+    assert site.files() == PAGES | {"gone": b"gone"}
+
+
+def test_each_part_gets_its_own_record(site):
+    parts = {"a/page": b"a", "a/same": b"1", "b/page": b"b", "b/same": b"2"}
+    site.push(parts)
+    write_tree(site.dest, parts | {"a/page": b"outdated", "b/page": b"outdated"})
+    site.pull("--path=a")
+    site.pull("--path=b")
+    assert site.files() == parts
+
+
+def test_a_moved_directory_keeps_its_record_and_a_copied_or_new_one_has_none(site, tmp_path, records):
+    site.push(PAGES | {"old": b"old"})
+    site.pull()
+    site.push(PAGES)
+    first = site.dest
+    moved = first.rename(tmp_path / "moved")
+    for place in (first, tmp_path / "copied"):
+        site.dest = shutil.copytree(moved, place)
+        assert site.pull(code=2)["kept"] == [{"key": "old"}]
+    site.dest = moved
+    assert counts(site.pull()) == (1, 0, 0)
+    assert len(list(records.glob("*.files"))) == 3
+
+
+def test_the_files_of_a_killed_pull_count_as_pulled(site, tmp_path):
+    site.push(PAGES)
+    site.pull()
+    site.push(PAGES | {"new/a": b"first", "new/b": b"first", "passing/file": b"passing", "site/0.html": b"changed"})
+    # New files get their names before a replaced one does.
+    kill_after_rename(tmp_path, "0.html", "pull", site.dest, *site.place)
+    assert site.files()["new/a"] == b"first" and site.files()["passing/file"] == b"passing"
+    site.push(PAGES | {"new/a": b"second"})
+    assert counts(site.pull()) == (2, 0, 0)
+    assert site.files() == PAGES | {"new/a": b"second"} and not (site.dest / "passing").exists()
+
+
+def test_without_a_state_directory_only_a_follower_knows_its_files(site, tmp_path):
+    (tmp_path / "state").write_text("no directory")
+    site.push(PAGES | {"first": b"1", "second": b"2"})
+    site.pull()
+    site.push(PAGES | {"second": b"2"})
+    assert "XDG_STATE_HOME" in run("pull", site.dest, *site.place, codes=(2,)).stderr
+    with site.follow() as follower:
+        follower.wait_until(follower.lines, "the first round")
+        write_tree(site.dest, OWN)
+        site.push(PAGES)
+        follower.wait_until(lambda: follower.lines()[-1]["entries_deleted"] == 1, "the deletion")
+    assert site.files() == PAGES | OWN | {"first": b"1"}
+
+
+def test_records_of_removed_directories_do_not_pile_up(site, tmp_path, records):
+    site.push(PAGES)
+    site.pull()
+    [record] = records.glob("*.files")
+    for number in range(100):
+        (records / f"{number:064x}.files").write_bytes(record_of(tmp_path / f"removed-{number}", b""))
+    site.dest = tmp_path / "other"
+    site.pull()
+    assert record.exists() and len(list(records.glob("*.files"))) <= 102 - 7
+
+
+def record_of(directory: Path, changes: bytes) -> bytes:
+    path = bytes(directory)
+    return b"\x01" + bytes(32) + struct.pack("<IH", 0, len(path)) + path + changes
+
+
+def test_a_record_of_format_1_is_read_and_a_damaged_one_keeps_everything(site, records):
+    site.push(PAGES)
+    site.pull()
+    [record] = records.glob("*.files")
+    write_tree(site.dest, {"d/file": b"file"} | {name: name.encode() for name in ("left", "forgotten", "announced")})
+    (site.dest / "link").symlink_to("d")
+    for damaged in (b"", b"damage", record_of(site.dest, RECORDED[1:])):
+        record.write_bytes(damaged)
+        assert counts(site.pull("--dry-run", code=2)) == (0, 5, 0)
+    record.write_bytes(record_of(site.dest, RECORDED + b"cut"))
+    assert counts(site.pull()) == (4, 1, 0)
+    assert sorted(path.name for path in site.dest.iterdir()) == ["forgotten", "site"]
+
+
+def test_a_record_is_rewritten_before_it_grows_long(site, records):
+    site.push(PAGES | {"old": b"old"})
+    site.pull()
+    [record] = records.glob("*.files")
+    with record.open("ab") as file:
+        file.write(bytes(16 * 5000))
+    site.push(PAGES | {"old": b"old", "new": b"new"})
+    site.pull()
+    assert record.stat().st_size < 1000
+    write_tree(site.dest, OWN)
+    site.push(PAGES)
+    assert counts(site.pull()) == (2, 2, 0)
+
+
+@pytest.mark.parametrize("flags", [[], ["--values"]], ids=["entries", "values"])
+def test_a_follower_of_keys_survives_the_deletion_of_the_last_one(server, tmp_path, flags):
+    dest = tmp_path / "keys.ndjson"
+    run("put", "a", json.dumps({"id": "a"}), server=server)
+    with BackgroundCommand(tmp_path, "pull", dest, "--follow", "--json", *flags, server=server) as follower:
+        follower.wait_until(follower.lines, "the first round")
+        run("delete", "a", server=server)
+        follower.wait_until(lambda: dest.read_text() == "", "the deletion")
+        run("put", "b", json.dumps({"id": "b"}), server=server)
+        follower.wait_until(lambda: '"b' in dest.read_text(), "the next key")
