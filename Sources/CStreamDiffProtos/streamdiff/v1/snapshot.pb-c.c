@@ -547,6 +547,96 @@ void   streamdiff__v1__export_response__free_unpacked
   assert(message->base.descriptor == &streamdiff__v1__export_response__descriptor);
   protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
 }
+void   streamdiff__v1__content_request__init
+                     (Streamdiff__V1__ContentRequest         *message)
+{
+  static const Streamdiff__V1__ContentRequest init_value = STREAMDIFF__V1__CONTENT_REQUEST__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__content_request__get_packed_size
+                     (const Streamdiff__V1__ContentRequest *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__content_request__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__content_request__pack
+                     (const Streamdiff__V1__ContentRequest *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__content_request__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__content_request__pack_to_buffer
+                     (const Streamdiff__V1__ContentRequest *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__content_request__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__ContentRequest *
+       streamdiff__v1__content_request__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__ContentRequest *)
+     protobuf_c_message_unpack (&streamdiff__v1__content_request__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__content_request__free_unpacked
+                     (Streamdiff__V1__ContentRequest *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__content_request__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
+void   streamdiff__v1__content_response__init
+                     (Streamdiff__V1__ContentResponse         *message)
+{
+  static const Streamdiff__V1__ContentResponse init_value = STREAMDIFF__V1__CONTENT_RESPONSE__INIT;
+  *message = init_value;
+}
+size_t streamdiff__v1__content_response__get_packed_size
+                     (const Streamdiff__V1__ContentResponse *message)
+{
+  assert(message->base.descriptor == &streamdiff__v1__content_response__descriptor);
+  return protobuf_c_message_get_packed_size ((const ProtobufCMessage*)(message));
+}
+size_t streamdiff__v1__content_response__pack
+                     (const Streamdiff__V1__ContentResponse *message,
+                      uint8_t       *out)
+{
+  assert(message->base.descriptor == &streamdiff__v1__content_response__descriptor);
+  return protobuf_c_message_pack ((const ProtobufCMessage*)message, out);
+}
+size_t streamdiff__v1__content_response__pack_to_buffer
+                     (const Streamdiff__V1__ContentResponse *message,
+                      ProtobufCBuffer *buffer)
+{
+  assert(message->base.descriptor == &streamdiff__v1__content_response__descriptor);
+  return protobuf_c_message_pack_to_buffer ((const ProtobufCMessage*)message, buffer);
+}
+Streamdiff__V1__ContentResponse *
+       streamdiff__v1__content_response__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data)
+{
+  return (Streamdiff__V1__ContentResponse *)
+     protobuf_c_message_unpack (&streamdiff__v1__content_response__descriptor,
+                                allocator, len, data);
+}
+void   streamdiff__v1__content_response__free_unpacked
+                     (Streamdiff__V1__ContentResponse *message,
+                      ProtobufCAllocator *allocator)
+{
+  if(!message)
+    return;
+  assert(message->base.descriptor == &streamdiff__v1__content_response__descriptor);
+  protobuf_c_message_free_unpacked ((ProtobufCMessage*)message, allocator);
+}
 static const ProtobufCFieldDescriptor streamdiff__v1__snapshot_request__field_descriptors[4] =
 {
   {
@@ -779,7 +869,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__view_response__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__view_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCFieldDescriptor streamdiff__v1__view_versions__field_descriptors[4] =
+static const ProtobufCFieldDescriptor streamdiff__v1__view_versions__field_descriptors[5] =
 {
   {
     "keyspace",
@@ -829,18 +919,31 @@ static const ProtobufCFieldDescriptor streamdiff__v1__view_versions__field_descr
     0,             /* flags */
     0,NULL,NULL    /* reserved1,reserved2, etc */
   },
+  {
+    "ledger",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ViewVersions, ledger),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
 };
 static const unsigned streamdiff__v1__view_versions__field_indices_by_name[] = {
   3,   /* field[3] = history */
   0,   /* field[0] = keyspace */
   1,   /* field[1] = last */
+  4,   /* field[4] = ledger */
   2,   /* field[2] = time */
 };
 static const ProtobufCIntRange streamdiff__v1__view_versions__number_ranges[2 + 1] =
 {
   { 1, 0 },
   { 5, 3 },
-  { 0, 4 }
+  { 0, 5 }
 };
 const ProtobufCMessageDescriptor streamdiff__v1__view_versions__descriptor =
 {
@@ -850,7 +953,7 @@ const ProtobufCMessageDescriptor streamdiff__v1__view_versions__descriptor =
   "Streamdiff__V1__ViewVersions",
   "streamdiff.v1",
   sizeof(Streamdiff__V1__ViewVersions),
-  4,
+  5,
   streamdiff__v1__view_versions__field_descriptors,
   streamdiff__v1__view_versions__field_indices_by_name,
   2,  streamdiff__v1__view_versions__number_ranges,
@@ -1605,7 +1708,206 @@ const ProtobufCMessageDescriptor streamdiff__v1__export_response__descriptor =
   (ProtobufCMessageInit) streamdiff__v1__export_response__init,
   NULL,NULL,NULL    /* reserved[123] */
 };
-static const ProtobufCMethodDescriptor streamdiff__v1__snapshots__method_descriptors[12] =
+static const ProtobufCEnumValue streamdiff__v1__content_request__part__enum_values_by_number[4] =
+{
+  { "VALUES", "STREAMDIFF__V1__CONTENT_REQUEST__PART__VALUES", 0 },
+  { "RECORDS", "STREAMDIFF__V1__CONTENT_REQUEST__PART__RECORDS", 1 },
+  { "LEAVES", "STREAMDIFF__V1__CONTENT_REQUEST__PART__LEAVES", 2 },
+  { "HISTORY", "STREAMDIFF__V1__CONTENT_REQUEST__PART__HISTORY", 3 },
+};
+static const ProtobufCIntRange streamdiff__v1__content_request__part__value_ranges[] = {
+{0, 0},{0, 4}
+};
+static const ProtobufCEnumValueIndex streamdiff__v1__content_request__part__enum_values_by_name[4] =
+{
+  { "HISTORY", 3 },
+  { "LEAVES", 2 },
+  { "RECORDS", 1 },
+  { "VALUES", 0 },
+};
+const ProtobufCEnumDescriptor streamdiff__v1__content_request__part__descriptor =
+{
+  PROTOBUF_C__ENUM_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.ContentRequest.Part",
+  "Part",
+  "Streamdiff__V1__ContentRequest__Part",
+  "streamdiff.v1",
+  4,
+  streamdiff__v1__content_request__part__enum_values_by_number,
+  4,
+  streamdiff__v1__content_request__part__enum_values_by_name,
+  1,
+  streamdiff__v1__content_request__part__value_ranges,
+  NULL,NULL,NULL,NULL   /* reserved[1234] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__content_request__field_descriptors[6] =
+{
+  {
+    "keyspace",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_STRING,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ContentRequest, keyspace),
+    NULL,
+    &protobuf_c_empty_string,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "part",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_ENUM,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ContentRequest, part),
+    &streamdiff__v1__content_request__part__descriptor,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "version",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ContentRequest, version),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "deadlines",
+    4,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BOOL,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ContentRequest, deadlines),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "known_version",
+    5,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ContentRequest, known_version),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "keys",
+    6,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ContentRequest, keys),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__content_request__field_indices_by_name[] = {
+  3,   /* field[3] = deadlines */
+  5,   /* field[5] = keys */
+  0,   /* field[0] = keyspace */
+  4,   /* field[4] = known_version */
+  1,   /* field[1] = part */
+  2,   /* field[2] = version */
+};
+static const ProtobufCIntRange streamdiff__v1__content_request__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 6 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__content_request__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.ContentRequest",
+  "ContentRequest",
+  "Streamdiff__V1__ContentRequest",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__ContentRequest),
+  6,
+  streamdiff__v1__content_request__field_descriptors,
+  streamdiff__v1__content_request__field_indices_by_name,
+  1,  streamdiff__v1__content_request__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__content_request__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCFieldDescriptor streamdiff__v1__content_response__field_descriptors[3] =
+{
+  {
+    "items",
+    1,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_BYTES,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ContentResponse, items),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "plain_length",
+    2,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT32,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ContentResponse, plain_length),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+  {
+    "files",
+    3,
+    PROTOBUF_C_LABEL_NONE,
+    PROTOBUF_C_TYPE_UINT64,
+    0,   /* quantifier_offset */
+    offsetof(Streamdiff__V1__ContentResponse, files),
+    NULL,
+    NULL,
+    0,             /* flags */
+    0,NULL,NULL    /* reserved1,reserved2, etc */
+  },
+};
+static const unsigned streamdiff__v1__content_response__field_indices_by_name[] = {
+  2,   /* field[2] = files */
+  0,   /* field[0] = items */
+  1,   /* field[1] = plain_length */
+};
+static const ProtobufCIntRange streamdiff__v1__content_response__number_ranges[1 + 1] =
+{
+  { 1, 0 },
+  { 0, 3 }
+};
+const ProtobufCMessageDescriptor streamdiff__v1__content_response__descriptor =
+{
+  PROTOBUF_C__MESSAGE_DESCRIPTOR_MAGIC,
+  "streamdiff.v1.ContentResponse",
+  "ContentResponse",
+  "Streamdiff__V1__ContentResponse",
+  "streamdiff.v1",
+  sizeof(Streamdiff__V1__ContentResponse),
+  3,
+  streamdiff__v1__content_response__field_descriptors,
+  streamdiff__v1__content_response__field_indices_by_name,
+  1,  streamdiff__v1__content_response__number_ranges,
+  (ProtobufCMessageInit) streamdiff__v1__content_response__init,
+  NULL,NULL,NULL    /* reserved[123] */
+};
+static const ProtobufCMethodDescriptor streamdiff__v1__snapshots__method_descriptors[13] =
 {
   { "Create", &streamdiff__v1__snapshot_request__descriptor, &streamdiff__v1__snapshot_response__descriptor },
   { "List", &streamdiff__v1__snapshot_request__descriptor, &streamdiff__v1__snapshot_response__descriptor },
@@ -1619,6 +1921,7 @@ static const ProtobufCMethodDescriptor streamdiff__v1__snapshots__method_descrip
   { "Revoke", &streamdiff__v1__snapshot_request__descriptor, &streamdiff__v1__snapshot_response__descriptor },
   { "Prove", &streamdiff__v1__get_request__descriptor, &streamdiff__v1__prove_response__descriptor },
   { "Export", &streamdiff__v1__export_request__descriptor, &streamdiff__v1__export_response__descriptor },
+  { "Read", &streamdiff__v1__content_request__descriptor, &streamdiff__v1__content_response__descriptor },
 };
 const unsigned streamdiff__v1__snapshots__method_indices_by_name[] = {
   4,        /* Acquire */
@@ -1629,6 +1932,7 @@ const unsigned streamdiff__v1__snapshots__method_indices_by_name[] = {
   8,        /* Leases */
   1,        /* List */
   10,        /* Prove */
+  12,        /* Read */
   7,        /* Release */
   6,        /* Renew */
   3,        /* Reset */
@@ -1641,7 +1945,7 @@ const ProtobufCServiceDescriptor streamdiff__v1__snapshots__descriptor =
   "Snapshots",
   "Streamdiff__V1__Snapshots",
   "streamdiff.v1",
-  12,
+  13,
   streamdiff__v1__snapshots__method_descriptors,
   streamdiff__v1__snapshots__method_indices_by_name
 };
@@ -1740,6 +2044,14 @@ void streamdiff__v1__snapshots__export(ProtobufCService *service,
 {
   assert(service->descriptor == &streamdiff__v1__snapshots__descriptor);
   service->invoke(service, 11, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
+}
+void streamdiff__v1__snapshots__read(ProtobufCService *service,
+                                     const Streamdiff__V1__ContentRequest *input,
+                                     Streamdiff__V1__ContentResponse_Closure closure,
+                                     void *closure_data)
+{
+  assert(service->descriptor == &streamdiff__v1__snapshots__descriptor);
+  service->invoke(service, 12, (const ProtobufCMessage *) input, (ProtobufCClosure) closure, closure_data);
 }
 void streamdiff__v1__snapshots__init (Streamdiff__V1__Snapshots_Service *service,
                                       Streamdiff__V1__Snapshots_ServiceDestroy destroy)

@@ -29,10 +29,33 @@ typedef struct Streamdiff__V1__ProveResponse Streamdiff__V1__ProveResponse;
 typedef struct Streamdiff__V1__ProofStep Streamdiff__V1__ProofStep;
 typedef struct Streamdiff__V1__ExportRequest Streamdiff__V1__ExportRequest;
 typedef struct Streamdiff__V1__ExportResponse Streamdiff__V1__ExportResponse;
+typedef struct Streamdiff__V1__ContentRequest Streamdiff__V1__ContentRequest;
+typedef struct Streamdiff__V1__ContentResponse Streamdiff__V1__ContentResponse;
 
 
 /* --- enums --- */
 
+typedef enum _Streamdiff__V1__ContentRequest__Part {
+  /*
+   * One item for each of `keys`, which must rise: its value, without the key.
+   */
+  STREAMDIFF__V1__CONTENT_REQUEST__PART__VALUES = 0,
+  /*
+   * One item for each entry in the ranges: its key, and entry digest | length of the value u32. The record of a file also
+   * has its value there, if that is short. `keys` has the two bounds of each range; an empty upper bound is the end.
+   */
+  STREAMDIFF__V1__CONTENT_REQUEST__PART__RECORDS = 1,
+  /*
+   * One item for each leaf of the Merkle tree that `known_version` lacks: its lower bound, and
+   * 0 | entries u8 | bytes u64 | the smallest priority after its first key u64 | digest. An empty value removes a leaf.
+   */
+  STREAMDIFF__V1__CONTENT_REQUEST__PART__LEAVES = 2,
+  /*
+   * No item if the keyspace has no versions. Otherwise two: ViewVersions.history, and the ledger.
+   */
+  STREAMDIFF__V1__CONTENT_REQUEST__PART__HISTORY = 3
+    PROTOBUF_C__FORCE_ENUM_TO_BE_INT_SIZE(STREAMDIFF__V1__CONTENT_REQUEST__PART)
+} Streamdiff__V1__ContentRequest__Part;
 
 /* --- messages --- */
 
@@ -114,10 +137,14 @@ struct  Streamdiff__V1__ViewVersions
    * metadata streamdiff-view-version, such as v12. Empty once the histories of a view exceed 2 MiB.
    */
   ProtobufCBinaryData history;
+  /*
+   * with `history`, encoded as in an export file; empty if the ledger is
+   */
+  ProtobufCBinaryData ledger;
 };
 #define STREAMDIFF__V1__VIEW_VERSIONS__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__view_versions__descriptor) \
-    , (char *)protobuf_c_empty_string, 0, 0, {0,NULL} }
+    , (char *)protobuf_c_empty_string, 0, 0, {0,NULL}, {0,NULL} }
 
 
 struct  Streamdiff__V1__Snapshot
@@ -304,6 +331,60 @@ struct  Streamdiff__V1__ExportResponse
 #define STREAMDIFF__V1__EXPORT_RESPONSE__INIT \
  { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__export_response__descriptor) \
     , {0,NULL}, 0, 0, 0 }
+
+
+/*
+ * The answer is a list of items, each with a key and a value. Integers in them are little-endian.
+ */
+struct  Streamdiff__V1__ContentRequest
+{
+  ProtobufCMessage base;
+  char *keyspace;
+  Streamdiff__V1__ContentRequest__Part part;
+  /*
+   * 0: the newest
+   */
+  uint64_t version;
+  /*
+   * reads the keyspace NAME@deadlines
+   */
+  protobuf_c_boolean deadlines;
+  /*
+   * LEAVES: the caller has the leaves of this version; 0 for none
+   */
+  uint64_t known_version;
+  /*
+   * for each: length u16 | key
+   */
+  ProtobufCBinaryData keys;
+};
+#define STREAMDIFF__V1__CONTENT_REQUEST__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__content_request__descriptor) \
+    , (char *)protobuf_c_empty_string, STREAMDIFF__V1__CONTENT_REQUEST__PART__VALUES, 0, 0, 0, {0,NULL} }
+
+
+/*
+ * An empty message is a heartbeat, as in streamdiff.proto.
+ */
+struct  Streamdiff__V1__ContentResponse
+{
+  ProtobufCMessage base;
+  /*
+   * A zstd frame, then its CRC32C u32. It holds, for each item: length u16 | key | length u32 | value.
+   */
+  ProtobufCBinaryData items;
+  /*
+   * at most 3 MiB
+   */
+  uint32_t plain_length;
+  /*
+   * in the last message of LEAVES: the files and links of a directory keyspace
+   */
+  uint64_t files;
+};
+#define STREAMDIFF__V1__CONTENT_RESPONSE__INIT \
+ { PROTOBUF_C_MESSAGE_INIT (&streamdiff__v1__content_response__descriptor) \
+    , {0,NULL}, 0, 0 }
 
 
 /* Streamdiff__V1__SnapshotRequest methods */
@@ -534,6 +615,44 @@ Streamdiff__V1__ExportResponse *
 void   streamdiff__v1__export_response__free_unpacked
                      (Streamdiff__V1__ExportResponse *message,
                       ProtobufCAllocator *allocator);
+/* Streamdiff__V1__ContentRequest methods */
+void   streamdiff__v1__content_request__init
+                     (Streamdiff__V1__ContentRequest         *message);
+size_t streamdiff__v1__content_request__get_packed_size
+                     (const Streamdiff__V1__ContentRequest   *message);
+size_t streamdiff__v1__content_request__pack
+                     (const Streamdiff__V1__ContentRequest   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__content_request__pack_to_buffer
+                     (const Streamdiff__V1__ContentRequest   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__ContentRequest *
+       streamdiff__v1__content_request__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__content_request__free_unpacked
+                     (Streamdiff__V1__ContentRequest *message,
+                      ProtobufCAllocator *allocator);
+/* Streamdiff__V1__ContentResponse methods */
+void   streamdiff__v1__content_response__init
+                     (Streamdiff__V1__ContentResponse         *message);
+size_t streamdiff__v1__content_response__get_packed_size
+                     (const Streamdiff__V1__ContentResponse   *message);
+size_t streamdiff__v1__content_response__pack
+                     (const Streamdiff__V1__ContentResponse   *message,
+                      uint8_t             *out);
+size_t streamdiff__v1__content_response__pack_to_buffer
+                     (const Streamdiff__V1__ContentResponse   *message,
+                      ProtobufCBuffer     *buffer);
+Streamdiff__V1__ContentResponse *
+       streamdiff__v1__content_response__unpack
+                     (ProtobufCAllocator  *allocator,
+                      size_t               len,
+                      const uint8_t       *data);
+void   streamdiff__v1__content_response__free_unpacked
+                     (Streamdiff__V1__ContentResponse *message,
+                      ProtobufCAllocator *allocator);
 /* --- per-message closures --- */
 
 typedef void (*Streamdiff__V1__SnapshotRequest_Closure)
@@ -571,6 +690,12 @@ typedef void (*Streamdiff__V1__ExportRequest_Closure)
                   void *closure_data);
 typedef void (*Streamdiff__V1__ExportResponse_Closure)
                  (const Streamdiff__V1__ExportResponse *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__ContentRequest_Closure)
+                 (const Streamdiff__V1__ContentRequest *message,
+                  void *closure_data);
+typedef void (*Streamdiff__V1__ContentResponse_Closure)
+                 (const Streamdiff__V1__ContentResponse *message,
                   void *closure_data);
 
 /* --- services --- */
@@ -627,6 +752,10 @@ struct Streamdiff__V1__Snapshots_Service
                  const Streamdiff__V1__ExportRequest *input,
                  Streamdiff__V1__ExportResponse_Closure closure,
                  void *closure_data);
+  void (*read)(Streamdiff__V1__Snapshots_Service *service,
+               const Streamdiff__V1__ContentRequest *input,
+               Streamdiff__V1__ContentResponse_Closure closure,
+               void *closure_data);
 };
 typedef void (*Streamdiff__V1__Snapshots_ServiceDestroy)(Streamdiff__V1__Snapshots_Service *);
 void streamdiff__v1__snapshots__init (Streamdiff__V1__Snapshots_Service *service,
@@ -646,7 +775,8 @@ void streamdiff__v1__snapshots__init (Streamdiff__V1__Snapshots_Service *service
       function_prefix__ ## leases,\
       function_prefix__ ## revoke,\
       function_prefix__ ## prove,\
-      function_prefix__ ## export  }
+      function_prefix__ ## export,\
+      function_prefix__ ## read  }
 void streamdiff__v1__snapshots__create(ProtobufCService *service,
                                        const Streamdiff__V1__SnapshotRequest *input,
                                        Streamdiff__V1__SnapshotResponse_Closure closure,
@@ -695,6 +825,10 @@ void streamdiff__v1__snapshots__export(ProtobufCService *service,
                                        const Streamdiff__V1__ExportRequest *input,
                                        Streamdiff__V1__ExportResponse_Closure closure,
                                        void *closure_data);
+void streamdiff__v1__snapshots__read(ProtobufCService *service,
+                                     const Streamdiff__V1__ContentRequest *input,
+                                     Streamdiff__V1__ContentResponse_Closure closure,
+                                     void *closure_data);
 
 /* --- descriptors --- */
 
@@ -710,6 +844,9 @@ extern const ProtobufCMessageDescriptor streamdiff__v1__prove_response__descript
 extern const ProtobufCMessageDescriptor streamdiff__v1__proof_step__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__export_request__descriptor;
 extern const ProtobufCMessageDescriptor streamdiff__v1__export_response__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__content_request__descriptor;
+extern const ProtobufCEnumDescriptor    streamdiff__v1__content_request__part__descriptor;
+extern const ProtobufCMessageDescriptor streamdiff__v1__content_response__descriptor;
 extern const ProtobufCServiceDescriptor streamdiff__v1__snapshots__descriptor;
 
 PROTOBUF_C__END_DECLS
