@@ -18,9 +18,10 @@ extension SteppedReplica {
     }
   }
 
-  /// Whether the group has a level, or all of its members support it.
-  package func mayUse(_ level: FeatureLevel) -> Bool {
-    level <= store.featureLevel || refusalByMembers(of: level) == nil
+  /// Whether the group has a level, or can take it now: all members support it, and the disks have room.
+  package func mayUse(_ level: FeatureLevel, now: Duration) -> Bool {
+    guard level > store.featureLevel else { return true }
+    return format.isComplete && refusalByMembers(of: level) == nil && refusalOfData(now: now) == nil
   }
 
   private func takesDeletions(_ now: Duration) -> Bool {
