@@ -63,9 +63,10 @@ struct ChannelStatus {
     try await client.status(roots: false).mirrorLag(of: selection.keyspace)
   }
 
+  /// Names a tag in any case, so that the ledger comes too.
   private func log() async throws(ClientFailure) -> VersionLog {
     try await client.versions(of: selection.keyspace).log(
-      of: "", movesOf: selection.channel?.description ?? "")
+      of: "", movesOf: (selection.channel ?? .stable).description)
   }
 
   private mutating func overview(of log: VersionLog, lagLimit: Duration = FleetVerdict.defaultLagLimit)

@@ -95,6 +95,10 @@ package struct ChannelPosition: Sendable {
     return withdrawal(ofAny: versions.filter { $0.root == root }.map(\.number))
   }
 
+  func isWithdrawnByLedger(_ version: VersionLog.Version) -> Bool {
+    version.root != current?.root && ledger.withdrawal(of: version.root, from: channel) != nil
+  }
+
   /// All content that the channel must not get again by accident.
   /// - Parameter retryingFailed: leaves out a candidate that the server has dropped.
   func withdrawals(retryingFailed: Bool) -> [ReleaseLedger.Withdrawal] {
@@ -113,9 +117,8 @@ package struct ChannelPosition: Sendable {
     if rollout?.isDropped == true, rollout?.content.version == version.number {
       return "dropped from \(channel)"
     }
-    let isRecorded =
-      version.root != current?.root && ledger.withdrawal(of: version.root, from: channel) != nil
-    return isRecorded || withdrawal(ofAny: [version.number]) != nil ? "withdrawn from \(channel)" : nil
+    let isWithdrawn = isWithdrawnByLedger(version) || withdrawal(ofAny: [version.number]) != nil
+    return isWithdrawn ? "withdrawn from \(channel)" : nil
   }
 
   /// As `withdrawal(of:)`, for the version that a backup has on this channel. The keyspace may have forgotten it since.

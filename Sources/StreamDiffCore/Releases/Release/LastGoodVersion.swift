@@ -92,6 +92,8 @@ extension ChannelPosition {
 
   /// The lower numbers that the channel has named and not withdrawn, the highest first.
   private func standing(before version: VersionLog.Version) -> [UInt64] {
-    named.filter { $0 < version.number && withdrawal(ofAny: [$0]) == nil }.sorted(by: >)
+    let recorded = Set(versions.filter(isWithdrawnByLedger).map(\.number))
+    return named.subtracting(recorded).filter { $0 < version.number && withdrawal(ofAny: [$0]) == nil }
+      .sorted(by: >)
   }
 }

@@ -39,7 +39,8 @@ extension ReleaseMachine {
   private mutating func rollBack(to selector: VersionSelector, from position: ChannelPosition) -> Action {
     guard let version = position.find(selector) else { return .finish(.refused(.noVersion(selector))) }
     guard version != position.current else {
-      if let ending = endRollout(on: target) { return ending }
+      // The kind tells the server that a person withdraws the candidate.
+      if let ending = endRollout(on: target, as: .skippingRollback) { return ending }
       stay(awaiting: version, on: target, .unchanged)
       return wait()
     }

@@ -126,7 +126,8 @@ final class RolloutSurvey: Sendable {
     guard status.counts.total > status.counts[.current] || !status.batches.isEmpty else { return [:] }
     return try await pool.run { [replica] in
       let view = try replica.view()
-      let log = view.isVersioned(keyspace) ? try VersionHistory(of: keyspace, in: view).log() : VersionLog()
+      var log = view.isVersioned(keyspace) ? try VersionHistory(of: keyspace, in: view).log() : VersionLog()
+      log.ledger = try view.ledger(of: keyspace)
       let tags = Set(log.versions.flatMap(\.tags))
       var moves: [String: [VersionLog.Move]] = [:]
       for name in tags.intersection(status.groups.map(\.position.channel)) {
