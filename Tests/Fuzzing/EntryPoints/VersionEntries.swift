@@ -20,6 +20,13 @@ extension EntryPoints {
       seen.note(count: BatchProgress(rollout).summary.utf8.count)
       try require(rollout.encode() == input, "a rollout changes when it is encoded")
     }
+    if let ledger = ReleaseLedger(decoding: input) {
+      seen.note(count: ledger.withdrawals.count)
+      try require(ledger.encode() == input, "a ledger changes when it is encoded")
+      var merged = ReleaseLedger()
+      merged.merge(ledger)
+      try require(ReleaseLedger(decoding: merged.encode()) == merged, "a merged ledger cannot be read")
+    }
     if let record = UndoRecord(decoding: input) {
       seen.note(count: record.valueBytes ?? 0)
       try require(record.encode() == input, "an undo record changes when it is encoded")
@@ -35,7 +42,7 @@ extension EntryPoints {
     input, seen in
     var machine = StateMachine()
     var store = MapStore()
-    store.featureLevel = .batches
+    store.featureLevel = .ledger
     var known: [LogIndex: [[UInt8]: [UInt8]]] = [:]
     for (index, part) in Shape.parts.split(input).enumerated() {
       guard let command = try? Command(decoding: Array(part.dropFirst(2))) else { continue }
@@ -103,6 +110,9 @@ private enum VersionSamples {
     for step in [BatchStep.open(cursor), .halt(.init(.failed, name: "web", detail: "exit 1")), .finish] {
       add(.batches(BatchChange(.step(tag, revision: LogIndex(UInt64(commands.count)), step, time: 0))))
     }
+    var ledger = ReleaseLedger()
+    ledger.setKeptBack([".env", "*.log"], by: position(1).root)
+    add(.amend(LedgerAmendment(ledger)))
     _ = write(4)
     add(.discard(interrupts: true), .step(.discard), .keep(1), .step(.forget), .untag(tag), .step(.forget))
     return commands
@@ -114,7 +124,7 @@ private enum VersionSamples {
   static var records: [[UInt8]] {
     var machine = StateMachine()
     var store = MapStore()
-    store.featureLevel = .batches
+    store.featureLevel = .ledger
     var values: Set<[UInt8]> = [Array("v12".utf8), Array("release-1.2".utf8)]
     for (index, command) in commands.enumerated() {
       _ = machine.apply(command, at: LogIndex(UInt64(index) + 1), to: &store)

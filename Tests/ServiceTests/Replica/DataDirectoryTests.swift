@@ -20,7 +20,7 @@ import Testing
   @Test("a newer or damaged format is refused with the name of its file")
   func format() async throws {
     for (text, code) in [
-      ("streamdiff data 12\n", StorageError.Code.newerFormat), ("streamdiff data 0\n", .damaged),
+      ("streamdiff data 13\n", StorageError.Code.newerFormat), ("streamdiff data 0\n", .damaged),
       ("streamdiff data 1", .damaged), ("something else", .damaged), ("", .damaged),
     ] {
       let directory = ReplicaDirectory()

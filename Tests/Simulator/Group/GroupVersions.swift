@@ -60,9 +60,25 @@ extension VirtualGroup {
       case 1: .tag(.number(number), tag, moves: true)
       case 2: .untag(tag)
       case 3: .keep(1 + random.below(4))
+      case 4: changeOfStable(to: number)
       default: .revert(to: .number(number), .any, note(SessionID(high: 3, low: random.next())))
       }
     send(command(action), to: leader)
+  }
+
+  /// Releases, rollbacks and removals on both sides of the entry that raises the group to `FeatureLevel.ledger`, which the first
+  /// amendment causes. The members' roots show whether they keep the same ledger and the same versions.
+  private mutating func changeOfStable(to number: VersionNumber) -> VersionCommand.Action {
+    let session = SessionID(high: 4, low: random.next())
+    switch session.low % 8 {
+    case 0: return .untag(.stable)
+    case 1, 2:
+      var ledger = ReleaseLedger()
+      let root: Digest = SHA256.digest(session.bytes)
+      ledger.add(.init(of: root, from: .canary, by: VersionLog.Move(from: nil, to: number.rawValue)))
+      return .amend(LedgerAmendment(ledger))
+    default: return .move(TagChange(.stable, to: .number(number), note: note(session)))
+    }
   }
 
   // MARK: Pushes

@@ -138,7 +138,7 @@ struct CommandTests {
     "payloads of a newer version are distinguished from damage",
     arguments: [
       ([3, 0], .unknown), ([1, 4], .unknown), ([2, Command.newestKind + 1], .unknown),
-      ([2, 12, 7], .unknown),
+      ([2, 12, 8], .unknown),
       ([1, 1, 1, 0x61, 3], .unknown),
       ([1, 3, 0], .malformed), ([2, 8], .malformed), ([1, 8], .unknown),
       ([1, 3, 1, 0x2f], .malformed),
