@@ -1,3 +1,4 @@
+import Glibc
 import StreamDiffCore
 
 /// The current tree of a deployment, as the deletion guard of the pull that replaces it sees it.
@@ -8,10 +9,10 @@ struct DeployedContent: ReplacedTree {
   let local: LocalPaths
   let keyspace: KeyspaceName
   let client: any PullClient
+  /// Leaves out the application's files, which `FileHold` judges instead.
+  let screen: ScanCache.Screen
   /// Whether a version from the tree's own publisher passes the guard.
   var trustsPublisher: Bool = true
-  /// Whether the files that no pull wrote can hold such a version back.
-  var guardsForeignFiles: Bool = true
   var currentTree: String?
 
   /// Blocks.
@@ -23,45 +24,47 @@ struct DeployedContent: ReplacedTree {
     var rules = rules
     rules.isDryRun = true
     rules.cache.next = nil
+    rules.cache.screen = screen
     let sink = try await DirectorySink.open(currentTree, rules: rules)
     await sink.close(keepingPartialFiles: true)
     return sink.before
   }
 
-  func trust(_ plan: ChangePlan, deleting deleted: Set<[UInt8]>) async throws -> Clearance? {
-    guard trustsPublisher, let pulled = try await filesFromPublisher() else { return nil }
-    let foreign = try await self.plan(deleting: guardsForeignFiles ? deleted : [], except: pulled)
-    do { return try Clearance(trusting: plan, except: foreign) } catch {
-      let added = TreeOrigin.paths(deleted, except: pulled).filter { !DirectoryKey.isDirectory($0) }
-      // SQLite keeps the journal of a shared database beside it. Sharing only the journal would corrupt the database.
-      let shareable = added.map { FileNaming.database(ofJournal: $0) ?? $0 }
-      let example = shareable.min { KeyOrder.precedes($0, $1) }.map { ", such as \(printable($0))" } ?? ""
-      throw SyncLocalError(
-        error,
-        state:
-          "no pull wrote them, and nothing has been changed. Give --shared for an application's files\(example)"
-      )
-    }
+  func trust(_ plan: ChangePlan) async throws -> Clearance? {
+    guard trustsPublisher, try await hasSamePublisher() else { return nil }
+    return Clearance(trusting: plan)
   }
 
-  /// Plans the removal of files from the current tree, without a comparison.
-  func plan(deleting deleted: Set<[UInt8]>, except pulled: [UInt8] = []) async throws -> ChangePlan {
+  /// Plans the removal of shipped files from the current tree, without reading them. It takes none of them for renamed.
+  func plan(deleting deleted: Set<[UInt8]>) async throws -> ChangePlan {
     try await FileThreads.run {
-      try TreeOrigin(at: path).plan(deleting: deleted, of: tree, local, except: pulled)
+      var plan = ChangePlan(isDirectory: true)
+      let location = TreeLocation(directory: Deployment.path(of: tree.description, in: path))
+      let directory = try RootedDirectory(opening: location)
+      let logs = WriteAheadFiles(in: directory, local)
+      let shipped = ShippedFiles(of: tree, at: path, local)
+      directory.forEachFile(skipping: { local.contains($0) || shipped.lacks($0) }) { file, status in
+        // Python adds bytecode by itself, and can do so again.
+        guard !logs.holdsNoData(file), !PythonCache.contains(file) else { return }
+        // About one piece for each 8 KiB.
+        let pieces: Int = 1 + Int(status.st_size) >> 13
+        plan.heldFiles = (plan.heldFiles ?? 0) + 1
+        plan.heldRecords += 1 + pieces
+        guard deleted.contains(file) else { return }
+        plan.remove(file[...])
+        plan.remove(parts: pieces, of: file[...])
+      }
+      return plan
     }
   }
 
-  /// - Returns: the `TreeSeal.pathList` of the files that a pull has written; `nil` if the keyspace has another publisher.
-  private func filesFromPublisher() async throws -> [UInt8]? {
-    let origin = TreeOrigin(at: path)
-    if let publisher = await FileThreads.run({ origin.publisher(of: tree) }) {
-      guard try await client.isPublished(keyspace, by: publisher) else { return nil }
-      return await FileThreads.run { origin.pulledFiles(of: tree) }
+  private func hasSamePublisher() async throws -> Bool {
+    if let publisher = await FileThreads.run({ TreeOrigin.publisher(of: tree, at: path) }) {
+      return try await client.isPublished(keyspace, by: publisher)
     }
     // A tree from before the keyspace's first atomic push has no publisher, but its content has become v1.
-    guard let seal = await FileThreads.run({ seal }), seal.version == nil,
-      let root = seal.offer.content.root, try await client.hasAdopted(root, in: keyspace)
-    else { return nil }
-    return seal.pathList
+    guard let seal = await FileThreads.run({ seal }), seal.version == nil, let root = seal.offer.content.root
+    else { return false }
+    return try await client.hasAdopted(root, in: keyspace)
   }
 }

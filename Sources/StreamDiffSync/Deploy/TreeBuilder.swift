@@ -19,15 +19,15 @@ struct TreeBuilder {
     case unusable
   }
 
-  private let trees: TreeSwitcher
-  private let client: any PullClient
-  private let keyspace: KeyspaceName
+  let trees: TreeSwitcher
+  let client: any PullClient
+  let keyspace: KeyspaceName
   /// `nil` if only a session can tell, or if the number is from another history than that of the current tree.
   private let version: UInt64?
   private var options: PullOptions
   private let observer: any TransferObserver
-  private var path: String { trees.path }
-  private var local: LocalPaths { trees.local }
+  var path: String { trees.path }
+  var local: LocalPaths { trees.local }
 
   /// Runs `body` with a builder whose sessions refuse content that is not the result of a finished push.
   static func reading<Value>(
@@ -43,8 +43,7 @@ struct TreeBuilder {
       return try await body(
         TreeBuilder(
           trees: trees, client: reader.client, keyspace: reader.keyspace,
-          version: reader.isRenumbered ? nil : reader.content?.version,
-          options: options, observer: observer
+          version: reader.isRenumbered ? nil : reader.content?.version, options: options, observer: observer
         ))
     }
     switch outcome {
@@ -79,9 +78,12 @@ struct TreeBuilder {
     async throws -> Build
   {
     let current = await FileThreads.run { deployment.current }
+    let incoming = IncomingVersion(of: keyspace, from: client)
+    deployment.incoming = incoming
+    try await trees.loadLiftsForSharedLinks(of: incoming)
     try await FileThreads.run {
       try SharedLinks(deployment: deployment, shared: local.shared).prepare()
-      try trees.checkSharedLinks()
+      try trees.checkSharedLinks(in: deployment)
     }
     // Linking costs a system call for each file, so a tree that may be up to date is only compared.
     if let current, current.matches(root), let build = try await confirm(current, in: deployment) {
@@ -91,6 +93,8 @@ struct TreeBuilder {
     let kept = try await FileThreads.run { try deployment.deployedTrees() }.filter {
       $0 != current && $0.matches(root)
     }
+    // A switch to a kept tree does not look at the live one again.
+    if !kept.isEmpty { try await trees.checkLiveFiles(for: incoming, before: nil) }
     if !needsNewTree, let name = kept.first, let build = try await take(name, of: root, in: deployment) {
       return build
     }
@@ -107,15 +111,22 @@ struct TreeBuilder {
       observer.warn("\(path) is full: removed the old trees that the switch would remove; trying again")
       result = try await buildNext(in: deployment)
     }
-    guard let current, !isContinued, !current.matches(root) else { return Build(result: result) }
-    // The new version may differ only in excluded paths.
-    return Build(
-      result: result, isNew: !current.matches(result.deployedRoot) || result.summary.entriesChanged > 0)
+    var isNew = true
+    if let current, !isContinued, !current.matches(root) {
+      // The new version may differ only in excluded paths.
+      isNew = !current.matches(result.deployedRoot) || result.summary.entriesChanged > 0
+    }
+    // The switch checks this too. A held machine should not run --check, or wait for its turn again.
+    if isNew, isContinued || trees.hasCheck, !result.hasSkippedFiles {
+      try await trees.checkLiveFiles(for: incoming, before: deployment.nextPath)
+    }
+    return Build(result: result, isNew: isNew)
   }
 
-  /// - Returns: `nil` unless the current tree is equal to the keyspace, apart from `Build.generated`.
+  /// - Returns: `nil` unless the current tree is equal to the keyspace, apart from `Build.generated` and added files.
   private func confirm(_ current: TreeName, in deployment: Deployment) async throws -> Build? {
-    var result = try await pull(to: deployment.path(of: current), isDryRun: true)
+    let screen = options.cache.readsEverything ? nil : trees.screen(of: current)
+    var result = try await pull(to: deployment.path(of: current), isDryRun: true, through: screen)
     let generated = Set(result.changes.map(\.path))
     let bytecode = try await FileThreads.run {
       let tree = try RootedDirectory(opening: TreeLocation(directory: deployment.path(of: current)))
@@ -172,23 +183,11 @@ struct TreeBuilder {
     return outcome
   }
 
-  /// Estimates from a comparison how much disk space the next tree takes, and errs on the high side.
-  /// - Returns: `nil` if the pull would be refused even with that space.
-  func neededSpace(in deployment: Deployment) async throws -> DiskAmount? {
-    guard let base = await FileThreads.run({ deployment.base }) else { return nil }
-    let plan = try await pull(to: deployment.path(of: base), isDryRun: true, replacing: content(of: base))
-    guard plan.refusal == nil else { return nil }
-    return try await FileThreads.run {
-      var estimate = TreeSpaceEstimate(
-        contentBytes: plan.summary.bytesLogical, changes: plan.changes.count { !$0.isDeletion })
-      let changed = Set(plan.changes.map(\.path))
-      let tree = try RootedDirectory(opening: TreeLocation(directory: deployment.path(of: base)))
-      tree.forEachFile(skipping: local.isDisposable) { file, status in
-        let isReused = !changed.contains(file) && !local.contains(file)
-        estimate.addLink(in: DirectoryKey.parents(of: file), reusing: isReused ? Int(status.st_size) : 0)
-      }
-      return estimate.space
-    }
+  /// Finds what a pull would change in a deployed tree, apart from the application's files.
+  func compare(with tree: TreeName) async throws -> PullResult {
+    try await pull(
+      to: Deployment.path(of: tree.description, in: path), isDryRun: true, replacing: content(of: tree),
+      through: trees.screen(of: tree))
   }
 
   func preview() async throws -> PullResult {
@@ -200,11 +199,16 @@ struct TreeBuilder {
     }
     let current = await FileThreads.run { Deployment.liveTrees(at: path).current }
     var result = try await pull(
-      to: Deployment.currentPath(in: path), isDryRun: true, replacing: current.map(content))
+      to: Deployment.currentPath(in: path), isDryRun: true, replacing: current.map(content),
+      through: current.map(trees.screen))
     guard Deployment.exists(at: path) else { return result }
     do {
-      try await FileThreads.run { try SharedLinks.check(local.shared, in: path) }
-      if !result.changes.isEmpty { try await trees.checkFilesInUse(warns: true) }
+      let incoming = IncomingVersion(of: keyspace, from: client)
+      try await trees.loadLiftsForSharedLinks(of: incoming)
+      try await FileThreads.run { try trees.checkSharedLinks(incoming.knownLifts) }
+      guard !result.changes.isEmpty else { return result }
+      try await trees.checkFilesInUse(warns: true, for: incoming)
+      try await trees.checkLiveFiles(for: incoming, before: nil)
     } catch  where ClientFailure(error).kind == .refused {
       result.refusal = ClientFailure(error)
     }
@@ -220,12 +224,10 @@ struct TreeBuilder {
   }
 
   private func content(of current: TreeName) -> DeployedContent {
-    var content = DeployedContent(path: path, tree: current, local: local, keyspace: keyspace, client: client)
+    var content = DeployedContent(
+      path: path, tree: current, local: local, keyspace: keyspace, client: client,
+      screen: trees.screen(of: current))
     content.trustsPublisher = !options.stopsOnMassDeletion && options.deletionTally?.stops != true
-    // What a bad version has written must not block its rollback, if those files are kept.
-    if trees.setsAside, let version, let running = current.version {
-      content.guardsForeignFiles = version >= running
-    }
     return content
   }
 
@@ -292,7 +294,7 @@ struct TreeBuilder {
   /// Counts against the current tree, without a comparison over the network. In doubt, the ordinary pull decides.
   private func passesGuard(_ kept: TreeDifference, in deployment: Deployment) async throws -> Bool {
     // The machine has run this content before, and keeps what the live version has added.
-    if trees.goesBack, trees.setsAside, kept.files > 0 { return true }
+    if trees.goesBack, kept.files > 0 { return true }
     guard options.deletions == .guarded, !kept.deleted.isEmpty,
       let current = await FileThreads.run({ deployment.base }).map(content)
     else { return true }
@@ -301,9 +303,9 @@ struct TreeBuilder {
     }
     guard let plan = try? await current.plan(deleting: kept.deleted) else { return false }
     guard (try? Clearance(judging: plan)) != nil else {
-      return (try? await current.trust(plan, deleting: kept.deleted)) != nil
+      return (try? await current.trust(plan)) != nil
     }
-    try options.deletionTally?.count(from: kept.currentFiles, to: kept.files, noun: "files")
+    try options.deletionTally?.count(from: plan.heldFiles ?? 0, to: kept.files, noun: "files")
     return true
   }
 
@@ -357,9 +359,24 @@ struct TreeBuilder {
     -> PullResult
   {
     await FileThreads.run { deployment.expectReplacedFiles() }
+    let screen = await FileThreads.run { deployment.base }.map {
+      ShippedFiles(of: $0, at: path, local).screen(
+        ofNextTree: deployment.nextPath, allowsSetID: trees.allowsSetID)
+    }
+    func pullOnce() async throws -> PullResult {
+      try await pull(
+        to: deployment.nextPath, isDryRun: false, replacing: deployed, through: screen, deployment.nextScan)
+    }
     do {
-      return try await pull(
-        to: deployment.nextPath, isDryRun: false, replacing: deployed, deployment.nextScan)
+      let first = try await pullOnce()
+      guard first.hasSkippedFiles,
+        await FileThreads.run({ trees.removeDirectories(inTheWayOf: first.skipped, in: deployment) })
+      else { return first }
+      var second = try await pullOnce()
+      second.summary.entriesChanged += first.summary.entriesChanged
+      second.deleted += first.deleted
+      second.patches += first.patches
+      return second
     } catch {
       await FileThreads.run { deployment.nextScan.save() }
       let failure = ClientFailure(error)
@@ -374,7 +391,7 @@ struct TreeBuilder {
 
   private func pull(
     to tree: String, isDryRun: Bool, replacing deployed: DeployedContent? = nil,
-    _ nextScan: NextTreeScan? = nil
+    through screen: ScanCache.Screen?, _ nextScan: NextTreeScan? = nil
   ) async throws -> PullResult {
     var options = options
     options.isDryRun = isDryRun
@@ -384,6 +401,7 @@ struct TreeBuilder {
     options.cache = Deployment.exists(at: path) ? Deployment.cache(in: path) : ScanCache(directory: nil)
     options.cache.readsEverything = self.options.cache.readsEverything
     options.cache.next = nextScan
+    options.cache.screen = screen
     return try await PullTransfer(keyspace: keyspace, dest: .path(tree), options: options, observer: observer)
       .run(client)
   }

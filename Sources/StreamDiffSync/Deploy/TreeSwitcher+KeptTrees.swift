@@ -64,11 +64,12 @@ extension TreeSwitcher {
     }
   }
 
-  /// Runs a switch. After a rollback, a database that the failed version has left with a journal keeps only its new name.
+  /// Runs a switch. An excluded database that the former version has left with a journal keeps only its new name.
   func handingOverDatabases(
     in deployment: Deployment, _ body: () async throws -> DeploymentMachine.Event
   ) async throws -> DeploymentMachine.Event {
-    guard goesBack, let failed = await FileThreads.run({ deployment.current }) else {
+    let movesJournal = deployment.incoming?.databases.movesJournal ?? false
+    guard goesBack || movesJournal, let failed = await FileThreads.run({ deployment.current }) else {
       return try await body()
     }
     let files = await FileThreads.run { try? FilesInUse(in: deployment.path(of: failed), local) }
@@ -108,7 +109,7 @@ extension TreeSwitcher {
   func switchInPlace(to tree: TreeName, _ seal: TreeSeal?, in deployment: Deployment) async throws {
     try await checkFilesInUse(warns: false, unlinkingFromNextOf: deployment)
     try await run(showing: .syncing) {
-      try checkSharedLinks()
+      try checkSharedLinks(in: deployment)
       deployment.setPrevious(previousAfterSwitch, warn: observer.warn)
       try InPlaceSwitch(deployment: deployment, local: local, warn: observer.warn).run(to: tree, seal)
     }

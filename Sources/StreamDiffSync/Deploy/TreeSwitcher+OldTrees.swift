@@ -1,6 +1,6 @@
 import StreamDiffCore
 
-/// Removes old trees, and sets aside or names the files in them that no version has.
+/// Removes old trees, and sets aside the files in them that no version has.
 extension TreeSwitcher {
   /// Removes the old trees that the next switch would remove, and those whose removal was interrupted.
   /// - Returns: whether there were any.
@@ -14,9 +14,8 @@ extension TreeSwitcher {
   func prune(in deployment: Deployment, previous: TreeName?, preserving preserved: [String]) async throws {
     try await observer.show(.unmeasured(.removingTrees)) {
       await removeTrees(keeping: keptTrees, previous: previous, preserved: preserved, in: deployment)
-      if !isGuarded { await attempt { try SetAside(root: deployment.root).clear() } }
       try Task.checkCancellation()
-      if setsAside, !deployment.isInterrupted { await trimLeftovers(in: deployment, needing: .zero) }
+      if !deployment.isInterrupted { await trimLeftovers(in: deployment) }
     }
     if let previous, preserved.contains(previous.description),
       await FileThreads.run({ deployment.current }) != previous
@@ -27,27 +26,43 @@ extension TreeSwitcher {
     }
     if let file = await FileThreads.run({ SetAside(root: deployment.root).example() }) {
       observer.warn(
-        "earlier trees had the only copy of excluded files, such as \(path)/\(printable(file)): move or delete them, "
-          + "or give --delete-anyway once. --disposable is for caches, and --shared for data")
+        "earlier trees had the only copy of excluded files, such as \(path)/\(printable(file)): move or delete them. "
+          + "--disposable is for caches, and --shared for data")
     }
   }
 
-  /// Deletes leftovers as far as `SetAsideBudget` requires.
+  /// Deletes the expendable files that exceed their share of the disk.
+  private func trimLeftovers(in deployment: Deployment) async {
+    let found = await FileThreads.run { () -> (SetAsideFiles, [Int])? in
+      let estimate = SetAsideFiles.estimate(ofExpendableIn: deployment.root, local)
+      guard let budget = SetAsideBudget(of: deployment.root), !budget.deletions(among: estimate).isEmpty
+      else {
+        return nil
+      }
+      let stored = SetAsideFiles(expendableIn: deployment.root, local)
+      return (stored, budget.deletions(among: stored.files))
+    }
+    guard let (stored, excess) = found else { return }
+    let reason = "logs and disposable files may take \(SetAsideBudget.percent) % of the disk"
+    await delete(excess, of: stored, in: deployment, because: reason)
+  }
+
   /// - Returns: whether it has deleted any.
   @discardableResult
-  func trimLeftovers(in deployment: Deployment, needing needed: DiskAmount) async -> Bool {
-    let reason =
-      needed == .zero ? "such files may take \(SetAsideBudget.percent) % of the disk" : "the disk is full"
+  func delete(_ indexes: [Int], of stored: SetAsideFiles, in deployment: Deployment, because reason: String)
+    async -> Bool
+  {
+    guard !indexes.isEmpty else { return false }
     let deleted = await FileThreads.run {
       var paths: [[UInt8]] = []
       do {
-        try UnversionedFiles(root: deployment.root).trim(needing: needed) { file, place in
+        try stored.delete(indexes, in: deployment.root) { file, place in
           let size = readable(bytes: file.space.bytes)
           observer.warn("deleted \(deployment.root.display(place)) (\(size)), because \(reason)")
           paths.append(file.path)
         }
       } catch {
-        observer.warn("\(reason), but a file that is set aside stays: \(error)")
+        observer.warn("\(reason), but a file stays: \(error)")
       }
       return paths
     }
@@ -66,28 +81,14 @@ extension TreeSwitcher {
       return (old, try deployment.deployedTrees().filter { !old.contains($0) })
     }
     guard let (old, remaining) = listed else { return false }
-    for tree in old {
-      if !setsAside { await nameLeftovers(of: tree, beside: remaining) }
-      await attempt {
-        try deployment.retire(
-          tree, remaining: remaining, local, savesExcluded: isGuarded, keepsLeftovers: setsAside)
-      }
-    }
-    // A `deploy` that was killed may have left some, too.
+    for tree in old { await attempt { try deployment.retire(tree, remaining: remaining, local) } }
+    // A pull that was killed may have left some, too.
     for tree in await FileThreads.run({ UnversionedFiles(root: deployment.root).unsortedTrees })
     where !deployment.isInterrupted {
       await setAsideLeftovers(of: tree, in: deployment)
     }
     await attempt { try deployment.finishPruning() }
     return !old.isEmpty
-  }
-
-  private func nameLeftovers(of tree: TreeName, beside remaining: [TreeName]) async {
-    let files =
-      await survey.leftovers(of: tree, beside: remaining)?.files.filter { !local.contains($0) } ?? []
-    let place = PathText.display(Deployment.path(of: tree.description, in: path))
-    for file in files { observer.warn("deleting \(place)/\(printable(file)), which no version has") }
-    onDeletion(files)
   }
 
   private func setAsideLeftovers(of tree: TreeName, in deployment: Deployment) async {
@@ -113,5 +114,5 @@ extension TreeSwitcher {
     }
   }
 
-  var survey: WarningSurvey { WarningSurvey(path: path, local: local, setsAside: setsAside) }
+  var survey: WarningSurvey { WarningSurvey(path: path, local: local) }
 }

@@ -41,7 +41,7 @@ extension TreeSwitcher {
     -> DeploymentMachine.Event
   {
     let name = tree.proof.name
-    try await checkFilesInUse(warns: true)
+    try await checkFilesInUse(warns: true, for: deployment.incoming)
     try await linkExcludedFiles(since: tree.excludedFiles, into: name, in: deployment)
     if hasCheck || .now - tree.proof.time > Self.proofLifetime {
       let seal = tree.proof.listing(as: target)
@@ -52,7 +52,7 @@ extension TreeSwitcher {
       if let edits = found.edits { return .treeEdited(edits) }
     }
     return try await run(showing: .syncing) {
-      try checkSharedLinks()
+      try checkSharedLinks(in: deployment)
       var proof = tree.proof
       if let changed = try proof.renewTimes(in: deployment) { return .treeEdited(TreeEdits([changed])) }
       let (former, seal) = (deployment.current, proof.listing(as: target))

@@ -4,16 +4,26 @@ import Synchronization
 
 /// The steps of a deployment that need no source: the switch, the way back, and the removal of old trees.
 struct TreeSwitcher: Sendable {
+  /// What the target is to this machine.
+  enum Arrival: Sendable {
+    case new
+    /// The live content.
+    case repair
+    /// Other content that it has run, or an earlier version. The application's files do not hold it back.
+    case known
+  }
+
   let path: String
   let local: LocalPaths
   let keptTrees: Int
   /// Set for a rollback, which what the failed version has left in its tree must not hold back.
   var goesBack: Bool = false
+  var arrival: Arrival = .new
   /// See `DeploymentMachine.previousTreeAfterSwitch`.
   var previousAfterSwitch: TreeName?
   let isGuarded: Bool
-  /// See `DeploymentOptions.setsAside`.
-  let setsAside: Bool
+  /// Whether the pull restores an archive's set-id bits.
+  let allowsSetID: Bool
   let hasCheck: Bool
   let readsEverything: Bool
   /// Takes the paths of leftovers that the pull has deleted.
@@ -43,7 +53,7 @@ struct TreeSwitcher: Sendable {
     } catch {
       throw ClientFailure(.refused, "\(error)")
     }
-    setsAside = deploying.setsAside
+    allowsSetID = options.format == .archive
     hasCheck = deploying.check != nil
     readsEverything = options.cache.readsEverything
     (self.path, keptTrees, isGuarded, self.observer) = (
@@ -59,9 +69,12 @@ struct TreeSwitcher: Sendable {
       throw ClientFailure(
         .refused, "\(path) holds the shared data of `pull --atomic`: add --atomic, or choose another DEST")
     }
-    guard options.deletions != .allowed, Deployment.exists(at: path) else { return }
+    guard options.deletions != .allowed || !options.deletesOtherFiles, Deployment.exists(at: path) else {
+      return
+    }
     throw ClientFailure(
-      .refused, "\(path) holds the trees of `pull --atomic`: add --atomic, or --delete-anyway to replace them"
+      .refused,
+      "\(path) holds the trees of `pull --atomic`: add --atomic, or --delete --delete-anyway to replace them"
     )
   }
 
@@ -120,7 +133,8 @@ struct TreeSwitcher: Sendable {
       return nil
     }
     guard let unlisted else { return }
-    let content = try await scan(deployment.path(of: unlisted), isArchive: seal.isArchive)
+    let content = try await scan(
+      deployment.path(of: unlisted), isArchive: seal.isArchive, through: screen(of: unlisted))
     try await FileThreads.run {
       let listed = try seal.listing(content, in: deployment.path(of: unlisted), except: generated)
       listed.save(for: unlisted, at: path)
@@ -146,6 +160,7 @@ struct TreeSwitcher: Sendable {
       if let warning = try files.carry(to: target, since: held, local, requiresAll: isGuarded) {
         observer.warn(warning)
       }
+      if kept == nil { try unlinkLeftDatabases(fromNextOf: deployment) }
       return files
     }
   }
@@ -157,14 +172,17 @@ struct TreeSwitcher: Sendable {
   {
     try await checkFilesInUse(warns: true, unlinkingFromNextOf: deployment)
     try await linkExcludedFiles(since: excludedFiles, in: deployment)
+    async let holds: Void = checkLiveFiles(
+      for: deployment.incoming, before: deployment.nextPath)
     guard let found = await TreeInspection.reading(deployment.nextPath, named: nil, seal, local) else {
       throw held("someone has removed the new tree")
     }
+    try await holds
     return try await run(showing: .syncing) {
       try unlinkUnverifiedFiles(found)
       if let edits = found.edits { return .treeEdited(edits) }
       // The application has kept running since the first check.
-      try checkSharedLinks()
+      try checkSharedLinks(in: deployment)
       let isFirst = deployment.current == nil
       let scope = deployment.syncScope(ofNext: found.intact, isChecked: hasCheck)
       deployment.setPrevious(previousAfterSwitch, warn: observer.warn)
@@ -187,59 +205,43 @@ struct TreeSwitcher: Sendable {
     }
   }
 
-  /// Blocks.
-  func checkSharedLinks() throws(FileError) {
-    do { try SharedLinks.check(local.shared, in: path) } catch {
-      guard goesBack else { throw error }
+  /// Removes the directories of the next tree that keep a file or link of the version from its name. They hold second names of
+  /// excluded files, which are set aside with the former tree. Blocks.
+  /// - Returns: whether there were any.
+  func removeDirectories(inTheWayOf skipped: [SkippedEntry], in deployment: Deployment) -> Bool {
+    guard local.hasKept,
+      let next = try? RootedDirectory(opening: TreeLocation(directory: deployment.nextPath))
+    else { return false }
+    var hasRemoved = false
+    for file in skipped.map(\.path) where !DirectoryKey.isDirectory(file) {
+      let directory = file + [UInt8(ascii: "/")]
+      guard let status = try? next.status(of: file), status.st_mode & S_IFMT == S_IFDIR,
+        !local.shared.contains(where: { $0.path.starts(with: directory) }),
+        (try? next.removeTree(directory)) != nil
+      else { continue }
       observer.warn(
-        "the failed version has its own data at a shared path, which stays in its tree and is set aside with it"
-      )
+        "\(printable(file)) is no directory in the new version, so the excluded files below it are set aside")
+      hasRemoved = true
     }
+    return hasRemoved
   }
 
   func linkShared(into tree: String, of deployment: Deployment) throws {
     try SharedLinks(deployment: deployment, shared: local.shared).link(tree, warn: observer.warn)
   }
 
-  func scan(_ tree: String, isArchive: Bool) async throws -> DirectoryContent {
-    let options = ScanOptions(
+  /// Keeps a scan of a deployed tree from reading the application's files.
+  func screen(of tree: TreeName) -> ScanCache.Screen {
+    ShippedFiles(of: tree, at: path, local).screen(allowsSetID: allowsSetID)
+  }
+
+  func scan(_ tree: String, isArchive: Bool, through screen: ScanCache.Screen? = nil) async throws
+    -> DirectoryContent
+  {
+    var options = ScanOptions(
       exclusions: try Exclusions(local.patterns), isArchive: isArchive, cache: Deployment.cache(in: path))
+    options.cache.screen = screen
     return try await DirectoryScan.run(TreeLocation(directory: tree), options, meter: ScanMeter()).content
-  }
-
-  func held(_ reason: String) -> ClientFailure {
-    ClientFailure(.refused, "\(Deployment.currentPath(in: path)) stays as it is, because \(reason)").caused(
-      by: .switchHeld)
-  }
-
-  func checkFilesInUse(warns: Bool, unlinkingFromNextOf deployment: Deployment? = nil) async throws {
-    let current: String = await FileThreads.run { Deployment.basePath(in: path) }
-    guard local.hasKept, PathText.exists(current) else { return }
-    let files = try await FileThreads.run { try FilesInUse(in: current, local) }
-    if let database = (goesBack ? files.lockedDatabase : files.activeDatabases.first).map({ printable($0) }) {
-      try await FileThreads.run {
-        guard let deployment, deployment.hasNext else { return }
-        let next = try RootedDirectory(opening: TreeLocation(directory: deployment.nextPath))
-        for file in ExcludedFiles(in: deployment.nextPath, local).inodes.keys
-        where !DirectoryKey.isDirectory(file) {
-          try next.removeTree(file)
-        }
-      }
-      throw held(
-        "the excluded SQLite database \(database) is in use, and a second tree would corrupt it: "
-          + "give --shared \(database) instead of --exclude")
-    }
-    guard warns else { return }
-    if let database = files.idleDatabase.map({ printable($0) }) {
-      observer.warn(
-        "processes that open the excluded SQLite database \(database) in two trees can corrupt it: give --shared \(database)"
-      )
-    }
-    if let file = files.lockedFile.map({ printable($0) }) {
-      observer.warn(
-        "a process has locked the excluded file \(file), which now has a name in two trees: consider --shared"
-      )
-    }
   }
 
   // MARK: The spare tree

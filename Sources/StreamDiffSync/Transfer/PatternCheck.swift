@@ -3,12 +3,20 @@ package import StreamDiffCore
 
 /// Runs a `PatternReview` on a local directory, before a transfer changes anything.
 package enum PatternCheck {
-  /// - Parameter isDeployment: whether `location` is the DEST of a deployment, whose tree is `current`.
+  /// - Parameters:
+  ///   - patterns: see `PatternReview.init`.
+  ///   - isDeployment: whether `location` is the DEST of a deployment, whose tree is `current`.
   /// - Throws: `.refused` for a pattern that protects nothing by mistake.
-  static func run(_ exclusions: Exclusions, in location: TransferLocation, isDeployment: Bool = false)
+  static func run(
+    _ exclusions: Exclusions, reviewing patterns: [String]? = nil, in location: TransferLocation,
+    isDeployment: Bool = false
+  )
     async throws(ClientFailure)
   {
-    guard let problem = await problem(with: exclusions, in: location, isDeployment: isDeployment) else {
+    guard
+      let problem = await problem(
+        with: exclusions, reviewing: patterns, in: location, isDeployment: isDeployment)
+    else {
       return
     }
     throw ClientFailure(.refused, "nothing was changed, because \(problem)")
@@ -16,14 +24,16 @@ package enum PatternCheck {
 
   /// Describes the first mistake, with its remedy.
   package static func problem(
-    with exclusions: Exclusions, in location: TransferLocation, isDeployment: Bool = false
+    with exclusions: Exclusions, reviewing patterns: [String]? = nil, in location: TransferLocation,
+    isDeployment: Bool = false
   )
     async -> String?
   {
     guard case .path(let path) = location, !exclusions.texts.isEmpty else { return nil }
     let tree = isDeployment ? "\(path)/current" : path
     let mistake = await FileThreads.run {
-      var review = PatternReview(exclusions, treePaths: spellings(of: tree) + spellings(of: path))
+      var review = PatternReview(
+        exclusions, reviewing: patterns, treePaths: spellings(of: tree) + spellings(of: path))
       walk(tree, for: &review)
       return review.mistake
     }
@@ -51,7 +61,7 @@ package enum PatternCheck {
   }
 
   /// The ways in which a pattern may begin with the directory itself: as a shell completes it, or as in the `.gitignore` above it.
-  private static func spellings(of path: String) -> [String] {
+  static func spellings(of path: String) -> [String] {
     var paths = [path, PathText.resolved(path)]
     if !path.hasPrefix("/") {
       let shell = getenv("PWD").map { String(cString: $0) }

@@ -58,6 +58,14 @@ struct DeploymentFlags: ParsableArguments {
       throw ValidationError("--rollback-on-failure needs --exec")
     }
     try Self.checkRanges(keep: keep, execTimeout: execTimeout)
+    try Self.check(disposable: disposable)
+  }
+
+  static func check(disposable patterns: [String]) throws {
+    for pattern in patterns {
+      guard let fault = ExcludeFile.misleadingCharacter(in: pattern) else { continue }
+      throw ValidationError("--disposable '\(printable(pattern.utf8.prefix(80)))': \(fault)")
+    }
   }
 
   static func checkRanges(keep: Int?, execTimeout: TimeSpan?) throws {

@@ -45,8 +45,11 @@ struct VerdictOutput {
       ("keyspace", .string("\(selection.keyspace)")),
       ("channel", selection.channel.map { .string("\($0)") } ?? .null),
     ]
+    let warnings: JSON = .array((overview.status.warnings + missingChannels).map(JSON.string))
     return .object(
-      subject + verdict.fields + [connection.json(for: overview.remedies, in: selection.keyspace)])
+      subject + verdict.fields + [
+        ("warnings", warnings), connection.json(for: overview.remedies, in: selection.keyspace),
+      ])
   }
 }
 

@@ -101,6 +101,7 @@ struct Deploy: AsyncParsableCommand {
       throw ValidationError("--health is empty: give it a command")
     }
     try DeploymentFlags.checkRanges(keep: keep, execTimeout: execTimeout)
+    try DeploymentFlags.check(disposable: disposable)
     try ReportFlags.check(name: name)
     try ReportFlags.check(interval: interval)
     _ = try tunables.requested()
@@ -142,7 +143,6 @@ struct Deploy: AsyncParsableCommand {
     deployment.rollsBackOnFailure = exec != nil || health != nil
     deployment.isUnattended = !once
     deployment.keepsHolds = keepsHolds
-    deployment.setsAside = true
     deployment.fallsBack = true
     var options = PullOptions(exclude: patterns, isDryRun: false)
     options.deployment = deployment

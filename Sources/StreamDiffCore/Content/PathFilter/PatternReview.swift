@@ -40,10 +40,12 @@ package struct PatternReview: Sendable {
   private let exclusions: Exclusions
   private var suspects: [Suspect] = []
 
-  /// - Parameter treePaths: the ways to write the path of the tree itself, each with a final "/".
-  package init(_ exclusions: Exclusions, treePaths: [String]) {
+  /// - Parameters:
+  ///   - patterns: those of the exclusions that the user has written; `nil` for all.
+  ///   - treePaths: the ways to write the path of the tree itself, each with a final "/".
+  package init(_ exclusions: Exclusions, reviewing patterns: [String]? = nil, treePaths: [String]) {
     self.exclusions = exclusions
-    for pattern in exclusions.texts where !Exclusions.isException(pattern) {
+    for pattern in patterns ?? exclusions.texts where !Exclusions.isException(pattern) {
       suspects += Self.suspects(for: pattern, treePaths: treePaths)
     }
   }
@@ -66,6 +68,25 @@ package struct PatternReview: Sendable {
       found.append(Suspect(pattern, correction: pattern + "}", because: "a brace is not closed"))
     }
     return found.compactMap(\.self)
+  }
+
+  /// The likely corrections of a flag that takes a plain path. Each is a list of paths, with the reason for it.
+  package static func corrections(ofPath path: String, treePaths: [String]) -> [(
+    paths: [String], reason: String
+  )] {
+    var found: [(paths: [String], reason: String)] = []
+    for tree in treePaths where path.hasPrefix(tree) && path != tree {
+      found.append(([String(path.dropFirst(tree.count))], "the flag takes a path relative to that directory"))
+    }
+    let parts = path.split(separator: ",").map { ConfigurationText.trimmed($0) }.filter { !$0.isEmpty }
+    if path.contains(",") { found.append((parts, "a comma does not separate paths")) }
+    let uncommented =
+      path.split(separator: "#", maxSplits: 1).first.map { ConfigurationText.trimmed($0) } ?? ""
+    let bare = uncommented.filter { !"\"'".contains($0) }
+    if bare != path, !bare.isEmpty {
+      found.append(([bare], "spaces, quotes and comments are part of the name"))
+    }
+    return found
   }
 
   /// Whether the verdict may depend on the entries of this directory. For most lists of patterns, it depends on none.

@@ -59,9 +59,7 @@ package struct Clearance: Sendable {
   }
 
   /// Passes a plan whose target has passed its publisher's guard already.
-  /// - Parameter foreign: the plan's removals of files that no pull has written. The publisher has never seen those.
-  package init(trusting plan: ChangePlan, except foreign: ChangePlan) throws(DeletionRefusal) {
-    _ = try Clearance(judging: foreign)
+  package init(trusting plan: ChangePlan) {
     self.init(target: plan.target)
     excused = plan.removals.files.union(plan.removals.directories)
     isTrusted = true

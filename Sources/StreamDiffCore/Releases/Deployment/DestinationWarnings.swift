@@ -2,6 +2,7 @@
 package struct DestinationWarnings: Sendable {
   /// What the driver has last found in DEST; `nil` before its first look.
   package var found: [MachineWarning]?
+  package var lowSpace: MachineWarning?
   var editedTree: MachineWarning?
   private var deletion: MachineWarning?
   private var switchesSinceDeletion: Int = 0
@@ -9,7 +10,9 @@ package struct DestinationWarnings: Sendable {
   /// What was hidden when the machine last looked, and in which version.
   private var hidden: (fingerprint: Int, root: Digest?)?
 
-  var all: [MachineWarning] { (found ?? []) + [deletion, editedTree, hiddenFiles].compactMap(\.self) }
+  var all: [MachineWarning] {
+    (found ?? []) + [deletion, editedTree, hiddenFiles, lowSpace].compactMap(\.self)
+  }
 
   package var knowsHiddenFiles: Bool { hidden != nil }
 

@@ -29,7 +29,7 @@ package enum FileNaming {
     return suffix.map { path.dropLast($0.utf8.count) }
   }
 
-  /// Matches `app.log`, `app.log.2.gz`, `error_log`, `nohup.out`, and all that lies in `log` or `logs`.
+  /// Matches `app.log`, `app.log.2.gz`, `error_log`, `nohup.out`, and `logs/today` or `log/app.txt`.
   package static func isLog(_ path: [UInt8]) -> Bool {
     var components = String(decoding: path, as: UTF8.self).lowercased().split(separator: "/")
     guard let name = components.popLast() else { return false }
@@ -38,9 +38,13 @@ package enum FileNaming {
     if words.count == 2, words[1] == "log", words[0].first == "0", words[0].allSatisfy(\.isNumber) {
       return false
     }
-    if name == "nohup.out" || components.contains("log") || components.contains("logs") { return true }
     let rotationWords: [Substring] = ["gz", "xz", "zst", "bz2", "old"]
-    return words.last { !$0.allSatisfy(\.isNumber) && !rotationWords.contains($0) } == "log"
+    let ending = words.last { !$0.allSatisfy(\.isNumber) && !rotationWords.contains($0) }
+    if ending == "log" || name == "nohup.out" { return true }
+    guard components.contains("log") || components.contains("logs") else { return false }
+    // A diary's photo may lie in such a directory too.
+    return ending == name.prefix { $0 != "." } || !name.contains(".")
+      || ["txt", "out", "err"].contains(ending)
   }
 }
 

@@ -21,62 +21,59 @@ package struct DiskAmount: Hashable, Sendable {
   package func covers(_ other: Self) -> Bool { bytes >= other.bytes && inodes >= other.inodes }
 }
 
-/// Chooses which of the leftovers that `deploy` has set aside it must delete.
+/// Chooses which of the application's files a machine deletes for space.
 package struct SetAsideBudget: Sendable {
-  package struct File: Hashable, Sendable {
-    /// Within its tree.
-    package let path: [UInt8]
-    package let space: DiskAmount
-    /// Seconds since 1970.
-    package let modified: Int
-    /// Whether its content is that of a SQLite database.
-    package var isDatabase: Bool = false
-    /// Whether it comes from the newest tree that has left any file, so that its owner may only just have been warned.
-    package var isRecent: Bool = false
-
-    package init(_ path: [UInt8], bytes: Int, modified: Int) {
-      self.path = path
-      space = DiskAmount(bytes: bytes, inodes: 1)
-      self.modified = modified
-    }
-
-    fileprivate var isProtected: Bool { isDatabase || FileNaming.database(ofJournal: path) != nil }
-  }
-
-  /// The share of the disk that the files may take. Databases do not count, so a large one cannot push all uploads out.
+  /// The share of the disk that expendable files may take.
   package static let percent: Int = 10
 
-  private let allowed: DiskAmount
-  /// What a waiting deployment lacks.
-  private let missing: DiskAmount
-  /// Whether half of the disk is free, and no deployment needs more.
-  private let sparesRecentData: Bool
+  private let disk: DiskAmount
+  private let free: DiskAmount
 
-  /// - Parameter needed: by a deployment that has found the disk full.
-  package init(disk: DiskAmount, free: DiskAmount, needed: DiskAmount = .zero) {
-    allowed = DiskAmount(bytes: disk.bytes / 100 * Self.percent, inodes: disk.inodes / 100 * Self.percent)
-    missing = needed - free
-    sparesRecentData = free.covers(disk - free) && free.covers(needed)
+  package init(disk: DiskAmount, free: DiskAmount) {
+    self.disk = disk
+    self.free = free
   }
 
-  /// - Returns: the indexes of the files to delete: logs first, and the oldest first.
-  package func deletions(among files: [File]) -> [Int] {
-    var deletable = files.indices.filter { !files[$0].isProtected }
-    if sparesRecentData { deletable.removeAll { files[$0].isRecent && !FileNaming.isLog(files[$0].path) } }
-    let total = deletable.reduce(DiskAmount.zero) { $0 + files[$1].space }
-    var goal = total - allowed
-    if total.covers(missing) {
+  /// Whether less than half of the disk is free. Only then can `isLow` hold.
+  package var isHalfFull: Bool { !free.covers(disk - free) }
+
+  /// Whether files that take this much will soon leave no room if they keep growing.
+  package func isLow(beside kept: DiskAmount) -> Bool {
+    let lacksBytes = 2 * free.bytes < disk.bytes && 4 * kept.bytes > free.bytes
+    let lacksInodes = 2 * free.inodes < disk.inodes && 4 * kept.inodes > free.inodes
+    return lacksBytes || lacksInodes
+  }
+
+  /// What the disk lacks after a build has found it full.
+  /// - Parameter needed: an estimate, which leaves out quotas and the space for downloads.
+  package func missing(for needed: DiskAmount) -> DiskAmount {
+    free.covers(needed) ? DiskAmount(bytes: needed.bytes, inodes: 0) : needed - free
+  }
+
+  /// It deletes nothing for a version that would still not fit.
+  /// - Returns: the indexes of the files to delete: expendable ones first, and the oldest first.
+  package func deletions(
+    among files: [ApplicationFile], missing: DiskAmount = .zero, _ lifts: HoldLifts = HoldLifts()
+  ) -> [Int] {
+    func space(of indices: [Int]) -> DiskAmount { indices.reduce(.zero) { $0 + files[$1].space } }
+    let byAge = files.indices.sorted { files[$0].modified < files[$1].modified }
+    let expendable = byAge.filter { files[$0].isDeletableUnasked }
+    let lifted = byAge.filter { !files[$0].isDeletableUnasked && lifts.allowsDeletion(of: files[$0]) }
+    let allowed = DiskAmount(bytes: disk.bytes / 100 * Self.percent, inodes: disk.inodes / 100 * Self.percent)
+    var goal = space(of: expendable) - allowed
+    if space(of: expendable + lifted).covers(missing) {
       goal = DiskAmount(bytes: max(goal.bytes, missing.bytes), inodes: max(goal.inodes, missing.inodes))
     }
-    guard !DiskAmount.zero.covers(goal) else { return [] }
-    let byAge = deletable.sorted { files[$0].modified < files[$1].modified }
-    let logs = byAge.filter { FileNaming.isLog(files[$0].path) }
-    let others = byAge.filter { !FileNaming.isLog(files[$0].path) }
-    return [logs, others].flatMap { Self.take(from: $0, of: files, towards: &goal) }
+    let chosen = [expendable, lifted].flatMap { Self.take(from: $0, of: files, towards: &goal) }
+    // A database without its journal, or the reverse, would look usable and be wrong.
+    let databases = Set(chosen.compactMap { files[$0].database })
+    let companions = lifted.filter { files[$0].database.map(databases.contains) == true }
+    return chosen.filter { files[$0].database == nil } + companions
   }
 
-  private static func take(from candidates: [Int], of files: [File], towards goal: inout DiskAmount) -> [Int]
-  {
+  private static func take(
+    from candidates: [Int], of files: [ApplicationFile], towards goal: inout DiskAmount
+  ) -> [Int] {
     var taken: [Int] = []
     for index in candidates where !DiskAmount.zero.covers(goal) {
       taken.append(index)

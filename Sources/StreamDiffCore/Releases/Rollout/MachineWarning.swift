@@ -2,15 +2,17 @@
 package struct MachineWarning: Hashable, Sendable {
   /// In the order of rollout.proto.
   package enum Kind: String, CaseIterable, Sendable {
-    /// A former tree has files that no version has, and `deploy` keeps them.
+    /// A former tree has files that no version has, and the machine keeps them.
     case leftBehind = "left_behind"
-    /// A former tree has files that no version has, and `pull --atomic` will delete them with that tree.
+    /// The same on a machine of release 0.9.0, whose `pull --atomic` deletes them with that tree.
     case pendingDeletion = "pending_deletion"
     case deleted
     case excludedDatabase = "excluded_database"
     case editedTree = "edited_tree"
     /// The version has files at a shared path.
     case hiddenFiles = "hidden_files"
+    /// The files that the machine has set aside may soon leave no room for a release.
+    case lowSpace = "low_space"
   }
 
   package static let maximumPaths: Int = 5
@@ -51,20 +53,24 @@ package struct MachineWarning: Hashable, Sendable {
     switch kind {
     case .leftBehind:
       return "a switch has left files behind that no version has, on \(machines): \(list). "
-        + "They are in DEST/trees, and later in DEST/set-aside, which has a size limit. \(flags)"
+        + "They are in DEST/trees, and later in DEST/set-aside. \(flags)"
     case .pendingDeletion:
       return "a switch has left files behind that no version has, on \(machines): \(list). "
-        + "The pull deletes them with their tree. \(flags)"
+        + "The pull deletes them with their tree, until you upgrade it. \(flags)"
     case .deleted:
       return
         "files that no version has were deleted on \(machines): \(list). The machine's log names each. \(flags)"
     case .excludedDatabase:
-      return "an excluded SQLite database can block a release or a rollback on \(machines): \(list). "
+      return
+        "an excluded SQLite database holds the next release, and can block a rollback, on \(machines): \(list). "
         + "Give --shared PATH instead of --exclude"
     case .hiddenFiles:
       return
         "--shared hides files of the version on \(machines): \(list). They never arrive there: share only the "
         + "paths that the application writes, or leave these files out of the release"
+    case .lowSpace:
+      return "files that no version has may soon leave no room for a release on \(machines): \(list). "
+        + "Move or delete them in DEST/set-aside. \(flags)"
     case .editedTree:
       return "a rollback could not repair edited files on \(machines): \(list). "
         + "Give --shared PATH or --exclude for files that the application writes"

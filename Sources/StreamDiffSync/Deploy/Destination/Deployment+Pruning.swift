@@ -17,29 +17,18 @@ extension Deployment {
     }
   }
 
-  /// Takes a tree out of use. `finishPruning` removes it, or `sort` if it keeps its leftovers.
-  /// - Parameter savesExcluded: whether excluded files are set aside if no `remaining` tree has them.
-  func retire(
-    _ tree: TreeName, remaining: [TreeName], _ local: LocalPaths, savesExcluded: Bool, keepsLeftovers: Bool
-  ) throws(FileError) {
+  /// Takes a tree out of use, and sets aside the excluded files that no `remaining` tree has. `sort` continues.
+  func retire(_ tree: TreeName, remaining: [TreeName], _ local: LocalPaths) throws(FileError) {
     if tree == previous { removePreviousLink() }
     do {
-      if savesExcluded, local.hasKept || !local.shared.isEmpty {
-        try setAside(from: tree, remaining: remaining, local)
-      }
-      if keepsLeftovers {
-        try rename(Self.place(of: tree), to: UnversionedFiles.sortingPlace(of: tree))
-      } else {
-        try retire(Self.place(of: tree))
-      }
+      if local.hasKept || !local.shared.isEmpty { try setAside(from: tree, remaining: remaining, local) }
+      try rename(Self.place(of: tree), to: UnversionedFiles.sortingPlace(of: tree))
     } catch {
-      guard savesExcluded else { throw error }
       // Only the application's files have to stay.
       let isLeftover = Leftovers(in: path(of: tree), TreeSeal(of: tree, at: path), local, beside: [])
         .makeTest()
       removeFiles(in: Self.place(of: tree)) { file, status in
-        if local.isKept(file) || local.isShared(file) { return true }
-        return keepsLeftovers && isLeftover(file, status)
+        local.isKept(file) || local.isShared(file) || isLeftover(file, status)
       }
       throw error
     }
@@ -48,8 +37,21 @@ extension Deployment {
   /// Removes all but the leftovers of a retired tree, and sets those aside.
   /// - Returns: their place in DEST; `nil` if there are none.
   func sort(_ tree: TreeName, keeping leftovers: Leftovers) throws(FileError) -> String? {
-    removeFiles(in: UnversionedFiles.sortingPlace(of: tree), sparing: leftovers.makeTest())
+    let place = UnversionedFiles.sortingPlace(of: tree)
+    let isLeftover = leftovers.makeTest()
+    removeFiles(in: place) { file, status in
+      guard isLeftover(file, status) else { return false }
+      if let status { removeSetIDBits(of: Array("\(place)/".utf8) + file, status) }
+      return true
+    }
     return isInterrupted ? nil : try UnversionedFiles(root: root).adopt(tree)
+  }
+
+  /// Leaves a file with another name alone, because that name may lie outside DEST.
+  private func removeSetIDBits(of file: [UInt8], _ status: stat) {
+    guard status.st_mode & S_IFMT == S_IFREG, status.st_mode & (S_ISUID | S_ISGID) != 0, status.st_nlink == 1
+    else { return }
+    _ = try? root.file(file).setMode(UInt16(status.st_mode & 0o1777), path: root.display(file))
   }
 
   /// The directories in which a file of this retired tree may have another name.

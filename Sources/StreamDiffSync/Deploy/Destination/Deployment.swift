@@ -40,6 +40,7 @@ final class Deployment: Sendable {
   let stamps: Mutex<Stamps> = Mutex(Stamps())
   /// Set during work that can wait for a later round. Removals and the linking of a spare tree stop once it holds.
   let interruption: Mutex<(@Sendable () -> Bool)?> = Mutex(nil)
+  private let incomingVersion: Mutex<IncomingVersion?> = Mutex(nil)
   private let lock: DestinationLock
 
   /// Creates the directory if necessary.
@@ -117,6 +118,12 @@ final class Deployment: Sendable {
 
   func release() { lock.release() }
 
+  /// Set by the round's build.
+  var incoming: IncomingVersion? {
+    get { incomingVersion.withLock { $0 } }
+    set { incomingVersion.withLock { $0 = newValue } }
+  }
+
   var isInterrupted: Bool { interruption.withLock { $0?() } ?? false }
 
   /// `nil` before the first switch, and if someone has removed the tree.
@@ -163,10 +170,10 @@ final class Deployment: Sendable {
       try root.makeDirectories([Array(Self.next.utf8)], mode: 0o755)
       return SkippedEntries()
     }
-    let bytecode = PythonCache(of: current, at: path, local)
+    let shipped = ShippedFiles(of: current, at: path, local)
     if let spare = spare.withLock({ $0.take() }), spare.isCopy(of: current, local),
       let linker = try? spare.update(
-        from: path(of: current), local, requiresKept: requiresKept, bytecode: bytecode, base: base),
+        from: path(of: current), local, requiresKept: requiresKept, shipped: shipped, base: base),
       (try? rename(Self.sparePlace(of: current), to: Self.next)) != nil
     {
       unlinkat(lock.root.descriptor, Self.spares, AT_REMOVEDIR)
@@ -182,7 +189,7 @@ final class Deployment: Sendable {
       defer { try? removeTree(Array("\(linking)/".utf8)) }
       let linker = try TreeLinker(
         linking: path(of: current), into: "\(path)/\(linking)", local, requiresKept: requiresKept,
-        bytecode: bytecode, base: base, didLink: didLink)
+        shipped: shipped, base: base, didLink: didLink)
       try rename(linking, to: Self.next)
       if let warning = linker.ownerWarning { warn(warning) }
       return linker.omitted
@@ -226,7 +233,7 @@ final class Deployment: Sendable {
         for name in [Self.spares, place] { try makeDirectory(name, mode: 0o700) }
         return try SpareTree(
           linking: path(of: current), named: current, into: "\(path)/\(place)", local,
-          bytecode: PythonCache(of: current, at: path, local), didLink: didLink,
+          shipped: ShippedFiles(of: current, at: path, local), didLink: didLink,
           beforeEntry: checkInterruption)
       } catch {
         try removeTree(all)

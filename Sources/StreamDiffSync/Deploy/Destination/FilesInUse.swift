@@ -4,16 +4,17 @@ import StreamDiffCore
 /// Finds the excluded files of a tree that are unsafe under a second name.
 ///
 /// SQLite finds a database's journal by its path. With two paths, two processes keep separate journals for one file.
-struct FilesInUse {
+struct FilesInUse: Sendable {
   static let journals: [String] = SQLiteLog.suffixes
   private static let extensions: [String] = [".db", ".sqlite", ".sqlite3"]
   private static let header: [UInt8] = Array("SQLite format 3\0".utf8)
 
   /// The SQLite databases that are locked or have a journal.
   private(set) var activeDatabases: [[UInt8]] = []
-  /// One of those that a process has locked. A crash may have left the journals of the others.
-  private(set) var lockedDatabase: [UInt8]?
-  private(set) var idleDatabase: [UInt8]?
+  /// Those that a process has locked. A crash may have left the journals of the others.
+  private(set) var lockedDatabases: [[UInt8]] = []
+  /// The active and the idle ones, in key order.
+  private(set) var databases: [[UInt8]] = []
   /// Any other file that a process has locked.
   private(set) var lockedFile: [UInt8]?
 
@@ -39,12 +40,22 @@ struct FilesInUse {
         || Self.journals.contains(where: { (try? tree.status(of: path + $0.utf8)) != nil })
       {
         activeDatabases.append(path)
-        if lock != nil { lockedDatabase = path }
+        if lock != nil { lockedDatabases.append(path) }
       } else {
-        idleDatabase = path
+        databases.append(path)
       }
     }
-    lockedDatabase = lockedDatabase ?? activeDatabases.first { Self.isLocked($0, in: tree) }
+    databases = Set(databases + activeDatabases).sorted { KeyOrder.precedes($0, $1) }
+    let listed = Set(lockedDatabases)
+    let active = Set(activeDatabases)
+    lockedDatabases = databases.filter {
+      listed.contains($0) || active.contains($0) && Self.isLocked($0, in: tree)
+    }
+  }
+
+  /// The database itself, and each file that SQLite may keep beside it.
+  static func files(ofDatabase path: [UInt8]) -> [[UInt8]] {
+    (["", "-shm"] + journals).map { path + $0.utf8 }
   }
 
   /// Leaves each active database and its journals with only the name that `current` gives them. Otherwise a process that opens
@@ -54,7 +65,7 @@ struct FilesInUse {
     let former = try RootedDirectory(opening: TreeLocation(directory: old))
     let live = try RootedDirectory(opening: TreeLocation(directory: current))
     for database in activeDatabases {
-      for file in (["", "-shm"] + Self.journals).map({ database + $0.utf8 }) {
+      for file in Self.files(ofDatabase: database) {
         guard let own = try? former.status(of: file), own.st_ino == (try? live.status(of: file))?.st_ino
         else { continue }
         try former.removeTree(file)
@@ -78,11 +89,30 @@ struct FilesInUse {
   }
 
   /// Reads the header of a file that this process does not use. In doubt, it is a database.
-  static func isDatabase(_ path: [UInt8], in tree: RootedDirectory) -> Bool {
-    // An encrypted database has no header.
+  static func isDatabase(_ path: [UInt8], in tree: RootedDirectory, locks: [ino_t: FileLock] = [:]) -> Bool {
+    seemsDatabase(path, in: tree) || isDatabase(path, in: tree, locks)
+  }
+
+  /// Whether a file is a database with any data. A file that cannot be read counts only by its name or its journal.
+  static func holdsDatabase(_ path: [UInt8], in tree: RootedDirectory, _ locks: [ino_t: FileLock]) -> Bool {
+    guard let status = try? tree.status(of: path), status.st_mode & S_IFMT == S_IFREG else { return false }
+    guard status.st_size > 0 else {
+      return ((try? tree.status(of: WriteAheadFile.log(of: path)))?.st_size ?? 0) > 0
+    }
+    guard mayBeDatabase(path, size: status.st_size), let (parent, name) = try? tree.parent(of: path) else {
+      return false
+    }
+    if seemsDatabase(path, in: tree) { return true }
+    guard withCString(name, { faccessat(parent.descriptor, $0, R_OK, AT_EACCESS) }) == 0 else {
+      return mayBeDatabase(path, size: 0)
+    }
+    return isDatabase(path, in: tree, locks)
+  }
+
+  /// An encrypted database has no header.
+  private static func seemsDatabase(_ path: [UInt8], in tree: RootedDirectory) -> Bool {
     let isNamedSo = [".sqlite", ".sqlite3"].contains { path.reversed().starts(with: $0.utf8.reversed()) }
-    let hasJournal = journals.contains { (try? tree.status(of: path + $0.utf8)) != nil }
-    return isNamedSo || hasJournal || isDatabase(path, in: tree, [:])
+    return isNamedSo || journals.contains { (try? tree.status(of: path + $0.utf8)) != nil }
   }
 
   private static func isDatabase(_ path: [UInt8], in tree: RootedDirectory, _ locks: [ino_t: FileLock])

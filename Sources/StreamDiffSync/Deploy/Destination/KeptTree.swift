@@ -8,7 +8,6 @@ struct TreeDifference: Sendable {
   let changed: Set<[UInt8]>
   /// What only the current tree has, except bytecode, which Python adds by itself.
   let deleted: Set<[UInt8]>
-  let currentFiles: Int
 
   /// Lists the current tree, without a system call for each file. Blocks.
   init(of own: [(path: [UInt8], inode: UInt64)], beside current: String, _ local: LocalPaths) {
@@ -26,11 +25,9 @@ struct TreeDifference: Sendable {
         }
       }
     }
-    let listed = live.count
     files = own.count
     changed = Set(own.filter { live.removeValue(forKey: $0.path) != $0.inode }.map(\.path))
     deleted = Set(live.keys.filter { !PythonCache.contains($0) })
-    currentFiles = listed - live.count + deleted.count
   }
 }
 

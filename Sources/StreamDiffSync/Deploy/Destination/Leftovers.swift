@@ -41,6 +41,12 @@ struct Leftovers: Sendable {
     }
   }
 
+  /// The files and links of the tree's version.
+  var shippedFiles: [[UInt8]] { shipped.map(\.path) }
+
+  /// Whether the tree's version has no file at this path.
+  func isAdded(_ path: [UInt8]) -> Bool { shippedEntry(path) == nil }
+
   /// Makes a test that takes each path with its present status, because a program may still write to the tree. Its calls block.
   func makeTest() -> ([UInt8], stat?) -> Bool {
     let root = Self.open(tree)

@@ -12,8 +12,12 @@ struct LocalPaths: Sendable {
 
     init(_ text: String) throws(FileError) {
       let bytes: [UInt8] = PathText.bytes(text)
-      guard String(validating: bytes, as: UTF8.self) != nil, bytes.first != UInt8(ascii: "/") else {
-        throw FileError(.refused, "--shared \(printable(bytes)): give a path within the tree, in UTF-8")
+      guard String(validating: bytes, as: UTF8.self) != nil else {
+        throw FileError(.refused, "--shared \(printable(bytes)): give the path in UTF-8")
+      }
+      guard bytes.first != UInt8(ascii: "/") else {
+        throw FileError(
+          .refused, "--shared \(printable(bytes)): give a path relative to DEST/current, without a leading /")
       }
       guard !text.contains(where: "*?".contains), Braces.alternatives(of: text, limit: 2) == [] else {
         throw FileError(.refused, "--shared \(printable(bytes)): give each path in full, not a pattern")
@@ -39,6 +43,8 @@ struct LocalPaths: Sendable {
 
   /// The patterns of everything that a pull must not compare.
   let patterns: [String]
+  /// Those of `--exclude` and `--disposable`.
+  let givenPatterns: [String]
   let shared: [Shared]
   /// Each tree passes these on to the next.
   private let excluded: Exclusions
@@ -58,6 +64,7 @@ struct LocalPaths: Sendable {
       )
     }
     self.shared = shared
+    givenPatterns = try Exclusions(excluded + disposable).texts
     patterns = excluded + disposable + shared.map { Exclusions.pattern(matching: $0.path) }
     (self.excluded, self.disposable) = (try Exclusions(excluded), try Exclusions(disposable))
     all = try Exclusions(patterns)

@@ -13,6 +13,9 @@ struct SealedEntry: Sendable {
     case edited
   }
 
+  /// A larger file with another size than the sealed one is fetched again without being read. It may be a log or a database.
+  static let largestEdit: Int = 1 << 20
+
   /// Ends in "/" for a directory, and is empty for the top one.
   let path: [UInt8]
   private(set) var mode: UInt16
@@ -25,8 +28,13 @@ struct SealedEntry: Sendable {
 
   var isDirectory: Bool { path.isEmpty || DirectoryKey.isDirectory(path) }
   var isBytecode: Bool { PythonCache.contains(path) }
-  var isEmptyFile: Bool {
-    var size = SplitMix64(seed: 0)
+  var isEmptyFile: Bool { hasSize(0) }
+
+  /// See `largestEdit`.
+  func isRewritten(toBytes size: UInt64) -> Bool { size > Self.largestEdit && !isDirectory && !hasSize(size) }
+
+  private func hasSize(_ bytes: UInt64) -> Bool {
+    var size = SplitMix64(seed: bytes)
     return stamp >> 32 == size.next() & 0xffff_ffff
   }
 

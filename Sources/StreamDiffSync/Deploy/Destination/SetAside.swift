@@ -14,6 +14,9 @@ struct SetAside {
     }
   }
 
+  /// The directory of each of them, with a final "/".
+  var folders: [[UInt8]] { trees.map { Array("\(Self.directory)\($0)/".utf8) } }
+
   /// - Returns: the path of one file, if it has any.
   func example() -> [UInt8]? {
     guard let tree = trees.last else { return nil }
@@ -81,10 +84,5 @@ struct SetAside {
       }
     }
     guard isSaved else { throw old.namingOwner(in: .system("set aside", path: old.display(path)), of: path) }
-  }
-
-  func clear() throws(FileError) {
-    for tree in trees { try root.removeTree(Array("\(Self.directory)\(tree)/".utf8)) }
-    unlinkat(root.root.descriptor, Self.directory, AT_REMOVEDIR)
   }
 }

@@ -71,6 +71,41 @@ struct SharedLinks {
     }
   }
 
+  /// Describes a shared path that has no data, while its likely correction names something that no flag covers.
+  static func mistake(in local: LocalPaths, at path: String) -> String? {
+    let current = Deployment.currentPath(in: path)
+    guard !local.shared.isEmpty, let tree = try? RootedDirectory(opening: TreeLocation(directory: current))
+    else { return nil }
+    let spellings = [current, "\(path)/\(Deployment.shared.dropLast())", path].flatMap(PatternCheck.spellings)
+    func isUnprotected(_ text: String) -> Bool {
+      guard let meant = try? LocalPaths.Shared(text).path, let status = try? tree.status(of: meant) else {
+        return false
+      }
+      return !local.contains(status.st_mode & S_IFMT == S_IFDIR ? meant + [UInt8(ascii: "/")] : meant)
+    }
+    for entry in local.shared {
+      let corrections = PatternReview.corrections(ofPath: PathText.string(entry.path), treePaths: spellings)
+      guard let correction = corrections.first(where: { $0.paths.contains(where: isUnprotected) }),
+        !isMeant(entry, in: tree, at: path)
+      else { continue }
+      let flags = correction.paths.map { "--shared '\(printable($0.utf8))'" }.joined(separator: " ")
+      return "--shared '\(printable(entry.path))' names nothing in \(PathText.display(current)): "
+        + "\(correction.reason). Write \(flags)"
+    }
+    return nil
+  }
+
+  /// Whether the path has data, or its first directory holds more than the way to its link.
+  private static func isMeant(_ entry: LocalPaths.Shared, in tree: RootedDirectory, at path: String) -> Bool {
+    if hasData(at: entry, in: path) { return true }
+    if !isLinked(entry, in: tree), (try? tree.status(of: entry.path)) != nil { return true }
+    guard let top = entry.parents.first, let entries = try? tree.entries(in: top) else { return false }
+    return entries.contains { other in
+      let isLink = (try? FileReader(tree).target(of: other.path)) == LocalPaths.Shared.target(of: other.path)
+      return !isLink && !entry.path.starts(with: other.path)
+    }
+  }
+
   private static func hasData(at entry: LocalPaths.Shared, in path: String) -> Bool {
     let place = TreeLocation(directory: "\(path)/\(Deployment.shared)")
     guard let shared = try? RootedDirectory(opening: place), let status = try? shared.status(of: entry.path)

@@ -33,7 +33,7 @@ struct SpareTree: Sendable {
   ///   - beforeEntry: its error ends the linking.
   init(
     linking current: String, named tree: TreeName, into path: String, _ local: LocalPaths,
-    bytecode: PythonCache, didLink: TreeLinker.LinkObserver?,
+    shipped: ShippedFiles, didLink: TreeLinker.LinkObserver?,
     beforeEntry: @escaping () throws(FileError) -> Void
   )
     throws(FileError)
@@ -42,12 +42,15 @@ struct SpareTree: Sendable {
     let original = try RootedDirectory(opening: TreeLocation(directory: current))
     var stamps: [[UInt8]: FileStamp] = [:]
     let linker = try TreeLinker(
-      sparing: current, into: path, local, bytecode: bytecode, didLink: didLink, beforeEntry: beforeEntry
+      sparing: current, into: path, local, shipped: shipped, didLink: didLink, beforeEntry: beforeEntry
     ) {
       entry in
       if !entry.isEmpty, local.contains(entry) {
         if !local.isDisposable(entry) { stamps[DirectoryKey.directory(of: entry)] = nil }
       } else if WriteAheadFile(entry) != nil {
+        stamps[DirectoryKey.directory(of: entry)] = nil
+      } else if local.hasKept, DirectoryKey.isDirectory(entry), shipped.lacks(entry) {
+        // It may get an excluded file.
         stamps[DirectoryKey.directory(of: entry)] = nil
       } else if DirectoryKey.isDirectory(entry) {
         stamps[entry] = Self.stamp(ofDirectory: entry, in: original)
@@ -76,7 +79,7 @@ struct SpareTree: Sendable {
   /// Catches up with the current tree, or turns the copy into one of `base`. See `TreeLinker`.
   /// - Throws: `.changed` if someone has changed a directory of the copy.
   func update(
-    from current: String, _ local: LocalPaths, requiresKept: Bool, bytecode: PythonCache,
+    from current: String, _ local: LocalPaths, requiresKept: Bool, shipped: ShippedFiles,
     base: (tree: KeptTree, copies: Bool)?
   ) throws(FileError) -> TreeLinker {
     let copy = try RootedDirectory(opening: TreeLocation(directory: path))
@@ -94,7 +97,7 @@ struct SpareTree: Sendable {
       differing.append(directory.path)
     }
     return try TreeLinker(
-      updating: path, in: differing, from: current, local, requiresKept: requiresKept, bytecode: bytecode,
+      updating: path, in: differing, from: current, local, requiresKept: requiresKept, shipped: shipped,
       base: base)
   }
 

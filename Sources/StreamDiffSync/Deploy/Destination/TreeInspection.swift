@@ -12,6 +12,8 @@ struct TreeInspection: Sendable {
   private(set) var changedBytecode: [[UInt8]] = []
   /// The files that have a set-id bit although the tree is no archive. A pull neither sees nor removes such a bit.
   private(set) var setIDFiles: [[UInt8]] = []
+  /// The edited files of which `SealedEntry.isRewritten` holds.
+  private var rewritten: [[UInt8]] = []
   private var removed: [[UInt8]] = []
   /// Counts the removed files whose names the seal does not have.
   private var lostFiles: Int = 0
@@ -73,11 +75,12 @@ struct TreeInspection: Sendable {
   var hasHiddenModes: Bool { !setIDFiles.isEmpty || edited.contains([]) }
 
   /// The keyspace's files and links that a new tree can be linked from, if a pull repairs the edited ones. It would not remove a
-  /// set-id bit, so such a file is left out.
+  /// set-id bit, so such a file is left out, as is a rewritten one.
   var files: Set<[UInt8]> {
     let unread = touched.map(\.entry).filter { !$0.isBytecode }
     let paths = (intact + unread).map(\.path) + edited
-    return Set(paths.filter { !$0.isEmpty && !DirectoryKey.isDirectory($0) }).subtracting(setIDFiles)
+    return Set(paths.filter { !$0.isEmpty && !DirectoryKey.isDirectory($0) }).subtracting(
+      setIDFiles + rewritten)
   }
 
   /// The seal of a tree that has none, once its content has been found to fit its name.
@@ -107,6 +110,7 @@ struct TreeInspection: Sendable {
     guard !local.contains(entry.path) else { return }
     if !hasSetID, WriteAheadFiles(in: tree, local).explainsChange(of: entry) { return }
     if hasSetID { setIDFiles.append(entry.path) }
+    if entry.isRewritten(toBytes: UInt64(status.st_size)) { rewritten.append(entry.path) }
     if state == .touched, entry.digest != 0 || !entry.isBytecode {
       touched.append((entry, status))
     } else {

@@ -33,12 +33,12 @@ struct TreeLinker {
   /// - Parameters:
   ///   - target: an empty directory on the file system of `current`.
   ///   - requiresKept: whether no excluded path may be omitted. Disposable paths always are.
-  ///   - bytecode: that of `current`.
+  ///   - shipped: those of `current`.
   ///   - base: supplies the keyspace's files, so that only the excluded ones come from `current`. With `copies`, small files
   ///     that differ get a new modification time, since an HTTP cache would take an older one for unchanged.
   init(
     linking current: String, into target: String, _ local: LocalPaths, requiresKept: Bool,
-    bytecode: PythonCache, base: (tree: KeptTree, copies: Bool)?, didLink: LinkObserver?
+    shipped: ShippedFiles, base: (tree: KeptTree, copies: Bool)?, didLink: LinkObserver?
   ) throws(FileError) {
     try self.init(from: base?.tree.path ?? current, to: target, local, requiresKept: requiresKept)
     self.didLink = didLink
@@ -49,7 +49,7 @@ struct TreeLinker {
       }
       try linkKeptEntries(of: current)
     } else {
-      try link { !local.isDisposable($0) && !bytecode.isGenerated($0) }
+      try link { [source] in !shipped.staysBehind($0, in: source) }
     }
     // With an empty tree to compare, the deletion guard would let any keyspace through.
     if linked == 0, var failure = lastFailure {
@@ -62,7 +62,7 @@ struct TreeLinker {
   /// Starts a `SpareTree`, which lacks all local paths.
   /// - Parameter visit: takes each entry that it finds, and a directory before it lists that.
   init(
-    sparing current: String, into target: String, _ local: LocalPaths, bytecode: PythonCache,
+    sparing current: String, into target: String, _ local: LocalPaths, shipped: ShippedFiles,
     didLink: LinkObserver?, beforeEntry: @escaping () throws(FileError) -> Void, visit: ([UInt8]) -> Void
   )
     throws(FileError)
@@ -72,9 +72,9 @@ struct TreeLinker {
     self.beforeEntry = beforeEntry
     created = [([], source)]
     visit([])
-    try link { path in
+    try link { [source] path in
       visit(path)
-      return !local.contains(path) && !bytecode.isGenerated(path)
+      return !local.contains(path) && !shipped.staysBehind(path, in: source)
     }
     try finishDirectories()
   }
@@ -83,14 +83,14 @@ struct TreeLinker {
   /// - Parameter directories: those of `target` that may differ, parents first.
   init(
     updating target: String, in directories: [[UInt8]], from current: String, _ local: LocalPaths,
-    requiresKept: Bool, bytecode: PythonCache, base: (tree: KeptTree, copies: Bool)?
+    requiresKept: Bool, shipped: ShippedFiles, base: (tree: KeptTree, copies: Bool)?
   ) throws(FileError) {
     try self.init(from: base?.tree.path ?? current, to: target, local, requiresKept: requiresKept)
     changes = [:]
     for directory in directories {
       guard let (kept, copies) = base else {
-        try update(directory, copying: [], comparesOnlyMode: false) {
-          !local.isDisposable($0) && !bytecode.isGenerated($0)
+        try update(directory, copying: [], comparesOnlyMode: false) { [source] in
+          !shipped.staysBehind($0, in: source)
         }
         continue
       }
@@ -228,6 +228,8 @@ struct TreeLinker {
         throw failure
       }
       guard isCreated else { continue }
+      // The version has a file or a link where the source has excluded files below a directory.
+      if exists, (try? target.status(of: path)).map({ $0.st_mode & S_IFMT }) != S_IFDIR { continue }
       if isDirectory { subdirectories.append(path) } else { linked += 1 }
       if isDirectory, !exists { created.append((path, source)) }
     }

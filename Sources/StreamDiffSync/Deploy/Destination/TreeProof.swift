@@ -18,7 +18,8 @@ struct TreeProof: Sendable {
     /// The entries of the version, and the seal's entry for each.
     var found: [FoundEntry] = []
     var sealed: [SealedEntry] = []
-    var removed: [[UInt8]] = []
+    /// The files that are missing, or known to differ without a read.
+    var changed: [[UInt8]] = []
     var excluded: [[UInt8]] = []
     var isDoubtful: Bool = false
   }
@@ -66,7 +67,7 @@ struct TreeProof: Sendable {
       let read = await read(listing.found, in: place, earlier: earlier, isArchive: seal.isArchive)
     else { return .doubtful }
     return await FileThreads.run {
-      var (entries, sealed, edited): ([DirectoryEntry], [SealedEntry], [[UInt8]]) = ([], [], listing.removed)
+      var (entries, sealed, edited): ([DirectoryEntry], [SealedEntry], [[UInt8]]) = ([], [], listing.changed)
       var own: [(path: [UInt8], inode: UInt64)] = []
       for (index, entry) in read.enumerated() {
         guard let confirmed = listing.sealed[index].confirmed(by: entry) else {
@@ -148,12 +149,16 @@ struct TreeProof: Sendable {
         rest.removeFirst()
         if entry.isBytecode || local.contains(entry.path) || logs.explainsChange(of: entry) { continue }
         // A directory may be listed only because it held an excluded file.
-        if entry.isDirectory { listing.isDoubtful = true } else { listing.removed.append(entry.path) }
+        if entry.isDirectory { listing.isDoubtful = true } else { listing.changed.append(entry.path) }
       }
     }
     for found in walk.found {
       passMissingEntries(before: found.path)
-      if rest.first?.path == found.path {
+      if let entry = rest.first, entry.path == found.path, !entry.isBytecode,
+        entry.isRewritten(toBytes: found.bytes)
+      {
+        listing.changed.append(rest.removeFirst().path)
+      } else if rest.first?.path == found.path {
         listing.found.append(found)
         listing.sealed.append(rest.removeFirst())
       } else if !PythonCache.contains(found.path), !logs.holdsNoData(found.path),

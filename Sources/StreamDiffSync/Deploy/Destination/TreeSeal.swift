@@ -38,14 +38,6 @@ struct TreeSeal: Sendable {
     return SealedEntry(reading: &reader, after: []).flatMap { $0.path.isEmpty ? $0.mode : nil }
   }
 
-  /// Eight bytes of the hash of each file's path.
-  var pathList: [UInt8] {
-    guard !hasFirstFormat else { return (0..<fileCount).flatMap { files[16 * $0..<16 * $0 + 8] } }
-    return decoded.filter { !$0.isDirectory }.flatMap {
-      [UInt8](littleEndian: SHA256.digest($0.path).shortened)
-    }
-  }
-
   /// The paths of its entries; `nil` for the first format, which has only their hashes.
   var paths: [[UInt8]]? { hasFirstFormat ? nil : decoded.map(\.path) }
 

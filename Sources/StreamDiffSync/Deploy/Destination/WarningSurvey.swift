@@ -4,7 +4,6 @@ import StreamDiffCore
 struct WarningSurvey: Sendable {
   let path: String
   let local: LocalPaths
-  let setsAside: Bool
 
   /// - Parameters:
   ///   - only: the one former tree to look at, if the others are known to have no leftovers.
@@ -16,6 +15,28 @@ struct WarningSurvey: Sendable {
     return await warnings(about: former.filter { $0 != live && $0 != clean }, live: live)
   }
 
+  /// Names the largest files that are set aside, if they may soon leave no room for a release.
+  func lowSpace() async -> MachineWarning? {
+    await FileThreads.run {
+      guard let root = try? RootedDirectory(opening: TreeLocation(directory: path)),
+        let budget = SetAsideBudget(of: root), budget.isHalfFull
+      else { return nil }
+      var files: [ApplicationFile] = []
+      let unversioned = UnversionedFiles(root: root).folders
+      for folder in unversioned + SetAside(root: root).folders {
+        let remains = try? RootedDirectory(
+          opening: TreeLocation(directory: "\(path)/\(PathText.string(folder))"))
+        let hasExpendable = unversioned.contains(folder)
+        remains?.forEachFile(skipping: { hasExpendable && SetAsideFiles.isExpendable($0, local) }) {
+          file, status in
+          files.append(ApplicationFile(file, bytes: status.ownBytes))
+        }
+      }
+      guard budget.isLow(beside: files.reduce(.zero) { $0 + $1.space }) else { return nil }
+      return MachineWarning(.lowSpace, files: FileHold.largestPaths(of: files))
+    }
+  }
+
   private func listTrees() async -> (live: TreeName?, all: [TreeName]) {
     await FileThreads.run {
       let all = try? Deployment.deployedTrees(in: RootedDirectory(opening: TreeLocation(directory: path)))
@@ -24,7 +45,7 @@ struct WarningSurvey: Sendable {
   }
 
   /// - Returns: `nil` for a tree without a seal, in which nothing tells an added file from a shipped one.
-  func leftovers(of tree: TreeName, beside others: [TreeName]) async -> Leftovers? {
+  private func leftovers(of tree: TreeName, beside others: [TreeName]) async -> Leftovers? {
     guard let seal = await FileThreads.run({ TreeSeal(of: tree, at: path) }) else { return nil }
     return try? await Leftovers.reading(place(of: tree), named: tree, seal, local, beside: others.map(place))
   }
@@ -32,14 +53,14 @@ struct WarningSurvey: Sendable {
   private func warnings(about trees: [TreeName], live: TreeName) async
     -> [MachineWarning]
   {
-    var top = setsAside ? await FileThreads.run { setAsidePaths(beside: live) } : TopMostPaths()
+    var top = await FileThreads.run { setAsidePaths(beside: live) }
     for tree in trees {
       guard let found = await leftovers(of: tree, beside: [live]) else { continue }
       for file in found.files where !isDeclared(file) { top.add(file, beside: found.directories) }
     }
     let databases = await FileThreads.run { excludedDatabases(in: live) }
     let warnings = [
-      MachineWarning(setsAside ? .leftBehind : .pendingDeletion, files: top.paths),
+      MachineWarning(.leftBehind, files: top.paths),
       MachineWarning(.excludedDatabase, files: databases),
     ]
     return warnings.compactMap(\.self)
@@ -66,9 +87,7 @@ struct WarningSurvey: Sendable {
 
   /// Blocks.
   private func excludedDatabases(in tree: TreeName) -> [[UInt8]] {
-    guard let files = try? FilesInUse(in: place(of: tree), local) else { return [] }
-    let all = Set(files.activeDatabases + [files.idleDatabase].compactMap(\.self))
-    return all.sorted { KeyOrder.precedes($0, $1) }
+    (try? FilesInUse(in: place(of: tree), local).databases) ?? []
   }
 
   /// Whether a flag covers the path, or the database whose journal it is.

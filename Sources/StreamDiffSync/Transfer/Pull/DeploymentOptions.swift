@@ -21,8 +21,6 @@ public struct DeploymentOptions: Sendable {
   public var isUnattended = false
   /// Makes a single pull from a server hold where an unattended follower would, as after a restore, instead of releasing the hold.
   package var keepsHolds = false
-  /// Keeps the files that programs have added to an old tree, or edited there. Otherwise the pull only names them.
-  package var setsAside = false
   /// Lets a follower without a good tree take its channel's last good version.
   package var fallsBack: Bool = false
   /// Delays each switch to a newer version by a share of this time, which follows from `name`.

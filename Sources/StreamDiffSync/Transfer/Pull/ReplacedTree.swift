@@ -14,8 +14,7 @@ protocol ReplacedTree: Sendable {
   /// Passes a version that the guard has refused if it comes from the publisher of the current tree, whose own guard has
   /// passed it.
   /// - Returns: `nil` if it does not.
-  /// - Throws: `.tooManyDeletions` if it does, and the files that no pull wrote exceed the guard's limit by themselves.
-  func trust(_ plan: ChangePlan, deleting deleted: Set<[UInt8]>) async throws -> Clearance?
+  func trust(_ plan: ChangePlan) async throws -> Clearance?
 }
 
 extension PullPlan {
@@ -23,9 +22,8 @@ extension PullPlan {
   /// - Throws: `SyncLocalError` if the pull would delete too much, or why the source cannot name its publisher.
   func judge(after earlier: Clearance?, replacing deployed: (any ReplacedTree)?) async throws -> Clearance {
     do { return try await FileThreads.run { () throws in try judge(after: earlier) } } catch {
-      let deleted = Set(changes.lazy.filter(\.isDeletion).map(\.path))
       guard server?.servedVersion != nil, leavesFiles,
-        let clearance = try await deployed?.trust(change, deleting: deleted)
+        let clearance = try await deployed?.trust(change)
       else { throw error }
       return clearance
     }

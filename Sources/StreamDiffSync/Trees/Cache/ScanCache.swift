@@ -3,6 +3,9 @@ import StreamDiffCore
 
 /// Where a transfer remembers the digests of a directory's files, so that the next one reads only those that changed.
 public struct ScanCache: Sendable {
+  /// Whether a scan sees an entry, by its path and its status. It may block.
+  typealias Screen = @Sendable ([UInt8], stat) -> Bool
+
   /// `nil` turns the cache off.
   public var directory: String?
   /// Reads every file and renews the cache, as `--checksum` does.
@@ -13,6 +16,8 @@ public struct ScanCache: Sendable {
   package var watched: WatchedTree?
   /// Set for the pull into the next tree of a deployment.
   var next: NextTreeScan?
+  /// Set for the trees of a deployment, whose scans must not read the application's files.
+  var screen: Screen?
   /// Makes the scan of a source fail at a file with one of these secrets. Such scans have a cache file of their own, so they
   /// skip only files that the same search has passed.
   var secrets: SecretSearch?

@@ -53,6 +53,16 @@ struct PatternReviewTests {
   }
 
   @Test(
+    "a plain path has the corrections that a pattern has",
+    arguments: [
+      ("www/uploads", [["uploads"]]), ("a, b", [["a", "b"]]), ("'uploads'", [["uploads"]]),
+      ("uploads\r", [["uploads"]]), ("uploads # photos", [["uploads"]]), ("var/uploads", []),
+    ])
+  func pathCorrections(path: String, expected: [[String]]) {
+    #expect(PatternReview.corrections(ofPath: path, treePaths: ["www/"]).map(\.paths) == expected)
+  }
+
+  @Test(
     "a pattern matches both Unicode forms of a name",
     arguments: [
       ("caf\u{e9}", "cafe\u{301}"), ("\u{d55c}\u{ae00}", "\u{1112}\u{1161}\u{11ab}\u{1100}\u{1173}\u{11af}"),

@@ -100,15 +100,12 @@ import Testing
     #expect(!ChangePlan.Target(numberedRoot(1)).matches(ChangePlan.Target(numberedRoot(2))))
   }
 
-  @Test("trust covers one version, and not the files that no pull has written")
-  func trust() throws {
+  @Test("trust covers one version")
+  func trust() {
     let plan = ChangePlan(removing: Self.names(0..<10))
-    let trusted = try Clearance(trusting: plan, except: ChangePlan(removing: Self.names(0..<5)))
+    let trusted = Clearance(trusting: plan)
     #expect(trusted.isTrusted && !trusted.isExceeded(by: plan))
     let rest = trusted.towards(ChangePlan.Target(numberedRoot(2)))
     #expect(!rest.isTrusted && rest.isExceeded(by: plan))
-    #expect(throws: DeletionRefusal.self) {
-      try Clearance(trusting: plan, except: ChangePlan(removing: Self.names(0..<6)))
-    }
   }
 }

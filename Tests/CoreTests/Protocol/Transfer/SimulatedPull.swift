@@ -128,7 +128,7 @@ struct SimulatedPull {
       judged = planned
       route.pass(
         with: isTrusted
-          ? try Clearance(trusting: plan, except: ChangePlan(isDirectory: true))
+          ? Clearance(trusting: plan)
           : try Clearance(judging: plan, after: route.clearance))
     case .fetch:
       let wasEqual = exchange(&held, with: greeted) == greeted

@@ -1,6 +1,6 @@
 import StreamDiffCore
 
-/// The rule: what an application has written stays on the machine, unless the disk needs its space. A database always stays.
+/// The rule: what an application has written stays on the machine. Only logs are deleted for space.
 extension DeploymentSimulation {
   struct ApplicationFiles {
     enum Kind: String, CaseIterable {
@@ -16,7 +16,6 @@ extension DeploymentSimulation {
       case shippedPage = "about.html"
 
       var isData: Bool { ![.cache, .carriedSettings, .shippedPage].contains(self) }
-      var isIrreplaceable: Bool { [.database, .journal, .shippedDatabase].contains(self) }
     }
 
     struct File {
@@ -33,14 +32,14 @@ extension DeploymentSimulation {
     var isSpaceWanted = false
     var hasTriedForSpace = false
 
-    var deletableBytes: Int { setAside.filter { !$0.kind.isIrreplaceable }.reduce(0) { $0 + $1.bytes } }
+    var deletableBytes: Int { setAside.filter { $0.kind == .log }.reduce(0) { $0 + $1.bytes } }
   }
 
   mutating func writeFile() {
     guard let tree = disk.current?.name else { return }
     for kind in ApplicationFiles.Kind.allCases where chance(30) {
       files.inTrees[tree, default: []].append(
-        .init(kind: kind, bytes: .random(in: 1...150, using: &random), time: time))
+        .init(kind: kind, bytes: .random(in: 1...300, using: &random), time: time))
     }
   }
 
@@ -63,7 +62,6 @@ extension DeploymentSimulation {
   }
 
   mutating func freeSpace() throws -> Machine.Event {
-    try require(!files.hasTriedForSpace, "a round deletes files again although that has not helped")
     files.hasTriedForSpace = true
     let needed = Int.random(in: 1...400, using: &random)
     let freed = try trim(needing: needed)
@@ -83,25 +81,21 @@ extension DeploymentSimulation {
   /// - Returns: the bytes that it has freed.
   private mutating func trim(needing needed: Int) throws -> Int {
     let budget = SetAsideBudget(
-      disk: .init(bytes: ApplicationFiles.diskBytes, inodes: 10_000), free: .init(bytes: 0, inodes: 10_000),
-      needed: .init(bytes: needed, inodes: 1))
+      disk: .init(bytes: ApplicationFiles.diskBytes, inodes: 10_000), free: .init(bytes: 0, inodes: 10_000))
     let listed = files.setAside.map { file in
-      var entry = SetAsideBudget.File(Array(file.kind.rawValue.utf8), bytes: file.bytes, modified: file.time)
-      entry.isDatabase = [.database, .shippedDatabase].contains(file.kind)
+      var entry = ApplicationFile(Array(file.kind.rawValue.utf8), bytes: file.bytes, modified: file.time)
+      entry.isExpendable = FileNaming.isLog(entry.path)
       return entry
     }
     let before = files.deletableBytes
-    let deleted = budget.deletions(among: listed).sorted(by: >).map { files.setAside.remove(at: $0) }
-    try require(!deleted.contains { $0.kind.isIrreplaceable }, "a database loses a file")
+    let chosen = budget.deletions(among: listed, missing: .init(bytes: needed, inodes: 0))
+    let deleted = chosen.sorted(by: >).map { files.setAside.remove(at: $0) }
+    try require(deleted.allSatisfy { $0.kind == .log }, "the application loses data")
 
     let freed = before - files.deletableBytes
     let required = max(before - ApplicationFiles.diskBytes / 10, before >= needed ? needed : 0)
-    try require(freed >= required, "files that are set aside fill the disk")
-    let data = deleted.filter { $0.kind != .log }
-    try require(data.isEmpty || !files.setAside.contains { $0.kind == .log }, "data is deleted before a log")
-    for file in data.isEmpty ? deleted : data {
-      try require(freed - file.bytes < required, "a file is deleted without need")
-    }
+    try require(freed >= required, "logs that are set aside fill the disk")
+    for file in deleted { try require(freed - file.bytes < required, "a log is deleted without need") }
     return freed
   }
 }

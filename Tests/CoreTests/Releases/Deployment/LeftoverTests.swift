@@ -6,8 +6,12 @@ import Testing
   func logs() {
     let logs = [
       "app.log", "a/App.LOG.2.gz", "error_log", "access.log-20260101", "nohup.out", "var/logs/today",
+      "log/app.txt", "logs/current.1.gz",
     ]
-    let data = ["catalog", "blog/post.md", "logo.png", "ship.log.pdf", "db/000012.log", "log-cabin.jpg", "1"]
+    let data = [
+      "catalog", "blog/post.md", "logo.png", "ship.log.pdf", "db/000012.log", "log-cabin.jpg", "1",
+      "diary/logs/photo.jpg",
+    ]
     #expect((logs + data).filter { FileNaming.isLog(Array($0.utf8)) } == logs)
   }
 
@@ -21,24 +25,53 @@ import Testing
     #expect(top.paths.map { printable($0) } == ["conf/local.ini", "db", "media/", "uploads/", "a.log"])
   }
 
-  @Test("empty files count against the inodes, and the oldest go")
-  func inodes() {
-    let disk = DiskAmount(bytes: 1 << 30, inodes: 100)
-    let files = (0..<12).map { SetAsideBudget.File(Array("session-\($0)".utf8), bytes: 0, modified: -$0) }
-    #expect(SetAsideBudget(disk: disk, free: disk).deletions(among: files) == [11, 10])
+  private static func file(_ path: String, bytes: Int, modified: Int = 0, database: String? = nil)
+    -> ApplicationFile
+  {
+    var file = ApplicationFile(Array(path.utf8), bytes: bytes, modified: modified)
+    file.isExpendable = FileNaming.isLog(file.path)
+    file.database = database.map { Array($0.utf8) }
+    return file
   }
 
-  @Test("the newest data exceeds the share only while half of the disk is free, and no release needs it")
-  func recentData() {
-    var files = ["video", "app.log"].map { SetAsideBudget.File(Array($0.utf8), bytes: 200, modified: 0) }
-    for index in files.indices { files[index].isRecent = true }
-    func deletions(free: Int, needed: Int) -> [Int] {
-      let amounts = [1000, free, needed].map { DiskAmount(bytes: $0, inodes: 100) }
-      return SetAsideBudget(disk: amounts[0], free: amounts[1], needed: amounts[2]).deletions(among: files)
+  private static func budget(free: Int) -> SetAsideBudget {
+    SetAsideBudget(disk: DiskAmount(bytes: 1000, inodes: 100), free: DiskAmount(bytes: free, inodes: 100))
+  }
+
+  @Test("empty logs count against the inodes, and the oldest go")
+  func inodes() {
+    let files = (0..<12).map { Self.file("\($0 + 1).log", bytes: 0, modified: -$0) }
+    #expect(Self.budget(free: 1000).deletions(among: files) == [11, 10])
+  }
+
+  @Test("only logs are deleted unasked, and only the publisher's line deletes data")
+  func expendableFiles() throws {
+    let files = [
+      Self.file("uploads/video", bytes: 400), Self.file("app.log", bytes: 50),
+      Self.file("audit.log", bytes: 200, database: "audit.log"),
+      Self.file("audit.log-wal", bytes: 1, database: "audit.log"),
+    ]
+    func deletions(missing: Int, _ lines: String = "") throws -> [Int] {
+      let lifts = try HoldLifts(parsing: Array(lines.utf8))
+      return Self.budget(free: 0).deletions(
+        among: files, missing: DiskAmount(bytes: missing, inodes: 0), lifts)
     }
-    #expect(deletions(free: 500, needed: 0) == [1])
-    #expect(deletions(free: 499, needed: 0) == [1, 0])
-    #expect(deletions(free: 500, needed: 900) == [1, 0])
+    #expect(try deletions(missing: 0, "delete /*") == [])
+    #expect(try deletions(missing: 50, "delete /*") == [1])
+    #expect(try deletions(missing: 51) == [])
+    #expect(try deletions(missing: 51, "leave /uploads/") == [])
+    #expect(try deletions(missing: 450, "delete /uploads/") == [1, 0])
+    #expect(try deletions(missing: 451, "delete /*") == [])
+    #expect(try deletions(missing: 60, "delete /audit.log") == [1, 2, 3])
+  }
+
+  @Test("the warning of low space comes while the disk still has room for several times the files")
+  func lowSpace() {
+    func isLow(free: Int, kept: Int) -> Bool {
+      Self.budget(free: free).isLow(beside: DiskAmount(bytes: kept, inodes: 1))
+    }
+    #expect(isLow(free: 499, kept: 125) && isLow(free: 100, kept: 26))
+    #expect(!isLow(free: 500, kept: 500) && !isLow(free: 100, kept: 25))
   }
 
   @Test("a status has one warning for all machines, with their common paths first")

@@ -253,6 +253,10 @@ struct DirectoryWalk {
   private mutating func entry(_ name: [UInt8], _ status: stat, in tree: RootedDirectory) throws(FileError)
     -> FoundEntry?
   {
+    if let screen = options.cache.screen {
+      let isDirectory = status.st_mode & S_IFMT == S_IFDIR
+      guard screen(isDirectory ? name + [UInt8(ascii: "/")] : name, status) else { return nil }
+    }
     var path = name
     switch status.st_mode & S_IFMT {
     case S_IFREG:
