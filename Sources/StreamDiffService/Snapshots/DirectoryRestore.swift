@@ -11,6 +11,7 @@ public enum DirectoryRestore {
     package var dueKeys = 0
     /// The versions of each keyspace that is versioned again.
     package var versions: [KeyspaceName: [VersionRecord]] = [:]
+    fileprivate var level: FeatureLevel = .baseline
   }
 
   /// Less than a server uses, which leaves memory for the source's buffers. A restore reads almost nothing twice.
@@ -26,11 +27,12 @@ public enum DirectoryRestore {
 
   /// A restore that fails removes what it wrote. If it is killed, no server accepts the directory, and the next restore
   /// starts it again.
-  /// - Parameter withVersions: whether versioned keyspaces stay versioned, with their tagged versions and tags.
+  /// - Parameter withVersions: whether versioned keyspaces stay versioned, with their tagged versions, tags and
+  ///   withdrawals. `false` restores only their newest content, which is the way past a damaged version.
   /// - Throws: `.refused` unless the directory is missing or empty; `.verification` if the file is damaged.
   @discardableResult
   public static func run(
-    _ file: String, into directory: String, withVersions: Bool = false, meter: ScanMeter = ScanMeter()
+    _ file: String, into directory: String, withVersions: Bool = true, meter: ScanMeter = ScanMeter()
   ) async throws(ClientFailure) -> ExportSummary {
     try await run(into: directory, withVersions: withVersions, meter: meter) { try ExportReader(path: file) }
   }
@@ -54,12 +56,6 @@ public enum DirectoryRestore {
     _ source: some RestoreSource, into path: String, withVersions: Bool,
     meter: ScanMeter
   ) async throws(ClientFailure) -> Result {
-    if withVersions, source.histories.isEmpty, let name = source.versionedKeyspaces.first {
-      throw ClientFailure(
-        .refused,
-        "this backup holds no tags and only the newest version of keyspace \(name): restore it without --versions"
-      )
-    }
     let files = PosixFileSystem()
     let existed = access(path, F_OK) == 0
     var lock: (any FileLock)?
@@ -82,7 +78,7 @@ public enum DirectoryRestore {
           opening: path + "/wal", fileSystem: files, segmentBytes: segmentBytes, preparesSpares: false)
         defer { log.close() }
         try log.begin(with: StateRecord(number: stateNumber, base: base))
-        try DataDirectory.finishRestore(in: path, files)
+        try DataDirectory.finishRestore(in: path, at: result.level, files)
       }
       return result
     } catch {
@@ -135,8 +131,12 @@ public enum DirectoryRestore {
         result.dueKeys += try await write(
           keyspace, isVersioned: history != nil, of: source, to: store, at: base, meter)
         guard let history else { continue }
-        result.versions[keyspace.name] = try await HistoryRestore.run(
-          history, of: keyspace.name, from: source, into: store, at: base)
+        do {
+          result.versions[keyspace.name] = try await HistoryRestore.run(
+            history, of: keyspace.name, from: source, into: store, at: base)
+        } catch {
+          throw failure(ofVersions: error)
+        }
       }
       let record = RestoreRecord(at: base.index, ancestors: source.ancestors, versions: result.versions)
       try await FileThreads.run { () throws in
@@ -151,8 +151,11 @@ public enum DirectoryRestore {
         guard try view.addingDeadlines(to: view.manifestKeyspaces()) == source.manifest.keyspaces else {
           throw StorageError(.damaged, path: path, "the restored roots differ from those of the backup")
         }
-        for name in histories.keys { try view.checkVersions(of: name) }
+        do { for name in histories.keys { try view.checkVersions(of: name) } } catch {
+          throw failure(ofVersions: error)
+        }
       }
+      result.level = store.featureLevel
     } catch {
       // Its background threads would otherwise write while the directory is removed.
       await FileThreads.run { try? store.close() }
@@ -160,6 +163,16 @@ public enum DirectoryRestore {
     }
     try await FileThreads.run { () throws in try store.close() }
     return result
+  }
+
+  /// Names the way past a version that is damaged.
+  private static func failure(ofVersions error: any Error) -> any Error {
+    let failure = ClientFailure(error)
+    guard failure.kind == .verification || (error as? StorageError)?.code == .damaged else { return error }
+    return ClientFailure(
+      .verification,
+      "\(failure.detail); --no-versions restores only the newest version of each keyspace, without its channels"
+    )
   }
 
   /// - Returns: the number of its keys that are due.

@@ -8,13 +8,13 @@ final class HistoryRestore: @unchecked Sendable {  // one call at a time
   private var builder: HistoryBuilder
 
   private init(
-    _ versions: [VersionRecord], keep: Int, of name: KeyspaceName, in store: StateStore, at base: EntryID
-  )
-    throws
-  {
+    _ versions: [VersionRecord], from history: TaggedHistory, of name: KeyspaceName, in store: StateStore,
+    at base: EntryID
+  ) throws {
     guard let keyspace = store.keyspace(named: name) else { preconditionFailure("\(name) is not restored") }
     var transaction: StateStoreTransaction = try store.transaction()
-    builder = try HistoryBuilder(versions, keep: keep, of: keyspace, at: base.index, in: &transaction)
+    builder = try HistoryBuilder(
+      versions, keep: history.keep, ledger: history.ledger, of: keyspace, at: base.index, in: &transaction)
     (self.store, self.base) = (store, base)
     try store.commit(transaction, appliedIndex: base.index, term: base.term)
   }
@@ -31,7 +31,7 @@ final class HistoryRestore: @unchecked Sendable {  // one call at a time
     let versions: [VersionRecord] = history.restored(
       after: last, at: base.index, now: KeyDeadline.now.unixMilliseconds)
     let restore = try await FileThreads.run { () throws in
-      try HistoryRestore(versions, keep: history.keep, of: name, in: store, at: base)
+      try HistoryRestore(versions, from: history, of: name, in: store, at: base)
     }
     for offset in history.older.indices {
       try await source.readChanges(ofVersion: offset, in: name) { changes in

@@ -14,7 +14,9 @@ extension StateView {
   /// The versions that a backup holds; `nil` if the keyspace has none. Blocks.
   func taggedHistory(of name: KeyspaceName) throws(StorageError) -> TaggedHistory? {
     guard let state = try versionState(of: name), let retained = try versions(of: name) else { return nil }
-    return TaggedHistory(of: retained, keep: state.keep)
+    var history = TaggedHistory(of: retained, keep: state.keep)
+    history?.ledger = try completeLedger(of: name)
+    return history
   }
 
   /// Returns a view in which the keyspace shows a retained version, and checks that version's root. Blocks.

@@ -118,7 +118,8 @@ package struct ViewResponse: WireMessage {
         else { throw WireError(.malformed, "a view has versions of an invalid keyspace") }
         view.lastVersions[name] = LastVersion(number: versions.last, time: versions.time)
         guard versions.history.len > 0 else { continue }
-        guard let history = TaggedHistory(decoding: [UInt8](versions.history)),
+        guard
+          let history = TaggedHistory(decoding: [UInt8](versions.history), ledger: [UInt8](versions.ledger)),
           history.head.position == manifest[name]?.position
         else { throw WireError(.malformed, "a view has invalid versions of keyspace \(name)") }
         view.histories[name] = history
@@ -141,6 +142,7 @@ package struct ViewResponse: WireMessage {
         message.keyspace = arena.string(entry.key.description)
         (message.last, message.time) = (entry.value.number, entry.value.time)
         message.history = arena.bytes(view.histories[entry.key]?.encode() ?? [])
+        message.ledger = arena.bytes(view.histories[entry.key]?.encodeLedger() ?? [])
       }
     }
   }

@@ -64,7 +64,7 @@ struct InitCommand: AsyncParsableCommand {
     ))
   var address: String?
   @Flag(help: "Print the result as one JSON object.") var json = false
-  @OptionGroup(title: "Restoring from a repository") var backup: ServerBackupOptions
+  @OptionGroup(title: "Restoring from a backup") var backup: ServerBackupOptions
 
   /// 2026-01-01. A clock that shows an earlier time has not been set.
   private static let earliestTime: UInt64 = 1_767_225_600
@@ -91,7 +91,7 @@ struct InitCommand: AsyncParsableCommand {
     if !join, tokenFile != nil { throw ValidationError("--token-file needs --join") }
     if !restore, address != nil { throw ValidationError("--address needs --restore") }
     if backup.areGiven, !restore || hosts.isEmpty {
-      throw ValidationError("the options for a repository need --restore BACKUP")
+      throw ValidationError("the options for a backup need --restore BACKUP")
     }
     if let dataDir, dataDir.isEmpty || printable(dataDir.utf8) != dataDir {
       throw ValidationError("--data-dir needs a path of printable characters")

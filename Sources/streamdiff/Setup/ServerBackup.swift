@@ -4,7 +4,7 @@ import StreamDiffCore
 import StreamDiffRepository
 import StreamDiffService
 
-/// The options of `init --restore` for a repository.
+/// The options of `init --restore` for its backup.
 struct ServerBackupOptions: ParsableArguments {
   @Option(
     help: ArgumentHelp(
@@ -13,8 +13,10 @@ struct ServerBackupOptions: ParsableArguments {
   var at: RepositoryHead.Selector?
   @OptionGroup var keys: RepositoryReadKeys
   @OptionGroup var web: WebServerOptions
+  @OptionGroup var history: RestoreVersionsOption
 
-  var areGiven: Bool { at != nil || keys.areGiven || keys.acceptDisk != nil || web.headerFile != nil }
+  var namesRepository: Bool { at != nil || keys.areGiven || keys.acceptDisk != nil || web.headerFile != nil }
+  var areGiven: Bool { namesRepository || !history.versions }
 }
 
 /// The export, or the version of a repository, from which `init --restore` takes the data.
@@ -22,7 +24,7 @@ struct ServerBackup {
   struct Restored {
     let lines: [String]
     let json: [(String, JSON)]
-    /// Whether the backup had all keyspaces and all tagged versions.
+    /// Whether the backup had all that the restore was asked for.
     let isComplete: Bool
   }
 
@@ -30,15 +32,17 @@ struct ServerBackup {
   private let gaps: BackupGaps
   private let name: String
   private let isRepository: Bool
+  private let withVersions: Bool
 
   init(_ argument: String, options: ServerBackupOptions) async throws {
+    withVersions = options.history.versions
     isRepository = argument.firstRange(of: "://") != nil || PathText.exists(argument + "/.")
     guard isRepository else {
       guard argument != StandardStream.name || isatty(STDIN_FILENO) == 0 else {
         throw ClientFailure.unchanged("standard input is a terminal: redirect it, or name a file")
       }
       let reader = try await FileThreads.run { () throws in try ExportReader(argument: argument) }
-      guard !options.areGiven else {
+      guard !options.namesRepository else {
         throw ClientFailure.unchanged(
           "an export has no keys and one version: leave out the options for a repository")
       }
@@ -52,7 +56,8 @@ struct ServerBackup {
       throw ClientFailure.unchanged(
         "a web server is not trusted: add --trust with the repository's public key")
     }
-    let opened = try await RepositoryRestoreSource(repository, at: options.at ?? .latest, needsVersions: true)
+    let opened = try await RepositoryRestoreSource(
+      repository, at: options.at ?? .latest, needsVersions: withVersions)
     source = opened
     gaps = opened.version.gaps
     name = "backup v\(opened.version.version)"
@@ -84,23 +89,21 @@ struct ServerBackup {
     Allocator.reuseLargeBlocks()
     let meter = ScanMeter()
     let result = try await TerminalObserver(showsProgress: showsProgress).show(.scan(meter)) {
-      // A backup may have no versions.
-      try await DirectoryRestore.run(
-        source, into: directory, withVersions: !source.histories.isEmpty,
-        meter: meter)
+      try await DirectoryRestore.run(source, into: directory, withVersions: withVersions, meter: meter)
     }
     let manifest = source.manifest
     let versioned = source.versionedKeyspaces.filter { $0 != .reserved }
     let tags = BackupVersionsOutput(histories: source.histories, restored: result.versions)
-    tags.warnAfterRestore(of: versioned, withVersions: true)
+    tags.warnAfterRestore(of: versioned, withVersions: withVersions)
     manifest.warnOfUnfinishedPushes(in: name)
     gaps.warn(about: name)
     var lines = [manifest.text("restored \(PathText.display(directory)) from \(name)")]
     if let line = manifest.text(ofDueKeys: result.dueKeys) { lines.append(line) }
     lines += versioned.compactMap(tags.text(ofRestored:))
     if isRepository { lines.append("to continue the backups, add --after-restore to the next `repo backup`") }
+    let lacksTags = withVersions && versioned.contains { result.versions[$0] == nil }
     return Restored(
       lines: lines, json: manifest.json + gaps.json + tags.json,
-      isComplete: gaps.isEmpty && versioned.allSatisfy { result.versions[$0] != nil })
+      isComplete: gaps.affectingRestore(withVersions: withVersions).isEmpty && !lacksTags)
   }
 }

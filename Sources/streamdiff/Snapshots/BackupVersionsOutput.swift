@@ -2,10 +2,14 @@ import ArgumentParser
 import StreamDiffCore
 import StreamDiffService
 
-/// The flag of `snapshot restore` and `repo restore`.
+/// The flag of `snapshot restore`, `repo restore` and `init --restore`.
 struct RestoreVersionsOption: ParsableArguments {
-  @Flag(help: "Keep versioned keyspaces versioned, and restore their tagged versions with the tags.")
-  var versions = false
+  @Flag(
+    inversion: .prefixedNo,
+    help:
+      "Restore the channels and their versions. --no-versions gets past a damaged version: it restores only the newest."
+  )
+  var versions: Bool = true
 }
 
 /// What the restore of a server with tokens says.
@@ -23,7 +27,7 @@ enum RestoreNotice {
 struct BackupVersionsOutput {
   /// What the backup holds.
   let histories: [KeyspaceName: TaggedHistory]
-  /// The versions that a restore with `--versions` has made.
+  /// The versions that a restore has made.
   var restored: [KeyspaceName: [VersionRecord]] = [:]
 
   /// The tags of the restored keyspace, or else those in the backup.
@@ -61,9 +65,13 @@ struct BackupVersionsOutput {
   /// - Parameter versioned: the keyspaces that were versioned when the backup was made.
   func warnAfterRestore(of versioned: [KeyspaceName], withVersions: Bool) {
     for (name, list) in tags where restored[name] == nil {
-      Output.complain(
-        "the tags \(list) of keyspace \(name) were not restored: to get them and their versions, restore with --versions"
-      )
+      var line = "--no-versions has left out the tags \(list) of keyspace \(name)"
+      if let history = histories[name], let stable = history.versions.version(.tag(.stable)),
+        stable.root != history.head.root
+      {
+        line += "; readers now get the content of \(history.head.number), which was not on stable"
+      }
+      Output.complain(line)
     }
     for name in versioned where withVersions && restored[name] == nil {
       Output.complain(

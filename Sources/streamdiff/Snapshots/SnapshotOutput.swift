@@ -169,8 +169,9 @@ extension ExportSummary {
     let tags: TagList? = histories[name].flatMap { TagList($0.versions) }
     let held: String =
       tags.map { "\(newest) of keyspace \(name), and the tags \($0)" } ?? "only \(newest) of keyspace \(name)"
-    return "the export holds \(held): once restored\(histories[name] == nil ? "" : " without --versions"), "
-      + "it is not versioned until the next `push --atomic`"
+    // Only a restore counts due keys.
+    guard histories[name] == nil || dueKeys != nil else { return "the export holds \(held)" }
+    return "the export holds \(held): once restored, it is not versioned until the next `push --atomic`"
   }
 }
 

@@ -92,7 +92,9 @@ private enum TaggedSample {
       index: ExportIndex(.plain).encode(with: manifest, origin: nil), at: page)
     let part: [UInt8] = try ExportFormat.block(block)
     section.add(block: part, of: .first)
-    section.add(history, ofKeyspace: 0)
+    var saved: TaggedHistory = history
+    saved.ledger.wasStableRemoved = true
+    section.add(saved, ofKeyspace: 0)
     return ExportFormat.header(.plain) + section.index + part + section.tail
   }
 

@@ -32,7 +32,7 @@ def assert_restored(work, *tags):
     """The last tag has the newest content."""
     with Server(work / "restored") as restored:
         assert {tag for version in history(restored) for tag in version["tags"]} == set(tags)
-        assert pulled(restored, work / "newest") == read_tree(work / tags[-1])
+        assert pulled(restored, work / "newest", "--at", "@newest") == read_tree(work / tags[-1])
         for tag in tags:
             assert pulled(restored, work / f"at-{tag}", "--at", tag) == read_tree(work / tag)
 
@@ -45,10 +45,12 @@ def test_a_damaged_tagged_version_costs_only_that_version(kind, server, tmp_path
     rot(server, content("stable"))
     assert run_json(*backup.backup, server=server, codes=(3,))["incomplete"] == [missing(2)]
     assert "lacks the tagged v2" in run(*backup.verify, codes=(3,)).stderr
-    run(*backup.restore, "--data-dir", tmp_path / "without-versions")
-    restore = run_json(*backup.restore, "--data-dir", tmp_path / "restored", "--versions", codes=(2,))
+    run(*backup.restore, "--data-dir", tmp_path / "without-versions", "--no-versions")
+    restore = run_json(*backup.restore, "--data-dir", tmp_path / "restored", codes=(2,))
     assert restore["incomplete"] == [missing(2)]
     assert_restored(tmp_path, "old", "beta", "canary")
+    with Server(tmp_path / "restored") as restored:
+        assert "stable" in run("pull", tmp_path / "unnamed", server=restored, codes=(5,)).stderr
 
 
 @each_kind
@@ -59,9 +61,9 @@ def test_a_damaged_newest_version_leaves_the_tagged_ones(kind, server, tmp_path)
     gaps = [missing(4, newest=True), missing(3)]
     assert run_json(*backup.backup, server=server, codes=(3,))["incomplete"] == gaps
     assert run_json(*backup.verify, codes=(3,))["incomplete"] == gaps
-    said = run(*backup.restore, "--data-dir", tmp_path / "without-versions", codes=(2,)).stderr
+    said = run(*backup.restore, "--data-dir", tmp_path / "without-versions", "--no-versions", codes=(2,)).stderr
     assert "lacks v4, the newest version of keyspace default" in said
-    run(*backup.restore, "--data-dir", tmp_path / "restored", "--versions", codes=(2,))
+    run(*backup.restore, "--data-dir", tmp_path / "restored", codes=(2,))
     assert_restored(tmp_path, "old", "stable")
 
 
@@ -76,7 +78,7 @@ def test_new_releases_reach_a_repository_that_has_the_damaged_versions(flags, se
     said = run(*backup.backup, *flags, "--keep-last=1", server=server).stderr
     assert "the repository's own copy" in said and '"model"' in said
     run(*backup.verify)
-    run(*backup.restore, "--data-dir", tmp_path / "restored", "--versions")
+    run(*backup.restore, "--data-dir", tmp_path / "restored")
     assert_restored(tmp_path, "old", "stable", "beta", "canary")
 
 
@@ -87,7 +89,7 @@ def test_recorded_backups_without_their_newest_version_are_read(server, tmp_path
         ("snapshot", export),
         ("repo", tmp_path / "repository", "--trust", tmp_path / "sign.key.pub"),
     ]:
-        restore = run_json(tool, "restore", *source, "--data-dir", tmp_path / tool, "--versions", codes=(2,))
+        restore = run_json(tool, "restore", *source, "--data-dir", tmp_path / tool, codes=(2,))
         assert restore["incomplete"] == [missing(2, newest=True)] and restore["tags"] == {"default": {"stable": 1}}
     assert "lacks v2, the newest version" in run("push", export, server=server).stderr
     assert pulled(server, tmp_path / "copy") == {"page": b"first"}

@@ -20,12 +20,12 @@ def restore(how, server, work):
     work.mkdir()
     if how == "export":
         run("snapshot", "export", work / "backup", server=server)
-        warnings = run("snapshot", "restore", work / "backup", "--data-dir", work / "data").stderr
+        warnings = run("snapshot", "restore", work / "backup", "--data-dir", work / "data", "--no-versions").stderr
     else:
         run("repo", "init", work / "backup")
         run("repo", "backup", work / "backup", "--all", server=server)
         assert not run_json("repo", "backup", work / "backup", "--all", server=server)["new_version"]
-        warnings = run("repo", "restore", work / "backup", "--data-dir", work / "data").stderr
+        warnings = run("repo", "restore", work / "backup", "--data-dir", work / "data", "--no-versions").stderr
     return work / "data", warnings
 
 
@@ -65,7 +65,8 @@ def unpacked(name, work):
 )
 def test_recorded_backups_continue_their_numbers_or_say_that_they_cannot(tmp_path, backup, restoring):
     """Each holds v2 of `default`. Release 0.3.0 wrote `without-numbers`."""
-    run(restoring, "restore", unpacked("version-numbers", tmp_path) / backup, "--data-dir", tmp_path / "data")
+    source = unpacked("version-numbers", tmp_path) / backup
+    run(restoring, "restore", source, "--data-dir", tmp_path / "data", "--no-versions")
     with Server(tmp_path / "data") as server:
         adopted = publish(server, tmp_path, "c") - 1
         said = run("pull", tmp_path / "copy", f"--at=v{adopted}", server=server).stderr

@@ -1,4 +1,4 @@
-"""Exports and repository backups hold the tagged versions, and a restore with --versions brings them back."""
+"""Exports and repository backups hold the tagged versions, and a restore brings them back."""
 
 import json
 import random
@@ -82,9 +82,9 @@ def test_a_restore_has_the_tagged_versions_and_continues_their_history(server, t
     run(*backup.verify)
     lost = publish(server, tmp_path, site("e"))
 
-    done = run(*backup.restore, "--data-dir", tmp_path / "newest")
-    assert "canary (v4), beta (v3), lts (v1), stable (v1)" in done.stderr and "--versions" in done.stderr
-    result = run_json(*backup.restore, "--data-dir", tmp_path / "all", "--versions")
+    done = run(*backup.restore, "--data-dir", tmp_path / "newest", "--no-versions")
+    assert "canary (v4), beta (v3), lts (v1), stable (v1)" in done.stderr
+    result = run_json(*backup.restore, "--data-dir", tmp_path / "all")
     assert result["tags"] == {"default": {"stable": 1, "lts": 1, "beta": 3, "canary": 4}}
     *numbers, head = result["restored_versions"]["default"]
     assert numbers == [1, 3, 4] and head > 60_000
@@ -92,11 +92,12 @@ def test_a_restore_has_the_tagged_versions_and_continues_their_history(server, t
         assert described(restored)[:-1] == kept
         log = run_json("version", "log", server=restored)
         assert (log["keep"], log["own_numbers"]) == (7, None)
-        assert pulled(restored, tmp_path) == site("d")
+        assert pulled(restored, tmp_path) == site("a")
+        assert pulled(restored, tmp_path, "--at=@newest") == site("d")
         assert "no version" in run("pull", tmp_path / "no", f"--at=v{lost}", server=restored, codes=(1,)).stderr
         assert publish(restored, tmp_path, site("f")) == head + 1
         run("version", "revert", "stable", server=restored)
-        assert pulled(restored, tmp_path) == site("a")
+        assert pulled(restored, tmp_path, "--at=@newest") == site("a")
         run("version", "untag", "beta", server=restored)
         run("version", "keep", 1, server=restored)
         for tag, name in (("stable", "a"), ("canary", "d")):
@@ -121,7 +122,7 @@ def test_long_keys_large_values_and_an_empty_newest_version(server, tmp_path, ki
     backup = kind(tmp_path)
     run(*backup.backup, server=server)
     run(*backup.verify)
-    run(*backup.restore, "--data-dir", tmp_path / "restored", "--versions")
+    run(*backup.restore, "--data-dir", tmp_path / "restored")
     with Server(tmp_path / "restored") as restored:
         for number, content in enumerate(contents):
             run("pull", tmp_path / f"r{number}.ndjson", f"--at=r{number}", server=restored)
@@ -139,13 +140,13 @@ def test_a_backup_has_the_tags_of_its_start(server, tmp_path, kind):
     hold = Hold(100_000, replies=True)
     with Proxy(server.address, hold) as proxy, BackgroundCommand(tmp_path, *backup.backup, server=proxy) as command:
         command.wait_until(lambda: hold.is_holding, "the proxy to hold the backup")
-        run("version", "untag", "stable", server=server)
+        run("version", "untag", "stable", "--yes", server=server)
         run("version", "tag", "v2", "stable", server=server)
         run("version", "keep", 1, server=server)
         assert [each["version"] for each in history(server)] == [2]
         hold.resume()
         assert command.process.wait(90) == 0, command.stderr.read_text()
-    run(*backup.restore, "--data-dir", tmp_path / "restored", "--versions")
+    run(*backup.restore, "--data-dir", tmp_path / "restored")
     with Server(tmp_path / "restored") as restored:
         assert pulled(restored, tmp_path, "--at=stable") == old
 
@@ -154,7 +155,7 @@ def test_a_piped_export_of_a_snapshot_has_its_tags_and_every_page_is_checked(ser
     publish(server, tmp_path, {"file": b"old"}, "--tag=stable")
     publish(server, tmp_path, {"file": b"new"})
     index = run_json("snapshot", "create", server=server)["index"]
-    run("version", "untag", "stable", server=server)
+    run("version", "untag", "stable", "--yes", server=server)
     intact = run("snapshot", "export", "-", "--at", index, server=server, text=False).stdout
     export = Export(tmp_path)
     export.file.write_bytes(intact)
@@ -169,9 +170,9 @@ def test_a_piped_export_of_a_snapshot_has_its_tags_and_every_page_is_checked(ser
         export.file.write_bytes(damaged)
         run(*export.verify, codes=(3,))
         if page == 3:
-            run(*export.restore, "--data-dir", tmp_path / "restored", "--versions", codes=(3,))
+            assert "--no-versions" in run(*export.restore, "--data-dir", tmp_path / "restored", codes=(3,)).stderr
             assert not (tmp_path / "restored").exists()
-            run(*export.restore, "--data-dir", tmp_path / "restored")
+            run(*export.restore, "--data-dir", tmp_path / "restored", "--no-versions")
 
 
 def test_later_backups_upload_only_what_has_changed_and_survive_a_prune(server, tmp_path):
@@ -190,10 +191,10 @@ def test_later_backups_upload_only_what_has_changed_and_survive_a_prune(server, 
     prune = ("repo", "prune", repo.url, *repo.writing, "--keep-last=1", "--grace=0s")
     run(*prune, "--repack")
     run(*backup.verify)
-    run(*backup.restore, "--data-dir", tmp_path / "restored", "--versions")
+    run(*backup.restore, "--data-dir", tmp_path / "restored")
     with Server(tmp_path / "restored") as restored:
         assert described(restored)[:2] == [each for each in described(server) if each["tags"]]
-    run("version", "untag", "stable", server=server)
+    run("version", "untag", "stable", "--yes", server=server)
     repo.backup(server)
     run(*prune)
     assert backup.size() < 600_000
@@ -215,10 +216,10 @@ def test_damaged_tagged_versions_are_reported_and_written_again(server, tmp_path
     assert len(affected) == 3
     for path in affected:
         path.unlink()
-    assert "cannot restore the tags" in run(*backup.restore, "--data-dir", tmp_path / "newest").stderr
-    run(*backup.restore, "--data-dir", tmp_path / "restored", "--versions", codes=(3,))
+    assert "--no-versions" in run(*backup.restore, "--data-dir", tmp_path / "restored", codes=(3,)).stderr
+    run(*backup.restore, "--data-dir", tmp_path / "newest", "--no-versions")
     assert "is missing" in run(*backup.backup, server=server).stderr
-    assert run_json(*backup.restore, "--data-dir", tmp_path / "restored", "--versions")["tags"]["default"]
+    assert run_json(*backup.restore, "--data-dir", tmp_path / "restored")["tags"]["default"]
 
 
 def unpacked(name, work):
@@ -239,19 +240,19 @@ def test_recorded_backups_keep_their_tags(tmp_path, restoring, backup):
 
 def test_tags_that_the_former_release_has_copied_into_its_backup_are_not_restored(tmp_path):
     """Release 0.3.0 wrote v3 of `continued` after `stable` was removed."""
-    restore = ("repo", "restore", unpacked("tagged-versions", tmp_path) / "continued", "--data-dir", tmp_path / "data")
-    assert "without --versions" in run(*restore, "--versions", codes=(5,)).stderr
-    assert not (tmp_path / "data").exists()
-    assert run_json(*restore, "--versions", "--at=v2")["tags"] == {"default": {"stable": 1, "canary": 3}}
+    restore = ("repo", "restore", unpacked("tagged-versions", tmp_path) / "continued", "--data-dir")
+    done = run(*restore, tmp_path / "data", "--json")
+    assert "only its newest content" in done.stderr and "tags" not in json.loads(done.stdout)
+    assert run_json(*restore, tmp_path / "earlier", "--at=v2")["tags"] == {"default": {"stable": 1, "canary": 3}}
 
 
 def test_a_mirror_names_the_tags_that_it_does_not_carry(server, tmp_path):
     publish(server, tmp_path, {"file": b"old"})
     with Server(tmp_path / "target") as target:
         assert run(*mirror_command(server, target, "--atomic")).stderr == ""
-        run("version", "tag", "v1", "stable", server=server)
+        run("version", "tag", "v1", "launch", server=server)
         publish(server, tmp_path, {"file": b"new"}, "--tag=canary")
-        warning = "does not carry the source's tags canary (v2), stable (v1)"
+        warning = "does not carry the source's tags canary (v2), launch (v1)"
         assert warning in run(*mirror_command(server, target, "--atomic")).stderr
         with BackgroundCommand(tmp_path, *mirror_command(server, target, "--atomic", "--follow")) as mirror:
             mirror.wait_until(lambda: warning in mirror.stderr.read_text(), "the warning")

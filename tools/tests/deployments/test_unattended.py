@@ -137,7 +137,7 @@ def lose_the_latest_version(machine, how):
     server.kill()
     server.data_dir = machine.work / "restored"
     if how != "copy":
-        versions = [] if how == "unversioned" else ["--versions"]
+        versions = ["--no-versions"] if how == "unversioned" else []
         run("repo" if how == "repo" else "snapshot", "restore", backup, "--data-dir", server.data_dir, *versions)
     server.start()
     machine.says(HOLD)

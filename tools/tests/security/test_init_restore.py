@@ -77,6 +77,16 @@ def test_the_key_alone_restores_a_repository(lost, tmp_path):
     check_restored(lost, tmp_path / "setup")
 
 
+def test_a_damaged_version_can_be_left_out(lost, tmp_path):
+    damaged = bytearray(lost.export.read_bytes())
+    # The older version precedes the list, the seal and the footer.
+    damaged[-4 * 4096 + 20] ^= 1
+    (tmp_path / "damaged.sdx").write_bytes(damaged)
+    arguments = (tmp_path / "setup", tmp_path / "damaged.sdx", lost.copy)
+    assert "--no-versions" in restore(*arguments, code=3).stderr
+    assert "which was not on stable" in restore(*arguments, "--no-versions").stderr
+
+
 def test_a_repository_may_be_in_s3(lost, s3, tmp_path):
     command("snapshot", "restore", lost.export, "--versions", "--data-dir", tmp_path / "data")
     command("repo", "init", s3.url)

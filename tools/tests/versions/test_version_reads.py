@@ -109,15 +109,14 @@ def test_an_empty_keyspace_stays_visible_until_a_push_is_published(server, tmp_p
     run("push", source(1), "--if-root", "none", server=server, codes=(5,))
 
 
-def test_a_restored_keyspace_is_not_versioned_and_a_rollback_is_a_version(server, tmp_path, source):
+def test_a_restore_without_versions_takes_puts_and_a_rollback_is_a_version(server, tmp_path, source):
     first = publish(server, source(1), "--tag", "first")
     with held_draft(server, source(2)) as complete:
         snapshot = snapshots.create(server)
         run("snapshot", "export", tmp_path / "export", server=server)
         complete()
-    assert (
-        "not versioned" in run("snapshot", "restore", tmp_path / "export", "--data-dir", tmp_path / "restored").stdout
-    )
+    restore = ("snapshot", "restore", tmp_path / "export", "--data-dir", tmp_path / "restored", "--no-versions")
+    assert "not versioned" in run(*restore).stdout
     with Server(tmp_path / "restored") as restored:
         assert snapshots.roots(status(restored)) == {"default": first}
         run("put", "key", "value", server=restored)

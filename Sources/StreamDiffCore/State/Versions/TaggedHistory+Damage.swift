@@ -37,9 +37,12 @@ extension TaggedHistory {
   }
 
   private func replacingVersions(with records: [VersionRecord]) -> TaggedHistory {
-    guard let history = TaggedHistory(of: records, keep: keep) else {
+    guard var history = TaggedHistory(of: records, keep: keep) else {
       preconditionFailure("no version is left")
     }
+    history.ledger = ledger
+    // Otherwise a reader would get the newest version in place of the lost one.
+    if defaultVersion == .stable, history.defaultVersion != .stable { history.ledger.wasStableRemoved = true }
     return history
   }
 }

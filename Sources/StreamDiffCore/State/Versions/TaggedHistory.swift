@@ -4,6 +4,11 @@
 ///
 ///     format u8 = 1 | filtered u8 | keep u16 | number of versions u16 | for each: length u16 | `VersionRecord.encode`
 package struct TaggedHistory: Hashable, Sendable {
+  package struct Channel: Hashable, Sendable {
+    package let name: VersionTag
+    package let version: VersionRecord
+  }
+
   private static let format: UInt8 = 1
   /// Leaves space for the numbers that a restore adds.
   private static let largestNumber = VersionNumber(1 << 60)
@@ -14,6 +19,8 @@ package struct TaggedHistory: Hashable, Sendable {
   package private(set) var versions: [VersionRecord]
   /// Whether an export's filter has changed a version, so that its number names other content in the original group.
   package private(set) var isFiltered = false
+  /// `encode` leaves it out, because release 0.9.0 accepts no further bytes. A backup stores it beside the history.
+  package var ledger: ReleaseLedger = ReleaseLedger()
 
   /// - Parameter retained: the oldest first.
   /// - Returns: `nil` if there is no version.
@@ -27,6 +34,19 @@ package struct TaggedHistory: Hashable, Sendable {
 
   /// The versions before the newest. A backup stores each as its difference from the next one.
   package var older: [VersionRecord] { Array(versions.dropLast()) }
+
+  /// The tags without the marks, those of the oldest version first.
+  package var channels: [Channel] {
+    versions.flatMap { version in
+      version.tags.filter { ChannelMark($0.description) == nil }.map { Channel(name: $0, version: version) }
+    }
+  }
+
+  /// What a reader gets that names no version.
+  package var defaultVersion: DefaultVersion {
+    DefaultVersion(
+      hasStable: versions.version(.tag(.stable)) != nil, wasStableRemoved: ledger.wasStableRemoved)
+  }
 
   /// Records what a filter has left of a version.
   package mutating func filter(_ number: VersionNumber, to position: KeyspacePosition) {
@@ -85,6 +105,16 @@ package struct TaggedHistory: Hashable, Sendable {
     self.init(of: records, keep: keep)
     isFiltered = filtered == 1
     guard encode() == bytes else { return nil }
+  }
+
+  /// No bytes stand for an empty ledger.
+  package func encodeLedger() -> [UInt8] { ledger.isEmpty ? [] : ledger.encode() }
+
+  package init?(decoding bytes: [UInt8], ledger encoded: [UInt8]) {
+    self.init(decoding: bytes)
+    guard !encoded.isEmpty else { return }
+    guard let decoded = ReleaseLedger(decoding: encoded) else { return nil }
+    ledger = decoded
   }
 }
 

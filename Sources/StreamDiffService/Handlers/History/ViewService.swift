@@ -52,7 +52,7 @@ struct ViewService: Sendable {
       for name in leased.lastVersions.keys.sorted() where view.isVersioned(name) {
         leased.keptVersions[name] = try view.versionState(of: name)?.keep
         guard let history = try view.taggedHistory(of: name) else { continue }
-        space -= history.encode().count
+        space -= history.encode().count + history.encodeLedger().count
         if space >= 0 { leased.histories[name] = history }
       }
       return leased

@@ -5,11 +5,12 @@ package import StreamDiffCore
 ///     block*   as in `ExportFormat`, but its frame holds `VersionChange`s
 ///     list     number of keyspaces u32 | for each: its position in the manifest u32 | length u32 | `TaggedHistory.encode`
 ///              | for each older version: number of blocks u32 | the length of each u32
+///              | number of ledgers u32 | for each: its keyspace's position u32 | length u32 | `ReleaseLedger.encode`
 ///              | zeros | CRC32C u32
 ///     seal     zeros | CRC32C u32 of all bytes from the start of the index
 ///
 /// The blocks of a version turn the next version into it. Release 0.3.0 takes everything up to the footer for the index, and
-/// skips this section like the zeros. It accepts the file because of the seal.
+/// skips this section like the zeros. It accepts the file because of the seal. Release 0.9.0 skips the ledgers likewise.
 struct ExportVersions: Sendable {
   /// Where the footer says that the parts begin.
   struct Offsets: Sendable {
@@ -52,6 +53,14 @@ struct ExportVersions: Sendable {
       }
     }
     guard offset == offsets.list else { return nil }
+    // Without ledgers, the padding reads as a count of zero, or is too short for one.
+    for _ in 0..<(reader.u32() ?? 0) {
+      guard let position = reader.u32().map({ Int($0) }), position < manifest.keyspaces.count,
+        let encoded = reader.field(.u32), let ledger = ReleaseLedger(decoding: encoded),
+        histories[manifest.keyspaces[position].name] != nil
+      else { return nil }
+      histories[manifest.keyspaces[position].name]?.ledger = ledger
+    }
   }
 }
 
@@ -67,6 +76,7 @@ package struct ExportVersionWriter: Sendable {
   private var checksum: CRC32C
   private var keyspaces: UInt32 = 0
   private var list: [UInt8] = []
+  private var ledgers: [[UInt8]] = []
   /// The lengths of the blocks of each version of the current keyspace.
   private var lengths: [VersionNumber: [UInt32]] = [:]
 
@@ -94,13 +104,20 @@ package struct ExportVersionWriter: Sendable {
       let blocks: [UInt32] = lengths[version.number] ?? []
       for number in [UInt32(blocks.count)] + blocks { list.append(littleEndian: number) }
     }
+    if !history.ledger.isEmpty {
+      var entry = [UInt8](littleEndian: UInt32(position))
+      entry.append(history.ledger.encode(), prefix: .u32)
+      ledgers.append(entry)
+    }
     keyspaces += 1
     lengths = [:]
   }
 
   /// The list, the seal and the footer.
   package var tail: [UInt8] {
-    var bytes: [UInt8] = ExportFormat.part([UInt8](littleEndian: keyspaces) + list)
+    var content: [UInt8] = [UInt8](littleEndian: keyspaces) + list
+    if !ledgers.isEmpty { content += [UInt8](littleEndian: UInt32(ledgers.count)) + ledgers.joined() }
+    var bytes: [UInt8] = ExportFormat.part(content)
     bytes += [UInt8](repeating: 0, count: ExportFormat.pageBytes - ExportFormat.checksumBytes)
     bytes.append(littleEndian: checksum.extended(over: bytes).rawValue)
     let offsets: [UInt8] = [indexOffset, start, end].flatMap { [UInt8](littleEndian: UInt64($0)) }

@@ -31,6 +31,19 @@ import Testing
     #expect(restored.allSatisfy { $0.index == Self.index && $0.note.session.high == 0 })
   }
 
+  @Test("A backup that loses the version of stable keeps the ledger, and gives no other version in its place")
+  func lostStable() throws {
+    let retained: [VersionRecord] = [
+      Self.record(2, tag: "beta"), Self.record(3, tag: "stable"), Self.record(12),
+    ]
+    var history = try #require(TaggedHistory(of: retained, keep: 10))
+    history.ledger.add(.init(of: retained[2].root, from: .stable, by: VersionLog.Move(from: 12, to: 3)))
+    #expect(TaggedHistory(decoding: history.encode(), ledger: history.encodeLedger()) == history)
+    #expect(history.without([VersionNumber(2)]).ledger == history.ledger)
+    #expect(history.without([VersionNumber(3)]).defaultVersion == .removed)
+    #expect(history.fallbacks().map(\.defaultVersion) == [.stable, .removed])
+  }
+
   @Test("The added head fits into a history in which every other version is tagged")
   func fullHistory() throws {
     let retained: [VersionRecord] = (1...100).map { Self.record($0, tag: $0 < 100 ? "t\($0)" : nil) }
