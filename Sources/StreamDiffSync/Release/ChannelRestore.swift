@@ -1,113 +1,235 @@
 package import StreamDiffCore
 import StreamDiffWire
 
-/// Prepares the releases that bring channels back from a backup. It makes every check before the first of them.
+/// Brings channels back from a backup, with one release for each. It makes every check before the first of them.
 package struct ChannelRestore {
   /// The release of one channel.
   package struct Step: Sendable {
     package let target: ChannelReference
-    package let source: ReleaseSource
-    package let options: ReleaseOptions
+    package fileprivate(set) var source: ReleaseSource
+    fileprivate var options: ReleaseOptions
+    fileprivate let root: Digest
+    /// Whether the channel has other content now.
+    fileprivate let moves: Bool
+    /// What the backup knows of the channel and its content.
+    fileprivate let ledger: ReleaseLedger
   }
 
-  private let backup: BackupChannels
-  private let keyspace: KeyspaceName
-  private let client: StreamDiffClient
+  /// Words the advice to repeat the restore for only one channel, or with further flags.
+  package typealias Advice = @Sendable (_ channel: VersionTag?, _ flags: [String]) -> String
+
+  /// How many removed channels a message names.
+  private static let namedChannels: Int = 5
+
+  private let backup: any ChannelBackup
+  private let server: ServerChannels
   private let observer: any TransferObserver
+  private let advice: Advice
 
   package init(
-    from backup: BackupChannels, to keyspace: KeyspaceName, on client: StreamDiffClient,
-    observer: any TransferObserver
+    from backup: any ChannelBackup, to keyspace: KeyspaceName, on client: StreamDiffClient,
+    observer: any TransferObserver, advice: @escaping Advice
   ) {
-    (self.backup, self.keyspace, self.client, self.observer) = (backup, keyspace, client, observer)
+    self.backup = backup
+    self.observer = observer
+    self.advice = advice
+    server = ServerChannels(client: client, keyspace: keyspace)
   }
+
+  /// Fails unless the client may move the keyspace's channels. Call it before a backup is read, which may take long.
+  package static func checkRole(of client: StreamDiffClient, toMove channel: ChannelReference) async throws {
+    try await client.open()
+    try await ServerChannels(client: client, keyspace: channel.keyspace).checkRole(toMove: channel.channel)
+  }
+
+  // MARK: Checks
 
   /// - Parameters:
-  ///   - channel: `nil` restores all.
   ///   - approved: the backup's versions that may be withdrawn ones.
+  ///   - alternative: says what restores a keyspace without channels.
   package func steps(
-    for channel: VersionTag?, approving approved: [VersionNumber], _ options: ReleaseOptions, isDryRun: Bool
-  )
-    async throws -> [Step]
-  {
-    let channels = try channel.map { [try backup.channel($0)] } ?? backup.all
-    if let unknown = approved.first(where: { !channels.map(\.version.number).contains($0) }) {
-      let named = channels.map { "\($0.version.number) on \($0.name)" }.joined(separator: ", ")
-      throw ClientFailure(.refused, "--if-version names \(unknown), but \(backup.name) has \(named)")
-    }
+    for scope: RestorePlan.Scope, approving approved: [VersionNumber] = [], _ options: ReleaseOptions,
+    isDryRun: Bool, orElse alternative: String
+  ) async throws -> [Step] {
+    let history: TaggedHistory = try backup.wholeHistory(orElse: alternative)
+    guard !history.channels.isEmpty else { throw backup.refusal(ofNoChannel: alternative) }
+    if case .channel(let name) = scope { _ = try backup.channel(name) }
     backup.warnings.forEach(observer.warn)
-    try await client.open()
-    var positions: [ChannelPosition] = []
-    for channel in channels {
-      let position = try await client.versions(of: keyspace).position(of: channel.name)
-      try check(channel, against: position, isApproved: approved.contains(channel.version.number))
-      positions.append(position)
-    }
-    let guardsNewChannels = try await hasUnrelatedContent()
+    try await server.client.open()
+    let live: VersionLog? = try await liveLog()
+    let plan: RestorePlan = try checkedPlan(
+      of: history, scope, over: live ?? VersionLog(), approving: approved)
+    let positions = try await server.versions.positions(of: plan.channels.map(\.name))
+    for position in positions { try check(position, approving: approved, in: plan) }
+
+    // The channels of one backup need not resemble each other, so a restore that is repeated after a kill must not judge
+    // them by what it has published.
+    let retained = Set(live?.versions.map(\.root) ?? [])
+    let guardsNewChannels: Bool =
+      live != nil && !history.channels.contains { retained.contains($0.version.root) }
+    let contents = try await backup.sources(of: plan.channels.map(\.version), observer: observer)
     var steps: [Step] = []
-    for (index, version) in try await backup.versions(of: channels, observer: observer).enumerated() {
-      var source = ReleaseSource("\(version.record.number) of \(backup.name)")
-      source.backup = version
-      source.isDryRun = isDryRun
-      var options = options
-      options.message = options.message ?? "restored \(version.record.number) from \(backup.name)"
-      if positions[index].current == nil, !guardsNewChannels { options.deletesAnyway = true }
-      let step = Step(
-        target: ChannelReference(channels[index].name, of: keyspace), source: source, options: options)
-      // The first release makes its own check before it changes anything.
-      if index > 0, !isDryRun, !options.deletesAnyway { try await rehearse(step) }
+    for (channel, content) in zip(plan.channels, contents) {
+      let current: VersionLog.Version? = positions.first { $0.channel == channel.name }?.current
+      var step = step(for: channel, of: history, replacing: current, options)
+      step.source.backup = content
+      step.source.isDryRun = isDryRun
+      if approved.contains(channel.version.number) { step.options.allowed.insert(.withdrawn) }
+      if current == nil, !guardsNewChannels { step.options.deletesAnyway = true }
+      // The first release makes its own checks before it changes anything, unless a revert precedes it.
+      let followsChange: Bool = !steps.isEmpty || live?.revertTarget(for: step.root) != nil
+      if !isDryRun, followsChange, step.moves {
+        try await rehearse(step, in: plan)
+        // A new channel has passed the guard against the former content, which the releases before it replace.
+        if current == nil { step.options.deletesAnyway = true }
+      }
       steps.append(step)
     }
-    return isDryRun
-      ? steps
-      : steps.enumerated().map { index, step in
-        // A new channel has passed the guard against the former content, which the releases before it replace.
-        var options = step.options
-        if index > 0, positions[index].current == nil { options.deletesAnyway = true }
-        return Step(target: step.target, source: step.source, options: options)
-      }
+    return steps
   }
 
-  private func check(_ channel: BackupChannels.Channel, against position: ChannelPosition, isApproved: Bool)
-    throws
-  {
-    let subject = "\(channel.version.number) of \(backup.name)"
-    guard !channel.version.hasUnfinishedPush else {
-      throw ClientFailure(
-        .refused,
-        "channel \(channel.name) names \(subject), which holds an unfinished push: restore the other channels by their names"
-      )
+  /// - Returns: `nil` if the keyspace does not exist.
+  private func liveLog() async throws -> VersionLog? {
+    do { return try await server.versions.log() } catch {
+      if error.isNotVersioned { return VersionLog() }
+      guard error.missingKeyspace != nil else { throw error }
+      return nil
     }
-    guard !isApproved, let move = position.withdrawal(ofBackedUp: channel.version, at: backup.time) else {
-      return
+  }
+
+  private func checkedPlan(
+    of history: TaggedHistory, _ scope: RestorePlan.Scope, over live: VersionLog,
+    approving approved: [VersionNumber]
+  ) throws -> RestorePlan {
+    // No channel of the backup was removed from a keyspace of another name.
+    let isCopy: Bool = backup.keyspace != server.keyspace
+    let plan = RestorePlan(of: history, scope == .standing && isCopy ? .all : scope, over: live)
+    if !plan.removed.isEmpty {
+      let names: String = plan.removed.prefix(Self.namedChannels).map(\.description).joined(separator: ", ")
+      let others: Int = plan.removed.count - Self.namedChannels
+      let note: String =
+        "these channels were removed since \(backup.name), and stay so: \(names)"
+        + (others > 0 ? " and \(others) more" : "") + "; to revive them, \(advice(nil, ["--all-channels"]))"
+      guard !plan.channels.isEmpty else { throw ClientFailure(.refused, "nothing was restored; \(note)") }
+      observer.warn(note)
     }
+    if let unknown = approved.first(where: { !plan.channels.map(\.version.number).contains($0) }) {
+      let named = plan.channels.map { "\($0.version.number) on \($0.name)" }.joined(separator: ", ")
+      throw ClientFailure(.refused, "--if-version names \(unknown), but \(backup.name) has \(named)")
+    }
+    guard let limit = plan.exceededLimit else { return plan }
+    let fitsAlone: Bool = RestorePlan(of: history, .channel(.stable), over: live).exceededLimit == nil
+    let problem: String =
+      limit == .heldVersions ? limit.problem : "a version would have more than \(limit.maximum) tags"
     throw ClientFailure(
       .refused,
-      "the content of \(subject) was withdrawn from \(channel.name) \(move.attribution), so nothing was restored; "
-        + "add --if-version \(channel.version.number) to restore it anyway")
+      "nothing was restored, because \(problem), now or at the next release; remove channels that nobody uses"
+        + (fitsAlone ? wayToStable(in: plan) : ""))
   }
 
-  /// Whether the keyspace exists, and retains none of the backup's versions. The channels of one backup need not resemble
-  /// each other, so a restore that is repeated after a kill must not judge them by what it has published.
-  private func hasUnrelatedContent() async throws -> Bool {
-    do {
-      let retained = try await client.versions(of: keyspace).log().versions.map(\.root)
-      return !backup.all.contains { retained.contains($0.version.root) }
-    } catch {
-      guard error.missingKeyspace != nil || error.statusReason == .notVersioned else { throw error }
-      return error.missingKeyspace == nil
+  private func check(_ position: ChannelPosition, approving approved: [VersionNumber], in plan: RestorePlan)
+    throws
+  {
+    let version: VersionRecord = try backup.channel(position.channel).version
+    let subject = "\(version.number) of \(backup.name)"
+    guard !version.hasUnfinishedPush else {
+      throw ClientFailure(
+        .refused,
+        "channel \(position.channel) names \(subject), which holds an unfinished push: restore the other channels by their names"
+      )
     }
+    guard !approved.contains(version.number),
+      let move = position.withdrawal(ofBackedUp: version, at: backup.time)
+    else { return }
+    throw ClientFailure(
+      .refused,
+      "the content of \(subject) was withdrawn from \(position.channel) \(move.attribution), so nothing was restored; "
+        + "\(advice(nil, ["--if-version", "\(version.number)"])) to restore it anyway"
+        + (position.channel == .stable ? "" : wayToStable(in: plan)))
   }
 
-  private func rehearse(_ step: Step) async throws {
-    var source = step.source
-    source.isDryRun = true
-    let record = await ReleaseDriver(
-      .publish(via: nil), on: step.target, source: source, options: ReleaseOptions(), client: client,
+  /// The end of a refusal that `stable` has not caused.
+  private func wayToStable(in plan: RestorePlan) -> String {
+    guard plan.channels.count > 1, plan.channels[0].name == .stable else { return "" }
+    return "; to restore only stable, \(advice(.stable, []))"
+  }
+
+  private func step(
+    for channel: TaggedHistory.Channel, of history: TaggedHistory, replacing current: VersionLog.Version?,
+    _ options: ReleaseOptions
+  ) -> Step {
+    let root: Digest = channel.version.root
+    var options = options
+    options.message = options.message ?? "restored \(channel.version.number) from \(backup.name)"
+    var ledger = ReleaseLedger()
+    for withdrawal in history.ledger.withdrawals where withdrawal.channel == channel.name {
+      if withdrawal.root != root { ledger.add(withdrawal) }
+    }
+    ledger.setKeptBack(history.ledger.keptBack(by: root), by: root)
+    ledger.wasStableRemoved = history.defaultVersion == .removed
+    return Step(
+      target: ChannelReference(channel.name, of: server.keyspace),
+      source: ReleaseSource("\(channel.version.number) of \(backup.name)"), options: options, root: root,
+      moves: current?.root != root, ledger: ledger)
+  }
+
+  private func rehearse(_ step: Step, in plan: RestorePlan) async throws {
+    guard !step.options.deletesAnyway || step.options.batches != nil else { return }
+    var trial = step
+    trial.source.isDryRun = true
+    guard let failure = await release(trial).failure else { return }
+    let channel: VersionTag = step.target.channel
+    throw failure.preceded(by: "nothing was restored; on channel \(channel), ")
+      .adding(hint: channel == .stable ? "" : wayToStable(in: plan))
+  }
+
+  // MARK: Releases
+
+  package func run(_ step: Step) async -> ReleaseRecord {
+    guard !step.source.isDryRun else { return await release(step) }
+    if step.moves, let retained = try? await liveLog()?.revertTarget(for: step.root) {
+      await server.versions.revertBeforePush(to: retained, message: step.options.message, observer: observer)
+    }
+    var record: ReleaseRecord = await release(step)
+    guard record.pushed?.version != nil else { return record }
+    // An interrupt during the wait for the machines must not lose the withdrawals.
+    let amendment = Task { [server] in try await server.versions.amend(by: step.ledger) }
+    switch await amendment.result {
+    case .success(let isStored):
+      guard !isStored, !step.ledger.withdrawals.isEmpty else { break }
+      observer.warn(
+        "warning: a member runs the former release, so the group does not know what \(backup.name) had withdrawn from "
+          + "\(step.target.channel): repeat this command after the upgrade")
+    case .failure(let error):
+      let problem =
+        "\(step.target.channel) lacks the withdrawals of \(backup.name), so run this command again: "
+      record.failure = record.failure ?? ClientFailure(error).preceded(by: problem)
+    }
+    return record
+  }
+
+  private func release(_ step: Step) async -> ReleaseRecord {
+    await ReleaseDriver(
+      .publish(via: nil), on: step.target, source: step.source, options: step.options, client: server.client,
       observer: observer
     ).run()
-    if let failure = record.failure {
-      throw failure.preceded(by: "nothing was restored; on channel \(step.target.channel), ")
+  }
+}
+
+extension KeyspaceVersions {
+  /// Has the server publish retained content again, so that the push of that content finds nothing to send.
+  /// - Returns: whether that has added a version. After a failure, such as damage in that version, the push does the work.
+  @discardableResult
+  func revertBeforePush(to version: VersionLog.Version, message: String?, observer: any TransferObserver)
+    async
+    -> Bool
+  {
+    let text: String = VersionNote.fitting(message: message ?? "") { _ in }
+    do { return try await publish(version.name, ifRoot: nil, message: text).isNew } catch {
+      guard !Task.isCancelled, !error.isChangeDenied else { return false }
+      observer.warn(
+        "the server could not revert to \(version.name), so its content is pushed: \(error.detail)")
+      return false
     }
   }
 }

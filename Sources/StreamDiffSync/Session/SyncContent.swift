@@ -19,6 +19,9 @@ public protocol SyncContent: Sendable {
   func readRecords(
     from lower: [UInt8], to upper: [UInt8]?, limit: Int, into records: inout [DigestRecord]
   ) throws
+
+  /// Announces ranges whose records will be read next, for content that can fetch them together.
+  func expectRecords(in ranges: [KeyRange]) throws
 }
 
 extension SyncContent {
@@ -26,11 +29,14 @@ extension SyncContent {
   public var pushState: PushState { .unknown }
   public var deadlines: (any SyncSource)? { nil }
 
+  public func expectRecords(in ranges: [KeyRange]) throws {}
+
   /// Reads a page of records over the ranges that a machine requests.
   /// - Returns: the records, and whether all ranges are exhausted.
   package func read(_ request: RecordRequest) throws -> (records: [DigestRecord], isEnd: Bool) {
     var records: [DigestRecord] = []
     var keyBytes = 0
+    try expectRecords(in: request.ranges)
     for range in request.ranges {
       let room = SyncLimits.recordsPerRead - records.count
       guard room > 0 else { return (records, false) }

@@ -99,13 +99,6 @@ extension StreamDiffClient {
     return summary
   }
 
-  /// Makes a keyspace equal to what it was in a snapshot, with the rules and guards of a push.
-  public func rollback(
-    _ keyspace: KeyspaceName, to index: LogIndex, options: PushOptions = PushOptions()
-  ) async throws(ClientFailure) -> PushResult {
-    try await rollback(keyspace, to: index, options: options, observer: WarningObserver { _ in })
-  }
-
   package func export(to path: String, observer: any TransferObserver) async throws(ClientFailure)
     -> ExportSummary
   {
@@ -174,47 +167,13 @@ extension StreamDiffClient {
     }
   }
 
-  /// The keyspace passes through a temporary file, so any member can supply the snapshot and the leader may change.
-  package func rollback(
-    _ keyspace: KeyspaceName, to index: LogIndex, options: PushOptions, observer: any TransferObserver
-  ) async throws(ClientFailure) -> PushResult {
-    do {
-      let spill = try SpillFile()
-      let request = ExportRequest(rollback: (options.exportedKeyspace ?? keyspace).description)
-      let export = try await withSnapshot(at: index) {
-        try await $0.download(request, into: spill.file, spill.path, observer)
-      }
-      let result = try await push(.export(export), to: keyspace, options: options, observer: observer)
-      if result.version != nil, !options.isDryRun { await clearSavedPatches(of: keyspace, observer) }
-      return result
-    } catch {
-      throw ClientFailure(error)
-    }
-  }
-
-  /// Downloads one keyspace of a snapshot, with its tagged versions, into a temporary file.
-  package func download(_ keyspace: KeyspaceName, ofSnapshot index: LogIndex, observer: any TransferObserver)
-    async throws
-    -> any VersionBackup
-  {
+  /// Downloads one keyspace of this client's snapshot into a temporary file, from a server without `Snapshots/Read`.
+  func download(_ keyspace: KeyspaceName, observer: any TransferObserver) async throws -> ExportReader {
     let spill = try SpillFile()
     let request = ExportRequest(rollback: keyspace.description, keepsVersions: true)
-    let export = try await withSnapshot(at: index) {
-      try await $0.download(request, into: spill.file, spill.path, observer)
-    }
+    let export = try await download(request, into: spill.file, spill.path, observer)
     try export.requireHistories()
     return export
-  }
-
-  /// Members see a rollback as an ordinary push. Setting the retention again makes them clear their patches of old versions.
-  private func clearSavedPatches(of keyspace: KeyspaceName, _ observer: any TransferObserver) async {
-    do {
-      let versions = versions(of: keyspace)
-      try await versions.keep(versions.log().keep)
-    } catch {
-      observer.warn(
-        "the server may still have patches of forgotten versions, which `version keep` clears: \(error)")
-    }
   }
 
   /// An export that meets damage starts again, and the server then leaves out what it cannot read.

@@ -14,9 +14,9 @@ struct BackupLocation: Sendable {
   private var isExport: Bool { text == StandardStream.name || PathText.isFile(text) }
 
   /// - Parameter push: the command that restores a keyspace without channels from an export; `nil` for a read.
-  /// - Returns: also the local files that reading the backup needs.
+  /// - Returns: also what else reads a keyspace without channels, and the local files that reading the backup needs.
   func channels(of keyspace: KeyspaceName, orElse push: String? = nil) async throws -> (
-    channels: BackupChannels, inputs: [PullInput]
+    channels: BackupChannels, alternative: String, inputs: [PullInput]
   ) {
     let shown = text == StandardStream.name ? "standard input" : PathText.display(text)
     guard !isExport else {
@@ -27,10 +27,9 @@ struct BackupLocation: Sendable {
         )
       }
       let export = try await FileThreads.run { [text] () throws in try ExportReader(argument: text) }
-      let alternative = push.map { "`\($0)` restores its newest content" } ?? "--backup reads only channels"
+      let alternative = push.map { "`\($0)` restores its newest content" } ?? "--backup reads only versions"
       return (
-        try BackupChannels(
-          of: keyspace, in: export, named: shown, alternative: alternative),
+        try BackupChannels(of: keyspace, in: export, named: shown), alternative,
         [PullInput("the export", text)].compactMap(\.self)
       )
     }
@@ -51,48 +50,51 @@ struct BackupLocation: Sendable {
     ]
     let alternative =
       "`\(shellCommandLine(pull))`\(keys.areGiven ? " with the keys" : "") fetches its newest content"
-    return (
-      try BackupChannels(of: keyspace, in: source, named: name, alternative: alternative), repository.inputs
-    )
+    return (try BackupChannels(of: keyspace, in: source, named: name), alternative, repository.inputs)
   }
 }
 
 /// A channel's version in a backup, as `--backup` and `--at` name it.
 struct BackupRead: Sendable {
   static let help: ArgumentHelp = ArgumentHelp(
-    "Read a channel's version in this export or repository, without a server. --at takes CHANNEL (default: stable), "
+    "Read a channel's version in this export or repository, without a server. --at takes CHANNEL (default: stable) or @newest, "
       + "the repository's version or a time, or both as v3:canary.", valueName: "file|url")
 
   private var location: BackupLocation
-  private let channel: VersionTag
+  private let choice: VersionChoice
 
   /// - Parameter named: the channel of a NAME.
   init(_ location: BackupLocation, at: String?, channel named: VersionTag? = nil) throws(ValidationError) {
     self.location = location
-    var tag: VersionTag?
+    var chosen: VersionChoice?
     if let at {
       self.location.version = RepositoryHead.Selector(at)
       if self.location.version == nil {
         let colon = at.lastIndex(of: ":")
         self.location.version = colon.flatMap { RepositoryHead.Selector(String(at[..<$0])) }
-        tag = VersionTag(colon.map { String(at[$0...].dropFirst()) } ?? at)
-        guard tag != nil, (colon == nil) == (self.location.version == nil) else {
+        chosen = VersionChoice(colon.map { String(at[$0...].dropFirst()) } ?? at)
+        guard chosen != nil, (colon == nil) == (self.location.version == nil) else {
           throw ValidationError(
-            "with --backup, --at takes a channel, a repository's version or time, or both as v3:canary")
+            "with --backup, --at takes a channel or @newest, a repository's version or time, or both as v3:canary"
+          )
         }
       }
     }
-    guard tag == nil || named == nil else {
+    guard chosen == nil || named == nil else {
       throw ValidationError("name the channel either in NAME or in --at")
     }
-    channel = tag ?? named ?? .stable
+    choice = chosen ?? named.map { .named(.tag($0)) } ?? .unnamed
   }
 
   func open(_ keyspace: KeyspaceName, observer: TerminalObserver) async throws -> (
     version: BackupVersion, inputs: [PullInput]
   ) {
-    let (channels, inputs) = try await location.channels(of: keyspace)
-    return (try await channels.versions(of: [channels.channel(channel)], observer: observer)[0], inputs)
+    let (channels, alternative, inputs) = try await location.channels(of: keyspace)
+    _ = try channels.wholeHistory(orElse: alternative)
+    let version: VersionRecord = try channels.version(choice)
+    // A damaged server has left its newest version out, or some tagged ones.
+    if version == channels.history?.head { channels.warnings.forEach(observer.warn) }
+    return (try await channels.contents(of: [version], observer: observer)[0], inputs)
   }
 }
 

@@ -110,7 +110,7 @@ extension Snapshot {
     static let configuration = Snapshot.command(
       "restore",
       "Make a new data directory from an export file.",
-      "`serve` starts it as a new group of one, which `member add` can grow. Its log continues at a far later index. "
+      "It has all keyspaces with their channels. `serve` starts it as a new group of one, which `member add` can grow. Its log continues at a far later index. "
         + "If the export lacks something that you asked for, the rest is restored, and the exit code is 2. "
         + "To restore one keyspace into a running group, use `streamdiff restore`, or for keys `push FILE --keyspace K`.",
       example: "restore backup.sdx --data-dir ./restored")
@@ -143,8 +143,8 @@ extension Snapshot {
     static let configuration = Snapshot.command(
       "rollback",
       "Make a keyspace equal to what it was in a snapshot.",
-      "Only what differs is written, with the deletion guard of `push`. The keyspace passes through a compressed file in TMPDIR. "
-        + "No channel moves: `streamdiff restore` brings channels back.",
+      "Only what differs travels and is written, with the deletion guard of `push`. If the keyspace had the channel stable, "
+        + "its channels come back as with `streamdiff restore --no-wait`.",
       example: "rollback 1042 --keyspace users --dry-run")
 
     @OptionGroup var server: ServerOptions
@@ -172,11 +172,14 @@ extension Snapshot {
       let outcome = await SignalHandler.ending {
         try await connection.withClient { client in
           let index = try await self.index.resolve(with: client)
-          await warnOfChannels(inSnapshot: index, of: client, on: connection)
           let result = try await client.rollback(
-            keyspace.name, to: LogIndex(index), options: options, observer: server.observer)
+            keyspace.name, to: LogIndex(index), options: options, observer: server.observer
+          ) { connection.hint(verb: $0) }
           return (index, result)
         }
+      }
+      if case .failure(let failure as ClientFailure) = outcome, failure.isChangeDenied {
+        throw connection.exit(after: failure, in: keyspace.name)
       }
       let (index, result) = try outcome.get()
       let headline = "\(dryRun ? "would roll" : "rolled") \(keyspace.name) back to snapshot \(index)"
@@ -193,18 +196,6 @@ extension Snapshot {
         throw ClientFailure(
           .failed, "other clients keep changing the keyspace, so it still differs from the snapshot")
       }
-    }
-
-    private func warnOfChannels(
-      inSnapshot index: UInt64, of client: StreamDiffClient, on connection: Connection
-    ) async {
-      let mismatch = try? await client.withSnapshot(at: LogIndex(index)) {
-        await $0.channelMismatch(in: keyspace.name)
-      }
-      guard let mismatch else { return }
-      let command = connection.hint(verb: ["restore", "\(index)", keyspace.keyspace])
-      Output.complain(
-        mismatch.warning(about: "snapshot \(index)", remedy: "`\(command)` brings the channels back"))
     }
   }
 }

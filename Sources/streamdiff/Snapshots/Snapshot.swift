@@ -159,7 +159,9 @@ protocol SnapshotCommand: ClientCommand {
 extension SnapshotCommand {
   func run(on connection: Connection) async throws {
     do { try await execute(on: connection) } catch  where !(error is ValidationError) {
-      throw Exit.because(of: error, on: connection)
+      let isDenied = (error as? ClientFailure)?.isChangeDenied == true
+      let hint = isDenied ? "; use a token from `streamdiff invite --operator`" : ""
+      throw Exit.because(of: error, on: connection, adding: hint)
     }
   }
 }

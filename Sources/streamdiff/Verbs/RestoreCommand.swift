@@ -16,8 +16,9 @@ struct RestoreCommand: AsyncParsableCommand {
       The server keeps running, and no other keyspace changes. The command publishes the content of each channel as a new \
       version, so machines follow as for a release, and `streamdiff rollback` undoes it. If it is interrupted, run it again.
 
-      It restores nothing if a channel would lose more than half of its files, or has withdrawn that content. With --json, it \
-      prints the object of `publish` for each channel, one per line.
+      The channel stable comes first. Channels that were removed since the backup stay so, unless the keyspace was dropped. \
+      The command restores nothing if a channel would lose more than half of its files, has withdrawn that content, or exceeds \
+      a limit. With --json, it prints the object of `publish` for each channel, one per line.
 
       \(Exit.table)
       """)
@@ -34,6 +35,7 @@ struct RestoreCommand: AsyncParsableCommand {
     help: ArgumentHelp(
       "Restore this version of the backup although it was withdrawn. Repeatable.", valueName: "version"))
   var ifVersion: [String] = []
+  @Flag(help: "Also restore the channels that were removed since the backup.") var allChannels: Bool = false
   @Option(name: .shortAndLong, help: ArgumentHelp("Describe the new versions.", valueName: "text"))
   var message: String?
   @OptionGroup var batches: BatchOptions
@@ -61,6 +63,9 @@ struct RestoreCommand: AsyncParsableCommand {
   func validate() throws {
     guard approved.count == ifVersion.count else {
       throw ValidationError("--if-version takes a version such as v12")
+    }
+    guard !allChannels || target.channel == nil else {
+      throw ValidationError("give either NAME:CHANNEL or --all-channels")
     }
     if let fromKeyspace, KeyspaceName(fromKeyspace) == nil {
       throw ValidationError("--from-keyspace takes 1 to 128 of A-Z a-z 0-9 . _ -")
@@ -98,17 +103,50 @@ struct RestoreCommand: AsyncParsableCommand {
   private func restore(on client: StreamDiffClient, over connection: Connection, _ options: ReleaseOptions)
     async throws
   {
-    let observer = connection.observer(in: target.keyspace)
+    if !dryRun {
+      let first = ChannelReference(target.channel ?? .stable, of: target.keyspace)
+      try await ChannelRestore.checkRole(of: client, toMove: first)
+    }
+    func push(_ file: String) -> String {
+      connection.hint(
+        ["push", file] + (fromKeyspace.map { ["--from-keyspace", $0] } ?? []), in: target.keyspace)
+    }
+    guard let index = try await snapshot?.resolve(with: client) else {
+      let location = BackupLocation(text: source, version: at, keys: keys, headerFile: web.headerFile)
+      let (backup, alternative, _) = try await location.channels(of: original, orElse: push(source))
+      return try await restore(from: backup, orElse: alternative, on: client, over: connection, options)
+    }
+    // `snapshot rollback` overwrites the keyspace of the same name.
+    let commands =
+      original == target.keyspace
+      ? "`\(connection.hint(["snapshot", "rollback", "\(index)"], in: original))`"
+      : "after `snapshot export FILE --at \(index)`, `\(push("FILE"))`"
+    try await client.withKeyspace(original, ofSnapshot: LogIndex(index), observer: server.observer) { saved in
+      try await restore(
+        from: saved.channels, orElse: "\(commands) restores its newest content", on: client, over: connection,
+        options)
+    }
+  }
+
+  /// - Parameter alternative: says what restores a keyspace without channels.
+  private func restore(
+    from backup: any ChannelBackup, orElse alternative: String, on client: StreamDiffClient,
+    over connection: Connection, _ options: ReleaseOptions
+  ) async throws {
+    let keyspace: KeyspaceName = target.keyspace
     let restore = ChannelRestore(
-      from: try await channels(of: client, on: connection), to: target.keyspace, on: client,
-      observer: observer)
+      from: backup, to: keyspace, on: client, observer: connection.observer(in: keyspace)
+    ) { channel, flags in
+      channel.map { "name it as \(keyspace):\($0)" } ?? "add \(flags.joined(separator: " "))"
+    }
+    var scope: RestorePlan.Scope = allChannels ? .all : .standing
+    if let channel = target.channel { scope = .channel(channel) }
+    let steps = try await restore.steps(
+      for: scope, approving: approved, options, isDryRun: dryRun, orElse: alternative)
     var incomplete: (any Error)?
-    for step in try await restore.steps(for: target.channel, approving: approved, options, isDryRun: dryRun) {
+    for step in steps {
       if dryRun, !connection.json { Output.print("channel \(step.target.channel):") }
-      let record = await ReleaseDriver(
-        .publish(via: nil), on: step.target, source: step.source, options: step.options, client: client,
-        observer: observer
-      ).run()
+      let record = await restore.run(step)
       let output = ReleaseOutput(
         goal: .publish(via: nil), target: step.target, source: step.source, connection: connection,
         tunables: nil)
@@ -118,26 +156,5 @@ struct RestoreCommand: AsyncParsableCommand {
       }
     }
     if let incomplete { throw incomplete }
-  }
-
-  private func channels(of client: StreamDiffClient, on connection: Connection) async throws -> BackupChannels
-  {
-    func push(_ file: String) -> String {
-      connection.hint(
-        ["push", file] + (fromKeyspace.map { ["--from-keyspace", $0] } ?? []), in: target.keyspace)
-    }
-    guard let index = try await snapshot?.resolve(with: client) else {
-      let location = BackupLocation(text: source, version: at, keys: keys, headerFile: web.headerFile)
-      return try await location.channels(of: original, orElse: push(source)).channels
-    }
-    let backup = try await client.download(original, ofSnapshot: LogIndex(index), observer: server.observer)
-    // `snapshot rollback` overwrites the keyspace of the same name.
-    let commands =
-      original == target.keyspace
-      ? "`\(connection.hint(["snapshot", "rollback", "\(index)"], in: original))`"
-      : "after `snapshot export FILE --at \(index)`, `\(push("FILE"))`"
-    return try BackupChannels(
-      of: original, in: backup, named: "snapshot \(index)",
-      alternative: "\(commands) restores its newest content")
   }
 }

@@ -1,3 +1,4 @@
+import NIOCore
 import StreamDiffCore
 import StreamDiffService
 import StreamDiffWire
@@ -26,6 +27,18 @@ extension EntryPoints {
     EntryPoint("export-index-2", maximumBytes: 2048, cost: 2, seeds: { [DeadlineSample.index] }) {
       input, seen in try DeadlineSample.read(DeadlineSample.file(index: input), &seen)
     },
+    EntryPoint("snapshot-items", maximumBytes: 2048, seeds: { [[1, 0, 7, 2, 0, 0, 0, 8, 9]] }) {
+      input, seen in
+      let frame: [UInt8] = ChecksumPlace.last.adding(to: try BlockCodec.compress(input))
+      var message: [UInt8] = [0x0a]
+      message.append(varint: UInt64(frame.count))
+      message += frame + [0x10]
+      message.append(varint: UInt64(input.count))
+      guard let items = try ContentResponse(decoding: ByteBuffer(bytes: message)).items() else { return }
+      seen.note(count: items.count)
+      var rest = items[...]
+      try require(try ContentResponse(taking: &rest).items() == items, "items change on their way")
+    },
   ]
 
   static var snapshotMessages: [any WireMessage] {
@@ -34,8 +47,10 @@ extension EntryPoints {
     proven.value = [1]
     proven.proof = MerkleProof(
       leaf: [proven.root], path: [MerkleProof.Step(sibling: proven.root, isLeft: true)])
+    var content = ContentRequest(.records, of: "site")
+    content.keys = [[1], []]
     return [
-      SnapshotRequest(index: lease.index, lease: lease.id), proven,
+      content, SnapshotRequest(index: lease.index, lease: lease.id), proven,
       ExportRequest(isLocal: true, rollback: "users"),
       SnapshotResponse(
         snapshots: [ExportSample.manifest, DeadlineSample.manifest].map(SnapshotInfo.init), leases: [lease]),

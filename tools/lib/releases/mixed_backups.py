@@ -38,6 +38,26 @@ def check_backups(work: Path, serving: Path, client: Path) -> None:
                 require_data(deadlines(restored, expiring) == {"key": deadline}, f"{data} has another deadline")
 
 
+def check_restores(work: Path, serving: Path, client: Path) -> None:
+    """Either release restores from the other's snapshot, and from its export after a rollback."""
+    with Server(work / "data", binary=serving) as server:
+        run("put", "key", "old", "--keyspace=keys", server=server)
+        for name in ("good", "bad"):
+            run("publish", tree(work / "source", release(name, 8)), "app", server=server)
+        run("rollback", "app", server=server)
+        index = run_json("snapshot", "create", server=server)["index"]
+        run("snapshot", "export", work / "backup.sdx", server=server, binary=serving)
+        run("put", "key", "new", "--keyspace=keys", server=server)
+        run("snapshot", "rollback", index, "--keyspace=keys", server=server, binary=client)
+        require_data(run("get", "key", "--keyspace=keys", server=server).stdout == "old", "the key is not back")
+        run("drop", "app", "--yes", server=server)
+        run("restore", index, "app", server=server, binary=client)
+        require_data(pulled(server, work, "--keyspace=app") == release("good", 8), "stable is not back")
+    run("snapshot", "restore", work / "backup.sdx", "--data-dir", work / "restored", "--versions", binary=client)
+    with Server(work / "restored", binary=client) as restored:
+        require_data(pulled(restored, work, "--keyspace=app") == release("good", 8), "the export lacks stable")
+
+
 def _position(server: Server) -> tuple[object, ...]:
     scan = run_json("scan", "--consistency", "local", server=server)
     require("-" in scan["history"], f"no epoch in {scan['history']}")

@@ -10,6 +10,7 @@ import struct
 import tarfile
 from pathlib import Path
 
+import grpc
 import pytest
 
 from background_command import BackgroundCommand
@@ -84,6 +85,20 @@ def test_an_export_has_format_2_only_while_a_key_has_a_deadline(server, tmp_path
     assert run_json("snapshot", "restore", file, "--data-dir", tmp_path / "expiring")["due_keys"] == 0
     with Server(tmp_path / "expiring") as restored:
         assert deadlines(restored) == {"k": deadline}
+
+
+def test_a_client_that_ignores_deadlines_gets_no_rollback_while_only_the_live_keyspace_has_them(server):
+    run("put", "k", "v", server=server)
+    metadata = [("streamdiff-snapshot", str(create(server)))]
+    # ExportRequest with `rollback`, and with `reads_deadlines`.
+    request, reads_deadlines = b"\x12\x07default", b"\x18\x01"
+    with grpc.insecure_channel(server.address) as channel:
+        export = channel.unary_stream("/streamdiff.v1.Snapshots/Export")
+        assert list(export(request, metadata=metadata, timeout=60))
+        run("expire", "k", "1h", server=server)
+        with pytest.raises(grpc.RpcError, match="must set `reads_deadlines`"):
+            list(export(request, metadata=metadata, timeout=60))
+        assert list(export(request + reads_deadlines, metadata=metadata, timeout=60))
 
 
 def test_damaged_deadlines_fail_verification_and_change_nothing(work, server):

@@ -104,7 +104,7 @@ def test_a_withdrawn_secret_does_not_return(server, tmp_path):
     publish(server, tmp_path, files("secret"))
     backup = back_up(server, tmp_path, "snapshot")
     publish(server, tmp_path, files("clean"))
-    for words in (("untag", "stable"), ("tag", "v2", "stable", "--move"), ("keep", 1)):
+    for words in (("untag", "stable", "--yes"), ("tag", "v2", "stable", "--move"), ("keep", 1)):
         run("version", *words, "--keyspace=app", server=server)
     assert "was withdrawn from stable" in run("restore", backup, "app", server=server, codes=(5,)).stderr
 
@@ -134,7 +134,7 @@ def test_a_killed_restore_is_repeated_although_the_channels_do_not_resemble_each
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_four_commands_read_a_channel_and_the_released_forms_warn(server, tmp_path, kind):
+def test_four_commands_read_a_channel(server, tmp_path, kind):
     backup = after_a_rollback(server, tmp_path, kind)
     run("drop", "app", "--yes", server=server)
     for channel, name in (("stable", "good"), ("canary", "next")):
@@ -150,14 +150,27 @@ def test_four_commands_read_a_channel_and_the_released_forms_warn(server, tmp_pa
     named = [f"--at={backup}"] if kind == "snapshot" else ["--backup", backup]
     assert run("get", "page", "--in=app:canary", *named, server=server).stdout == "next"
     assert "canary (v2)" in run("ls", "--in=app:beta", *named, server=server, codes=(1,)).stderr
-    released = {
-        "snapshot": [("get", "page", f"--at={backup}"), ("snapshot", "rollback", backup)],
-        "export": [("push", backup)],
-        "repository": [("pull", tmp_path / "newest", "--repo", backup)],
-    }
-    for words in released[kind]:
-        done = run(*words, "--keyspace=app", server=None if kind == "repository" else server)
-        assert "takes v3" in done.stderr and "stable names v1" in done.stderr
+
+
+def test_a_push_of_an_export_takes_stable(server, tmp_path):
+    backup = after_a_rollback(server, tmp_path, "export")
+    run("verify", backup, "--keyspace=app", server=server)
+    run("push", backup, "--keyspace=copy", "--from-keyspace=app", "--exclude=/shared", server=server)
+    run("pull", tmp_path / "copy", "--keyspace=copy", server=server)
+    assert read_tree(tmp_path / "copy") == {path: data for path, data in files("good").items() if "shared" not in path}
+
+
+def test_a_snapshot_rollback_moves_the_channels_as_a_whole(server, tmp_path):
+    backup = after_a_rollback(server, tmp_path, "snapshot")
+    for target in ("app", "app:canary"):
+        publish(server, tmp_path, files("later"), target)
+    rollback = ("snapshot", "rollback", backup, "--keyspace=app")
+    before = channels(server)
+    assert f"streamdiff restore {backup} app" in run(*rollback, "--no-delete", server=server, codes=(5,)).stderr
+    assert "only/good" in run(*rollback, "--dry-run", server=server).stdout
+    assert channels(server) == before
+    assert run_json(*rollback, server=server)["version"] == channels(server)["stable"]
+    assert (page(server), page(server, "app:canary")) == ("good", "next")
 
 
 def test_a_backup_without_channels_or_with_damage_changes_nothing(server, tmp_path):

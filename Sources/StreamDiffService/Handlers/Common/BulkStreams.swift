@@ -7,7 +7,7 @@ import StreamDiffTransport
 struct BulkStreams: Sendable {
   /// A watch is not among them: its notices are small and urgent.
   private static let clientMethods: Set<String> = paths(
-    "KeyValue/Scan", "Files/List", "Files/Read", "Snapshots/Export", "Versions/Diff")
+    "KeyValue/Scan", "Files/List", "Files/Read", "Snapshots/Export", "Snapshots/Read", "Versions/Diff")
   private static let memberMethods: Set<String> = paths("Peer/Patch", "Peer/Copy")
 
   /// For everything that the server sends.

@@ -57,6 +57,6 @@ struct RelayInterceptor: Sendable {
     [
       "KeyValue/Get", "KeyValue/Scan", "StreamDiff/Sync", "Files/Stat", "Files/List", "Files/Read",
       "Snapshots/Prove", "Versions/Log",
-      "Snapshots/Export", "Snapshots/Renew", "Snapshots/Release",
+      "Snapshots/Export", "Snapshots/Read", "Snapshots/Renew", "Snapshots/Release",
     ].map { "/streamdiff.v1.\($0)" })
 }

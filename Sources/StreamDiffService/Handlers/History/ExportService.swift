@@ -28,6 +28,8 @@ struct ExportService: Sendable {
   var router: RPCRouter {
     RPCRouter([
       "/\(SnapshotService.name)/Export": .stream(export),
+      "/\(SnapshotService.name)/Read": .stream(
+        ContentService(replica: replica, keeper: keeper, pool: pool).read),
       "/\(SnapshotService.name)/Prove": .largeUnary { call in call.respondLater { try await prove(call) } },
     ])
   }
@@ -70,6 +72,18 @@ struct ExportService: Sendable {
     }
   }
 
+  private func hasLiveDeadlines(_ name: KeyspaceName, _ stream: ServerStream) async throws -> Bool {
+    guard replica.store.keyspace(named: name.deadlines) != nil else { return false }
+    let view = try await reads.refreshedView(for: ReadCall(.export, of: name, stream.metadata, isLocal: true))
+    return try await pool.run { try view.deadlinePosition(of: name).entries > 0 }
+  }
+
+  private static func refusal(ofDeadlinesIn keyspace: KeyspaceName) -> GRPCStatus {
+    GRPCStatus(
+      .failedPrecondition, "keyspace \(keyspace) has keys that expire: the request must set `reads_deadlines`"
+    )
+  }
+
   private func send(
     _ view: StateView, _ all: SnapshotManifest, _ request: ExportRequest, _ stream: ServerStream,
     _ timeout: IdleTimeout
@@ -85,12 +99,14 @@ struct ExportService: Sendable {
         throw GRPCStatus(.notFound, "there is no keyspace \(name) at index \(all.index.rawValue)")
       }
       manifest.keyspaces = [keyspace]
+      // Such a client would leave a deadline on each key whose value is unchanged.
+      if !request.readsDeadlines, try await hasLiveDeadlines(name, stream) {
+        throw Self.refusal(ofDeadlinesIn: name)
+      }
     }
     manifest.keyspaces = try await pool.run { [manifest] in try view.addingDeadlines(to: manifest.keyspaces) }
     if !request.readsDeadlines, let keyspace = manifest.keyspaces.first(where: { $0.deadlines != nil }) {
-      throw GRPCStatus(
-        .failedPrecondition,
-        "keyspace \(keyspace.name) has keys that expire: the request must set `reads_deadlines`")
+      throw Self.refusal(ofDeadlinesIn: keyspace.name)
     }
     let isLive = all.kind == .export
     @Sendable func send(_ response: ExportResponse) async throws {

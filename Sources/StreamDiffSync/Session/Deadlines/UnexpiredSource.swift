@@ -44,6 +44,8 @@ struct UnexpiredSource: SyncSource {
     }
   }
 
+  func expectRecords(in ranges: [KeyRange]) throws { try base.expectRecords(in: ranges) }
+
   func readValues(of keys: [[UInt8]], _ visit: (_ index: Int, _ value: RawSpan) throws -> Void) throws {
     try base.readValues(of: keys, visit)
   }

@@ -6,6 +6,7 @@ package struct BackupVersion: BackupContent, StoredContent {
   package let name: KeyspaceName
   package let kind: KeyspaceKind
   package let countedEntries: Int
+  package internal(set) var isPartial: Bool = false
   private let layers: LayeredSource
   private let newest: any SyncSource
 
@@ -25,9 +26,20 @@ package struct BackupVersion: BackupContent, StoredContent {
     countedEntries = count
   }
 
+  /// Only a push may use the result, because its root is no longer that of `record`.
+  func without(_ exclusions: Exclusions) throws -> BackupVersion {
+    guard !exclusions.isEmpty else { return self }
+    var writer = ChangeLayerWriter(over: layers.layer)
+    try forEachPage { page in
+      for entry in page where ExportSource.excludes(entry.key, kind, exclusions) {
+        try writer.delete(entry.key)
+      }
+    }
+    return try BackupVersion(record, of: name, kind: kind, layers.adding(&writer), over: newest)
+  }
+
   package var tree: MerkleTree { layers.tree }
   package var pushState: PushState { record.hasUnfinishedPush ? .unfinished : .finished }
-  package var isPartial: Bool { false }
   package var warnings: [String] { [] }
 
   package func readRecords(

@@ -19,7 +19,7 @@ final class ExportSource: BackupContent, DeltaBase {
   let countedEntries: Int
   let pushState: PushState
   let deadlines: (any SyncSource)?
-  /// Warns if the export has an older version in place of the newest, or if `stable` names another.
+  /// Warns if the export has an older version in place of the newest.
   let warnings: [String]
   private let reader: ExportReader
   private let blocks: [ExportReader.Block]
@@ -66,11 +66,8 @@ final class ExportSource: BackupContent, DeltaBase {
     blocks = reader.blocks[keyspace.name] ?? []
     let expiring = try keyspace.deadlineKeyspace.map { try ExportSource(reader, $0, exclusions, meter) }
     deadlines = expiring?.tree.count == 0 ? nil : expiring
-    let mismatch = ChannelMismatch(of: keyspace.name, reader.histories[keyspace.name])?.warning(
-      about: "the export", remedy: "`restore` brings the channels back, and --backup reads them")
     warnings =
       reader.gaps.affectingRestore(withVersions: false).warnings(about: "the export", in: keyspace.name)
-      + [mismatch].compactMap(\.self)
     self.reader = reader
     self.exclusions = exclusions
   }
@@ -112,7 +109,7 @@ final class ExportSource: BackupContent, DeltaBase {
     }
   }
 
-  private static func excludes(_ key: [UInt8], _ kind: KeyspaceKind, _ exclusions: Exclusions) -> Bool {
+  static func excludes(_ key: [UInt8], _ kind: KeyspaceKind, _ exclusions: Exclusions) -> Bool {
     !exclusions.isEmpty && exclusions.contains(kind == .directory ? DirectoryKey.path(of: key) : key[...])
   }
 
