@@ -186,9 +186,8 @@ struct Pull: KeyspaceCommand {
       if flags.follow, !flags.waitForKeyspace, let failure = error as? ClientFailure,
         failure.cause == .missing, repository.repo == nil
       {
-        Output.complain(
-          "\(failure.detail); --wait-for-keyspace waits for its first push")
-        throw Exit.code(of: failure)
+        throw Exit.because(
+          of: failure, on: connection, adding: "; --wait-for-keyspace waits for its first push")
       }
       if !flags.follow, flags.wait?.duration ?? .zero == .zero,
         (error as? ClientFailure)?.cause == .destinationLocked
