@@ -110,7 +110,10 @@ struct MirrorCommand: AsyncParsableCommand {
         }
       }
     } catch  where !(error is ValidationError) {
-      throw Exit.because(of: error)
+      let failure = ClientFailure(error)
+      guard keyspace.worded(failure.detail) != failure.detail else { throw Exit.because(of: error) }
+      Output.complain("\(keyspace.worded(failure.detail)); give its NAME, or --keyspace")
+      throw Exit.code(of: failure)
     }
   }
 

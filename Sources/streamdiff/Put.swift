@@ -67,7 +67,7 @@ struct Put: KeyspaceCommand {
     }
     // Even a put that fails its condition would create the keyspace.
     if ifValue != nil, try await client.newest.get(key, in: keyspace.name).kind == nil {
-      throw server.conflict("there is no keyspace \(keyspace.name)")
+      throw server.conflict(keyspace.worded("there is no keyspace \(keyspace.name)"))
     }
     do {
       let current = ifValue.map { Array($0.utf8) }

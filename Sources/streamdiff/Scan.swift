@@ -59,7 +59,7 @@ struct Scan: NamedCommand {
           return !lines.isFull
         }
         lines.finish()
-        if !exists { Output.complain("warning: there is no keyspace \(keyspace.name)") }
+        if !exists { Output.complain(keyspace.worded("warning: there is no keyspace \(keyspace.name)")) }
       }
     } catch {
       throw exit(after: error, on: connection)

@@ -25,8 +25,9 @@ extension KeyspaceCommand {
   }
 
   mutating func resolveConnection() throws -> Connection {
-    let connection = try Connection(server)
+    var connection = try Connection(server)
     keyspace.remoteDefault = connection.remote?.keyspace?.description
+    connection.keyspace = keyspace
     return connection
   }
 }

@@ -32,6 +32,30 @@ extension Connection {
     hint(verb: words + ["--keyspace", "\(keyspace)"] + (usesLogin ? ["--login"] : []))
   }
 
+  /// Makes a message fit the command line. Servers and the library do not know how a command has named its keyspace and
+  /// its group, so their advice lacks both.
+  func worded(_ text: String) -> String {
+    guard let keyspace else { return text }
+    let parts = keyspace.worded(text).split(separator: "`", omittingEmptySubsequences: false)
+    let completed = parts.enumerated().map { position, part in
+      position.isMultiple(of: 2) ? String(part) : completing(String(part), in: keyspace.name)
+    }
+    return completed.joined(separator: "`")
+  }
+
+  /// Adds the keyspace and the flags of this connection to a command of `version` or `rollout` that lacks them.
+  private func completing(_ command: String, in keyspace: KeyspaceName) -> String {
+    let words = command.split(separator: " ").map(String.init)
+    let isLog = words.starts(with: ["streamdiff", "version", "log"])
+    let takesKeyspace = ["version", "rollout"].contains { words.starts(with: ["streamdiff", $0]) }
+    let operands = Array(words.dropFirst())
+    let hasKeyspace =
+      isLog ? words.count > 3 : ["--in", "--keyspace", "\(keyspace)"].contains(where: words.contains)
+    guard takesKeyspace, !hasKeyspace else { return command }
+    guard isForVerb else { return hint(operands, in: keyspace) }
+    return hint(verb: operands + (isLog ? [] : ["--in"]) + ["\(keyspace)"])
+  }
+
   /// The lines that offer these commands. They are never wrapped, so that they can be copied.
   func lines(for ways: [WayOut], in keyspace: KeyspaceName) -> [String] {
     ways.map { RolloutStatus.cell($0.line(in: keyspace, commandLine(for: $0))) }
@@ -59,13 +83,10 @@ extension Connection {
     if let remedy = failure.remedy {
       failure = ClientFailure(failure.kind, "\(failure.problem); \(advice(remedy, in: keyspace))")
     }
-    // A server words this hint without knowing how the command has named the keyspace.
-    let unnamed = "`streamdiff version log`"
-    if failure.detail.contains(unnamed) {
-      let named = "`\(hint(verb: ["version", "log", "\(keyspace)"]))`"
-      failure = ClientFailure(failure.kind, failure.detail.replacing(unnamed, with: named))
-    }
-    return Exit.because(of: failure, on: self, json: json && printsJSON)
+    var connection = self
+    connection.keyspace = KeyspaceOptions()
+    connection.keyspace?.given = keyspace.description
+    return Exit.because(of: failure, on: connection, json: json && printsJSON)
   }
 
   /// Shows the progress and the warnings of a verb's transfer.

@@ -23,6 +23,8 @@ struct Connection: Sendable {
   private(set) var isForVerb = false
   /// What a verb uses in place of servers.
   private(set) var repository: ChannelRepository?
+  /// The command's keyspace, for its messages; `nil` if it takes none.
+  var keyspace: KeyspaceOptions?
 
   /// - Throws: a `ValidationError`, or the `ExitCode` of a failure that it has reported.
   init(_ options: ServerOptions) throws {

@@ -39,7 +39,8 @@ extension NamedCommand {
     }
     guard keyspace.given == nil else { throw ValidationError("give either NAME or --keyspace") }
     keyspace.given = selection.keyspace.description
-    let connection = readsBackup ? try Connection(server) : try await Connection.forVerb(server)
+    var connection = readsBackup ? try Connection(server) : try await Connection.forVerb(server)
+    connection.keyspace = keyspace
     if let repository = connection.repository {
       let url = try repository.url(of: selection.keyspace)
       let advice = ChannelRepository.alternative(to: CommandLine.arguments[1], at: url) ?? ""

@@ -124,6 +124,16 @@ struct KeyspaceOptions: ParsableArguments {
 
   var keyspace: String { name.description }
 
+  var isNamed: Bool { (given ?? remoteDefault ?? Self.variable) != nil }
+
+  /// Rewords a message about the keyspace `default` for a user who has named none, and may not know that one.
+  func worded(_ text: String) -> String {
+    guard !isNamed else { return text }
+    let absence = "the command names no keyspace"
+    return text.replacing("there is no keyspace \(KeyspaceName.default)", with: absence).replacing(
+      VersionRefusal.notVersioned.description(for: .default), with: "\(absence) that has versions")
+  }
+
   /// For a command that overwrites a keyspace, or takes it over, without a source on its command line that shows which one
   /// is meant. A configured default neither chooses the keyspace nor is silently ignored.
   /// - Parameter remotes: those that the command names in other ways than `--remote`.

@@ -34,7 +34,8 @@ enum Exit {
   {
     if let code = error as? ExitCode { return code }
     let failure = ClientFailure(error)
-    Output.complain(failure.detail + advice(for: failure, on: connection) + hint)
+    let detail = connection?.worded(failure.detail) ?? failure.detail
+    Output.complain(detail + advice(for: failure, on: connection) + hint)
     return code(of: failure)
   }
 
@@ -43,18 +44,22 @@ enum Exit {
     let isVerb = connection?.isForVerb == true
     let takesName = ["version", "rollout"].contains(CommandLine.arguments.dropFirst().first)
     let release = takesName ? "; for a release, --in NAME is enough" : ""
-    if failure.missingKeyspace == .default, !isVerb {
-      return "; pass --keyspace with a name that `streamdiff ls --keyspaces` lists\(release)"
+    let lacksContent = failure.missingKeyspace == .default || failure.isNotVersioned
+    if lacksContent, let connection, connection.keyspace?.isNamed == false {
+      return
+        "; pass --keyspace with a name that `\(connection.hint(verb: ["ls", "--keyspaces"]))` lists\(release)"
     }
+    let offer = "; pass --login to use your saved token\(isVerb ? "" : release)"
     if connection?.token == nil, findsNoLocalServer(failure, on: connection) {
-      if isVerb {
+      if isVerb, !TokenInput.hasLogin {
         return
           "; give a token from `streamdiff init` or `invite` to `streamdiff login`, or start `streamdiff serve`"
       }
-      return TokenInput.hasLogin
-        ? "; pass --login to use your saved token\(release)" : "; start `streamdiff serve`, or pass --server"
+      guard TokenInput.hasLogin else { return "; start `streamdiff serve`, or pass --server" }
+      return offer
     }
-    return ""
+    let hasCredentials = connection?.token != nil || connection?.isEncrypted != false
+    return failure.unreachedServer != nil && !hasCredentials && TokenInput.hasLogin ? offer : ""
   }
 
   private static func findsNoLocalServer(_ failure: ClientFailure, on connection: Connection?) -> Bool {

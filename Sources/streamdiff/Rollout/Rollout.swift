@@ -132,7 +132,11 @@ struct Rollout: AsyncParsableCommand {
       } catch {
         throw exit(after: error, on: connection)
       }
-      if server.json { Output.print(outcome.json(of: keyspace.name).text) } else { outcome.print() }
+      if server.json {
+        Output.print(outcome.json(of: keyspace.name).text)
+      } else {
+        outcome.print(on: connection)
+      }
       if outcome.gate.verdict != .done { throw Exit.failed }
     }
   }
@@ -189,9 +193,8 @@ struct Rollout: AsyncParsableCommand {
       }
       Output.print(server.json ? outcome.json(of: keyspace.name).text : outcome.text(of: keyspace.name))
       for name in outcome.unknownNames {
-        Output.complain(
-          "\(keyspace.name) has no \(silent ? "silent " : "")machine '\(printable(name.utf8))'; `streamdiff rollout status --all` lists the names"
-        )
+        let problem = "\(keyspace.name) has no \(silent ? "silent " : "")machine '\(printable(name.utf8))'"
+        Output.complain(problem + connection.worded("; `streamdiff rollout status --all` lists the names"))
       }
       if !outcome.unknownNames.isEmpty { throw Exit.failed }
     }

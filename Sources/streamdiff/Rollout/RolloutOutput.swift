@@ -196,7 +196,7 @@ extension KeyspaceRollout.Outcome {
     return .object(members + lists.map { ($0, JSON.array($1.map(\.json))) })
   }
 
-  func print() {
+  func print(on connection: Connection) {
     let progress: String =
       "\(gate.running) of \(gate.required) machines\(channelPhrase(channel)) run \(version.name)"
     var details: [String] = []
@@ -213,7 +213,8 @@ extension KeyspaceRollout.Outcome {
     case .timeout where gate.isWithheld:
       Output.complain("timed out: \(progress), and the channel does not name that version")
     case .timeout where gate.goal != .all:
-      Output.complain("timed out: \(progress); `streamdiff rollout status` lists the others")
+      Output.complain(
+        connection.worded("timed out: \(progress); `streamdiff rollout status` lists the others"))
       if status.counts.total > 0 { details = status.groupLines(on: STDERR_FILENO) }
     case .timeout where gate.pending.isEmpty:
       Output.complain(
@@ -221,7 +222,9 @@ extension KeyspaceRollout.Outcome {
           ? "timed out: \(progress), but --all needs a complete list"
           : "timed out: no follower\(channelPhrase(channel)) is running, and --all needs at least one")
     case .timeout:
-      Output.complain("timed out: \(progress); `streamdiff rollout forget` removes retired machines")
+      Output.complain(
+        connection.worded(
+          "timed out: \(progress); `streamdiff rollout forget --silent` removes retired machines"))
       details = table(of: gate.pending, total: gate.pending.count)
     }
     if !gate.ended.isEmpty { details.append("ended cleanly, and not counted: \(Self.names(of: gate.ended))") }

@@ -44,13 +44,13 @@ extension Versions {
     func validate() throws {
       if case .number? = VersionSelector(name) {
         throw ValidationError(
-          "\(name) is a version, and rollback takes a tag; `streamdiff version revert \(name)` publishes its content again"
+          "\(name) is a version, and rollback takes a tag; `streamdiff rollback \(named.target?.name ?? keyspace.given ?? "NAME") --to \(name)` returns stable to it"
         )
       }
       try check(tag: name)
     }
 
-    func execute(_ versions: KeyspaceVersions) async throws {
+    func execute(_ versions: KeyspaceVersions, on connection: Connection) async throws {
       try await move(name, to: nil, moving, in: versions)
     }
   }
@@ -72,7 +72,7 @@ extension Versions {
 
     func validate() throws { try check(tag: name) }
 
-    func execute(_ versions: KeyspaceVersions) async throws {
+    func execute(_ versions: KeyspaceVersions, on connection: Connection) async throws {
       let log: VersionLog = try await versions.log(ofTag: name)
       let header: [String] = ["TIME", "FROM", "TO", "KIND", "WRITER", "MESSAGE"]
       let table: [String] =

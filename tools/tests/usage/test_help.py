@@ -118,5 +118,5 @@ def test_the_mistakes_of_a_first_deployment_get_advice(server, tmp_path):
         assert "pass --keyspace" in run(*command, server=server, codes=(1,)).stderr
     run("pull", web, "--atomic", "--keyspace=site", server=server)
     assert f"verify {web}/current" in run("verify", web, "--keyspace=site", server=server, codes=(3,)).stderr
-    assert "version revert v1" in run("version", "rollback", "v1", codes=(64,)).stderr
+    assert "rollback NAME --to v1" in run("version", "rollback", "v1", codes=(64,)).stderr
     assert "invite --revoke LABEL" in run("revoke", codes=(64,)).stderr
