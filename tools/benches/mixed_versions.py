@@ -148,6 +148,8 @@ CHECKS: dict[str, tuple[Any, ...]] = {
     "versions, deadlines and backups: a mixed group": (mixed_features.check_group, OLD, NEW),
     "backups: old server": (mixed_backups.check_backups, OLD, NEW),
     "backups: old client": (mixed_backups.check_backups, NEW, OLD),
+    "backups: restores, old server": (mixed_backups.check_restores, OLD, NEW),
+    "backups: restores, old client": (mixed_backups.check_restores, NEW, OLD),
     "backups: gaps": (mixed_backups.check_gaps, OLD),
     "backups: histories after a restore": (mixed_backups.check_histories, OLD),
     "mirror: a detach on record under an old leader": (mixed_mirrors.check_detach_record, OLD, NEW),

@@ -58,6 +58,7 @@ enum MethodRoles {
     "/streamdiff.v1.Snapshots/Renew": anyRole,
     "/streamdiff.v1.Snapshots/Release": anyRole,
     "/streamdiff.v1.Snapshots/Prove": keyed(.reader) { try GetRequest(decoding: $0).keyspace },
+    "/streamdiff.v1.Snapshots/Read": keyed(.reader) { try ContentRequest(decoding: $0).keyspace },
     "/streamdiff.v1.Snapshots/Leases": .needs(Permission(.operator)),
     "/streamdiff.v1.Snapshots/Create": .operatorAction { _ in "snapshot create" },
     "/streamdiff.v1.Snapshots/Reset": .operatorAction { _ in "snapshot reset" },

@@ -57,6 +57,7 @@ ALLOWED = {
     "Snapshots/Create": OPERATORS,
     "Snapshots/Delete": OPERATORS,
     "Snapshots/Reset": OPERATORS,
+    "Snapshots/Read": READERS,
     "Snapshots/Leases": OPERATORS,
     "Snapshots/Revoke": OPERATORS,
     "Snapshots/Export": OPERATORS,
