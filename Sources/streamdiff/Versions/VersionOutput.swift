@@ -24,7 +24,8 @@ extension VersionLog {
     ]
   }
 
-  func lines(with remarks: [[String]]) -> [String] {
+  /// - Parameter discard: the quoted command that removes a draft.
+  func lines(with remarks: [[String]], discard: String) -> [String] {
     let columns = [
       "VERSION", "CREATED", "ROOT", kind == .directory ? "FILES" : "ENTRIES", "SIZE", "RETAINED", "TAGS",
       "WRITER", "MESSAGE",
@@ -45,7 +46,7 @@ extension VersionLog {
       lines.append("draft: \(printable(writer.utf8)) is pushing changes that are not published yet")
     } else if draft != nil, job == nil {
       lines.append(
-        "draft: a push or mirror did not finish; run it again, or use `streamdiff version discard`")
+        "draft: a push or mirror did not finish; run it again, or use \(discard)")
     }
     return lines
   }

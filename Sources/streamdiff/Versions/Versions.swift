@@ -63,12 +63,13 @@ struct Versions: AsyncParsableCommand {
     var consistency: Consistency { reading.consistency }
     var nameOperand: String? { name }
 
-    func execute(_ versions: KeyspaceVersions) async throws {
+    func execute(_ versions: KeyspaceVersions, on connection: Connection) async throws {
       let log = try await versions.countedLog()
       let tags = log.versions.flatMap(\.tagsWithoutMarks).prefix(ChannelOverview.inspectedTags)
       let positions = try await versions.positions(of: tags.compactMap { VersionTag($0) })
       let remarks = log.versions.map { version in positions.compactMap { $0.remark(on: version) } }
-      print(log.json(with: remarks), or: log.lines(with: remarks).joined(separator: "\n"))
+      let discard = connection.worded("`streamdiff version discard`")
+      print(log.json(with: remarks), or: log.lines(with: remarks, discard: discard).joined(separator: "\n"))
       if log.kind == .directory, !server.json, Output.isTerminal { Output.note(Self.sizeNote + "\n") }
     }
   }
@@ -99,7 +100,7 @@ struct Versions: AsyncParsableCommand {
       if let to { try check(version: to) }
     }
 
-    func execute(_ versions: KeyspaceVersions) async throws {
+    func execute(_ versions: KeyspaceVersions, on connection: Connection) async throws {
       var listing = DiffListing(keyspace: keyspace.name, isJSON: server.json)
       try await versions.diff(from: from, to: to) { listing.add($0) }
       listing.finish()
@@ -110,7 +111,7 @@ struct Versions: AsyncParsableCommand {
     static let configuration = command(
       "revert",
       "Publish the content of an earlier version as a new version.",
-      "No content crosses the network. The command returns when readers see the new version.",
+      "No content crosses the network, and no channel moves. For a keyspace with the channel stable, use `rollback`.",
       example: "revert v11 --message 'v12 broke the login' --in site")
 
     @OptionGroup var server: ServerOptions
@@ -128,7 +129,7 @@ struct Versions: AsyncParsableCommand {
       }
     }
 
-    func execute(_ versions: KeyspaceVersions) async throws {
+    func execute(_ versions: KeyspaceVersions, on connection: Connection) async throws {
       let (head, isNew) = try await versions.publish(
         target, ifRoot: ifRoot.flatMap { Digest(hex: $0) },
         message: VersionNote.fitting(message: message ?? "", warn: Output.complain))
@@ -138,6 +139,14 @@ struct Versions: AsyncParsableCommand {
         : "\(keyspace.name) has the content of \(target) already: \(head.name) stays the newest version"
       print(head.json + [("new_version", .bool(isNew))], or: "\(text), root \(head.root)")
       if let warning = head.warning { Output.complain(warning) }
+      // The revert has succeeded, even if this read fails.
+      guard let stable = try? await versions.position(of: .stable).current, stable.root != head.root else {
+        return
+      }
+      let version = target == VersionChoice.newestName ? head.name : target
+      let rollback = connection.hint(verb: ["rollback", "\(keyspace.name)", "--to", version])
+      Output.complain(
+        "stable still names \(stable.name), so readers do not get this version: `\(rollback)` moves it")
     }
   }
 
@@ -165,7 +174,7 @@ struct Versions: AsyncParsableCommand {
       try check(tag: name)
     }
 
-    func execute(_ versions: KeyspaceVersions) async throws {
+    func execute(_ versions: KeyspaceVersions, on connection: Connection) async throws {
       if move { return try await move(name, to: target, moving, in: versions) }
       let tagged = try await versions.tag(target, as: name)
       print(tagged.json, or: "tagged \(tagged.name) of \(keyspace.name) as \(name)")
@@ -193,7 +202,7 @@ struct Versions: AsyncParsableCommand {
 
     func validate() throws { try names.forEach(check(tag:)) }
 
-    func execute(_ versions: KeyspaceVersions) async throws {
+    func execute(_ versions: KeyspaceVersions, on connection: Connection) async throws {
       var log = VersionLog()
       if names.count > 1 {
         // A mistyped name removes nothing, so that the command can be repeated.
@@ -232,7 +241,7 @@ struct Versions: AsyncParsableCommand {
     @OptionGroup var keyspace: KeyspaceOptions
     @OptionGroup var named: NameOption
 
-    func execute(_ versions: KeyspaceVersions) async throws {
+    func execute(_ versions: KeyspaceVersions, on connection: Connection) async throws {
       let hadDraft = try await versions.discard()
       print(
         [("discarded", .bool(hadDraft))],
@@ -266,7 +275,7 @@ struct Versions: AsyncParsableCommand {
       throw ValidationError(VersionRefusal.keepOutOfRange(count).description(for: keyspace.name))
     }
 
-    func execute(_ versions: KeyspaceVersions) async throws {
+    func execute(_ versions: KeyspaceVersions, on connection: Connection) async throws {
       let log = try await versions.keep(count)
       print(log.json, or: "\(keyspace.name): \(log.summary)")
     }
@@ -280,7 +289,7 @@ protocol VersionSubcommand: NamedCommand, Sendable {
   var nameOperand: String? { get }
   var consistency: Consistency { get }
 
-  func execute(_ versions: KeyspaceVersions) async throws
+  func execute(_ versions: KeyspaceVersions, on connection: Connection) async throws
 }
 
 extension VersionSubcommand {
@@ -298,14 +307,16 @@ extension VersionSubcommand {
 
   func run(on connection: Connection) async throws {
     do {
-      try await connection.connect(consistency).closing { try await execute($0.versions(of: keyspace.name)) }
+      try await connection.connect(consistency).closing {
+        try await execute($0.versions(of: keyspace.name), on: connection)
+      }
     } catch {
       throw exit(after: error, on: connection, printsJSON: true)
     }
   }
 
   fileprivate func check(version name: String) throws {
-    if VersionSelector(name) == nil { throw ValidationError(VersionSelector.fault(of: name)) }
+    if VersionChoice(name) == nil { throw ValidationError(VersionSelector.fault(of: name)) }
   }
 
   func check(tag name: String) throws {
