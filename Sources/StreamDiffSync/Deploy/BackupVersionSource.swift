@@ -15,8 +15,8 @@ package struct BackupVersionSource: VersionSource {
   package var following: Following? { nil }
   package var follower: FollowPolicy.Follower { .repositoryPull }
 
-  package func resolve(for machine: DeploymentMachine) -> (
-    reader: VersionReader?, position: DeploymentMachine.SourcePosition?
+  package func resolve(for query: SourceQuery) -> (
+    reader: VersionReader?, position: SourcePosition?
   ) {
     (VersionReader(version), nil)
   }

@@ -3,8 +3,7 @@ import Synchronization
 
 /// Remembers the channel that a destination follows, so that a pull of anything else can warn.
 ///
-/// A deployment keeps the name in its own state, and any other destination in the user's cache. Only the warning depends on
-/// it, so errors are ignored.
+/// A deployment keeps the name in its own state, and any other destination in the user's cache. Errors are ignored.
 final class ChannelMemory: Sendable {
   /// Limits for the files in the cache.
   private static let maximumFiles: Int = 256
@@ -34,6 +33,11 @@ final class ChannelMemory: Sendable {
     // The cache may still describe an earlier directory at this path.
     needsSaving.withLock { $0 = former != pulled || !exists }
     ChannelHints.warning(for: PathText.display(path), from: former, to: pulled).map(warn)
+  }
+
+  /// Whether the destination has followed `stable`, so that it must not fall back to the newest version.
+  func followsStable() async -> Bool {
+    await FileThreads.run { PathText.exists(self.path) && self.read() == .stable }
   }
 
   /// Call it after a round that has succeeded, while that holds the lock of a deployment.

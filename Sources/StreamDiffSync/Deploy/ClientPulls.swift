@@ -2,7 +2,8 @@ public import StreamDiffCore
 
 extension StreamDiffClient {
   /// Makes a directory or a file of NDJSON equal to a keyspace, creating it if necessary.
-  /// - Throws: `.refused` with the reason `.tooManyDeletions` if it would delete more than half of the destination.
+  /// - Throws: `.refused` with the reason `.tooManyDeletions` if it would delete more than half of the destination, with
+  ///   `.historyLost` if the server was restored since the last pull, and for an unfinished push.
   public func pull(
     _ keyspace: KeyspaceName = .default, to destination: String, options: PullOptions = PullOptions(),
     onWarning: @escaping @Sendable (String) -> Void = { _ in }
@@ -12,23 +13,27 @@ extension StreamDiffClient {
 
   /// Pulls the version that a tag names. An atomic pull does not switch to it if it is withdrawn meanwhile, but reads the
   /// tag again.
-  /// - Parameter tag: `nil` for the newest content.
+  /// - Parameter tag: `nil` for `stable`, or for the newest content if the keyspace has never had that channel.
   public func pull(
     _ keyspace: KeyspaceName = .default, at tag: VersionTag?, to destination: String,
     options: PullOptions = PullOptions(),
     onWarning: @escaping @Sendable (String) -> Void = { _ in }
   ) async throws(ClientFailure) -> PullResult {
-    let source = ServerSource(self, keyspace, at: tag)
-    return try await PullDriver(
-      source, to: .path(destination), options, WarningObserver(onWarning: onWarning)
-    ).pull()
+    func pull(from source: ServerSource) async throws(ClientFailure) -> PullResult {
+      try await PullDriver(source, to: .path(destination), options, WarningObserver(onWarning: onWarning))
+        .pull()
+    }
+    if tag == nil, options.deployment == nil || connection.snapshot != nil {
+      return try await readDefault(of: keyspace) { try await pull(from: ServerSource($0, keyspace, at: nil)) }
+    }
+    return try await pull(from: ServerSource(self, keyspace, at: tag, prefersStable: !hasChosenVersion))
   }
 
   /// Pulls now and after every change of the keyspace, until the task is cancelled. Once the first round has succeeded, it waits
   /// for unreachable servers. The deletion guard applies to each round, and `stopsOnMassDeletion` to their sum.
   /// It also undoes local edits of a directory, and tells `onWarning` of that instead of `onRound`.
   /// - Throws: the errors of `pull`, the reason `.keyspaceDropped`, or the reason `.historyLost` if the server was restored
-  ///   or rolled back. Calling it again accepts the server's content.
+  ///   or rolled back. `PullOptions.acceptsLoss` accepts the server's content.
   public func follow(
     _ keyspace: KeyspaceName = .default, to destination: String, options: PullOptions = PullOptions(),
     onWarning: @escaping @Sendable (String) -> Void = { _ in },
@@ -39,14 +44,16 @@ extension StreamDiffClient {
   }
 
   /// Follows the version that a tag names. While the tag is missing, it warns and waits.
-  /// - Parameter tag: `nil` for the newest content.
+  /// - Parameter tag: `nil` for `stable`, or for the newest content if the keyspace has never had that channel.
   public func follow(
     _ keyspace: KeyspaceName = .default, at tag: VersionTag?, to destination: String,
     options: PullOptions = PullOptions(),
     onWarning: @escaping @Sendable (String) -> Void = { _ in },
     onRound: @escaping @Sendable (PullResult) -> Void = { _ in }
   ) async throws(ClientFailure) {
-    let source = ServerSource(self, keyspace, at: tag, following: Following(options, warn: onWarning))
+    let source = ServerSource(
+      self, keyspace, at: tag, prefersStable: !hasChosenVersion,
+      following: Following(options, warn: onWarning))
     try await PullDriver(source, to: .path(destination), options, WarningObserver(onWarning: onWarning))
       .follow(onRound: onRound)
   }

@@ -39,16 +39,16 @@ final class DeploymentSite: Sendable {
 
   init(at path: String, under claim: DestinationClaim?) { (self.path, self.claim) = (path, claim) }
 
-  func inspect() async -> DeploymentMachine.Site {
+  func inspect() async -> SiteState {
     await FileThreads.run { [self] in
       let marks = Marks(at: path)
       let origin = marks.publisher.flatMap(StreamDiffClient.origin)
-      func tree(_ name: TreeName) -> DeploymentMachine.Tree {
+      func tree(_ name: TreeName) -> SiteTree {
         let content =
           (name == marks.current ? origin?.content : nil) ?? .init(version: name.version ?? 0, root: nil)
         return .init(name.description, TreeSeal(of: name, at: path)?.offer ?? .init(content))
       }
-      var site = DeploymentMachine.Site()
+      var site = SiteState()
       (site.current, site.origin) = (marks.current.map(tree), origin?.trail)
       site.activated = marks.activated == marks.current ? site.current : marks.activated.map(tree)
       site.record = state.withLock { state in

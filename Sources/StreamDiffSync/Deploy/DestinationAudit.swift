@@ -4,7 +4,7 @@ import Synchronization
 
 /// Checks between the rounds of a follower that DEST still holds what its report says.
 final class DestinationAudit: Sendable {
-  /// The pause after a round or a finding, and between two looks at a DEST that is written in place.
+  /// The pause after a round or a finding.
   private static let shortestPause: Duration = .seconds(1)
   /// The pause between two walks of the tree grows with its files, within these bounds.
   private static let walkPauses: ClosedRange<Duration> = .seconds(10) ... .seconds(240)
@@ -20,24 +20,18 @@ final class DestinationAudit: Sendable {
   }
 
   private let path: String
-  /// `nil` for a pull that writes in place, which undoes edits by itself.
-  private let local: LocalPaths?
+  private let local: LocalPaths
   /// Saves reading a touched file at each walk.
   private let latest: Mutex<TreeInspection?> = Mutex(nil)
 
-  init(of path: String, deploying local: LocalPaths?) { (self.path, self.local) = (path, local) }
+  init(of path: String, deploying local: LocalPaths) { (self.path, self.local) = (path, local) }
 
   /// Runs until it is cancelled.
-  func run(expecting expected: DeploymentMachine.Tree, _ note: (DeploymentMachine.Audit) -> Void) async throws
-  {
+  func run(expecting expected: SiteTree, _ note: (SiteAudit) -> Void) async throws {
     var baseline = Baseline(tree: expected.name)
     while true {
       let nextWalk = ContinuousClock.now + baseline.walkPause
       try await Task.sleep(for: Self.shortestPause)
-      guard let local else {
-        note(await FileThreads.run { PathText.exists(self.path) } ? .intact(other: nil) : .gone)
-        continue
-      }
       try await waitForChange(from: baseline, walkingAt: nextWalk)
       guard let tree = await FileThreads.run({ Deployment.liveTrees(at: self.path).current }) else {
         baseline = Baseline(tree: nil)
@@ -50,7 +44,7 @@ final class DestinationAudit: Sendable {
       let other =
         tree.description == expected.name
         ? nil : seal?.offer ?? .init(.init(version: tree.version ?? 0, root: nil))
-      let edits = try await edits(in: tree, seal, local)
+      let edits = try await edits(in: tree, seal)
       note(edits.map { .edited($0, other: other) } ?? .intact(other: other))
     }
   }
@@ -80,7 +74,7 @@ final class DestinationAudit: Sendable {
     }
   }
 
-  private func edits(in tree: TreeName, _ seal: TreeSeal?, _ local: LocalPaths) async throws -> TreeEdits? {
+  private func edits(in tree: TreeName, _ seal: TreeSeal?) async throws -> TreeEdits? {
     guard let seal else { return nil }
     let place = Deployment.path(of: tree.description, in: path)
     let earlier = latest.withLock { $0?.path == place ? $0 : nil }

@@ -5,7 +5,7 @@ extension HealthCheck {
   /// Runs `activate`, and then the check until it succeeds. A dropped candidate gets no more time.
   func start(
     _ tree: DeployedTree, by activate: (@Sendable (DeployedTree) async throws -> Void)?,
-    for driver: PullDriver
+    for driver: DeploymentDriver
   ) async throws {
     let end = ContinuousClock.now + startTimeout
     do { try await activate?(tree) } catch {
@@ -15,7 +15,7 @@ extension HealthCheck {
       let began = driver.now
       guard let failure = try await failure(on: tree) else { return }
       driver.update { $0.startCheckFailed(failure, began: began, now: driver.now) }
-      guard !driver.machine.runsDroppedCandidate else {
+      guard !driver.machine.rules.runsDroppedCandidate else {
         throw ClientFailure(.failed, "it was not healthy yet when its rollout ended (\(failure.reason))")
       }
       guard .now < end else {

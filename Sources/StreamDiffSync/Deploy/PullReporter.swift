@@ -110,6 +110,9 @@ package final class PullReporter: Sendable {
     state.update { $0.described.machineID = saved ?? .random(in: 1 ... .max) }
   }
 
+  /// Names the channel that a pull without a version has turned out to read.
+  func follow(_ channel: VersionTag?) { state.update { $0.described.channel = channel?.description ?? "" } }
+
   /// Whether the group has acknowledged the latest report.
   var isAcknowledged: Bool { hasServer.load(ordering: .relaxed) }
 
@@ -165,11 +168,11 @@ package final class PullReporter: Sendable {
 
   /// Takes the machine's state after each step.
   /// - Parameter clockStart: the instant from which the machine's times count.
-  func note(_ machine: DeploymentMachine, clockStart: ContinuousClock.Instant) {
+  func note(_ machine: some PullMachine, clockStart: ContinuousClock.Instant) {
     building.withLock { building in
       guard case .build = machine.action else { return building = nil }
       building = building ?? Build(receivedBefore: receivedBytes)
-      building?.offer = machine.target
+      building?.offer = machine.offer
     }
     wakeups.add(1)
     let hasFinishedRound = if case .finish = machine.action { true } else { false }
@@ -185,7 +188,7 @@ package final class PullReporter: Sendable {
     }
   }
 
-  /// Returns once for each `rollout retry`. The caller then has to call `DeploymentMachine.retry`, and start a round.
+  /// Returns once for each `rollout retry`. The caller then has to call `RoundDriver.retry`, and start a round.
   func waitForRetry() async throws {
     try await state.waitUnlessCancelled { $0.retry.take() ? () : nil }
   }

@@ -35,7 +35,7 @@ extension PullRound {
   ) {
     guard driver.source.tag != nil, let news = driver.source.following?.news else { return }
     let hasMoved = Mutex(false)
-    let (seen, followed) = (changes, followed)
+    let (seen, followed) = (source.changes, source.followed)
     deployment.interruption.withLock {
       $0 = {
         hasMoved.withLock { hasMoved in

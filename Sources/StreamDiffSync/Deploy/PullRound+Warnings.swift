@@ -5,18 +5,19 @@ extension PullRound {
   /// A follower checks in each round, because the files that a pattern was meant for may appear later. A rollback always passes.
   func checkPatterns() async throws {
     guard !machine.isReturning else { return }
-    try await PatternCheck.run(try options.exclusions(), in: driver.destination, isDeployment: atomic != nil)
+    try await trees.checkPatterns()
   }
 
   /// A follower may not reach its first pruning for a long time, for example after a failed version.
   func surveyAtStart() async {
-    guard machine.settings.follows, machine.warnings.found == nil, let trees = atomic?.trees else { return }
+    guard machine.settings.follows, machine.warnings.found == nil else { return }
     note(await trees.survey.run())
+    await surveySpace()
   }
 
   /// A publisher stops waiting at the first report of the new version, which comes before the pruning.
   func surveyAfterSwitch() async {
-    guard machine.settings.follows, let trees = atomic?.trees, let formerTree else { return }
+    guard machine.settings.follows, let formerTree else { return }
     note(await trees.survey.run(only: machine.warnings.found == [] ? formerTree : nil))
   }
 
@@ -24,6 +25,13 @@ extension PullRound {
     // Without a command, the survey after the switch has only just ended.
     let isFormerClean = machine.settings.follows && !machine.settings.hasExec && machine.warnings.found == []
     note(await trees.survey.run(except: isFormerClean ? formerTree : nil))
+    await surveySpace()
+  }
+
+  private func surveySpace() async {
+    let low = await trees.survey.lowSpace()
+    if let low, low != machine.warnings.lowSpace { driver.observer.warn(low.text(on: "this machine")) }
+    driver.update { $0.warnings.lowSpace = low }
   }
 
   /// Creates the directories that the version has at shared paths, and reports the files there. A failure is only a warning.
@@ -60,8 +68,7 @@ extension PullRound {
     // A survey that was cancelled is incomplete.
     guard !Task.isCancelled else { return }
     let known = machine.warnings.found ?? []
-    // Each switch logs its own warning about a database.
-    for warning in found where !known.contains(warning) && warning.kind != .excludedDatabase {
+    for warning in found where !known.contains(warning) {
       driver.observer.warn(warning.text(on: "this machine"))
     }
     driver.update { $0.warnings.found = found }

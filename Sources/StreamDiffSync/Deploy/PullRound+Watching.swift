@@ -31,7 +31,7 @@ extension PullRound {
       }
       guard driver.source.tag != nil else { return try await group.next() ?? nil }
       group.addTask {
-        var seen = changes
+        var seen = source.changes
         while !(stops && machine.isObsolete) {
           if let news = driver.source.following?.news {
             seen = try await news.waitUnlessCancelled { [seen] in $0.changes > seen ? $0.changes : nil }
@@ -48,8 +48,8 @@ extension PullRound {
   }
 
   func awaitTurn() async throws {
-    driver.observer.warn("\(machine.target?.content.name ?? "") is ready, and waits for this machine's turn")
-    try await driver.wait { $0.awaitsTurn && !$0.isObsolete ? nil : () }
+    driver.observer.warn("\(machine.target.content?.name ?? "") is ready, and waits for this machine's turn")
+    try await driver.wait { $0.rules.awaitsTurn && !$0.isObsolete ? nil : () }
   }
 
   /// Asks the source whether the round's target still stands.
@@ -69,15 +69,12 @@ extension PullRound {
   /// - Returns: `false` if the source has not answered.
   @discardableResult
   func confirm(within timeout: Duration = Self.tagTimeout) async -> Bool {
-    guard let tag = driver.source.tag, let content = reader?.content else { return true }
+    guard driver.source.tag != nil, reader?.content != nil else { return true }
     driver.noteChannel()
     // What the watch has seen counts even if the source no longer answers.
-    if let target = movedTarget { driver.update { $0.observed(TagState(naming: target.content)) } }
-    if machine.isWithdrawn { return true }
-    let state = try? await withDeadline(.now + timeout) {
-      try await driver.source.state(of: tag, deploying: content)
-    }
-    guard let state else { return false }
+    if let target = source.movedTarget { driver.update { $0.observed(TagState(naming: target.content)) } }
+    if machine.target.isWithdrawn { return true }
+    guard let state = await source.tagState(within: timeout) else { return false }
     driver.noteChannel()
     driver.update { $0.observed(state) }
     return true
@@ -92,27 +89,18 @@ extension PullRound {
       }
       return try await driver.source.newestContent().map { !$0.hasSameRoot(as: content) } ?? false
     }
-    if isOvertaken == true { driver.update { $0.overtake() } }
+    if isOvertaken == true { driver.update { $0.target.overtake() } }
     return isOvertaken != nil
   }
 
   /// - Returns: `nil` during a push.
   private func newestRoot() async throws -> Digest? {
     guard let reader else { return nil }
-    let exclusions = try Exclusions(patterns: atomic?.trees.local.patterns ?? [], paths: options.paths)
+    let exclusions = try Exclusions(patterns: trees.local.patterns, paths: options.paths)
     let found = try await reader.handshake.refusing(where: { $0.pushState != .finished }) {
       try await reader.client.root(of: reader.keyspace, without: exclusions, $0)
     }
     return try? found.get()
-  }
-
-  /// What the tag names, if the follower has seen it leave this round's version.
-  var movedTarget: TagTarget? {
-    guard driver.source.tag != nil, let content = reader?.content,
-      let news = driver.source.following?.news.withLock({ $0 }),
-      news.changes > changes, news.followed.target?.content != content
-    else { return nil }
-    return news.followed.target
   }
 
   /// Returns when the source has something else to deploy than what this round has dealt with.
@@ -120,7 +108,7 @@ extension PullRound {
     try await withThrowingTaskGroup(of: Void.self) { group in
       defer { group.cancelAll() }
       group.addTask { try await waitForMove(following) }
-      group.addTask { try await driver.wait { $0.isMissingTurn ? () : nil } }
+      group.addTask { try await driver.wait { $0.rules.isMissingTurn ? () : nil } }
       try await group.next()
     }
   }
@@ -129,12 +117,13 @@ extension PullRound {
     let site = machine.site
     let running = machine.action == .exec ? site.current?.offer.content : nil
     let handled = [
-      machine.target?.content, machine.substitutedVersion, site.record.rejection?.content, running,
+      machine.target.content, machine.target.substituted, site.record.rejection?.content, running,
     ]
     let roots = handled.compactMap { $0?.root }
     guard reader != nil, reader?.content == nil else {
       return try await following.news.waitUnlessCancelled { news in
-        guard let target = news.followed.target, target != followed || reader != nil && news.changes > changes
+        guard let target = news.followed.target,
+          target != source.followed || reader != nil && news.changes > source.changes
         else { return nil }
         // While its rollout advances, a candidate is newer than what the tag names.
         if let candidate = news.followed.channel?.rollout?.candidate, candidate == reader?.content {
@@ -157,7 +146,7 @@ extension PullRound {
 extension PullRound {
   /// Whether the live version was rolled back while this machine was away, so that it goes straight to a later one.
   var hasMissedWithdrawal: Bool {
-    guard let state = reader?.tagState, let live = machine.site.current else { return false }
+    guard let state = reader?.tagState, let live = machine.live.current else { return false }
     return state.hasWithdrawn(live.offer.content)
   }
 }

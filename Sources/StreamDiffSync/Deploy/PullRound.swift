@@ -8,16 +8,9 @@ struct PullRound: Sendable {
   /// A shutdown signals all processes of a service, and the command may notice before this one does.
   private static let shutdownNotice: Duration = .seconds(1)
 
-  let driver: PullDriver
-  private(set) var options: PullOptions
-  /// `nil` for a pull that writes in place.
-  let atomic: (site: DeploymentSite, trees: TreeSwitcher)?
-  /// The source's news before the round resolved its target.
-  private(set) var changes: Int = 0
-  private(set) var reader: VersionReader?
-  private var start: TransferStart?
-  /// What the source followed when the round resolved its target.
-  private(set) var followed: TagTarget?
+  let driver: DeploymentDriver
+  let trees: TreeSwitcher
+  private(set) var source: SourceRound
   private(set) var root: Digest?
   /// Describes the next tree, and after the switch the current one.
   private(set) var seal: TreeSeal?
@@ -37,33 +30,28 @@ struct PullRound: Sendable {
   /// The error of the last action that failed.
   private(set) var error: (any Error)?
 
-  init(_ driver: PullDriver, _ options: PullOptions) async throws {
-    (self.driver, self.options) = (driver, options)
-    guard var deploying = options.deployment else {
-      atomic = nil
-      return
-    }
-    if let site = driver.site {
-      deploying.shared += await FileThreads.run { SharedLinks.remembered(at: site.path) }
-    }
-    self.options.deployment = deploying
-    var trees = try TreeSwitcher(driver.destination, options, deploying, driver.observer)
+  init(_ driver: DeploymentDriver, _ options: PullOptions) async throws {
+    var (options, deploying) = (options, driver.deploying)
+    deploying.shared += await FileThreads.run { SharedLinks.remembered(at: driver.site.path) }
+    options.deployment = deploying
+    var trees = try TreeSwitcher(driver.job.destination, options, deploying, driver.observer)
     trees.onDeletion = { files in driver.update { $0.warnings.noteDeletion(of: files) } }
-    atomic = driver.site.map { ($0, trees) }
+    self.driver = driver
+    self.trees = trees
+    source = SourceRound(driver.job, options)
   }
 
   var machine: DeploymentMachine { driver.machine }
+  var options: PullOptions { source.options }
+  var reader: VersionReader? { source.reader }
 
-  /// `nil` for a pull that writes in place.
-  var localPaths: LocalPaths? { atomic?.trees.local }
+  mutating func endTransfer() { source.endTransfer(&pulled) }
 
   var result: PullResult? {
     guard var result = pulled else { return nil }
-    start?.finish(&result.summary)
     guard result.isComplete, !result.isDryRun, var tree = currentTree else { return result }
-    (tree.activationFailure, tree.isRolledBack) = (
-      machine.execFailure?.reason, machine.execFailure?.hasGoneBack == true
-    )
+    tree.activationFailure = machine.activation.execFailure?.reason
+    tree.isRolledBack = machine.activation.execFailure?.hasGoneBack == true
     result.deployed = tree
     return result
   }
@@ -72,13 +60,12 @@ struct PullRound: Sendable {
   mutating func perform(_ action: DeploymentMachine.Action) async throws -> Event {
     do {
       try Task.checkCancellation()
-      if !action.keepsCacheInMemory { await atomic?.site.saveCache() }
+      if !action.keepsCacheInMemory { await driver.site.saveCache() }
       if action == .resolve { return try await resolve() }
-      guard let (site, trees) = atomic, !options.isDryRun else { return try await pullDirectly() }
-      return try await deploy(action, trees, in: site.locked())
+      return try await deploy(action, in: driver.site.locked())
     } catch is Overdue {
       driver.observer.warn(
-        "\(machine.target?.content.name ?? "") is not ready, and waits until --exec has brought the service up"
+        "\(machine.target.content?.name ?? "") is not ready, and waits until --exec has brought the service up"
       )
       return .overdue
     } catch  where !(error is DeploymentSite.Changed) {
@@ -88,7 +75,7 @@ struct PullRound: Sendable {
       let failure = ClientFailure(error)
       // A version that the tag has left may be forgotten at once.
       if !action.goesBack, [.missing, .other].contains(failure.cause) { await confirm() }
-      return .failed(failure.cause, failure.detail, freeBytes: await atomic?.site.freeBytes() ?? 0)
+      return .failed(failure.cause, failure.detail, freeBytes: await driver.site.freeBytes())
     }
   }
 
@@ -96,44 +83,34 @@ struct PullRound: Sendable {
 
   private mutating func resolve() async throws -> Event {
     await surveyAtStart()
-    let news = driver.source.following?.news
-    changes = news?.withLock(\.changes) ?? 0
-    // A target that cannot be resolved must not end `--exec` again.
-    followed = news?.withLock(\.followed.target)
-    try await driver.beforeRound()
-    let resolved = try await driver.source.resolve(for: machine)
-    (reader, followed) = (resolved.reader, news?.withLock(\.followed.target))
+    var position = try await source.resolve(machine.query)
     if let reader {
       if let content = reader.content { driver.update { $0.offered(.init(content)) } }
       driver.noteChannel()
       driver.update { machine in
-        machine.offered(isRenumbered: reader.isRenumbered)
-        machine.offered(reader.tagState)
+        machine.target.isRenumbered = reader.isRenumbered
+        machine.target.tagState = reader.tagState
         if reader.isCandidate { machine.offeredCandidate() }
       }
-      if machine.wantsSubstitute { try await substitute(reader) }
+      if machine.rules.wantsSubstitute { try await substitute(reader) }
     }
     if let reader {
-      start = TransferStart(reader.client)
-      options = try await options.inputKeeper.protect(
-        in: driver.destination, options, pulling: reader.keyspace, from: reader.client, driver.observer)
-      if let trees = atomic?.trees, !options.isDryRun {
-        root = try await building(trees) { try await $0.root() }
-      }
+      try await source.startTransfer()
+      root = try await building(trees) { try await $0.root() }
+      if position == nil { position = try await reader.position() }
     }
-    return .resolved(
-      hasTarget: reader != nil, resolved.position, freeBytes: await atomic?.site.freeBytes() ?? 0)
+    return .resolved(hasTarget: reader != nil, position, freeBytes: await driver.site.freeBytes())
   }
 
   /// Replaces the reader of a version that has failed here by that of the channel's last good one.
   private mutating func substitute(_ failed: VersionReader) async throws {
     guard let named = failed.content else { return }
-    let source = driver.source
-    let good = try await source.fallback(from: named, for: driver.reporter?.process, needsMajority: false)
+    let good = try await driver.source.fallback(
+      from: named, for: driver.reporter?.process, needsMajority: false)
     var found: VersionReader?
-    if let good { found = try await source.reader(of: good) }
+    if let good { found = try await driver.source.reader(of: good) }
     driver.update { $0.offeredSubstitute(found?.content) }
-    guard machine.substitutedVersion != nil, let content = found?.content else {
+    guard machine.target.substituted != nil, let content = found?.content else {
       await found?.close()
       return
     }
@@ -141,78 +118,58 @@ struct PullRound: Sendable {
       "the live version is withdrawn, and \(named.name) has failed, so this machine takes \(content.name)")
     await failed.close()
     found?.tagState = failed.tagState
-    reader = found
+    source.reader = found
   }
 
-  /// Runs `body` with options whose sessions tell the machine what they find.
-  private func reading<Value>(_ body: (VersionReader, PullOptions) async throws -> Value) async throws
-    -> Value
-  {
-    guard let reader else { preconditionFailure("a round reads before it has resolved") }
-    let selects = !(options.paths + options.exclude).isEmpty
-    return try await reader.read { [driver] handshake in
-      var options = options
-      options.handshake = handshake.followed { hello, _ in
-        let content =
-          reader.content ?? .init(version: hello.servedVersion ?? 0, root: hello.versionRoot ?? hello.root)
-        // Without versions, the server does not say whether the pull leaves anything out.
-        let isPartial = content.version == 0 ? selects : content.root != hello.root
-        driver.update { $0.offered(.init(content, isPartial: isPartial, bytes: hello.bytes)) }
-        return .accept
-      }
-      return try await body(reader, options)
-    }
-  }
-
+  /// Runs `body` with a builder whose sessions tell the machine what they find.
   private func building<Value>(_ trees: TreeSwitcher, _ body: (TreeBuilder) async throws -> Value)
     async throws -> Value
   {
-    try await reading { try await TreeBuilder.reading($0, into: trees, $1, driver.observer, body) }
-  }
-
-  /// The whole work of a pull that writes in place, or of a dry run.
-  private mutating func pullDirectly() async throws -> Event {
-    try await checkPatterns()
-    if let trees = atomic?.trees {
-      pulled = try await building(trees) { try await $0.preview() }
-    } else {
-      try TreeSwitcher.checkOrdinaryPull(to: driver.destination, options)
-      pulled = try await reading {
-        try await PullTransfer(
-          keyspace: $0.keyspace, dest: driver.destination, options: $1, observer: driver.observer
-        ).run($0.client)
-      }
+    try await source.read { [driver] offer, _ in
+      driver.update { $0.offered(offer) }
+    } _: {
+      try await TreeBuilder.reading($0, into: trees, $1, driver.observer, body)
     }
-    return skipping ?? .built(isNew: false)
   }
 
-  private var skipping: Event? {
-    guard let pulled, pulled.hasSkippedFiles else { return nil }
-    let example = pulled.skipped.first.map { ", such as \(printable($0.path)): \($0.reason)" } ?? ""
-    return .skipped("skipped \(pulled.skippedCount)\(example)")
+  /// The trees, with what the machine knows of the target.
+  private var informedTrees: TreeSwitcher {
+    let machine = machine
+    var trees = trees
+    trees.goesBack = machine.isReturning
+    if machine.live.isRunning(machine.target.content) { trees.arrival = .repair }
+    if machine.target.isKnown(to: machine.live) { trees.arrival = .known }
+    if !hasMissedWithdrawal || reader?.isRenumbered == true {
+      trees.previousAfterSwitch = machine.previousTreeAfterSwitch.flatMap { TreeName($0.utf8) }
+    }
+    return trees
+  }
+
+  /// The rest of a dry run.
+  mutating func preview(refusal: ClientFailure?) async throws {
+    try await checkPatterns()
+    pulled = try await building(informedTrees) { try await $0.preview() }
+    if let refusal { pulled?.refusal = refusal }
   }
 
   // MARK: The trees
 
   private mutating func deploy(
-    _ action: DeploymentMachine.Action, _ trees: TreeSwitcher, in deployment: Deployment
+    _ action: DeploymentMachine.Action, in deployment: Deployment
   ) async throws -> Event {
     if !exchange(&hasResumedSwitch, with: true) {
-      await trees.resumeSwitch(in: deployment)
+      await self.trees.resumeSwitch(in: deployment)
     }
-    if case .build = action, let root, let version = await trees.keptVersion(of: root, in: deployment) {
-      driver.update { $0.foundKeptTree(ofVersion: version) }
+    if case .build = action, let root, let version = await self.trees.keptVersion(of: root, in: deployment) {
+      driver.update { $0.target.keptVersion = version }
     }
-    var trees = trees
-    trees.goesBack = machine.isReturning
-    if !hasMissedWithdrawal || reader?.isRenumbered == true {
-      trees.previousAfterSwitch = machine.previousTreeAfterSwitch.flatMap { TreeName($0.utf8) }
-    }
+    let trees = informedTrees
     switch (action, seal) {
     case (.build(let forbidsLoss), _):
       try await checkPatterns()
       if forbidsLoss {
-        options.deletionTally = DeletionTally(stops: true, forbidsLoss: true, warn: driver.observer.warn)
+        source.options.deletionTally = DeletionTally(
+          stops: true, forbidsLoss: true, warn: driver.observer.warn)
       }
       return try await build(trees, in: deployment)
     case (.reuseKeptTree, _): return await reuseKeptTree(trees, allowsEdits: false, in: deployment)
@@ -238,11 +195,11 @@ struct PullRound: Sendable {
     case (.confirmAgain, _): return try await confirmTarget(reconnecting: true)
     case (.giveWay, _):
       driver.observer.warn(
-        "\(machine.target?.content.name ?? "") is not deployed, because \(machine.reasonToGiveWay)")
+        "\(machine.target.content?.name ?? "") is not deployed, because \(machine.rules.reasonToGiveWay)")
     case (.discard, _):
       let tag = driver.source.tag?.description ?? ""
       let reason = reader?.isCandidate == true ? "its rollout has ended" : "tag \(tag) no longer names it"
-      driver.observer.warn("\(machine.target?.content.name ?? "") is not deployed, because \(reason)")
+      driver.observer.warn("\(machine.target.content?.name ?? "") is not deployed, because \(reason)")
       // A first deployment has nothing else to build on.
       try await FileThreads.run { if deployment.current != nil { try deployment.discardNext() } }
     case (.switchTree, let seal?): return try await switchTo(seal, trees, in: deployment)
@@ -283,11 +240,11 @@ struct PullRound: Sendable {
       }
     }
     guard let built else { return .done }
-    guard let offer = machine.target else { preconditionFailure("a tree was built without a session") }
+    guard let offer = machine.offer else { preconditionFailure("a tree was built without a session") }
     pulled = built.result
-    if let skipping {
+    if let entries = built.result.skippedEntries {
       try await FileThreads.run { try deployment.discardNext() }
-      return skipping
+      return .skipped(entries)
     }
     if built.proven != nil, offer.content.version > 0 { pulled?.version = offer.content.version }
     var publisher: String?
@@ -303,7 +260,7 @@ struct PullRound: Sendable {
     }
     // A version that differs only at shared paths needs no new tree.
     await provideShared(
-      trees, from: reader, isNew: built.isNew || machine.site.current?.offer.content != offer.content)
+      trees, from: reader, isNew: built.isNew || machine.live.current?.offer.content != offer.content)
     return .built(isNew: built.isNew)
   }
 
@@ -311,7 +268,7 @@ struct PullRound: Sendable {
   private mutating func reuseKeptTree(_ trees: TreeSwitcher, allowsEdits: Bool, in deployment: Deployment)
     async -> Event
   {
-    guard let root, let offer = machine.target, let failure = error.map({ ClientFailure($0) }) else {
+    guard let root, let offer = machine.offer, let failure = error.map({ ClientFailure($0) }) else {
       return .treeUnusable
     }
     let found = try? await building(trees) {
@@ -331,13 +288,12 @@ struct PullRound: Sendable {
   }
 
   private func freeSpace(_ trees: TreeSwitcher, in deployment: Deployment) async throws -> Event {
-    guard await FileThreads.run({ !UnversionedFiles(root: deployment.root).folders.isEmpty }) else {
-      return .nothingFreed
+    let bytes = machine.offer?.bytes ?? 0
+    switch try await building(trees, { try await $0.makeRoom(forBytes: bytes, in: deployment) }) {
+    case .freed: return .done
+    case .nothingFreed: return .nothingFreed
+    case .held(let message): return .heldForSpace(message)
     }
-    // Without an estimate, only the share of the disk decides.
-    let needed = try? await building(trees) { try await $0.neededSpace(in: deployment) }
-    try Task.checkCancellation()
-    return await trees.trimLeftovers(in: deployment, needing: needed ?? .zero) ? .done : .nothingFreed
   }
 
   private mutating func switchTo(_ next: TreeSeal, _ trees: TreeSwitcher, in deployment: Deployment)
@@ -364,25 +320,24 @@ struct PullRound: Sendable {
 
   private mutating func noteSwitch() {
     hasSwitched = true
-    formerTree = machine.site.current.flatMap { TreeName($0.name.utf8) }
+    formerTree = machine.live.current.flatMap { TreeName($0.name.utf8) }
   }
 
   private mutating func prepareSpare(_ trees: TreeSwitcher, in deployment: Deployment) async -> Event {
     // A round that is due already links the tree itself, or else comes here again.
-    guard driver.source.following?.news.withLock(\.changes) == changes else { return .done }
+    guard driver.source.following?.news.withLock(\.changes) == source.changes else { return .done }
     // The transfer's time ends here.
-    if var result = pulled {
-      start.take()?.finish(&result.summary)
-      pulled = result
-    }
+    endTransfer()
     return await linkSpare(trees, in: deployment)
   }
 
   private var currentTree: DeployedTree? {
-    guard let site = atomic?.site, let current = machine.site.current,
+    guard let current = machine.live.current,
       let root = seal?.root ?? current.offer.content.root
     else { return nil }
-    let (place, version) = (Deployment.path(of: current.name, in: site.path), current.offer.content.version)
+    let (place, version) = (
+      Deployment.path(of: current.name, in: driver.site.path), current.offer.content.version
+    )
     return DeployedTree(
       path: PathText.resolved(place) ?? place, version: version > 0 ? version : nil, root: root,
       isNew: hasSwitched)
@@ -404,31 +359,31 @@ struct PullRound: Sendable {
   private mutating func activate(_ trees: TreeSwitcher, in deployment: Deployment) async throws -> Event {
     let name = await FileThreads.run { deployment.current }
     // The round may have built a tree that has not switched.
-    if !hasSwitched, seal?.offer.content != machine.site.current?.offer.content { seal = nil }
+    if !hasSwitched, seal?.offer.content != machine.live.current?.offer.content { seal = nil }
     if seal == nil, let name { seal = await FileThreads.run { TreeSeal(of: name, at: deployment.path) } }
-    if currentTree == nil, let name, let offer = machine.site.current?.offer {
+    if currentTree == nil, let name, let offer = machine.live.current?.offer {
       // The last resort may be a tree without a seal, whose root only its files can tell.
       let found = try await trees.scan(deployment.path(of: name), isArchive: false).tree.root
       seal = TreeSeal(offer, root: found, isArchive: false, publisher: nil)
     }
     guard let name, let tree = currentTree else { return .commandInterrupted("the current tree is unknown") }
-    if !hasSwitched, let failure = machine.postponedFailure {
+    if !hasSwitched, let failure = machine.retries.postponed?.message {
       driver.observer.warn("\(failure); running --exec for the live tree again")
     }
     let round = self
     async let survey: Void = round.surveyAfterSwitch()
     let flags = machine.settings.hasHealth ? "--exec or --health" : "--exec"
     let end = try await run(driver.serviceStart(options.deployment), named: flags, on: tree)
-    if case .done = end, !machine.isOnTrial {
+    if case .done = end, !machine.live.isOnTrial {
       try await FileThreads.run { try deployment.noteActivation(of: name) }
     }
     await survey
     guard case .commandFailed(let reason) = end else { return end }
-    if machine.settings.rollsBack { try await Task.sleep(for: Self.shutdownNotice) }
+    if machine.settings.recovery != .stay { try await Task.sleep(for: Self.shutdownNotice) }
     // The result tells only of the command for the pulled tree.
-    let isTarget = machine.target?.content == machine.site.current?.offer.content
-    if pulled == nil || machine.execFailure != nil || !isTarget {
-      driver.observer.warn("\(machine.execSubject) failed for \(tree.path) (\(reason))")
+    let isTarget = machine.target.content == machine.live.current?.offer.content
+    if pulled == nil || machine.activation.execFailure != nil || !isTarget {
+      driver.observer.warn("\(machine.settings.execSubject) failed for \(tree.path) (\(reason))")
     }
     return end
   }

@@ -1,7 +1,7 @@
 import StreamDiffCore
 import Synchronization
 
-/// Keeps the rounds of a continuous pull from copying the content of a running push.
+/// Keeps the rounds of a pull from copying the content of a running push.
 ///
 /// A watch does not report the end of a push, which changes no entry, so the waiter asks the server.
 final class PushWaiter: Sendable {

@@ -9,20 +9,21 @@ struct Rollback {
   /// A source that takes longer to find the version counts as not answering.
   private static let sourceTimeout: Duration = .seconds(10)
 
-  private let driver: PullDriver
+  private let driver: DeploymentDriver
   private let options: PullOptions
   private var trees: TreeSwitcher
   private let deployment: Deployment
 
-  init(_ driver: PullDriver, _ options: PullOptions, _ trees: TreeSwitcher, in deployment: Deployment) {
+  init(_ driver: DeploymentDriver, _ options: PullOptions, _ trees: TreeSwitcher, in deployment: Deployment) {
     self.driver = driver
     self.options = options
     self.trees = trees
     self.trees.goesBack = true
+    self.trees.arrival = .known
     self.deployment = deployment
   }
 
-  func take(_ way: DeploymentMachine.WayBack) async throws -> Outcome {
+  func take(_ way: WayBack) async throws -> Outcome {
     var seal: TreeSeal?
     let event = try await trees.handingOverDatabases(in: deployment) {
       let outcome = try await attempt(way)
@@ -32,8 +33,8 @@ struct Rollback {
     return (event, seal)
   }
 
-  private func attempt(_ way: DeploymentMachine.WayBack) async throws -> Outcome {
-    guard let good = driver.machine.site.activated, let name = TreeName(good.name.utf8) else {
+  private func attempt(_ way: WayBack) async throws -> Outcome {
+    guard let good = driver.machine.live.activated, let name = TreeName(good.name.utf8) else {
       return (.treeUnusable, nil)
     }
     let version = good.offer.content.name
@@ -77,9 +78,9 @@ struct Rollback {
   /// Switches to the channel's last good version, if the source names one.
   /// - Parameter check: runs `--check`, because this machine has never had that version.
   func fallBack(check: (TreeSeal) async throws -> DeploymentMachine.Event) async throws -> Outcome {
-    guard var offer = driver.machine.site.current?.offer else { return (.treeUnusable, nil) }
+    guard var offer = driver.machine.live.current?.offer else { return (.treeUnusable, nil) }
     let failed = offer.content
-    let needsMajority = driver.machine.fallbackNeedsMajority
+    let needsMajority = driver.machine.rules.fallbackNeedsMajority
     do {
       let answer = try await withDeadline(.now + Self.sourceTimeout) { [driver] in
         try await driver.source.fallback(

@@ -7,16 +7,16 @@ extension ServerSource {
   package var avoidsServer: Bool { client.connection.addressBook?.avoidedGroup != nil }
 
   /// Like `locate`, but returns to the followed group instead of offering a server at which DEST would hold.
-  func locateFollowedGroup(of machine: DeploymentMachine) async throws -> Location {
-    let trail = machine.followed.trail
+  func locateFollowedGroup(for query: SourceQuery) async throws -> Location {
+    let trail = query.followed.trail
     followedTrail.withLock { $0 = trail }
     guard let trail else { return try await locate(continuing: nil) }
     do {
       let found = try await locate(continuing: trail)
       guard case .server(let server, continues: false) = found.position else { return found }
-      let running = machine.site.current?.offer.content
       let offered = tagged(in: found.log).map(MachineReport.Content.init)
-      let verdict = trail.verdict(on: server, offersRunningRoot: running?.hasSameRoot(as: offered) == true)
+      let verdict = trail.verdict(
+        on: server, offersRunningRoot: query.running?.hasSameRoot(as: offered) == true)
       guard verdict != .follow, await returnToGroup(of: trail) else { return found }
     } catch {
       // The refused server may have gone, and its list has replaced that of the followed group.

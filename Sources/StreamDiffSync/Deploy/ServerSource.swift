@@ -11,9 +11,8 @@ package final class ServerSource: VersionSource {
   /// Bounds the answer when many failed machines ask about each other. The server counts the rest.
   private static let listedMachines: Int = 200
 
-  typealias Location = (
-    log: VersionLog?, history: FollowedHistory, position: DeploymentMachine.SourcePosition?
-  )
+  typealias Location = (log: VersionLog?, history: FollowedHistory, position: SourcePosition?)
+  package typealias Resolution = (reader: VersionReader?, position: SourcePosition?)
 
   private struct Watched {
     /// Only an unattended follower replaces it. Its rounds check the history that DEST remembers.
@@ -38,17 +37,23 @@ package final class ServerSource: VersionSource {
   let keyspace: KeyspaceName
   /// The history that DEST had followed when the latest round began.
   let followedTrail: Mutex<HistoryTrail?> = Mutex(nil)
+  /// `nil` unless the pull names no version, and has to apply `DefaultVersion`.
+  let stableSearch: AsyncCondition<StableSearch>?
   private let pushes: PushWaiter?
   private let deadlines: DeadlinePoll?
   private let watched: Mutex<Watched>
   private let wasArchive: AsyncCondition<Bool?> = AsyncCondition(nil)
   private let hasWarnedOfAbsence: Atomic<Bool> = Atomic(false)
 
-  /// - Parameter client: may be pinned to a version or a snapshot, unless there is a tag.
+  /// - Parameters:
+  ///   - client: may be pinned to a version or a snapshot, unless there is a tag.
+  ///   - prefersStable: whether a pull without a tag reads the channel `stable` if the keyspace has it.
   package init(
-    _ client: StreamDiffClient, _ keyspace: KeyspaceName, at tag: VersionTag?, following: Following? = nil
+    _ client: StreamDiffClient, _ keyspace: KeyspaceName, at tag: VersionTag?, prefersStable: Bool = false,
+    following: Following? = nil
   ) {
     (self.client, self.keyspace, self.tag, self.following) = (client, keyspace, tag, following)
+    stableSearch = prefersStable && tag == nil ? AsyncCondition(StableSearch()) : nil
     pushes = following.map { PushWaiter(client, keyspace, limit: $0.options.wait, warn: $0.warn) }
     deadlines = following?.followsDeadlines == true ? DeadlinePoll(client, keyspace) : nil
     watched = Mutex(Watched(history: FollowedHistory(of: keyspace)))
@@ -65,11 +70,9 @@ package final class ServerSource: VersionSource {
 
   // MARK: Rounds
 
-  package func resolve(for machine: DeploymentMachine) async throws -> (
-    reader: VersionReader?, position: DeploymentMachine.SourcePosition?
-  ) {
-    var found = try await findTarget(for: machine)
-    if let reader = found.reader, let running = machine.site.current?.offer.content {
+  package func resolve(for query: SourceQuery) async throws -> Resolution {
+    var found = try await findTarget(for: query)
+    if let reader = found.reader, let running = query.running, query.isDeployment {
       let isRenumbered = await isRenumbered(reader, since: running)
       found.reader?.isRenumbered = isRenumbered
     }
@@ -84,64 +87,70 @@ package final class ServerSource: VersionSource {
     return (try? await client.versions(of: keyspace).log())?.neverHad(running) ?? false
   }
 
-  private func findTarget(for machine: DeploymentMachine) async throws -> (
-    reader: VersionReader?, position: DeploymentMachine.SourcePosition?
-  ) {
+  private func findTarget(for query: SourceQuery) async throws -> Resolution {
+    try await checkForStable(before: nil)
     await deadlines?.refresh()
-    if let following, let noticed = resolveFromWatch(for: machine, following) { return noticed }
+    if let following, let noticed = resolveFromWatch(for: query, following) { return noticed }
     if let following, following.isUnattended {
-      let found = try await locateFollowedGroup(of: machine)
+      let found = try await locateFollowedGroup(for: query)
       watched.withLock { $0.lastRead = found.log.map { ($0, found.history.position?.history) } }
-      return (reader(of: found.log, for: machine, in: found.history, following), found.position)
+      return (reader(of: found.log, for: query, in: found.history, following), found.position)
     }
     if tag != nil { try await client.open() }
-    var position: DeploymentMachine.SourcePosition?
-    if machine.settings.isUnattended {
-      position = try await locateFollowedGroup(of: machine).position
-    } else if machine.needsPosition {
-      position = try? await locate(continuing: nil).position
+    var position: SourcePosition?
+    if query.policy == .hold {
+      position = try await locateFollowedGroup(for: query).position
+    } else if following != nil, query.expected != nil {
+      position = try await locate(continuing: query.expected).position
+    } else if tag != nil, query.needsPosition, query.isDeployment {
+      position = try? await locate(continuing: query.expected).position
     }
     if let following {
       let log = tag == nil ? nil : try await readTag(withMoves: true)
       watched.withLock { $0.lastRead = log.map { ($0, nil) } }
-      return (reader(of: log, for: machine, in: watched.withLock(\.history), following), position)
+      let history = watched.withLock(\.history)
+      var reader = reader(of: log, for: query, in: history, following)
+      reader?.position = { history.sourcePosition }
+      return (reader, position)
     }
-    guard let tag else { return (VersionReader(client, of: keyspace), position) }
-    return (try await resolveOnce(tag, needsHistory: machine.settings.isAtomic), position)
+    guard let tag else { return (newestReader(for: query), position) }
+    let found = try await resolveOnce(tag, for: query)
+    return (found.reader, position ?? found.position)
   }
 
   /// Asks all that a single pull needs to know in one round trip.
-  private func resolveOnce(_ tag: VersionTag, needsHistory: Bool) async throws -> VersionReader {
-    let history = FollowedHistory(of: keyspace)
+  private func resolveOnce(_ tag: VersionTag, for query: SourceQuery) async throws -> Resolution {
+    let history = FollowedHistory(of: keyspace, continuing: query.expected)
     async let member: Void? = try? client.prepareRead(of: keyspace)
-    async let place: Void? = needsHistory ? try? call(history.check) : nil
+    async let place: SourcePosition? =
+      query.wantsPosition
+      ? call { try await askPosition(in: history, continuing: query.expected, on: $0) } : nil
     let versions = client.versions(of: keyspace)
-    let log = try await versions.log(of: tag.description, movesOf: needsHistory ? tag.description : "")
-    _ = await (member, place)
+    let log = try await versions.log(of: tag.description, movesOf: query.isDeployment ? tag.description : "")
+    let (_, position) = try await (member, place)
     // Without a place in the history, a deployment asks for one after its build.
-    let known = history.hasReached(log) ? history : FollowedHistory(of: keyspace)
+    var known = FollowedHistory(of: keyspace)
+    if case .server(_, continues: true) = position, history.hasReached(log) { known = history }
     let version = try versions.subject(of: log)
     let found = reader(of: version, followed: .init(kind: log.kind, history: known, wasArchive: wasArchive))
-    return found.noting(log.moves, to: MachineReport.Content(version))
+    return (found.noting(log.moves, to: MachineReport.Content(version)), position)
   }
 
   /// Takes a deployment's target from the watch, which saves reading the tag. The round still confirms it before the switch.
   /// - Returns: `nil` if the round has to ask, for example because it repeats a failed one, or the leader has changed.
-  private func resolveFromWatch(for machine: DeploymentMachine, _ following: Following) -> (
-    reader: VersionReader?, position: DeploymentMachine.SourcePosition?
-  )? {
+  private func resolveFromWatch(for query: SourceQuery, _ following: Following) -> Resolution? {
     let seen = watched.withLock { watched in
       defer { watched.isTargetNew = false }
       return watched
     }
-    guard machine.settings.isAtomic, seen.isTargetNew, case .version(let number, let root)? = seen.target,
+    guard query.isDeployment, seen.isTargetNew, case .version(let number, let root)? = seen.target,
       let view = following.news.withLock(\.followed.channel), view.named == seen.target?.content,
       view.rollout?.phaseStart == seen.phaseStart, let (log, history) = seen.lastRead
     else { return nil }
-    var position: DeploymentMachine.SourcePosition?
-    if machine.needsPosition {
+    var position: SourcePosition?
+    if query.needsPosition {
       // Within one epoch, a history only grows.
-      guard let place = seen.history.position, let trail = machine.followed.trail, place.history == history,
+      guard let place = seen.history.position, let trail = query.followed.trail, place.history == history,
         trail.history == history, trail.index <= place.index
       else { return nil }
       var lineage = log.lineage ?? Lineage()
@@ -150,7 +159,7 @@ package final class ServerSource: VersionSource {
     }
     hasWarnedOfAbsence.store(false, ordering: .relaxed)
     let followed = VersionPin.Followed(kind: log.kind, history: seen.history, wasArchive: wasArchive)
-    let candidate = machine.candidate(in: view)
+    let candidate = query.candidate?(view)
     var reader = reader(of: candidate ?? VersionLog.Version(number: number, root: root), followed: followed)
     reader.isCandidate = candidate != nil
     return (reader, position)
@@ -202,13 +211,17 @@ package final class ServerSource: VersionSource {
   }
 
   private func reader(
-    of log: VersionLog?, for machine: DeploymentMachine, in history: FollowedHistory, _ following: Following
+    of log: VersionLog?, for query: SourceQuery, in history: FollowedHistory, _ following: Following
   )
     -> VersionReader?
   {
     guard let tag else {
       var reader = VersionReader(client, of: keyspace)
       (reader.handshake.checkConnection, reader.pushes) = (history.check, pushes)
+      reader.handshake = reader.handshake.followed { hello, _ in
+        try await self.checkForStable(before: hello.servedVersion)
+        return .accept
+      }
       return reader
     }
     _ = observe(log)
@@ -221,7 +234,7 @@ package final class ServerSource: VersionSource {
       }
       return nil
     }
-    let candidate = machine.candidate(in: ChannelView(naming: .init(version), rollout: log.rollout))
+    let candidate = query.candidate?(ChannelView(naming: .init(version), rollout: log.rollout))
     var reader = reader(
       of: candidate ?? version, followed: .init(kind: log.kind, history: history, wasArchive: wasArchive))
     reader.isCandidate = candidate != nil
@@ -276,7 +289,7 @@ package final class ServerSource: VersionSource {
 
   // MARK: The tag
 
-  private func readTag(withMoves: Bool = false) async throws -> VersionLog? {
+  func readTag(withMoves: Bool = false) async throws -> VersionLog? {
     try await call { try await log(on: $0, withMoves: withMoves) }
   }
 

@@ -12,6 +12,18 @@ package protocol VersionSource: Sendable {
 
   /// Whether the source passes over a server that DEST has refused.
   var avoidsServer: Bool { get }
+  /// The keyspace whose history a server reports; `nil` for other sources.
+  var followedKeyspace: KeyspaceName? { get }
+
+  /// The same source at the channel `stable`; `nil` unless the pull names no version, and has to apply `DefaultVersion`.
+  var stableSource: (any VersionSource)? { get }
+
+  /// Whether a single pull has to read `stableSource`.
+  /// - Throws: `.refused` if the channel was removed.
+  func hasStable() async throws -> Bool
+
+  /// Returns when a follower has to read `stableSource`. A round that notices it first waits until it is cancelled.
+  func waitForStable() async throws
 
   /// Adds to `following.news` until the task is cancelled. An error ends the follower.
   func watch(_ following: Following) async throws
@@ -24,9 +36,8 @@ package protocol VersionSource: Sendable {
   func endRound(keepingDownloads: Bool) async
 
   /// Finds what to pull now. Only a follower's source returns without a reader; any other throws.
-  /// - Parameter machine: says which history to continue, and whether the position is needed.
-  func resolve(for machine: DeploymentMachine) async throws -> (
-    reader: VersionReader?, position: DeploymentMachine.SourcePosition?
+  func resolve(for query: SourceQuery) async throws -> (
+    reader: VersionReader?, position: SourcePosition?
   )
 
   /// Reads the tag again, while a round deploys `content`.
@@ -50,6 +61,11 @@ package protocol VersionSource: Sendable {
 
 extension VersionSource {
   package var avoidsServer: Bool { false }
+  package var followedKeyspace: KeyspaceName? { nil }
+  package var stableSource: (any VersionSource)? { nil }
+
+  package func hasStable() async throws -> Bool { false }
+  package func waitForStable() async throws { try await waitForCancellation() }
 
   package func beginRound(in space: PullSpace) async {}
   package func endRound(keepingDownloads: Bool) async {}
@@ -119,6 +135,10 @@ package struct VersionReader: Sendable {
   var tagState: TagState?
   var handshake: Handshake = Handshake()
   var pushes: PushWaiter?
+  /// Set if a running push can change what the reader finds.
+  var server: StreamDiffClient?
+  /// Where the server stood at the latest session, if `resolve` has not told.
+  var position: @Sendable () async throws -> SourcePosition? = { nil }
   /// Interrupts the reads that block a thread.
   var cancel: @Sendable () -> Void = {}
   var close: @Sendable () async -> Void = {}

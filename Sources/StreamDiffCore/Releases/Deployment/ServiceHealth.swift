@@ -2,7 +2,7 @@
 package struct ServiceHealth: Sendable {
   /// A check that is due.
   package struct Probe: Hashable, Sendable {
-    package let tree: DeploymentMachine.Tree
+    package let tree: SiteTree
     package let time: Duration
   }
 

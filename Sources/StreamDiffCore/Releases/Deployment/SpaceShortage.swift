@@ -6,7 +6,7 @@ struct SpaceShortage: Sendable {
   private static let smallestGrowth: UInt64 = 64 << 10
   private static let longestWait: Duration = .seconds(24 * 3600)
 
-  let message: String
+  let failure: (stage: MachineReport.Failure.Stage, message: String)
   private let failures: Int
   private let enough: UInt64
   /// Free space does not show a quota, a lack of inodes, or a file that filled the disk for a moment.
@@ -14,10 +14,10 @@ struct SpaceShortage: Sendable {
 
   /// - Parameter free: the bytes that are free after the failed tree has been removed.
   init(
-    of offer: DeploymentMachine.Offer, message: String, free: UInt64, now: Duration,
+    of offer: SourceOffer, stage: MachineReport.Failure.Stage, message: String, free: UInt64, now: Duration,
     after earlier: SpaceShortage?
   ) {
-    self.message = message
+    failure = (stage, message)
     failures = earlier.map { min($0.failures + 1, 16) } ?? 0
     let grown = UInt64(
       clamping: UInt128(free) + UInt128(max(free / 16, Self.smallestGrowth)) << min(failures, 4))

@@ -25,7 +25,7 @@ struct BatchHost {
   var isDead = false
   var hasEnded = false
   private(set) var machine: DeploymentMachine
-  private(set) var site = DeploymentMachine.Site()
+  private(set) var site = SiteState()
   private(set) var view: ChannelView?
   private var process: UInt64
   private var sequence: UInt64 = 0
@@ -36,18 +36,13 @@ struct BatchHost {
   private var exec: (start: Duration, waitingSince: Duration?)?
 
   init(_ name: String, process: UInt64) {
-    var settings = DeploymentMachine.Settings()
-    settings.follows = true
-    settings.hasTag = true
-    settings.hasCheck = true
-    settings.hasExec = true
-    settings.hasHealth = true
+    var settings = DeploymentSettings()
+    settings.mode = .following
+    settings.safeguard = .hold
+    settings.source = .channel(machine: name)
+    settings.commands = [.check, .exec, .health]
     settings.startTimeout = Self.startTimeout
-    settings.isUnattended = true
-    settings.rollsBack = true
-    settings.setsAside = true
-    settings.fallsBack = true
-    settings.turnName = name
+    settings.recovery = .goodTreeOrVersion
     machine = DeploymentMachine(settings)
     self.name = name
     self.process = process << 32
@@ -114,10 +109,10 @@ struct BatchHost {
   }
 
   mutating func checkHealth(in environment: ServiceEnvironment, hasServer: Bool, now: Duration) {
-    guard let probe = machine.nextProbe, probe.time <= now else { return }
+    guard let probe = machine.rules.nextProbe, probe.time <= now else { return }
     let failure = service.check(running!, in: environment, now: now)
     machine.probed(probe, failure: failure, hasServer: hasServer, now: now)
-    if machine.trialFailure != nil { needsRound = true }
+    if machine.rules.trialFailure != nil { needsRound = true }
   }
 
   /// Performs one action.
@@ -127,8 +122,8 @@ struct BatchHost {
     defer { site.record = machine.site.record }
     if case .finish(let outcome) = machine.action {
       let isIncomplete =
-        ![.pulled, .noTarget(isComplete: true)].contains(outcome) || machine.execFailure != nil
-      let isDue = needsRound || outcome == .withdrawn || machine.needsAnotherRound
+        ![.pulled, .noTarget(isComplete: true)].contains(outcome) || machine.activation.execFailure != nil
+      let isDue = needsRound || outcome == .withdrawn || machine.rules.needsAnotherRound
       guard isDue || isIncomplete && now >= roundEnd + .seconds(5) else { return false }
       needsRound = false
       machine.begin(at: site, now: now)
@@ -148,7 +143,7 @@ struct BatchHost {
     -> DeploymentMachine.Event?
   {
     let outage = DeploymentMachine.Event.failed(.outage, "no server", freeBytes: 0)
-    let target = machine.target?.content
+    let target = machine.target.content
     switch machine.action {
     case .resolve: return server.map { resolve($0) } ?? outage
     case .build: return server == nil ? outage : build(target!)
@@ -157,7 +152,7 @@ struct BatchHost {
     case .freeSpace: return .nothingFreed
     case .check:
       if environment.behaviors[target!.version] == .failsCheck { return .commandFailed("exit code 1") }
-    case .awaitTurn: if machine.awaitsTurn, !machine.isObsolete { return nil }
+    case .awaitTurn: if machine.rules.awaitsTurn, !machine.isObsolete { return nil }
     case .confirm, .confirmAgain:
       guard let server else { return .unanswered }
       observe(server.view)
@@ -185,9 +180,9 @@ struct BatchHost {
     machine.offered(.init(candidate ?? channel.named!))
     observe(channel)
     needsRound = false
-    machine.offered(TagState(naming: channel.named, moves: server.moves))
+    machine.target.tagState = TagState(naming: channel.named, moves: server.moves)
     if candidate != nil { machine.offeredCandidate() }
-    if machine.wantsSubstitute { machine.offeredSubstitute(server.fallback) }
+    if machine.rules.wantsSubstitute { machine.offeredSubstitute(server.fallback) }
     return .resolved(hasTarget: true, nil, freeBytes: trees.isFull ? 0 : 1 << 30)
   }
 
@@ -196,7 +191,7 @@ struct BatchHost {
       return .failed(.massDeletion, "too many deletions", freeBytes: 0)
     }
     trees.allowsEdits = false
-    if !trees.keptTrees(of: target, in: site).isEmpty { machine.foundKeptTree(ofVersion: target.version) }
+    if !trees.keptTrees(of: target, in: site).isEmpty { machine.target.keptVersion = target.version }
     return trees.build(target, in: &site)
   }
 
@@ -217,21 +212,21 @@ struct BatchHost {
     }
     guard let failure = service.check(running!, in: environment, now: now) else {
       service.start = now
-      if !machine.isOnTrial { site.activated = site.current }
+      if !machine.live.isOnTrial { site.activated = site.current }
       return .done
     }
     machine.startCheckFailed(failure, began: now, now: now)
-    if machine.runsDroppedCandidate { return .commandFailed("its rollout has ended") }
+    if machine.rules.runsDroppedCandidate { return .commandFailed("its rollout has ended") }
     if now >= exec!.start + Self.startTimeout { return .commandFailed("it did not become healthy") }
     let known = [
-      machine.target?.content, machine.substitutedVersion, site.record.rejection?.content,
+      machine.target.content, machine.target.substituted, site.record.rejection?.content,
       site.current?.offer.content,
     ]
     let hasMoved = view != nil && view?.rollout?.candidate == nil && !known.contains(view?.named)
-    guard hasMoved || machine.isMissingTurn else { return nil }
+    guard hasMoved || machine.rules.isMissingTurn else { return nil }
     let since = exec?.waitingSince ?? now
     exec?.waitingSince = since
-    let ends = now >= since + Self.grace || machine.awaitsHealthInVain(whileChannelNames: view?.named)
+    let ends = now >= since + Self.grace || machine.live.awaitsHealthInVain(whileChannelNames: view?.named)
     return ends ? .commandInterrupted("ended") : nil
   }
 

@@ -49,7 +49,8 @@ extension BatchSimulation {
           listed.contains { status.problem(of: $0) != nil }, "\(host.name) is stuck, and raises no alarm")
         continue
       }
-      try require(!host.machine.isOnTrial || host.running == named, "\(host.name) keeps a dropped candidate")
+      try require(
+        !host.machine.live.isOnTrial || host.running == named, "\(host.name) keeps a dropped candidate")
     }
     guard behaviors[named, default: .works] == .works else { return }
     for host in hosts where host.isUp {

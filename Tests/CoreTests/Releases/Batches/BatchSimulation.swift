@@ -192,7 +192,7 @@ struct BatchSimulation {
     }
     if before.isAboutToLaunch {
       // A candidate that has failed its checks is restarted if the machine has no way back.
-      let hasFailedTrial = before.machine.isOnTrial && before.service.failingSince != nil
+      let hasFailedTrial = before.machine.live.isOnTrial && before.service.failingSince != nil
       try require(
         before.serviceStart == nil || before.site.activated == nil || hasFailedTrial,
         "a service restarts without a switch")
@@ -200,7 +200,7 @@ struct BatchSimulation {
     var server = reached
     if action == .fallBack, let failed = before.site.current?.offer.content {
       server?.fallback = try lastGood(
-        before: failed, for: index, needsMajority: before.machine.fallbackNeedsMajority)
+        before: failed, for: index, needsMajority: before.machine.rules.fallbackNeedsMajority)
       if server?.fallback != nil { seen.insert("fallback") }
     } else if action == .resolve,
       before.site.record.failures[objectionsTo: before.site.activated?.offer.content] != []
@@ -216,7 +216,7 @@ struct BatchSimulation {
       try require(everNamed.contains(good), "the unproven v\(good) has become a good tree")
     }
     try judgeReturn(of: index, from: before)
-    if host.machine.substitutedVersion != nil { seen.insert("substitute") }
+    if host.machine.target.substituted != nil { seen.insert("substitute") }
     if action == .resolve, let server {
       if server.view.rollout?.isHalted == true { halted.insert(index) } else { halted.remove(index) }
     }
@@ -274,7 +274,7 @@ struct BatchSimulation {
     try require(!isInHalt, "\(host.name) stops its service during a halt")
     guard let rollout = host.view?.rollout, rollout.id == group.rollout?.id else { return }
     let takesChannelFirst = rollout.phase == .advancing && host.running != rollout.content.version
-    let isOwnChoice = host.machine.action != .switchTree || host.machine.target?.content == rollout.content
+    let isOwnChoice = host.machine.action != .switchTree || host.machine.target.content == rollout.content
     if takesChannelFirst, !isOwnChoice { return }
     stopped[index] = (rollout.phaseStart, host.service.failingSince)
     largestBatch = max(largestBatch, rollout.policy.size.count(of: hosts.count))
@@ -289,7 +289,7 @@ struct BatchSimulation {
 
   private mutating func judgeSwitch(of index: Int, hasQuorum: Bool) throws {
     let host = hosts[index]
-    let target = host.machine.target!.content
+    let target = host.machine.target.content!
     try require(hasQuorum, "a machine switches without a quorum")
     let isCandidate = target == group.rollout?.candidate
     try require(

@@ -250,7 +250,8 @@ import Testing
     }
     fleet.environment.databaseDownUntil = fleet.now + .seconds(300)
     try fleet.run(for: 200)
-    #expect(remaining.count == 2 && remaining.allSatisfy { fleet.hosts[$0].machine.healthFailure != nil })
+    #expect(
+      remaining.count == 2 && remaining.allSatisfy { fleet.hosts[$0].machine.live.service.failure != nil })
     #expect(remaining.map { running[$0] } == [2, 2])
   }
 

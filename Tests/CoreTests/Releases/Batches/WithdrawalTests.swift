@@ -24,7 +24,7 @@ import Testing
   private func stopDatabase() throws {
     fleet.environment.databaseDownUntil = .seconds(86400)
     try fleet.run(for: 6)
-    try #require(fleet.hosts.allSatisfy { $0.machine.healthFailure != nil })
+    try #require(fleet.hosts.allSatisfy { $0.machine.live.service.failure != nil })
   }
 
   /// The versions that the first machine switches to.

@@ -19,7 +19,7 @@ extension DeploymentSimulation {
 
   /// Lets `--exec` hang until the next release ends it, or its timeout.
   mutating func hang() -> Machine.Event? {
-    if service.wasCutShort, machine.target?.content != disk.current?.offer.content {
+    if service.wasCutShort, machine.target.content != disk.current?.offer.content {
       seen.insert(.execResumed)
     }
     guard chance(15) else { return nil }
@@ -34,7 +34,7 @@ extension DeploymentSimulation {
 
   /// Lets a download or a check take five minutes, unless the machine stops it earlier.
   mutating func takeLong() throws -> Machine.Event? {
-    let isNew = machine.target?.content.root != disk.current?.offer.content.root
+    let isNew = machine.target.content?.root != disk.current?.offer.content.root
     guard isNew, chance(service.isStopped ? 25 : 3) else { return nil }
     guard let limit = machine.timeLimit else {
       try require(!isServiceStopped, "a stopped service waits for a slow version")

@@ -42,7 +42,7 @@ extension DeploymentSimulation {
     if machine.action == .exec {
       try require(open < 3, "a version that takes the machine down starts again")
       commands.open = (running, open + 1)
-    } else if machine.execFailure?.reason.contains("no result") == true, !hasSeenVerdict {
+    } else if machine.activation.execFailure?.reason.contains("no result") == true, !hasSeenVerdict {
       hasSeenVerdict = true
       service.note(.commandFailed("no result"))
       try require(
@@ -123,7 +123,7 @@ extension DeploymentSimulation {
 
   // MARK: Going back
 
-  mutating func goBack(_ way: Machine.WayBack) throws -> Machine.Event {
+  mutating func goBack(_ way: WayBack) throws -> Machine.Event {
     guard let good = disk.activated, disk.current?.offer.content.root == rejected?.root else {
       throw Violation(description: "it goes back without cause")
     }
@@ -141,10 +141,11 @@ extension DeploymentSimulation {
   }
 
   /// - Parameter isFault: whether the event comes from a passing fault, and not from the state of the disk and the source.
-  mutating func judgeWayBack(_ way: Machine.WayBack, _ event: Machine.Event, isFault: Bool) throws {
+  mutating func judgeWayBack(_ way: WayBack, _ event: Machine.Event, isFault: Bool) throws {
     if way == .fetch { commands.hasFetched = true }
     if case .switched = event {
-      try require(machine.action == .exec || machine.execFailure != nil, "the good tree gets no command")
+      try require(
+        machine.action == .exec || machine.activation.execFailure != nil, "the good tree gets no command")
       // The report has one failure, and a hold or a refusal of the source comes first.
       guard report.failure?.stage == .exec, machine.action == .exec else { return }
       let saysEdited = report.failure?.message.contains("runs an edited tree (edited: app.log") == true
@@ -173,11 +174,11 @@ extension DeploymentSimulation {
 
   /// The former trees that have the target's content.
   var keptTargets: [(key: String, value: SimulatedTrees.Tree)] {
-    trees.keptTrees(of: machine.target?.content, in: disk)
+    trees.keptTrees(of: machine.target.content, in: disk)
   }
 
   mutating func reuseTree(allowsEdits: Bool) -> Machine.Event {
-    let event = trees.reuse(machine.target?.content, allowsEdits: allowsEdits, in: disk)
+    let event = trees.reuse(machine.target.content, allowsEdits: allowsEdits, in: disk)
     if allowsEdits, case .built = event { seen.insert(.editedTreeReused) }
     return event
   }
@@ -193,7 +194,7 @@ extension DeploymentSimulation {
     }
   }
 
-  private func isAtSource(_ tree: Machine.Tree) -> Bool {
+  private func isAtSource(_ tree: SiteTree) -> Bool {
     server.versions.contains { $0.root == tree.offer.content.root }
   }
 }

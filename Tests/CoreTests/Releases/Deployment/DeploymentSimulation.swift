@@ -15,6 +15,7 @@ struct DeploymentSimulation {
     case keptTreeReused, editBeforeSwitch, gaveWay, revertDuringDelay
     case execResumed, slowTarget, askedAgain, unconfirmedSwitch
     case editedTreeReused, fileSetAside, deletionForShare, deletionForSpace
+    case dataHold, returnDespiteData, spaceHold, restoreRefused
   }
 
   var seen: Set<Sighting> = []
@@ -30,11 +31,12 @@ struct DeploymentSimulation {
   /// The real server, while another group has its address.
   private var displaced: SimulatedChannel?
 
-  var disk = Machine.Site()
+  var disk = SiteState()
   var trees = SimulatedTrees()
   var commands = Commands()
   var service = Service()
   var files = ApplicationFiles()
+  var holds = Holds()
   /// Whether the last question before a switch has got an answer.
   var isConfirmed = false
   /// Whether the round's failure for lack of a result has been judged.
@@ -68,17 +70,17 @@ struct DeploymentSimulation {
     server = SimulatedChannel(using: &random)
     server.publish(at: 0)
     backup = server
-    machine = Machine(Self.settings(isUnattended: true))
+    machine = Machine(Self.settings(.hold))
     policy.isUnattended = true
   }
 
-  private static func settings(isUnattended: Bool) -> Machine.Settings {
-    var settings = Machine.Settings()
-    (settings.hasTag, settings.hasCheck, settings.hasExec, settings.rollsBack) = (true, true, true, true)
-    (settings.follows, settings.isUnattended, settings.switchDelay) = (
-      isUnattended, isUnattended, .seconds(30)
-    )
-    settings.setsAside = true
+  /// Only the follower holds.
+  private static func settings(_ safeguard: SourceGuard.Policy) -> DeploymentSettings {
+    var settings = DeploymentSettings()
+    settings.mode = safeguard == .hold ? .following : .single
+    settings.safeguard = safeguard
+    (settings.source, settings.commands, settings.recovery) = (.tag, [.check, .exec], .goodTree)
+    settings.switchDelay = .seconds(30)
     return settings
   }
 
@@ -88,7 +90,7 @@ struct DeploymentSimulation {
       if chance(30) { changeMachine() }
       if chance(3) { rollBackOnFullDisk() }
       if chance(30) { writeFile() }
-      try chance(4) ? pullByHand() : runRound()
+      try chance(6) ? pullByHand(chance(30) ? .refuse : .accept) : runRound()
     }
     hasFaults = false
     trees.isFull = false
@@ -103,7 +105,7 @@ struct DeploymentSimulation {
     try runRound()
     if !isAtTarget {
       try require(!mustFollow && report.failure?.stage == .held, "a good version does not arrive")
-      try pullByHand()
+      try pullByHand(.accept)
       try runRound()
     }
     try require(isAtTarget && report.failure == nil && report.isExecuted, "it does not reach the tag")
@@ -164,8 +166,8 @@ struct DeploymentSimulation {
     }
   }
 
-  private mutating func pullByHand() throws {
-    let follower = exchange(&machine, with: Machine(Self.settings(isUnattended: false)))
+  private mutating func pullByHand(_ safeguard: SourceGuard.Policy) throws {
+    let follower = exchange(&machine, with: Machine(Self.settings(safeguard)))
     deadline = nil
     service = Service()
     defer {
@@ -191,6 +193,7 @@ struct DeploymentSimulation {
     machine.begin(at: disk, now: now)
     while !isKilled() {
       save()
+      noteLiveRoot()
       try judgeStart()
       try judgeService()
       try require(report.running == disk.current?.offer.content, "the report names other content")
@@ -262,14 +265,14 @@ struct DeploymentSimulation {
       (round, hasServerChanged) = (server.target.map { ($0, false, false, false) }, false)
       resolveTime = time
       if let target = server.target { machine.offered(.init(target, bytes: 1000)) }
-      let continues = machine.followed.trail.map(server.continues) ?? true
+      let continues = (machine.query.followed.trail ?? machine.query.expected).map(server.continues) ?? true
       return .resolved(
         hasTarget: server.target != nil, .server(server.position, continues: continues),
         freeBytes: hasFaults ? 0 : 1000)
     case .build(let forbidsLoss): return try takeLong() ?? build(forbidsLoss)
     case .reuseKeptTree: return reuseTree(allowsEdits: false)
     case .reuseEditedTree: return reuseTree(allowsEdits: true)
-    case .freeSpace: return try freeSpace()
+    case .freeSpace: return holdForSpace(after: try freeSpace())
     case .check:
       if let overdue = try takeLong() { return overdue }
       if chance(service.isStopped ? 40 : 10) { return .commandFailed("exit code 1") }
@@ -343,11 +346,12 @@ struct DeploymentSimulation {
       if chance(5) { return .failed(.massDeletion, "too many deletions", freeBytes: 0) }
     }
     if chance(50) { readTag() }
-    if machine.isWithdrawn { return .done }
+    if machine.target.isWithdrawn { return .done }
     trees.allowsEdits = false
     if let kept = keptTargets.map(\.value.offer.content.version).min() {
-      machine.foundKeptTree(ofVersion: kept)
+      machine.target.keptVersion = kept
     }
+    if let hold = try holdForDatabase(content) { return hold }
     if chance(3) { return .skipped("skipped 1") }
     files.isSpaceWanted = trees.isFull && !isRunning
     return trees.build(content, in: &disk)
@@ -367,6 +371,7 @@ struct DeploymentSimulation {
 
   private mutating func judge(_ action: Machine.Action, _ event: Machine.Event, isFault: Bool) throws {
     let content = round?.content
+    if !isFault { try judgeHold(event) }
     if case .finish(let outcome) = machine.action {
       deadline = outcome == .withdrawn ? deadline.map { ($0.time, true) } : nil
     }
@@ -380,7 +385,7 @@ struct DeploymentSimulation {
     case (_, .resolved): try judgeSource()
     case (_, .failed(.massDeletion, _, _)): onSave.append { $0.held = content }
     case (.build, .failed(.diskFull, _, _))
-    where !machine.isWithdrawn && content.flatMap(trees.intactTree) != nil:
+    where !machine.target.isWithdrawn && content.flatMap(trees.intactTree) != nil:
       try require(machine.action == .reuseKeptTree, "a full disk keeps the machine from a tree that it has")
     case (.switchTree, .switched), (_, .built(isNew: false)):
       let (isByHand, offered) = (!machine.settings.isUnattended, lastOffer)
@@ -398,8 +403,12 @@ struct DeploymentSimulation {
     let isRunning = target?.hasSameRoot(as: disk.current?.offer.content) == true
     let isHeld =
       report.failure.map {
-        $0.stage == .held && $0.message.hasSuffix("one pull without --unattended releases the hold")
+        $0.stage == .held && $0.message.hasSuffix(Remedy.acceptLoss.description)
       } ?? false
+    let isStale = contact.map { $0.family == server.family && server.namedAt <= server.restoredAt } ?? false
+    if try judgeSinglePull(after: disk.record.trail, isRestored: isStale && restoresSinceContact == 1) {
+      return
+    }
     lastOffer = (server.family, time, HistoryTrail(server.position))
     if isHeld, held != nil {
       seen.insert(.deletionHold)

@@ -10,11 +10,11 @@ import Testing
   /// A follower that runs v1, and has resolved a version of 100 MB.
   private struct Follower {
     var machine: DeploymentMachine
-    var site = DeploymentMachine.Site()
+    var site = SiteState()
 
-    init(_ change: (inout DeploymentMachine.Settings) -> Void = { _ in }) {
-      var settings = DeploymentMachine.Settings()
-      settings.follows = true
+    init(_ change: (inout DeploymentSettings) -> Void = { _ in }) {
+      var settings = DeploymentSettings()
+      settings.mode = .following
       change(&settings)
       machine = DeploymentMachine(settings)
       site.current = .init("first", .init(content(1)))
@@ -45,11 +45,10 @@ import Testing
   func fallback() {
     func newMachine(fallsBack: Bool) -> Follower {
       var follower = Follower { settings in
-        settings.hasExec = true
-        settings.rollsBack = true
-        settings.fallsBack = fallsBack
+        settings.commands = [.exec]
+        settings.recovery = fallsBack ? .goodTreeOrVersion : .goodTree
       }
-      follower.site = DeploymentMachine.Site()
+      follower.site = SiteState()
       follower.round(2, .built(isNew: true), .switched(to: "second"), .commandFailed("exit 1"))
       return follower
     }
@@ -66,7 +65,7 @@ import Testing
     follower.site = follower.machine.site
     #expect(follower.site.record.rejection == nil)
 
-    let good = DeploymentMachine.Tree("first", .init(Self.content(1)))
+    let good = SiteTree("first", .init(Self.content(1)))
     follower.round(2, .built(isNew: false), .commandFailed("exit 1"), .fellBack(to: good), .done)
     #expect(follower.site.activated == good)
     #expect(follower.report.running == Self.content(1) && follower.report.failure?.content == Self.content(2))
@@ -94,21 +93,42 @@ import Testing
   @Test("a version that did not fit waits for clearly more space, another version, or an hour")
   func shortage() {
     var follower = Follower()
-    follower.round(2, .failed(.diskFull, "full", freeBytes: 16_000_000), .treeUnusable)
+    follower.round(2, .failed(.diskFull, "full", freeBytes: 16_000_000), .treeUnusable, .nothingFreed)
     let cases: [(UInt64, UInt64, Int)] = [(2, 16_100_000, 600), (2, 17_000_000, 1), (3, 0, 1), (2, 0, 3600)]
     #expect(
       cases.map { follower.round($0, free: $1, at: $2) == .build(forbidsLoss: false) } == [
         false, true, true, true,
       ])
-    follower.round(2, at: 3600, .failed(.diskFull, "full", freeBytes: 16_000_000), .treeUnusable)
+    follower.round(
+      2, at: 3600, .failed(.diskFull, "full", freeBytes: 16_000_000), .treeUnusable, .nothingFreed)
     #expect(
       follower.round(2, free: 17_000_000, at: 7200)
         == .finish(.refused(.diskFull, "full; v2 waits for more disk space")))
   }
 
+  @Test("content that the machine has run is known under any number, after a restart and without its tree")
+  func knownContent() {
+    var follower = Follower { $0.source = .tag }
+    for number: UInt64 in 2...200 {
+      follower.round(number, .built(isNew: true), .done, .switched(to: "tree \(number)"), .done, .done)
+    }
+    follower.site.record = follower.site.record.saved
+    func isKnown(_ version: UInt64, root: UInt64, isRenumbered: Bool = false) -> Bool {
+      var machine = DeploymentMachine(follower.machine.settings)
+      machine.begin(at: follower.site, now: .zero)
+      machine.offered(.init(.init(version: version, root: Self.content(root).root)))
+      machine.target.isRenumbered = isRenumbered
+      return machine.target.isKnown(to: machine.live)
+    }
+    #expect(isKnown(201, root: 1) && isKnown(201, root: 199) && isKnown(7, root: 7, isRenumbered: true))
+    #expect(isKnown(7, root: 250), "a rollback to a version that the machine has skipped")
+    #expect(
+      !isKnown(201, root: 201) && !isKnown(201, root: 200) && !isKnown(7, root: 250, isRenumbered: true))
+  }
+
   @Test("a version that the deletion guard refuses is tried ever less often, and another one at once")
   func guardedVersion() {
-    var follower = Follower { $0.isUnattended = true }
+    var follower = Follower { $0.safeguard = .hold }
     var attempts: [Int] = []
     for minute in 0..<300 where follower.round(2, at: 60 * minute) == .build(forbidsLoss: false) {
       follower.machine.step(.failed(.deletionGuard, "too many", freeBytes: 0), now: .seconds(60 * minute))
@@ -140,7 +160,7 @@ import Testing
 
   @Test("only a follower prepares a spare tree, and it tries no tree again that got none")
   func spareTree() {
-    var single = Follower { $0.follows = false }
+    var single = Follower { $0.mode = .single }
     #expect(single.round(1, .built(isNew: false), .done) == .finish(.pulled))
     var follower = Follower()
     #expect(follower.round(1, .built(isNew: false), .done, .done) == .finish(.pulled))
@@ -155,7 +175,7 @@ import Testing
   @Test(
     "without a good version anywhere, the command is retried, and each failure looks for a way back again")
   func noGoodTree() {
-    var follower = Follower { ($0.hasExec, $0.rollsBack) = (true, true) }
+    var follower = Follower { ($0.commands, $0.recovery) = ([.exec], .goodTree) }
     follower.round(
       2, .built(isNew: true), .switched(to: "second"), .commandFailed("exit code 1"), .treeUnusable,
       .failed(.outage, "unreachable", freeBytes: 0), .done)
@@ -173,7 +193,7 @@ import Testing
     "after three starts without a result a command fails, and rests for ten minutes",
     arguments: [false, true])
   func startsWithoutResult(isCheck: Bool) {
-    var follower = Follower { ($0.hasExec, $0.hasCheck) = (true, isCheck) }
+    var follower = Follower { $0.commands = isCheck ? [.check, .exec] : [.exec] }
     if !isCheck { follower.site.current = .init("second", .init(Self.content(2))) }
     func starts(at second: Int) -> Bool {
       follower.round(2, at: second, .built(isNew: isCheck)) == (isCheck ? .check : .exec)
@@ -187,29 +207,29 @@ import Testing
   @Test("a retry that arrives between the start of a round and its target gets another round")
   func retryEarlyInRound() {
     var follower = Follower { settings in
-      settings.hasExec = true
-      settings.rollsBack = true
+      settings.commands = [.exec]
+      settings.recovery = .goodTree
     }
     follower.round(
       2, .built(isNew: true), .switched(to: "second"), .commandFailed("exit 1"), .switched(to: "first"), .done
     )
     #expect(follower.site.record.rejection?.content == Self.content(2))
-    #expect(!follower.machine.needsAnotherRound)
+    #expect(!follower.machine.rules.needsAnotherRound)
 
     follower.machine.begin(at: follower.site, now: .zero)
     follower.machine.retry()
     follower.machine.offered(.init(Self.content(2), bytes: 100_000_000))
     follower.machine.step(.resolved(hasTarget: true, nil, freeBytes: 0), now: .zero)
     #expect(follower.machine.action != .build(forbidsLoss: false))
-    #expect(follower.machine.needsAnotherRound)
+    #expect(follower.machine.rules.needsAnotherRound)
 
     #expect(follower.round(2) == .build(forbidsLoss: false))
-    #expect(!follower.machine.needsAnotherRound)
+    #expect(!follower.machine.rules.needsAnotherRound)
   }
 
   @Test("a tree that is edited before its switch is repaired once in a round")
   func editedBeforeSwitch() {
-    var follower = Follower { $0.hasCheck = true }
+    var follower = Follower { $0.commands = [.check] }
     let edits = TreeEdits(["a", "b", "c", "d", "e"].map { Array($0.utf8) })
     let attempt: [DeploymentMachine.Event] = [.built(isNew: true), .done, .treeEdited(edits)]
     #expect(follower.round(2, attempt[0], attempt[1], attempt[2]) == .build(forbidsLoss: false))
@@ -220,9 +240,9 @@ import Testing
 
   @Test("only the version that directly replaces a waiting one inherits its deadline")
   func inheritedDeadline() {
-    var follower = Follower { ($0.switchDelay, $0.hasCheck) = (.seconds(30), true) }
+    var follower = Follower { ($0.switchDelay, $0.commands) = (.seconds(30), [.check]) }
     follower.round(2, .built(isNew: true), .done, .done)
-    follower.machine.overtake()
+    follower.machine.target.overtake()
     for _ in 0..<2 { follower.machine.step(.done, now: .seconds(10)) }
     #expect(follower.machine.action == .finish(.withdrawn))
     follower.round(3, at: 10, .built(isNew: true), .commandFailed("exit code 1"))
@@ -235,7 +255,7 @@ import Testing
     "a rejected version that an earlier release has deployed again is left, unless its command has succeeded",
     arguments: [false, true])
   func deployedAgain(hasSucceeded: Bool) {
-    var follower = Follower { ($0.hasExec, $0.rollsBack) = (true, true) }
+    var follower = Follower { ($0.commands, $0.recovery) = ([.exec], .goodTree) }
     follower.round(
       2, .built(isNew: true), .switched(to: "second"), .commandFailed("exit code 1"), .switched(to: "third"),
       .done)
@@ -276,14 +296,14 @@ import Testing
   @Test("a changed record is refused, or decodes to exactly its bytes if it has a new checksum")
   func damagedRecords() {
     var random = SplitMix64(seed: 1)
-    var follower = Follower { ($0.hasExec, $0.rollsBack) = (true, true) }
+    var follower = Follower { ($0.commands, $0.recovery) = ([.exec], .goodTree) }
     follower.round(2, .built(isNew: true), .switched(to: "second"), .commandFailed("exit code 1"))
     var record = follower.site.record
     (record.trail, record.head, record.preserved) = (
       HistoryTrail(SimulatedChannel(using: &random).position), "head", ["a", "b"]
     )
     record.hold = DeploymentRecord(unreadableAt: "é").hold
-    record.attempts = AttemptRecord()
+    (record.attempts, record.failures) = (AttemptRecord(), FailureRecord())
     #expect(DeploymentRecord(decoding: record.encode()) == record && record.rejection != nil)
     damage(record.encode(), using: &random) { DeploymentRecord(decoding: $0)?.encode() }
     for event in [.switched(to: "third"), .commandFailed("exit code 1")] as [DeploymentMachine.Event] {
@@ -333,6 +353,10 @@ import Testing
     let withObjections = try #require(FailureRecord(decoding: later))
     #expect(withObjections[objectionsTo: .init(version: 2, root: root)] == [.unhealthy, .triedRollback])
     #expect(withObjections.encode() == later)
+    let withRoots = file([4, 8, 0, 0, 0], [UInt8](littleEndian: root.shortened))
+    let history = try #require(FailureRecord(decoding: withRoots))
+    #expect(history.hasRun(.init(version: 9, root: root)) && !history.hasRun(Self.content(2)))
+    #expect(history.encode() == withRoots)
     #expect(FailureRecord().encode() == [] && FailureRecord(decoding: []) == FailureRecord())
 
     var random = SplitMix64(seed: 1)

@@ -3,7 +3,6 @@ import StreamDiffCore
 /// The trees of a DEST, what has happened to them, and how a driver works on them.
 struct SimulatedTrees {
   typealias Event = DeploymentMachine.Event
-  typealias Site = DeploymentMachine.Site
 
   struct Tree {
     let offer: DeploymentMachine.Offer
@@ -34,25 +33,25 @@ struct SimulatedTrees {
   }
 
   /// A kept tree that needs no new one. Those of even versions stand for trees with added files.
-  private func provenTree(of content: MachineReport.Content, in site: Site) -> String? {
+  private func provenTree(of content: MachineReport.Content, in site: SiteState) -> String? {
     guard site.current != nil, !content.version.isMultiple(of: 2) else { return nil }
     return keptTrees(of: content, in: site).last { !$0.value.isEdited }?.key
   }
 
   mutating func prune(keeping names: [String?]) { kept = kept.filter { names.contains($0.key) } }
 
-  mutating func removeGoodTree(of site: Site) {
+  mutating func removeGoodTree(of site: SiteState) {
     guard let good = site.activated?.name, good != site.current?.name, next?.name != good else { return }
     kept[good] = nil
   }
 
   /// The former trees that have this content.
-  func keptTrees(of content: MachineReport.Content?, in site: Site) -> [(key: String, value: Tree)] {
+  func keptTrees(of content: MachineReport.Content?, in site: SiteState) -> [(key: String, value: Tree)] {
     let found = kept.filter { $0.key != site.current?.name && $0.value.offer.content.root == content?.root }
     return found.sorted { $0.key < $1.key }
   }
 
-  mutating func build(_ content: MachineReport.Content, in site: inout Site) -> Event {
+  mutating func build(_ content: MachineReport.Content, in site: inout SiteState) -> Event {
     let isRunning = content.hasSameRoot(as: site.current?.offer.content)
     if isFull, !isRunning { return .failed(.diskFull, "full", freeBytes: 0) }
     next = isRunning ? nil : (.init(offer: .init(content)), provenTree(of: content, in: site), false)
@@ -61,7 +60,7 @@ struct SimulatedTrees {
     return .built(isNew: !isRunning)
   }
 
-  mutating func reuse(_ content: MachineReport.Content?, allowsEdits: Bool, in site: Site) -> Event {
+  mutating func reuse(_ content: MachineReport.Content?, allowsEdits: Bool, in site: SiteState) -> Event {
     let found = keptTrees(of: content, in: site)
     guard let content, !found.isEmpty else { return .treeUnusable }
     guard let (name, tree) = found.first(where: { allowsEdits || !$0.value.isEdited }) else {
@@ -72,7 +71,7 @@ struct SimulatedTrees {
     return .built(isNew: true)
   }
 
-  mutating func switchToNext(named newName: String, in site: inout Site) -> Event {
+  mutating func switchToNext(named newName: String, in site: inout SiteState) -> Event {
     guard let next = next.take() else { preconditionFailure("there is no tree to switch to") }
     guard !next.tree.isEdited || allowsEdits else { return .treeEdited(Self.edits) }
     let name = next.name ?? newName
@@ -83,7 +82,7 @@ struct SimulatedTrees {
   }
 
   mutating func goBack(
-    _ way: DeploymentMachine.WayBack, named newName: String, isAtSource: Bool, in site: inout Site
+    _ way: WayBack, named newName: String, isAtSource: Bool, in site: inout SiteState
   ) -> Event {
     guard let good = site.activated else { return .treeUnusable }
     var name = newName

@@ -2,7 +2,7 @@ import StreamDiffCore
 import StreamDiffTransport
 
 /// What a follower does beside its rounds: it tells the machine of its channel's rollout, and checks the service's health.
-extension PullDriver {
+extension DeploymentDriver {
   /// Passes on the latest that the source knows. It reads that under the machine's lock, so no older view can follow.
   func noteChannel() {
     guard let following = source.following, following.takesTurns else { return }
@@ -30,34 +30,34 @@ extension PullDriver {
   /// Whether a rollback has ended the reason to wait for the service that is starting.
   var awaitsHealthInVain: Bool {
     let named = source.following?.news.withLock(\.followed.target)?.content
-    return machine.awaitsHealthInVain(whileChannelNames: named)
+    return machine.live.awaitsHealthInVain(whileChannelNames: named)
   }
 
   /// - Parameter check: `nil` without `--health`. The machine then only asks for the end of a bake.
   func watchHealth(by check: HealthCheck?, _ following: Following) async throws {
     while true {
-      let probe = try await wait { $0.nextProbe }
-      let change: Void? = try await withDeadline(start + probe.time) {
-        try await self.wait { $0.nextProbe == probe ? nil : () }
+      let probe = try await wait { $0.rules.nextProbe }
+      let change: Void? = try await withDeadline(job.start + probe.time) {
+        try await self.wait { $0.rules.nextProbe == probe ? nil : () }
       }
       guard change == nil else { continue }
       let failure = try await failure(of: check, on: probe.tree)
-      let wasUnhealthy = machine.healthFailure != nil
+      let wasUnhealthy = machine.live.service.failure != nil
       let hasServer = reporter?.isAcknowledged ?? false
       update { $0.probed(probe, failure: failure, hasServer: hasServer, now: now) }
       let version = probe.tree.offer.content.name
-      if let reason = machine.healthFailure {
+      if let reason = machine.live.service.failure {
         if !wasUnhealthy { observer.warn("\(version) is unhealthy: \(reason)") }
       } else if wasUnhealthy {
         observer.warn("\(version) is healthy again")
       }
-      if machine.trialFailure != nil { following.requestRound() }
+      if machine.rules.trialFailure != nil { following.requestRound() }
     }
   }
 
   /// Saves what the checks between two rounds add to the record, so that a restart does not forget an unhealthy tree. It runs
   /// until the task is cancelled, and leaves a failed save to the next round.
-  func saveHealth(in site: DeploymentSite) async throws {
+  func saveHealth() async throws {
     var saved = machine.site.record
     while true {
       saved = try await wait { [saved] in $0.site.record == saved ? nil : $0.site.record }
@@ -67,10 +67,10 @@ extension PullDriver {
     }
   }
 
-  private func failure(of check: HealthCheck?, on tree: DeploymentMachine.Tree) async throws -> ServiceHealth
+  private func failure(of check: HealthCheck?, on tree: SiteTree) async throws -> ServiceHealth
     .CheckFailure?
   {
-    guard let check, let site, let root = tree.offer.content.root else { return nil }
+    guard let check, let root = tree.offer.content.root else { return nil }
     let place = Deployment.path(of: tree.name, in: site.path)
     let path = await FileThreads.run { PathText.resolved(place) ?? place }
     return try await check.failure(

@@ -1,0 +1,129 @@
+import StreamDiffCore
+import StreamDiffTransport
+import Synchronization
+
+/// Runs the rounds of a pull that writes in place, for a `CopyMachine`.
+final class CopyDriver: RoundDriver {
+  /// A source that takes longer has not answered.
+  private static let tagTimeout: Duration = .seconds(10)
+  /// The pause between two looks at a destination that may be gone.
+  private static let auditInterval: Duration = .seconds(1)
+
+  private let job: PullJob
+  private let channel: ChannelMemory?
+  private let origin: CopyOrigin?
+  private let state: Mutex<CopyMachine>
+  /// What a dry run has found, which goes on to list its changes.
+  private let plannedRefusal: Mutex<ClientFailure?> = Mutex(nil)
+
+  init(_ job: PullJob, _ channel: ChannelMemory?) async {
+    let origin = CopyOrigin(of: job)
+    let earlier = await FileThreads.run { origin?.read() }
+    self.job = job
+    self.channel = channel
+    self.origin = origin
+    let place = PathText.display(job.destination.name)
+    state = Mutex(CopyMachine(job.mode, acceptsLoss: job.options.acceptsLoss, place: place, origin: earlier))
+  }
+
+  private var machine: CopyMachine { state.withLock { $0 } }
+
+  private func update<Value: Sendable>(_ change: (inout CopyMachine) -> Value) -> Value {
+    state.withLock { machine in
+      defer { job.reporter?.note(machine, clockStart: job.start) }
+      return change(&machine)
+    }
+  }
+
+  func runRound(_ options: PullOptions) async throws -> RoundEnd {
+    var round = SourceRound(job, options)
+    var pulled: PullResult?
+    var failure: (any Error)?
+    update { $0.begin() }
+    await job.source.beginRound(in: PullSpace(of: job.destination, options))
+    do { pulled = try await copy(&round) } catch { failure = error }
+    if let failure = failure.map({ ClientFailure($0) }), !Task.isCancelled {
+      // A version that the tag has left may be forgotten at once.
+      if [.missing, .other].contains(failure.cause) { _ = await round.tagState(within: Self.tagTimeout) }
+      update { $0.failed(failure.cause, failure.detail) }
+    }
+    await round.close(after: failure, isDone: pulled != nil)
+    if let failure {
+      try Task.checkCancellation()
+      return RoundEnd(source: round, action: machine.action, result: .failure(failure))
+    }
+    round.endTransfer(&pulled)
+    if options.isDryRun {
+      if let refusal = plannedRefusal.withLock({ $0 }) { pulled?.refusal = refusal }
+    } else if pulled != nil {
+      await channel?.save()
+      if let origin, let latest = machine.origin { await FileThreads.run { origin.write(latest) } }
+    }
+    return RoundEnd(source: round, action: machine.action, result: .success(pulled))
+  }
+
+  /// - Returns: `nil` while the tag is missing.
+  private func copy(_ round: inout SourceRound) async throws -> PullResult? {
+    try Task.checkCancellation()
+    var query = machine.query
+    query.wantsPosition = origin != nil
+    let position = try await round.resolve(query)
+    try await round.startTransfer()
+    update { [reader = round.reader] in $0.resolved(hasTarget: reader != nil, reader?.content) }
+    guard let reader = round.reader else { return nil }
+    if job.mode == .single, let server = reader.server {
+      round.reader?.pushes = PushWaiter(
+        server, reader.keyspace, limit: job.options.wait, warn: job.observer.warn)
+    }
+    try await PatternCheck.run(try round.options.exclusions(), in: job.destination)
+    try TreeSwitcher.checkOrdinaryPull(to: job.destination, round.options)
+    let pulled = try await round.read { [self] offer, pushState in
+      let place = if let position { position } else { try await reader.position() }
+      let objection = update { $0.offered(offer, at: place) }
+      let loss = objection.map { ClientFailure(.refused, $0, reason: .historyLost) }
+      guard let refusal = loss ?? refusal(of: pushState, in: reader.keyspace) else { return }
+      guard job.options.isDryRun else { throw refusal }
+      plannedRefusal.withLock { $0 = refusal }
+    } _: { reader, options in
+      try await PullTransfer(
+        keyspace: reader.keyspace, dest: job.destination, options: options, observer: job.observer
+      ).run(reader.client)
+    }
+    update { $0.copied(skipped: pulled.skippedEntries) }
+    return pulled
+  }
+
+  /// A follower copies the content of a push that outlasts its wait, because the end of that push causes another round.
+  private func refusal(of state: PushState, in keyspace: KeyspaceName) -> ClientFailure? {
+    guard state.isUnfinished, !job.options.acceptsLoss else { return nil }
+    if state == .running, job.mode == .following { return nil }
+    let remedy = state == .running ? job.observer.advice(.waitForOtherPull) : "repeat that push"
+    let place = PathText.display(job.destination.name)
+    return ClientFailure(
+      .refused,
+      "\(PushState.warning(about: keyspace)), and \(place) stays as it is; \(remedy), or --accept-loss copies what is there"
+    ).caused(by: .unfinishedPush)
+  }
+
+  // MARK: Following
+
+  func retry() { update { $0.retry() } }
+
+  func hasLostHold() -> Bool { false }
+
+  func follow(_ following: Following, _ rounds: @escaping @Sendable () async throws -> Void) async throws {
+    try await rounds()
+  }
+
+  /// The rounds undo edits, so the report only needs to know whether the destination is gone.
+  func idle(isIncomplete: Bool) async throws {
+    guard job.reporter != nil, machine.current != nil, case .path(let path) = job.destination else {
+      return try await waitForCancellation()
+    }
+    while true {
+      try await Task.sleep(for: Self.auditInterval)
+      let exists = await FileThreads.run { PathText.exists(path) }
+      update { $0.note(exists ? .intact(other: nil) : .gone) }
+    }
+  }
+}

@@ -1,0 +1,158 @@
+import StreamDiffCore
+import StreamDiffTransport
+
+/// What all rounds of a pull share.
+struct PullJob: Sendable {
+  var source: any VersionSource
+  let destination: TransferLocation
+  let options: PullOptions
+  let observer: any TransferObserver
+  let reporter: PullReporter?
+  /// Its error fails the round.
+  let beforeRound: @Sendable () async throws -> Void
+  /// The times of the machine count from here.
+  let start: ContinuousClock.Instant = .now
+
+  var mode: PullMode { source.following == nil ? .single : .following }
+}
+
+/// How a round has ended.
+struct RoundEnd: Sendable {
+  let source: SourceRound
+  let action: DeploymentAction
+  /// `nil` if the round had no target.
+  let result: Result<PullResult?, any Error>
+  var needsAnotherRound: Bool = false
+}
+
+/// Runs the rounds of one kind of pull. `PullDriver` decides when.
+protocol RoundDriver: Sendable {
+  /// - Throws: only if the task is cancelled, or the options are invalid.
+  func runRound(_ options: PullOptions) async throws -> RoundEnd
+
+  /// Makes the next round try content that has failed.
+  func retry()
+
+  /// Whether another pull has released a hold, and thereby accepted the deletions so far.
+  func hasLostHold() async -> Bool
+
+  /// Runs a follower's `rounds`, and what it does before, beside and after them.
+  func follow(_ following: Following, _ rounds: @escaping @Sendable () async throws -> Void) async throws
+
+  /// Looks after the destination between two rounds, and returns if that gives a reason for another one.
+  /// - Parameter isIncomplete: whether the last round has to be repeated.
+  func idle(isIncomplete: Bool) async throws
+}
+
+/// One round's reading of its source.
+struct SourceRound: Sendable {
+  let job: PullJob
+  var options: PullOptions
+  /// The source's news before the round resolved its target.
+  private(set) var changes: Int = 0
+  /// What the source followed when the round resolved its target.
+  private(set) var followed: TagTarget?
+  var reader: VersionReader?
+  private var start: TransferStart?
+
+  init(_ job: PullJob, _ options: PullOptions) {
+    self.job = job
+    self.options = options
+  }
+
+  mutating func resolve(_ query: SourceQuery) async throws -> SourcePosition? {
+    let news = job.source.following?.news
+    changes = news?.withLock(\.changes) ?? 0
+    // A target that cannot be resolved must not end `--exec` again.
+    followed = news?.withLock(\.followed.target)
+    try await job.beforeRound()
+    let resolved = try await job.source.resolve(for: query)
+    (reader, followed) = (resolved.reader, news?.withLock(\.followed.target))
+    return resolved.position
+  }
+
+  /// Starts the transfer's time, and protects the files that the pull itself reads.
+  mutating func startTransfer() async throws {
+    guard let reader else { return }
+    start = TransferStart(reader.client)
+    options = try await options.inputKeeper.protect(
+      in: job.destination, options, pulling: reader.keyspace, from: reader.client, job.observer)
+  }
+
+  /// Adds the transfer's time and traffic to its result, once.
+  mutating func endTransfer(_ result: inout PullResult?) {
+    guard var ended = result else { return }
+    start.take()?.finish(&ended.summary)
+    result = ended
+  }
+
+  /// Runs `body` with options whose sessions pass what they find to `onOffer`, before any content travels.
+  func read<Value>(
+    onOffer: @escaping @Sendable (SourceOffer, PushState) async throws -> Void,
+    _ body: (VersionReader, PullOptions) async throws -> Value
+  ) async throws -> Value {
+    guard let reader else { preconditionFailure("a round reads before it has resolved") }
+    let selects = !(options.paths + options.exclude).isEmpty
+    return try await reader.read { handshake in
+      var options = options
+      options.handshake = handshake.followed { hello, _ in
+        let content =
+          reader.content ?? .init(version: hello.servedVersion ?? 0, root: hello.versionRoot ?? hello.root)
+        // Without versions, the server does not say whether the pull leaves anything out.
+        let isPartial = content.version == 0 ? selects : content.root != hello.root
+        try await onOffer(SourceOffer(content, isPartial: isPartial, bytes: hello.bytes), hello.pushState)
+        return .accept
+      }
+      return try await body(reader, options)
+    }
+  }
+
+  /// What the tag names, if the follower has seen it leave this round's version.
+  var movedTarget: TagTarget? {
+    guard job.source.tag != nil, let content = reader?.content,
+      let news = job.source.following?.news.withLock({ $0 }),
+      news.changes > changes, news.followed.target?.content != content
+    else { return nil }
+    return news.followed.target
+  }
+
+  /// - Returns: `nil` if the source has no tag, or does not answer in time.
+  func tagState(within timeout: Duration) async -> TagState? {
+    guard let tag = job.source.tag, let content = reader?.content else { return nil }
+    return try? await withDeadline(.now + timeout) { [job] in
+      try await job.source.state(of: tag, deploying: content)
+    }
+  }
+
+  /// - Parameter error: that of the last action that failed.
+  /// - Parameter isDone: whether the round has a result, so that no later one needs its downloads.
+  func close(after error: (any Error)?, isDone: Bool) async {
+    await reader?.close()
+    // A full disk needs the space of the downloads.
+    let keepsDownloads = error.map { ClientFailure($0).cause != .diskFull } ?? !isDone
+    await job.source.endRound(keepingDownloads: keepsDownloads)
+  }
+}
+
+extension PullResult {
+  /// What a report says about the entries that the pull has had to skip.
+  var skippedEntries: String? {
+    guard hasSkippedFiles else { return nil }
+    let example = skipped.first.map { ", such as \(printable($0.path)): \($0.reason)" } ?? ""
+    return "skipped \(skippedCount)\(example)"
+  }
+}
+
+/// Runs all tasks until one of them ends.
+func runUntilFirstEnds(_ tasks: [@Sendable () async throws -> Void]) async throws {
+  try await withThrowingTaskGroup(of: Void.self) { group in
+    defer { group.cancelAll() }
+    for task in tasks { group.addTask { try await task() } }
+    try await group.next()
+  }
+}
+
+/// Returns only by throwing, when the task is cancelled.
+func waitForCancellation() async throws {
+  while true { try await Task.sleep(for: .seconds(3600)) }
+}
