@@ -151,7 +151,8 @@ package struct Catalog: Sendable {
   /// - Throws: `.conflict` if another writer was first. A prune may then delete the new objects, so write them again.
   package func publish(
     _ keyspaces: [RepositoryManifest.Keyspace], origin: RepositoryManifest.Origin, time: UInt64,
-    message: String, tags: [RepositoryHead.Tag]? = nil, extending parent: UInt64? = nil
+    message: String, tags: [RepositoryHead.Tag]? = nil, extending parent: UInt64? = nil,
+    noting note: LedgerNote = LedgerNote()
   ) async throws -> (catalog: Catalog, manifest: RepositoryManifest) {
     try checkWritable()
     try head.checkSpace()
@@ -159,8 +160,10 @@ package struct Catalog: Sendable {
       version: head.nextVersion, time: time, message: message, origin: origin, keyspaces: keyspaces)
     try await checkReferences(of: manifest, extending: parent)
     let object = try await store(manifest)
+    var note = note
+    note.root = manifest.releasedRoot
     let catalog = try await swap(
-      to: head.adding(object, time: time, tags: tags, token: .random(in: 0 ... .max)))
+      to: head.adding(object, time: time, tags: tags, token: .random(in: 0 ... .max)), noting: note)
     repository.lastManifest.withLock { $0 = (object, manifest) }
     return (catalog, manifest)
   }
@@ -174,9 +177,9 @@ package struct Catalog: Sendable {
     try await swap(to: head.replacing(tags: tags, token: .random(in: 0 ... .max)))
   }
 
-  private func swap(to next: RepositoryHead) async throws -> Catalog {
-    guard let upload else { return try await repository.swap(to: next, from: self) }
-    return try await upload.swap(to: next, from: self)
+  private func swap(to next: RepositoryHead, noting note: LedgerNote = LedgerNote()) async throws -> Catalog {
+    guard let upload else { return try await repository.swap(to: next, from: self, noting: note) }
+    return try await upload.swap(to: next, from: self, noting: note)
   }
 
   func store(_ manifest: RepositoryManifest) async throws -> ObjectReference {

@@ -12,6 +12,10 @@ package final class Repository: Sendable {
   package let source: ObjectSource
   /// The newest manifest that was read or written. A writer needs it again for the next version.
   let lastManifest = Mutex<(object: ObjectReference, manifest: RepositoryManifest)?>(nil)
+  let lastLedger: Mutex<FetchedLedger?> = Mutex(nil)
+  /// The last result of `Catalog.defaultVersion` that has needed the ledger.
+  let lastDefault: Mutex<(id: RepositoryID, swaps: UInt64, version: DefaultVersion)?> = Mutex(nil)
+  let warn: @Sendable (String) -> Void
   private let memories: SignerMemories
   let stateDirectory: String?
 
@@ -22,6 +26,7 @@ package final class Repository: Sendable {
   ) {
     self.store = store
     self.keys = keys
+    self.warn = warn
     stateDirectory = local.stateDirectory
     source = ObjectSource(store, cacheDirectory: local.cacheDirectory, warn: warn)
     memories = SignerMemories(of: store, keys: keys, in: local, warn: warn)
@@ -163,13 +168,19 @@ package final class Repository: Sendable {
   }
 
   /// Replaces the head of `base`, unless another writer has done so.
-  func swap(to next: RepositoryHead, from base: Catalog) async throws -> Catalog {
+  func swap(to next: RepositoryHead, from base: Catalog, noting note: LedgerNote = LedgerNote()) async throws
+    -> Catalog
+  {
     try base.checkWritable()
+    async let proposal = base.proposeLedger(for: next, note)
     try await store.waitForLaterHeadDate()
     // The condition of the put is not enough: a single writer sends none, and MinIO accepts it for a deleted head.
     guard let current = try await fetch(reusing: base) else { throw lostHead }
     guard current.seen == base.seen else { throw conflict }
+    var ledger = try await proposal
     let catalog = try await put(next, over: current)
+    ledger?.seen = catalog.seen
+    lastLedger.withLock { [ledger] in $0 = ledger }
     await remember(catalog)
     return catalog
   }

@@ -93,13 +93,13 @@ actor Upload {
   }
 
   /// Replaces the head, unless another writer has the turn.
-  func swap(to next: RepositoryHead, from catalog: Catalog) async throws -> Catalog {
+  func swap(to next: RepositoryHead, from catalog: Catalog, noting note: LedgerNote) async throws -> Catalog {
     if try await turn(for: catalog)?.isTaken == true { throw TurnTaken() }
     let journal: UploadJournal = journal(for: catalog)
     let objects: [ObjectReference] = journal.unpublished
     journal.noteSwap()
     do {
-      let result: Catalog = try await repository.swap(to: next, from: catalog)
+      let result: Catalog = try await repository.swap(to: next, from: catalog, noting: note)
       journal.select(result.seen.digest)
       base = nil
       return result

@@ -44,7 +44,7 @@ package struct EncryptionKey: Hashable, Sendable, CustomStringConvertible {
 
 /// What an object holds. Signatures and derived keys include the name, so that no object passes for one of another kind.
 package enum ObjectKind: String, Sendable {
-  case head, manifest, table, index, values, patch
+  case head, manifest, ledger, table, index, values, patch
 
   var context: [UInt8] { Array("streamdiff repository 1 \(rawValue)".utf8) + [0] }
 }

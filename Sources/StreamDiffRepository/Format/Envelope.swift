@@ -28,7 +28,7 @@ package struct RepositoryKeys: Hashable, Sendable {
   package var authenticates: Bool { signer != nil || encryption != nil }
 }
 
-/// The signed and encrypted wrapping of a head or a manifest.
+/// The signed and encrypted wrapping of a head, a manifest or the ledger.
 ///
 ///     magic 4 | format u8 | flags u8 (1: signed, 2: encrypted) | repository id 16 | [public key 32] | [salt 32]
 ///       | body | [signature 64] | SHA-256 of all before
@@ -44,7 +44,27 @@ package struct Envelope: Sendable {
   package let signer: VerifyingKey?
   package let body: [UInt8]
 
-  static func magic(of kind: ObjectKind) -> [UInt8] { Array((kind == .head ? "SDRH" : "SDRM").utf8) }
+  static func magic(of kind: ObjectKind) -> [UInt8] { Array(names(of: kind).magic.utf8) }
+
+  private static func names(of kind: ObjectKind) -> (magic: String, subject: String, short: StaticString) {
+    switch kind {
+    case .head: ("SDRH", "the repository's head", "the head")
+    case .ledger: ("SDRL", "the repository's ledger", "the ledger")
+    default: ("SDRM", "a manifest of the repository", "a manifest")
+    }
+  }
+
+  /// What an envelope says about its origin, which nothing has authenticated.
+  /// - Returns: `nil` if it fails its checksum.
+  static func claims(of stored: [UInt8]) -> (id: RepositoryID, signer: VerifyingKey?)? {
+    let content = Array(stored.dropLast(Digest.byteCount))
+    var reader = FieldReader(content[...], of: "an envelope")
+    guard SHA256.digest(content).bytes == stored.suffix(Digest.byteCount),
+      let flags = try? reader.raw(6).last, let id: RepositoryID = try? reader.id()
+    else { return nil }
+    guard flags & signed != 0, let key = try? reader.raw(VerifyingKey.byteCount) else { return (id, nil) }
+    return (id, VerifyingKey(raw: Array(key)))
+  }
 
   package static func seal(_ body: [UInt8], as kind: ObjectKind, id: RepositoryID, keys: RepositoryKeys)
     -> [UInt8]
@@ -68,7 +88,7 @@ package struct Envelope: Sendable {
 
   /// Checks the checksum, the signature and the encryption, in this order.
   package init(opening stored: [UInt8], as kind: ObjectKind, keys: RepositoryKeys) throws(RepositoryError) {
-    let subject = kind == .head ? "the repository's head" : "a manifest of the repository"
+    let subject = Self.names(of: kind).subject
     let content = Array(stored.dropLast(Digest.byteCount))
     guard SHA256.digest(content).bytes == stored.suffix(Digest.byteCount) else {
       throw RepositoryError(
@@ -91,7 +111,7 @@ package struct Envelope: Sendable {
       )
     }
 
-    var reader = FieldReader(content[...], of: kind == .head ? "the head" : "a manifest")
+    var reader = FieldReader(content[...], of: Self.names(of: kind).short)
     guard try reader.raw(4).elementsEqual(Self.magic(of: kind)) else { throw reader.malformed("wrong magic") }
     let format = try reader.number("format")
     guard format == Self.format else {

@@ -7,12 +7,6 @@ extension RepositoryHead {
     package let version: UInt64
     /// The version that the tag named before its last move. A prune keeps it too, unless it is told to forget it.
     package var previous: UInt64?
-
-    /// The version that the last move has withdrawn, if it is newer than `number`.
-    func withdrawal(after number: UInt64) -> UInt64? {
-      guard let previous, previous > version, previous > number else { return nil }
-      return previous
-    }
   }
 
   /// A request to name a version.

@@ -9,6 +9,13 @@ package enum RepositoryLimits {
   /// Holds `versions` entries of the largest size.
   package static let headBytes = 6 << 20
   package static let tags = 1 << 10
+  /// The body of the object `ledger`, which stays below `objectBytes` in its envelope.
+  static let ledgerBytes: Int = 15 << 20
+  /// The writers that may compete for one head.
+  static let ledgerProposals: Int = 16
+  /// The ledgers of all keyspaces in all backups. The object holds them at least twice.
+  static let backedUpLedgerBytes: Int = 4 << 20
+  static let formerKeys: Int = 1 << 10
   package static let messageBytes = 1 << 10
   package static let keyspaces = 1 << 16
   /// Layers of one keyspace. A lookup searches all of them.

@@ -3,6 +3,9 @@ import StreamDiffSync
 
 /// A new head for a repository that has lost its own, made from the manifests that the user's keys authenticate. It takes
 /// nothing from a damaged head.
+///
+/// It has no tags, because the ledger may be older than the lost head, and machines would then return to a withdrawn version.
+/// The ledger protects the versions from prunes instead.
 package struct HeadRebuild: Sendable {
   private struct Found: Sendable {
     let object: ObjectReference
@@ -20,6 +23,9 @@ package struct HeadRebuild: Sendable {
   package let head: RepositoryHead
   /// What looked like a version but is not listed, and why.
   package let omissions: [String]
+  /// As of the new head.
+  package let ledger: HeadLedger
+  private let catalog: Catalog
   private let repository: Repository
   private let condition: PutCondition
 
@@ -76,12 +82,22 @@ package struct HeadRebuild: Sendable {
           + "Put the lost objects back from a copy and rebuild again, or start a new repository at another address"
       )
     }
-    (self.head, self.omissions) = (head(complete), omissions)
+    let rebuilt = head(complete)
+    (self.head, self.omissions) = (rebuilt, omissions)
+    self.catalog = Catalog(repository, rebuilt, signer: catalog.signer, seen: seen, tag: nil)
+    let fetched = try await self.catalog.fetchLedger(opening: repository.keys)
+    if let damage = fetched.damage {
+      repository.warn("warning: the rebuild replaces the ledger too, because \(damage.symptom)")
+    }
+    var ledger = fetched.stored?.ledger(for: rebuilt) ?? HeadLedger()
+    ledger.loseTags(to: rebuilt)
+    self.ledger = ledger
   }
 
   package func write() async throws {
     try await repository.checkConditions(isSingleWriter: head.isSingleWriter)
     let stored = Envelope.seal(head.encoded, as: .head, id: head.id, keys: repository.keys)
+    try await catalog.put(StoredLedger(ledger, at: head), if: .none)
     try await repository.store.waitForLaterHeadDate()
     try await repository.store.put(ObjectName.head, stored, if: condition)
     _ = try await repository.read()

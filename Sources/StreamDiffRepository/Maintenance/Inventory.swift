@@ -29,7 +29,10 @@ struct Inventory {
   private var users: [Part: ClosedRange<UInt64>] = [:]
   private var layers: [RepositoryManifest.Layer: [ObjectReference]] = [:]
 
-  mutating func candidates(_ versions: [RepositoryHead.Version], in catalog: Catalog) async throws
+  /// - Parameter isOnStable: see `HeadLedger`. It does not apply to backups.
+  mutating func candidates(
+    _ versions: [RepositoryHead.Version], in catalog: Catalog, isOnStable: [UInt64: Bool]
+  ) async throws
     -> [RetentionPolicy.Candidate]
   {
     try await read(versions, in: catalog)
@@ -45,6 +48,7 @@ struct Inventory {
         number: $0.version.number, time: $0.version.time, keyspaces: $0.keyspaces,
         emptyKeyspaces: $0.emptyKeyspaces)
       candidate.losses = losses[$0.version.number]?.entries ?? [:]
+      if $0.entries == nil { candidate.isOnStable = isOnStable[$0.version.number] }
       return candidate
     }
   }

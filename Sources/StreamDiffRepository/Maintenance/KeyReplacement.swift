@@ -4,7 +4,8 @@ package import StreamDiffSync
 /// Signs a repository with another key. It needs only the public half of the present one, which may be lost.
 ///
 /// It stores a copy of each manifest with the new signature, and swaps the head last. Until then the repository is unchanged,
-/// so the command is safe to interrupt. All other objects are tied to the manifests by their hashes, and stay as they are.
+/// so the command is safe to interrupt. The ledger follows the head, and records the former keys.
+/// All other objects are tied to the manifests by their hashes, and stay as they are.
 package struct KeyReplacement: Sendable {
   /// What a tag names, for the user to compare with what was released.
   package struct Channel: Sendable {
@@ -30,6 +31,7 @@ package struct KeyReplacement: Sendable {
     }
     let present = try await repository.read()
     try Self.check(key, forgetting: forgotten, in: present)
+    try await Self.checkIsNew(key, in: present)
     let (head, warnings) = present.head.keepingChannels(forgetting: forgotten)
     self.warnings = warnings
     let catalog = Catalog(repository, head, signer: present.signer, seen: present.seen, tag: present.tag)
@@ -40,8 +42,22 @@ package struct KeyReplacement: Sendable {
   }
 
   /// - Throws: `.conflict` if another writer has changed the head, because the user has not seen that change.
-  package func write() async throws {
-    guard !isDone else { return }
+  /// - Returns: whether anything has changed.
+  @discardableResult
+  package func write() async throws -> Bool {
+    let signed = isDone ? catalog : try await replaceHead()
+    // Machines refuse every key that --trust lists before the new one.
+    let replaced = catalog.repository.keys.signers.prefix { $0 != key }
+    let hasAmended = try await signed.amendLedger { ledger in
+      let known = ledger.formerKeys.filter { !replaced.contains($0) }
+      if known.count + replaced.count > ledger.formerKeys.count {
+        ledger.formerKeys = (known + replaced).suffix(RepositoryLimits.formerKeys)
+      }
+    }
+    return !isDone || hasAmended
+  }
+
+  private func replaceHead() async throws -> Catalog {
     var lost: Set<UInt64> = []
     var manifests: [UInt64: ObjectReference] = [:]
     let listed = try await CodecThreads.map(catalog.head.versions) { try await sign($0) }
@@ -54,7 +70,10 @@ package struct KeyReplacement: Sendable {
     }
     let head = catalog.head.forgetting(lost)
     let signed = Catalog(catalog.repository, head, signer: key, seen: catalog.seen, tag: catalog.tag)
-    _ = try await signed.replaceManifests(manifests)
+    let replaced = try await signed.replaceManifests(manifests)
+    // The forgotten versions have changed the tags that the remembered ledger has.
+    _ = try await replaced.fetchedLedger(isFresh: true)
+    return replaced
   }
 
   private func sign(_ version: RepositoryHead.Version) async throws -> ObjectReference {
@@ -80,6 +99,17 @@ package struct KeyReplacement: Sendable {
         "the repository has the new key already: publish a good version to each channel, and remove others with "
           + "`streamdiff repo prune --forget`")
     }
+  }
+
+  private static func checkIsNew(_ key: VerifyingKey, in catalog: Catalog) async throws {
+    let formerKeys = try await catalog.ledger().formerKeys
+    // The ledger keeps its signature if a replacement is interrupted, or made by release 0.9.0.
+    let signer = try await catalog.fetchedLedger().signer
+    guard catalog.signer != key, formerKeys.contains(key) || signer == key else { return }
+    throw RepositoryError(
+      .refused,
+      "--sign-key has signed \(catalog.repository.store.address) before, and machines never go back to an earlier key: "
+        + "use a new key")
   }
 
   private static func verify(_ catalog: Catalog, meter: ScanMeter) async throws {

@@ -207,7 +207,9 @@ package actor Pruner {
     let considered = head.versions.filter { !policy.forgottenVersions.contains($0.number) }
     var inventory = exchange(&inventory, with: Inventory())
     defer { self.inventory = inventory }
-    let candidates = try await inventory.candidates(considered, in: catalog)
+    let ledger = policy.hasRules ? try await catalog.ledger() : HeadLedger()
+    let candidates = try await inventory.candidates(
+      considered, in: catalog, isOnStable: head.tag(named: .stable) == nil ? [:] : ledger.isOnStable)
     var reasons = policy.reasons(toKeep: candidates, now: now)
     for tag in head.tags {
       guard !policy.forgottenVersions.contains(tag.version) else {
@@ -220,6 +222,14 @@ package actor Pruner {
       if let previous = tag.previous, !policy.forgottenVersions.contains(previous) {
         reasons[previous, default: []].append(.formerTag(tag.name))
       }
+    }
+    for tag in ledger.lostTags {
+      for case let number? in [tag.version, tag.previous] where !policy.forgottenVersions.contains(number) {
+        reasons[number, default: []].append(.lostTag(tag.name))
+      }
+    }
+    for version in considered where version.number < ledger.rebuiltBelow && reasons[version.number] == nil {
+      reasons[version.number] = [.rebuilt]
     }
 
     var result = PruneResult(catalog: catalog)

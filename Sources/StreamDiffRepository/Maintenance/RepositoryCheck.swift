@@ -10,7 +10,7 @@ package struct RepositoryCheck {
     package var detail: String
     /// Restores never read patches, and pulls can do without them.
     package var isInPatch = false
-    /// Only a restore with `--versions` reads the tagged versions.
+    /// A restore with `--no-versions` does not read the tagged versions.
     package var isInTaggedVersions = false
     /// In ascending order.
     package var versions: [UInt64] = []

@@ -27,6 +27,10 @@ package struct RetentionPolicy: Hashable, Sendable {
     case tag(VersionTag)
     /// The tag named this version before its last move.
     case formerTag(VersionTag)
+    /// The tag named this version, or had just left it, when the head was lost.
+    case lostTag(VersionTag)
+    /// It may have had a tag when the head was lost.
+    case rebuilt
     /// The policy has no rules.
     case unrestricted
 
@@ -44,6 +48,8 @@ package struct RetentionPolicy: Hashable, Sendable {
       case .clock: "doubtful clock"
       case .tag(let name): "tag \(name)"
       case .formerTag(let name): "previous of tag \(name)"
+      case .lostTag(let name): "lost tag \(name)"
+      case .rebuilt: "from before the rebuild"
       case .unrestricted: "no policy"
       }
     }
@@ -59,6 +65,8 @@ package struct RetentionPolicy: Hashable, Sendable {
     package var emptyKeyspaces: [KeyspaceName]
     /// The keyspaces in which the next candidate has a `KeyspaceLoss`, with their entries in this version.
     package var losses: [KeyspaceName: Int] = [:]
+    /// Whether `stable` has named it; `nil` if that is unknown, or the repository has no such channel.
+    package var isOnStable: Bool?
 
     package init(number: UInt64, time: UInt64, keyspaces: [KeyspaceName], emptyKeyspaces: [KeyspaceName] = [])
     {
@@ -71,7 +79,7 @@ package struct RetentionPolicy: Hashable, Sendable {
   /// For how long after a jump of the dates the calendar rules keep one more period.
   private static let doubtSeconds: UInt64 = 30 * 86_400
 
-  /// How many of the newest versions stay.
+  /// How many versions stay, in the order of `preferred`.
   package var last = 0
   /// For how many periods the newest version stays. Periods without a version do not count.
   package var periods: [Period: Int] = [:]
@@ -98,7 +106,7 @@ package struct RetentionPolicy: Hashable, Sendable {
 
     keep(newest, .newest)
     if !hasRules { for version in versions.dropLast() { keep(version, .unrestricted) } }
-    for version in versions.suffix(last) { keep(version, .last) }
+    for position in Self.preferred(among: versions).prefix(last) { keep(versions[position], .last) }
     guard hasRules else { return reasons }
     guard !isBehind(newest.time, now: now) else {
       for version in versions where reasons[version.number] == nil { keep(version, .clock) }
@@ -129,6 +137,14 @@ package struct RetentionPolicy: Hashable, Sendable {
     return reasons
   }
 
+  /// The positions in the order in which versions take the places that a rule has: the newest, then those of `stable`, and
+  /// last those of other channels. Otherwise previews would push the way back out.
+  private static func preferred(among versions: [Candidate]) -> [Int] {
+    let older = versions.indices.dropLast().reversed()
+    let ranks: [Bool?] = [true, nil, false]
+    return [versions.count - 1] + ranks.flatMap { rank in older.filter { versions[$0].isOnStable == rank } }
+  }
+
   /// Whether the rules remove nothing, because this machine's clock is behind the newest version.
   func isBehind(_ newest: UInt64, now: UInt64) -> Bool { hasRules && VersionClock.isFuture(newest, now: now) }
 
@@ -146,8 +162,9 @@ package struct RetentionPolicy: Hashable, Sendable {
       guard var count = periods[period], count > 0 else { continue }
       if jump != nil { count += 1 }
       var (seen, doubtful): (Set<Int>, Set<Int>) = ([], [])
-      for (version, date) in zip(versions, clock.dates).reversed() where seen.count < count {
-        guard let date else {
+      for position in Self.preferred(among: versions) where seen.count < count {
+        let version: Candidate = versions[position]
+        guard let date = clock.dates[position] else {
           // A period with a wrong date keeps its version too, but does not count.
           if doubtful.insert(period.index(of: version.time)).inserted { keep(version, .period(period)) }
           continue

@@ -9,12 +9,17 @@ final class RepositoryKeyspace: StoredKeyspace {
   private let catalog: Catalog
   private let listed: RepositoryManifest.Keyspace
   private let listedDeadlines: RepositoryManifest.Keyspace?
+  /// Set if the pull reads an older version that a backup holds of the keyspace. No patch leads to it.
+  private let older: RepositoryPull.BackedUpVersion?
+  private let loadedOlder: Mutex<BackupVersion?> = Mutex(nil)
   private let believesManifest: Bool
   private let bytesBefore: UInt64
   private let earlier: RepositoryContent?
   private let loaded = Mutex<RepositoryContent?>(nil)
   let version: UInt64?
   let publisher: String?
+  let position: KeyspacePosition
+  let pushState: PushState
 
   /// - Parameters:
   ///   - believesManifest: `false` if only the keyspace's root is trusted.
@@ -26,6 +31,9 @@ final class RepositoryKeyspace: StoredKeyspace {
   ) {
     listed = choice.keyspace
     listedDeadlines = choice.deadlines
+    older = choice.position == choice.keyspace.position ? nil : choice.stable
+    position = choice.position
+    pushState = choice.hasUnfinishedPush ? .unfinished : .finished
     version = believesManifest ? choice.version : nil
     publisher = believesManifest && choice.isPushed ? "\(listed.name) \(choice.catalog.head.id)" : nil
     catalog = choice.catalog
@@ -37,10 +45,8 @@ final class RepositoryKeyspace: StoredKeyspace {
   var name: KeyspaceName { listed.name }
   var time: UInt64? { catalog.head.versions.last { $0.number == version }?.time }
   var kind: KeyspaceKind { listed.kind }
-  var position: KeyspacePosition { listed.position }
   var trustsPatches: Bool { believesManifest }
-  var patchedRoots: [Digest] { listed.patches.map(\.from) }
-  var pushState: PushState { listed.hasUnfinishedPush ? .unfinished : .finished }
+  var patchedRoots: [Digest] { older == nil ? listed.patches.map(\.from) : [] }
   var deadlineSummary: DeadlineSummary? {
     listedDeadlines.map { DeadlineSummary(root: $0.position.root, count: $0.position.entries) }
   }
@@ -51,13 +57,15 @@ final class RepositoryKeyspace: StoredKeyspace {
   var reusableContent: RepositoryContent? { loaded.withLock { $0 } ?? earlier }
 
   func isArchive() async throws -> Bool {
+    if let version = try await olderVersion() { return try await version.isArchive() }
     // An archive may set owners and make devices, so the root must confirm it first.
     if listed.isArchive, !believesManifest { _ = try await content() }
     return listed.isArchive
   }
 
   func patches(from root: Digest) -> [StoredPatch] {
-    listed.patchChain(from: root).map { patch in
+    guard older == nil else { return [] }
+    return listed.patchChain(from: root).map { patch in
       StoredPatch(
         patch.parts.map { part in
           StoredPatch.Part(digest: part.digest, size: catalog.plainBytes(of: part)) { [catalog] in
@@ -73,6 +81,7 @@ final class RepositoryKeyspace: StoredKeyspace {
   }
 
   func content() async throws -> any StoredContent {
+    if let version = try await olderVersion() { return version }
     if let content = loaded.withLock({ $0 }) { return content }
     let content = try await catalog.content(of: listed, reusing: earlier)
     loaded.withLock { $0 = content }
@@ -80,6 +89,15 @@ final class RepositoryKeyspace: StoredKeyspace {
       try await FileThreads.run { [listed] () throws in try Self.check(listed, against: content) }
     }
     return content
+  }
+
+  private func olderVersion() async throws -> BackupVersion? {
+    guard let older else { return nil }
+    if let version = loadedOlder.withLock({ $0 }) { return version }
+    let observer = WarningObserver(onWarning: catalog.repository.warn)
+    let version = try await older.backup.contents(of: [older.record], observer: observer).first
+    loadedOlder.withLock { $0 = version }
+    return version
   }
 
   func deadlines() async throws -> DeadlineTable {

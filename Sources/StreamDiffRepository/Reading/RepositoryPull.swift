@@ -12,6 +12,12 @@ package struct RepositoryPull: Sendable {
     package let time: UInt64?
   }
 
+  /// A version that a keyspace had on its server.
+  struct BackedUpVersion: Sendable {
+    let record: VersionRecord
+    let backup: BackupChannels
+  }
+
   /// A keyspace as one manifest lists it.
   struct Choice: Sendable {
     let catalog: Catalog
@@ -19,8 +25,13 @@ package struct RepositoryPull: Sendable {
     let keyspace: RepositoryManifest.Keyspace
     let deadlines: RepositoryManifest.Keyspace?
     let isPushed: Bool
-    /// What the version lacks of this keyspace, and whether `stable` names other content.
+    /// What the version lacks of this keyspace.
     var warnings: [String] = []
+    /// Set if the backup has the keyspace's channel `stable`, and the pull reads that.
+    var stable: BackedUpVersion?
+
+    var position: KeyspacePosition { stable?.record.position ?? keyspace.position }
+    var hasUnfinishedPush: Bool { stable?.record.hasUnfinishedPush ?? keyspace.hasUnfinishedPush }
   }
 
   private static let listedNames = 10
@@ -30,8 +41,12 @@ package struct RepositoryPull: Sendable {
   package let repository: Repository
   /// `nil` takes the only keyspace, or else the one named `default`.
   package var keyspace: KeyspaceName?
-  /// `nil` takes the latest version, or the latest one that has `root`.
+  /// `nil` takes the `DefaultVersion`, or the latest one that has `root`.
   package var version: RepositoryHead.Selector?
+  /// Whether to take the newest version that a backup has of the keyspace, instead of its `DefaultVersion`.
+  package var takesNewestInBackup: Bool = false
+  /// Whether a backup must have `stable`. A follower that has seen the channel does not rely on the record of its removal.
+  var needsStableInBackup: Bool = false
   /// The root that the keyspace must have. Without a trusted key, nothing else is believed.
   package var root: Digest?
   /// The NAME of `deploy`, which must be the repository's only keyspace.
@@ -46,6 +61,15 @@ package struct RepositoryPull: Sendable {
     version = .tag(target.channel)
   }
 
+  var namesNoVersion: Bool { version == nil && root == nil }
+
+  /// This pull, with the tag `stable` as its version.
+  var atStable: RepositoryPull {
+    var pull = self
+    pull.version = .tag(.stable)
+    return pull
+  }
+
   func readHead() async throws -> Catalog {
     guard let application else { return try await repository.read() }
     guard let catalog = try await repository.readIfPresent() else {
@@ -57,7 +81,7 @@ package struct RepositoryPull: Sendable {
   package func run(
     to destination: TransferLocation, options: PullOptions, observer: any TransferObserver
   ) async throws -> Result {
-    let source = RepositorySource(self)
+    let source = try await RepositorySource.single(self, isAtomic: options.deployment != nil)
     return source.complete(
       try await PullDriver(source, to: destination, options, observer).pull(), warn: observer.warn)
   }
@@ -71,6 +95,11 @@ package struct RepositoryPull: Sendable {
       bytesBefore: UInt64(start.bytesRead))
   }
 
+  /// The version to read, unless `stable` was removed.
+  func selector(in head: RepositoryHead) -> RepositoryHead.Selector {
+    version ?? (head.tag(named: .stable) == nil ? .latest : .tag(.stable))
+  }
+
   func choose(in catalog: Catalog) async throws -> Choice {
     if let root { return try await find(root, in: catalog) }
     if let application, case .tag(let channel)? = version, catalog.head.tag(named: channel) == nil {
@@ -82,7 +111,9 @@ package struct RepositoryPull: Sendable {
         "\(application) has no channel \(channel): `streamdiff status \(application)` with these flags lists them"
       )
     }
-    let manifest = try await catalog.manifest(at: version ?? .latest)
+    async let check = version == nil ? catalog.defaultSelector() : nil
+    let manifest = try await catalog.manifest(at: selector(in: catalog.head))
+    _ = try await check
     if let application { _ = try catalog.soleKeyspace(application, in: manifest) }
     let only = manifest.listedKeyspaces.count == 1 ? manifest.listedKeyspaces[0].name : nil
     guard let listed = manifest[keyspace ?? only ?? .default] else {
@@ -101,15 +132,40 @@ package struct RepositoryPull: Sendable {
           + (names.isEmpty ? "" : ": choose one of \(list)\(more) with --keyspace"))
     }
     let name = "backup v\(manifest.version)"
-    let mismatch = ChannelMismatch(of: listed.name, try? await catalog.historyTable(of: listed)?.history)?
-      .warning(
-        about: name,
-        remedy:
-          "for that version, use --backup in place of --repo; `streamdiff restore` brings the channels back")
-    return Choice(
+    var choice = Choice(
       catalog: catalog, version: manifest.version, keyspace: listed,
       deadlines: manifest[listed.name.deadlines], isPushed: manifest.origin == .push,
-      warnings: manifest.gaps.warnings(about: name, in: listed.name) + [mismatch].compactMap(\.self))
+      warnings: manifest.gaps.warnings(about: name, in: listed.name))
+    if !takesNewestInBackup { choice.stable = try await stable(of: listed, in: manifest, catalog) }
+    return choice
+  }
+
+  /// - Returns: `nil` unless the version is a backup, and the keyspace had the channel `stable` on its server.
+  private func stable(
+    of listed: RepositoryManifest.Keyspace, in manifest: RepositoryManifest, _ catalog: Catalog
+  ) async throws -> BackedUpVersion? {
+    let name = "backup v\(manifest.version) of \(repository.store.address)"
+    let newest = "v\(manifest.version):\(VersionChoice.newestName)"
+    let removal = StableRemoved(source: "keyspace \(listed.name) in \(name)", newest: newest)
+    let table: HistoryTable?
+    do { table = try await catalog.historyTable(of: listed) } catch {
+      guard let damage = RepositoryError(damageIn: error) else { throw error }
+      throw RepositoryError(
+        .damaged,
+        "the channels of \(listed.name) in \(name) cannot be read, because \(damage.symptom); --at \(newest) reads "
+          + "its newest version, which may have been withdrawn")
+    }
+    if let table, let record = table.history.versions.version(.tag(.stable)) {
+      let source = RepositoryRestoreSource(catalog, manifest, tables: [listed.name: table])
+      return BackedUpVersion(
+        record: record, backup: try BackupChannels(of: listed.name, in: source, named: name))
+    }
+    guard !needsStableInBackup else { throw removal }
+    guard table != nil else { return nil }
+    let ledger = try await catalog.unauthenticatedLedger().releases(
+      of: listed.name, inBackup: manifest.version)
+    guard !ledger.wasStableRemoved else { throw removal }
+    return nil
   }
 
   /// Searches the manifests, from the latest one back. An unreadable one matters only if no other has the root.

@@ -11,9 +11,9 @@ package final class RepositorySource: VersionSource {
     let hasUnfinishedPush: Bool
 
     init(_ choice: RepositoryPull.Choice) {
-      root = choice.keyspace.position.root
+      root = choice.position.root
       deadlines = choice.deadlines?.position.root
-      hasUnfinishedPush = choice.keyspace.hasUnfinishedPush
+      hasUnfinishedPush = choice.hasUnfinishedPush
     }
   }
 
@@ -21,6 +21,8 @@ package final class RepositorySource: VersionSource {
     var pull: RepositoryPull
     /// The newest head that was read; `nil` if the next round has to read one.
     var catalog: Catalog?
+    /// Whether a single pull has read `catalog` just before its first round.
+    var isCatalogUnused: Bool = false
     var choice: RepositoryPull.Choice?
     /// What the latest round has read, or the next one will; `nil` for a missing tag.
     var announced: Content?
@@ -57,12 +59,33 @@ package final class RepositorySource: VersionSource {
   package let following: Following?
   private let interval: Duration
   private let state: Mutex<State>
+  /// Takes over from a follower that names no version, once `hasSeenStable` is set.
+  private let stable: RepositorySource?
+  private let hasSeenStable: AsyncCondition<Bool> = AsyncCondition(false)
 
   package init(_ pull: RepositoryPull, following: Following? = nil, interval: Duration? = nil) {
     tag = if case .tag(let name)? = pull.version, pull.root == nil { name } else { nil }
     self.following = following
     self.interval = interval ?? Self.standardInterval
     state = Mutex(State(pull: pull))
+    let followsDefault = following != nil && pull.namesNoVersion
+    stable = followsDefault ? RepositorySource(pull.atStable, following: following, interval: interval) : nil
+  }
+
+  /// The source of a single pull. An atomic one treats a tag in its own way, so it must know first whether it reads `stable`.
+  static func single(_ pull: RepositoryPull, isAtomic: Bool) async throws -> RepositorySource {
+    guard isAtomic, pull.namesNoVersion else { return RepositorySource(pull) }
+    let counts = pull.repository.store.meter.counts
+    let catalog = try await pull.readHead()
+    let source = RepositorySource(catalog.head.tag(named: .stable) == nil ? pull : pull.atStable)
+    source.state.withLock { ($0.catalog, $0.isCatalogUnused, $0.counts) = (catalog, true, counts) }
+    return source
+  }
+
+  package var stableSource: (any VersionSource)? { stable }
+
+  package func waitForStable() async throws {
+    _ = try await hasSeenStable.waitUnlessCancelled { $0 ? true : nil }
   }
 
   package var follower: FollowPolicy.Follower { .repositoryPull }
@@ -85,8 +108,9 @@ package final class RepositorySource: VersionSource {
   ) {
     let counts = state.withLock { $0.counts.take() } ?? repository.store.meter.counts
     // A single pull resolves again after it has met another pull, which may have read a newer head.
+    let isCurrent = following != nil || state.withLock { exchange(&$0.isCatalogUnused, with: false) }
     let catalog =
-      if following != nil, let known = state.withLock(\.catalog) { known } else { try await readHead() }
+      if isCurrent, let known = state.withLock(\.catalog) { known } else { try await readHead() }
     if let objection = machine.recordedHead.flatMap({ FollowedHead($0) })?.objection(toSignerOf: catalog) {
       state.withLock { $0.catalog = nil }
       throw ClientFailure(
@@ -135,7 +159,7 @@ package final class RepositorySource: VersionSource {
   package func dropConnection() {}
 
   package func newestContent() async throws -> MachineReport.Content? {
-    try await choose(in: readHead()).map { .init(version: $0.version, root: $0.keyspace.position.root) }
+    try await choose(in: readHead()).map { .init(version: $0.version, root: $0.position.root) }
   }
 
   package func reader(of content: MachineReport.Content) async throws -> VersionReader? {
@@ -161,6 +185,9 @@ package final class RepositorySource: VersionSource {
 
   /// Adds the repository's figures to the result of the latest round.
   package func complete(_ pulled: PullResult, warn: (String) -> Void) -> RepositoryPull.Result {
+    if let stable, hasSeenStable.withLock({ $0 }), stable.state.withLock(\.opened) != nil {
+      return stable.complete(pulled, warn: warn)
+    }
     guard let (stored, counts) = state.withLock(\.opened) else {
       preconditionFailure("a result without a round")
     }
@@ -275,17 +302,36 @@ package final class RepositorySource: VersionSource {
   private func choose(in catalog: Catalog) async throws -> RepositoryPull.Choice? {
     let (pull, known) = state.withLock { ($0.pull, $0.choice) }
     guard let following else { return try await pull.choose(in: catalog) }
-    let isMissing = tag.map { catalog.head.tag(named: $0) == nil } ?? false
-    if !state.withLock({ exchange(&$0.isTagMissing, with: isMissing) }), isMissing, let tag {
-      following.warn("the repository has no tag \(tag); waiting for it, and DEST stays as it is")
+    if stable != nil, try await catalog.defaultVersion() != .newest {
+      hasSeenStable.update { $0 = true }
+      // The driver cancels this source, and goes on with `stable`.
+      while true { try await Task.sleep(for: Self.longestRequestedPause) }
     }
-    let selector = pull.version ?? .latest
+    let selector = pull.selector(in: catalog.head)
     let isKnown =
       known != nil && (try? known?.catalog.head.version(selector)) == (try? catalog.head.version(selector))
-    let choice = isMissing ? nil : isKnown ? known : try await pull.choose(in: catalog)
-    // A keyspace that is added later must not change what is followed.
-    if let choice { state.withLock { ($0.choice, $0.pull.keyspace) = (choice, choice.keyspace.name) } }
-    let target = choice.map { TagTarget.version($0.version, root: $0.keyspace.position.root) } ?? .missing
+    var choice: RepositoryPull.Choice?
+    var absence: String?
+    if let tag, catalog.head.tag(named: tag) == nil {
+      absence = "the repository has no tag \(tag)"
+    } else {
+      do { choice = isKnown ? known : try await pull.choose(in: catalog) } catch let removal as StableRemoved
+      {
+        absence = "\(removal.source) has no channel stable"
+      }
+    }
+    if !state.withLock({ exchange(&$0.isTagMissing, with: absence != nil) }), let absence {
+      following.warn("\(absence); waiting for it, and DEST stays as it is")
+    }
+    if let choice {
+      state.withLock { state in
+        state.choice = choice
+        // A keyspace that is added later must not change what is followed.
+        state.pull.keyspace = choice.keyspace.name
+        state.pull.needsStableInBackup = choice.stable != nil
+      }
+    }
+    let target = choice.map { TagTarget.version($0.version, root: $0.position.root) } ?? .missing
     following.news.update { $0.followed.observe(target, at: LogIndex(catalog.head.generation)) }
     if choice == nil, state.withLock({ $0.announced.take() }) != nil { following.requestRound() }
     return choice
@@ -293,7 +339,7 @@ package final class RepositorySource: VersionSource {
 
   /// Whether to wait for a later version, because a backup has caught a push halfway. An atomic pull refuses that anyway.
   private func waits(for choice: RepositoryPull.Choice) -> Bool {
-    guard let following, choice.keyspace.hasUnfinishedPush, following.options.deployment == nil,
+    guard let following, choice.hasUnfinishedPush, following.options.deployment == nil,
       following.options.wait > .zero
     else {
       state.withLock { $0.unfinishedSince = nil }

@@ -3,6 +3,8 @@ import StreamDiffCore
 /// The names that have a meaning for the stores. A name is a relative path.
 package enum ObjectName {
   package static let head = "head"
+  /// See `StoredLedger`. Release 0.9.0 takes it for a foreign file, and leaves it alone.
+  package static let ledger = "ledger"
   /// Written by `honorsConditions`. It stays in the repository.
   package static let probe = "probe"
   /// See `WriterTurn`.
@@ -13,7 +15,7 @@ package enum ObjectName {
   static let unusedLeftover = uploadPrefix + String(repeating: "0", count: 16)
 
   /// Whether the content under this name can change, so that no cache may serve it without asking.
-  package static func isMutable(_ name: String) -> Bool { name == head || name == probe || name == turn }
+  package static func isMutable(_ name: String) -> Bool { [head, ledger, probe, turn].contains(name) }
 
   /// Whether a listed object is the remainder of an interrupted writer. Deleting it is always safe.
   package static func isLeftover(_ name: String) -> Bool {

@@ -17,7 +17,8 @@ extension RepositoryRelease {
   /// which the version drops.
   /// - Returns: the number of the version.
   func publish(
-    _ entry: RepositoryManifest.Keyspace, message: String, after latest: VersionWriter.Latest,
+    _ entry: RepositoryManifest.Keyspace, message: String, keptBack: [String],
+    after latest: VersionWriter.Latest,
     extending parent: UInt64?, with writer: VersionWriter
   ) async throws -> UInt64 {
     let former = latest.catalog.head
@@ -27,8 +28,10 @@ extension RepositoryRelease {
       let request = try RepositoryHead.Tagging(target.channel, moves: true)
       tags = try? former.tags(after: request, naming: former.nextVersion)
     }
+    var note = LedgerNote()
+    note.keptBack = keptBack
     let manifest = try await writer.publish(
-      [entry], after: latest, origin: .push, message: message, tags: tags, extending: parent)
+      [entry], after: latest, origin: .push, message: message, tags: tags, extending: parent, noting: note)
     if tags != nil, let head = writer.remembered?.catalog.head {
       let version = VersionLog.Version(entry, in: manifest)
       move = ChannelMove(head: head, version: version, formerTags: former.tags)

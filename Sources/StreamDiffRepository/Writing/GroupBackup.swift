@@ -152,9 +152,10 @@ package final class GroupBackup: Sendable {
       let stored = (selected + selected.compactMap(\.deadlineKeyspace)).sorted { $0.name < $1.name }
       warnOfOmittedTags(in: selected, of: view)
       let point = Succession.Point(view)
+      let hasLedgers = try await has(view.ledgers(of: selected), in: latest.catalog, warns: mayWrite)
       let isCurrent =
         (previous?.storedKeyspaces ?? []).elementsEqual(stored) { $0.describes($1, in: view) }
-      if isCurrent, gap == nil, lost == nil, previous?.gaps.isEmpty ?? true,
+      if isCurrent, hasLedgers, gap == nil, lost == nil, previous?.gaps.isEmpty ?? true,
         !options.isFull || previous == nil
       {
         state.withLock { $0.confirmed = previous.map { ($0.version, point) } }
@@ -175,20 +176,36 @@ package final class GroupBackup: Sendable {
       }
       let (keyspaces, gaps) = try await write(selected, of: view, pull, after: latest, lost: lost, options)
       let message = RepositoryManifest.message(options.message, with: gaps)
+      var note = LedgerNote()
+      note.backedUp = view.ledgers(of: selected, lacking: gaps)
       if !gaps.isEmpty, gap == nil, let previous, previous.message == message,
-        previous.storedKeyspaces.elementsEqual(keyspaces, by: { $0.equalsApartFromTime($1) })
+        previous.storedKeyspaces.elementsEqual(keyspaces, by: { $0.equalsApartFromTime($1) }),
+        try await has(note.backedUp, in: latest.catalog, warns: false)
       {
         return BackupResult(manifest: previous, isNew: false, index: point.index, readAt: readAt, gaps: gaps)
       }
       let manifest = try await writer.publish(
         keyspaces, after: latest, origin: .backup(index: point.index, history: point.history),
-        message: message)
+        message: message, noting: note)
       let changed = manifest.keyspaces.map(\.name).filter { name in
         [name, name.deadlines].contains { manifest[$0]?.position != previous?[$0]?.position }
       }
       return BackupResult(
         manifest: manifest, isNew: true, index: point.index, readAt: readAt, changed: changed, gaps: gaps)
     }
+  }
+
+  /// Whether the latest version has these ledgers already.
+  private func has(_ ledgers: [KeyspaceName: ReleaseLedger], in catalog: Catalog, warns: Bool) async throws
+    -> Bool
+  {
+    guard !ledgers.isEmpty else { return true }
+    var fetched = try await catalog.fetchedLedger()
+    guard let damage = fetched.damage else {
+      return !fetched.current.add(backedUp: ledgers, after: catalog.head)
+    }
+    if warns { observer.warn("this backup writes the repository's ledger anew, because \(damage.symptom)") }
+    return false
   }
 
   /// How many keys of the latest version have passed their deadlines on this machine's clock; none if those are damaged.
@@ -278,6 +295,30 @@ package final class GroupBackup: Sendable {
         return (entries.sorted { $0.name < $1.name }, gaps)
       }
     }
+  }
+}
+
+extension LeasedView {
+  /// The ledgers that a backup stores. A keyspace of which it has only an old copy keeps the ledger of that copy.
+  fileprivate func ledgers(of selected: [SnapshotManifest.Keyspace], lacking gaps: BackupGaps = BackupGaps())
+    -> [KeyspaceName: ReleaseLedger]
+  {
+    var ledgers: [KeyspaceName: ReleaseLedger] = [:]
+    for name in selected.map(\.name) {
+      guard let history = histories[name] else { continue }
+      let stable: VersionNumber? = history.versions.version(.tag(.stable))?.number
+      var ledger: ReleaseLedger? = history.ledger
+      for loss in gaps[name] {
+        switch loss {
+        case .keyspace, .changes: ledger = nil
+        case .newest(let number): if number == stable { ledger?.wasStableRemoved = true }
+        case .versions(let numbers):
+          if numbers.contains(where: { $0 == stable }) { ledger?.wasStableRemoved = true }
+        }
+      }
+      ledgers[name] = ledger
+    }
+    return ledgers
   }
 }
 

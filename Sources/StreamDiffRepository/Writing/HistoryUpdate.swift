@@ -26,7 +26,9 @@ struct HistoryUpdate {
       var earlier: HistoryTable?
       if let previous, !history.older.isEmpty { earlier = try await catalog.historyTable(of: previous) }
       table = try await write(reusing: earlier, pull)
-      if table == earlier, let stored = previous?.history { return (stored, table.history) }
+      // A table does not store the ledger.
+      let isSame = table.encode(of: keyspace.kind) == earlier?.encode(of: keyspace.kind)
+      if isSame, let stored = previous?.history { return (stored, table.history) }
     } catch {
       guard previous?.history != nil, let symptom = RepositoryError.symptom(ofUnreadableObjectIn: error)
       else {

@@ -3,6 +3,7 @@ package import StreamDiffSync
 import Synchronization
 
 /// The channels of a NAME in its repository, for one release. A channel is a tag, which knows only its previous version.
+/// The ledger knows what was withdrawn from it.
 package final class RepositoryChannels: ChannelStore {
   /// How often a move loses the head to other writers before it gives up.
   private static let swapAttempts: Int = 16
@@ -16,6 +17,8 @@ package final class RepositoryChannels: ChannelStore {
   private let known: Mutex<(head: RepositoryHead?, numbers: Set<UInt64>)> = Mutex((nil, []))
   /// The versions of the latest read, the newest first.
   private let described: Mutex<[VersionLog.Version]> = Mutex([])
+  /// That of the latest read.
+  private let ledger: Mutex<ReleaseLedger> = Mutex(ReleaseLedger())
 
   private var repository: Repository { release.repository }
 
@@ -40,19 +43,23 @@ package final class RepositoryChannels: ChannelStore {
   package func positions(of channels: [VersionTag], mayBeNew: Bool) async throws -> [ChannelPosition] {
     // The release decides as of the moment before the push's write, and nothing may fail after that write.
     if let move = release.move {
-      return channels.map { Self.position(of: $0, among: knownVersions(after: move), under: move.formerTags) }
+      return channels.map { position(of: $0, among: knownVersions(after: move), under: move.formerTags) }
     }
     guard let catalog = try await release.read(mayBeNew: mayBeNew) else {
       return channels.map { ChannelPosition(of: $0, in: nil) }
     }
+    async let fetching = catalog.fetchedLedger()
     var versions = try await catalog.versions(numbers(for: channels, in: catalog.head), of: keyspace)
+    let fetched = try await fetching
+    if let damage = fetched.damage, !goal.isRollback { throw damage }
+    ledger.withLock { $0 = fetched.current.releases }
     // Publishing the same content again is the way to replace lost objects.
     let current = catalog.head.tag(named: release.target.channel)?.version
     if goal.pushes, let index = versions.firstIndex(where: { $0.number == current && !$0.isUnusable }) {
       versions[index].isUnusable = try await loss(in: versions[index].number, of: catalog) != nil
     }
     described.withLock { [versions] in $0 = versions }
-    return channels.map { Self.position(of: $0, among: versions, under: catalog.head.tags) }
+    return channels.map { position(of: $0, among: versions, under: catalog.head.tags) }
   }
 
   private func knownVersions(after move: ChannelMove) -> [VersionLog.Version] {
@@ -78,12 +85,14 @@ package final class RepositoryChannels: ChannelStore {
     }
   }
 
-  private static func position(
+  private func position(
     of channel: VersionTag, among versions: [VersionLog.Version], under tags: [RepositoryHead.Tag]
   )
     -> ChannelPosition
   {
     var log = VersionLog()
+    log.ledger = ledger.withLock { $0 }
+    log.wasStableRemoved = log.ledger.wasStableRemoved
     for var version in versions {
       version.tags = tags.filter { $0.version == version.number }.map(\.name.description)
       log.versions.append(version)
@@ -110,6 +119,14 @@ package final class RepositoryChannels: ChannelStore {
       with: catalog.content(of: listed), named: new.name, of: keyspace, kind: listed.kind)
   }
 
+  package func amend(by amendment: ReleaseLedger) async throws {
+    // The push has stored its patterns, and nothing may fail after it has moved the channel.
+    guard release.move == nil, !amendment.isEmpty else { return }
+    _ = try await writer.retryingLostSwaps {
+      try await repository.readForWriting().amendLedger { $0.releases.merge(amendment) }
+    }
+  }
+
   // MARK: Moving
 
   package func perform(_ move: ReleaseMachine.Move, message: String) async throws -> (
@@ -117,7 +134,7 @@ package final class RepositoryChannels: ChannelStore {
   ) {
     if let made = release.move {
       precondition(move.version == made.version.number, "the push has moved the channel to another version")
-      return (Self.position(of: move.channel, among: knownVersions(after: made), under: made.head.tags), nil)
+      return (position(of: move.channel, among: knownVersions(after: made), under: made.head.tags), nil)
     }
     guard goal.isRollback else {
       return try await writer.retryingLostSwaps {
@@ -156,11 +173,6 @@ package final class RepositoryChannels: ChannelStore {
     let versions = try await catalog.versions(numbers, of: keyspace)
     let request = try RepositoryHead.Tagging(move.channel, moves: true, if: move.condition)
     let head = try await catalog.replaceTags(catalog.head.tags(after: request, naming: move.version)).head
-    if case .promote = goal, let withdrawn = read?.tag(named: move.channel)?.withdrawal(after: move.version) {
-      release.warn(
-        "warning: v\(move.version) is older than v\(withdrawn), which was withdrawn from \(move.channel). A repository "
-          + "records only the last move, so check that v\(move.version) was not withdrawn before")
-    }
-    return (Self.position(of: move.channel, among: versions, under: head.tags), damage)
+    return (position(of: move.channel, among: versions, under: head.tags), damage)
   }
 }

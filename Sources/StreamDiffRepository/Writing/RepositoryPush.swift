@@ -55,6 +55,7 @@ package final class RepositoryPush: PushClient {
   package var secrets: [PullInput] {
     writer.repository.inputs.filter { $0.isSecret || $0.isRepository || $0.isAuthority }
   }
+  package func secretSearch() -> SecretSearch? { SecretSearch(for: writer.repository.secrets) }
   package var sendsPatches: Bool { false }
   package var baseFallback: String { "is not used, so the push downloads what its patch needs" }
   package var acceptsEarlyPush: (@Sendable (KeyspaceName) async throws -> Bool)? { nil }
@@ -212,7 +213,7 @@ package final class RepositoryPush: PushClient {
     let message = options.publish?.message ?? ""
     if let release {
       return try await release.publish(
-        entry, message: message, after: latest, extending: parent, with: writer)
+        entry, message: message, keptBack: options.keptBack, after: latest, extending: parent, with: writer)
     }
     let stored = latest.manifest?.storedKeyspaces ?? []
     let others = stored.filter { ($0.name.deadlinesOwner ?? $0.name) != entry.name }

@@ -29,11 +29,15 @@ package struct RepositoryTags: Sendable {
     }
   }
 
+  /// - Parameter confirm: its error leaves the tag in place.
   /// - Returns: the tag that was removed.
-  package func untag(_ name: VersionTag) async throws -> RepositoryHead.Tag {
+  package func untag(_ name: VersionTag, confirm: (RepositoryHead.Tag) throws -> Void) async throws
+    -> RepositoryHead.Tag
+  {
     try await writer.retryingLostSwaps {
       let catalog: Catalog = try await writer.read { _, _ in nil }.catalog
       guard let tag = catalog.head.tag(named: name) else { throw RepositoryError(missingTag: name) }
+      try confirm(tag)
       try await writer.replaceTags(catalog.head.tags.filter { $0 != tag }, in: catalog)
       return tag
     }

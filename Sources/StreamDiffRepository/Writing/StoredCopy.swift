@@ -58,7 +58,7 @@ struct StoredCopy {
     for segment in segments { indexes.append(try await catalog.digests(of: segment)) }
     let present = try await sink.content()
     var (missing, extra) = try await FileThreads.run { [indexes] () throws in
-      try Self.compare(present, with: ChangedContent(base).applying(indexes.flatMap(\.self)))
+      try ChangedContent(base).applying(indexes.flatMap(\.self)).difference(from: present)
     }
     while !extra.isEmpty {
       let keys = extra.suffix(Self.pageRecords)
@@ -78,28 +78,6 @@ struct StoredCopy {
     try await base.forEachEntry(among: missing) { entries in
       try await sink.apply(entries.map { Operation(key: $0.key, change: .put(value: Array($0.value))) })
     }
-  }
-
-  /// Blocks.
-  /// - Returns: the keys whose entries `present` lacks, and the keys that only `present` has.
-  private static func compare(_ present: any SyncContent, with target: ChangedContent) throws -> (
-    missing: Set<[UInt8]>, extra: [[UInt8]]
-  ) {
-    var missing: Set<[UInt8]> = []
-    var extra: [[UInt8]] = []
-    var next: [UInt8]? = []
-    while let lower = next {
-      var page: [DigestRecord] = []
-      try present.readRecords(from: lower, to: nil, limit: pageRecords, into: &page)
-      next = page.last.map { $0.key + [0] }
-      var unmatched = Dictionary(page.map { ($0.key, $0.digest) }) { first, _ in first }
-      try target.forEachRecord(from: lower, to: next) { span, digest, _ in
-        let key = span.withUnsafeBufferPointer { Array($0) }
-        if unmatched.removeValue(forKey: key) != digest { missing.insert(key) }
-      }
-      extra += page.map(\.key).filter { unmatched[$0] != nil }
-    }
-    return (missing, extra)
   }
 }
 

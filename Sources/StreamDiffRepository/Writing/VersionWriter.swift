@@ -64,6 +64,8 @@ final class VersionWriter: Sendable {
     if let old, old.catalog.head.versions.last == catalog.head.versions.last {
       return remember(Latest(catalog: catalog, manifest: old.manifest))
     }
+    // A move of a tag will need the ledger.
+    async let ledger = catalog.head.tags.isEmpty ? nil : catalog.fetchedLedger()
     let manifest: RepositoryManifest?
     do { manifest = try await catalog.latestManifest() } catch let denial as ObjectStoreError
       where denial.code == .unavailable
@@ -75,6 +77,7 @@ final class VersionWriter: Sendable {
       guard let damage = RepositoryError(damageIn: error) else { throw error }
       manifest = try await substitute(catalog, damage)
     }
+    _ = try await ledger
     return remember(Latest(catalog: catalog, manifest: manifest))
   }
 
@@ -86,7 +89,8 @@ final class VersionWriter: Sendable {
   /// Lists a new version in the head. Its objects must be durable.
   func publish(
     _ keyspaces: [RepositoryManifest.Keyspace], after latest: Latest, origin: RepositoryManifest.Origin,
-    message: String, tags: [RepositoryHead.Tag]? = nil, extending parent: UInt64? = nil
+    message: String, tags: [RepositoryHead.Tag]? = nil, extending parent: UInt64? = nil,
+    noting note: LedgerNote = LedgerNote()
   ) async throws -> RepositoryManifest {
     let now = UInt64(clamping: time(nil))
     if let last = latest.catalog.head.versions.last, VersionClock.isFuture(last.time, now: now) {
@@ -96,7 +100,7 @@ final class VersionWriter: Sendable {
     }
     let (catalog, manifest) = try await latest.catalog.publish(
       keyspaces.sorted { $0.name < $1.name }, origin: origin, time: now, message: message, tags: tags,
-      extending: parent)
+      extending: parent, noting: note)
     remember(Latest(catalog: catalog, manifest: manifest))
     return manifest
   }

@@ -21,6 +21,12 @@ struct RepositoryReadFlags: ParsableArguments {
 }
 
 extension Pull {
+  /// `--at` without the `:@newest` that chooses within a backup.
+  private var repositoryVersion: String? {
+    let suffix = ":\(VersionChoice.newestName)"
+    return flags.at.map { $0.hasSuffix(suffix) ? String($0.dropLast(suffix.count)) : $0 }
+  }
+
   func validateRepository() throws {
     func refuse(_ condition: Bool, _ message: String) throws {
       if condition { throw ValidationError(message) }
@@ -38,8 +44,8 @@ extension Pull {
       server.tokenFile != nil || server.login, "a token has no effect with --repo, which needs no server")
     try refuse(
       flags.at == SnapshotSelector.latestName,
-      "a repository has no snapshots: omit --at for its newest version")
-    do { _ = try flags.at.map(RepositoryHead.Selector.parse) } catch {
+      "a repository has no snapshots: --at \(VersionChoice.newestName) reads its newest version")
+    do { _ = try repositoryVersion.map(RepositoryHead.Selector.parse) } catch {
       throw ValidationError("--at: \(error)")
     }
     try refuse(
@@ -49,7 +55,7 @@ extension Pull {
       throw ValidationError("--\(setting.name) is a request to a server, and has no effect with --repo")
     }
     try refuse(
-      flags.follow && flags.at.flatMap { RepositoryHead.Selector($0) } != nil,
+      flags.follow && repositoryVersion.flatMap { RepositoryHead.Selector($0) } != nil,
       "--follow cannot be used with a time in --at: only a tag can move")
     try refuse(reading.interval?.duration == .zero, "--interval must be above zero")
     try refuse(
@@ -82,7 +88,8 @@ extension Pull {
           to: tunables.rateMax))
     let name = flags.keyspace.name
     pull.keyspace = flags.keyspace.given == nil && name == .default ? nil : name
-    pull.version = try flags.at.map(RepositoryHead.Selector.parse)
+    pull.version = try repositoryVersion.map(RepositoryHead.Selector.parse)
+    pull.takesNewestInBackup = flags.at?.hasSuffix(VersionChoice.newestName) == true
     pull.root = reading.root
     return pull
   }

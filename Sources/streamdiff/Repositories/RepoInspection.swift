@@ -133,6 +133,7 @@ extension Repo {
       Output.print(output.json ? json(result).text : text(result).joined(separator: "\n"))
       result.gaps.warn(about: "the latest version")
       if !result.damages.isEmpty { throw Exit.verification }
+      _ = try await result.catalog.ledger()
       if !result.gaps.isEmpty { throw ClientFailure.verifiedIncomplete }
       guard let denial = result.unavailable.first?.denial else { return }
       throw ClientFailure(

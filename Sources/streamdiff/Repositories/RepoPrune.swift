@@ -13,7 +13,8 @@ extension Repo {
       A version stays if any --keep option keeps it; without one, all stay and only leftovers are deleted. The newest \
       version always stays, as do each tag's current and previous versions. For each keyspace, the last version that \
       has it stays, and so does the last one in which it has entries. If a keyspace loses more than half of its \
-      entries, the backup before that loss stays for 7 days. Days, weeks, months and years are those of UTC.
+      entries, the backup before that loss stays for 7 days. Days, weeks, months and years are those of UTC. \
+      Where an option keeps N versions, those that `stable` never named give way first.
 
       The objects of a removed version are deleted by the first prune after --grace. Prune is safe beside readers and writers, \
       but removing a version makes a running upload start again: give the --keep options to `repo backup --follow` instead.
@@ -180,6 +181,12 @@ extension PruneResult {
           "v\(version.number) stays for 7 days as the version before a loss in \(keyspace); --forget v\(version.number) removes it"
         )
       }
+    }
+    let doubtful = kept.filter { $0.reasons == [.rebuilt] }.map(\.version.number)
+    if !doubtful.isEmpty {
+      lines.append(
+        "kept \(Repo.ranges(of: doubtful)), which may have had tags before `repo rebuild`: set the tags again, or use --forget"
+      )
     }
     if hasRunningUpload { lines.append("kept the objects of an upload that is still running") }
     if let deadBytes, deadBytes > 0 {

@@ -14,7 +14,8 @@ extension Repo {
       repeat it after an interruption. If the present key was stolen, check the roots with --dry-run first.
 
       Readers whose --trust lists the new key after the present one follow without a download, and never accept the \
-      present key again. Other readers stop until you give them the new key.
+      present key again. Other readers stop until you give them the new key. The command refuses a key that has signed \
+      the repository before.
       """,
       examples: "rekey s3://releases/site --trust sign.key.pub --sign-key spare.key")
 
@@ -51,8 +52,11 @@ extension Repo {
       }
       if !output.json { Output.print(roots(of: replacement).joined(separator: "\n")) }
       for warning in replacement.warnings { Output.complain("warning: \(warning)") }
-      if !dryRun { try await replacement.write() }
-      Output.print(output.json ? json(replacement).text : conclusion(of: replacement))
+      let hasChanged = dryRun ? false : try await replacement.write()
+      Output.print(
+        output.json
+          ? json(replacement, hasChanged: hasChanged).text
+          : conclusion(of: replacement, hasChanged: hasChanged))
     }
 
     private func roots(of replacement: KeyReplacement) -> [String] {
@@ -64,13 +68,15 @@ extension Repo {
       return [replacement.catalog.headline] + TextTable.lines(rows, right: [])
     }
 
-    private func conclusion(of replacement: KeyReplacement) -> String {
-      guard !replacement.isDone else { return "the repository has this key already: nothing changed" }
+    private func conclusion(of replacement: KeyReplacement, hasChanged: Bool) -> String {
+      guard !replacement.isDone else {
+        return "the repository has this key already: \(hasChanged ? "updated its ledger" : "nothing changed")"
+      }
       let versions = Repo.count(replacement.catalog.head.versions.count, "version")
       return "\(dryRun ? "would sign" : "signed") \(versions) with \(replacement.key)"
     }
 
-    private func json(_ replacement: KeyReplacement) -> JSON {
+    private func json(_ replacement: KeyReplacement, hasChanged: Bool) -> JSON {
       let channels: [JSON] = replacement.channels.map { channel in
         let roots: [(String, JSON)] = channel.roots.map { ("\($0.keyspace)", .string($0.root.description)) }
         return .object([
@@ -80,7 +86,7 @@ extension Repo {
       }
       let catalog = replacement.catalog
       return .object([
-        ("dry_run", .bool(dryRun)), ("changed", .bool(!dryRun && !replacement.isDone)),
+        ("dry_run", .bool(dryRun)), ("changed", .bool(hasChanged)),
         ("previous_signer", catalog.signer.map { .string($0.description) } ?? .null),
         ("signer", .string(replacement.key.description)),
         ("versions", .array(catalog.head.versions.map { .number($0.number) })),

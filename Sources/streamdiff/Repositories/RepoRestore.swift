@@ -18,7 +18,7 @@ extension Repo {
     @Option(help: ArgumentHelp("A directory that is missing or empty.", valueName: "dir")) var dataDir: String
     @Option(
       help: ArgumentHelp(
-        "A version such as v12, or the last one up to a time (UTC by default). Default: the latest.",
+        "A version such as v12, or the last one up to a time (UTC by default). Default: all channels of published versions, or else stable or the latest.",
         valueName: "version|time"), transform: RepositoryHead.Selector.parse)
     var at: RepositoryHead.Selector?
     @OptionGroup var history: RestoreVersionsOption
@@ -29,7 +29,7 @@ extension Repo {
     func execute() async throws {
       let opened = try repository.openToRead()
       let source = try await RepositoryRestoreSource(
-        opened, at: at ?? .latest, needsVersions: history.versions)
+        opened, at: at, needsVersions: history.versions, onlyContent: !history.versions)
       if let (names, previous) = await source.omittedKeyspaces() {
         Output.complain(
           "v\(source.version.version) lacks \(Repo.count(names.count, "keyspace")) that v\(previous) has "
@@ -44,8 +44,7 @@ extension Repo {
       report(source, from: opened, result)
       RestoreNotice.warnOfRevocations(since: source.manifest)
       let gaps = source.version.gaps.affectingRestore(withVersions: history.versions)
-      let lacksTags = history.versions && source.versionedKeyspaces.contains { result.versions[$0] == nil }
-      if !gaps.isEmpty || lacksTags { throw Exit.partial }
+      if !gaps.isEmpty || history.versions && source.isIncomplete { throw Exit.partial }
     }
 
     private func report(
@@ -58,7 +57,7 @@ extension Repo {
       let tags = BackupVersionsOutput(histories: source.histories, restored: result.versions)
       tags.warnAfterRestore(of: source.versionedKeyspaces, withVersions: history.versions)
       for (name, symptom) in source.unreadableTags.sorted(by: { $0.key < $1.key }) {
-        Output.complain("--versions cannot restore the tags of keyspace \(name), because \(symptom)")
+        Output.complain("the tags of keyspace \(name) cannot be restored, because \(symptom)")
       }
       source.manifest.warnOfUnfinishedPushes(in: "v\(version.version)")
       version.gaps.warn(about: "backup v\(version.version)")
@@ -96,9 +95,10 @@ extension Repo {
 
 extension RepositoryHead.Selector {
   static func parse(_ text: String) throws -> Self {
+    if text == VersionChoice.newestName { return .latest }
     guard let selector = Self(text) ?? VersionTag(text).map(Self.tag) else {
       throw ValidationError(
-        "a repository's version is a number such as v12, a tag, or a time such as 2026-03-01T06:00")
+        "a repository's version is a number such as v12, a tag, @newest, or a time such as 2026-03-01T06:00")
     }
     return selector
   }

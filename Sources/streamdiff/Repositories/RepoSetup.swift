@@ -87,7 +87,8 @@ extension Repo {
       """
       Stop all writers first. The new head lists each version whose manifest passes the check of the given keys and whose \
       objects exist. That may include pruned versions, and a last one whose writer was stopped just before it published. \
-      Tags are lost with the head: set them again before the next prune. Nothing is deleted, and an intact head is never replaced. If versions are left out, the exit code is 2.
+      Tags are lost with the head, and the command prints the last ones that it knows. Until you set them again, machines wait \
+      and prunes keep all these versions. Nothing is deleted, and an intact head is never replaced. If versions are left out, the exit code is 2.
       """,
       examples: "rebuild s3://backups/prod --sign-key sign.key --dry-run")
 
@@ -107,15 +108,29 @@ extension Repo {
           JSON.object([
             ("dry_run", .bool(dryRun)), ("versions", .array(numbers.map { .number($0) })),
             ("left_out", .array(rebuild.omissions.map { .string($0) })),
+            ("lost_tags", .array(rebuild.ledger.lostTags.map { .object($0.jsonMembers) })),
           ]).text)
       } else {
         Output.print(
           "\(dryRun ? "would write" : "wrote") a head with \(Repo.count(numbers.count, "version")) (\(Repo.ranges(of: numbers)))"
-            + (dryRun
-              ? ""
-              : "\ncheck them with `streamdiff repo verify`, and set any tags again before the next prune"))
+        )
+        if !dryRun { Output.print(advice(after: rebuild).joined(separator: "\n")) }
       }
       if !rebuild.omissions.isEmpty { throw Exit.partial }
+    }
+
+    private func advice(after rebuild: HeadRebuild) -> [String] {
+      let check =
+        "check them with `streamdiff repo verify`. Prunes keep them until you set the tags again, or give --forget"
+      guard !rebuild.ledger.lostTags.isEmpty else { return [check] }
+      let keys = RepositorySettings(
+        signKey: repository.keys.signKey, encryptKey: repository.keys.reading.encryptKey)
+      let commands: [String] = rebuild.ledger.lostTags.map { tag in
+        let words = ["streamdiff", "repo", "tag", repository.url, "v\(tag.version)", "\(tag.name)"]
+        return "  " + shellCommandLine(words + keys.flags.flatMap { [$0.name, $0.value] })
+      }
+      return [check, "these are the last known tags, which are out of date if the storage was restored:"]
+        + commands
     }
   }
 

@@ -43,16 +43,25 @@ extension Repo {
   struct Untag: RepoSubcommand {
     static let configuration = Repo.command(
       "untag", "Remove a tag.",
-      "Its versions stay until a prune removes them. Machines that deploy the tag keep their trees, and wait.",
+      "Its versions stay until a prune removes them. Machines that deploy the tag keep their trees, and wait. Without "
+        + "`stable`, a pull must name a version or a tag, so its removal needs --yes.",
       examples: "untag s3://www/site canary --sign-key sign.key")
 
     @OptionGroup var repository: RepositoryOptions
     @Argument(help: "The tag.", transform: VersionTag.parse) var name: VersionTag
+    @OptionGroup var consent: RemovalConsent
     @OptionGroup var output: JSONOption
 
     func execute() async throws {
       let tags = RepositoryTags(of: try repository.openToWrite()) { Output.complain($0) }
-      let tag: RepositoryHead.Tag = try await tags.untag(name)
+      let tag: RepositoryHead.Tag = try await tags.untag(name) { tag in
+        guard name == .stable else { return }
+        try consent.require(
+          to: "remove the channel stable",
+          consequence:
+            "the machines that follow stable would stay on v\(tag.version), and pulls that name no version would refuse"
+        )
+      }
       Output.print(
         output.json ? JSON.object(tag.jsonMembers).text : "removed the tag \(name) from v\(tag.version)")
     }

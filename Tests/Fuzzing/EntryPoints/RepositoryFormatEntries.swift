@@ -21,6 +21,14 @@ extension EntryPoints {
       try require(manifest.encoded == input, "a manifest has two encodings")
       seen.note(count: manifest.keyspaces.flatMap(\.patches).reduce(0) { $0 + $1.storedBytes })
     },
+    EntryPoint("repository-ledger", seeds: { [RepositorySamples.ledger.encoded] }) { input, seen in
+      let stored = try StoredLedger(decoding: input)
+      try require(StoredLedger(decoding: stored.encoded) == stored, "a ledger changes when saved")
+      var ledger = stored.ledger(for: RepositorySamples.tagged)
+      ledger.follow(RepositorySamples.tagged, roots: [3: RepositorySamples.digest])
+      ledger.add(backedUp: [.default: ledger.releases], after: RepositorySamples.tagged)
+      seen.note(count: ledger.releases.withdrawals.count)
+    },
     // Everything but the checksum, which is added.
     EntryPoint("repository-envelope", seeds: { RepositorySamples.envelopes }) { input, seen in
       let stored = input + SHA256.digest(input).bytes
@@ -106,6 +114,17 @@ private enum RepositorySamples {
       let next = try? head.adding(object, time: 6, tags: head.tags(after: request, naming: 3), token: 2)
     else { preconditionFailure("an invalid sample") }
     return next
+  }()
+
+  static let ledger: StoredLedger = {
+    var removed = ReleaseLedger()
+    removed.wasStableRemoved = true
+    var next = HeadLedger()
+    next.follow(tagged, roots: [3: digest])
+    next.add(backedUp: [.default: removed], after: head)
+    var stored = StoredLedger(HeadLedger(), at: head)
+    stored.propose(next, for: tagged)
+    return stored
   }()
 
   static let manifest = RepositoryManifest(
