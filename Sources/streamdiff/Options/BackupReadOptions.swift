@@ -10,6 +10,8 @@ struct BackupLocation: Sendable {
   var version: RepositoryHead.Selector?
   let keys: RepositoryReadKeys
   let headerFile: String?
+  /// Without `version`, takes a repository's latest backup whatever its own tags say.
+  var takesLatest: Bool = false
 
   private var isExport: Bool { text == StandardStream.name || PathText.isFile(text) }
 
@@ -38,7 +40,7 @@ struct BackupLocation: Sendable {
       throw ClientFailure(
         .refused, "a web server is not trusted: add --trust with the repository's public key")
     }
-    let source = try await RepositoryRestoreSource(repository, at: version ?? .latest)
+    let source = try await RepositoryRestoreSource(repository, at: takesLatest ? version ?? .latest : version)
     let name = "backup v\(source.version.version) of \(repository.store.address)"
     if let symptom = source.unreadableTags[keyspace] {
       throw ClientFailure(
@@ -84,6 +86,7 @@ struct BackupRead: Sendable {
       throw ValidationError("name the channel either in NAME or in --at")
     }
     choice = chosen ?? named.map { .named(.tag($0)) } ?? .unnamed
+    self.location.takesLatest = choice == .newest
   }
 
   func open(_ keyspace: KeyspaceName, observer: TerminalObserver) async throws -> (

@@ -33,6 +33,8 @@ struct ServerBackup {
   private let name: String
   private let isRepository: Bool
   private let withVersions: Bool
+  /// Whether a repository lacks tags or withdrawals that the restore was asked for.
+  private var lacksTags: Bool = false
 
   init(_ argument: String, options: ServerBackupOptions) async throws {
     withVersions = options.history.versions
@@ -57,7 +59,8 @@ struct ServerBackup {
         "a web server is not trusted: add --trust with the repository's public key")
     }
     let opened = try await RepositoryRestoreSource(
-      repository, at: options.at ?? .latest, needsVersions: withVersions)
+      repository, at: options.at, needsVersions: withVersions, onlyContent: !withVersions)
+    lacksTags = withVersions && opened.isIncomplete
     source = opened
     gaps = opened.version.gaps
     name = "backup v\(opened.version.version)"
@@ -101,7 +104,6 @@ struct ServerBackup {
     if let line = manifest.text(ofDueKeys: result.dueKeys) { lines.append(line) }
     lines += versioned.compactMap(tags.text(ofRestored:))
     if isRepository { lines.append("to continue the backups, add --after-restore to the next `repo backup`") }
-    let lacksTags = withVersions && versioned.contains { result.versions[$0] == nil }
     return Restored(
       lines: lines, json: manifest.json + gaps.json + tags.json,
       isComplete: gaps.affectingRestore(withVersions: withVersions).isEmpty && !lacksTags)
