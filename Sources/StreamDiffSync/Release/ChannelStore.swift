@@ -12,6 +12,8 @@ package protocol ChannelStore: Sendable {
   func positions(of channels: [VersionTag], mayBeNew: Bool) async throws -> [ChannelPosition]
   /// Runs the deletion guard on two retained versions.
   func comparison(from old: VersionLog.Version, to new: VersionLog.Version) async throws -> VersionComparison
+  /// Merges a ledger into that of the keyspace, if the store keeps one. An empty one costs no request.
+  func amend(by ledger: ReleaseLedger) async throws
   /// Moves a channel, unless it has moved since `positions` last read it.
   /// - Returns: the new position, and after a rollback why the store cannot read all of that version.
   func perform(_ move: ReleaseMachine.Move, message: String) async throws -> (

@@ -20,7 +20,7 @@ package struct ReleaseDriver {
   private var checksRole: Bool
   /// The first push, which scans while the machine reads the channels.
   private var scanning: ReleasePush?
-  /// The patterns of the pushed version, until the server has them.
+  /// The patterns of the pushed version, until the store has them.
   private var amendment: ReleaseLedger = ReleaseLedger()
   private var pushEnd: ContinuousClock.Instant?
   /// Whether a move has preceded the next `watch`.
@@ -185,7 +185,10 @@ package struct ReleaseDriver {
   }
 
   private mutating func read(_ names: [VersionTag], withReports: Bool) async throws -> ReleaseMachine.Event {
+    let amendment = amendment
     guard let channels = server else {
+      try await store.amend(by: amendment)
+      self.amendment = ReleaseLedger()
       return .read(try await store.positions(of: names, mayBeNew: machine.goal.pushes), reports: nil)
     }
     let target = machine.target
@@ -194,11 +197,10 @@ package struct ReleaseDriver {
     try await channels.client.open()
     async let role: Void = checksRole ? channels.checkRole(toMove: target) : ()
     async let reports: RolloutStatus? = withReports ? channels.reports(listsAll: listsAll) : nil
-    let amendment = amendment
-    async let isAmended: Bool = channels.versions.amend(by: amendment)
+    async let amended: Void = channels.amend(by: amendment)
     let positions = try await channels.positions(of: names, mayBeNew: machine.goal.pushes)
     try await role
-    _ = try await isAmended
+    try await amended
     self.amendment = ReleaseLedger()
     do { return .read(positions, reports: try await reports) } catch {
       try Task.checkCancellation()

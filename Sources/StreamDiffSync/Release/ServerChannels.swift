@@ -63,6 +63,8 @@ struct ServerChannels: ChannelStore {
     }
   }
 
+  func amend(by ledger: ReleaseLedger) async throws { try await versions.amend(by: ledger) }
+
   func perform(_ move: ReleaseMachine.Move, message: String) async throws -> (
     position: ChannelPosition, damage: String?
   ) {
