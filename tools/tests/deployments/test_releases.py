@@ -121,7 +121,7 @@ def test_promote_takes_only_a_proven_version_that_was_not_withdrawn(fleet):
 
 def test_promote_judges_what_the_target_would_lose(fleet, tmp_path):
     def stage(name, files):
-        command("publish", write_tree(tmp_path / name, files), "site:canary", "--delete-anyway")
+        command("publish", write_tree(tmp_path / name, files), "site:canary", "--delete-anyway", "--allow=no-index")
 
     stage("partial", {"index.html": b"closed", "app-1.0.jar": random.Random(1).randbytes(50_000)})
     fleet.deploy("canary", "canary")

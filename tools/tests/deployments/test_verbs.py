@@ -69,7 +69,7 @@ def test_an_empty_or_missing_source_leaves_the_channel_alone(fleet, tmp_path):
 def test_the_guard_judges_what_the_channel_would_lose(fleet, tmp_path, newest):
     fleet.publish("one")
     other = write_tree(tmp_path / "other", {"error.log": b"the build has failed"})
-    command("publish", other, "site:preview" if newest == "preview" else "site", "--delete-anyway")
+    command("publish", other, "site:preview" if newest == "preview" else "site", "--delete-anyway", "--allow=no-index")
     if newest == "withdrawn":
         command("rollback", "site")
     again = ("publish", other, "site", "--allow=withdrawn,no-index")
@@ -85,7 +85,7 @@ def test_the_guard_holds_after_a_wait_for_another_push(fleet, server, tmp_path):
     other = write_tree(tmp_path / "other", {"core": random.Random(1).randbytes(500_000)})
     preview = ["push", other, "--keyspace=site", "--delete-anyway"]
     with held_command(tmp_path, *preview, server=server, after=200_000) as (push, hold):
-        publish = fleet.start("publish", other, "site")
+        publish = fleet.start("publish", other, "site", "--allow=no-index")
         publish.wait_until(lambda: "waiting" in publish.stderr.read_text(), "the wait for the other push")
         hold.resume()
         assert push.process.wait(90) == 0
@@ -153,7 +153,7 @@ def test_publish_refuses_a_file_that_is_still_being_written(fleet, tmp_path, sou
     for published in (0, 1):
         with open(fleet.site / "model.bin", "wb", buffering=0) as download:
             download.write(random.Random(published).randbytes(100_000))
-            assert "still writing model.bin" in command("publish", tmp_path / source, "site", code=1).stderr
+            assert "still writing model.bin" in command("publish", tmp_path / source, "site", code=5).stderr
             download.write(b"the rest")
         assert f"published site v{published + 1} " in command("publish", tmp_path / source, "site").stdout
 
