@@ -17,7 +17,7 @@ struct PullRunner: Sendable {
   let name: String?
   /// The time between reports to a server, or between polls of a repository.
   let interval: Duration?
-  /// A version's number or a snapshot's index, as `--at` takes them.
+  /// A version's number, `@newest` or a snapshot's index, as `--at` takes them.
   var pinned: String?
   var waitsForKeyspace = false
   var followsDeadlines = false
@@ -141,10 +141,15 @@ struct PullRunner: Sendable {
     var snapshot = SnapshotReadOptions()
     snapshot.at = pinned
     let result = try await reporting(over: connection.client(), about: location) { client, reporter in
-      try await snapshot.read(keyspace, with: client) {
-        try await PullDriver(
-          ServerSource($0, keyspace, at: tag), to: location, options, observer, reporter: reporter
-        ).pull()
+      func pull(from source: ServerSource) async throws -> PullResult {
+        try await PullDriver(source, to: location, options, observer, reporter: reporter).pull()
+      }
+      // A channel may move before a deployment's switch, so the source reads it itself.
+      if tag != nil || isAtomic && pinned == nil {
+        return try await pull(from: ServerSource(client, keyspace, at: tag, prefersStable: true))
+      }
+      return try await snapshot.read(keyspace, with: client) {
+        try await pull(from: ServerSource($0, keyspace, at: nil))
       }
     }
     report(result, of: keyspace)
@@ -170,7 +175,10 @@ struct PullRunner: Sendable {
     try await reporting(over: waitingForCredentials { try connection.client() }, about: location) {
       client, reporter in
       following.heartbeats = interval.map { ($0, reporter) }
-      let source = ServerSource(client, keyspace, at: tag, following: following)
+      let takesNewest = pinned == VersionChoice.newestName
+      let source = ServerSource(
+        takesNewest ? client.newest : client, keyspace, at: tag, prefersStable: !takesNewest,
+        following: following)
       try await PullDriver(
         source, to: location, options, observer, reporter: reporter, beforeRound: beforeRound
       ).follow {
