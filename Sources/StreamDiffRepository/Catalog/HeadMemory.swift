@@ -174,7 +174,8 @@ final class HeadMemory: Sendable {
 
   func check(_ head: RepositoryHead, _ seen: SeenHead, against recalled: [Record]) throws(RepositoryError) {
     let objecting = try heads(binding: head.id, among: recalled).filter {
-      $0.seen.objection(to: head, seen) != nil
+      let isAccepted = local.acceptsOlderHead == true && $0.seen.id == head.id
+      return !isAccepted && $0.seen.objection(to: head, seen) != nil
     }
     guard let first = objecting.first, var error = first.seen.objection(to: head, seen) else { return }
     let cause = error.code == .stale ? "is out of date or was rolled back" : "was replaced"
@@ -189,6 +190,9 @@ final class HeadMemory: Sendable {
       throw error
     }
     error.detail += "If that is intended, \(remedy)"
+    if local.acceptsOlderHead == false, first.seen.id == head.id {
+      error.detail += "; --accept-loss reads it once"
+    }
     if address.isDirectory, !local.isForChannels, first.seen.id != head.id, !files.isEmpty {
       error.detail += "; if disks take turns at this path, add --accept-disk \(head.id) instead"
     }

@@ -12,6 +12,8 @@ package struct LocalState: Hashable, Sendable {
   package var keepsToOneRepository = false
   /// Whether the command is a verb, whose refusals need other advice than those of a backup.
   package var isForChannels: Bool = false
+  /// Whether a single pull has `--accept-loss`; `nil` for other commands. The record keeps the newer head.
+  package var acceptsOlderHead: Bool?
 
   package init(stateDirectory: String?, cacheDirectory: String?) {
     (self.stateDirectory, self.cacheDirectory) = (stateDirectory, cacheDirectory)

@@ -81,7 +81,7 @@ package struct RepositoryPull: Sendable {
   package func run(
     to destination: TransferLocation, options: PullOptions, observer: any TransferObserver
   ) async throws -> Result {
-    let source = try await RepositorySource.single(self, isAtomic: options.deployment != nil)
+    let source = RepositorySource(self, isAtomic: options.deployment != nil)
     return source.complete(
       try await PullDriver(source, to: destination, options, observer).pull(), warn: observer.warn)
   }

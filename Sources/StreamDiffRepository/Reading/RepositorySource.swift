@@ -59,30 +59,33 @@ package final class RepositorySource: VersionSource {
   package let following: Following?
   private let interval: Duration
   private let state: Mutex<State>
-  /// Takes over from a follower that names no version, once `hasSeenStable` is set.
+  /// Takes over from a pull that names no version. A follower signals that with `hasSeenStable`.
   private let stable: RepositorySource?
   private let hasSeenStable: AsyncCondition<Bool> = AsyncCondition(false)
 
-  package init(_ pull: RepositoryPull, following: Following? = nil, interval: Duration? = nil) {
+  /// - Parameter isAtomic: whether a single pull keeps trees, and so must know that it reads a tag.
+  package init(
+    _ pull: RepositoryPull, following: Following? = nil, interval: Duration? = nil, isAtomic: Bool = false
+  ) {
     tag = if case .tag(let name)? = pull.version, pull.root == nil { name } else { nil }
     self.following = following
     self.interval = interval ?? Self.standardInterval
     state = Mutex(State(pull: pull))
-    let followsDefault = following != nil && pull.namesNoVersion
+    let followsDefault = pull.namesNoVersion && (following != nil || isAtomic)
     stable = followsDefault ? RepositorySource(pull.atStable, following: following, interval: interval) : nil
   }
 
-  /// The source of a single pull. An atomic one treats a tag in its own way, so it must know first whether it reads `stable`.
-  static func single(_ pull: RepositoryPull, isAtomic: Bool) async throws -> RepositorySource {
-    guard isAtomic, pull.namesNoVersion else { return RepositorySource(pull) }
-    let counts = pull.repository.store.meter.counts
-    let catalog = try await pull.readHead()
-    let source = RepositorySource(catalog.head.tag(named: .stable) == nil ? pull : pull.atStable)
-    source.state.withLock { ($0.catalog, $0.isCatalogUnused, $0.counts) = (catalog, true, counts) }
-    return source
-  }
-
   package var stableSource: (any VersionSource)? { stable }
+
+  /// The first round uses the head that it reads.
+  package func hasStable() async throws -> Bool {
+    let counts = repository.store.meter.counts
+    let catalog = try await readHead()
+    for source in [self, stable] {
+      source?.state.withLock { ($0.catalog, $0.isCatalogUnused, $0.counts) = (catalog, true, counts) }
+    }
+    return try await catalog.defaultSelector() == .tag(.stable)
+  }
 
   package func waitForStable() async throws {
     _ = try await hasSeenStable.waitUnlessCancelled { $0 ? true : nil }
@@ -103,22 +106,22 @@ package final class RepositorySource: VersionSource {
     await FileThreads.run { self.repository.source.endRound(keepingDownloads: keepingDownloads) }
   }
 
-  package func resolve(for machine: DeploymentMachine) async throws -> (
-    reader: VersionReader?, position: DeploymentMachine.SourcePosition?
+  package func resolve(for query: SourceQuery) async throws -> (
+    reader: VersionReader?, position: SourcePosition?
   ) {
     let counts = state.withLock { $0.counts.take() } ?? repository.store.meter.counts
     // A single pull resolves again after it has met another pull, which may have read a newer head.
     let isCurrent = following != nil || state.withLock { exchange(&$0.isCatalogUnused, with: false) }
     let catalog =
       if isCurrent, let known = state.withLock(\.catalog) { known } else { try await readHead() }
-    if let objection = machine.recordedHead.flatMap({ FollowedHead($0) })?.objection(toSignerOf: catalog) {
+    if let objection = query.recordedHead.flatMap({ FollowedHead($0) })?.objection(toSignerOf: catalog) {
       state.withLock { $0.catalog = nil }
       throw ClientFailure(
         .refused, "\(repository.store.address) is out of date or was tampered with: \(objection)"
       )
       .caused(by: .switchHeld)
     }
-    let followed = machine.followed.head.flatMap { FollowedHead($0) }
+    let followed = query.followed.head.flatMap { FollowedHead($0) }
     let channel = state.withLock(\.pull.application) == nil ? nil : tag
     if let objection = followed?.objection(to: catalog, on: channel) {
       state.withLock { $0.catalog = nil }
@@ -126,14 +129,14 @@ package final class RepositorySource: VersionSource {
       throw ClientFailure(
         .refused,
         "\(repository.store.address) does not continue the history that this pull has followed: \(objection); "
-          + remedy + machine.settings.lossAdvice
+          + remedy + query.lossAdvice
       ).caused(by: .switchHeld)
     }
     state.withLock { state in
       state.resolvedTag = tag.flatMap(catalog.head.tag(named:))
       state.resolvedSigner = catalog.signer
     }
-    let position = DeploymentMachine.SourcePosition.repository(
+    let position = SourcePosition.repository(
       head: FollowedHead(catalog, on: channel, after: followed).text)
     guard let choice = try await choose(in: catalog), !waits(for: choice) else { return (nil, position) }
     let stored = state.withLock { state in
@@ -185,7 +188,7 @@ package final class RepositorySource: VersionSource {
 
   /// Adds the repository's figures to the result of the latest round.
   package func complete(_ pulled: PullResult, warn: (String) -> Void) -> RepositoryPull.Result {
-    if let stable, hasSeenStable.withLock({ $0 }), stable.state.withLock(\.opened) != nil {
+    if let stable, stable.state.withLock(\.opened) != nil {
       return stable.complete(pulled, warn: warn)
     }
     guard let (stored, counts) = state.withLock(\.opened) else {

@@ -80,6 +80,7 @@ extension Pull {
     // A head that nothing authenticates must neither be remembered nor stand in the way of a root.
     if reading.root != nil, repository.keys.trust == nil { local.stateDirectory = nil }
     local.keepsToOneRepository = flags.follow
+    local.acceptsOlderHead = flags.follow ? nil : flags.acceptLoss
     let interval = reading.interval?.duration ?? RepositorySource.standardInterval
     let caching = flags.follow ? HeadCaching(pollingEvery: interval) : HeadCaching()
     var pull = RepositoryPull(
