@@ -189,11 +189,11 @@ def test_no_key_is_dropped_in_silence(fleet, keys):
     assert "only the last --trust counts" in repeated.stderr
 
 
-def test_a_promotion_warns_of_a_version_below_the_withdrawn_one(fleet):
+def test_a_promotion_refuses_a_version_that_an_earlier_rollback_has_withdrawn(fleet):
     fleet.publish("one")
     assert "created the channel canary" in fleet.publish("bad", to="app:canary").stderr
     assert "warning" not in fleet.verb("promote", "app").stderr
     fleet.verb("rollback", "app")
     assert "created" not in fleet.publish("worse").stderr
     fleet.verb("rollback", "app")
-    assert "v2 is older than v3, which was withdrawn from stable" in fleet.verb("promote", "app").stderr
+    assert "withdrawn" in fleet.verb("promote", "app", code=5).stderr

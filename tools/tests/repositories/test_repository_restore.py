@@ -40,7 +40,7 @@ def test_a_restore_has_every_keyspace_with_its_marks(server, tmp_path):
 
     done = restore(repo, tmp_path / "restored")
     assert "unfinished push of keyspace default" in done.stderr
-    assert "keyspace site has only its last published version" in done.stdout
+    assert "keyspace site is versioned" in done.stdout
     with Server(tmp_path / "restored") as restored:
         assert roots(status(restored)) == roots(status(server))
         assert is_marked(restored) and not is_marked(restored, "site")

@@ -46,7 +46,7 @@ def test_a_reader_follows_a_tag_forward_and_back(repo, tmp_path):
         follower.wait_for(3)
         change(repo, "tag", "v1", "stable", "--move", "--if-version", "v3")
         follower.wait_for(1)
-        change(repo, "untag", "stable")
+        change(repo, "untag", "stable", "--yes")
         follower.wait_for_message("has no tag stable", 2)
         assert follower.activated() == [1, 3, 1] and read_tree(tmp_path / "site/current") == release(1)
     # An earlier head has a valid signature, and a tag that has since been withdrawn.

@@ -221,7 +221,8 @@ def test_a_second_keyspace_is_refused_until_it_is_emptied(fleet):
     fleet.publish("one")
     push = ("push", "--repo", fleet.url, "--sign-key", fleet.key)
     stray = write_tree(fleet.work / "stray", {"lib/.git/HEAD": b"ref"})
-    assert "includes .git" in run(*push, stray).stderr
+    assert "--exclude .git" in run(*push, stray, codes=(5,)).stderr
+    run(*push, stray, "--allow=git")
     for words in (("publish", fleet.build, "app"), ("rollback", "app"), ("promote", "app"), ("status", "app")):
         assert "also holds the keyspace default" in fleet.verb(*words, code=5).stderr
     shutil.rmtree(stray / "lib")
