@@ -2,9 +2,13 @@ import ArgumentParser
 import Glibc
 import StreamDiffCore
 import StreamDiffService
+import StreamDiffTransport
 
 /// The flag `--yes` of a command that takes releases away from machines.
 struct RemovalConsent: ParsableArguments {
+  /// A halted server has no reports, and must not hold up the drop that repairs it.
+  private static let reportsTimeout: Duration = .seconds(5)
+
   @Flag(name: .shortAndLong, help: "Do not ask. Required if standard input is not a terminal.")
   var yes: Bool = false
 
@@ -30,9 +34,9 @@ struct RemovalConsent: ParsableArguments {
     query.channel = selection.channel?.description
     query.listsAll = true
     query.limit = ChannelOverview.listedMachines
-    let status: RolloutStatus
-    do { status = try await rollout.status(query) } catch {
-      return "the machines that follow \(selection.name) are unknown: \(ClientFailure(error).detail)"
+    let answer = try? await withDeadline(.now + reportsTimeout) { [query] in try await rollout.status(query) }
+    guard let status = answer else {
+      return "the server cannot tell which machines follow \(selection.name)"
     }
     let count: Int = status.counts.total
     guard count > 0 else { return nil }
