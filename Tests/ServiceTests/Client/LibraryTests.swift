@@ -95,7 +95,11 @@ import Testing
           == .conflict)
       var options = ReleaseOptions()
       options.expectedMachines = 1
-      let back = try await stable.rollback(options: options)
+      let failure = await expectFailure(ClientFailure.self) { [options] in
+        try await stable.rollback(options: options)
+      }
+      #expect(failure?.detail.hasPrefix("stable names v1, but too few machines run it") == true)
+      let back = try #require(failure?.release)
       #expect(back.version == 1 && back.previousVersion == 2 && !back.isComplete)
     }
   }
