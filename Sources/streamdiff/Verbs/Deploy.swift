@@ -19,8 +19,8 @@ struct Deploy: AsyncParsableCommand {
       after every failure, and goes back to the last good version if --exec fails or --health never succeeds.
 
       A service runs as the owner of DEST. If that is root or streamdiff, or DEST does not exist, it gets a system user of \
-      its own. Run the command again to change the service's token. The service keeps its flags if you give none but those \
-      for the connection; any other flag replaces them all.
+      its own. Run the command again to change the service's token. The service keeps its flags, except those for the \
+      connection. A flag that you give replaces the saved one, or is added to it if it is repeatable. --reset drops them all.
 
       \(Exit.table)
       """)
@@ -94,7 +94,8 @@ struct Deploy: AsyncParsableCommand {
     if reset, !service { throw ValidationError("--reset needs --service") }
     if acceptLoss, !once { throw ValidationError("--accept-loss needs --once") }
     if once, interval != nil { throw ValidationError("--interval has no effect with --once") }
-    if execTimeout != nil, exec == nil, check == nil, health == nil {
+    let keepsSavedFlags = service && !reset
+    if execTimeout != nil, exec == nil, check == nil, health == nil, !keepsSavedFlags {
       throw ValidationError("--exec-timeout needs --exec or --check, or --health")
     }
     if health?.allSatisfy(\.isWhitespace) == true {
@@ -148,6 +149,7 @@ struct Deploy: AsyncParsableCommand {
     options.deployment = deployment
     options.requestedSettings = tunables.given
     options.deletions = deleteAnyway ? .allowed : .guarded
+    options.acceptsLoss = acceptLoss
     // Containers that share a volume start at the same time, so a single pull waits for the lock on DEST.
     if once { options.lockWait = .seconds(600) }
     return options
