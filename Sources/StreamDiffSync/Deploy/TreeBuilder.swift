@@ -208,7 +208,8 @@ struct TreeBuilder {
       try await FileThreads.run { try trees.checkSharedLinks(incoming.knownLifts) }
       guard !result.changes.isEmpty else { return result }
       try await trees.checkFilesInUse(warns: true, for: incoming)
-      try await trees.checkLiveFiles(for: incoming, before: nil)
+      let written = Set(result.changes.filter { !$0.isDeletion }.map(\.path))
+      try await trees.checkLiveFiles(for: incoming, before: nil, writing: written)
     } catch  where ClientFailure(error).kind == .refused {
       result.refusal = ClientFailure(error)
     }

@@ -5,8 +5,12 @@ import StreamDiffCore
 extension TreeSwitcher {
   private var isReturn: Bool { goesBack || arrival == .known }
 
-  /// - Parameter next: the tree that will replace the live one; `nil` if there is none yet.
-  func checkLiveFiles(for incoming: IncomingVersion?, before next: String?) async throws {
+  /// - Parameters:
+  ///   - next: the tree that will replace the live one; `nil` if there is none yet.
+  ///   - planned: the paths that a dry run would write.
+  func checkLiveFiles(
+    for incoming: IncomingVersion?, before next: String?, writing planned: Set<[UInt8]> = []
+  ) async throws {
     guard !isReturn, let incoming, let live = await FileThreads.run({ Deployment.baseTree(at: path) }) else {
       return
     }
@@ -16,12 +20,16 @@ extension TreeSwitcher {
     // --delete-anyway lifts only the hold for half of the tree.
     let weighed = isGuarded ? seal : nil
     var files = await FileThreads.run {
-      LiveFiles(Leftovers(in: place, seal, local, beside: others), in: place, weighed, local, before: next)
+      LiveFiles(
+        Leftovers(in: place, seal, local, beside: others), in: place, weighed, local, before: next,
+        writing: planned)
     }
     // A shipped database may have got only a new time.
     if files.hasDatabase {
       let leftovers = try await Leftovers.reading(place, named: live, seal, local, beside: others)
-      files = await FileThreads.run { LiveFiles(leftovers, in: place, weighed, local, before: next) }
+      files = await FileThreads.run {
+        LiveFiles(leftovers, in: place, weighed, local, before: next, writing: planned)
+      }
     }
     guard files.hold(HoldLifts()) != nil, let hold = files.hold(try await incoming.lifts()) else { return }
     throw held(by: hold)

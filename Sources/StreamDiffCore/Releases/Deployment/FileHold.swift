@@ -119,7 +119,8 @@ package struct FileHold: Hashable, Sendable {
         "its excluded SQLite database \(list) can block a rollback. To release anyway, and without a database "
         + "that is locked, \(leaving). To keep it safe, \(sharing) \(names[0]) instead of --exclude"
     case .halfOfTree:
-      return "over half of it is files that no pull wrote: \(list). To release without them, \(leaving). "
+      return
+        "added files are over half of it, and no pull wrote them: \(list). To release without them, \(leaving). "
         + "To keep data, \(sharing) \(names[0])"
     case .noRoom(let missingBytes):
       let lack = missingBytes > 0 ? "about \(readable(bytes: missingBytes))" : "inodes"

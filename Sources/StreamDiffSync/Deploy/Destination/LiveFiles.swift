@@ -10,9 +10,11 @@ struct LiveFiles: Sendable {
   /// Reads at most the header of a file. Blocks.
   /// - Parameters:
   ///   - seal: `nil` counts only databases.
-  ///   - next: the tree that will replace this one.
-  init(_ leftovers: Leftovers, in place: String, _ seal: TreeSeal?, _ local: LocalPaths, before next: String?)
-  {
+  ///   - next: the tree that will replace this one. An added file does not count if that tree has its path, or if the path is `planned`.
+  init(
+    _ leftovers: Leftovers, in place: String, _ seal: TreeSeal?, _ local: LocalPaths, before next: String?,
+    writing planned: Set<[UInt8]>
+  ) {
     guard !leftovers.files.isEmpty, let tree = try? RootedDirectory(opening: TreeLocation(directory: place))
     else { return }
     let successor = next.flatMap { try? RootedDirectory(opening: TreeLocation(directory: $0)) }
@@ -27,7 +29,7 @@ struct LiveFiles: Sendable {
         continue
       }
       guard seal != nil, leftovers.isAdded(path), !local.contains(path), !local.contains(database),
-        (try? successor?.status(of: path)) == nil
+        !planned.contains(path), (try? successor?.status(of: path)) == nil
       else { continue }
       var file = ApplicationFile(path, bytes: Self.allocatedBytes(status))
       file.isExpendable = FileNaming.isLog(path)
