@@ -186,7 +186,7 @@ def test_excluded_files_of_removed_trees_are_set_aside_and_caches_are_not(site):
     assert len(site.trees()) == 1
     assert read_tree(site.dest / "set-aside") == {f"{first.name}/pages/late.log": b"only copy"}
     site.pull(*flags, "--delete-anyway")
-    assert not (site.dest / "set-aside").exists() and (site.current / "app.log").exists()
+    assert read_tree(site.dest / "set-aside") and (site.current / "app.log").exists()
 
 
 def test_a_leftover_below_a_removed_directory_causes_no_further_switch(site):
